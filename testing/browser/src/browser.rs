@@ -104,6 +104,11 @@ impl Browser {
         Ok(self.driver.session.goto(url).await?)
     }
 
+    /// Loads the page again, and waits until it is there.
+    pub(crate) async fn reload(&self) -> Result<()> {
+        Ok(self.driver.session.refresh().await?)
+    }
+
     pub(crate) async fn resize(&self, window: Window) -> Result<()> {
         let (width, height) = window.size();
         let size =

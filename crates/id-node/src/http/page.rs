@@ -38,8 +38,9 @@ const POLL: &str = "10s";
 const MAX_ROWS: usize = 10_000;
 
 /// What htmx must not do, so that the content security policy has nothing to forbid: evaluate text, write
-/// styles, run scripts that it fetched; nor keep pages of megabytes in the browser's storage.
-const HTMX_CONFIG: &str = r#"{"allowEval":false,"allowScriptTags":false,"includeIndicatorStyles":false,"historyCacheSize":0,"refreshOnHistoryMiss":true,"selfRequestsOnly":true}"#;
+/// styles, run scripts that it fetched; nor keep pages of megabytes in the browser's storage. Nor may it wait
+/// before it takes over the links of a new table: a click meanwhile would load the whole page.
+const HTMX_CONFIG: &str = r#"{"allowEval":false,"allowScriptTags":false,"includeIndicatorStyles":false,"historyCacheSize":0,"refreshOnHistoryMiss":true,"selfRequestsOnly":true,"defaultSettleDelay":0}"#;
 
 /// What is shown, and how.
 #[derive(Debug, Clone, Copy)]

@@ -73,14 +73,13 @@ async fn sorts(browser: &Browser) -> Result<()> {
         .ask("[...document.querySelectorAll('tbody td:nth-child(8)')].map((cell) => Number(cell.textContent))")
         .await?;
     ensure!(counts.len() == 6 && counts.is_sorted_by(|a, b| a >= b), "{counts:?}");
-    browser.ask::<bool>("(location.reload(), true)").await?;
+    browser.reload().await?;
     let kept = "document.querySelector('th.blobs')?.getAttribute('aria-sort') === 'descending'";
-    browser.until("the same after a reload", kept).await.map(drop)
+    browser.expect("the same after a reload", kept).await
 }
 
 async fn copies(browser: &Browser, url: &str) -> Result<()> {
     browser.let_read_clipboard(url).await?;
-    browser.until("scripts run", "document.readyState === 'complete'").await?;
     browser.ask::<bool>("(document.querySelectorAll('tbody .copy')[1].focus(), true)").await?;
     browser.press(Key::Enter).await?;
     browser

@@ -19,6 +19,9 @@ const NODES: [(&str, &[&str]); 6] = [
 ];
 
 const N_GONE: &str = "document.querySelectorAll('#gone tbody tr').length";
+/// Clicks a heading of the next table, at the first moment at which a reader could.
+const SORT_NEXT_TABLE: &str = "addEventListener('htmx:afterSwap', () => \
+    setTimeout(() => document.querySelector('#to-rtt').click()), { once: true });";
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let (browser, mut nodes) = (&stage.browser, Nodes::new(&stage.node)?);
@@ -73,17 +76,20 @@ async fn finds(browser: &Browser) -> Result<()> {
 
 /// Whatever is done with the page afterwards.
 async fn stays_found(browser: &Browser) -> Result<()> {
-    for what in [POLL, "(document.querySelector('#to-rtt').click(), true)"] {
-        browser.ask::<bool>("(window.old = document.querySelector('#peers'), true)").await?;
-        browser.ask::<bool>(what).await?;
-        browser.until("the table is another", "!window.old.isConnected").await?;
-        browser.expect("the same are found", &is_found()).await?;
-    }
+    browser.ask::<bool>("(window.old = document.querySelector('#peers'), true)").await?;
+    browser.ask::<bool>(POLL).await?;
+    browser.until("the table is another", "!window.old.isConnected").await?;
+    browser.expect("the same are found", &is_found()).await?;
+
+    browser.run(SORT_NEXT_TABLE).await?;
+    browser.ask::<bool>(POLL).await?;
     let url = "location.search === '?q=role%3Ddb&sort=rtt'";
-    browser.until("the address says it", url).await?;
-    browser.ask::<bool>("(window.isOld = true, location.reload(), true)").await?;
-    let anew = format!("!window.isOld && document.readyState === 'complete' && {}", is_found());
-    browser.until("the same after a reload", &anew).await?;
+    browser.until("the address says how it is sorted", url).await?;
+    browser.expect("sorting didn't load the whole page", "'old' in window").await?;
+    browser.expect("the same are found when sorted", &is_found()).await?;
+
+    browser.reload().await?;
+    browser.expect("the same after a reload", &is_found()).await?;
     search(browser, "").await?;
     browser.until("all are there again", &format!("{N_ROWS} === 4 && {N_GONE} === 2")).await?;
     browser.expect("still sorted", "location.search === '?sort=rtt'").await
