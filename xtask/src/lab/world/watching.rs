@@ -20,6 +20,8 @@ use crate::{
 const PROMETHEUS: u16 = 9090;
 /// Starts a program that says nothing when it is ready.
 const READY: &str = "echo ready; exec \"$@\"";
+/// Starts a program that says on stderr when it is ready.
+const STDERR_TOO: &str = "exec \"$@\" 2>&1";
 
 impl World {
     /// What the HTTP server of the node on `host` answers there.
@@ -42,12 +44,12 @@ impl World {
         Ok((String::from_utf8_lossy(&output.stdout).into_owned(), output.status.code()))
     }
 
-    /// Has `id-cli watch --exec` note the events of the node on `host`.
+    /// Has `id-cli watch --exec` note the events of the node on `host`, all of them from now on.
     pub(crate) fn start_watching(&mut self, host: usize) -> Result<()> {
         let note =
             format!("echo \"$(date +%s%3N) $ID_EVENT $ID_PEER\" >>{}", self.notes(host).display());
         let mut watch = self.network.command(host, "sh".as_ref());
-        watch.args(["-c", READY, "sh"]).arg(&self.tools.cli).args(["watch", "--exec", &note]);
+        watch.args(["-c", STDERR_TOO, "sh"]).arg(&self.tools.cli).args(["watch", "--exec", &note]);
         watch.arg("--data-dir").arg(self.data_dir(host));
         forget_settings(&mut watch);
         self.help_by("watch", watch)

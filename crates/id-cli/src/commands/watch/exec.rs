@@ -102,7 +102,10 @@ impl Follower<'_> {
 
     async fn handle(&mut self, line: &[u8]) -> Result<()> {
         let event: Value = serde_json::from_slice(line).context("it says what is no event")?;
-        if event["event"] != "start" {
+        if event["event"] == "start" {
+            // Scripts wait for this line before they cause an event.
+            stderr::note("ready: waiting for events of this machine's node");
+        } else {
             if self.json {
                 std::io::stdout().write_all(line)?;
             } else {
