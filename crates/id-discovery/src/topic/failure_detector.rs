@@ -47,6 +47,11 @@ pub(super) struct FailureDetector {
 }
 
 impl FailureDetector {
+    /// Whether there was no neighbour at the last look.
+    pub(super) fn is_empty(&self) -> bool {
+        self.neighbours.is_empty()
+    }
+
     /// Takes in how many packets each neighbour has sent so far.
     pub(super) fn look(
         &mut self,

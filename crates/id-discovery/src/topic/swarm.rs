@@ -200,12 +200,12 @@ impl Swarm {
         let mut housekeeping = tokio::time::interval(HOUSEKEEPING);
         let mut looks = tokio::time::interval(LOOK_INTERVAL);
         let mut tellings = tokio::time::interval(TELL_INTERVAL);
-        for interval in [&mut looks, &mut tellings] {
+        for interval in [&mut housekeeping, &mut looks, &mut tellings] {
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
         loop {
             let timer = self.timers.first_key_value().map(|((at, _), _)| *at);
-            let is_busy = self.waits_for_others();
+            let (is_busy, is_idle) = (self.waits_for_others(), self.is_idle());
             if events.is_closed() {
                 self.events.clear();
             }
@@ -238,8 +238,8 @@ impl Swarm {
                     self.on_timers();
                 }
                 _ = tellings.tick(), if !self.missed.is_empty() => self.tell_missed(),
-                _ = looks.tick() => self.look_for_failures(),
-                _ = housekeeping.tick() => self.on_maintenance_tick(),
+                _ = looks.tick(), if !is_idle => self.look_for_failures(),
+                _ = housekeeping.tick(), if !is_idle => self.on_maintenance_tick(),
             }
         }
     }

@@ -229,6 +229,17 @@ pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
 pub(super) const SHUFFLE_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Swarm {
+    /// Whether there is nobody to watch and nothing to clean up, so that a node that waits alone needn't wake for it. A program's
+    /// topic always looks for members.
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.kind, TopicKind::Statements)
+            && self.links.are_none()
+            && self.neighbours.is_empty()
+            && self.failures.is_empty()
+            && self.forgotten.is_empty()
+            && self.lost.is_empty()
+    }
+
     pub(super) fn look_for_failures(&mut self) {
         let (links, neighbours) = (&self.links, self.neighbours.keys());
         let received = neighbours.map(|peer| (*peer, links.n_received(peer)));

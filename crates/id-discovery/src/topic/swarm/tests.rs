@@ -65,6 +65,20 @@ fn uncountable() -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn upkeep_runs_from_the_first_neighbour_until_the_last_is_forgotten() {
+    let (mut swarm, endpoint) = swarm().await;
+    assert!(swarm.is_idle());
+    swarm.hear(JOIN);
+    assert!(!swarm.is_idle());
+    swarm.look_for_failures();
+    swarm.step(In::PeerDisconnected(peer()));
+    assert!(!swarm.is_idle(), "its silence would count against it when it comes back");
+    swarm.look_for_failures();
+    assert!(swarm.is_idle());
+    endpoint.close().await;
+}
+
+#[tokio::test]
 async fn a_state_that_fails_is_replaced_and_the_neighbours_are_joined_again() {
     let (mut swarm, endpoint) = swarm().await;
     swarm.hear(JOIN);
@@ -78,6 +92,7 @@ async fn a_state_that_fails_is_replaced_and_the_neighbours_are_joined_again() {
             [Event::NeighborUp(peer()), Event::NeighborDown(peer())].map(Gossip)
         );
         assert!(swarm.neighbours.is_empty() && swarm.waiting.is_empty());
+        assert!(!swarm.is_idle());
         swarm.on_maintenance_tick();
         assert_eq!(swarm.waiting[&peer()][0][..2], JOIN[..2]);
         assert!(swarm.lost.is_empty());
