@@ -172,6 +172,7 @@ pub(super) fn ties(secrets: &Secrets, through: Vec<EndpointAddr>, notes: Notes) 
         former: secrets.removed().map(Network::tag).collect(),
         keyrings: Some(notes),
         through,
-        ..Ties::default()
+        #[cfg(feature = "blobs")]
+        blobs: None,
     }
 }
