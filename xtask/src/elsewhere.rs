@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::project::{Project, capture, succeeds};
 
 /// The crates that people use, each behind those that it needs.
-const CRATES: [&str; 5] = ["id-proto", "id-client", "id-discovery", "id-node", "id-cli"];
+const CRATES: [&str; 6] = ["id-proto", "id-client", "id-discovery", "id-ffi", "id-node", "id-cli"];
 
 /// A system that isn't this one.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,30 +25,20 @@ struct System {
     without: &'static [(&'static str, &'static str)],
 }
 
-/// What iroh lists network interfaces with.
-const NO_INTERFACES: &str = "netdev 0.46 doesn't compile";
-
 const WINDOWS: System = System { name: "windows", target: "x86_64-pc-windows-gnu", without: &[] };
 
 const SYSTEMS: [System; 5] = [
     WINDOWS,
     System { name: "macos", target: "aarch64-apple-darwin", without: &[] },
     System { name: "android", target: "aarch64-linux-android", without: &[] },
-    System {
-        name: "ios",
-        target: "aarch64-apple-ios",
-        without: &[
-            ("id-client", NO_INTERFACES),
-            ("id-discovery", NO_INTERFACES),
-            ("id-node", NO_INTERFACES),
-            ("id-cli", NO_INTERFACES),
-        ],
-    },
+    // Fails with libc 0.2.190 and 0.2.191 in Cargo.lock: see "Phones" in id-discovery's README.
+    System { name: "ios", target: "aarch64-apple-ios", without: &[] },
     System {
         name: "browsers",
         target: "wasm32-unknown-unknown",
         without: &[
             ("id-discovery", "a page has no sockets"),
+            ("id-ffi", "a page has no sockets"),
             ("id-node", "a page has no sockets"),
             ("id-cli", "a page has no terminal"),
         ],
