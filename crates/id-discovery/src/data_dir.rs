@@ -42,10 +42,11 @@ use id_proto::{
 
 #[cfg(feature = "blobs")]
 pub(crate) use self::files::sync_dir;
-pub use self::keyring::{KeptKeyring, keyring};
+pub use self::keyring::{KeptKeyring, keyring, secret_history};
 use self::remembered::Remembered;
 #[cfg(feature = "daemon")]
 pub use self::runtime_file::{RuntimeFile, RuntimeFileError};
+pub use crate::rotation::history::SecretHistory;
 
 /// The data directory of a node, locked for this instance until it is dropped.
 #[derive(Debug)]

@@ -9,6 +9,7 @@
 //! 4. [`shown`] makes one view and one stream of events of all networks.
 
 pub(crate) mod asking;
+pub(crate) mod history;
 mod keeper;
 pub(crate) mod keyring;
 mod live;
@@ -32,10 +33,11 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
 
 use self::{
     keeper::{Keeper, Wish},
-    keyring::{Refusal, Secrets, Wanted},
+    keyring::{Earlier, Refusal, Secrets, Wanted},
     live::{Change, Live},
     shown::{Networks, Presenter},
 };
@@ -43,7 +45,7 @@ use crate::{
     AccessList, Discovery, NobodyMet, NodeConfig, NodeError, Peer, PeerEvents, ReloadEnd,
     actor::Command,
     config::check_name,
-    data_dir::{DataDir, KeptKeyring},
+    data_dir::{DataDir, KeptKeyring, last_network},
     discovery::Acceptor,
     host::Host,
     membership::View,
@@ -92,11 +94,23 @@ impl SecretSettings {
 impl SecretSettings {
     /// The network whose secret a node with this data directory uses, and whether the one that the settings name was replaced.
     pub fn in_use(&self, dir: &DataDir) -> (Network, bool) {
-        let configured = Wanted { used: self.network.clone(), accepted: self.accepted.clone() };
-        // Whose signature counts was decided when the keyring was taken over.
         let me = dir.identity().unwrap_or_else(|_| SecretKey::generate()).public();
-        let secrets = Secrets::new(me, configured, BTreeSet::new(), dir.load_keyring().keyring);
+        let (secrets, _) = self.resume(me, Some(dir));
         (secrets.wanted().used, secrets.is_configured_replaced())
+    }
+
+    fn wanted(&self) -> Wanted {
+        Wanted { used: self.network.clone(), accepted: self.accepted.clone() }
+    }
+
+    /// The secrets at a start, and what was kept of them.
+    fn resume(&self, me: PublicKey, dir: Option<&DataDir>) -> (Secrets, KeptKeyring) {
+        let kept = dir.map(DataDir::load_keyring).unwrap_or_default();
+        let used = dir.and_then(|dir| last_network(dir.path()).ok()??.network().ok());
+        let earlier =
+            Earlier { keyring: kept.keyring.clone(), history: kept.history.clone(), used };
+        // Whose signature counts was decided when the keyring was taken over.
+        (Secrets::new(me, self.wanted(), BTreeSet::new(), earlier), kept)
     }
 }
 
@@ -126,17 +140,19 @@ impl Rotation {
         tags: Tags,
         settings: SecretSettings,
     ) -> Result<Self, NodeError> {
-        let kept =
-            config.data_dir.as_ref().map_or(KeptKeyring::default(), |dir| dir.load_keyring());
-        let own_key = config.data_dir.as_ref().and_then(|dir| dir.make_operator_key().ok());
-        let configured =
-            Wanted { used: settings.network.clone(), accepted: settings.accepted.clone() };
-        let mut secrets = Secrets::new(endpoint.id(), configured, BTreeSet::new(), kept.keyring);
-        // Who was trusted in another network has no say in this one.
-        let kept_trust = match kept.network {
-            Some(network) if !secrets.knows(network) => BTreeSet::new(),
-            _ => kept.trusted,
-        };
+        let dir = config.data_dir.as_deref();
+        let own_key = dir.and_then(|dir| dir.make_operator_key().ok());
+        let (mut secrets, kept) = settings.resume(endpoint.id(), dir);
+        // Who was trusted in another network has no say in this one. Its file stays for now: the settings may be a mistake.
+        let is_same = kept.network.is_none_or(|network| secrets.knows(network));
+        let kept_trust = if is_same { kept.trusted } else { BTreeSet::new() };
+        let is_step = is_same || !settings.accepted.is_empty();
+        if let Some(dir) = dir.filter(|_| is_step && settings.network.is_private())
+            && *secrets.history() != kept.history
+            && let Err(error) = dir.save_keyring(&keeper::kept(&secrets, &kept_trust))
+        {
+            warn!(%error, "can't save which secrets were replaced");
+        }
         secrets.trust(keeper::trusted(&settings, &kept_trust, own_key.as_ref()));
         let live = Live::new(config, tags);
         let (notes, noted) = mpsc::channel(MAX_NOTES);

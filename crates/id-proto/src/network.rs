@@ -103,6 +103,14 @@ impl Network {
         self
     }
 
+    /// The same network, for who knows the tags that it had with earlier secrets: old tickets, and what gone peers signed, have those.
+    pub fn formerly(mut self, tags: impl IntoIterator<Item = NetworkTag>) -> Self {
+        let known = self.tags();
+        let more = tags.into_iter().filter(|tag| !known.contains(tag));
+        self.former = self.former.iter().copied().chain(more).collect();
+        self
+    }
+
     /// The networks of other secrets that are accepted: members may be in one of them only, while the secret is being changed.
     pub fn accepted(&self) -> &[Self] {
         &self.accepted

@@ -2,18 +2,24 @@
 
 use std::{collections::BTreeSet, io, path::Path};
 
-use id_proto::{NetworkTag, SignedKeyring, iroh_base::PublicKey, limits::MAX_KEYRING_LEN};
+use id_proto::{
+    NetworkTag, SecretState, SignedKeyring, iroh_base::PublicKey, limits::MAX_KEYRING_LEN,
+};
 
 use super::{
     DataDir, DataDirError,
     files::{checked, read_bounded, set_aside, with_checksum},
     refuse_loose_mode,
 };
+use crate::rotation::history::{MAX_HISTORY, SecretHistory};
 
 const KEYRING: &str = "keyring";
 /// Most operators that a node trusts. Origin: a guess; a network has one or two.
 pub(crate) const MAX_TRUSTED: usize = 64;
-const MAX_LEN: u64 = (MAX_KEYRING_LEN + MAX_TRUSTED * 32 + 64) as u64;
+/// A secret of the history: the tag of its network, and its place in [`STATES`].
+const ENTRY_LEN: usize = 17;
+const STATES: [SecretState; 3] = [SecretState::Removed, SecretState::Accepted, SecretState::Used];
+const MAX_LEN: u64 = (MAX_KEYRING_LEN + MAX_TRUSTED * 32 + MAX_HISTORY * ENTRY_LEN + 64) as u64;
 /// The first byte behind the checksum. A later version takes the next number.
 const VERSION: u8 = 0;
 
@@ -26,6 +32,8 @@ pub struct KeptKeyring {
     pub trusted: BTreeSet<PublicKey>,
     /// The network in which they have a say. The first files didn't name it.
     pub network: Option<NetworkTag>,
+    /// The secrets that this network has had.
+    pub history: SecretHistory,
 }
 
 impl DataDir {
@@ -57,6 +65,11 @@ pub fn keyring(data_dir: &Path) -> Result<Option<SignedKeyring>, DataDirError> {
     Ok(kept.keyring)
 }
 
+/// The secrets that the node of a data directory has had. None, if that can't be read.
+pub fn secret_history(data_dir: &Path) -> SecretHistory {
+    read(&data_dir.join(KEYRING)).unwrap_or_default().history
+}
+
 fn read(path: &Path) -> io::Result<KeptKeyring> {
     match read_bounded(path, MAX_LEN)? {
         None => Ok(KeptKeyring::default()),
@@ -70,7 +83,13 @@ pub(crate) fn encode(kept: &KeptKeyring) -> Vec<u8> {
     let keyring = kept.keyring.as_ref().map_or(&[][..], SignedKeyring::bytes);
     let item = (VERSION, &trusted[..], keyring);
     let mut body = postcard::to_stdvec(&item).expect("bytes encode into memory");
-    body.extend(kept.network.iter().flat_map(|tag| tag.0));
+    if let Some(network) = kept.network {
+        body.extend(network.0);
+        for (tag, state) in &kept.history.0 {
+            body.extend(tag.0);
+            body.extend((0..).zip(STATES).find_map(|(n, it)| (it == *state).then_some::<u8>(n)));
+        }
+    }
     with_checksum(&body)
 }
 
@@ -82,9 +101,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<KeptKeyring> {
     if version != VERSION || !half.is_empty() || trusted.len() > MAX_TRUSTED {
         return None;
     }
-    let network = match rest {
-        [] => None,
-        tag => Some(NetworkTag(tag.try_into().ok()?)),
+    let (network, history) = match rest.split_first_chunk() {
+        Some((tag, history)) => (Some(NetworkTag(*tag)), history),
+        None => (None, rest),
     };
     Some(KeptKeyring {
         keyring: match keyring.is_empty() {
@@ -93,12 +112,24 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<KeptKeyring> {
         },
         trusted: trusted.iter().map(|id| PublicKey::from_bytes(id).ok()).collect::<Option<_>>()?,
         network,
+        history: decode_history(history)?,
     })
+}
+
+fn decode_history(bytes: &[u8]) -> Option<SecretHistory> {
+    let (entries, half) = bytes.as_chunks::<ENTRY_LEN>();
+    if !half.is_empty() || entries.len() > MAX_HISTORY {
+        return None;
+    }
+    let entry = |&[tag @ .., state]: &[u8; ENTRY_LEN]| {
+        Some((NetworkTag(tag), *STATES.get(usize::from(state))?))
+    };
+    entries.iter().map(entry).collect::<Option<_>>().map(SecretHistory)
 }
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Keyring, KeyringSecret, SecretState, iroh_base::SecretKey};
+    use id_proto::{Keyring, KeyringSecret, iroh_base::SecretKey};
 
     use super::*;
 
@@ -116,8 +147,10 @@ mod tests {
         };
         let keyring = Some(SignedKeyring::sign(keyring, &key).unwrap());
         let network = Some(NetworkTag([3; 16]));
-        let kept = KeptKeyring { keyring, trusted: [key.public()].into(), network };
-        let earlier = KeptKeyring { network: None, ..kept.clone() };
+        let history = SecretHistory((1..4).map(|n| NetworkTag([n; 16])).zip(STATES).collect());
+        let kept = KeptKeyring { keyring, trusted: [key.public()].into(), network, history };
+        let earlier =
+            KeptKeyring { network: None, history: SecretHistory::default(), ..kept.clone() };
         for kept in [KeptKeyring::default(), earlier, kept] {
             let file = encode(&kept);
             assert_eq!(decode(&file), Some(kept));

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use super::{
     KeyringNote, Notes, SecretSettings, SecretsHandle, ToldSecrets,
     asking::Asking,
-    keyring::{Refusal, Wanted},
+    keyring::{Refusal, Secrets},
     live::{Change, Live, ties},
     shown::Networks,
 };
@@ -63,6 +63,16 @@ pub(super) fn trusted(
 ) -> BTreeSet<PublicKey> {
     let own = own_key.map(SecretKey::public);
     own.into_iter().chain(settings.operators.iter().chain(kept).copied()).collect()
+}
+
+/// What the next run has to know. `trusted` are the operators that inviters have named.
+pub(super) fn kept(secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> KeptKeyring {
+    KeptKeyring {
+        keyring: secrets.keyring().cloned(),
+        trusted: trusted.clone(),
+        network: Some(secrets.wanted().used.tag()),
+        history: secrets.history().clone(),
+    }
 }
 
 /// What a keeper is made of.
@@ -313,8 +323,7 @@ impl Keeper {
                 let _ = answer.send(changed.map(told));
             }
             Wish::Configure(settings, done) => {
-                let configured =
-                    Wanted { used: settings.network.clone(), accepted: settings.accepted.clone() };
+                let configured = settings.wanted();
                 self.parts.settings = *settings;
                 if !self.parts.handle.lock().configure(configured) {
                     // Its inviter names other operators.
@@ -370,12 +379,10 @@ impl Keeper {
 
     async fn save(&self) {
         let Some(dir) = self.parts.live.data_dir().await else { return };
-        let (keyring, used) = {
+        let (kept, used) = {
             let secrets = self.parts.handle.lock();
-            (secrets.keyring().cloned(), secrets.wanted().used)
+            (kept(&secrets, &self.parts.kept_trust), secrets.wanted().used)
         };
-        let (trusted, network) = (self.parts.kept_trust.clone(), Some(used.tag()));
-        let kept = KeptKeyring { keyring, trusted, network };
         if let Err(error) = dir.save_keyring(&kept).and_then(|()| dir.save_network(&used)) {
             warn!(%error, "can't save the secrets: after a restart, the node asks others for them");
         }
@@ -445,9 +452,8 @@ impl Keeper {
     /// The networks to be left.
     fn unwanted(&self) -> Vec<Arc<Discovery>> {
         let wanted = self.parts.handle.lock().wanted();
-        let is_wanted =
-            |it: &Arc<Discovery>| wanted.all().any(|network| network.tag() == it.network().tag());
-        self.parts.networks.borrow().iter().filter(|it| !is_wanted(it)).cloned().collect()
+        let networks = self.parts.networks.borrow();
+        networks.iter().filter(|it| !wanted.has(it.network().tag())).cloned().collect()
     }
 
     /// Leaves them, if the node is connected in the network that it prefers, or waits in vain.

@@ -1,7 +1,7 @@
 //! Which secrets the network has, as far as this node knows; who told it, and who is told.
 //!
-//! No I/O, and time is an argument. A keyring counts if an operator signed it whom this node trusts, and if it has a secret in
-//! it that this node knows: then who sent it doesn't matter.
+//! No I/O, and time is an argument. A keyring counts if an operator signed it whom this node trusts, and if it has the secret in
+//! it that this node uses: then who sent it doesn't matter.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,6 +11,8 @@ use id_proto::{
     iroh_base::{PublicKey, SecretKey},
     limits::MAX_SECRETS,
 };
+
+use super::history::SecretHistory;
 
 /// Most nodes that a keyring names. Origin: as many fit into one, with the longest secrets.
 const MAX_MEMBERS: usize = 8000;
@@ -27,6 +29,10 @@ pub(crate) struct Wanted {
 impl Wanted {
     pub(crate) fn all(&self) -> impl Iterator<Item = &Network> {
         std::iter::once(&self.used).chain(&self.accepted)
+    }
+
+    pub(super) fn has(&self, tag: NetworkTag) -> bool {
+        self.all().any(|network| network.tag() == tag)
     }
 }
 
@@ -60,6 +66,9 @@ pub(crate) enum Refusal {
 pub(crate) struct Secrets {
     me: PublicKey,
     configured: Wanted,
+    /// What is used in place of a configured secret that was replaced.
+    successor: Option<Network>,
+    history: SecretHistory,
     /// The operators whose keyrings count.
     trusted: BTreeSet<PublicKey>,
     keyring: Option<SignedKeyring>,
@@ -67,76 +76,103 @@ pub(crate) struct Secrets {
     networks: Vec<(Network, SecretState)>,
 }
 
+/// What an earlier run has left.
+#[derive(Debug, Default)]
+pub(crate) struct Earlier {
+    pub(crate) keyring: Option<SignedKeyring>,
+    pub(crate) history: SecretHistory,
+    /// The network whose secret it used.
+    pub(crate) used: Option<Network>,
+}
+
 impl Secrets {
-    /// Those that the settings name. `keyring` is what an earlier run had: it is of no use if it doesn't know them.
+    /// Those that the settings name. What an earlier run had is of no use if it doesn't know them.
     pub(crate) fn new(
         me: PublicKey,
         configured: Wanted,
         trusted: BTreeSet<PublicKey>,
-        keyring: Option<SignedKeyring>,
+        earlier: Earlier,
     ) -> Self {
-        let mut secrets = Self { me, configured, trusted, keyring: None, networks: Vec::new() };
-        if let Some(keyring) = keyring.filter(|keyring| secrets.is_ours(keyring)) {
-            secrets.set(keyring);
-        }
-        secrets
-    }
-
-    /// Whether the keyring is one of our network: it knows a secret that we use or accept.
-    fn is_ours(&self, keyring: &Keyring) -> bool {
-        let knows = |network: &Network| {
-            let Invitation { topic, secret } = network.invitation();
-            topic == keyring.topic && keyring.secrets.iter().any(|it| it.secret == secret)
+        let Earlier { keyring, history, used } = earlier;
+        let networks = keyring.iter().flat_map(|it| it.networks().unwrap_or_default()).collect();
+        let mut secrets = Self {
+            me,
+            configured: configured.clone(),
+            successor: used,
+            history,
+            trusted,
+            keyring,
+            networks,
         };
-        self.wanted().all().any(knows)
+        secrets.configure(configured);
+        secrets
     }
 
     fn set(&mut self, keyring: SignedKeyring) {
         // Its bounds are those of a network's.
         self.networks = keyring.networks().unwrap_or_default();
         self.keyring = Some(keyring);
+        self.note_history();
+    }
+
+    fn note_history(&mut self) {
+        let removed: Vec<_> = self.removed().map(Network::tag).collect();
+        self.history.note(&self.wanted(), &removed);
+        self.history.trim(&self.configured);
+    }
+
+    pub(crate) fn history(&self) -> &SecretHistory {
+        &self.history
     }
 
     /// The networks to be in.
     pub(crate) fn wanted(&self) -> Wanted {
-        let used = self.networks.iter().find(|(_, state)| *state == SecretState::Used);
-        let Some((used, _)) = used else { return self.configured.clone() };
-        let accepted = self.networks.iter().filter(|(_, state)| *state == SecretState::Accepted);
-        let mut accepted: Vec<_> = accepted.map(|(network, _)| network.clone()).collect();
-        // What only this node's settings accept is no business of the others.
-        let is_unknown =
-            |it: &&Network| self.networks.iter().all(|(known, _)| known.tag() != it.tag());
-        accepted.extend(self.configured.all().filter(is_unknown).cloned());
-        Wanted { used: used.clone(), accepted }
+        let with = |state| self.networks.iter().filter(move |it| it.1 == state).map(|it| &it.0);
+        let used = with(SecretState::Used).next().or(self.successor.as_ref());
+        let used = used.unwrap_or(&self.configured.used).clone();
+        // What only this node's settings accept is no business of the others. They can't take back what an operator has removed.
+        let is_own = |it: &&Network| {
+            let is_removed = self.keyring.is_some() && self.history.is_removed(it.tag());
+            it.tag() != used.tag() && !self.is_in_keyring(it.tag()) && !is_removed
+        };
+        let own = self.configured.accepted.iter().filter(is_own);
+        Wanted { accepted: with(SecretState::Accepted).chain(own).cloned().collect(), used }
     }
 
     /// Takes over what the settings say now. Returns whether they still name this network.
     pub(crate) fn configure(&mut self, configured: Wanted) -> bool {
-        let is_same = self.knows(configured.used.tag());
-        self.configured = configured;
-        if self.keyring.as_ref().is_some_and(|keyring| !self.knows_configured(keyring)) {
+        let is_same = configured.all().any(|network| self.knows(network.tag()));
+        self.successor =
+            Some(self.wanted().used).filter(|it| self.history.outdates(&configured, it));
+        if self.successor.is_none() && !self.is_in_keyring(configured.used.tag()) {
             (self.keyring, self.networks) = (None, Vec::new());
         }
+        if !is_same {
+            self.history = SecretHistory::default();
+        }
+        self.configured = configured;
+        self.note_history();
         is_same
     }
 
     /// Whether that is the network of one of our secrets, also of one that was replaced.
     pub(crate) fn knows(&self, tag: NetworkTag) -> bool {
-        self.wanted().all().chain(self.removed()).any(|known| known.tag() == tag)
+        self.history.has(tag) || self.is_in_keyring(tag)
     }
 
-    fn knows_configured(&self, keyring: &Keyring) -> bool {
-        let Invitation { topic, secret } = self.configured.used.invitation();
+    fn is_in_keyring(&self, tag: NetworkTag) -> bool {
+        self.networks.iter().any(|(network, _)| network.tag() == tag)
+    }
+
+    /// Whether the keyring is one of our network: it knows the secret that we use.
+    fn is_ours(&self, keyring: &Keyring) -> bool {
+        let Invitation { topic, secret } = self.wanted().used.invitation();
         topic == keyring.topic && keyring.secrets.iter().any(|it| it.secret == secret)
     }
 
     /// Whether the secret that the settings name was replaced, so that they need a change.
     pub(crate) fn is_configured_replaced(&self) -> bool {
-        let configured = self.configured.used.tag();
-        let is_removed = |(network, state): &(Network, SecretState)| {
-            network.tag() == configured && *state == SecretState::Removed
-        };
-        self.networks.iter().any(is_removed)
+        self.history.is_removed(self.configured.used.tag())
     }
 
     /// The networks whose secrets were replaced.
@@ -197,7 +233,7 @@ impl Secrets {
         let knows =
             |network: &Network| network.is_private() && network.admits(caller, &self.me, proof);
         let Some(keyring) = &self.keyring else {
-            let is_member = self.configured.all().any(knows);
+            let is_member = self.wanted().all().any(knows);
             return if is_member { Ok(None) } else { Err(Refusal::NotMember) };
         };
         let proven = self.networks.iter().position(|(network, _)| knows(network));
@@ -285,7 +321,12 @@ impl Secrets {
             return Err(Refusal::Public);
         }
         if let Some(keyring) = &self.keyring {
-            return Ok(Keyring::clone(keyring));
+            let mut keyring = Keyring::clone(keyring);
+            // Also those of the settings, which `remove` and `exclude` would otherwise leave in force.
+            for network in &wanted.accepted {
+                add(&mut keyring, network.invitation().secret)?;
+            }
+            return Ok(keyring);
         }
         let Invitation { topic, secret } = wanted.used.invitation();
         let accepted = wanted.accepted.iter().map(Network::invitation);
@@ -342,203 +383,4 @@ fn add(keyring: &mut Keyring, secret: String) -> Result<(), Refusal> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const UNIX: Duration = Duration::from_secs(1_800_000_000);
-
-    fn key(seed: u8) -> SecretKey {
-        SecretKey::from_bytes(&[seed; 32])
-    }
-
-    fn id(seed: u8) -> PublicKey {
-        key(seed).public()
-    }
-
-    fn network(secret: &str) -> Network {
-        Network::derive("office", secret).unwrap()
-    }
-
-    fn wanted(used: &str, accepted: &[&str]) -> Wanted {
-        Wanted { used: network(used), accepted: accepted.iter().map(|it| network(it)).collect() }
-    }
-
-    /// A node that trusts the operator 100.
-    fn node(seed: u8, used: &str) -> Secrets {
-        Secrets::new(id(seed), wanted(used, &[]), [id(100)].into(), None)
-    }
-
-    fn changed(node: &Secrets, change: SecretChange, fresh: &str) -> SignedKeyring {
-        let known = |_: &Network| [1, 2, 3].map(id).into();
-        node.changed(change, &key(100), known, fresh.to_owned(), UNIX).unwrap()
-    }
-
-    fn shown(wanted: &Wanted) -> String {
-        let secrets = wanted.all().map(|network| network.invitation().secret);
-        secrets.collect::<Vec<_>>().join(" ")
-    }
-
-    /// What a caller that knows `secret` and no keyring is told by `node`.
-    fn tells(node: &Secrets, caller: u8, secret: &str, is_known: bool) -> Result<u64, Refusal> {
-        let proof = network(secret).prove(&id(caller), &node.me);
-        let told = node.tell(&id(caller), Some(&proof), 0, || is_known)?;
-        Ok(told.map_or(0, |keyring| keyring.version))
-    }
-
-    #[test]
-    fn secret_is_added_used_and_the_old_one_removed() {
-        let (mut first, mut second) = (node(1, "old"), node(2, "old"));
-        for (change, secrets) in [
-            (SecretChange::Add(None), "old new"),
-            (SecretChange::Use, "new old"),
-            (SecretChange::Remove, "new"),
-        ] {
-            let keyring = changed(&first, change, "new");
-            assert!(first.offer(keyring.clone()) && second.offer(keyring.clone()));
-            assert!(!second.offer(keyring), "it isn't newer");
-            assert_eq!([&first, &second].map(|it| shown(&it.wanted())), [secrets, secrets]);
-        }
-        assert!(second.is_configured_replaced());
-        let again = first.changed(
-            SecretChange::Add(Some("old".to_owned())),
-            &key(100),
-            |_| BTreeSet::new(),
-            String::new(),
-            UNIX,
-        );
-        assert_eq!(again, Err(Refusal::Replaced));
-    }
-
-    #[test]
-    fn who_says_twice_that_the_new_secret_is_to_be_used_keeps_it() {
-        let mut node = node(1, "old");
-        for change in [SecretChange::Add(None), SecretChange::Use] {
-            let keyring = changed(&node, change, "new");
-            assert!(node.offer(keyring));
-        }
-        assert_eq!(changed(&node, SecretChange::Use, ""), *node.keyring().unwrap());
-    }
-
-    #[test]
-    fn only_a_trusted_operators_keyring_of_the_same_network_counts() {
-        let mut node = node(1, "old");
-        let good = changed(&node, SecretChange::Add(None), "new");
-        let forged = Keyring { operator: id(66), version: good.version + 9, ..(*good).clone() };
-        assert!(!node.offer(SignedKeyring::sign(forged, &key(66)).unwrap()));
-        let mut elsewhere = (*good).clone();
-        elsewhere.secrets.retain(|it| it.secret != "old");
-        elsewhere.secrets[0].state = SecretState::Used;
-        assert!(!node.offer(SignedKeyring::sign(elsewhere, &key(100)).unwrap()));
-        assert_eq!(node.version(), 0);
-        assert!(node.offer(good));
-    }
-
-    #[test]
-    fn latecomer_is_told_if_it_was_a_member_and_a_stranger_is_not() {
-        let mut node = node(1, "old");
-        for change in [SecretChange::Add(None), SecretChange::Use, SecretChange::Remove] {
-            let keyring = changed(&node, change, "new");
-            assert!(node.offer(keyring));
-        }
-        let version = node.version();
-        assert_eq!(tells(&node, 2, "old", false), Ok(version), "the keyring names it");
-        assert_eq!(tells(&node, 9, "old", true), Ok(version), "this node knew it");
-        assert_eq!(tells(&node, 9, "old", false), Err(Refusal::NotMember));
-        assert_eq!(tells(&node, 9, "new", false), Ok(version), "it knows the newest secret");
-        assert_eq!(tells(&node, 2, "other", true), Err(Refusal::NotMember));
-    }
-
-    #[test]
-    fn after_a_theft_only_those_are_told_whom_the_operator_has_confirmed() {
-        let mut node = node(1, "old");
-        let change = |node: &mut Secrets, change, fresh: &str, in_new: &[u8]| {
-            let known = |network: &Network| match &*network.invitation().secret {
-                "old" => [2, 3, 66, 67].map(id).into(),
-                _ => in_new.iter().copied().map(id).collect(),
-            };
-            let keyring = node.changed(change, &key(100), known, fresh.to_owned(), UNIX).unwrap();
-            assert!(node.offer(keyring));
-        };
-        let exclusion = Exclusion::new(&[id(66)].into(), &[2, 3].map(id).into());
-        change(&mut node, SecretChange::Exclude(exclusion), "new", &[]);
-        assert_eq!(shown(&node.wanted()), "old new");
-        for step in [None, Some(SecretChange::Use), Some(SecretChange::Remove)] {
-            if let Some(step) = step {
-                change(&mut node, step, "", &[2, 3]);
-            }
-            assert!([1, 2, 3].iter().all(|member| tells(&node, *member, "old", false).is_ok()));
-            for thief in [66, 67, 68] {
-                assert_eq!(tells(&node, thief, "old", true), Err(Refusal::NotMember));
-            }
-        }
-        // Who was invited with the new secret is a member like all others when that is changed.
-        change(&mut node, SecretChange::Add(None), "third", &[2, 3, 4]);
-        assert!(tells(&node, 4, "new", false).is_ok() && tells(&node, 5, "new", true).is_ok());
-        assert_eq!(tells(&node, 67, "old", true), Err(Refusal::NotMember));
-        assert_eq!(tells(&node, 66, "new", true), Err(Refusal::NotMember), "it is shut out");
-    }
-
-    #[test]
-    fn no_secret_is_one_that_everybody_knows_or_was_replaced() {
-        let node = node(1, "old");
-        for (secret, refusal) in [
-            (id_proto::DEFAULT_SECRET.to_owned(), Refusal::NoSecret),
-            (String::new(), Refusal::NoSecret),
-            ("x".repeat(1025), Refusal::NoSecret),
-        ] {
-            let add = SecretChange::Add(Some(secret));
-            let made = node.changed(add, &key(100), |_| BTreeSet::new(), String::new(), UNIX);
-            assert_eq!(made, Err(refusal));
-        }
-    }
-
-    #[test]
-    fn settings_of_before_the_change_lead_to_the_new_secret_and_others_to_another_network() {
-        let mut earlier = node(1, "old");
-        for change in [SecretChange::Add(None), SecretChange::Use, SecretChange::Remove] {
-            let keyring = changed(&earlier, change, "new");
-            assert!(earlier.offer(keyring));
-        }
-        let restarted = |configured: Wanted| {
-            Secrets::new(id(1), configured, [id(100)].into(), earlier.keyring().cloned())
-        };
-        for (configured, secrets, is_replaced) in [
-            (wanted("old", &[]), "new", true),
-            (wanted("new", &[]), "new", false),
-            (wanted("new", &["old"]), "new", false),
-            (wanted("new", &["third"]), "new third", false),
-            (wanted("other", &[]), "other", false),
-        ] {
-            let node = restarted(configured);
-            assert_eq!(shown(&node.wanted()), secrets);
-            assert_eq!(node.is_configured_replaced(), is_replaced, "{secrets}");
-        }
-    }
-
-    #[test]
-    fn settings_alone_change_a_secret_too() {
-        let mut node = node(1, "old");
-        for (configured, secrets) in [
-            (wanted("old", &["new"]), "old new"),
-            (wanted("new", &["old"]), "new old"),
-            (wanted("new", &[]), "new"),
-        ] {
-            node.configure(configured);
-            assert_eq!(shown(&node.wanted()), secrets);
-        }
-    }
-
-    #[test]
-    fn public_network_has_no_secret_to_change() {
-        let public = Wanted { used: Network::public(), accepted: Vec::new() };
-        let node = Secrets::new(id(1), public, [id(100)].into(), None);
-        let change = node.changed(
-            SecretChange::Add(None),
-            &key(100),
-            |_| BTreeSet::new(),
-            "new".to_owned(),
-            UNIX,
-        );
-        assert_eq!(change, Err(Refusal::Public));
-    }
-}
+mod tests;

@@ -80,9 +80,11 @@ impl<'a> Reloader<'a> {
 
     async fn take_over(&mut self, new: Settings, access: AccessList, next: Result<Network>) {
         let (before, after) = (values(&self.last), values(&new));
-        let changed = differing(&before, &after, is_live);
+        let mut changed = differing(&before, &after, is_live);
         let mut stale = differing(&self.started, &after, |key| !is_live(key));
         self.change_secrets(&new, next, &mut stale).await;
+        let secrets = differing(&before, &after, |key| key.starts_with("topic-secret"));
+        changed.extend(secrets.into_iter().filter(|key| !stale.contains(key)));
         cli::warn_of_misplaced(&new.tags());
         if !stale.is_empty() {
             let settings = stale.join(", ");

@@ -110,6 +110,7 @@ impl Settings {
         check_tickets(
             &parse_bootstrap(options.bootstrap.as_deref())?,
             &network,
+            layers.accept_secret_file(),
             data_dir.as_deref(),
         )?;
         let dht = dht(options.no_dht, options.dht_bootstrap.as_deref(), &network)?;

@@ -137,17 +137,22 @@ fn choose(
 pub(super) fn check_tickets(
     bootstrap: &[PeerRef],
     network: &Network,
+    accept_secret_file: Option<&Path>,
     data_dir: Option<&Path>,
 ) -> Result<()> {
+    let accepted = accepted(accept_secret_file, network)?;
+    let leads_here = |ticket: NetworkTag| {
+        let mut own = accepted.iter().chain([network]).map(Network::tag);
+        own.any(|own| ticket == own || data_dir.is_some_and(|dir| knows_both(dir, ticket, own)))
+    };
     for peer in bootstrap {
         if let PeerRef::Ticket(Ticket { network_tag, .. }) = peer
-            && *network_tag != network.tag()
-            && !data_dir.is_some_and(|dir| knows_both(dir, *network_tag, network.tag()))
+            && !leads_here(*network_tag)
         {
             let own = network.tag();
             bail!(
                 "--bootstrap: the ticket is for network {network_tag}, and this topic and secret \
-                 make network {own}: give those that it was made with"
+                 make network {own}: give those that it was made with, or a new ticket if the secret was changed"
             );
         }
     }
@@ -156,11 +161,8 @@ pub(super) fn check_tickets(
 
 /// Whether the node of the data directory knows both as its network, by different secrets.
 fn knows_both(data_dir: &Path, one: NetworkTag, other: NetworkTag) -> bool {
-    let Ok(Past::In(last, secrets)) = past(data_dir) else { return false };
-    let secrets = secrets.into_iter().chain([last.secret]);
-    let tag = |secret: String| Some(Network::derive(&last.topic, &secret).ok()?.tag());
-    let tags: Vec<_> = secrets.filter_map(tag).collect();
-    tags.contains(&one) && tags.contains(&other)
+    let history = data_dir::secret_history(data_dir);
+    history.has(one) && history.has(other)
 }
 
 pub(super) fn invites(peer: &PeerRef) -> bool {

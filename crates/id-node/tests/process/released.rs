@@ -135,7 +135,7 @@ async fn opens_whole(release: &Release) {
 
     // Nobody whom it remembers was there, and it remembers them all the same. Nothing was set aside.
     assert_eq!(remembered(&DataDir::open(home.path()).unwrap()), release.peers);
-    let expected = [
+    let mut expected = vec![
         "blobs",
         "http-port",
         "identity",
@@ -147,6 +147,8 @@ async fn opens_whole(release: &Release) {
         "port",
         "seq",
     ];
+    expected.extend((release.network)().is_private().then_some("keyring"));
+    expected.sort_unstable();
     assert_eq!(files(home.path()), expected);
 }
 

@@ -70,7 +70,7 @@ impl Office {
             let wanted = Wanted { used: network("old"), accepted: Vec::new() };
             Machine {
                 id,
-                secrets: Secrets::new(id, wanted, [operator().public()].into(), None),
+                secrets: Secrets::new(id, wanted, [operator().public()].into(), Default::default()),
                 asking: Asking::new(old.now),
                 places: [Some(place), None],
                 heard: 0,
