@@ -242,14 +242,16 @@ pub(crate) struct SecretSettings {
     pub(crate) node: EndpointAddr,
     pub(crate) key: SecretKey,
     pub(crate) network: Network,
+    pub(crate) local: LocalNode,
 }
 
 impl SecretSettings {
     pub(crate) fn new(args: &NetworkArgs) -> Result<Self> {
         let network = network(args, std::iter::empty())?;
         let local = LocalNode::find(args.data_dir.as_deref())?;
-        let node = local.required(&network)?;
-        Ok(Self { node, key: handover::local_key(&local)?, network })
+        let hint = "start `id-node`, or give its --data-dir; a service is asked with `sudo`";
+        let node = local.in_network(&network)?.ok_or_else(|| local.missing().with_hint(hint))?;
+        Ok(Self { node, key: handover::local_key(&local)?, network, local })
     }
 }
 
@@ -418,7 +420,7 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
     if args.topic.is_none() && secret.is_none() && !is_invited {
         let local = LocalNode::find(args.data_dir.as_deref())?;
         match local.network() {
-            Some(network) if concerns(&network, &peers) => return Ok(network),
+            Some(network) if concerns(&local, &network, &peers) => return Ok(network),
             None if peers.is_empty() => local.hidden_network().map_or(Ok(()), Err)?,
             _ => {}
         }
@@ -429,9 +431,10 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
 }
 
 /// Whether peers are meant that are in this network. An address says nothing of networks: this machine's is meant.
-fn concerns(network: &Invitation, peers: &[&PeerRef]) -> bool {
-    let tag = network.network().map(|network| network.tag()).ok();
-    peers.iter().all(|peer| ticket(peer).is_none_or(|ticket| Some(ticket.network_tag) == tag))
+fn concerns(local: &LocalNode, network: &Invitation, peers: &[&PeerRef]) -> bool {
+    // A ticket may be older than the secret.
+    let tags = network.network().map(|it| local.with_other_secrets(it).tags()).unwrap_or_default();
+    peers.iter().all(|peer| ticket(peer).is_none_or(|ticket| tags.contains(&ticket.network_tag)))
 }
 
 fn ticket(peer: &PeerRef) -> Option<&Ticket> {

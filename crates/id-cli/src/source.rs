@@ -16,8 +16,9 @@ use id_client::id_proto::{
 use id_node::{
     config::read_secret,
     data_dir::{
-        DataDirError, RuntimeFile, RuntimeFileError, SERVICE_DIR, SERVICE_RUNTIME_DIR, as_created,
-        cli_key, default_data_dir, is_locked, keyring, last_network, operator_key,
+        DataDirError, RuntimeFile, RuntimeFileError, SERVICE_DIR, SERVICE_RUNTIME_DIR,
+        SecretHistory, as_created, cli_key, default_data_dir, is_locked, keyring, last_network,
+        operator_key, secret_history,
     },
     endpoint::Relay,
     settings::{running, running_accepted_secret},
@@ -142,7 +143,7 @@ impl LocalNode {
     pub(crate) fn with_other_secrets(&self, network: Network) -> Network {
         let keyring = self.data_dir.as_deref().and_then(|dir| keyring(dir).ok()?);
         let Some(keyring) = keyring.filter(|it| it.topic == network.topic()) else {
-            return self.with_accepted(network);
+            return self.with_unsigned(network);
         };
         let secret = network.invitation().secret;
         // Who names one that was removed wants to see who is left behind.
@@ -151,15 +152,27 @@ impl LocalNode {
             .iter()
             .any(|it| it.secret == secret && it.state != SecretState::Removed);
         let all = Network::of_keyring(&keyring).ok().filter(|_| is_live);
-        all.unwrap_or(network)
+        self.with_unsigned(all.unwrap_or(network))
     }
 
-    /// With the secret that the node accepts by its settings alone.
-    fn with_accepted(&self, network: Network) -> Network {
+    /// With what no keyring has: the secret that the node accepts by its settings alone, and all that were replaced.
+    fn with_unsigned(&self, network: Network) -> Network {
         let dir = self.data_dir.as_deref().filter(|_| self.is_in(&network));
+        let network = network.formerly(dir.map(secret_history).unwrap_or_default().removed());
         let secret = dir.and_then(running_accepted_secret).and_then(|file| read_secret(&file).ok());
         let accepted = secret.and_then(|secret| Network::derive(network.topic(), &secret).ok());
-        accepted.into_iter().fold(network, Network::accepting)
+        let is_new = |it: &Network| !network.tags().contains(&it.tag());
+        accepted.filter(is_new).into_iter().fold(network, Network::accepting)
+    }
+
+    /// The secrets that it has had, if we may read that.
+    pub(crate) fn secret_history(&self) -> SecretHistory {
+        self.data_dir.as_deref().map(secret_history).unwrap_or_default()
+    }
+
+    /// Who has made the last change of its secrets, if we may read that.
+    pub(crate) fn last_operator(&self) -> Option<PublicKey> {
+        Some(keyring(self.data_dir.as_deref()?).ok()??.operator)
     }
 
     /// That a node of this machine may be in another network than the public one, and we may not know in which: then nobody is taken

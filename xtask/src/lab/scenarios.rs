@@ -17,6 +17,7 @@ mod presence;
 mod private;
 mod relays;
 mod restart;
+mod secrets;
 mod squatter;
 mod told;
 mod wires;
@@ -144,6 +145,8 @@ const SINGLE: &[Scenario] = &[
     s(Everyday, "doctor-healthy",               2,  doctor::BOUND, &doctor::healthy,                   "doctor looks at two nodes that are well, and finds nothing; nor without a node"),
     s(All,      "doctor-private",               2,  doctor::BOUND, &doctor::private,                   "doctor is given nothing, finds the private node that runs, and asks no third party"),
     s(Everyday, "missing-machine",              6,  within(6),     &told::missing_machine,             "one of six machines is killed: peers, page, JSON, metrics and watch --exec all say so"),
+    s(Everyday, "secret-by-settings",           2,  within(10),    &secrets::by_settings,              "the secret is changed in the files of 2 nodes, and one gets its old file back: it stays"),
+    s(All,      "secret-nine-times",            3,  within(10),    &secrets::nine_times,               "the secret is changed nine times: the first lets nobody in, and a node that was off is back"),
     s(All,      "prometheus",                   7,  within(10),    &told::prometheus,                  "Prometheus finds six nodes by /targets, and a seventh that joins"),
     s(All,      "doctor-causes",                6,  causes::BOUND, &causes::all,                       "one of six machines has a fault, of five causes in three ways each: doctor names the cause"),
     s(All,      "doctor-no-dns",                2,  doctor::BOUND, &doctor::no_dns,                    "no resolver answers: doctor names it"),

@@ -90,7 +90,6 @@ pub(crate) struct Launched {
     log: PathBuf,
     started: Instant,
     started_at: SystemTime,
-    is_private: bool,
     program: Program,
 }
 
@@ -149,16 +148,16 @@ impl World {
         command.stderr(File::create(&log)?);
         let (started, started_at) = (Instant::now(), SystemTime::now());
         let program = Program::start(&self.watchdog, &mut command)?;
-        let is_private = flags.contains(&"--topic-secret");
-        Ok(Launched { host, dir, log, started, started_at, is_private, program })
+        Ok(Launched { host, dir, log, started, started_at, program })
     }
 
     /// Waits until a launched node serves, and takes it in.
     pub(crate) fn await_serving(&mut self, launched: Launched) -> Result<()> {
-        let Launched { host, dir, log, started, started_at, is_private, program } = launched;
+        let Launched { host, dir, log, started, started_at, program } = launched;
         let ticket = program.value("ticket");
         let ticket = ticket.with_context(|| format!("its log ends:\n{}", logs::tail(&log)))?;
         let served_after = started.elapsed();
+        let is_private = program.value("network")?.starts_with("private");
         let node = Node {
             id: program.value("node id")?,
             ticket,

@@ -31,6 +31,7 @@ use crate::{
     exit::{CliError, Exit},
     output::TOOL,
     settings::SecretSettings,
+    source::LocalNode,
     stderr as said,
 };
 
@@ -42,11 +43,11 @@ const FORMAT_VERSION: &str = "1.0";
 
 pub(crate) async fn run(args: SecretArgs, host: &CommandContext) -> Result<Exit> {
     let common = args.step.common().clone();
-    let SecretSettings { node, key, network } = SecretSettings::new(&common.network)?;
+    let SecretSettings { node, key, network, local } = SecretSettings::new(&common.network)?;
     let (relay, operator) = (id_node::endpoint::Relay::Disabled, key.public());
     let endpoint = host.endpoint(relay, Some(key)).await?;
     let client = Client::new(endpoint).with_timeout(TIMEOUT);
-    let mut change = Change { client, operator, node, network, patience: common.timeout };
+    let mut change = Change { client, operator, node, local, network, patience: common.timeout };
     match args.step {
         SecretStep::Status(args) => change.status(args.json).await,
         SecretStep::Show(_) => {
@@ -65,6 +66,7 @@ pub(crate) async fn run(args: SecretArgs, host: &CommandContext) -> Result<Exit>
             Ok(exit)
         }
         SecretStep::Use(_) => {
+            change.check_takeover().await?;
             change.make(SecretChange::Use).await?;
             said::note("tickets carry the new secret; the old one still works");
             said::note(
@@ -83,6 +85,7 @@ struct Change {
     /// The id as which it signs.
     operator: PublicKey,
     node: EndpointAddr,
+    local: LocalNode,
     network: Network,
     /// How long to wait for others.
     patience: Duration,
@@ -96,7 +99,8 @@ impl Change {
             )
             .into());
         }
-        let asked = Secrets::ask(&self.client, &self.node, &self.network).await;
+        let history = self.local.secret_history();
+        let asked = Secrets::ask(&self.client, &self.node, &self.network, &history).await;
         asked.map_err(|error| self.failed(&error).into())
     }
 
@@ -189,11 +193,12 @@ impl Change {
     }
 
     async fn remove(&mut self, is_sure: bool) -> Result<Exit> {
+        self.check_takeover().await?;
         let secrets = self.ask().await?;
         if !secrets.is_newest_used() {
             if !is_sure {
                 said::warning(
-                    "tickets still carry the old secret: `id-cli secret use` comes first",
+                    "this gives the new secret up; to remove the old one, `id-cli secret use` comes first",
                 );
                 confirm("Give the new secret up, and keep the old one?")?;
             }
@@ -239,15 +244,22 @@ impl Change {
         Ok(())
     }
 
-    async fn exclude(&mut self, args: SecretExcludeArgs) -> Result<Exit> {
-        let ids = |nodes: &[PeerRef]| -> BTreeSet<PublicKey> {
-            nodes.iter().flat_map(PeerRef::addrs).map(|peer| peer.id).collect()
-        };
-        let (excluded, kept) = (ids(&args.nodes), ids(&args.keep));
-        let secrets = self.ask().await?;
-        let all: BTreeSet<_> = secrets.members.keys().copied().collect();
-        let members = if kept.is_empty() { &all - &excluded } else { &kept - &excluded };
-        let (operator, others) = (self.operator, &members - &[self.node.id].into());
+    /// Fails if this machine would go on alone with a change that another one has begun.
+    async fn check_takeover(&self) -> Result<()> {
+        if self.local.last_operator().is_some_and(|last| last != self.operator) {
+            let secrets = self.ask().await?;
+            self.check_trust(&secrets, &secrets.members.keys().copied().collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// Those of `members` that don't trust this machine's operator. Fails if all say so that answer.
+    async fn check_trust(
+        &self,
+        secrets: &Secrets,
+        members: &BTreeSet<PublicKey>,
+    ) -> Result<BTreeSet<PublicKey>> {
+        let (operator, others) = (self.operator, members - &[self.node.id].into());
         let (distrusting, is_trusted) = secrets.distrusting(&self.client, operator, &others).await;
         if !distrusting.is_empty() && !is_trusted {
             let error = CliError {
@@ -260,6 +272,22 @@ impl Change {
                     "run this on the operator's machine, or start the others with --secret-operator {operator}"
                 ))
                 .into());
+        }
+        Ok(distrusting)
+    }
+
+    async fn exclude(&mut self, args: SecretExcludeArgs) -> Result<Exit> {
+        let ids = |nodes: &[PeerRef]| -> BTreeSet<PublicKey> {
+            nodes.iter().flat_map(PeerRef::addrs).map(|peer| peer.id).collect()
+        };
+        let (excluded, kept) = (ids(&args.nodes), ids(&args.keep));
+        let secrets = self.ask().await?;
+        let all: BTreeSet<_> = secrets.members.keys().copied().collect();
+        let members = if kept.is_empty() { &all - &excluded } else { &kept - &excluded };
+        let distrusting = self.check_trust(&secrets, &members).await?;
+        let is_named = |id: &PublicKey| members.contains(id) || excluded.contains(id);
+        if let Some(names) = secrets.names(|id, _| !is_named(id) && *id != self.node.id) {
+            said::warning(&format!("not kept, and left behind in the old network: {names}"));
         }
         if !args.yes {
             said::note("these nodes are told the new secret:");
@@ -277,7 +305,9 @@ impl Change {
             let mut lines: Vec<_> = members.iter().map(line).collect();
             lines.sort();
             lines.iter().for_each(|line| said::note(line));
-            said::note("a thief may have made up some of them; `--keep` names yours alone");
+            if kept.is_empty() {
+                said::note("a thief may have made up some of them; `--keep` names yours alone");
+            }
             confirm("Are all of them yours?")?;
         }
         self.make(SecretChange::Exclude(Exclusion::new(&excluded, &members))).await?;
@@ -333,6 +363,7 @@ fn to_text(secrets: &Secrets, lacking: &[(PublicKey, String)]) -> String {
     for (id, why) in lacking {
         text += &format!("{} lacks the newest: {why}\n", secrets.called(id));
     }
+    text.extend(secrets.who_accepts_old().map(|who| who + "\n"));
     for id in secrets.keyring.iter().flat_map(|keyring| &keyring.excluded) {
         text += &format!("{} is shut out\n", secrets.called(id));
     }

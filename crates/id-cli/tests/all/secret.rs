@@ -18,11 +18,8 @@ use crate::{
 /// A member that trusts `operator`, as one that was invited does.
 async fn member(dir: Arc<DataDir>, operator: PublicKey, through: Option<&Node>) -> Node {
     let network = Network::derive("office", "old").unwrap();
-    let access = AccessList {
-        own: [operator].into(),
-        operators: [operator].into(),
-        ..AccessList::default()
-    };
+    let own = dir.make_operator_key().unwrap().public();
+    let access = AccessList { own: [own].into(), operators: [own].into(), ..AccessList::default() };
     let secrets =
         SecretSettings { operators: [operator].into(), ..SecretSettings::of(network.clone()) };
     let endpoint = endpoint::bind(EndpointOptions {
@@ -110,7 +107,7 @@ async fn node_that_was_invited_with_the_old_secret_is_well_with_the_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_trusted_by_nobody_can_shut_nobody_out() {
+async fn who_is_trusted_by_nobody_can_shut_nobody_out_and_finish_no_change() {
     let homes = [0; 3].map(|_| tempfile::tempdir().unwrap());
     let dirs = homes
         .each_ref()
@@ -130,6 +127,17 @@ async fn who_is_trusted_by_nobody_can_shut_nobody_out() {
     assert!(ended.err.contains("no other node trusts this machine's operator"), "{}", ended.err);
     assert!(ended.err.contains("--secret-operator"), "{}", ended.err);
     assert_eq!(second.networks().len(), 1);
+
+    note(&first, &dirs[0]);
+    assert_eq!(ask(homes[0].path(), &["secret", "add"]).code, Some(0));
+    for step in [&["secret", "use"][..], &["secret", "remove", "--yes"]] {
+        let ended = ask(homes[1].path(), step);
+        assert!(ended.err.contains("no other node trusts"), "{step:?}: {}", ended.err);
+    }
+    let [stolen, kept, forgotten] = [&third, &first, &second].map(|node| node.id().to_string());
+    let ended = ask(homes[0].path(), &["secret", "exclude", &stolen, "--keep", &kept]);
+    let left = format!("left behind in the old network: {}", &forgotten[..10]);
+    assert!(ended.err.contains(&left), "{}", ended.err);
 
     for node in [first, second, third] {
         node.shutdown().await;

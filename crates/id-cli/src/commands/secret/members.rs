@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use futures::{TryStreamExt, future::join_all};
 use id_client::{
-    AskError, Client, FailKind,
+    AskError, Client, FailKind, ToldKeyring,
     id_proto::{
         Keyring, Network, NetworkTag, SecretState, SignedAnnouncement, SignedKeyring,
         iroh_base::{EndpointAddr, PublicKey},
     },
 };
+use id_node::data_dir::SecretHistory;
 use id_render::sanitize;
 
 use crate::output::short_id;
@@ -18,7 +19,7 @@ use crate::output::short_id;
 /// Most nodes that are asked why they lack a secret. Origin: nobody reads more reasons.
 const MAX_ASKED: usize = 16;
 
-/// Most nodes that are off and named. Origin: a line of a terminal, or two.
+/// Most nodes that are named in one sentence. Origin: a line of a terminal, or two.
 const MAX_NAMED: usize = 5;
 
 /// A node, and the secrets that it knows.
@@ -56,17 +57,21 @@ impl Secrets {
         client: &Client,
         node: &EndpointAddr,
         network: &Network,
+        history: &SecretHistory,
     ) -> Result<Self, AskError> {
         let session = client.clone().with_network(network.clone()).connect(node.clone()).await?;
         let told = session.keyring(0).await?;
-        let networks = match &told.keyring {
-            Some(keyring) => live(keyring),
-            None => {
-                let accepted = network.accepted().iter();
-                let accepted = accepted.map(|it| (it.clone(), SecretState::Accepted));
-                [(network.clone(), SecretState::Used)].into_iter().chain(accepted).collect()
-            }
-        };
+        let used = || vec![(network.clone(), SecretState::Used)];
+        let mut networks = told.keyring.as_deref().map_or_else(used, live);
+        let by_settings =
+            network.accepted().iter().filter(|it| !holds(told.keyring.as_deref(), it));
+        for accepted in by_settings {
+            let is_older = history
+                .position(accepted.tag())
+                .is_some_and(|at| Some(at) < history.position(network.tag()));
+            let at = if is_older { 0 } else { networks.len() };
+            networks.insert(at, (accepted.clone(), SecretState::Accepted));
+        }
         let mut secrets = Self {
             operators: told.operators,
             keyring: told.keyring,
@@ -123,15 +128,26 @@ impl Secrets {
 
     /// Who wasn't there when the newest secret was added, in words; `None` if nobody.
     pub(super) fn who_is_off(&self) -> Option<String> {
-        let is_off = |(id, member): &(&PublicKey, &Member)| !member.is_there() && self.may_know(id);
-        let mut names: Vec<_> =
-            self.members.iter().filter(is_off).map(|(id, _)| self.called(id)).collect();
+        let names = self.names(|id, member| !member.is_there() && self.may_know(id))?;
+        Some(format!("off, and told the new secret when they come back: {names}"))
+    }
+
+    /// Who lets nodes in by an older secret than the one in use, in words; `None` if nobody.
+    pub(super) fn who_accepts_old(&self) -> Option<String> {
+        let old = || self.networks.iter().take_while(|(_, state)| *state != SecretState::Used);
+        let names = self.names(|_, it| old().any(|(old, _)| it.networks.contains(&old.tag())))?;
+        Some(format!("the old secret is still accepted by: {names}"))
+    }
+
+    /// The first few of those that are meant; `None` if nobody is.
+    pub(super) fn names(&self, is_meant: impl Fn(&PublicKey, &Member) -> bool) -> Option<String> {
+        let meant = self.members.iter().filter(|(id, member)| is_meant(id, member));
+        let mut names: Vec<_> = meant.map(|(id, _)| self.called(id)).collect();
+        names.sort();
         let n_more = names.len().saturating_sub(MAX_NAMED);
         names.truncate(MAX_NAMED);
         names.extend((n_more > 0).then(|| format!("{n_more} more")));
-        (!names.is_empty()).then(|| {
-            format!("off, and told the new secret when they come back: {}", names.join(", "))
-        })
+        (!names.is_empty()).then(|| names.join(", "))
     }
 
     /// What people call a node.
@@ -151,11 +167,9 @@ impl Secrets {
         operator: PublicKey,
         nodes: &BTreeSet<PublicKey>,
     ) -> (BTreeSet<PublicKey>, bool) {
-        let client = client.clone().with_network(only(&self.networks[0].0));
         let there = self.members.iter().filter(|(id, it)| nodes.contains(*id) && it.is_there());
         let asked = there.take(MAX_ASKED).map(async |(id, member)| {
-            let told = async { client.connect(member.addr.clone()).await?.keyring(0).await };
-            Some((*id, told.await.ok()?.operators.contains(&operator)))
+            Some((*id, self.ask_member(client, member).await.ok()?.operators.contains(&operator)))
         });
         let told: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
         let distrusting = told.iter().filter(|(_, trusts)| !trusts).map(|(id, _)| *id).collect();
@@ -164,19 +178,25 @@ impl Secrets {
 
     /// Why nodes lack the newest secret, as far as they say so.
     pub(super) async fn reasons(&self, client: &Client) -> Vec<(PublicKey, String)> {
-        let network = &self.networks[0].0;
-        let client = client.clone().with_network(only(network));
-        let operator = self.keyring.as_ref().map(|keyring| keyring.operator);
+        let keyring = self.keyring.as_deref().filter(|it| holds(Some(it), self.newest()));
+        let operator = keyring.map(|keyring| keyring.operator);
         let asked = self.lacking().into_iter().take(MAX_ASKED).map(async |id| {
-            let told =
-                async { client.connect(self.members[&id].addr.clone()).await?.keyring(0).await };
-            (id, why(&told.await, operator))
+            (id, why(&self.ask_member(client, &self.members[&id]).await, operator))
         });
         join_all(asked).await
     }
+
+    /// Asks by the newest secret that it has: to an older one, it answers only nodes that it knows.
+    async fn ask_member(&self, client: &Client, member: &Member) -> Result<ToldKeyring, AskError> {
+        let mut networks = self.networks.iter().map(|(network, _)| network);
+        let network = networks.rfind(|it| member.networks.contains(&it.tag()));
+        let client = client.clone().with_network(only(network.unwrap_or(self.newest())));
+        client.connect(member.addr.clone()).await?.keyring(0).await
+    }
 }
 
-fn why(told: &Result<id_client::ToldKeyring, AskError>, operator: Option<PublicKey>) -> String {
+/// `operator` has added the secret; nobody, if the settings have.
+fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> String {
     match (told, operator) {
         (Err(error), _) if error.kind == FailKind::Unsupported => {
             "it runs an earlier release, and stays until the old secret is removed".to_owned()
@@ -185,13 +205,20 @@ fn why(told: &Result<id_client::ToldKeyring, AskError>, operator: Option<PublicK
         (Ok(told), Some(operator)) if !told.operators.contains(&operator) => format!(
             "it doesn't trust this machine's operator: start it with --secret-operator {operator}"
         ),
-        _ => "it is about to take it over".to_owned(),
+        (Ok(_), None) => "add accept-secret-file to its settings, and reload it".to_owned(),
+        (Ok(_), Some(_)) => "it is about to take it over".to_owned(),
     }
 }
 
 /// The network as one that knows no other secret.
 pub(super) fn only(network: &Network) -> Network {
     network.invitation().network().expect("it is one already")
+}
+
+/// Whether there is a keyring with the secret of this network, in any state.
+fn holds(keyring: Option<&Keyring>, network: &Network) -> bool {
+    let secret = network.invitation().secret;
+    keyring.is_some_and(|keyring| keyring.secrets.iter().any(|it| it.secret == secret))
 }
 
 fn live(keyring: &Keyring) -> Vec<(Network, SecretState)> {
