@@ -30,11 +30,10 @@ use crate::{
     actor::Command,
     address_book::LookupInUse,
     bootstrap::Channels,
-    config::{check_name, most_useful},
+    config::{AnnounceAddrs, check_name},
     events::{Peer, PeerEvents},
     handover::ReloadEnd,
     host::Host,
-    interfaces::Interfaces,
     membership::{Stats, View},
     networks::Joined,
     registration::RegisterError,
@@ -71,6 +70,9 @@ pub enum NodeError {
     /// The endpoint is closed already.
     #[error("the endpoint is closed")]
     EndpointClosed,
+    /// [`Builder::advertise`] was called on a builder from [`Discovery::join`].
+    #[error("advertised addresses must be set for the endpoint's first network")]
+    AdvertiseOnJoin,
 }
 
 /// Nobody of the network was met in time.
@@ -290,9 +292,11 @@ impl Discovery {
 
     /// What to hand to somebody who shall find this network: this node's id and addresses.
     pub fn ticket(&self) -> Ticket {
+        let own = AnnounceAddrs::All.select(&self.endpoint().addr(), self.network().is_private());
+        let addrs = self.shared.networks.advertised().prepend_to(own);
         Ticket {
             network_tag: self.shared.network.tag(),
-            peers: vec![most_useful(self.shared.endpoint.addr(), &Interfaces::when_needed())],
+            peers: vec![EndpointAddr::from_parts(self.id(), addrs)],
             invitation: None,
         }
     }

@@ -18,6 +18,7 @@ use tracing::warn;
 use crate::blobs::{Blobs, Passes, Provider};
 use crate::{
     acceptor::{Acceptor, Connections},
+    advertise::Advertiser,
     config::{NodeConfig, Role},
     counts::Counts,
     discovery::NodeError,
@@ -51,6 +52,7 @@ pub(crate) struct Host {
     #[cfg(feature = "blobs")]
     pub(crate) passes: Passes,
     _claim: EndpointClaim,
+    _advertiser: Advertiser,
     /// Tells the program if nobody can reach it.
     _watching: Option<AbortOnDropHandle<()>>,
 }
@@ -61,10 +63,11 @@ impl Host {
         endpoint: Endpoint,
         config: &NodeConfig,
         events: &EventSender,
+        advertiser: Advertiser,
     ) -> Result<Self, NodeError> {
         endpoint.address_lookup().map_err(|_| NodeError::EndpointClosed)?;
         let claim = EndpointClaim::take(&endpoint).ok_or(NodeError::Taken)?;
-        let (clock, networks) = (Clock::start(), Networks::of(&endpoint));
+        let (clock, networks) = (Clock::start(), Networks::of(&endpoint, advertiser.addrs.clone()));
         let (registration, busy) =
             (Registration::new(endpoint.clone(), networks.has_left()), Counts::default());
         let mut handlers = Handlers::new(&registration, config.role, &networks, &busy);
@@ -95,6 +98,7 @@ impl Host {
             #[cfg(feature = "blobs")]
             passes,
             _claim: claim,
+            _advertiser: advertiser,
             // Who only watches needs no router.
             _watching: (config.role == Role::Member).then(|| {
                 AbortOnDropHandle::new(tokio::spawn(registration.watch(events.downgrade())))

@@ -16,6 +16,7 @@ pub mod text;
 mod acceptor;
 mod actor;
 mod address_book;
+mod advertise;
 #[cfg(feature = "blobs")]
 mod blobs;
 mod bootstrap;
@@ -25,6 +26,7 @@ mod discovery;
 mod events;
 mod handover;
 mod host;
+mod hosts;
 mod interfaces;
 mod networks;
 mod overlay;
@@ -51,7 +53,7 @@ pub use discovery::{Builder, Discovery, NobodyMet, NodeError};
 pub use events::{PeerEvent, PeerEvents};
 pub use id_client::{
     self, crypto_provider,
-    id_proto::{Network, PeerRef, PeerState, TagError, Tags, Ticket},
+    id_proto::{HostPort, Network, PeerRef, PeerState, TagError, Tags, Ticket},
 };
 pub use iroh;
 pub use iroh_gossip::api::Event as GossipEvent;
@@ -65,7 +67,9 @@ pub use crate::{events::Peer, handover::ReloadEnd};
 pub mod daemon {
     pub use crate::{
         actor::PROBE_TIMEOUT,
+        advertise::MAX_ADVERTISED,
         discovery::Acceptor,
+        hosts::HostConfig,
         interfaces::interface_index,
         membership::stated,
         rotation::{NetworkChanges, Reader, Rotation, SecretSettings},

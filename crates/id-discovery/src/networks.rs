@@ -14,6 +14,7 @@ use iroh::Endpoint;
 use crate::{
     access::{Access, AccessList},
     address_book::{Book, Lookups},
+    advertise::Advertised,
     config::Role,
     rotation::SecretsHandle,
     service::Answerer,
@@ -35,14 +36,15 @@ struct Inner {
     topics: Topics,
     lookups: Lookups,
     found: Book,
+    advertised: Advertised,
     /// Those of the node, if it changes them.
     secrets: OnceLock<SecretsHandle>,
 }
 
 impl Networks {
     /// Lets the endpoint look up whom the networks know.
-    pub(crate) fn of(endpoint: &Endpoint) -> Self {
-        let networks = Self::default();
+    pub(crate) fn of(endpoint: &Endpoint, advertised: Advertised) -> Self {
+        let networks = Self(Arc::new(Inner { advertised, ..Inner::default() }));
         // An endpoint that is closed needs no addresses.
         if let Ok(services) = endpoint.address_lookup() {
             services.add(networks.0.lookups.clone());
@@ -150,6 +152,11 @@ impl Networks {
     /// Where those are that were found, and aren't peers yet.
     pub(crate) fn found(&self) -> &Book {
         &self.0.found
+    }
+
+    /// Returns the endpoint's advertised addresses.
+    pub(crate) fn advertised(&self) -> &Advertised {
+        &self.0.advertised
     }
 
     /// Has callers told of the secrets from now on.

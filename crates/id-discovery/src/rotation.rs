@@ -44,10 +44,12 @@ use self::{
 use crate::{
     AccessList, Discovery, NobodyMet, NodeConfig, NodeError, Peer, PeerEvents, ReloadEnd,
     actor::Command,
+    advertise::Advertiser,
     config::check_name,
     data_dir::{DataDir, KeptKeyring, last_network},
     discovery::Acceptor,
     host::Host,
+    hosts::HostConfig,
     membership::View,
     registration::RegisterError,
     service::Answerer,
@@ -134,12 +136,14 @@ pub struct Rotation {
 impl Rotation {
     /// Starts a node as [`Discovery::start`] does, in the networks that `settings` and an earlier run name. That of `config` counts
     /// for nothing.
-    pub fn start(
+    pub async fn start(
         endpoint: Endpoint,
         config: NodeConfig,
         tags: Tags,
         settings: SecretSettings,
+        hosts: HostConfig,
     ) -> Result<Self, NodeError> {
+        let advertiser = Advertiser::start(&endpoint, &hosts.advertise).await?;
         let dir = config.data_dir.as_deref();
         let own_key = dir.and_then(|dir| dir.make_operator_key().ok());
         let (mut secrets, kept) = settings.resume(endpoint.id(), dir);
@@ -156,7 +160,7 @@ impl Rotation {
         secrets.trust(keeper::trusted(&settings, &kept_trust, own_key.as_ref()));
         let live = Live::new(config, tags);
         let (notes, noted) = mpsc::channel(MAX_NOTES);
-        let first = live.start_first(endpoint, &secrets, notes.clone())?;
+        let first = live.start_first(endpoint, &secrets, notes.clone(), advertiser)?;
         let host = first.host().clone();
         let (wishes, wish_queue) = mpsc::channel(MAX_WISHES);
         let (networks_sender, networks) = watch::channel(vec![Arc::new(first)]);

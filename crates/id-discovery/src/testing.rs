@@ -51,7 +51,7 @@ pub(crate) fn shared(endpoint: Endpoint) -> Shared {
         address_book: AddressBook::default(),
         routes: Routes::default(),
         gossip: Counts::default(),
-        networks: Networks::of(&endpoint),
+        networks: Networks::of(&endpoint, crate::advertise::Advertised::default()),
         network,
         endpoint,
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_discovery::daemon::{Acceptor, NetworkChanges, Rotation, SecretSettings};
+use id_discovery::daemon::{Acceptor, HostConfig, NetworkChanges, Rotation, SecretSettings};
 use id_proto::{
     Network, PeerEntry, SignedAnnouncement, Source, Tags, Ticket,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
@@ -44,7 +44,7 @@ impl Node {
     /// If the configuration makes no node. Not if no peer can be reached: a node runs alone.
     pub async fn spawn(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
         let secrets = SecretSettings::of(config.network.clone());
-        Self::start(endpoint, config, Tags::default(), secrets, true)
+        Self::start(endpoint, config, Tags::default(), secrets, HostConfig::default(), true).await
     }
 
     /// The same with tags, which others see from the first announcement on, and on an endpoint that has no hooks: none would be
@@ -59,7 +59,7 @@ impl Node {
         tags: Tags,
     ) -> Result<Self, NodeError> {
         let secrets = SecretSettings::of(config.network.clone());
-        Self::start(endpoint, config, tags, secrets, false)
+        Self::start(endpoint, config, tags, secrets, HostConfig::default(), false).await
     }
 
     /// The same in the networks of `secrets`, whatever `config` says.
@@ -74,17 +74,34 @@ impl Node {
         tags: Tags,
         secrets: SecretSettings,
     ) -> Result<Self, NodeError> {
-        Self::start(endpoint, config, tags, secrets, false)
+        Self::start(endpoint, config, tags, secrets, HostConfig::default(), false).await
     }
 
-    fn start(
+    /// Starts a node like [`Node::spawn_in`], with the settings that contain host names.
+    ///
+    /// # Errors
+    ///
+    /// As [`Node::spawn`].
+    #[doc(hidden)]
+    pub async fn spawn_with_hosts(
         endpoint: Endpoint,
         config: NodeConfig,
         tags: Tags,
         secrets: SecretSettings,
+        hosts: HostConfig,
+    ) -> Result<Self, NodeError> {
+        Self::start(endpoint, config, tags, secrets, hosts, false).await
+    }
+
+    async fn start(
+        endpoint: Endpoint,
+        config: NodeConfig,
+        tags: Tags,
+        secrets: SecretSettings,
+        hosts: HostConfig,
         has_hooks: bool,
     ) -> Result<Self, NodeError> {
-        let discovery = Rotation::start(endpoint, config, tags, secrets)?;
+        let discovery = Rotation::start(endpoint, config, tags, secrets, hosts).await?;
         let acceptor = discovery.serve_alone(has_hooks).expect("nothing serves it yet");
         Ok(Self {
             #[cfg(feature = "http")]

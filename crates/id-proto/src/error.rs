@@ -97,6 +97,14 @@ pub enum ParsePeerError {
     /// A ticket's prefix, but not a ticket's bytes.
     #[error("the ticket is damaged: {0}")]
     BadTicket(String),
+    /// Not a valid `HOST[:PORT]`.
+    #[error("invalid address {host:?}: {reason}")]
+    BadHost {
+        /// The rejected text.
+        host: String,
+        /// The expected form.
+        reason: &'static str,
+    },
 }
 
 /// Why a string is no name of a blob, or no hash of one.

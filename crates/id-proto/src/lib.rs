@@ -18,6 +18,7 @@ mod blob;
 mod discover;
 mod error;
 mod explain;
+mod host;
 mod items;
 mod keyring;
 mod message;
@@ -50,6 +51,7 @@ pub use explain::{
     AuthorBudget, Departed, Explanation, Introducer, IntroducersReport, LastDial, LastRefusal,
     Lost, NextDial, Word,
 };
+pub use host::HostPort;
 pub use iroh_base;
 pub use keyring::{Exclusion, Keyring, KeyringSecret, SecretChange, SecretState, SignedKeyring};
 pub use message::GossipMessage;

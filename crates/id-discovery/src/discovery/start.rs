@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_client::{AddressPolicy, Client};
 use id_proto::{
-    Network, NetworkTag, PeerState, SignedAnnouncement, TagError, Tags, iroh_base::EndpointAddr,
+    HostPort, Network, NetworkTag, PeerState, SignedAnnouncement, TagError, Tags,
+    iroh_base::EndpointAddr,
 };
 use iroh::Endpoint;
 use tokio::{
@@ -20,12 +21,14 @@ use crate::blobs::Blobs;
 use crate::{
     actor::{Actor, FIRST_SAVE, Sources, by_id},
     address_book::{AddressBook, Routes},
+    advertise::{Advertised, Advertiser},
     bootstrap::Channels,
     config::{DhtBootstrap, NodeConfig, Role, check_name},
     counts::Counts,
     events::EventSender,
     handover::{self, Reloads},
     host::Host,
+    hosts::HostConfig,
     membership::{
         Effect, Membership, MembershipConfig, OwnFacts, REMEMBER_GONE, floor_without_record,
     },
@@ -69,7 +72,7 @@ impl Discovery {
     /// Starts at once. For [`crate::daemon`].
     #[doc(hidden)]
     pub fn start(endpoint: Endpoint, config: NodeConfig, tags: Tags) -> Result<Self, NodeError> {
-        Self::start_tied(endpoint, config, tags, Ties::default())
+        Self::start_tied(endpoint, config, tags, Ties::default(), Advertiser::default())
     }
 
     pub(crate) fn start_tied(
@@ -77,10 +80,11 @@ impl Discovery {
         config: NodeConfig,
         tags: Tags,
         ties: Ties,
+        advertiser: Advertiser,
     ) -> Result<Self, NodeError> {
         check(&config)?;
         let events = EventSender::default();
-        let host = Arc::new(Host::new(endpoint, &config, &events)?);
+        let host = Arc::new(Host::new(endpoint, &config, &events, advertiser)?);
         #[cfg(feature = "blobs")]
         let ties = Ties { blobs: host.blobs(), ..ties };
         Self::enter(host, config, tags, events, ties)
@@ -106,7 +110,7 @@ impl Discovery {
         let remembered = remembered_peers(&config, &ties);
         let addrs = remembered.iter().map(|peer| here.select(peer.endpoint_addr()));
         let remembered_addrs: Vec<_> = addrs.chain(ties.through.iter().cloned()).collect();
-        let facts = own_facts(&endpoint, &config);
+        let facts = own_facts(&endpoint, &config, host.networks.advertised());
         let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
         first.extend(membership.begin_with_tags(tags, clock.now()));
         membership.remember(remembered, clock.now());
@@ -238,6 +242,7 @@ async fn count_blobs(blobs: Blobs, commands: mpsc::Sender<crate::actor::Command>
 #[must_use = "it does nothing until it is spawned"]
 pub struct Builder {
     place: Place,
+    hosts: HostConfig,
     config: NodeConfig,
     tags: Result<Tags, TagError>,
     remember_gone: Duration,
@@ -259,6 +264,7 @@ impl Builder {
         let config = default_config(&endpoint, network);
         Self {
             place: Place::Endpoint(endpoint),
+            hosts: HostConfig::default(),
             config,
             tags: Ok(Tags::default()),
             remember_gone: REMEMBER_GONE,
@@ -270,6 +276,7 @@ impl Builder {
         let config = default_config(&host.endpoint, network);
         Self {
             place: Place::Host(host),
+            hosts: HostConfig::default(),
             config,
             tags: Ok(Tags::default()),
             remember_gone: REMEMBER_GONE,
@@ -300,6 +307,16 @@ impl Builder {
     /// Peers to join through, besides those that are found.
     pub fn bootstrap(mut self, peers: impl IntoIterator<Item = impl Into<EndpointAddr>>) -> Self {
         self.config.bootstrap.extend(peers.into_iter().map(Into::into));
+        self
+    }
+
+    /// Adds up to six addresses at which peers reach this endpoint, such as a published container port or a 1:1 NAT address.
+    ///
+    /// They come first in announcements regardless of [`AnnounceAddrs`](crate::AnnounceAddrs), and are part of tickets. The port
+    /// defaults to the bound one. Names are resolved every 30 s; [`spawn`](Self::spawn) waits up to 2 s for the first result.
+    /// The addresses apply to all networks of the endpoint, and can be set only for the first.
+    pub fn advertise(mut self, hosts: impl IntoIterator<Item = HostPort>) -> Self {
+        self.hosts.advertise.extend(hosts);
         self
     }
 
@@ -345,7 +362,19 @@ impl Builder {
     /// If something that was asked for can't be. Not if nobody can be reached.
     pub async fn spawn(self) -> Result<Discovery, NodeError> {
         let discovery = match self.place {
-            Place::Endpoint(endpoint) => Discovery::start(endpoint, self.config, self.tags?)?,
+            Place::Endpoint(endpoint) => {
+                let advertiser = Advertiser::start(&endpoint, &self.hosts.advertise).await?;
+                Discovery::start_tied(
+                    endpoint,
+                    self.config,
+                    self.tags?,
+                    Ties::default(),
+                    advertiser,
+                )?
+            }
+            Place::Host(_) if !self.hosts.advertise.is_empty() => {
+                return Err(NodeError::AdvertiseOnJoin);
+            }
             Place::Host(host) => {
                 check(&self.config)?;
                 Discovery::enter(
@@ -410,9 +439,9 @@ fn known_peers(
     known.map(|(peer, state, since)| (peer, state, unix.saturating_sub(since))).collect()
 }
 
-fn own_facts(endpoint: &Endpoint, config: &NodeConfig) -> OwnFacts {
+fn own_facts(endpoint: &Endpoint, config: &NodeConfig, advertised: &Advertised) -> OwnFacts {
     let addrs = config.announce_addrs.select(&endpoint.addr(), config.network.is_private());
-    OwnFacts { name: config.name.clone(), blob_count: 0, addrs }
+    OwnFacts { name: config.name.clone(), blob_count: 0, addrs: advertised.prepend_to(addrs) }
 }
 
 fn membership(

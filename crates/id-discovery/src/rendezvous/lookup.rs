@@ -24,7 +24,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::dht::{Dht, DhtOutcome};
-use crate::{address_book::LookupInUse, config::AnnounceAddrs, shared::Shared};
+use crate::{
+    address_book::LookupInUse, advertise::Advertised, config::AnnounceAddrs, shared::Shared,
+};
 
 /// What a lookup is called in iroh's logs.
 const PROVENANCE: &str = "dht";
@@ -58,6 +60,7 @@ pub(crate) fn add_to(shared: &Shared, dht: Dht) -> DhtLookup {
     let lookup = Lookup {
         dht: dht.clone(),
         announce_addrs: shared.announce_addrs,
+        advertised: shared.networks.advertised().clone(),
         is_private: shared.network.is_private(),
         policy: shared.policy.subscribe(),
         own,
@@ -73,6 +76,7 @@ pub(crate) fn add_to(shared: &Shared, dht: Dht) -> DhtLookup {
 struct Lookup {
     dht: Dht,
     announce_addrs: AnnounceAddrs,
+    advertised: Advertised,
     is_private: bool,
     /// Which published addresses may be dialled, besides those in our own places.
     policy: watch::Receiver<AddressPolicy>,
@@ -85,7 +89,8 @@ impl AddressLookup for Lookup {
     fn publish(&self, data: &EndpointData) {
         self.offers.send_if_modified(|offer| {
             let addr = EndpointAddr::from_parts(offer.id, data.addrs().cloned());
-            let addrs = self.announce_addrs.select(&addr, self.is_private);
+            let addrs =
+                self.advertised.prepend_to(self.announce_addrs.select(&addr, self.is_private));
             self.own.send_replace(addr);
             let new = EndpointAddr::from_parts(offer.id, addrs);
             let is_news = new != *offer;

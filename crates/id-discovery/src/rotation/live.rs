@@ -12,6 +12,7 @@ use tokio::sync::{Mutex, watch};
 use super::{Notes, keyring::Secrets, shown::Networks};
 use crate::{
     AccessList, Discovery, NodeConfig, NodeError,
+    advertise::Advertiser,
     data_dir::DataDir,
     discovery::Ties,
     events::EventSender,
@@ -108,12 +109,13 @@ impl Live {
         endpoint: Endpoint,
         secrets: &Secrets,
         notes: Notes,
+        advertiser: Advertiser,
     ) -> Result<Discovery, NodeError> {
         let mut state = self.0.try_lock().expect("nobody else has it yet");
         state.excluded = secrets.excluded().copied().collect();
         let config = state.config_for(secrets.wanted().used);
         let ties = ties(secrets, Vec::new(), notes);
-        Discovery::start_tied(endpoint, config, state.tags.clone(), ties)
+        Discovery::start_tied(endpoint, config, state.tags.clone(), ties, advertiser)
     }
 
     /// Joins one more network, and returns all of them, in no order.

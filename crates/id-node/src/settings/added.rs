@@ -22,6 +22,8 @@ pub const REMEMBER_GONE: &str = "remember-gone";
 pub const ACCEPT_SECRET_FILE: &str = "accept-secret-file";
 /// The key of who may change the secret.
 pub const SECRET_OPERATOR: &str = "secret-operator";
+/// The key of the advertised addresses.
+const ADVERTISE: &str = "advertise";
 
 // No doc comment: clap would show it instead of what the program does.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -49,6 +51,10 @@ pub(crate) struct Added {
         env = "ID_NODE_SECRET_OPERATOR"
     )]
     secret_operator: Option<String>,
+    /// Addresses at which peers reach this node, such as a published container port or a cloud's public IP; announced
+    /// first. The port defaults to the bound one
+    #[arg(help_heading = "Connections", long, value_name = "HOST[:PORT],…", env = "ID_NODE_ADVERTISE", action = ArgAction::Append)]
+    advertise: Vec<String>,
 }
 
 impl Added {
@@ -68,6 +74,7 @@ impl Added {
             remember_gone: self.remember_gone.or(other.remember_gone),
             accept_secret_file: self.accept_secret_file.or(other.accept_secret_file),
             secret_operator: self.secret_operator.or(other.secret_operator),
+            advertise: if self.advertise.is_empty() { other.advertise } else { self.advertise },
         }
     }
 
@@ -86,6 +93,7 @@ impl Added {
             (REMEMBER_GONE, self.remember_gone.into()),
             (ACCEPT_SECRET_FILE, file.into()),
             (SECRET_OPERATOR, self.secret_operator.clone().into()),
+            (ADVERTISE, self.advertise().into()),
         ];
         all.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }
@@ -96,6 +104,11 @@ impl Added {
         }
         let pairs: Option<Vec<_>> = self.tag_items.iter().map(|item| pair(item)).collect();
         pairs.map_or_else(|| self.tag_items.join(",").parse(), Tags::new)
+    }
+
+    /// Returns the advertised addresses, comma-separated.
+    pub(super) fn advertise(&self) -> Option<String> {
+        (!self.advertise.is_empty()).then(|| self.advertise.join(","))
     }
 
     /// Where to serve the DHT.
@@ -130,7 +143,8 @@ impl Added {
         let remember_gone =
             remember_gone.map(|value| u16::deserialize(value.into_deserializer())).transpose()?;
         let accept_secret_file = table.remove(ACCEPT_SECRET_FILE).map(text_of).transpose()?;
-        let secret_operator = table.remove(SECRET_OPERATOR).map(ids_of).transpose()?;
+        let secret_operator = table.remove(SECRET_OPERATOR).map(list_of).transpose()?;
+        let advertise = table.remove(ADVERTISE).map(list_of).transpose()?;
         Ok(Self {
             tag,
             tag_items,
@@ -138,6 +152,7 @@ impl Added {
             remember_gone,
             accept_secret_file: accept_secret_file.map(PathBuf::from),
             secret_operator,
+            advertise: advertise.into_iter().collect(),
         })
     }
 }
@@ -160,11 +175,11 @@ fn tags_of(value: Spanned<DeValue<'_>>) -> Result<(Vec<String>, Vec<String>), to
     Ok((Vec::new(), items?))
 }
 
-/// Node ids, as text with commas or a list.
-fn ids_of(value: Spanned<DeValue<'_>>) -> Result<String, toml::de::Error> {
+/// Returns a string or an array of strings as comma-separated text.
+fn list_of(value: Spanned<DeValue<'_>>) -> Result<String, toml::de::Error> {
     match value.get_ref() {
         DeValue::Array(_) => {
-            Vec::<String>::deserialize(value.into_deserializer()).map(|ids| ids.join(","))
+            Vec::<String>::deserialize(value.into_deserializer()).map(|items| items.join(","))
         }
         _ => text_of(value),
     }

@@ -8,12 +8,13 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::{
     Args as _,
     builder::{OsStr, Resettable},
 };
-use id_proto::{Network, Tags, iroh_base::PublicKey};
+use id_discovery::daemon::MAX_ADVERTISED;
+use id_proto::{HostPort, Network, Tags, iroh_base::PublicKey};
 
 use super::{
     added::Added,
@@ -172,6 +173,17 @@ impl Layers {
         let tags = self.added.tags().context("--tag")?;
         tags::check_secrets(&tags, network)?;
         Ok(tags)
+    }
+
+    /// Returns the advertised addresses.
+    pub(super) fn advertise(&self) -> Result<Vec<HostPort>> {
+        let list = self.added.advertise().unwrap_or_default();
+        let hosts = HostPort::parse_list(&list).context("--advertise")?;
+        ensure!(
+            hosts.len() <= MAX_ADVERTISED,
+            "--advertise: expected at most {MAX_ADVERTISED} addresses"
+        );
+        Ok(hosts)
     }
 
     /// Where to serve the DHT to others; nowhere, unless that is asked for.

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
-use id_discovery::daemon::SecretSettings;
+use id_discovery::daemon::{HostConfig, SecretSettings};
 use id_proto::{DEFAULT_TOPIC, Network, PeerRef, Tags, limits::INTERVAL_SECS};
 
 use super::{
@@ -106,6 +106,7 @@ impl Settings {
     fn of(layers: Layers, network: Network) -> Result<Self> {
         let options = &layers.options;
         layers.tags(&network)?;
+        layers.advertise()?;
         let data_dir = data_dir(options)?;
         check_tickets(
             &parse_bootstrap(options.bootstrap.as_deref())?,
@@ -162,6 +163,12 @@ impl Settings {
     /// The tags that the node has.
     pub fn tags(&self) -> Tags {
         self.layers.tags(&self.network).expect("they were checked")
+    }
+
+    /// Returns the settings that contain host names.
+    #[doc(hidden)]
+    pub fn hosts(&self) -> HostConfig {
+        HostConfig { advertise: self.layers.advertise().expect("validated on construction") }
     }
 
     /// Where the value of an option comes from.

@@ -1,0 +1,48 @@
+//! Settings that contain host names, and address lookup for them.
+
+use std::{net::IpAddr, time::Duration};
+
+use id_proto::HostPort;
+use iroh::dns::{DnsError, DnsResolver};
+
+/// Timeout of one lookup. Origin: the default of resolv.conf.
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Settings that contain host names. They complement [`crate::NodeConfig`], which cannot gain fields.
+#[derive(Debug, Clone, Default)]
+pub struct HostConfig {
+    /// External addresses of this node.
+    pub advertise: Vec<HostPort>,
+}
+
+/// Returns the sorted addresses of `host`, from the hosts file or its A and AAAA records. Search domains apply.
+///
+/// A name that does not exist has no addresses. A failed query is an error only if no address was found.
+pub(crate) async fn lookup_ips(resolver: &DnsResolver, host: &str) -> Result<Vec<IpAddr>, String> {
+    if let Ok(ip) = host.parse() {
+        return Ok(vec![ip]);
+    }
+    let (v4, v6) =
+        tokio::join!(async { records(resolver.lookup_ipv4(host, LOOKUP_TIMEOUT).await) }, async {
+            records(resolver.lookup_ipv6(host, LOOKUP_TIMEOUT).await)
+        },);
+    let ips = v4.iter().chain(&v6).flatten().map(IpAddr::to_canonical);
+    let mut ips: Vec<_> = ips.filter(|ip| !ip.is_unspecified() && !ip.is_multicast()).collect();
+    ips.sort_unstable();
+    ips.dedup();
+    if ips.is_empty() {
+        v4.and(v6)?;
+    }
+    Ok(ips)
+}
+
+/// Collects the records of a response, treating NXDOMAIN as an empty one.
+pub(crate) fn records<T>(
+    response: Result<impl Iterator<Item = T>, DnsError>,
+) -> Result<Vec<T>, String> {
+    match response {
+        Ok(records) => Ok(records.collect()),
+        Err(DnsError::NxDomain { .. }) => Ok(Vec::new()),
+        Err(error) => Err(format!("lookup failed: {error:#}")),
+    }
+}
