@@ -107,6 +107,7 @@ pub enum DataDirError {
 const SETTINGS: &str = "settings.json";
 /// Longest file of settings that is read. Origin: ten times what flags may hold on Linux.
 const MAX_SETTINGS_LEN: u64 = 2 * 1024 * 1024;
+const RELAY_TOKEN: &str = "relay-token";
 const PEERS: &str = "peers";
 const KNOWN: &str = "known";
 const PORT: &str = "port";
@@ -169,6 +170,17 @@ impl DataDir {
     /// The directory.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Stores the relay access token for programs on this machine, with mode 0600. `None` removes it.
+    pub fn save_relay_token(&self, token: Option<&str>) -> Result<(), DataDirError> {
+        let path = self.path.join(RELAY_TOKEN);
+        let saved = match token {
+            Some(token) => files::write_atomic(&path, token.as_bytes()),
+            None if path.exists() => fs::remove_file(&path),
+            None => Ok(()),
+        };
+        saved.map_err(DataDirError::io(&path))
     }
 
     /// The node's key; made, and synced to disk, at the first start.

@@ -292,7 +292,18 @@ impl Discovery {
 
     /// What to hand to somebody who shall find this network: this node's id and addresses.
     pub fn ticket(&self) -> Ticket {
-        let own = AnnounceAddrs::All.select(&self.endpoint().addr(), self.network().is_private());
+        let mut addr = self.endpoint().addr();
+        // Until the endpoint has a home relay, name a configured one: callers then try all of theirs (`at_relays`).
+        if addr.relay_urls().next().is_none() {
+            addr = self
+                .relays
+                .borrow()
+                .first()
+                .cloned()
+                .into_iter()
+                .fold(addr, EndpointAddr::with_relay_url);
+        }
+        let own = AnnounceAddrs::All.select(&addr, self.network().is_private());
         let addrs = self.shared.networks.advertised().prepend_to(own);
         Ticket {
             network_tag: self.shared.network.tag(),
