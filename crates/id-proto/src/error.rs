@@ -86,7 +86,7 @@ pub enum NetworkError {
 #[non_exhaustive]
 pub enum ParsePeerError {
     /// Neither a node id, nor `id@ip:port`, nor a ticket.
-    #[error("`{0}` is no node id (64 hex digits), no `id@ip:port` and no ticket")]
+    #[error("`{0}` is no node id (64 hex digits), no `[id@]host:port` and no ticket")]
     NotAPeer(String),
     /// The part before `@` is no node id.
     #[error("`{0}` is no node id: 64 hex digits are expected")]

@@ -27,6 +27,7 @@ mod names;
 mod network;
 mod peer;
 mod query;
+mod seed;
 #[cfg(feature = "service")]
 mod service;
 mod signature;
@@ -65,6 +66,7 @@ pub use query::{
     About, ErrorCode, ErrorResponse, MetaResponse, PeerEntry, PeersPage, SealedEntry, Source,
     StatusReport, WhoamiResponse,
 };
+pub use seed::{BootstrapList, Seed};
 #[cfg(feature = "service")]
 pub use service::{
     DiscoverRequest, ExplainRequest, IntroducersRequest, ListPeersRequest, MetaMessage,
@@ -74,7 +76,8 @@ pub use signed::{Signed, Statement, Unverified};
 pub use state::PeerState;
 #[cfg(feature = "service")]
 pub use states::{
-    ChangeSecretsRequest, ForgetRequest, KeyringRequest, LaterRequest, StatedPeer, StatesRequest,
+    AuthenticateRequest, ChangeSecretsRequest, ForgetRequest, KeyringRequest, LaterRequest,
+    StatedPeer, StatesRequest,
 };
 pub use suspicion::{SignedSuspicion, Suspicion, UnverifiedSuspicion};
 pub use tags::{TagError, TagFilter, Tags};

@@ -84,7 +84,7 @@ impl FromStr for PeerRef {
 
 /// The text without quotes, brackets and a full stop around it, without blanks and line breaks, and in small letters. None of them
 /// is a part of any peer's name.
-fn pasted(text: &str) -> String {
+pub(crate) fn pasted(text: &str) -> String {
     const AROUND: &str = "\"'`<>(){}\u{201c}\u{201d}\u{201e}\u{2018}\u{2019}\u{ab}\u{bb},;.";
     let is_seen = |c: &char| !c.is_whitespace() && !INVISIBLE.contains(c);
     let seen: String = text.chars().filter(is_seen).collect();

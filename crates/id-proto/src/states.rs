@@ -31,6 +31,8 @@ pub enum LaterRequest {
     Keyring(KeyringRequest),
     /// Change the secrets of your network. Only for who may read the node's data directory. Answered as `Keyring`.
     ChangeSecrets(ChangeSecretsRequest),
+    /// Requests the server's proof of membership. The response is one page with the proof as its only item.
+    Authenticate(AuthenticateRequest),
 }
 
 /// The numbers of the variants.
@@ -38,6 +40,7 @@ const STATES: u32 = 13;
 const FORGET: u32 = 14;
 const KEYRING: u32 = 15;
 const CHANGE_SECRETS: u32 = 16;
+const AUTHENTICATE: u32 = 17;
 
 /// Asks for the peers that are suspected or gone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +90,13 @@ pub struct ChangeSecretsRequest {
     pub change: SecretChange,
 }
 
+/// A request for mutual authentication. The server's proof is [`Network::prove`](crate::Network::prove) with the roles swapped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthenticateRequest {
+    /// Proof of membership; needed on a private network.
+    pub proof: Option<MembershipProof>,
+}
+
 impl LaterRequest {
     /// The proof of membership that comes with it.
     pub fn proof(&self) -> Option<&MembershipProof> {
@@ -95,6 +105,7 @@ impl LaterRequest {
             Self::Forget(request) => request.proof.as_ref(),
             Self::Keyring(request) => request.proof.as_ref(),
             Self::ChangeSecrets(request) => request.proof.as_ref(),
+            Self::Authenticate(request) => request.proof.as_ref(),
         }
     }
 
@@ -105,6 +116,7 @@ impl LaterRequest {
             Self::Forget(request) => wire::encode(&(FORGET, request)),
             Self::Keyring(request) => wire::encode(&(KEYRING, request)),
             Self::ChangeSecrets(request) => wire::encode(&(CHANGE_SECRETS, request)),
+            Self::Authenticate(request) => wire::encode(&(AUTHENTICATE, request)),
         }
     }
 
@@ -121,6 +133,7 @@ impl LaterRequest {
             FORGET => whole(body).map(Self::Forget),
             KEYRING => whole(body).map(Self::Keyring),
             CHANGE_SECRETS => whole(body).map(Self::ChangeSecrets),
+            AUTHENTICATE => whole(body).map(Self::Authenticate),
             number => Err(DecodeError::UnknownVersion { number }),
         }
     }

@@ -22,11 +22,14 @@ pub enum ProtocolVersion {
     V5 = 5,
     /// 0.1.0: `Keyring`, `ChangeSecrets`.
     V6 = 6,
+    /// 0.1.0: `Authenticate`.
+    V7 = 7,
 }
 
 impl ProtocolVersion {
     /// Every version that this release speaks, oldest first.
-    pub const ALL: &[Self] = &[Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6];
+    pub const ALL: &[Self] =
+        &[Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6, Self::V7];
 
     /// The number in `Whoami`'s answer.
     pub const fn number(self) -> u16 {
@@ -70,6 +73,7 @@ pub const REGISTRY: &[WireEnum] = &[
             "Forget",
             "Keyring",
             "ChangeSecrets",
+            "Authenticate",
         ],
     },
     WireEnum {

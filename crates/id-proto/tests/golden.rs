@@ -8,16 +8,17 @@ mod vectors;
 use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{
-    About, AuthorBudget, BlobHash, BlobKey, BlobName, BlobsPage, ChangeSecretsRequest, CopyRequest,
-    DeleteRequest, Departed, DiscoverReport, DiscoverRequest, ErrorCode, Exclusion, ExplainRequest,
-    Explanation, FindRequest, ForgetRequest, GetRequest, GossipMessage, IfTaken, Introducer,
-    IntroducersReport, IntroducersRequest, Invitation, Keyring, KeyringRequest, KeyringSecret,
-    LastDial, LastRefusal, LaterRequest, Leave, ListPeersRequest, ListRequest, Lost, MetaRequest,
-    MetaResponse, NameChange, NamedBlob, Network, NextDial, PeerAnnouncement, PeerEntry, PeerState,
-    PeersPage, PutRequest, RenameRequest, SecretChange, SecretState, Signed, SignedAnnouncement,
-    SignedKeyring, SignedLeave, SignedSuspicion, Source, StatedPeer, StatesRequest, StatusReport,
-    StatusRequest, Suspicion, Tags, Ticket, UnverifiedAnnouncement, UnverifiedLeave,
-    UnverifiedSuspicion, WhoamiRequest, WhoamiResponse, Word,
+    About, AuthenticateRequest, AuthorBudget, BlobHash, BlobKey, BlobName, BlobsPage,
+    ChangeSecretsRequest, CopyRequest, DeleteRequest, Departed, DiscoverReport, DiscoverRequest,
+    ErrorCode, Exclusion, ExplainRequest, Explanation, FindRequest, ForgetRequest, GetRequest,
+    GossipMessage, IfTaken, Introducer, IntroducersReport, IntroducersRequest, Invitation, Keyring,
+    KeyringRequest, KeyringSecret, LastDial, LastRefusal, LaterRequest, Leave, ListPeersRequest,
+    ListRequest, Lost, MetaRequest, MetaResponse, NameChange, NamedBlob, Network, NextDial,
+    PeerAnnouncement, PeerEntry, PeerState, PeersPage, PutRequest, RenameRequest, SecretChange,
+    SecretState, Signed, SignedAnnouncement, SignedKeyring, SignedLeave, SignedSuspicion, Source,
+    StatedPeer, StatesRequest, StatusReport, StatusRequest, Suspicion, Tags, Ticket,
+    UnverifiedAnnouncement, UnverifiedLeave, UnverifiedSuspicion, WhoamiRequest, WhoamiResponse,
+    Word,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
     version::{META_ALPN, REGISTRY},
 };
@@ -305,6 +306,16 @@ const CASES: &[Case] = &[
             let items = page.items().collect::<Result<Vec<_>, _>>().unwrap();
             assert_eq!(items, [key(1).as_bytes(), signed_keyring().bytes()]);
         },
+    },
+    Case {
+        vector: &vectors::REQUEST_AUTHENTICATE,
+        write: || request_authenticate().encode(),
+        check_read: |bytes| assert_eq!(LaterRequest::decode(bytes), Ok(request_authenticate())),
+    },
+    Case {
+        vector: &vectors::RESPONSE_AUTHENTICATE,
+        write: || response_authenticate().encode(),
+        check_read: |bytes| assert_eq!(MetaResponse::decode(bytes), Ok(response_authenticate())),
     },
     Case {
         vector: &vectors::RESPONSE_ERROR,
@@ -727,6 +738,16 @@ fn request_forget() -> LaterRequest {
         unreachable!()
     };
     LaterRequest::Forget(ForgetRequest::new(proof, &key(3)))
+}
+
+fn request_authenticate() -> LaterRequest {
+    LaterRequest::Authenticate(AuthenticateRequest { proof: Some(proof()) })
+}
+
+fn response_authenticate() -> MetaResponse {
+    let mut page = PeersPage::default();
+    assert!(page.push(&proof()));
+    MetaResponse::Peers(page)
 }
 
 fn request_keyring() -> LaterRequest {

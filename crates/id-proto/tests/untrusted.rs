@@ -106,6 +106,7 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_SECRETS_USE,
             &vectors::REQUEST_SECRETS_REMOVE,
             &vectors::REQUEST_SECRETS_EXCLUDE,
+            &vectors::REQUEST_AUTHENTICATE,
         ],
     },
     Decoder {

@@ -111,6 +111,7 @@ fn questions() -> Vec<Seed> {
         &vectors::REQUEST_SECRETS_USE,
         &vectors::REQUEST_SECRETS_REMOVE,
         &vectors::REQUEST_SECRETS_EXCLUDE,
+        &vectors::REQUEST_AUTHENTICATE,
     ];
     let mut seeds = [of(REQUEST, &requests), of(RESPONSE, &responses)].concat();
     let answers = responses.map(|response| framed(&response.bytes()));

@@ -7,7 +7,7 @@ use id_node::{
     data_dir::RuntimeFile,
     untrusted,
 };
-use id_proto::{Network, PeerRef, UnverifiedAnnouncement};
+use id_proto::{BootstrapList, Network, UnverifiedAnnouncement};
 
 use crate::{
     Outcome::{self, Refused, Understood},
@@ -157,7 +157,7 @@ fn n_set(config: &ConfigFile) -> usize {
 /// What the binary does with the values: each is accepted or refused, and none is a panic.
 fn check_values(config: &ConfigFile) {
     let _ = config.name.as_deref().map(check_name);
-    let _ = config.bootstrap.as_deref().map(PeerRef::parse_list);
+    let _ = config.bootstrap.as_deref().map(str::parse::<BootstrapList>);
     let _ = config.deny.as_deref().map(parse_ids);
     let _ = config.allow.as_deref().map(parse_ids);
     let _ = config.operator.as_deref().map(parse_ids);

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use data_encoding::BASE32_NOPAD;
 use id_node::untrusted;
 use id_proto::{
-    Network, PeerAnnouncement, PeerRef, Ticket,
+    BootstrapList, Network, PeerAnnouncement, PeerRef, Seed, Ticket,
     iroh_base::{EndpointAddr, TransportAddr},
     limits::{MAX_ADDRS, MAX_TICKET_LEN, MAX_TICKET_PEERS},
 };
@@ -60,6 +60,7 @@ pub(crate) fn peer_argument(bytes: &[u8]) -> Outcome {
     };
     let one = text.parse::<PeerRef>();
     let list = PeerRef::parse_list(text);
+    check_bootstrap_list(text, list.as_deref().ok());
     if let Ok(one) = &one {
         assert!(!one.addrs().is_empty() || matches!(one, PeerRef::Ticket(_)));
         check_named(one);
@@ -72,6 +73,17 @@ pub(crate) fn peer_argument(bytes: &[u8]) -> Outcome {
         Err(error) => assert!(!error.to_string().is_empty()),
     }
     Outcome::understood_if(list.is_ok_and(|peers| !peers.is_empty()))
+}
+
+/// Checks that a list of `peers` keeps its meaning as a bootstrap list, and that seeds round-trip.
+fn check_bootstrap_list(text: &str, peers: Option<&[PeerRef]>) {
+    let list = text.parse::<BootstrapList>();
+    if let Some(peers) = peers {
+        assert_eq!(list.as_ref().map(|it| (&it.peers[..], it.seeds.len())), Ok((peers, 0)));
+    }
+    for seed in list.into_iter().flat_map(|list| list.seeds).chain(text.parse::<Seed>()) {
+        assert_eq!(seed.to_string().parse(), Ok(seed));
+    }
 }
 
 fn check_named(peer: &PeerRef) {

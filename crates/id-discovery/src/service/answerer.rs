@@ -121,7 +121,8 @@ impl Answerer {
             Question::Later(request) => {
                 let _ = recv.stop(0_u32.into());
                 let _slot = slots.acquire().await;
-                let changes_nothing = matches!(request, LaterRequest::States(_));
+                let changes_nothing =
+                    matches!(request, LaterRequest::States(_) | LaterRequest::Authenticate(_));
                 if !changes_nothing && !is_new.await {
                     return Ok(());
                 }
@@ -189,6 +190,21 @@ impl Answerer {
         });
         let versions = ProtocolVersion::ALL.iter().map(|version| version.number());
         MetaResponse::Whoami(WhoamiResponse { protocol_versions: versions.collect(), about })
+    }
+
+    /// Returns this node's proof of membership if the caller's is valid.
+    pub(super) fn authenticate(
+        &self,
+        caller: PublicKey,
+        proof: Option<MembershipProof>,
+    ) -> MetaResponse {
+        if !self.admits(caller, proof) {
+            return not_a_member();
+        }
+        let mut page = PeersPage::default();
+        let fits = page.push(&self.network.prove(&self.me, &caller));
+        debug_assert!(fits, "an empty page has room for a proof");
+        MetaResponse::Peers(page)
     }
 
     fn status(&self, caller: PublicKey, proof: Option<MembershipProof>) -> MetaResponse {

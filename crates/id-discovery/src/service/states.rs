@@ -24,6 +24,9 @@ impl Answerer {
         let peers = match request {
             LaterRequest::States(request) => self.states(caller, callers, &request),
             LaterRequest::Forget(request) => self.forget(caller, &request).await,
+            LaterRequest::Authenticate(request) => {
+                return pages.send(self.authenticate(caller, request.proof)).await;
+            }
             _ => Err(MetaResponse::error(ErrorCode::Unsupported, "not known here")),
         };
         let peers = match peers {

@@ -106,6 +106,8 @@ pub(crate) static ALL: &[&Vector] = &[
     &STATED_PEER,
     &KEYRING,
     &RESPONSE_KEYRING,
+    &REQUEST_AUTHENTICATE,
+    &RESPONSE_AUTHENTICATE,
     &RESPONSE_ERROR,
     &RESPONSE_WHOAMI,
     &RESPONSE_WHOAMI_STRANGER,
@@ -435,6 +437,34 @@ pub(crate) static REQUEST_FORGET: Vector = Vector {
             "ed4928c628d1c2c6eae90338905995612959273a5c63f93636c14614ac8737d1",
             "node_id: public key 3",
         ),
+    ],
+};
+
+pub(crate) static REQUEST_AUTHENTICATE: Vector = Vector {
+    name: "request-authenticate",
+    title: "`Authenticate`, with a proof",
+    parts: &[
+        Variant("11", "MetaRequest", "Authenticate"),
+        Field("01", "proof: some"),
+        Field(
+            "5503a7677e88e364dd1ca6857c05300316117802bf9984f22027a8236caefa33",
+            "proof: by key 1 for key 2 in the private network",
+        ),
+    ],
+};
+
+pub(crate) static RESPONSE_AUTHENTICATE: Vector = Vector {
+    name: "response-authenticate",
+    title: "The response to `Authenticate`, by key 1 as server to key 2 as client",
+    parts: &[
+        Variant("02", "MetaResponse", "Peers"),
+        Field("21", "items: 33 bytes follow"),
+        Field("20", "items[0]: 32 bytes follow"),
+        Field(
+            "5503a7677e88e364dd1ca6857c05300316117802bf9984f22027a8236caefa33",
+            "proof: by key 1 for key 2 in the private network",
+        ),
+        Field("00", "more: false"),
     ],
 };
 
