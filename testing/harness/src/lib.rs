@@ -6,6 +6,7 @@ mod node_file;
 mod process;
 mod program;
 mod settings;
+pub mod topology;
 
 pub use nix::sys::signal::Signal;
 
