@@ -8,11 +8,13 @@ mod dead_writer;
 mod dht;
 mod dns;
 mod echo;
+mod events;
 mod farm;
 mod get;
 mod hostile;
 mod member;
 mod newer_peer;
+mod proxy;
 mod relay;
 mod stock_mdns;
 mod stock_peer;
@@ -22,7 +24,7 @@ mod wire;
 
 use clap::Parser;
 
-/// What surrounds nodes in the lab. Runs until it is killed, except for `get`, `echo-ask` and `stock-receive`.
+/// What surrounds nodes in the lab. Runs until it is killed, except for `get`, `events`, `echo-ask` and `stock-receive`.
 #[derive(Debug, Parser)]
 enum Command {
     /// Runs mainline DHT servers that know each other
@@ -53,6 +55,10 @@ enum Command {
     Farm(farm::Farm),
     /// Prints a page that a node on this host serves
     Get(get::Get),
+    /// Prints the past events of a node on this host
+    Events(events::Events),
+    /// Runs an HTTP proxy
+    Proxy(proxy::Proxy),
     /// Sends back what it is sent by UDP
     Echo(echo::Echo),
     /// Measures round trips to an echo, says what it found, and ends
@@ -77,6 +83,8 @@ async fn main() -> anyhow::Result<()> {
         Command::Wire(wires) => wires.run(),
         Command::Farm(farm) => farm.run().await,
         Command::Get(get) => get.run(),
+        Command::Events(events) => events.run(),
+        Command::Proxy(proxy) => proxy.run().await,
         Command::Echo(echo) => echo.run().await,
         Command::EchoAsk(ask) => ask.run().await,
     }

@@ -4,10 +4,10 @@
 //! host the internet is a default route on which packets vanish.
 
 mod clock;
-mod homes;
 mod interfaces;
 mod numbers;
 mod quality;
+mod sites;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,8 +22,8 @@ use std::{
 use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::clock::{NO_FAKETIME, library as faketime};
-pub(crate) use self::homes::Nat;
 pub(crate) use self::quality::{Impairment, Means, no_tap};
+pub(crate) use self::sites::{DOCKER_SUBNET, NODE_PORT, Nat, Router, Site};
 use crate::project::{capture, line, pass};
 
 /// Names to which a mainline node asks its way if it is told nothing else, with their ports.
@@ -76,8 +76,10 @@ pub(crate) enum Dns {
 pub(crate) struct Network {
     dir: PathBuf,
     n_hosts: usize,
-    /// Hosts that are behind a router of their own.
-    homes: BTreeSet<usize>,
+    /// LANs behind routers.
+    sites: Vec<Site>,
+    /// Whether the hosts' interfaces are TAP devices of `id-lab wire`.
+    has_taps: bool,
     /// Hosts whose clock is another one, and by how much, as libfaketime reads it.
     clocks: BTreeMap<usize, String>,
     /// How far all other clocks are ahead of the real time, if they are controlled.
@@ -86,8 +88,8 @@ pub(crate) struct Network {
     renumbered: bool,
     /// Hosts that are in the second local network only.
     annexed: BTreeSet<usize>,
-    /// Whose certificates programs trust, besides everybody's.
-    trusted: Option<PathBuf>,
+    /// Environment variables of programs on all hosts.
+    variables: BTreeMap<&'static str, String>,
 }
 
 impl Network {
@@ -106,12 +108,13 @@ impl Network {
         Self {
             dir: dir.to_owned(),
             n_hosts,
-            homes: BTreeSet::new(),
+            sites: Vec::new(),
+            has_taps: false,
             clocks: BTreeMap::new(),
             clocks_ahead: None,
             renumbered: false,
             annexed: BTreeSet::new(),
-            trusted: None,
+            variables: BTreeMap::new(),
         }
     }
 
@@ -168,15 +171,27 @@ exec env "$@"
         let mut command = self.in_namespace(host, "unshare");
         command.args(["--mount", "sh", "-c", ENTER, "enter"]);
         command.arg(self.host_dir(host)).args(self.clock_variables(host));
-        let trusted = self.trusted.iter().map(|file| format!("SSL_CERT_FILE={}", file.display()));
-        command.args(trusted).arg(program);
+        command.envs(&self.variables).arg(program);
         command
     }
 
-    /// Has programs that start from now on trust the certificate authority in this file, as if it were in the store of
-    /// their machine.
-    pub(crate) fn trust(&mut self, authority: &Path) {
-        self.trusted = Some(authority.to_owned());
+    /// Sets an environment variable of the programs that start from now on.
+    pub(crate) fn set_variable(&mut self, name: &'static str, value: &str) {
+        self.variables.insert(name, value.to_owned());
+    }
+
+    /// Returns the bytes that a host has sent and received, including Ethernet headers.
+    pub(crate) fn bytes_carried(&self, host: usize) -> Result<u64> {
+        let link = capture(Command::new("ip").args(["-s", "-j", "link", "show", &port(host)]))?;
+        let link: serde_json::Value = serde_json::from_str(&link)?;
+        let bytes =
+            |direction| link[0]["stats64"][direction]["bytes"].as_u64().context("no counter");
+        Ok(bytes("rx")? + bytes("tx")?)
+    }
+
+    /// Makes the programs of `host` run in the network namespace of `other`.
+    pub(crate) fn colocate(&self, host: usize, other: usize) -> Result<()> {
+        pass(Command::new("mount").arg("--bind").args([other, host].map(|it| self.namespace(it))))
     }
 
     /// Moves hosts to a side of the cut. No frame crosses it.
@@ -193,7 +208,12 @@ exec env "$@"
     /// Pulls the cable out of a host, or puts it in again: its interface has a carrier or none.
     pub(crate) fn set_cable(&self, host: usize, is_in: bool) -> Result<()> {
         let state = if is_in { "up" } else { "down" };
-        batch(Command::new("ip"), &format!("link set {} {state}", port(host)))
+        batch(Command::new("ip"), &format!("link set {} {state}", port(host)))?;
+        if self.has_taps {
+            let carrier = if is_in { "on" } else { "off" };
+            self.configure(host, &format!("link set eth0 carrier {carrier}"))?;
+        }
+        Ok(())
     }
 
     fn add(&self, host: usize) -> Result<()> {
@@ -202,24 +222,13 @@ exec env "$@"
         self.set_dns(host, Dns::Refused)?;
         make_namespace(&self.namespace(host))?;
         add_wire(&port(host), &self.namespace(host), "eth0")?;
-        self.configure(host, &host_script(host))?;
+        self.configure(host, &(host_script(host) + &interfaces::bridge_script(1)))?;
         plug_in(host)
     }
 
     /// Runs a script of `ip` on `host`.
     fn configure(&self, host: usize, script: &str) -> Result<()> {
-        // Without waiting a second for somebody else to claim an address that only we hand out.
-        const CONFIGURE: &str = r"
-for which in all default; do
-    conf=/proc/sys/net/ipv6/conf/$which
-    [ ! -e $conf/accept_dad ] || echo 0 >$conf/accept_dad
-    [ ! -e $conf/accept_ra ] || echo 0 >$conf/accept_ra
-done
-exec ip -batch -
-";
-        let mut command = self.in_namespace(host, "sh");
-        command.args(["-c", CONFIGURE]);
-        batch(command, script)
+        configure(&self.namespace(host), script)
     }
 
     fn in_namespace(&self, host: usize, program: &str) -> Command {
@@ -233,6 +242,26 @@ exec ip -batch -
     fn host_dir(&self, host: usize) -> PathBuf {
         self.dir.join(format!("host{host}"))
     }
+}
+
+/// Runs a script of `ip` in a namespace.
+fn configure(namespace: &Path, script: &str) -> Result<()> {
+    // Without waiting a second for somebody else to claim an address that only we hand out.
+    const CONFIGURE: &str = r"
+for which in all default; do
+    conf=/proc/sys/net/ipv6/conf/$which
+    [ ! -e $conf/accept_dad ] || echo 0 >$conf/accept_dad
+    [ ! -e $conf/accept_ra ] || echo 0 >$conf/accept_ra
+done
+exec ip -batch -
+";
+    let mut command = in_namespace(namespace, "sh");
+    command.args(["-c", CONFIGURE]);
+    batch(command, script)
+}
+
+fn has_ipv6() -> bool {
+    Path::new("/proc/sys/net/ipv6").exists()
 }
 
 fn make_namespace(path: &Path) -> Result<()> {
@@ -302,7 +331,7 @@ fn host_script(host: usize) -> String {
          neigh add {BLACK_HOLE} lladdr 02:77:00:00:00:fd dev eth0 nud permanent\n",
         addr(host)
     );
-    if Path::new("/proc/sys/net/ipv6").exists() {
+    if has_ipv6() {
         let _ = writeln!(script, "addr add {}/64 dev eth0 nodad", addr6(host));
     }
     if host == DHT_HOST {

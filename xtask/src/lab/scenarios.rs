@@ -15,11 +15,14 @@ mod names;
 mod partition;
 mod presence;
 mod private;
+mod relay_access;
 mod relays;
 mod restart;
 mod secrets;
+mod setups;
 mod squatter;
 mod told;
+mod topologies;
 mod wires;
 
 use std::{
@@ -31,6 +34,7 @@ use anyhow::{Result, bail};
 
 use super::{
     report::{Bound, Finding},
+    strangers,
     world::World,
 };
 use crate::test::When::{self, All, ByHand, Everyday};
@@ -54,11 +58,18 @@ pub(crate) struct Scenario {
 type Play = &'static (dyn Fn(&mut World) -> Result<Finding> + Sync);
 
 /// All scenarios, in the order of `all`.
-pub(crate) static ALL: LazyLock<Vec<Scenario>> =
-    LazyLock::new(|| SINGLE.iter().copied().chain(heal::scenarios()).collect());
+pub(crate) static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
+    let filtered = FILTERED.iter().map(|it| Scenario { run: with_nft(it.run), ..*it });
+    let families = heal::scenarios().chain(topologies::scenarios()).chain(setups::scenarios());
+    SINGLE.iter().copied().chain(filtered).chain(families).collect()
+});
+
+/// The flags of a private network.
+const PRIVATE: [&str; 4] = ["--topic", "office", "--topic-secret", "correct-horse-battery-staple"];
 
 const NONE: Bound = Bound::None;
 const OPEN: Bound = Bound::Open;
+const HALF_SECOND: Bound = Bound::Within(Duration::from_millis(500));
 
 /// Those that aren't made of pairs.
 ///
@@ -100,6 +111,7 @@ const SINGLE: &[Scenario] = &[
     s(All,      "own-dht",                      3,  within(10),    &private::own_dht,                  "2 of 3 nodes serve the DHT (--dht-server), and there is no other: all agree"),
     s(All,      "own-dht-moved",                3,  within(60),    &private::moved_dht,                "the only server of a DHT gets another address: a newcomer and those before agree"),
     s(All,      "own-dht-early",                4,  within(60),    &private::early_dht_servers,        "2 DHT servers start before a name leads to the other, each has a node: all agree"),
+    s(All,      "mdns-simultaneous",            5,  within(1),     &join::simultaneous,                "2 nodes start together on one host, beside a running network of 3: all agree"),
     s(All,      "mdns",                         3,  within(7),     &join::mdns,                        "3 nodes start together, only the local network: all agree"),
     s(Everyday, "dns-txt",                      2,  within(5),     &join::dns_txt,                     "a node joins by a TXT record that holds an id and an address"),
     s(ByHand,   "dns-txt-ticket",               2,  within(5),     &join::dns_txt_ticket,              "the same, but the record holds a ticket"),
@@ -161,6 +173,25 @@ const SINGLE: &[Scenario] = &[
     s(All,      "doctor-full-disk",             2,  doctor::BOUND, &doctor::full_disk,                 "there is no room in the data directory: doctor names it"),
 ];
 
+/// Single scenarios that need packet filters.
+#[rustfmt::skip]
+const FILTERED: &[Scenario] = &[
+    s(All, "peers-firewalled",     3, HALF_SECOND,   &setups::table_beside_firewall, "the table of `id-cli peers` with a peer that can't be dialled"),
+    s(All, "doctor-unadvertised",  2, NONE,          &setups::unadvertised,          "a container publishes another port than it binds: errors of doctor and its advice"),
+    s(All, "doctor-relay-token",   1, doctor::BOUND, &relay_access::wrong_token,     "the relay refuses the token: doctor names it"),
+    s(All, "relay-proxy",          2, NONE,          &relay_access::proxy,           "nodes and id-cli reach the relay through HTTPS_PROXY: credentials in logs"),
+    s(All, "relay-unneeded-proxy", 3, within(30),    &relay_access::unneeded_proxy,  "HTTPS_PROXY doesn't lead to the relay, which starts late: 2 nodes agree"),
+    s(All, "relay-rate-limit",     2, within(30),    &relay_access::rate_limit,      "the relay throttles: a node logs it"),
+];
+
+/// Wraps a scenario so that it is skipped without `nft`.
+fn with_nft(run: impl Fn(&mut World) -> Result<Finding> + Sync + 'static) -> Play {
+    Box::leak(Box::new(move |world: &mut World| match strangers::has_nft() {
+        true => run(world),
+        false => Ok(Finding::skipped(strangers::NO_NFT)),
+    }))
+}
+
 const fn s(
     when: When,
     name: &'static str,
@@ -209,9 +240,14 @@ fn start_through_first(world: &mut World, flags: &[&str]) -> Result<Vec<usize>> 
     let peer = world.reference(1)?;
     let others: Vec<usize> = (2..=world.n_hosts()).collect();
     world.start_together(&others, &[flags, &["--bootstrap", &peer]].concat())?;
-    let hosts: Vec<usize> = (1..=world.n_hosts()).collect();
-    match world.await_agreement(&hosts, PATIENCE)? {
-        Ok(_) => Ok(hosts),
+    converge(world)?;
+    Ok(world.running())
+}
+
+/// Waits until the tables of all running nodes are complete.
+fn converge(world: &mut World) -> Result<()> {
+    match world.await_agreement(&world.running(), PATIENCE)? {
+        Ok(_) => Ok(()),
         Err(gaps) => bail!("they never agreed: {gaps}"),
     }
 }

@@ -4,6 +4,7 @@ mod changes;
 mod dht;
 mod patient;
 mod relays;
+mod stability;
 mod surroundings;
 mod watching;
 
@@ -21,10 +22,11 @@ use id_harness::{Program, Watchdog, forget_settings, node_addrs, poll, terminate
 pub(crate) use self::{
     dht::{DhtServers, Hostility, NO_LIBTORRENT, has_libtorrent},
     patient::Report,
+    relays::CREDENTIALS,
     surroundings::Told,
     watching::has_prometheus,
 };
-use super::network::{Network, Side};
+use super::network::{NODE_PORT, Network, Side};
 use crate::{
     logs::{self, Log},
     project::{Binaries, capture},
@@ -114,7 +116,10 @@ impl World {
         let watchdog = Watchdog::start(&files)?;
         let (nodes, helpers) = (BTreeMap::new(), BTreeMap::new());
         let (n_started, clocks_ahead) = (0, Duration::ZERO);
-        Ok(Self { nodes, helpers, watchdog, network, tools, files, n_started, clocks_ahead })
+        let mut world =
+            Self { nodes, helpers, watchdog, network, tools, files, n_started, clocks_ahead };
+        world.add_latency()?;
+        Ok(world)
     }
 
     /// How many hosts there are besides the DHT's.
@@ -202,6 +207,17 @@ impl World {
     pub(crate) fn reference(&self, host: usize) -> Result<String> {
         let node = self.node(host)?;
         Ok(format!("{}@{}", node.id, node.addrs))
+    }
+
+    /// Returns `id@ip:port` for callers in other sites. The node must listen on [`NODE_PORT`].
+    pub(crate) fn outer_reference(&self, host: usize) -> Result<String> {
+        Ok(format!("{}@{}", self.id(host)?, self.network.outer_addr(host)))
+    }
+
+    /// Makes the next node on `host` listen on [`NODE_PORT`] with both IP versions, as after a restart.
+    pub(crate) fn fix_port(&self, host: usize) -> Result<()> {
+        fs::create_dir_all(self.data_dir(host))?;
+        Ok(fs::write(self.data_dir(host).join("port"), format!("{NODE_PORT}\n"))?)
     }
 
     /// The id of a node.

@@ -14,9 +14,9 @@ const N_BRIDGES: usize = 9;
 pub(super) const LINK_LOCAL: &str = "fe80::53";
 
 impl Network {
-    /// Gives a host the bridges of nine networks of containers, with a container each, as docker makes them.
+    /// Adds eight container networks to the `docker0` that every host has.
     pub(crate) fn add_container_bridges(&self, host: usize) -> Result<()> {
-        let script: String = (1..=N_BRIDGES).map(bridge_script).collect();
+        let script: String = (2..=N_BRIDGES).map(bridge_script).collect();
         self.configure(host, &script)
     }
 
@@ -88,7 +88,12 @@ impl Network {
 
     /// Takes IPv4 from all hosts but the DHT's.
     pub(crate) fn drop_v4(&self) -> Result<()> {
-        let drop = |host| self.configure(host, &format!("addr del {}/16 dev eth0\n", addr(host)));
+        let drop = |host| {
+            self.configure(
+                host,
+                &format!("addr del {}/16 dev eth0\nlink del docker0\n", addr(host)),
+            )
+        };
         (1..=self.n_hosts).try_for_each(drop)
     }
 }
@@ -98,12 +103,14 @@ pub(super) fn in_annex(host: usize) -> (String, String) {
     (format!("10.78.0.{host}"), format!("fd78::{host}"))
 }
 
-fn bridge_script(n: usize) -> String {
+/// Returns the script for the `n`th bridge of Docker, with one container.
+pub(super) fn bridge_script(n: usize) -> String {
+    let name = if n == 1 { "docker0".to_owned() } else { format!("br-{n:012x}") };
     format!(
-        "link add br-{n:012x} type bridge\nlink set br-{n:012x} up\n\
-         addr add 172.{}.0.1/16 brd + dev br-{n:012x}\n\
+        "link add {name} type bridge\nlink set {name} up\n\
+         addr add 172.{}.0.1/16 brd + dev {name}\n\
          link add veth{n} type veth peer name inner{n}\n\
-         link set veth{n} up\nlink set inner{n} up\nlink set veth{n} master br-{n:012x}\n",
+         link set veth{n} up\nlink set inner{n} up\nlink set veth{n} master {name}\n",
         16 + n
     )
 }

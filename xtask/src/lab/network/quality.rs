@@ -41,7 +41,7 @@ impl Network {
     pub(crate) fn impair_by_netem(&self, impairment: Impairment) -> bool {
         let netem = |host: usize| {
             let mut tc = self.in_namespace(host, "tc");
-            tc.args(["qdisc", "add", "dev", "eth0", "root", "netem"]);
+            tc.args(["qdisc", "replace", "dev", "eth0", "root", "netem"]);
             tc.args(["loss", &format!("{}%", impairment.loss_percent)]);
             tc.args(["delay", &format!("{}ms", impairment.delay.as_millis())]);
             tc
@@ -67,7 +67,8 @@ impl Network {
     }
 
     /// Puts wires in whose ends are there.
-    pub(crate) fn plug_in_all(&self) -> Result<()> {
+    pub(crate) fn plug_in_all(&mut self) -> Result<()> {
+        self.has_taps = true;
         for host in 1..=self.n_hosts {
             let mut link = Command::new("ip");
             link.args(["link", "set", &far_end(host), "netns"]).arg(self.namespace(host));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{Bound, PATIENCE};
+use super::Bound;
 use crate::lab::{
     network::{DHT_HOST, Dns, NO_FAKETIME, Network, addr, faketime},
     report::Finding,
@@ -61,7 +61,7 @@ pub(super) fn no_udp(world: &mut World) -> Result<Finding> {
     }
     let relay = prepare(world)?;
     world.start(WELL, &["--relay", &relay])?;
-    let ticket = world.await_relayed_ticket(WELL, PATIENCE)?;
+    let ticket = world.ticket(WELL)?;
     world.block_udp(SICK)?;
     let flags = ["--relay", &relay, "--bootstrap", &ticket];
     world.start(SICK, &flags)?;

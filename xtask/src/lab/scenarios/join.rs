@@ -1,8 +1,10 @@
 //! One way at a time to find somebody whom one was told of, or who is near.
 
+use std::time::Duration;
+
 use anyhow::Result;
 
-use super::agreed_since;
+use super::{PATIENCE, PRIVATE, agreed_since, converge};
 use crate::lab::{network::Dns, report::Finding, world::World};
 
 pub(super) fn bootstrap(world: &mut World) -> Result<Finding> {
@@ -55,4 +57,14 @@ pub(super) fn black_hole_dns(world: &mut World) -> Result<Finding> {
 pub(super) fn mdns(world: &mut World) -> Result<Finding> {
     let started_at = world.start_together(&[1, 2, 3], &["--no-dht"])?;
     agreed_since(world, &[1, 2, 3], started_at)
+}
+
+/// Two workers of one server find each other sooner than the network that is already running.
+pub(super) fn simultaneous(world: &mut World) -> Result<Finding> {
+    world.network().colocate(5, 4)?;
+    world.start_together(&[1, 2, 3], &PRIVATE)?;
+    converge(world)?;
+    world.await_stable(Duration::from_secs(10), PATIENCE)?;
+    let started_at = world.start_together(&[4, 5], &PRIVATE)?;
+    agreed_since(world, &world.running(), started_at)
 }

@@ -37,7 +37,7 @@ fn gone(world: &mut World, end: End) -> Result<Finding> {
     let flags = ["--no-dht", "--relay", &relays];
     world.start_relay_on(RELAYS[0])?;
     world.start(1, &flags)?;
-    let peer = world.await_relayed_ticket(1, PATIENCE)?;
+    let peer = world.ticket(1)?;
     world.start(2, &[&flags[..], &["--bootstrap", &peer]].concat())?;
     if let Err(gaps) = world.await_agreement(&[1, 2], PATIENCE)? {
         bail!("they don't meet at the first relay: {gaps}");
@@ -88,7 +88,7 @@ fn join_by_own_relay(world: &mut World, nat: Nat) -> Result<Result<(String, Stri
     let relay = world.start_own_relay()?;
     let flags = ["--no-dht", "--relay", relay.as_str()];
     world.start(1, &flags)?;
-    let peer = world.await_relayed_ticket(1, PATIENCE)?;
+    let peer = world.ticket(1)?;
     world.start(2, &[&flags[..], &["--bootstrap", &peer]].concat())?;
     Ok(Ok((relay, peer)))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{PATIENCE, agreed_since};
+use super::agreed_since;
 use crate::lab::{network::Nat, report::Finding, strangers, world::World};
 
 pub(super) fn loss(world: &mut World) -> Result<Finding> {
@@ -30,7 +30,7 @@ pub(super) fn double_nat(world: &mut World) -> Result<Finding> {
     let relay = world.start_relay()?;
     let by_relay = ["--relay", relay.as_str()];
     world.start(1, &by_relay)?;
-    let peer = world.await_relayed_ticket(1, PATIENCE)?;
+    let peer = world.ticket(1)?;
     world.start(2, &[&by_relay[..], &["--bootstrap", &peer]].concat())?;
     let started_at = world.started_at(2)?;
     let agreed = agreed_since(world, &[1, 2], started_at)?;

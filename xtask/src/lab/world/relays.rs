@@ -19,7 +19,29 @@ use crate::{
 /// What makes certificates, as an operator is told to run it.
 const CERTIFY: &str = include_str!("../../../../packaging/relay/certify");
 
+const RELAY_TOKEN: &str = "token-of-the-relay";
+const PROXY_PORT: u16 = 3128;
+const PROXY_PASSWORD: &str = "open%40sesame";
+/// `lab:open@sesame` in Base64.
+const PROXY_BASIC: &str = "bGFiOm9wZW5Ac2VzYW1l";
+/// Text that must appear in no log.
+pub(crate) const CREDENTIALS: [&str; 3] = [RELAY_TOKEN, "sesame", PROXY_BASIC];
+
 impl World {
+    /// Starts a proxy that leads to the relay of [`World::start_own_relay`], and returns its URL with credentials.
+    pub(crate) fn start_proxy(&mut self) -> Result<String> {
+        let (bind, target) =
+            (format!("{}:{PROXY_PORT}", addr(DHT_HOST)), format!("{RELAY_NAME}:443"));
+        let args = ["proxy", "--bind", &bind, "--target", &target, "--basic", PROXY_BASIC];
+        self.help(DHT_HOST, "proxy", &args)?;
+        Ok(format!("http://lab:{PROXY_PASSWORD}@{bind}"))
+    }
+
+    /// Drops all TCP and UDP that hosts send, except to the proxy.
+    pub(crate) fn allow_only_proxy(&self) -> Result<()> {
+        self.network.filter(&format!("meta l4proto udp drop\ntcp dport != {PROXY_PORT} drop"))
+    }
+
     /// The URL of a relay that [`World::start_relay_on`] starts on `host`.
     pub(crate) fn relay_on(&self, host: usize) -> String {
         format!("http://{}:3340", addr(host))
@@ -32,7 +54,7 @@ impl World {
     }
 
     /// Starts a relay with address discovery, whose certificate an authority of the operator's own has signed. Programs
-    /// that start from now on trust that. Returns its URL.
+    /// that start from now on trust that, and have its token. Returns its URL.
     pub(crate) fn start_own_relay(&mut self) -> Result<String> {
         let dir = self.files.join("certificates");
         std::fs::create_dir_all(&dir)?;
@@ -41,9 +63,11 @@ impl World {
         let output = certify.output().context("can't run sh")?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "no certificate: {said}");
-        self.network.trust(&dir.join("ca.crt"));
+        self.set_variable("SSL_CERT_FILE", &dir.join("ca.crt").to_string_lossy());
+        self.set_variable("ID_RELAY_TOKEN", RELAY_TOKEN);
         let (bind, dir) = (format!("{}:443", addr(DHT_HOST)), dir.display().to_string());
-        self.help(DHT_HOST, "relay", &["relay", "--bind", &bind, "--cert-dir", &dir])?;
+        let args = ["relay", "--bind", &bind, "--cert-dir", &dir, "--token", RELAY_TOKEN];
+        self.help(DHT_HOST, "relay", &args)?;
         Ok(format!("https://{RELAY_NAME}"))
     }
 

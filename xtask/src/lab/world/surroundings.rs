@@ -3,22 +3,24 @@
 use std::{
     fs::File,
     process::Command,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use anyhow::{Context, Result};
-use id_harness::{Program, Signal, forget_settings, poll};
+use id_harness::{Program, Signal, forget_settings};
 
 use super::World;
 use crate::{
     lab::network::{
-        DHT_HOST, DNS_SERVER, Dns, Impairment, Means, Nat, Network, RELAY_NAME, addr, no_tap,
+        DHT_HOST, DNS_SERVER, Dns, Impairment, Means, Nat, Network, RELAY_NAME, Site, addr, no_tap,
     },
     logs,
     project::capture,
     speed::{self, Run},
-    swarm::REST,
 };
+
+/// The delay of every packet that a host sends. Origin: a round trip between the zones of a cloud region takes 1 to 4 ms.
+const LATENCY: Duration = Duration::from_millis(2);
 
 /// A node that an adversary is told of and has no use for.
 const NOBODY: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
@@ -134,8 +136,13 @@ impl World {
 
     /// Starts a relay, and returns its URL.
     pub(crate) fn start_relay(&mut self) -> Result<String> {
+        self.start_relay_with(&[])
+    }
+
+    /// Starts a relay with more flags, and returns its URL.
+    pub(crate) fn start_relay_with(&mut self, flags: &[&str]) -> Result<String> {
         let addr = format!("{}:3340", addr(DHT_HOST));
-        self.help(DHT_HOST, "relay", &["relay", "--bind", &addr])?;
+        self.help(DHT_HOST, "relay", &[&["relay", "--bind", &addr], flags].concat())?;
         Ok(format!("http://{addr}"))
     }
 
@@ -158,7 +165,30 @@ impl World {
 
     /// Moves a host behind a router of its own.
     pub(crate) fn move_home(&mut self, host: usize, nat: Nat) -> Result<()> {
-        self.network.move_home(host, nat)
+        self.add_site(Site::behind(nat, &format!("192.168.{host}"), host))
+    }
+
+    /// Moves hosts behind a router.
+    pub(crate) fn add_site(&mut self, site: Site) -> Result<()> {
+        self.network.add_site(site)
+    }
+
+    /// Sets an environment variable of the programs that start from now on.
+    pub(crate) fn set_variable(&mut self, name: &'static str, value: &str) {
+        self.network.set_variable(name, value);
+    }
+
+    /// Delays packets by [`LATENCY`], if the kernel has netem or TAP devices.
+    pub(super) fn add_latency(&mut self) -> Result<()> {
+        let impairment = Impairment { loss_percent: 0, delay: LATENCY };
+        if self.network.impair_by_netem(impairment) {
+            return Ok(());
+        }
+        match no_tap() {
+            Some(obstacle) => eprintln!("no latency in this lab: no netem, and {obstacle}"),
+            None => self.wire(impairment, 0)?,
+        }
+        Ok(())
     }
 
     /// Moves a host to a second local network, in which `between` is as well.
@@ -217,20 +247,6 @@ impl World {
     pub(crate) fn ask_farm(&self, host: usize, args: &[&str], peers: &[String]) -> Result<Run> {
         let program = self.tools.lab.with_file_name("examples").join(speed::PROGRAM);
         speed::ask(self.network.command(host, &program).args(args), peers)
-    }
-
-    /// The ticket of the node on `host` once it has a relay. Until then it is the one that the node
-    /// printed when it started, for nothing else in the lab changes where a node is found.
-    pub(crate) fn await_relayed_ticket(&self, host: usize, limit: Duration) -> Result<String> {
-        let printed = self.ticket(host)?;
-        let changed = poll(Instant::now() + limit, REST, || {
-            let mut ticket = self.network.command(host, &self.tools.cli);
-            ticket.arg("ticket").arg("--data-dir").arg(self.data_dir(host));
-            forget_settings(&mut ticket);
-            let ticket = capture(&mut ticket)?.trim().to_owned();
-            Ok((ticket != printed).then_some(ticket))
-        })?;
-        changed.context("a node with a relay has no ticket that says so")
     }
 
     /// By which path somebody on `host` reaches `peer`, in id-cli's words.

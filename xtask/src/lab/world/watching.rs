@@ -26,9 +26,25 @@ const STDERR_TOO: &str = "exec \"$@\" 2>&1";
 impl World {
     /// What the HTTP server of the node on `host` answers there.
     pub(crate) fn get(&self, host: usize, path: &str) -> Result<String> {
+        self.get_from(host, &self.http_addr(host)?, path)
+    }
+
+    pub(super) fn http_addr(&self, host: usize) -> Result<String> {
         let runtime = fs::read_to_string(self.data_dir(host).join("node.json"))?;
         let runtime: Value = serde_json::from_str(&runtime)?;
-        self.get_from(host, runtime["http"].as_str().context("it serves no HTTP")?, path)
+        Ok(runtime["http"].as_str().context("it serves no HTTP")?.to_owned())
+    }
+
+    /// Returns the logs of all programs, and the reports of `doctor`.
+    pub(crate) fn all_logs(&self) -> Result<String> {
+        let mut logs = String::new();
+        for entry in fs::read_dir(&self.files)? {
+            let path = entry?.path();
+            if path.is_file() {
+                logs += &String::from_utf8_lossy(&fs::read(path)?);
+            }
+        }
+        Ok(logs)
     }
 
     fn get_from(&self, host: usize, server: &str, path: &str) -> Result<String> {
