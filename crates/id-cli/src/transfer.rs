@@ -45,7 +45,12 @@ impl Peer {
         if let Some(connection) = last.as_ref().filter(|it| it.close_reason().is_none()) {
             return Ok(connection.clone());
         }
-        let connecting = self.endpoint.connect(self.addr.clone(), iroh_blobs::ALPN);
+        let connecting = id_client::connect(
+            &self.endpoint,
+            self.addr.clone(),
+            iroh_blobs::ALPN,
+            Default::default(),
+        );
         let connected = self.patiently(connecting).await?;
         let connection =
             connected.map_err(|error| self.failed("can't be reached for blobs", &error))?;

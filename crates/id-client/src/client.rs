@@ -1,6 +1,7 @@
 //! Asking one peer.
 
 pub(crate) mod answer;
+mod authenticate;
 mod carrier;
 mod dial;
 mod failure;
@@ -24,6 +25,7 @@ use iroh::{Endpoint, EndpointAddr, endpoint::QuicTransportConfig};
 use tracing::debug;
 
 pub use answer::Whoami;
+pub(crate) use failure::TLS_ALERTS;
 pub use keyring::ToldKeyring;
 pub use session::Session;
 

@@ -58,6 +58,7 @@ mod error;
 pub mod frame;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
+mod misdial;
 mod quic;
 mod transport;
 #[cfg(feature = "test-util")]
@@ -76,6 +77,7 @@ pub use endpoints::{Endpoints, MAX_DIALLED};
 pub use error::{AskError, FailKind};
 pub use id_proto;
 pub use iroh;
+pub use misdial::{connect, is_misdialled};
 pub use quic::{
     compatible_crypto_provider, crypto_provider, for_questions, limited_transport, transport_config,
 };

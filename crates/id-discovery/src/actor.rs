@@ -33,7 +33,7 @@ use crate::{
     data_dir::DataDir,
     events::{EventSender, PeerEvent, Subscription},
     handover::{Imported, Verdicts},
-    membership::{self, CHECK_TIMEOUT, Entry, Event, News, OwnFacts, Stats, View},
+    membership::{self, Entry, Event, News, OwnFacts, Stats, View},
     overlay::{Core, Input, Output, Source},
     rotation::{KeyringNote, Notes},
     shared::Shared,
@@ -263,9 +263,9 @@ impl Actor {
     fn on_addr(&mut self, addr: &EndpointAddr) {
         let has_gained = addr.ip_addrs().any(|addr| !self.own_addrs.contains(addr));
         self.own_addrs = addr.ip_addrs().copied().collect();
-        let addrs = self.shared.announced(addr);
+        self.step(Input::OwnAddrs(self.own_addrs.clone()));
         self.open_policy(addr);
-        self.change(OwnFacts { addrs, ..self.facts.clone() });
+        self.announce_addrs(addr);
         self.note_relay(addr);
         if has_gained {
             self.step(Input::AddressGained);
@@ -277,6 +277,8 @@ impl Actor {
             topic::Event::Gossip(event) => self.on_gossip(event),
             topic::Event::Silent(peer) => self.on_silence(peer, true),
             topic::Event::Heard(peer) => self.on_silence(peer, false),
+            topic::Event::Notice(peer, notice) => self.on_notice(peer, notice),
+            topic::Event::LimitReached => self.step(Input::LimitReached(self.shared.endpoint.id())),
         }
     }
 
@@ -331,7 +333,7 @@ impl Actor {
         match ended {
             Ok(Outcome::Probed { peer, route, from, answer }) => {
                 self.shared.routes.dialled(peer, route);
-                from.into_iter().for_each(|ip| self.shared.routes.answered_from(peer, ip));
+                from.into_iter().for_each(|addr| self.shared.routes.reached_at(peer, addr));
                 self.step(Event::Probed { peer, answer });
             }
             Ok(Outcome::Synced { peer, route, end }) => {
@@ -351,6 +353,9 @@ impl Actor {
         use membership::Effect;
         let effect = match output {
             Output::Effect(effect) => effect,
+            Output::ObservedAddrsChanged => {
+                return self.announce_addrs(&self.shared.endpoint.addr());
+            }
             Output::Tell(event) => return self.untold.push(event),
             Output::AskForSecret(peer) => {
                 return self.note_keyring(KeyringNote::Elsewhere(self.with_configured(peer)));
@@ -360,8 +365,8 @@ impl Actor {
         match effect {
             Effect::Broadcast(message) => self.broadcast(message),
             Effect::Probe(addr) => {
-                let is_check = self.members().is_check(&addr.id);
-                let time = if is_check { CHECK_TIMEOUT } else { PROBE_TIMEOUT };
+                let time = self.members().dial_timeout(&addr.id).unwrap_or(PROBE_TIMEOUT);
+                let addr = self.shared.routes.with_last_addr(addr);
                 let client = self.client.clone().with_timeout(time);
                 let (endpoint, access) = (self.shared.endpoint.clone(), self.shared.access.clone());
                 self.tasks.spawn(probe(client, endpoint, addr, access));
@@ -391,7 +396,7 @@ impl Actor {
     }
 
     fn learned(&self, entry: &Entry, is_new: bool) {
-        let addr = self.members().dialable(&entry.announcement);
+        let addr = self.shared.routes.with_last_addr(self.members().dialable(&entry.announcement));
         self.shared.address_book.set(self.with_configured(addr));
         if let Some(version) = entry.announcement.keyring() {
             self.note_keyring(KeyringNote::Has(entry.node_id(), version));

@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
@@ -172,7 +172,7 @@ impl Book {
 }
 
 // How peers are reached: over the connections of gossip that are open, and by the last probe or sync that was
-// answered. For people to read; nothing is decided by it.
+// answered.
 
 /// Most peers of whom a dial is remembered; beyond, somebody's is forgotten. Origin: the default table.
 const MAX_DIALLED: usize = 65_536;
@@ -188,6 +188,8 @@ struct Known {
     dialled: BTreeMap<PublicKey, Route>,
     /// From where they answered last, if not through a relay.
     places: BTreeMap<PublicKey, IpAddr>,
+    /// The address of the last direct connection, which the peer may not announce.
+    worked: BTreeMap<PublicKey, SocketAddr>,
 }
 
 impl Routes {
@@ -197,8 +199,26 @@ impl Routes {
         known.open.retain(|_, connection| connection.upgrade().is_some());
         known.open.insert(connection.remote_id(), connection.weak_handle());
         drop(known);
-        let ip = connection.paths().iter().find_map(|path| ip_of(path.remote_addr()));
-        ip.into_iter().for_each(|ip| self.answered_from(connection.remote_id(), ip));
+        if let Some(addr) = remote_addr(connection) {
+            self.reached_at(connection.remote_id(), addr);
+        }
+    }
+
+    /// Records the address at which a handshake with `peer` has succeeded.
+    pub(crate) fn reached_at(&self, peer: PublicKey, addr: SocketAddr) {
+        self.answered_from(peer, addr.ip());
+        let mut known = self.lock();
+        if known.worked.len() >= MAX_DIALLED {
+            known.worked.pop_first();
+        }
+        known.worked.insert(peer, addr);
+    }
+
+    /// Adds the address that worked last, unless there is no other: a lookup then finds newer ones.
+    pub(crate) fn with_last_addr(&self, mut peer: EndpointAddr) -> EndpointAddr {
+        let worked = self.lock().worked.get(&peer.id).copied().filter(|_| !peer.is_empty());
+        peer.addrs.extend(worked.map(TransportAddr::Ip));
+        peer
     }
 
     /// Notes how a dial of ours ended; `None` if nobody answered.
@@ -226,11 +246,7 @@ impl Routes {
     pub fn places(&self) -> BTreeMap<PublicKey, IpAddr> {
         let known = self.lock();
         let mut places = known.places.clone();
-        let ip = |connection: &WeakConnectionHandle| {
-            let connection = connection.upgrade()?;
-            let paths = connection.paths();
-            paths.iter().find_map(|path| ip_of(path.remote_addr()))
-        };
+        let ip = |it: &WeakConnectionHandle| Some(remote_addr(&it.upgrade()?)?.ip());
         places.extend(known.open.iter().filter_map(|(peer, it)| Some((*peer, ip(it)?))));
         places
     }
@@ -252,10 +268,17 @@ impl Routes {
     }
 }
 
+/// Returns the remote address of a connection's direct path, the selected one if there are several.
+pub(crate) fn remote_addr(connection: &Connection) -> Option<SocketAddr> {
+    let paths = connection.paths();
+    let best = paths.iter().filter(|path| path.is_ip()).min_by_key(|path| !path.is_selected())?;
+    socket_of(best.remote_addr())
+}
+
 /// Where a path leads to, if not to a relay.
-pub(crate) fn ip_of(addr: &TransportAddr) -> Option<IpAddr> {
+pub(crate) fn socket_of(addr: &TransportAddr) -> Option<SocketAddr> {
     match addr {
-        TransportAddr::Ip(addr) => Some(addr.ip()),
+        TransportAddr::Ip(addr) => Some(*addr),
         _ => None,
     }
 }

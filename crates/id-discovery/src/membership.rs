@@ -9,7 +9,7 @@
 //!
 //! - `admission`: whether a statement is accepted, within the budgets of `accounts` and the memory of `tombstones`.
 //! - `table`: the peers, and who goes when there is no room.
-//! - `detection`: who is dead. `presence`: who counts as there, and who is remembered.
+//! - `detection`, `suspicions`: who is dead. `presence`: who counts as there, and who is remembered.
 //! - `dials`: who is dialled, and why. `syncs`: whose table is asked for.
 //! - `neighbours`: what follows when they come and go, and when an operator changes lists or names.
 //! - `own`: what we say, when, and under which number. `duplicate`: what another node says in our name.
@@ -27,6 +27,7 @@ mod neighbours;
 mod own;
 mod presence;
 mod refusals;
+mod suspicions;
 mod syncs;
 mod table;
 #[cfg(test)]
@@ -41,7 +42,8 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use detection::{CHECK_TIMEOUT, bits, spread};
+use detection::CHECK_TIMEOUT;
+pub(crate) use detection::{bits, spread};
 pub use event::{Effect, Event, RemovalReason, SyncEnd, Verdict};
 use id_client::AddressPolicy;
 use id_proto::{
@@ -58,13 +60,13 @@ pub use view::{Introducer, View};
 
 use self::{
     accounts::{Accounts, Budget},
-    detection::Suspicions,
     dials::Dials,
     duplicate::Duplicates,
     neighbours::Joining,
     own::{AnnounceSchedule, Seq, sign, within_limits},
     presence::Presence,
     refusals::Refusals,
+    suspicions::Suspicions,
     syncs::Syncs,
     table::Table,
     tombstones::{MAX_DEPARTED, Tombstones},
@@ -428,7 +430,7 @@ impl Membership {
     /// What was counted, by name.
     #[cfg(test)]
     pub(crate) fn counters(&self) -> Vec<(String, u64)> {
-        let detection::Counts { raised, refuted } = self.suspicions.counts;
+        let suspicions::Counts { raised, refuted } = self.suspicions.counts;
         let said = [("suspicions", raised), ("refutations", refuted)];
         let said = said.map(|(name, n)| (name.to_owned(), n));
         self.stats.counters().into_iter().chain(said).collect()
@@ -478,6 +480,10 @@ impl Membership {
     #[cfg(test)]
     pub(crate) fn keyring_of(&self, peer: &PublicKey) -> Option<u64> {
         self.table.get(peer)?.announcement.keyring()
+    }
+
+    pub(crate) fn entry(&self, peer: &PublicKey) -> Option<&Entry> {
+        self.table.get(peer).map(|entry| &**entry)
     }
 
     /// The peers of the table.

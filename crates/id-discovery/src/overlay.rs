@@ -6,21 +6,27 @@
 //!
 //! - A node without neighbours joins whomever it was told of, a few at a time, and asks those in its table
 //!   whether they are there ([`Candidates`], [`Backoff`]).
-//! - A node with few neighbours asks for another one: first somebody who has a free place, and if there is
-//!   none, somebody who makes one. It never joins anew: each join makes up to ten others change their
-//!   neighbours, who may then have too few themselves.
+//! - A node with few neighbours asks for more ([`NeighbourSearch`]). It never joins anew: each join makes up
+//!   to ten others change their neighbours.
 //! - Whoever isn't heard is looked for at all relays of ours, not only at the one where it was last: a relay may be
 //!   gone for good. A node that has moved to another relay itself gives up connections that are silent, and begins anew.
 //! - A node with neighbours asks those that it was told of and doesn't hear, in turn. Who answers belongs
 //!   to another part of the network, and one link makes the two parts one. Peers that fell silent are
 //!   asked by [`crate::sought::PartitionHealer`].
 
+mod backoff;
+mod observed;
+mod search;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use id_client::FailKind;
 use id_proto::{
@@ -29,6 +35,12 @@ use id_proto::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
+pub(crate) use self::backoff::{Backoff, spread_out};
+use self::{
+    backoff::FIRST,
+    observed::{ObservedAddrs, Report},
+    search::NeighbourSearch,
+};
 use crate::{
     bucket::{Bucket, Rate},
     events::PeerEvent,
@@ -39,9 +51,6 @@ use crate::{
 /// Most peers of the table that an isolated node asks at once whether they are there. Origin: one in two
 /// may be dead, and one that lives is enough.
 const MAX_ASKED: usize = 16;
-/// How often a node with few neighbours asks for a free place before it has somebody make one. Origin: a
-/// guess; three in four nodes have a free place.
-const LOW_PRIORITY_REQUESTS: u32 = 3;
 /// How many peers that answered an isolated node joins. Origin: one is enough and may go at once; each
 /// join costs up to ten others a neighbour.
 const JOINS: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
@@ -95,6 +104,14 @@ pub(crate) enum Input<'a> {
     RelayChanged,
     /// It has an address that it hadn't: the line may be back.
     AddressGained,
+    /// The endpoint's direct addresses.
+    OwnAddrs(BTreeSet<SocketAddr>),
+    /// A neighbour sees this node at `addr`.
+    Observed { by: PublicKey, addr: SocketAddr, was_dialled: bool },
+    /// A neighbour names peers that probably accept connections.
+    Referral(Vec<PublicKey>),
+    /// This node or a peer has refused a request at its neighbour limit.
+    LimitReached(PublicKey),
 }
 
 impl<'a> From<Event<'a>> for Input<'a> {
@@ -136,6 +153,8 @@ pub(crate) enum Output {
     Tell(PeerEvent),
     /// This peer answers from another network: it may know a secret that has replaced ours.
     AskForSecret(EndpointAddr),
+    /// Announce [`Core::observed_addrs`] anew.
+    ObservedAddrsChanged,
 }
 
 /// All that one node decides about others in one network: the membership, and the overlay that it lives on.
@@ -147,7 +166,8 @@ pub(crate) struct Core {
     /// While there is no neighbour.
     isolated: Backoff,
     /// While there are few.
-    few: Backoff,
+    few: NeighbourSearch,
+    observed: ObservedAddrs,
     joins: Bucket,
     /// Until when a silent connection may be one through the relay that we had before.
     moved_until: Duration,
@@ -162,7 +182,8 @@ impl Core {
             rng: StdRng::seed_from_u64(seed),
             candidates: Candidates::default(),
             isolated: Backoff::new(now),
-            few: Backoff::default(),
+            few: NeighbourSearch::default(),
+            observed: ObservedAddrs::default(),
             joins: Bucket::default(),
             moved_until: Duration::ZERO,
             outputs: Vec::new(),
@@ -178,6 +199,11 @@ impl Core {
         self.membership.announce_every(interval);
     }
 
+    /// Returns the outer addresses to announce besides the endpoint's own.
+    pub(crate) fn observed_addrs(&self) -> BTreeSet<SocketAddr> {
+        self.observed.select()
+    }
+
     pub(crate) fn view(&mut self) -> View {
         self.membership.view()
     }
@@ -186,6 +212,10 @@ impl Core {
     pub(crate) fn handle<'a>(&mut self, input: impl Into<Input<'a>>, now: Now) -> Vec<Output> {
         match input.into() {
             Input::Event(Event::Probed { peer, answer }) => self.on_probed(peer, answer, now),
+            Input::Event(event @ Event::NeighbourDown(peer)) => {
+                self.few.on_neighbour_down(peer, now.mono);
+                self.membership.take_in(event, now);
+            }
             Input::Event(event) => self.membership.take_in(event, now),
             Input::Silence { peer, is_silent } => self.membership.on_silence(peer, is_silent, now),
             Input::Found { peer, source } => self.on_found(peer, source, now.mono),
@@ -204,6 +234,10 @@ impl Core {
             Input::RelayChanged => self.moved_until = now.mono + MOVED_FOR,
             Input::AddressGained if self.membership.is_cut_off() => self.begin_anew(now.mono),
             Input::AddressGained => {}
+            Input::OwnAddrs(addrs) => self.observed.set_own(addrs),
+            Input::Observed { by, addr, was_dialled } => self.on_observed(by, addr, was_dialled),
+            Input::Referral(peers) => peers.into_iter().for_each(|it| self.few.hint(it, now.mono)),
+            Input::LimitReached(by) => self.membership.note_neighbour_limit(by, now.mono),
         }
         self.perform_effects(now.mono);
         self.do_what_is_due(now.mono);
@@ -243,6 +277,19 @@ impl Core {
                     self.outputs.push(Output::Effect(effect));
                 }
             }
+        }
+    }
+
+    fn on_observed(&mut self, by: PublicKey, addr: SocketAddr, was_dialled: bool) {
+        let is_trusted = self.membership.is_private() || self.membership.is_configured(&by);
+        // A relay reports the outer address, so there is no need for the word of strangers.
+        if !is_trusted && self.membership.announces_relay() {
+            return;
+        }
+        let before = self.observed.select();
+        self.observed.on_report(Report { by, addr, was_dialled, is_trusted });
+        if self.observed.select() != before {
+            self.outputs.push(Output::ObservedAddrsChanged);
         }
     }
 
@@ -291,23 +338,31 @@ impl Core {
         let is_isolated = members.n_heard() == 0;
         let connectivity =
             if is_isolated { Connectivity::Isolated } else { Connectivity::Connected };
-        let wants_more = !is_isolated && members.wants_neighbours();
         self.candidates.observe(connectivity, now);
         self.isolated.observe(is_isolated, now, Duration::ZERO);
         if is_isolated && now < self.moved_until {
             self.begin_anew(now);
         }
-        // The topic has its own ways to fill a place that got free: they come first.
-        self.few.observe(wants_more, now, FIRST);
+        self.check_for_island(now);
         self.try_candidates(connectivity, now);
         if self.isolated.due().is_some_and(|due| now >= due) {
             self.isolated.attempted(now, self.rng.random());
             self.ask_the_table(now);
         }
-        if self.few.due().is_some_and(|due| now >= due) {
-            self.few.attempted(now, self.rng.random());
-            self.request_neighbour(now);
-        }
+        let requests = self.few.poll(&self.membership, &mut self.rng, now).into_iter();
+        self.outputs
+            .extend(requests.map(|(peer, priority)| Output::RequestNeighbour(peer, priority)));
+    }
+
+    /// Nodes that start together may have met only each other. Once the first table has arrived, the
+    /// candidates that it lacks are tried at once, and the join isn't complete until they are listed.
+    fn check_for_island(&mut self, now: Duration) {
+        let members = &mut self.membership;
+        let n_nodes = members.has_synced().then(|| members.table_size() + 1);
+        self.candidates.observe_table(n_nodes, now, || self.rng.random());
+        let is_listed = |peer: &PublicKey| members.is_listed(peer, now);
+        let is_pending = self.candidates.is_join_pending(is_listed, now);
+        members.set_join_pending(is_pending);
     }
 
     /// Looks for everybody from the new relay or address. iroh sends a new dial only where an old connection leads, so
@@ -343,22 +398,18 @@ impl Core {
 
     /// Most may be gone, and who answers is known to be there.
     fn ask_the_table(&mut self, now: Duration) {
-        let asked = self.membership.entries().sample(&mut self.rng, MAX_ASKED);
+        // Behind NAT, only the few that have answered before may be reachable.
+        let verified = self.membership.entries().filter(|entry| entry.verified.is_some());
+        let mut asked = verified.sample(&mut self.rng, MAX_ASKED / 2);
+        let others = self
+            .membership
+            .entries()
+            .filter(|entry| asked.iter().all(|it| it.node_id() != entry.node_id()));
+        asked.extend(others.sample(&mut self.rng, MAX_ASKED - asked.len()));
         let addrs = asked.into_iter().map(|entry| self.membership.dialable(&entry.announcement));
         for addr in addrs.map(|addr| self.membership.search_addr(addr)).collect::<Vec<_>>() {
             self.membership.dial(addr, DialReason::Isolated, now);
         }
-    }
-
-    /// Each time somebody else, so that no few can keep us to themselves.
-    fn request_neighbour(&mut self, now: Duration) {
-        let neighbours = self.membership.neighbours();
-        let is_free = |peer: &PublicKey| !neighbours.contains(peer);
-        let others = self.membership.entries().filter(|entry| !entry.is_overdue(now));
-        let chosen = others.map(|entry| entry.node_id()).filter(is_free).choose(&mut self.rng);
-        let is_asked_kindly = self.few.n_attempts() <= LOW_PRIORITY_REQUESTS;
-        let priority = if is_asked_kindly { Priority::Low } else { Priority::High };
-        self.outputs.extend(chosen.map(|peer| Output::RequestNeighbour(peer, priority)));
     }
 
     /// Makes a neighbour of a peer that is known to be in reach and in no part of ours.
@@ -368,88 +419,5 @@ impl Core {
         } else if self.joins.take(JOINS, now) {
             self.outputs.push(Output::Join(peer));
         }
-    }
-}
-
-// When to try again: ever more rarely, for as long as there is need. Time and chance are arguments.
-
-/// The first wait. Origin: a node that is started a moment before its bootstrap node.
-const FIRST: Duration = Duration::from_secs(1);
-/// The longest wait. Origin: with the longest spread, a default announce interval.
-const LONGEST: Duration = Duration::from_secs(20);
-
-/// The waits between attempts, while there is need of them.
-#[derive(Debug, Default)]
-pub(crate) struct Backoff {
-    due: Option<Duration>,
-    n_attempts: u32,
-}
-
-impl Backoff {
-    /// There is need, and the first attempt is being made at `now`.
-    pub(crate) fn new(now: Duration) -> Self {
-        Self { due: Some(now + FIRST), n_attempts: 1 }
-    }
-
-    /// When to try again; `None` while there is no need.
-    pub(crate) fn due(&self) -> Option<Duration> {
-        self.due
-    }
-
-    /// How many attempts were made since there is need.
-    pub(crate) fn n_attempts(&self) -> u32 {
-        self.n_attempts
-    }
-
-    /// Notes whether there is need. If it is new, the first attempt is due after `patience`.
-    pub(crate) fn observe(&mut self, is_needed: bool, now: Duration, patience: Duration) {
-        match (is_needed, self.due) {
-            (true, None) => *self = Self { due: Some(now + patience), n_attempts: 0 },
-            (false, Some(_)) => self.due = None,
-            _ => {}
-        }
-    }
-
-    /// Notes an attempt. `spread` within 0..1 keeps nodes that lost the same peer out of step.
-    pub(crate) fn attempted(&mut self, now: Duration, spread: f64) {
-        let wait = FIRST.saturating_mul(1 << self.n_attempts.saturating_sub(1).min(16));
-        self.n_attempts = self.n_attempts.saturating_add(1);
-        self.due = Some(now + spread_out(wait.min(LONGEST), spread));
-    }
-}
-
-/// Half of `wait` to one and a half of it.
-pub(crate) fn spread_out(wait: Duration, spread: f64) -> Duration {
-    wait.mul_f64(0.5 + spread.clamp(0.0, 1.0))
-}
-
-#[cfg(test)]
-mod backoff_tests {
-    use super::*;
-
-    const T: Duration = Duration::from_secs(100);
-
-    #[test]
-    fn waits_double_up_to_the_longest() {
-        let mut backoff = Backoff::new(T);
-        let mut waits = Vec::new();
-        for _ in 0..8 {
-            let now = backoff.due().unwrap();
-            backoff.attempted(now, 0.5);
-            waits.push((backoff.due().unwrap() - now).as_secs());
-        }
-        assert_eq!(waits, [1, 2, 4, 8, 16, 20, 20, 20]);
-    }
-
-    #[test]
-    fn new_need_begins_anew_after_some_patience() {
-        let mut backoff = Backoff::new(T);
-        backoff.attempted(T, 0.0);
-        backoff.observe(false, T, FIRST);
-        assert_eq!(backoff.due(), None);
-        backoff.observe(true, 2 * T, FIRST);
-        assert_eq!((backoff.due(), backoff.n_attempts()), (Some(2 * T + FIRST), 0));
-        backoff.observe(true, 3 * T, FIRST);
-        assert_eq!(backoff.due(), Some(2 * T + FIRST), "it isn't put off");
     }
 }

@@ -11,7 +11,7 @@ use std::{
 
 use id_proto::version::META_ALPN;
 use iroh::{
-    Endpoint,
+    Endpoint, PublicKey,
     endpoint::{Accepting, Connection, VarInt},
     protocol::{
         AcceptError, DynProtocolHandler, IncomingFilter, IncomingFilterOutcome, ProtocolHandler,
@@ -236,6 +236,7 @@ impl Drop for EndpointClaim {
 /// What answers others, by protocol.
 #[derive(Debug)]
 pub(crate) struct Handlers {
+    me: PublicKey,
     /// The one of questions, which is among all, too.
     service: Option<Arc<Tied<Service>>>,
     all: Vec<(Vec<u8>, Box<dyn DynProtocolHandler>)>,
@@ -253,7 +254,11 @@ impl Handlers {
             let service = Service::new(networks.clone(), busy.clone());
             Arc::new(registration.tie(META_ALPN, service))
         };
-        let mut handlers = Self { service: (role == Role::Member).then(service), all: Vec::new() };
+        let mut handlers = Self {
+            me: registration.endpoint.id(),
+            service: (role == Role::Member).then(service),
+            all: Vec::new(),
+        };
         if let Some(service) = handlers.service.clone() {
             handlers.add(META_ALPN, service);
         }
@@ -280,12 +285,15 @@ impl Handlers {
         self.all.iter().map(|(alpn, _)| alpn.clone()).collect()
     }
 
-    /// An observer takes whatever comes, for it serves nothing that others would ask for.
+    /// Returns a filter that ignores dials meant for other nodes, and limits the rest. An observer needs no
+    /// limits, for it serves no requests.
     pub(crate) fn incoming_filter(&self) -> IncomingFilter {
-        match &self.service {
-            Some(service) => service.handler.incoming_filter(),
-            None => Arc::new(|_| IncomingFilterOutcome::Accept),
-        }
+        let (me, limits) = (self.me, self.service.as_ref().map(|it| it.handler.incoming_filter()));
+        Arc::new(move |incoming| match &limits {
+            _ if id_client::is_misdialled(incoming, &me) => IncomingFilterOutcome::Ignore,
+            Some(limits) => limits(incoming),
+            None => IncomingFilterOutcome::Accept,
+        })
     }
 
     pub(crate) fn register(self, router: RouterBuilder) -> RouterBuilder {

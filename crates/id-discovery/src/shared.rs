@@ -48,7 +48,8 @@ pub(crate) struct Shared {
 impl Shared {
     /// The addresses to tell others, of those in `own`.
     pub(crate) fn announced(&self, own: &EndpointAddr) -> Vec<TransportAddr> {
-        self.announce_addrs.select(own, self.network.is_private())
+        let selected = self.announce_addrs.select(own, self.network.is_private());
+        self.networks.advertised().prepend_to(selected)
     }
 
     /// Which announced addresses may be dialled from `own`.

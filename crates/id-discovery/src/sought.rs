@@ -43,6 +43,14 @@ const TURN: Duration = Duration::from_secs(25);
 /// How long a node with neighbours lets the topic tell it of a peer before it dials. Origin: a join and a
 /// sync take a second or two.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The same once the node has a table, at least, and at most for each node in it. Origin: all nodes together
+/// then dial a newcomer ten times a second until it is heard.
+const PATIENCE_PER_NODE: Duration = Duration::from_millis(100);
+/// When the responses to the first mDNS query have arrived. Origin: RFC 6762 delays each by up to 120 ms.
+const MDNS_ANSWERED: Duration = Duration::from_millis(350);
+/// How long after the first table a join waits for candidates that may be dead. Origin: a dial, a link and a
+/// table take six round trips.
+const JOIN_GRACE: Duration = Duration::from_millis(1500);
 /// How long one that our operator names has after its goodbye. Origin: a restart takes as long, and who closes an endpoint
 /// would wait for the dial.
 const PATIENCE_AFTER_GOODBYE: Duration = Duration::from_secs(2);
@@ -55,6 +63,10 @@ pub(crate) struct Candidates {
     joins: Bucket,
     named: Bucket,
     strangers: Bucket,
+    /// The size of the network, once a neighbour's table has arrived.
+    n_nodes: Option<usize>,
+    /// While the join is pending: when to check it next, and when it ends at the latest.
+    pending_join: Option<(Duration, Duration)>,
 }
 
 #[derive(Debug)]
@@ -82,6 +94,8 @@ impl Default for Candidates {
             joins: Bucket::default(),
             named: Bucket::default(),
             strangers: Bucket::default(),
+            n_nodes: None,
+            pending_join: None,
         }
     }
 }
@@ -105,7 +119,7 @@ impl Candidates {
         }
         let patience = match self.connectivity {
             Connectivity::Isolated => Duration::ZERO,
-            Connectivity::Connected => spread_out(PATIENCE, spread),
+            Connectivity::Connected => patience(self.n_nodes, spread),
         };
         let id = addr.id;
         self.peers.insert(id, Candidate::new(addr, source, now + patience));
@@ -156,6 +170,39 @@ impl Candidates {
         }
     }
 
+    /// Records the size of the network. With the first table, the candidates are checked against it.
+    pub(crate) fn observe_table(
+        &mut self,
+        n_nodes: Option<usize>,
+        now: Duration,
+        mut spread: impl FnMut() -> f64,
+    ) {
+        if std::mem::replace(&mut self.n_nodes, n_nodes).is_none() && n_nodes.is_some() {
+            self.pending_join = Some((now, now + JOIN_GRACE));
+            for it in self.peers.values_mut().filter(|it| it.left_at.is_none()) {
+                it.due = it.due.min(now + patience(n_nodes, spread()));
+            }
+        }
+    }
+
+    /// Returns whether the node has just joined, and a source may yet lead to more of the network.
+    pub(crate) fn is_join_pending(
+        &mut self,
+        is_listed: impl Fn(&PublicKey) -> bool,
+        now: Duration,
+    ) -> bool {
+        let Some((_, until)) = self.pending_join.take().filter(|(_, until)| now < *until) else {
+            return false;
+        };
+        let mut wanted = self.peers.iter().filter(|(_, it)| it.is_wanted(self.connectivity));
+        if now < MDNS_ANSWERED && wanted.clone().any(|(_, it)| it.source == Source::Mdns) {
+            self.pending_join = Some((MDNS_ANSWERED, until));
+        } else if wanted.any(|(peer, _)| !is_listed(peer)) {
+            self.pending_join = Some((until, until));
+        }
+        self.pending_join.is_some()
+    }
+
     /// Has everybody tried at once, as if for the first time.
     pub(crate) fn begin_anew(&mut self, now: Duration) {
         for candidate in self.peers.values_mut() {
@@ -167,7 +214,7 @@ impl Candidates {
     /// When to ask again whom to try; `None` if nobody is to be.
     pub(crate) fn due(&self) -> Option<Duration> {
         let wanted = self.peers.values().filter(|it| it.is_wanted(self.connectivity));
-        wanted.map(|it| it.due).min()
+        wanted.map(|it| it.due).chain(self.pending_join.map(|(due, _)| due)).min()
     }
 
     /// Whom to try now: to join, or to ask if there are neighbours. Who `is_heard` is in reach already, if
@@ -213,6 +260,12 @@ impl Candidates {
         let worst = others.max_by_key(|(_, it)| (it.source, it.n_tries, it.due)).map(|(id, _)| *id);
         worst.map(|id| self.peers.remove(&id));
     }
+}
+
+/// Returns how long a node with neighbours waits for news of a candidate before it dials.
+fn patience(n_nodes: Option<usize>, spread: f64) -> Duration {
+    let longest = spread_out(PATIENCE, spread);
+    n_nodes.map_or(longest, |n| PATIENCE_PER_NODE.mul_f64(1.0 + n as f64 * spread).min(longest))
 }
 
 impl Candidate {

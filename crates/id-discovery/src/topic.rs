@@ -6,18 +6,21 @@
 //! dials whoever is named, wherever they are said to be. Ours (`swarm`) waits for nobody, lets nothing
 //! in that can't be sent on (`wire`), cuts off whoever takes nothing (`link`), keeps offenders out for a
 //! while and limits what strangers say (`ban_list`), dials where our policy allows it
-//! (`peer_addr_cache`), and tells those who missed a program's message of it (`missed`).
+//! (`peer_addr_cache`), and tells those who missed a program's message of it (`missed`). `mesh` keeps
+//! the neighbours that depend on this node.
 
 mod ban_list;
 mod failure_detector;
 mod link;
+mod links;
+pub(crate) mod mesh;
 mod missed;
+mod notice;
 mod peer_addr_cache;
 mod program;
-mod refill;
 mod shared_connection;
 mod swarm;
-mod wire;
+pub(crate) mod wire;
 
 use std::time::Duration;
 
@@ -41,13 +44,8 @@ use self::{
     swarm::{Channels, Swarm, TopicKind},
     wire::Rules,
 };
-pub(crate) use self::{program::ProgramTopics, shared_connection::Topics, swarm::TopicCommand};
-#[cfg(test)]
 pub(crate) use self::{
-    refill::Refill,
-    swarm::config as protocol_config,
-    wire::neighbour_request_message as neighbour_request,
-    wire::{is_introduction, is_message_for_neighbours},
+    notice::Notice, program::ProgramTopics, shared_connection::Topics, swarm::TopicCommand,
 };
 use crate::{
     counts::{Counts, named},
@@ -87,6 +85,10 @@ pub(crate) enum Event {
     Silent(PublicKey),
     /// It is heard again.
     Heard(PublicKey),
+    /// A peer has sent a notice.
+    Notice(PublicKey, Notice),
+    /// A peer was refused at the neighbour limit.
+    LimitReached,
 }
 
 /// Ends with the topic.

@@ -7,11 +7,11 @@
 use id_proto::{MembershipProof, MetaRequest, version::META_ALPN};
 use iroh::{
     EndpointAddr,
-    endpoint::{ConnectError, ConnectOptions, Connecting, Connection, RecvStream, ZeroRttStatus},
+    endpoint::{ConnectError, ConnectOptions, Connection, RecvStream, ZeroRttStatus},
 };
 
 use super::{Client, Session, answer::Answer, carrier::Carrier, failure, session::ask_over};
-use crate::error::AskError;
+use crate::{error::AskError, misdial};
 
 /// A peer that was reached, and what came of the question to it.
 pub(super) struct Asked {
@@ -22,7 +22,7 @@ pub(super) struct Asked {
 impl Client {
     pub(super) async fn dial(self, peer: EndpointAddr) -> Result<Session, AskError> {
         let proof = self.network.prove(&self.endpoint.id(), &peer.id);
-        let connection = async { Ok(self.start(peer).await?.await?) };
+        let connection = misdial::connect(&self.endpoint, peer, META_ALPN, self.options());
         self.session(connection.await, proof)
     }
 
@@ -33,28 +33,37 @@ impl Client {
         request: impl Fn(MembershipProof) -> MetaRequest,
     ) -> Result<Asked, AskError> {
         let proof = self.network.prove(&self.endpoint.id(), &peer.id);
-        let connecting = self.start(peer).await.map_err(|error| failure::of_connect(&error))?;
-        let session = match connecting.into_0rtt() {
-            Err(connecting) => self.session(connecting.await.map_err(ConnectError::from), proof)?,
+        let id = peer.id;
+        let connecting = self.endpoint.connect_with_opts(peer, META_ALPN, self.options()).await;
+        let connecting = connecting.map_err(|error| failure::of_connect(&error.into()))?;
+        let connected = match connecting.into_0rtt() {
+            Err(connecting) => connecting.await,
             Ok(early) => {
                 let question = ask_over(Carrier(early.clone()), request(proof));
                 let (answer, status) = tokio::join!(question, early.handshake_completed());
-                match status.map_err(|error| failure::of_connect(&error.into()))? {
-                    ZeroRttStatus::Accepted(connection) => {
+                match status {
+                    Ok(ZeroRttStatus::Accepted(connection)) => {
                         return Ok(Asked { session: self.session(Ok(connection), proof)?, answer });
                     }
                     // It has forgotten us.
-                    ZeroRttStatus::Rejected(connection) => self.session(Ok(connection), proof)?,
+                    Ok(ZeroRttStatus::Rejected(connection)) => Ok(connection),
+                    Err(error) => Err(error),
                 }
             }
         };
+        let connected = match connected {
+            Ok(connection) => Ok(connection),
+            Err(error) => {
+                misdial::redial(&self.endpoint, id, META_ALPN, self.options(), error).await
+            }
+        };
+        let session = self.session(connected, proof)?;
         let answer = session.ask(request(proof)).await;
         Ok(Asked { session, answer })
     }
 
-    async fn start(&self, peer: EndpointAddr) -> Result<Connecting, ConnectError> {
-        let options = ConnectOptions::new().with_transport_config(self.transport.clone());
-        Ok(self.endpoint.connect_with_opts(peer, META_ALPN, options).await?)
+    fn options(&self) -> ConnectOptions {
+        ConnectOptions::new().with_transport_config(self.transport.clone())
     }
 
     fn session(

@@ -16,7 +16,7 @@ use crate::{
 const NO_APPLICATION_PROTOCOL: u8 = 120;
 
 /// QUIC's codes 0x100 to 0x1ff are TLS alerts (RFC 9001, section 4.8).
-const TLS_ALERTS: std::ops::RangeInclusive<u64> = 0x100..=0x1ff;
+pub(crate) const TLS_ALERTS: std::ops::RangeInclusive<u64> = 0x100..=0x1ff;
 
 /// How far a question had come when it failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

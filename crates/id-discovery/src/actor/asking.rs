@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use futures::StreamExt;
 use id_client::{AskError, Client, FailKind, Route, Session, Whoami};
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::info;
 
 use super::SyncPage;
-use crate::{access::Access, address_book::ip_of, membership::SyncEnd};
+use crate::{access::Access, address_book::socket_of, membership::SyncEnd};
 
 /// Most entries of one sync. Origin: the default table.
 const MAX_SYNC_ENTRIES: u32 = 65_536;
@@ -31,7 +31,7 @@ pub(crate) enum Outcome {
         peer: PublicKey,
         route: Option<Route>,
         /// From which address it answered.
-        from: Option<IpAddr>,
+        from: Option<SocketAddr>,
         answer: Result<UnverifiedAnnouncement, FailKind>,
     },
     Synced {
@@ -61,10 +61,10 @@ pub(super) async fn probe(
 }
 
 /// The address by which the endpoint has just reached a peer.
-async fn place_of(endpoint: &Endpoint, peer: PublicKey) -> Option<IpAddr> {
+async fn place_of(endpoint: &Endpoint, peer: PublicKey) -> Option<SocketAddr> {
     let info = endpoint.remote_info(peer).await?;
     let used = info.addrs().filter(|it| matches!(it.usage(), TransportAddrUsage::Active));
-    used.map(TransportAddrInfo::addr).find_map(ip_of)
+    used.map(TransportAddrInfo::addr).find_map(socket_of)
 }
 
 /// The announcement with which a peer answers. The gate checks it like any other.

@@ -1,14 +1,17 @@
 //! Where peers are, and whom the topic is to have as neighbours.
 
-use id_proto::iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr};
+use id_proto::{
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
+    limits::MAX_ADDRS,
+};
 use tracing::info;
 
 use super::{Actor, by_id};
 use crate::{
     config::address_policy,
-    membership::Event,
+    membership::{Event, OwnFacts},
     overlay::{Input, Output},
-    topic::TopicCommand,
+    topic::{Notice, TopicCommand},
 };
 
 impl Actor {
@@ -20,11 +23,39 @@ impl Actor {
                 TopicCommand::RequestNeighbour(*peer, *priority)
             }
             Output::Disconnect(peer) => TopicCommand::Disconnect(*peer),
-            Output::Effect(_) | Output::Tell(_) | Output::AskForSecret(_) => return,
+            Output::Effect(_)
+            | Output::ObservedAddrsChanged
+            | Output::Tell(_)
+            | Output::AskForSecret(_) => return,
         };
         if let Some(topic) = &self.topic {
             topic.command(command);
         }
+    }
+
+    pub(super) fn on_notice(&mut self, by: PublicKey, notice: Notice) {
+        match notice {
+            Notice::Referral(peers) => self.step(Input::Referral(peers)),
+            Notice::Full => self.step(Input::LimitReached(by)),
+            Notice::Observed { addr, was_dialled } => {
+                self.step(Input::Observed { by, addr, was_dialled })
+            }
+            Notice::Degree(_) => {}
+        }
+    }
+
+    /// Announces the endpoint's addresses, followed by the ones that neighbours observe.
+    pub(super) fn announce_addrs(&mut self, own: &EndpointAddr) {
+        let mut addrs = self.shared.announced(own);
+        let mut observed: Vec<_> =
+            self.core.observed_addrs().into_iter().map(TransportAddr::Ip).collect();
+        if !observed.is_empty() {
+            let allowed = self.shared.announced(&own.clone().with_addrs(observed.clone()));
+            observed.retain(|addr| allowed.contains(addr) && !addrs.contains(addr));
+            addrs.truncate(MAX_ADDRS - observed.len());
+            addrs.extend(observed);
+        }
+        self.change(OwnFacts { addrs, ..self.facts.clone() });
     }
 
     /// Addresses first: those of the new peers are looked up as soon as they are joined.

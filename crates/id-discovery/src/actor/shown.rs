@@ -41,6 +41,11 @@ impl Actor {
         {
             warn!(event = "duplicate_identity", "this node's identity: {what}");
         }
+        if before.neighbour_limit().is_none()
+            && let Some(what) = view.neighbour_limit()
+        {
+            warn!(event = "neighbour_limit", "{what}: add a node that all can reach, or a relay");
+        }
         for peer in view.elsewhere().difference(before.elsewhere()) {
             warn!(
                 event = "other_network",

@@ -7,12 +7,7 @@
 //! No number of forged suspicions removes a peer that can speak: each is answered. And nobody removes a peer that
 //! it hears itself. A peer that nobody watches is found by its staleness (`dials`).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use id_proto::{
     GossipMessage, PeerAnnouncement, PeerState, SignedSuspicion, Statement, Suspicion,
@@ -25,6 +20,7 @@ use super::{
     accounts::Budget,
     event::{Effect, Now, Provenance},
     refusals::Refusal,
+    suspicions::Decision,
     syncs::Cause,
 };
 use crate::{
@@ -34,6 +30,9 @@ use crate::{
 
 /// How long a check's dial may take. Origin: a handshake takes two round trips; a death is known the sooner.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a dial whose failure only raises a suspicion, which the peer can refute. Origin: a node behind
+/// NAT has one watcher, and its crash shall be known in 8 s.
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1750);
 /// How much later than a refutation the suspicion may arrive that it answers. Origin: ways within gossip differ by less.
 const REFUTATION_TRAVELS: Duration = Duration::from_secs(1);
 /// Two deaths within this time may be of one cause, which may have killed all who watched a third peer.
@@ -44,9 +43,9 @@ const ORPHAN_CHECKS: Rate = Rate { burst: 8, gap: Duration::from_secs(10) };
 const SEVERAL: usize = 3;
 /// How many are looked at to find one that nobody watches, as far as we know. Origin: more than neighbours and suspects in a row.
 const MAX_LOOKED_AT: usize = 32;
-/// How many nodes dial a peer that one alone suspects, on average. Origin: one that finds the same is enough, and one in
+/// How many nodes dial a peer that one alone suspects. Origin: one that finds the same is enough, and one in
 /// three may be busy or wrong.
-const CHECKERS: u64 = 3;
+const CHECKERS: usize = 3;
 
 /// How long before a connection falls silent its peer may have said that it is elsewhere now. Origin: silence is noticed
 /// after 3 s.
@@ -118,7 +117,9 @@ impl Membership {
         let entry = self.table.get(&peer).filter(|entry| entry.announcement.refutes());
         // Who stands aside would speak for another.
         let may_speak = self.hears_anybody() && !self.duplicates.yields_to_duplicate(now.mono);
-        let Some(entry) = entry.filter(|_| may_speak) else { return };
+        // A hub has hundreds of watchers, and each suspicion goes to all nodes.
+        let is_needed = !self.suspicions.is_certain(&peer);
+        let Some(entry) = entry.filter(|_| may_speak && is_needed) else { return };
         let suspicion = Suspicion {
             node_id: self.me,
             timestamp_secs: now.unix.as_secs(),
@@ -284,17 +285,14 @@ impl Membership {
         is_dialled
     }
 
-    /// Removes the peer, unless there was news of it while it was dialled.
-    pub(super) fn on_final_dial_failed(&mut self, peer: PublicKey, now: Now) {
-        let entry = self.table.get(&peer);
-        let is_silent = entry.is_some_and(|entry| entry.heard.age(now.mono) >= CHECK_TIMEOUT);
-        if is_silent && !self.is_isolated() {
-            self.remove_dead(peer, now);
-        }
+    /// Has the peer removed, unless it refutes the suspicion. A dial can fail at once, or because of a NAT, so the
+    /// peer still gets the time for that.
+    pub(super) fn on_final_dial_failed(&mut self, peer: PublicKey) {
+        self.suspicions.note_unreachable(&peer);
     }
 
     /// Where several die at once, those whose turn it is may be among them.
-    fn n_checkers(&self, now: Now) -> u64 {
+    fn n_checkers(&self, now: Now) -> usize {
         if self.may_be_of_one_cause(now) || self.suspicions.n_suspects() >= SEVERAL {
             3 * CHECKERS
         } else {
@@ -302,12 +300,16 @@ impl Membership {
         }
     }
 
-    /// Dials the peer if we are the one who suspects it, or if it is our turn: a few of all nodes do.
+    /// Dials the peer if this node suspects it, or is among the few whose ids follow the suspect's.
     fn check(&mut self, peer: PublicKey, now: Now) {
-        let n_nodes = self.table.len() as u64 + 1;
+        let position = |id: &PublicKey| (*id <= peer, *id);
+        let mut others = self.table.after(&peer).filter(|it| !self.suspicions.is_by(it, &peer));
+        let last = others.nth(self.n_checkers(now) - 1);
+        let is_checker = last.is_none_or(|last| position(&self.me) < position(last));
+        drop(others);
         if self.suspicions.is_by(&self.me, &peer) {
             self.check_liveness(peer, DialReason::Final, now);
-        } else if mix(&self.me, &peer) % n_nodes < self.n_checkers(now) {
+        } else if is_checker {
             self.check_liveness(peer, DialReason::Check, now);
         }
     }
@@ -335,158 +337,4 @@ pub(crate) fn bits(id: &PublicKey) -> u64 {
 /// Spreads the low bits over the high ones, by the multiplier of Knuth's linear congruential generator (MMIX).
 pub(crate) fn spread(bits: u64) -> u64 {
     bits.wrapping_mul(6_364_136_223_846_793_005)
-}
-
-// Who is suspected by whom, and when that is enough to remove a peer. See [`super::detection`].
-
-/// How many independent accusers make a peer's death certain. Origin: as many of five neighbours don't lose
-/// their connections to one live peer by chance.
-const CERTAIN: usize = 3;
-/// How long a peer has to refute what so many say. Origin: the suspicion has to reach it and its answer to reach
-/// all, each within half a second among thousands; as much again for a busy machine…
-const REFUTED_WITHIN: Duration = Duration::from_millis(1500);
-/// … and so much more for each time that the network is ten times as large. Origin: a few more hops.
-const PER_DECADE: Duration = Duration::from_millis(500);
-/// How long one suspicion is remembered that nobody confirms. Origin: its lifetime.
-const REMEMBERED: Duration = Duration::from_secs(60);
-/// Most suspects at the same time; more are found by their staleness. Origin: half of a network of thousands may be
-/// cut off at once.
-const MAX_SUSPECTS: usize = 4096;
-
-/// What to do about a suspect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Decision {
-    /// One node alone suspects it: somebody else should look.
-    Check,
-    /// It has had the time to refute what several say.
-    Remove,
-    /// Nobody has confirmed what one said.
-    Acquit,
-}
-
-#[derive(Debug)]
-struct Suspect {
-    since: Duration,
-    /// When the last of those said so.
-    confirmed_at: Duration,
-    by: BTreeSet<PublicKey>,
-    is_checked: bool,
-}
-
-/// What was said of peers that fell silent.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Counts {
-    /// Times that we told the network that a peer is silent.
-    pub(crate) raised: u64,
-    /// Times that others said so of us, and were answered.
-    pub(crate) refuted: u64,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Suspicions {
-    pub(super) counts: Counts,
-    suspects: BTreeMap<PublicKey, Suspect>,
-}
-
-impl Suspicions {
-    pub(super) fn is_suspect(&self, peer: &PublicKey) -> bool {
-        self.suspects.contains_key(peer)
-    }
-
-    pub(super) fn suspects(&self) -> impl Iterator<Item = &PublicKey> {
-        self.suspects.keys()
-    }
-
-    pub(super) fn n_suspects(&self) -> usize {
-        self.suspects.len()
-    }
-
-    /// Whether `by` suspects the peer.
-    pub(super) fn is_by(&self, by: &PublicKey, peer: &PublicKey) -> bool {
-        self.suspects.get(peer).is_some_and(|suspect| suspect.by.contains(by))
-    }
-
-    /// Notes a suspicion. Returns whether it is the first one of this peer.
-    pub(super) fn note(&mut self, peer: PublicKey, by: PublicKey, now: Duration) -> bool {
-        let is_first = !self.is_suspect(&peer);
-        if is_first && self.suspects.len() >= MAX_SUSPECTS {
-            return false;
-        }
-        let new =
-            || Suspect { since: now, confirmed_at: now, by: BTreeSet::new(), is_checked: false };
-        let suspect = self.suspects.entry(peer).or_insert_with(new);
-        if suspect.by.len() < CERTAIN && suspect.by.insert(by) {
-            suspect.confirmed_at = now;
-        }
-        is_first
-    }
-
-    /// There is news of the peer, of this moment. Returns whether it refutes what was said before.
-    pub(super) fn heard(&mut self, peer: &PublicKey, at: Duration) -> bool {
-        let is_refuted = self.suspects.get(peer).is_some_and(|suspect| at >= suspect.since);
-        if is_refuted {
-            self.clear(peer);
-        }
-        is_refuted
-    }
-
-    /// The peer is there, or gone.
-    pub(super) fn clear(&mut self, peer: &PublicKey) {
-        self.suspects.remove(peer);
-    }
-
-    /// When something is to be decided, in a network of `n_nodes`.
-    pub(super) fn due(&self, n_nodes: usize) -> Option<Duration> {
-        self.suspects.values().map(|suspect| suspect.due(n_nodes)).min()
-    }
-
-    /// What is to be done now. Each decision comes once.
-    pub(super) fn decide(&mut self, n_nodes: usize, now: Duration) -> Vec<(PublicKey, Decision)> {
-        let mut decisions = Vec::new();
-        self.suspects.retain(|peer, suspect| {
-            let is_due = now >= suspect.due(n_nodes);
-            if is_due && suspect.by.len() > 1 {
-                decisions.push((*peer, Decision::Remove));
-                return false;
-            }
-            if is_due && !suspect.is_checked {
-                suspect.is_checked = true;
-                decisions.push((*peer, Decision::Check));
-                return now < suspect.due(n_nodes);
-            }
-            if is_due {
-                decisions.push((*peer, Decision::Acquit));
-            }
-            !is_due
-        });
-        decisions
-    }
-
-    /// What must hold after every event.
-    #[cfg(test)]
-    pub(super) fn check_invariants(&self) {
-        assert!(self.suspects.len() <= MAX_SUSPECTS);
-        assert!(self.suspects.values().all(|it| (1..=CERTAIN).contains(&it.by.len())));
-    }
-}
-
-impl Suspect {
-    fn due(&self, n_nodes: usize) -> Duration {
-        let within = refuted_within(n_nodes);
-        // Of several that come one by one, each has to be refuted by itself.
-        let last = self.confirmed_at + within / 2;
-        // Of three nodes, only two can say it.
-        let is_certain = self.by.len() >= CERTAIN.min((n_nodes - 1).max(2));
-        match self.by.len() {
-            _ if is_certain => last.max(self.since + within),
-            2 => last.max(self.since + within * 2),
-            _ if self.is_checked => self.since + REMEMBERED,
-            _ => self.since + within / 2,
-        }
-    }
-}
-
-/// How long a suspect has to refute a death that is certain otherwise.
-fn refuted_within(n_nodes: usize) -> Duration {
-    REFUTED_WITHIN + PER_DECADE.mul_f64((n_nodes.max(1) as f64).log10())
 }

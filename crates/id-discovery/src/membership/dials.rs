@@ -27,6 +27,7 @@ use id_proto::{
 use super::{
     Membership, Removal,
     accounts::Budget,
+    detection::{CHECK_TIMEOUT, CONFIRM_TIMEOUT},
     event::{Effect, Now, Provenance},
     table::{DialEnd, Dialled, Entry},
 };
@@ -75,7 +76,7 @@ impl DialReason {
         matches!(self, Self::Silent | Self::Claimed(_)) || self.is_urgent()
     }
 
-    /// Whether it ends soon ([`CHECK_TIMEOUT`](super::CHECK_TIMEOUT)), because others wait for it.
+    /// Whether it ends soon ([`CHECK_TIMEOUT`]), because others wait for it.
     fn is_urgent(&self) -> bool {
         matches!(self, Self::Check | Self::Final)
     }
@@ -107,9 +108,13 @@ impl Membership {
         self.dials.is_for(peer, |it| *it == reason)
     }
 
-    /// Whether the peer is dialled to find out whether it is dead.
-    pub(crate) fn is_check(&self, peer: &PublicKey) -> bool {
-        self.dials.is_for(peer, DialReason::is_urgent)
+    /// Returns the timeout of a dial that decides whether the peer is dead.
+    pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
+        let timeouts = [(DialReason::Final, CHECK_TIMEOUT), (DialReason::Check, CONFIRM_TIMEOUT)];
+        timeouts
+            .into_iter()
+            .find(|(reason, _)| self.is_dialled_for(peer, *reason))
+            .map(|(_, it)| it)
     }
 
     pub(super) fn on_probed(
@@ -170,7 +175,7 @@ impl Membership {
         }
         self.stats.probes_failed += 1;
         if reasons.contains(&DialReason::Final) {
-            return self.on_final_dial_failed(peer, now);
+            return self.on_final_dial_failed(peer);
         }
         if reasons.contains(&DialReason::Check) || self.suspicions.is_suspect(&peer) {
             self.suspect(peer, now);

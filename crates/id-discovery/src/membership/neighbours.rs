@@ -112,6 +112,12 @@ impl Membership {
         self.is_isolated() || self.table.len() > n_known
     }
 
+    /// Returns whether the peer is in the table, and the peers that it knows are, too.
+    pub(crate) fn is_listed(&self, peer: &PublicKey, now: Duration) -> bool {
+        let is_relayed = self.table.get(peer).is_some_and(|entry| entry.is_relayed(now));
+        *peer == self.me || is_relayed && !self.syncs.is_asking(peer)
+    }
+
     /// Whether the peer is in our part of the network: it is a neighbour, or the topic brings news of it as
     /// often as it promised.
     pub(crate) fn hears(&self, peer: &PublicKey, now: Duration) -> bool {

@@ -41,6 +41,10 @@ impl Membership {
         }
     }
 
+    pub(crate) fn announces_relay(&self) -> bool {
+        self.facts.addrs.iter().any(TransportAddr::is_relay)
+    }
+
     /// Says from now on that the node has these tags.
     pub(crate) fn set_tags(&mut self, tags: Tags, now: Now) {
         if self.tags != tags {

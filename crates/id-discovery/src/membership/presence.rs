@@ -32,6 +32,9 @@ const MAX_GONE: usize = 1024;
 /// For how long, unless the operator says otherwise. Origin: a long weekend.
 pub(crate) const REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
 
+/// How long a refusal at the neighbour limit is shown. Origin: a refused node retries every 30 s at least.
+const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
+
 /// A peer that is gone.
 #[derive(Debug, Clone)]
 pub(crate) struct GonePeer {
@@ -60,6 +63,10 @@ pub(super) struct Presence {
     trusts_claims: bool,
     /// Whether a neighbour's table was read since anybody is heard.
     has_synced: bool,
+    /// Whether that table may be an island's.
+    is_join_pending: bool,
+    /// The node that last refused a request at its neighbour limit, and when.
+    neighbour_limit: Option<(PublicKey, Duration)>,
 }
 
 impl Presence {
@@ -73,6 +80,8 @@ impl Presence {
             remember_for: REMEMBER_GONE,
             trusts_claims: false,
             has_synced: false,
+            is_join_pending: false,
+            neighbour_limit: None,
         }
     }
 
@@ -105,7 +114,7 @@ impl Presence {
         if is_any_old {
             Arc::make_mut(&mut self.gone).retain(|_, it| is_kept(it));
         }
-        is_any_old
+        is_any_old | self.neighbour_limit.take_if(|(_, at)| now >= *at + LIMIT_SHOWN_FOR).is_some()
     }
 
     /// Forgets a peer that is there, or that nobody wants to see any more. Returns whether it was remembered.
@@ -237,6 +246,32 @@ impl Membership {
         }
     }
 
+    /// Returns whether a neighbour is heard, and a table has arrived.
+    pub(crate) fn has_synced(&self) -> bool {
+        self.presence.has_synced && !self.is_isolated()
+    }
+
+    /// Records whether the join still waits for peers that a source has named.
+    pub(crate) fn set_join_pending(&mut self, is_pending: bool) {
+        self.changed |=
+            std::mem::replace(&mut self.presence.is_join_pending, is_pending) != is_pending;
+        if is_pending {
+            self.syncs.hurry();
+        }
+    }
+
+    /// Returns whether the network has a secret.
+    pub(crate) fn is_private(&self) -> bool {
+        self.presence.trusts_claims
+    }
+
+    /// Records that this node has refused a neighbour at its limit, or is alone and was refused by `node`.
+    pub(crate) fn note_neighbour_limit(&mut self, node: PublicKey, now: Duration) {
+        if node == self.me || self.is_isolated() {
+            self.changed |= self.presence.neighbour_limit.replace((node, now)).is_none();
+        }
+    }
+
     /// Whether the peer is gone and remembered.
     pub(crate) fn is_gone(&self, peer: &PublicKey) -> bool {
         self.presence.is_out_of_reach(peer) || self.presence.gone.contains_key(peer)
@@ -329,7 +364,8 @@ impl Membership {
             suspects: self.suspicions.suspects().chain(&self.presence.doubted).copied().collect(),
             out_of_reach: out_of_reach.collect(),
             gone: self.presence.gone.clone(),
-            has_synced: self.presence.has_synced,
+            has_synced: self.presence.has_synced && !self.presence.is_join_pending,
+            neighbour_limit: self.presence.neighbour_limit.map(|(node, _)| node),
         }
     }
 }
@@ -342,6 +378,7 @@ pub(crate) struct ShownPresence {
     out_of_reach: GonePeers,
     gone: Arc<GonePeers>,
     has_synced: bool,
+    neighbour_limit: Option<PublicKey>,
 }
 
 impl ShownPresence {
@@ -365,6 +402,7 @@ impl ShownPresence {
             out_of_reach: GonePeers::new(),
             gone: Arc::new(gone),
             has_synced: all.iter().any(|it| it.has_synced),
+            neighbour_limit: all.iter().find_map(|it| it.neighbour_limit),
         }
     }
 }
@@ -413,6 +451,16 @@ impl View {
     /// Whether the node hears others, and has read whom they know.
     pub(crate) fn has_joined(&self) -> bool {
         self.knowledge.presence.has_synced && !self.isolated
+    }
+
+    /// Describes a recent refusal at a neighbour limit, for operators.
+    pub(crate) fn neighbour_limit(&self) -> Option<String> {
+        match self.knowledge.presence.neighbour_limit? {
+            node if node == self.own.node_id => Some("neighbour limit reached".to_owned()),
+            node => {
+                self.isolated.then(|| format!("neighbour limit reached at {}", node.fmt_short()))
+            }
+        }
     }
 
     /// What is known of a peer that is gone.

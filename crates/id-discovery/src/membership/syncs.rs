@@ -129,6 +129,8 @@ pub(super) struct Syncs {
     /// When the gap to the next start began.
     gap_since: Option<Duration>,
     failures_in_a_row: u32,
+    /// Whether the next stranger is asked without a gap.
+    is_hurried: bool,
 }
 
 impl Syncs {
@@ -156,6 +158,11 @@ impl Syncs {
         if let Some(anti_entropy) = &mut self.anti_entropy {
             anti_entropy.want(cause, n_nodes, now);
         }
+    }
+
+    /// Skips the gap before the next stranger's table, which completes a join.
+    pub(super) fn hurry(&mut self) {
+        self.is_hurried = true;
     }
 
     /// The next table is read to its end: who is in it is there.
@@ -218,7 +225,7 @@ impl Syncs {
         !self.reads_all && self.n_without_news >= MAX_TOLD_WITHOUT_NEWS
     }
 
-    fn is_asking(&self, peer: &PublicKey) -> bool {
+    pub(super) fn is_asking(&self, peer: &PublicKey) -> bool {
         self.under_way.is_some_and(|(asked, _)| asked == *peer)
     }
 
@@ -291,7 +298,9 @@ impl Syncs {
             return None;
         }
         let free = self.under_way.map_or(Duration::ZERO, |(_, since)| since + LOST_AFTER);
-        let after_gap = self.gap_since.map_or(Duration::ZERO, |at| at + self.current_gap());
+        let has_gap = !self.is_hurried || self.strangers.is_empty();
+        let after_gap =
+            self.gap_since.filter(|_| has_gap).map_or(Duration::ZERO, |at| at + self.current_gap());
         Some(free.max(after_gap))
     }
 
@@ -317,7 +326,7 @@ impl Syncs {
         if self.under_way.is_some() {
             self.failures_in_a_row += 1;
         }
-        self.wanted = false;
+        (self.wanted, self.is_hurried) = (false, false);
         self.reads_all |= self.n_in_vain > 0;
         (self.n_told, self.taught, self.n_in_vain) = (0, false, 0);
         self.n_without_news = 0;

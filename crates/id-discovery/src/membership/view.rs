@@ -9,11 +9,11 @@ use std::{
 use super::{
     accounts::{Accounts, Budget},
     admission::author_rate,
-    detection::Counts,
     duplicate::Duplicate,
     event::{Removal, RemovalReason},
     presence::ShownPresence,
     refusals::{Refusal, Refusals, Refused},
+    suspicions::Counts,
     table::{Dialled, Entry, Share},
     tombstones::{ShownTombstones, Tombstone},
 };

@@ -1,4 +1,4 @@
-//! Whole nodes in virtual time: each is a [`Core`] on iroh-gossip's own protocol state, with the real timers,
+//! Whole nodes in virtual time: each is a [`Core`] on the topic's own `Mesh`, with the real timers,
 //! joined by a model of links.
 //!
 //! What is real: every decision, every message of the topic, every statement, its signature (checked once
@@ -12,6 +12,8 @@ mod node;
 mod presence;
 mod tables;
 mod tests;
+#[cfg(unix)]
+mod topologies;
 
 use std::{
     cmp::Reverse,
@@ -23,9 +25,7 @@ use id_proto::{
     Network as NetworkKeys, UnverifiedAnnouncement,
     iroh_base::{PublicKey, SecretKey},
 };
-use iroh_gossip::proto;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
-use tokio::time::Instant;
 
 pub(super) use self::node::Release;
 use self::{
@@ -36,7 +36,8 @@ use crate::membership::{self, MembershipConfig};
 
 /// A node by its place in the order of births.
 type Id = usize;
-type Message = proto::Message<PublicKey>;
+/// A frame of the topic.
+type Message = Vec<u8>;
 
 /// What a new link costs both ends together, and a connection for one question, in bytes. Origin: measured on loopback.
 const CONNECTION: u64 = 15_000;
@@ -72,7 +73,7 @@ enum Arrival {
     /// Nothing may have come for so long that it is dead.
     Idle { peer: Id, link: u64 },
     /// A timer of the topic's.
-    Timer(proto::Timer<PublicKey>),
+    Timer(crate::topic::mesh::Timer),
     /// A deadline of the core's.
     Tick,
     /// The answer to a probe.
@@ -116,13 +117,14 @@ pub(super) struct Counts {
     pub(super) connections: u64,
     /// Times that a node got a neighbour.
     pub(super) neighbours_up: u64,
+    /// Times that a node lost one.
+    pub(super) neighbours_down: u64,
     /// Live peers that were removed without a goodbye.
     pub(super) lost_alive: u64,
 }
 
 pub(super) struct Network {
     rng: StdRng,
-    epoch: Instant,
     now: Duration,
     under_way: BinaryHeap<Reverse<UnderWay>>,
     n_sent: u64,
@@ -136,6 +138,10 @@ pub(super) struct Network {
     loss: f64,
     /// A node, and the only other one that it reaches and is reached by.
     recluse: Option<(Id, Id)>,
+    /// The pairs of which the first can't open a connection to the second, unless they have a link.
+    undialable: HashSet<(Id, Id)>,
+    /// Replaces the neighbour limit of nodes that start from now on.
+    max_retained: Option<usize>,
     crowd: Option<Crowd>,
     /// What programs were told, if anybody wants to know.
     told: Option<Vec<presence::Told>>,
@@ -146,7 +152,6 @@ impl Network {
         membership::memo::turn_on();
         Self {
             rng: StdRng::seed_from_u64(seed),
-            epoch: Instant::now(),
             now: Duration::ZERO,
             under_way: BinaryHeap::new(),
             n_sent: 0,
@@ -157,6 +162,8 @@ impl Network {
             broken: HashSet::new(),
             loss: 0.0,
             recluse: None,
+            undialable: HashSet::new(),
+            max_retained: None,
             crowd: None,
             told: None,
         }
@@ -172,7 +179,8 @@ impl Network {
         let seed = self.rng.random();
         let mut config = MembershipConfig::new(&NetworkKeys::public());
         self.configure(&mut config);
-        let birth = Birth { seed, group, born: self.now, clock_error };
+        let birth =
+            Birth { seed, group, born: self.now, clock_error, max_retained: self.max_retained };
         self.nodes.push(Node::new(release, key, config, birth));
         self.with(id, |node, world| node.begin(&seeds, world));
         id
@@ -393,10 +401,6 @@ impl World<'_> {
         self.network.now
     }
 
-    fn instant(&self) -> Instant {
-        self.network.epoch + self.network.now
-    }
-
     fn id(&self, key: &PublicKey) -> Id {
         self.network.ids[&short(key)]
     }
@@ -420,6 +424,12 @@ impl World<'_> {
         self.network.nodes[peer].is_alive && self.network.are_connected(self.me, peer)
     }
 
+    /// iroh sends a dial over the path of an open connection, which passes NATs and firewalls.
+    fn can_dial(&self, peer: Id) -> bool {
+        let is_linked = || self.network.nodes[peer].links.open().any(|(it, _)| it == self.me);
+        self.reaches(peer) && (!self.network.undialable.contains(&(self.me, peer)) || is_linked())
+    }
+
     fn is_alive(&self, peer: &PublicKey) -> bool {
         self.network.nodes[self.id(peer)].is_alive
     }
@@ -431,7 +441,7 @@ impl World<'_> {
 
     /// Opens a link, after one and a half round trips.
     fn dial(&mut self, peer: Id) {
-        if !self.reaches(peer) {
+        if !self.can_dial(peer) {
             return self.later(DIAL_TIMEOUT, Arrival::Dialled { peer, link: None });
         }
         self.network.counts.connections += 1;
@@ -445,7 +455,7 @@ impl World<'_> {
     }
 
     fn send(&mut self, to: Id, link: u64, message: Message) {
-        self.network.counts.bytes += message.size().unwrap_or(0) as u64 - 32 + PACKET;
+        self.network.counts.bytes += message.len() as u64 + PACKET;
         let mut delay = self.latency(to);
         if self.network.loss > 0.0 && self.network.rng.random_bool(self.network.loss) {
             delay += delay * 2 + RESEND;
@@ -462,7 +472,7 @@ impl World<'_> {
     }
 
     fn probe(&mut self, peer: Id, timeout: Duration) {
-        if !self.reaches(peer) {
+        if !self.can_dial(peer) {
             return self.later(timeout, Arrival::Probed { peer, answer: None });
         }
         self.network.counts.connections += 1;
@@ -472,7 +482,7 @@ impl World<'_> {
     }
 
     fn ask_for_table(&mut self, of: Id) {
-        if !self.reaches(of) {
+        if !self.can_dial(of) {
             return self.later(DIAL_TIMEOUT, Arrival::Table { of, entries: None });
         }
         let entries = match self.network.crowd {

@@ -262,6 +262,9 @@ impl Answerer {
 
     fn channels(&self, view: &View) -> Vec<(String, String)> {
         let mut channels = self.channels.list(view.neighbours.len());
+        if let (Some((_, gossip)), Some(limit)) = (channels.first_mut(), view.neighbour_limit()) {
+            *gossip = format!("{gossip}, {limit}");
+        }
         let reloaded = self.reloads.describe(self.clock.now().mono);
         let duplicate = handover::duplicate(view, self.clock.now().mono);
         channels.extend(duplicate.map(|what| ("identity".to_owned(), what)));

@@ -16,13 +16,10 @@ const MAX_DOUBLINGS: u32 = 6;
 const FORGIVEN_AFTER: Duration = Duration::from_secs(3600);
 /// Most offenders that are remembered. Origin: what the newcomers of an hour can be, twice over.
 const MAX_OFFENDERS: usize = 1024;
-/// How long after an offence others are expected. Origin: [`FIRST_BAR`].
-const ALARM: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct BanList {
     offenders: BTreeMap<PublicKey, Bar>,
-    alarm_until: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -39,17 +36,11 @@ impl BanList {
         let until = now + FIRST_BAR * 2_u32.pow(doublings);
         make_room(&mut self.offenders, MAX_OFFENDERS, &peer, |bar| bar.until);
         self.offenders.insert(peer, Bar { until, doublings });
-        self.alarm_until = Some(now + ALARM);
     }
 
     /// Whether `peer` did harm a while ago.
     pub(super) fn is_barred(&self, peer: &PublicKey, now: Instant) -> bool {
         self.offenders.get(peer).is_some_and(|bar| now < bar.until)
-    }
-
-    /// Whether somebody did harm lately, and may have come back under another name.
-    pub(super) fn banned_recently(&self, now: Instant) -> bool {
-        self.alarm_until.is_some_and(|until| now < until)
     }
 }
 
@@ -128,15 +119,6 @@ mod tests {
         now += FORGIVEN_AFTER;
         ban_list.ban(peer(1), now);
         assert!(!ban_list.is_barred(&peer(1), now + FIRST_BAR), "forgiven");
-    }
-
-    #[test]
-    fn after_an_offence_newcomers_are_suspect_for_a_minute() {
-        let (mut ban_list, now) = (BanList::default(), Instant::now());
-        assert!(!ban_list.banned_recently(now));
-        ban_list.ban(peer(1), now);
-        assert!(ban_list.banned_recently(now + ALARM - Duration::from_millis(1)));
-        assert!(!ban_list.banned_recently(now + ALARM));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::{
     future::Future,
+    net::SocketAddr,
     pin::pin,
     sync::{
         Arc,
@@ -19,9 +20,11 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    notice::Notice,
     shared_connection::{Frames, NOT_HERE, SharedConnection},
     wire::{self, InboundFrame, MAX_FRAME, Rules},
 };
+use crate::address_book::remote_addr;
 
 /// Most frames that wait for a peer; further ones are not sent to it. Origin: a burst of a second, and
 /// half a megabyte of our own messages.
@@ -64,6 +67,8 @@ pub(super) struct Link {
     streams: mpsc::Sender<Frames>,
     shared_connection: Arc<SharedConnection>,
     n_taken: Arc<AtomicU64>,
+    /// The address that was last reported to the peer.
+    reported: Option<SocketAddr>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -91,7 +96,7 @@ impl Link {
             n_taken: n_taken.clone(),
         };
         let _task = AbortOnDropHandle::new(tokio::spawn(run(connection, reader, writer)));
-        Self { queue: Some(sender), streams, shared_connection, n_taken, _task }
+        Self { queue: Some(sender), streams, shared_connection, n_taken, reported: None, _task }
     }
 
     /// Whether it is over this connection.
@@ -124,6 +129,16 @@ impl Link {
         match self.queue.as_ref().map(|queue| queue.try_send(frame)) {
             Some(Err(mpsc::error::TrySendError::Full(frame))) => Err(frame),
             _ => Ok(()),
+        }
+    }
+
+    /// Sends the peer the address at which it is seen, if that has changed.
+    pub(super) fn report_addr(&mut self) {
+        let connection = self.shared_connection.connection();
+        if let Some(addr) = remote_addr(connection).filter(|addr| self.reported != Some(*addr)) {
+            let was_dialled = connection.side().is_client();
+            let sent = self.send(Notice::Observed { addr, was_dialled }.to_frame());
+            self.reported = sent.is_ok().then_some(addr);
         }
     }
 

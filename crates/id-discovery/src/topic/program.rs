@@ -243,9 +243,9 @@ impl Joiner {
     }
 
     /// Some members, if there are few neighbours and it is time to try again.
-    pub(super) fn whom_to_join<T>(
+    pub(super) fn whom_to_join(
         &mut self,
-        neighbours: &std::collections::BTreeMap<PublicKey, T>,
+        neighbours: &super::mesh::Neighbours,
         now: Duration,
     ) -> Vec<PublicKey> {
         let is_needed = neighbours.len() < FEW_NEIGHBOURS;
@@ -258,11 +258,16 @@ impl Joiner {
         let members: Vec<_> =
             peers.filter(|peer| (self.is_member.0)(peer)).map(|it| it.id).collect();
         let are_more = members.len() > std::mem::replace(&mut self.n_members, members.len());
-        let others = members.iter().filter(|peer| !neighbours.contains_key(*peer)).copied();
+        let others = members.iter().filter(|peer| !neighbours.contains(peer)).copied();
         if !are_more && self.backoff.due().is_none_or(|due| now < due) {
             return Vec::new();
         }
         self.backoff.attempted(now, rand::random());
-        others.sample(&mut rand::rng(), MAX_JOINED)
+        // Behind NAT, the node's own neighbours may be the only members that it can dial.
+        let is_reachable = |peer: &PublicKey| view.neighbours.contains(peer);
+        let reachable = others.clone().filter(is_reachable).choose(&mut rand::rng());
+        let random =
+            others.filter(|it| Some(*it) != reachable).sample(&mut rand::rng(), MAX_JOINED);
+        reachable.into_iter().chain(random).take(MAX_JOINED).collect()
     }
 }

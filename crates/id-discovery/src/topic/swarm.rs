@@ -1,4 +1,4 @@
-//! The task that speaks gossip: iroh-gossip's state, and the links that its messages travel on.
+//! The task that speaks gossip: the [`Mesh`], and the links that its messages travel on.
 //!
 //! It never waits for a peer. What there is for one is queued at its link, and what a link can't take is
 //! lost to that peer alone; in a program's topic the peer is told of it later.
@@ -16,7 +16,7 @@ use id_proto::iroh_base::{EndpointAddr, PublicKey};
 use iroh::{Watcher, endpoint::Connection};
 use iroh_gossip::{
     api::{Event, Message as Content},
-    proto::{self, DeliveryScope, HyparviewConfig, PeerData, PlumtreeConfig, Scope},
+    proto::{DeliveryScope, PeerData},
 };
 use rand::{SeedableRng, rngs::StdRng};
 use tokio::{
@@ -26,17 +26,18 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
-use self::steps::{DialResult, SHUFFLE_INTERVAL};
+use self::steps::DialResult;
 use super::{
     GossipCount,
     ban_list::{BanList, RateLimiter},
     failure_detector::{FailureDetector, LOOK_INTERVAL},
     link::{End, LinkEvent},
-    missed::{CONTENT_KEPT, Missed, TELL_INTERVAL},
+    links::Links,
+    mesh::{self, Input, Mesh, Timer},
+    missed::{Missed, TELL_INTERVAL},
     peer_addr_cache::{self, PeerAddrCache},
     program::Joiner,
-    refill::Refill,
-    shared_connection::{Arrival, Links, NetworkTopics, SharedConnection, Topics},
+    shared_connection::{Arrival, NetworkTopics, SharedConnection, Topics},
     wire::{self, InboundFrame, Rules},
 };
 use crate::{overlay::Priority, shared::Shared};
@@ -55,13 +56,6 @@ const MAX_LINK_EVENTS: usize = 256;
 const KEEP_UP: Duration = Duration::from_millis(1);
 /// How often to look after what is kept. Origin: the finest of the times below, with room.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
-/// How many neighbours there are at most. Origin: iroh-gossip's, from the HyParView paper, p. 9.
-const MAX_NEIGHBOURS: usize = 5;
-
-type State = proto::State<PublicKey, StdRng>;
-type In = proto::InEvent<PublicKey>;
-type Out = proto::OutEvent<PublicKey>;
-type Timer = proto::Timer<PublicKey>;
 
 /// What is asked of gossip.
 #[derive(Debug)]
@@ -103,12 +97,11 @@ pub(super) struct Swarm {
     kind: TopicKind,
     /// Where streams go that are of other topics.
     topics: Topics,
-    state: State,
+    config: mesh::Config,
+    mesh: Mesh,
     links: Links,
     ban_list: BanList,
     peer_addrs: PeerAddrCache,
-    neighbours: BTreeMap<PublicKey, Instant>,
-    refill: Refill,
     failures: FailureDetector,
     /// What is to be said to peers as soon as they are connected.
     waiting: BTreeMap<PublicKey, Vec<Vec<u8>>>,
@@ -131,22 +124,13 @@ pub(super) struct Swarm {
     may_lack_since: Option<Instant>,
 }
 
-fn state(shared: &Shared) -> State {
+fn new_mesh(shared: &Shared, config: mesh::Config, epoch: Instant) -> Mesh {
     let rng = StdRng::from_rng(&mut rand::rng());
-    State::new(shared.endpoint.id(), own_addrs(shared, &shared.endpoint.addr()), config(), rng)
+    Mesh::new(shared.endpoint.id(), own_addrs(shared, &shared.endpoint.addr()), config, rng, epoch)
 }
 
 fn own_addrs(shared: &Shared, own: &EndpointAddr) -> PeerData {
     peer_addr_cache::write(&shared.announced(own))
-}
-
-/// How iroh-gossip's protocol is run.
-pub(crate) fn config() -> proto::Config {
-    let broadcast =
-        PlumtreeConfig { message_cache_retention: CONTENT_KEPT, ..PlumtreeConfig::default() };
-    let membership =
-        HyparviewConfig { shuffle_interval: SHUFFLE_INTERVAL, ..HyparviewConfig::default() };
-    proto::Config { membership, broadcast, ..proto::Config::default() }
 }
 
 impl Swarm {
@@ -157,23 +141,27 @@ impl Swarm {
         topics: Topics,
     ) -> (Self, mpsc::Receiver<(u64, LinkEvent)>) {
         let (link_events, queue) = mpsc::channel(MAX_LINK_EVENTS);
+        let mut config = mesh::Config::new(rules.topic, shared.network.is_private());
+        if matches!(kind, TopicKind::Program(_)) {
+            config.may_delay = |_| true;
+        }
+        let started = Instant::now();
         let mut swarm = Self {
-            state: state(&shared),
-            links: Links::new(rules, link_events),
+            config,
+            mesh: new_mesh(&shared, config, started),
+            links: Links::new(rules, link_events, config.max_retained),
             shared,
             rules,
             kind,
             topics,
             ban_list: BanList::default(),
             peer_addrs: PeerAddrCache::default(),
-            neighbours: BTreeMap::new(),
-            refill: Refill::default(),
             failures: FailureDetector::default(),
             waiting: BTreeMap::new(),
             missed: Missed::default(),
             dials: JoinSet::new(),
             rate_limiter: RateLimiter::default(),
-            started: Instant::now(),
+            started,
             asked: BTreeSet::new(),
             timers: BTreeMap::new(),
             n_timers: 0,
@@ -248,7 +236,7 @@ impl Swarm {
         match command {
             TopicCommand::Broadcast(message) => {
                 self.on_said(&message);
-                self.command(proto::Command::Broadcast(message.into(), Scope::Swarm))
+                self.step(Input::Broadcast(message));
             }
             TopicCommand::Join(peers) => self.join(peers),
             TopicCommand::RequestNeighbour(peer, priority) => {
@@ -261,33 +249,19 @@ impl Swarm {
 
     fn join(&mut self, peers: Vec<PublicKey>) {
         self.asked.extend(&peers);
-        self.command(proto::Command::Join(peers));
+        self.step(Input::Join(peers));
         // Their dials have begun, if there was need.
         self.asked.clear();
     }
 
-    /// The state has no word for it: it asks only those whom it chose itself. It takes the answer as the
-    /// request of a peer whom it has a place for.
     fn request_neighbour(&mut self, peer: PublicKey, priority: Priority) {
-        if self.neighbours.contains_key(&peer) {
-            return;
-        }
-        if let Some(frame) = wire::neighbour_request(
-            priority,
-            &own_addrs(&self.shared, &self.shared.endpoint.addr()),
-        ) {
-            self.asked.insert(peer);
-            self.send(peer, frame);
-            self.asked.clear();
-        }
-    }
-
-    fn command(&mut self, command: proto::Command<PublicKey>) {
-        self.step(In::Command(self.rules.topic, command));
+        self.asked.insert(peer);
+        self.step(Input::RequestNeighbour(peer, priority));
+        self.asked.clear();
     }
 
     fn on_addr(&mut self, addr: &EndpointAddr) {
-        self.step(In::UpdatePeerData(own_addrs(&self.shared, addr)));
+        self.step(Input::OwnAddrs(own_addrs(&self.shared, addr)));
     }
 
     /// Whoever isn't admitted any more hears no word of ours from now on.
@@ -303,7 +277,7 @@ impl Swarm {
             && let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now)
         {
             let timer = entry.remove();
-            self.step(In::TimerExpired(timer));
+            self.step(Input::Timer(timer));
         }
     }
 
@@ -368,35 +342,24 @@ impl Swarm {
 
     fn on_heard(&mut self, peer: PublicKey, link: u64, heard: InboundFrame) {
         match heard {
-            InboundFrame::Message(message) => self.step(In::RecvMessage(peer, *message)),
-            InboundFrame::Introduction(message) => {
-                let n_neighbours = self.neighbours.len();
-                if self.neighbours.contains_key(&peer) || self.refill.goes_on(n_neighbours) {
-                    self.step(In::RecvMessage(peer, *message));
-                }
+            InboundFrame::Statement { author, .. } if !self.may_bring(peer, author) => {
+                return self.shared.gossip.count(GossipCount::Rationed);
             }
-            InboundFrame::Statement { message, author } => match self.may_bring(peer, author) {
-                true => self.step(In::RecvMessage(peer, *message)),
-                false => self.shared.gossip.count(GossipCount::Rationed),
-            },
-            InboundFrame::Request(message) => {
-                self.note_restart(peer, link);
-                self.make_room_for(peer);
-                self.step(In::RecvMessage(peer, *message));
-            }
-            InboundFrame::TooLong(content) => self.on_too_long(peer, content),
-            InboundFrame::Nothing => {}
+            InboundFrame::TooLong(content) => return self.on_too_long(peer, content),
+            InboundFrame::Request(_) => self.note_restart(peer, link),
+            _ => {}
         }
+        self.step(Input::Frame(peer, heard));
     }
 
     /// A neighbour that asks to be one over a new connection has started again, and knows nothing of the old ones. The state
     /// would answer only once, over one of those.
     fn note_restart(&mut self, peer: PublicKey, link: u64) {
-        let Some(since) = self.neighbours.get(&peer).copied() else { return };
-        if self.links.close_before(link, &peer, since + BOTH_DIAL_WITHIN) {
+        let Some(since) = self.mesh.neighbours().since(&peer) else { return };
+        if self.links.close_before(link, &peer, self.started + since + BOTH_DIAL_WITHIN) {
             // The state would have the new connection closed, too.
             self.reconnecting = Some(peer);
-            self.step(In::PeerDisconnected(peer));
+            self.step(Input::Disconnected(peer));
             self.reconnecting = None;
         }
     }
@@ -406,24 +369,9 @@ impl Swarm {
         if matches!(self.kind, TopicKind::Program(_)) {
             return true;
         }
-        let is_known = |id| self.shared.address_book.has(id) || self.neighbours.contains_key(id);
+        let is_known = |id| self.shared.address_book.has(id) || self.mesh.neighbours().contains(id);
         author.as_ref().is_some_and(is_known)
             || self.rate_limiter.takes_stranger(neighbour, self.started.elapsed())
-    }
-
-    /// Whoever asks to be a neighbour takes the place of one chosen at random if there are five. While
-    /// offenders may come again and again under new names, it is the place of whoever came last.
-    fn make_room_for(&mut self, peer: PublicKey) {
-        let is_full = self.neighbours.len() >= MAX_NEIGHBOURS;
-        let banned_recently = self.ban_list.banned_recently(Instant::now());
-        if !is_full || !banned_recently || self.neighbours.contains_key(&peer) {
-            return;
-        }
-        let last = self.neighbours.iter().max_by_key(|(_, since)| **since).map(|(last, _)| *last);
-        if let (Some(last), Some(goodbye)) = (last, wire::goodbye(self.rules.topic)) {
-            self.send(last, wire::GOODBYE.to_vec());
-            self.step(In::RecvMessage(last, *goodbye));
-        }
     }
 
     /// It goes no further, but is counted as what it is.
@@ -442,12 +390,12 @@ impl Swarm {
         }
         if was_in_use {
             // A member that wants other neighbours says so first. This one has ended, or has lost its way to us.
-            if end == End::Closed && self.neighbours.contains_key(&peer) {
+            if end == End::Closed && self.mesh.neighbours().contains(&peer) {
                 self.events.push_back(super::Event::Silent(peer));
             }
-            self.step(In::PeerDisconnected(peer));
+            self.step(Input::Disconnected(peer));
         }
-        if !self.links.have(&peer) && !self.neighbours.contains_key(&peer) {
+        if !self.links.have(&peer) && !self.mesh.neighbours().contains(&peer) {
             self.forget(peer);
         }
     }
@@ -459,6 +407,7 @@ impl Swarm {
         };
         warn!(event = "neighbour_cut_off", %peer, reason, "a neighbour is cut off");
         self.ban_list.ban(peer, Instant::now());
+        self.step(Input::Offence);
         self.shared.gossip.count(what);
         self.may_lack_since.get_or_insert(Instant::now());
         self.links.close(end, |it| *it == peer);
@@ -468,12 +417,12 @@ impl Swarm {
     /// who is no neighbour.
     fn forget(&mut self, peer: PublicKey) {
         if let Some(nothing) = wire::noop_message(self.rules.topic) {
-            self.step(In::RecvMessage(peer, *nothing));
+            self.step(Input::Frame(peer, InboundFrame::Message(nothing)));
         }
     }
 
     async fn leave(mut self, mut heard: mpsc::Receiver<(u64, LinkEvent)>) {
-        self.command(proto::Command::Quit);
+        self.step(Input::Quit);
         self.links.finish(|_, _| true);
         // Those that were finished before have been heard of already, and linger for the last words of peers.
         self.links.close_flushed();

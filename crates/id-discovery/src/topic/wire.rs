@@ -13,6 +13,7 @@ use iroh_gossip::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::notice::Notice;
 use crate::overlay::Priority;
 
 /// Longest frame that any member can have written, in bytes. Origin: iroh-gossip's `write_frame`.
@@ -29,19 +30,19 @@ const DISCONNECT: [u8; 2] = [0, 5];
 /// `Swarm`, `ShuffleReply`, no peers.
 const SHUFFLE_REPLY_OF_NOBODY: [u8; 3] = [0, 3, 0];
 
-pub(super) type Message = proto::Message<PublicKey>;
+pub(crate) type Message = proto::Message<PublicKey>;
 
 /// What is said in a topic.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rules {
-    pub(super) topic: TopicId,
+pub(crate) struct Rules {
+    pub(crate) topic: TopicId,
     /// Longest content that is sent on, in bytes.
-    pub(super) max_len: usize,
+    pub(crate) max_len: usize,
 }
 
 /// What a frame turned out to be.
 #[derive(Debug)]
-pub(super) enum InboundFrame {
+pub(crate) enum InboundFrame {
     /// For the state of gossip.
     Message(Box<Message>),
     /// A content that may be a statement, and whose it claims to be.
@@ -50,6 +51,10 @@ pub(super) enum InboundFrame {
     Introduction(Box<Message>),
     /// A message from somebody who asks to be a neighbour and can't be denied.
     Request(Box<Message>),
+    /// A `Disconnect`.
+    Goodbye(Box<Message>),
+    /// An extension of ours.
+    Notice(Notice),
     /// A content that is none of ours: not sent on.
     TooLong(Vec<u8>),
     /// Nothing that anybody needs.
@@ -59,10 +64,10 @@ pub(super) enum InboundFrame {
 /// A frame that can't be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a frame that can't be read")]
-pub(super) struct Malformed;
+pub(crate) struct Malformed;
 
 /// Judges a frame, and says what it costs, in messages.
-pub(super) fn judge(rules: Rules, frame: &[u8]) -> Result<(InboundFrame, u32), Malformed> {
+pub(crate) fn judge(rules: Rules, frame: &[u8]) -> Result<(InboundFrame, u32), Malformed> {
     let Rules { topic, max_len } = rules;
     let (wire, _) = postcard::take_from_bytes::<Wire<'_>>(frame).map_err(|_| Malformed)?;
     let cost = wire.cost();
@@ -77,7 +82,11 @@ pub(super) fn judge(rules: Rules, frame: &[u8]) -> Result<(InboundFrame, u32), M
             let author = GossipMessage::claimed_author(content);
             InboundFrame::Statement { message: read(topic, frame)?, author }
         }
-        Wire::Gossip(_) => InboundFrame::Message(read(topic, frame)?),
+        Wire::Gossip(_) => match Notice::from_frame(frame) {
+            Some(notice) => InboundFrame::Notice(notice),
+            None => InboundFrame::Message(read(topic, frame)?),
+        },
+        Wire::Swarm(Swarm::Disconnect { .. }) => InboundFrame::Goodbye(read(topic, frame)?),
         Wire::Swarm(swarm) => {
             let (is_request, is_reply) =
                 (swarm.is_request(), matches!(swarm, Swarm::ShuffleReply(_)));
@@ -94,7 +103,7 @@ pub(super) fn judge(rules: Rules, frame: &[u8]) -> Result<(InboundFrame, u32), M
 }
 
 /// The real crate's message; it can only be made of bytes.
-fn read(topic: TopicId, frame: &[u8]) -> Result<Box<Message>, Malformed> {
+pub(super) fn read(topic: TopicId, frame: &[u8]) -> Result<Box<Message>, Malformed> {
     let bytes = [topic.as_bytes(), frame].concat();
     postcard::from_bytes(&bytes).map(Box::new).map_err(|_| Malformed)
 }
@@ -108,7 +117,7 @@ pub(super) fn write(message: &Message) -> Option<Vec<u8>> {
 
 /// Whether a frame is for neighbours alone. iroh-gossip's state remembers everybody who sent it a content, and would have each dialled
 /// for every later one.
-pub(super) fn is_for_neighbours(frame: &[u8]) -> bool {
+pub(crate) fn is_for_neighbours(frame: &[u8]) -> bool {
     frame.first() == Some(&1)
 }
 
@@ -117,6 +126,15 @@ pub(super) const PING: [u8; 3] = [1, 3, 0];
 
 /// What a neighbour is told that is one no more: `Disconnect` by somebody who lives.
 pub(super) const GOODBYE: [u8; 4] = [0, 5, 1, 0];
+
+/// `Disconnect` by a node that leaves the topic.
+pub(super) const QUIT: [u8; 4] = [0, 5, 0, 0];
+
+/// `Neighbor` of low priority, without addresses.
+pub(super) const LOW_PRIORITY_REQUEST: [u8; 4] = [0, 4, 1, 0];
+
+/// `Graft` of no content, which adds its sender to Plumtree's eager peers.
+pub(super) const GRAFT: [u8; 4] = [1, 2, 0, 0];
 
 /// The hash of a content, which neighbours ask for it by.
 pub(super) type ContentId = [u8; 32];
@@ -146,30 +164,13 @@ pub(super) fn neighbour_request(priority: Priority, data: &PeerData) -> Option<V
     postcard::to_stdvec(&Wire::Swarm(Swarm::Neighbor { priority, places })).ok()
 }
 
-/// The same as a message, which a simulated link carries.
-#[cfg(test)]
-pub(crate) fn neighbour_request_message(topic: TopicId, priority: Priority) -> Message {
-    let frame = neighbour_request(priority, &PeerData::new(vec![1; 20])).expect("it is short");
-    *read(topic, &frame).expect("we have written it")
-}
-
-/// Whether a simulated link carries an [`InboundFrame::Introduction`].
-#[cfg(test)]
-pub(crate) fn is_introduction(message: &Message) -> bool {
-    const SHUFFLE_REPLY: &[u8] = &[0, 3];
-    matches!(message.kind(), proto::state::MessageKind::Control)
-        && write(message).is_some_and(|frame| frame.starts_with(SHUFFLE_REPLY))
-}
-
-/// The same as [`is_for_neighbours`] of what a simulated link would carry.
-#[cfg(test)]
-pub(crate) fn is_message_for_neighbours(message: &Message) -> bool {
-    write(message).is_some_and(|frame| is_for_neighbours(&frame))
-}
-
-/// What a neighbour says that leaves and lives.
-pub(super) fn goodbye(topic: TopicId) -> Option<Box<Message>> {
-    read(topic, &GOODBYE).ok()
+/// Returns the contents that the sender of `message` shows it has.
+pub(super) fn offered(message: &Message) -> Vec<ContentId> {
+    match postcard::from_bytes(&write(message).unwrap_or_default()) {
+        Ok(Wire::Gossip(Broadcast::Gossip { id, .. })) => vec![id],
+        Ok(Wire::Gossip(Broadcast::IHave(ids))) => ids.into_iter().map(|(id, _)| id).collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// A message that says nothing: a `ShuffleReply` that names nobody.

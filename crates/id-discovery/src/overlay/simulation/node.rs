@@ -11,20 +11,21 @@ use id_proto::{
     Network as NetworkKeys, UnverifiedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
 };
-use iroh_gossip::{
-    TopicId,
-    proto::{self, Event as TopicEvent, InEvent, OutEvent, PeerData, Scope},
-};
+use iroh_gossip::{TopicId, api::Event as TopicEvent, proto::PeerData};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{Arrival, DIAL_TIMEOUT, Id, LULL, Message, World};
 use crate::{
     membership::{
-        CHECK_TIMEOUT, Effect as MemberEffect, Event, Membership, MembershipConfig, Now, OwnFacts,
-        RemovalReason, SyncEnd,
+        Effect as MemberEffect, Event, Membership, MembershipConfig, Now, OwnFacts, RemovalReason,
+        SyncEnd,
     },
     overlay::{Backoff, Core, Input, Output},
-    topic,
+    topic::{
+        Notice,
+        mesh::{self, Mesh},
+        wire::{self, InboundFrame, Rules},
+    },
 };
 
 /// Which program a node runs.
@@ -51,13 +52,13 @@ pub(super) struct Birth {
     pub(super) group: usize,
     pub(super) born: Duration,
     pub(super) clock_error: Duration,
+    pub(super) max_retained: Option<usize>,
 }
 
 struct Inner {
     core: Core,
     first: Option<First>,
-    topic: proto::State<PublicKey, StdRng>,
-    refill: topic::Refill,
+    topic: Mesh,
     topic_id: TopicId,
     born: Duration,
     clock_error: Duration,
@@ -89,7 +90,7 @@ impl Node {
         release: Release,
         key: SecretKey,
         mut config: MembershipConfig,
-        Birth { seed, group, born, clock_error }: Birth,
+        Birth { seed, group, born, clock_error, max_retained }: Birth,
     ) -> Self {
         let network = NetworkKeys::public();
         if release == Release::First {
@@ -107,11 +108,21 @@ impl Node {
             backoff: Backoff::new(Duration::ZERO),
             wanted: BTreeSet::new(),
         });
+        let mut mesh = mesh::Config::new(network.gossip_topic().into(), true);
+        mesh.max_retained = max_retained.unwrap_or(mesh.max_retained);
+        if release == Release::First {
+            mesh.max_retained = 0;
+        }
         let inner = Inner {
             core: Core::new(membership, rng.random(), Duration::ZERO),
             first,
-            topic: proto::State::new(id, PeerData::new(vec![1; 20]), topic::protocol_config(), rng),
-            refill: topic::Refill::default(),
+            topic: Mesh::new(
+                id,
+                PeerData::new(vec![1; 20]),
+                mesh,
+                rng,
+                tokio::time::Instant::now(),
+            ),
             topic_id: network.gossip_topic().into(),
             born,
             clock_error,
@@ -161,9 +172,9 @@ impl Node {
     }
 
     pub(super) fn begin(&mut self, seeds: &[PublicKey], world: &mut World<'_>) {
-        self.command(proto::Command::Join(Vec::new()), world);
+        self.gossip(mesh::Input::Join(Vec::new()), world);
         if self.inner().first.is_some() {
-            self.command(proto::Command::Join(seeds.to_vec()), world);
+            self.gossip(mesh::Input::Join(seeds.to_vec()), world);
             return self.step(Event::Tick, world);
         }
         self.name(seeds, world);
@@ -198,9 +209,13 @@ impl Node {
         self.inner.as_mut().expect("it acts").core.view().has_joined()
     }
 
+    pub(super) fn neighbour_limit(&mut self) -> Option<String> {
+        self.inner.as_mut().expect("it acts").core.view().neighbour_limit()
+    }
+
     pub(super) fn leave(&mut self, world: &mut World<'_>) {
         self.step(Event::Leaving, world);
-        self.command(proto::Command::Quit, world);
+        self.gossip(mesh::Input::Quit, world);
         let links: Vec<_> = self.links.open().collect();
         links.into_iter().for_each(|(peer, link)| world.close(peer, link));
     }
@@ -215,16 +230,16 @@ impl Node {
             Arrival::Message { from, link, message }
                 if self.links.open.get(&from) == Some(&link) =>
             {
-                let n_neighbours = self.members().neighbours().len();
-                let is_neighbour = self.members().neighbours().contains(&world.key(from));
-                let inner = self.inner.as_mut().expect("it acts");
-                if is_neighbour
-                    || inner.first.is_some()
-                    || !topic::is_introduction(&message)
-                    || inner.refill.goes_on(n_neighbours)
-                {
-                    self.gossip(InEvent::RecvMessage(world.key(from), message), world);
-                }
+                let rules = Rules { topic: self.inner().topic_id, max_len: usize::MAX };
+                let frame = match wire::judge(rules, &message).expect("a node wrote it").0 {
+                    // The first release tries every peer that it is told of, and knows no notices.
+                    InboundFrame::Introduction(it) if self.inner().first.is_some() => {
+                        InboundFrame::Message(it)
+                    }
+                    InboundFrame::Notice(_) if self.inner().first.is_some() => return,
+                    frame => frame,
+                };
+                self.gossip(mesh::Input::Frame(world.key(from), frame), world);
             }
             Arrival::Message { .. } => {}
             Arrival::Dialled { peer, link: Some(link) } => {
@@ -236,12 +251,12 @@ impl Node {
             Arrival::Dialled { peer, link: None } => {
                 self.links.waiting.remove(&peer);
                 if !self.links.open.contains_key(&peer) {
-                    self.gossip(InEvent::PeerDisconnected(world.key(peer)), world);
+                    self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
                 }
             }
             Arrival::Closed { peer, link } if self.links.open.get(&peer) == Some(&link) => {
                 self.links.open.remove(&peer);
-                self.gossip(InEvent::PeerDisconnected(world.key(peer)), world);
+                self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
             }
             Arrival::Closed { .. } => {}
             Arrival::Silence { peer, link } if self.links.open.get(&peer) == Some(&link) => {
@@ -262,10 +277,10 @@ impl Node {
                 let is_open = self.links.open.get(&peer) == Some(&link);
                 if is_open && !world.reaches(peer) {
                     self.links.open.remove(&peer);
-                    self.gossip(InEvent::PeerDisconnected(world.key(peer)), world);
+                    self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
                 }
             }
-            Arrival::Timer(timer) => self.gossip(InEvent::TimerExpired(timer), world),
+            Arrival::Timer(timer) => self.gossip(mesh::Input::Timer(timer), world),
             Arrival::Tick => {
                 let inner = self.inner.as_mut().expect("it acts");
                 if world.now() >= inner.ticks_at {
@@ -304,7 +319,7 @@ impl Node {
         self.step(Event::Synced { peer: by, end }, world);
     }
 
-    fn step(&mut self, event: Event<'_>, world: &mut World<'_>) {
+    pub(super) fn step<'a>(&mut self, event: impl Into<Input<'a>>, world: &mut World<'_>) {
         let now = self.clock(world);
         let effects = self.inner.as_mut().expect("it acts").core.handle(event, now);
         self.perform_all(effects, world);
@@ -327,26 +342,23 @@ impl Node {
         for output in outputs {
             match output {
                 Output::Effect(effect) => self.perform(effect, world),
-                Output::Join(peer) => self.command(proto::Command::Join(vec![peer]), world),
+                Output::Join(peer) => self.gossip(mesh::Input::Join(vec![peer]), world),
                 // It has no such word, and joins instead.
                 Output::RequestNeighbour(peer, super::super::Priority::High) if is_first => {
-                    self.command(proto::Command::Join(vec![peer]), world);
+                    self.gossip(mesh::Input::Join(vec![peer]), world);
                 }
                 Output::RequestNeighbour(..) if is_first => {}
                 Output::Tell(event) => world.note_told(&event),
-                Output::AskForSecret(_) => {}
+                Output::AskForSecret(_) | Output::ObservedAddrsChanged => {}
                 Output::Disconnect(peer) => {
                     let id = world.id(&peer);
                     if let Some(link) = self.links.open.remove(&id) {
                         world.close(id, link);
-                        self.gossip(InEvent::PeerDisconnected(peer), world);
+                        self.gossip(mesh::Input::Disconnected(peer), world);
                     }
                 }
                 Output::RequestNeighbour(peer, priority) => {
-                    if !self.members().neighbours().contains(&peer) {
-                        let topic = self.inner().topic_id;
-                        self.send(peer, topic::neighbour_request(topic, priority), world);
-                    }
+                    self.gossip(mesh::Input::RequestNeighbour(peer, priority), world);
                 }
             }
         }
@@ -357,11 +369,10 @@ impl Node {
             MemberEffect::Broadcast(bytes)
                 if world.network.is_unheard(world.me, &bytes, self.members()) => {}
             MemberEffect::Broadcast(bytes) => {
-                self.command(proto::Command::Broadcast(bytes.into(), Scope::Swarm), world);
+                self.gossip(mesh::Input::Broadcast(bytes), world);
             }
             MemberEffect::Probe(addr) => {
-                let is_check = self.members().is_check(&addr.id);
-                let timeout = if is_check { CHECK_TIMEOUT } else { DIAL_TIMEOUT };
+                let timeout = self.members().dial_timeout(&addr.id).unwrap_or(DIAL_TIMEOUT);
                 world.probe(world.id(&addr.id), timeout);
             }
             MemberEffect::SyncFrom(peer) => world.ask_for_table(world.id(&peer)),
@@ -376,35 +387,37 @@ impl Node {
         }
     }
 
-    fn command(&mut self, command: proto::Command<PublicKey>, world: &mut World<'_>) {
-        self.gossip(InEvent::Command(self.inner().topic_id, command), world);
-    }
-
-    fn gossip(&mut self, event: InEvent<PublicKey>, world: &mut World<'_>) {
+    /// Events come last, as the actor receives them after the topic has sent its frames.
+    fn gossip(&mut self, input: mesh::Input, world: &mut World<'_>) {
         let inner = self.inner.as_mut().expect("it acts");
-        let wanted: Vec<_> = inner.topic.handle(event, world.instant(), None).collect();
-        for wanted in wanted {
-            match wanted {
-                OutEvent::SendMessage(peer, message) => self.send(peer, message, world),
-                OutEvent::ScheduleTimer(delay, timer) => {
-                    world.later(delay, Arrival::Timer(timer));
-                }
-                OutEvent::DisconnectPeer(peer) => {
+        let is_first = inner.first.is_some();
+        let mut outputs = inner.topic.handle(input, world.now());
+        outputs.sort_by_key(|it| matches!(it, mesh::Output::Event(_)));
+        for output in outputs {
+            match output {
+                mesh::Output::Send(peer, message) => self.send(peer, message, world),
+                mesh::Output::Schedule(_, mesh::Timer::Notices) if is_first => {}
+                mesh::Output::Schedule(delay, timer) => world.later(delay, Arrival::Timer(timer)),
+                mesh::Output::Close(peer) => {
                     let peer = world.id(&peer);
                     if let Some(link) = self.links.open.remove(&peer) {
                         world.close(peer, link);
                     }
                 }
-                OutEvent::PeerData(..) => {}
-                OutEvent::EmitEvent(_, event) => self.on_topic(event, world),
+                mesh::Output::Event(event) => self.on_topic(event, world),
+                mesh::Output::Notice(_, Notice::Referral(peers)) => {
+                    self.step(Input::Referral(peers), world)
+                }
+                mesh::Output::Notice(peer, Notice::Full) => {
+                    self.step(Input::LimitReached(peer), world)
+                }
+                mesh::Output::LimitReached => self.step(Input::LimitReached(self.key), world),
+                mesh::Output::PeerAddrs(..) | mesh::Output::Notice(..) => {}
             }
         }
     }
 
-    fn on_topic(&mut self, event: TopicEvent<PublicKey>, world: &mut World<'_>) {
-        if matches!(event, TopicEvent::NeighborUp(_) | TopicEvent::NeighborDown(_)) {
-            self.inner.as_mut().expect("it acts").refill.begin_anew();
-        }
+    fn on_topic(&mut self, event: TopicEvent, world: &mut World<'_>) {
         match event {
             TopicEvent::NeighborUp(peer) => {
                 world.counts().neighbours_up += 1;
@@ -413,7 +426,11 @@ impl Node {
                 }
                 self.step(Event::NeighbourUp(peer), world);
             }
-            TopicEvent::NeighborDown(peer) => self.step(Event::NeighbourDown(peer), world),
+            TopicEvent::NeighborDown(peer) => {
+                world.counts().neighbours_down += 1;
+                self.step(Event::NeighbourDown(peer), world);
+            }
+            TopicEvent::Lagged => {}
             // It knows no suspicions.
             TopicEvent::Received(it)
                 if self.inner().first.is_some() && it.content.first() == Some(&2) => {}
@@ -432,7 +449,7 @@ impl Node {
         if self.inner().first.is_none()
             && !is_neighbour
             && !self.links.waiting.contains_key(&peer)
-            && topic::is_message_for_neighbours(&message)
+            && wire::is_for_neighbours(&message)
         {
             return;
         }
@@ -464,7 +481,7 @@ impl Node {
         let Some(inner) = self.inner.as_mut() else { return };
         let is_wanted = inner.first.as_mut().is_some_and(|first| first.wanted.remove(&peer));
         if is_wanted && is_there && inner.core.membership().wants_neighbours() {
-            self.command(proto::Command::Join(vec![peer]), world);
+            self.gossip(mesh::Input::Join(vec![peer]), world);
         }
     }
 }

@@ -18,6 +18,7 @@ impl World<'_> {
             PeerEvent::Back(peer) => ("back", peer),
             PeerEvent::Left(peer) => ("left", peer),
             PeerEvent::Lost(peer) => ("lost", peer),
+            PeerEvent::Suspect(peer) => ("suspect", peer),
             _ => return,
         };
         let told = (self.now(), self.me, what, self.id(&peer.id));

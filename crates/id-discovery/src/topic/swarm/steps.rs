@@ -1,4 +1,4 @@
-//! Steps of iroh-gossip's state, and what comes of each: messages, timers, and events for whoever listens.
+//! Steps of the mesh, and what comes of each: messages, timers, and events for whoever listens.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -22,10 +22,11 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use super::{In, MAX_EVENTS, MAX_WAITING, Out, Swarm, state};
+use super::{MAX_EVENTS, MAX_WAITING, Swarm, new_mesh};
 use crate::topic::{
     self, GossipCount, TopicKind,
     failure_detector::{Finding, KEEP_ALIVE},
+    mesh::{Input, Output},
     missed::Missed,
     shared_connection::SharedConnection,
     wire,
@@ -33,34 +34,33 @@ use crate::topic::{
 
 impl Swarm {
     /// Steps the state, and does what it wants. What makes it panic costs us the neighbours.
-    pub(super) fn step(&mut self, event: In) {
-        let (now, state) = (Instant::now(), &mut self.state);
-        let step = || state.handle(event, now, None).collect::<Vec<_>>();
+    pub(super) fn step(&mut self, input: Input) {
+        let now = Instant::now();
+        let step = || self.mesh.handle(input, now - self.started);
         match catch_unwind(AssertUnwindSafe(step)) {
             Ok(wanted) => wanted.into_iter().for_each(|wanted| self.perform(wanted, now)),
             Err(_) => self.rebuild(),
         }
     }
 
-    fn perform(&mut self, wanted: Out, now: Instant) {
+    fn perform(&mut self, wanted: Output, now: Instant) {
         match wanted {
-            Out::SendMessage(peer, message) => match wire::write(&message) {
-                Some(frame) if wire::is_for_neighbours(&frame) && !self.is_met(&peer) => {}
-                Some(frame) => self.send(peer, frame),
-                None => warn!(%peer, "a message is too long for gossip, not sent"),
-            },
-            Out::EmitEvent(_, event) => {
-                let event = Event::from(event);
-                self.note(&event, now);
+            Output::Send(peer, frame) if wire::is_for_neighbours(&frame) && !self.is_met(&peer) => {
+            }
+            Output::Send(peer, frame) => self.send(peer, frame),
+            Output::Notice(peer, notice) => self.emit_for_node(topic::Event::Notice(peer, notice)),
+            Output::LimitReached => self.emit_for_node(topic::Event::LimitReached),
+            Output::Event(event) => {
+                self.note(&event);
                 self.emit(event);
             }
-            Out::ScheduleTimer(delay, timer) => {
+            Output::Schedule(delay, timer) => {
                 self.n_timers += 1;
                 self.timers.insert((now + delay, self.n_timers), timer);
             }
-            Out::DisconnectPeer(peer) if self.reconnecting == Some(peer) => {}
-            Out::DisconnectPeer(peer) => self.links.finish(|it, _| *it == peer),
-            Out::PeerData(peer, data) => {
+            Output::Close(peer) if self.reconnecting == Some(peer) => {}
+            Output::Close(peer) => self.links.finish(|it, _| *it == peer),
+            Output::PeerAddrs(peer, data) => {
                 self.forgotten.extend(self.peer_addrs.note(peer, &data));
             }
         }
@@ -68,7 +68,7 @@ impl Swarm {
 
     /// Whether the peer is a neighbour, or there is a connection to it, or will be.
     fn is_met(&self, peer: &PublicKey) -> bool {
-        self.neighbours.contains_key(peer)
+        self.mesh.neighbours().contains(peer)
             || self.links.can_send_to(peer)
             || self.waiting.contains_key(peer)
     }
@@ -92,19 +92,17 @@ impl Swarm {
         }
     }
 
-    fn note(&mut self, event: &Event, now: Instant) {
-        if matches!(event, Event::NeighborUp(_) | Event::NeighborDown(_)) {
-            self.refill.begin_anew();
+    /// Queues an event that programs have no use for, unless the queue is full.
+    fn emit_for_node(&mut self, event: topic::Event) {
+        if matches!(self.kind, TopicKind::Statements) && self.events.len() < MAX_EVENTS {
+            self.events.push_back(event);
         }
+    }
+
+    fn note(&mut self, event: &Event) {
         match event {
-            Event::NeighborUp(peer) => {
-                self.neighbours.insert(*peer, now);
-                self.missed.on_neighbour_up(*peer, self.started.elapsed());
-            }
-            Event::NeighborDown(peer) => {
-                self.neighbours.remove(peer);
-                self.missed.on_neighbour_down(peer);
-            }
+            Event::NeighborUp(peer) => self.missed.on_neighbour_up(*peer, self.started.elapsed()),
+            Event::NeighborDown(peer) => self.missed.on_neighbour_down(peer),
             Event::Received(Content { content, scope: DeliveryScope::Swarm(_), .. }) => {
                 self.on_said(content);
             }
@@ -156,7 +154,7 @@ pub(super) async fn connect(endpoint: &Endpoint, addr: EndpointAddr) -> Option<C
     let config = limited_transport().max_concurrent_bidi_streams(0_u32.into());
     let config = config.keep_alive_interval(KEEP_ALIVE).build();
     let options = ConnectOptions::new().with_transport_config(config);
-    endpoint.connect_with_opts(addr, ALPN, options).await.ok()?.await.ok()
+    id_client::connect(endpoint, addr, ALPN, options).await.ok()
 }
 
 impl Swarm {
@@ -183,7 +181,7 @@ impl Swarm {
     pub(super) fn on_unreachable(&mut self, peer: PublicKey) {
         self.waiting.remove(&peer);
         if !self.links.can_send_to(&peer) {
-            self.step(In::PeerDisconnected(peer));
+            self.step(Input::Disconnected(peer));
         }
     }
 
@@ -223,26 +221,21 @@ pub(super) const RECOVERED_AFTER: Duration = Duration::from_secs(1);
 /// How long a connection is kept that is nobody's neighbour. Origin: gossip needs it for a second at most.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
 
-/// How often a node tells somebody at random whom it knows, for when a neighbour goes. Origin: iroh-gossip does so
-/// each minute, over two new connections each time, a third of what a node of a hundred costs at rest. When
-/// neighbours are few, the overlay takes others from the table.
-pub(super) const SHUFFLE_INTERVAL: Duration = Duration::from_secs(300);
-
 impl Swarm {
     /// Whether there is nobody to watch and nothing to clean up, so that a node that waits alone needn't wake for it. A program's
     /// topic always looks for members.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.kind, TopicKind::Statements)
             && self.links.are_none()
-            && self.neighbours.is_empty()
+            && self.mesh.neighbours().is_empty()
             && self.failures.is_empty()
             && self.forgotten.is_empty()
             && self.lost.is_empty()
     }
 
     pub(super) fn look_for_failures(&mut self) {
-        let (links, neighbours) = (&self.links, self.neighbours.keys());
-        let received = neighbours.map(|peer| (*peer, links.n_received(peer)));
+        let (links, neighbours) = (&self.links, self.mesh.neighbours().iter());
+        let received = neighbours.map(|peer| (peer, links.n_received(&peer)));
         for (peer, finding) in self.failures.look(received, Instant::now()) {
             match finding {
                 Finding::Ask => self.send(peer, wire::PING.to_vec()),
@@ -256,12 +249,12 @@ impl Swarm {
     pub(super) fn rebuild(&mut self) {
         warn!(event = "gossip_rebuilt", "gossip has failed, starting it anew");
         self.shared.gossip.count(GossipCount::Rebuilt);
-        self.state = state(&self.shared);
+        self.lost = self.mesh.neighbours().iter().collect();
+        self.mesh = new_mesh(&self.shared, self.config, self.started);
         self.links.close_all();
         self.waiting.clear();
         self.missed = Missed::default();
         self.timers.clear();
-        self.lost = std::mem::take(&mut self.neighbours).into_keys().collect();
         let down: Vec<_> = self.lost.iter().copied().map(Event::NeighborDown).collect();
         down.into_iter().for_each(|event| self.emit(event));
         self.join(Vec::new());
@@ -270,7 +263,10 @@ impl Swarm {
     pub(super) fn on_maintenance_tick(&mut self) {
         let now = Instant::now();
         let is_idle = |since: Instant| now >= since + IDLE_AFTER;
-        self.links.finish(|peer, since| is_idle(since) && !self.neighbours.contains_key(peer));
+        self.links.finish(|peer, since| is_idle(since) && !self.mesh.neighbours().contains(peer));
+        if matches!(self.kind, TopicKind::Statements) {
+            self.mesh.neighbours().iter().for_each(|peer| self.links.report_addr(&peer));
+        }
         self.clean_state();
         self.rate_limiter.expire(self.started.elapsed());
         self.missed.expire(self.started.elapsed());
@@ -285,7 +281,7 @@ impl Swarm {
 
     /// In a program's topic. In that of nodes, the overlay says whom to join.
     pub(super) fn join_members(&mut self) {
-        let (now, neighbours) = (self.started.elapsed(), &self.neighbours);
+        let (now, neighbours) = (self.started.elapsed(), self.mesh.neighbours());
         if let TopicKind::Program(joiner) = &mut self.kind {
             let peers = joiner.whom_to_join(neighbours, now);
             if !peers.is_empty() {
@@ -297,7 +293,7 @@ impl Swarm {
     /// Offenders may have been all our neighbours for a while, or all of somebody who spoke.
     pub(super) fn ask_for_what_we_lack(&mut self, now: Instant) {
         let is_due = self.may_lack_since.is_some_and(|since| now >= since + RECOVERED_AFTER);
-        if is_due && !self.neighbours.is_empty() {
+        if is_due && !self.mesh.neighbours().is_empty() {
             self.may_lack_since = None;
             self.emit(Event::Lagged);
         }
@@ -308,10 +304,10 @@ impl Swarm {
     pub(super) fn clean_state(&mut self) {
         for peer in std::mem::take(&mut self.forgotten) {
             if !self.links.have(&peer) {
-                self.step(In::PeerDisconnected(peer));
+                self.step(Input::Disconnected(peer));
             }
         }
-        self.step(In::PeerDisconnected(self.shared.endpoint.id()));
+        self.step(Input::Disconnected(self.shared.endpoint.id()));
     }
 }
 
@@ -333,7 +329,7 @@ impl Swarm {
     pub(super) fn on_missed(&mut self, peer: PublicKey, frame: &[u8]) {
         // Whoever is a neighbour later is told then.
         if self.are_contents_repeated()
-            && self.neighbours.contains_key(&peer)
+            && self.mesh.neighbours().contains(&peer)
             && let Some(content) = wire::content_of(frame)
         {
             self.missed.on_missed(peer, content);

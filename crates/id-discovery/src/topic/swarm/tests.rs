@@ -45,7 +45,7 @@ impl Swarm {
 
     fn hear_from(&mut self, peer: PublicKey, frame: &[u8]) {
         let bytes = [self.rules.topic.as_bytes(), frame].concat();
-        self.step(In::RecvMessage(peer, postcard::from_bytes(&bytes).unwrap()));
+        self.step(Input::Frame(peer, InboundFrame::Message(postcard::from_bytes(&bytes).unwrap())));
     }
 }
 
@@ -71,7 +71,7 @@ async fn upkeep_runs_from_the_first_neighbour_until_the_last_is_forgotten() {
     swarm.hear(JOIN);
     assert!(!swarm.is_idle());
     swarm.look_for_failures();
-    swarm.step(In::PeerDisconnected(peer()));
+    swarm.step(Input::Disconnected(peer()));
     assert!(!swarm.is_idle(), "its silence would count against it when it comes back");
     swarm.look_for_failures();
     assert!(swarm.is_idle());
@@ -91,7 +91,7 @@ async fn a_state_that_fails_is_replaced_and_the_neighbours_are_joined_again() {
             swarm.events,
             [Event::NeighborUp(peer()), Event::NeighborDown(peer())].map(Gossip)
         );
-        assert!(swarm.neighbours.is_empty() && swarm.waiting.is_empty());
+        assert!(swarm.mesh.neighbours().is_empty() && swarm.waiting.is_empty());
         assert!(!swarm.is_idle());
         swarm.on_maintenance_tick();
         assert_eq!(swarm.waiting[&peer()][0][..2], JOIN[..2]);
@@ -173,27 +173,6 @@ async fn whom_others_name_is_dialled_as_long_as_not_too_many_are_gone_and_whom_w
     swarm.join(vec![peer()]);
     assert_eq!(swarm.dials.join_next().await.unwrap().unwrap().way, DialKind::Asked);
     assert!(swarm.asked.is_empty());
-    endpoint.close().await;
-}
-
-#[tokio::test]
-async fn after_an_offence_newcomers_take_the_place_of_whoever_came_last() {
-    let (mut swarm, endpoint) = swarm().await;
-    let named = |n: u8| SecretKey::from_bytes(&[n; 32]).public();
-    for n in 1..=5 {
-        swarm.hear_from(named(n), JOIN);
-    }
-    let first: Vec<_> = swarm.neighbours.keys().copied().filter(|peer| *peer != named(5)).collect();
-    assert_eq!(first.len(), 4);
-    swarm.make_room_for(named(6));
-    assert_eq!(swarm.neighbours.len(), 5, "nobody offended");
-    swarm.ban(named(100), End::Stalled, GossipCount::CutOff);
-    for n in 6..60 {
-        swarm.make_room_for(named(n));
-        swarm.hear_from(named(n), JOIN);
-        assert_eq!(swarm.neighbours.len(), 5);
-        assert!(first.iter().all(|peer| swarm.neighbours.contains_key(peer)), "{n}");
-    }
     endpoint.close().await;
 }
 

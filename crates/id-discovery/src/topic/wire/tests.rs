@@ -38,6 +38,7 @@ fn message(frame: &[u8]) -> Box<Message> {
             InboundFrame::Message(message)
             | InboundFrame::Introduction(message)
             | InboundFrame::Request(message)
+            | InboundFrame::Goodbye(message)
             | InboundFrame::Statement { message, .. },
             _,
         )) => message,
@@ -105,7 +106,7 @@ fn what_can_not_be_denied_is_told_apart() {
         |frame: &Vec<u8>| matches!(judge(RULES, frame), Ok((InboundFrame::Request(_), _)));
     let n_requests = ordinary().iter().filter(|frame| is_request(frame)).count();
     assert_eq!(n_requests, 3, "two to join, and one of high priority");
-    assert_eq!(write(&goodbye(TOPIC).unwrap()), Some(GOODBYE.to_vec()));
+    assert_eq!(write(&read(TOPIC, &GOODBYE).unwrap()), Some(GOODBYE.to_vec()));
     assert!(is_last(&GOODBYE));
 }
 
@@ -227,8 +228,11 @@ fn of_what_passes_nothing_is_made_that_can_not_be_written() {
             InboundFrame::Message(message)
             | InboundFrame::Introduction(message)
             | InboundFrame::Request(message)
+            | InboundFrame::Goodbye(message)
             | InboundFrame::Statement { message, .. } => message,
-            InboundFrame::TooLong(_) | InboundFrame::Nothing => noop_message(TOPIC).unwrap(),
+            InboundFrame::TooLong(_) | InboundFrame::Notice(_) | InboundFrame::Nothing => {
+                noop_message(TOPIC).unwrap()
+            }
         };
         let world = World::after(&frames, judged);
         assert_eq!(world.n_too_long, 0, "{what}");

@@ -1,0 +1,86 @@
+//! Dials that reach the wrong node at one of several addresses.
+//!
+//! Addresses such as Docker's 172.17.0.1 or a home network's 192.168.1.2 lead to another machine at
+//! each site. iroh sends a handshake to all addresses of a peer and continues with the first response,
+//! so a nearby wrong node fails every dial, and iroh has no way to forget its address. The dial is
+//! therefore repeated with the intended node's id among its ALPNs, which all other nodes ignore.
+
+use std::time::Duration;
+
+use iroh::{
+    Endpoint, EndpointAddr, PublicKey,
+    endpoint::{
+        ConnectError, ConnectOptions, ConnectingError, Connection, ConnectionError, Incoming,
+    },
+};
+
+use crate::{client::TLS_ALERTS, clock};
+
+const PREFIX: &[u8] = b"id/to/";
+/// How many bytes of the id follow [`PREFIX`]. Origin: enough to tell nodes apart; they are sent unencrypted.
+const ID_LEN: usize = 4;
+/// How long the second dial may take before the first error is reported. Origin: three lost packets, or
+/// a first connection to a relay.
+const REDIAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Connects like [`Endpoint::connect_with_opts`], also if another node responds first at one of the
+/// peer's addresses. The second dial that this takes offers no additional ALPNs of `options`.
+///
+/// # Errors
+///
+/// If the peer can't be reached, or if the other node doesn't apply [`is_misdialled`].
+pub async fn connect(
+    endpoint: &Endpoint,
+    peer: impl Into<EndpointAddr>,
+    alpn: &[u8],
+    options: ConnectOptions,
+) -> Result<Connection, ConnectError> {
+    let connecting = endpoint.connect_with_opts(peer, alpn, options.clone()).await?;
+    let peer = connecting.remote_id();
+    match connecting.await {
+        Ok(connection) => Ok(connection),
+        Err(error) => redial(endpoint, peer, alpn, options, error).await,
+    }
+}
+
+/// Repeats a dial that failed with `error`, if a wrong node may be the cause.
+pub(crate) async fn redial(
+    endpoint: &Endpoint,
+    peer: PublicKey,
+    alpn: &[u8],
+    options: ConnectOptions,
+    error: ConnectingError,
+) -> Result<Connection, ConnectError> {
+    if !is_tls_failure(&error)
+        || endpoint.remote_info(peer).await.is_none_or(|info| info.addrs().count() < 2)
+    {
+        return Err(error.into());
+    }
+    let options = options.with_additional_alpns(vec![hint(&peer)]);
+    let dial = async { Ok(endpoint.connect_with_opts(peer, alpn, options).await?.await?) };
+    clock::timeout(REDIAL_TIMEOUT, dial).await.unwrap_or_else(|_| Err(error.into()))
+}
+
+/// Returns whether a connection attempt names another node than `me`. It must get no response.
+pub fn is_misdialled(incoming: &Incoming, me: &PublicKey) -> bool {
+    let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
+    let mut alpns = alpns.into_iter().flatten().map_while(Result::ok);
+    alpns.any(|alpn| alpn.starts_with(PREFIX) && alpn != hint(me))
+}
+
+fn hint(peer: &PublicKey) -> Vec<u8> {
+    [PREFIX, &peer.as_bytes()[..ID_LEN]].concat()
+}
+
+/// Returns whether the responder had another key, or refused the protocol before it showed one.
+fn is_tls_failure(error: &ConnectingError) -> bool {
+    let code = match error {
+        ConnectingError::ConnectionError { source, .. } => match source {
+            ConnectionError::TransportError(error) => error.code,
+            ConnectionError::ConnectionClosed(close) => close.error_code,
+            _ => return false,
+        },
+        _ => return false,
+    };
+    TLS_ALERTS.contains(&u64::from(code))
+}

@@ -1,0 +1,52 @@
+//! Ends HyParView's search for one more neighbour.
+//!
+//! A peer that refuses a request names other peers, and iroh-gossip's state tries the next one at
+//! once. Where all are full or unreachable that never ends, and each request takes a connection.
+
+use std::time::Duration;
+
+use super::FEW;
+
+/// Refusals in a row after which a node with enough neighbours gives up. Origin: a guess; three in
+/// four nodes of a large network have a free slot.
+const MAX_REFUSED: u32 = 4;
+/// How long the search lasts after the neighbours have changed. Origin: a passive view of 30, at
+/// two requests a second.
+const SEARCH_TIME: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Default)]
+pub(super) struct Refill {
+    n_refused: u32,
+    since: Duration,
+}
+
+impl Refill {
+    /// Counts a list of peers from a non-neighbour. Returns whether the state should try them.
+    pub(super) fn goes_on(&mut self, n_neighbours: usize, now: Duration) -> bool {
+        self.n_refused = self.n_refused.saturating_add(1);
+        let is_recent = n_neighbours == 0 || now < self.since + SEARCH_TIME;
+        is_recent && (n_neighbours < FEW || self.n_refused < MAX_REFUSED)
+    }
+
+    /// Restarts the search because a neighbour came or went.
+    pub(super) fn restart(&mut self, now: Duration) {
+        *self = Self { n_refused: 0, since: now };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn search_ends_until_the_neighbours_change() {
+        let mut refill = Refill::default();
+        let tries = |it: &mut Refill, n, now| (0..100).filter(|_| it.goes_on(n, now)).count();
+        assert_eq!(tries(&mut refill, 4, Duration::ZERO), 3);
+        assert_eq!(tries(&mut refill, 2, Duration::ZERO), 100);
+        assert_eq!(tries(&mut refill, 2, SEARCH_TIME), 0);
+        assert_eq!(tries(&mut refill, 0, SEARCH_TIME), 100);
+        refill.restart(SEARCH_TIME);
+        assert_eq!(tries(&mut refill, 3, SEARCH_TIME), 3);
+    }
+}
