@@ -416,7 +416,7 @@ impl Core {
     fn connect(&mut self, peer: PublicKey, now: Duration) {
         if !self.membership.is_isolated() {
             self.outputs.push(Output::RequestNeighbour(peer, Priority::High));
-        } else if self.joins.take(JOINS, now) {
+        } else if !self.membership.was_refused_by(&peer) && self.joins.take(JOINS, now) {
             self.outputs.push(Output::Join(peer));
         }
     }

@@ -31,6 +31,9 @@ pub(super) const JOINING: Duration = Duration::from_secs(60);
 /// later is compared with them, and may be there only because it saw us join.
 pub(super) const JOINING_TABLES: usize = FEW_NEIGHBOURS;
 
+/// Below this many peers, a joiner passes on what a new neighbour adds. Origin: a guess at a site.
+const SMALL_PART: usize = 32;
+
 /// A node that has just come takes whole tables on one peer's word.
 #[derive(Debug, Default)]
 pub(super) struct Joining {
@@ -47,7 +50,9 @@ impl Membership {
         }
         self.table.protect(peer);
         let is_first = !self.hears_anybody();
-        let is_settled = !is_first && now.mono >= self.joining.until;
+        // A joiner's next table is no news to its neighbours, unless they are a small island.
+        let is_small = self.has_synced() && self.table.len() < SMALL_PART;
+        let is_settled = !is_first && (is_small || now.mono >= self.joining.until);
         if is_first {
             self.joining.until = now.mono + JOINING;
             self.joining.n_tables = JOINING_TABLES;
@@ -114,8 +119,8 @@ impl Membership {
 
     /// Returns whether the peer is in the table, and the peers that it knows are, too.
     pub(crate) fn is_listed(&self, peer: &PublicKey, now: Duration) -> bool {
-        let is_relayed = self.table.get(peer).is_some_and(|entry| entry.is_relayed(now));
-        *peer == self.me || is_relayed && !self.syncs.is_asking(peer)
+        let is_known = self.table.contains(peer) && self.hears(peer, now);
+        *peer == self.me || is_known && !self.syncs.is_pending(peer)
     }
 
     /// Whether the peer is in our part of the network: it is a neighbour, or the topic brings news of it as

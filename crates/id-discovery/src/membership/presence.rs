@@ -272,6 +272,11 @@ impl Membership {
         }
     }
 
+    /// Returns whether `peer` has recently refused this node at its neighbour limit.
+    pub(crate) fn was_refused_by(&self, peer: &PublicKey) -> bool {
+        self.presence.neighbour_limit.is_some_and(|(node, _)| node == *peer)
+    }
+
     /// Whether the peer is gone and remembered.
     pub(crate) fn is_gone(&self, peer: &PublicKey) -> bool {
         self.presence.is_out_of_reach(peer) || self.presence.gone.contains_key(peer)

@@ -225,7 +225,12 @@ impl Syncs {
         !self.reads_all && self.n_without_news >= MAX_TOLD_WITHOUT_NEWS
     }
 
-    pub(super) fn is_asking(&self, peer: &PublicKey) -> bool {
+    /// Returns whether the peer's table is being fetched, or will be.
+    pub(super) fn is_pending(&self, peer: &PublicKey) -> bool {
+        self.is_asking(peer) || self.strangers.contains(peer)
+    }
+
+    fn is_asking(&self, peer: &PublicKey) -> bool {
         self.under_way.is_some_and(|(asked, _)| asked == *peer)
     }
 

@@ -207,17 +207,27 @@ impl Mesh {
                 }
                 self.receive(peer, *message);
             }
-            InboundFrame::Introduction(message) => {
-                if self.neighbours.contains(&peer)
-                    || self.refill.goes_on(self.neighbours.len(), self.now)
-                {
-                    self.receive(peer, *message);
-                }
-            }
+            InboundFrame::Introduction(message) => self.on_introduction(peer, *message),
             InboundFrame::Request(message) => self.on_request(peer, *message),
             InboundFrame::Goodbye(message) => self.on_goodbye(peer, *message),
             InboundFrame::Notice(notice) => self.on_notice(peer, notice),
             InboundFrame::TooLong(_) | InboundFrame::Nothing => {}
+        }
+    }
+
+    /// Adds peers to the passive view. The state then asks one of them for a link, which may be withdrawn.
+    fn on_introduction(&mut self, peer: PublicKey, peers: Message) {
+        if !self.neighbours.contains(&peer) {
+            self.refill.count_refusal();
+        }
+        self.receive(peer, peers);
+        let is_request =
+            |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_neighbour_request(frame));
+        if !self.refill.goes_on(self.neighbours.len(), self.now)
+            && let Some(index) = self.outputs.iter().position(is_request)
+            && let Output::Send(asked, _) = self.outputs.remove(index)
+        {
+            self.inject(asked, &wire::GOODBYE);
         }
     }
 
@@ -336,7 +346,6 @@ impl Mesh {
                     self.neighbours.retain(&peer);
                     evicted = Some(peer);
                 }
-                OutEvent::SendMessage(peer, _) if evicted == Some(peer) => {}
                 out => self.perform(out),
             }
         }
@@ -349,6 +358,7 @@ impl Mesh {
     fn perform(&mut self, out: OutEvent<PublicKey>) {
         match out {
             OutEvent::SendMessage(peer, message) => match wire::write(&message) {
+                // The goodbye is dropped. The peers that precede it may give the neighbour other links.
                 Some(frame) if wire::is_last(&frame) && self.neighbours.is_retained(&peer) => {}
                 Some(frame) => {
                     let frame = self.redundancy.filter(&peer, frame);

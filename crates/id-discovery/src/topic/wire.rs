@@ -178,6 +178,11 @@ pub(super) fn noop_message(topic: TopicId) -> Option<Box<Message>> {
     read(topic, &SHUFFLE_REPLY_OF_NOBODY).ok()
 }
 
+/// Returns whether `frame` is a `Neighbor` message.
+pub(super) fn is_neighbour_request(frame: &[u8]) -> bool {
+    frame.starts_with(&[0, 4])
+}
+
 /// Whether `frame` is the last one of its stream.
 pub(super) fn is_last(frame: &[u8]) -> bool {
     frame.starts_with(&DISCONNECT)

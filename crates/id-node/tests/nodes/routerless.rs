@@ -2,11 +2,11 @@
 
 use id_node::{
     Connections, Discovery, PeerEvent, RegisterError,
-    id_client::{Client, id_proto::Network},
-    iroh::protocol::Router,
+    id_client::{Client, FailKind, connect, id_proto::Network},
+    iroh::{EndpointAddr, protocol::Router},
 };
 
-use crate::lab::{Lab, awaited, lab, private};
+use crate::lab::{Lab, addr, awaited, lab, private};
 
 const GREET: &[u8] = b"test/greet/1";
 const PART: &[u8] = b"test/part/1";
@@ -109,6 +109,47 @@ async fn observer_finds_others_without_a_router_and_is_listed_by_nobody() {
         let about = answer.unwrap().about.unwrap().announcement;
         assert_eq!(about.network_tag, Network::public().tag(), "it answers for who only watches");
         assert_eq!(ash.peers().count(), 1);
+    })
+    .await;
+}
+
+/// Forwards one client's packets to `to`, each 20 ms late.
+async fn far_away(socket: tokio::net::UdpSocket, to: std::net::SocketAddr) {
+    let (mut client, mut packet) = (to, [0; 2048]);
+    while let Ok((len, from)) = socket.recv_from(&mut packet).await {
+        if from != to {
+            client = from;
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        let _ = socket.send_to(&packet[..len], if from == to { client } else { to }).await;
+    }
+}
+
+#[tokio::test]
+async fn wrong_node_that_responds_first_does_not_fail_a_dial() {
+    lab(async |lab| {
+        let network = private("greetings");
+        let (right, _connections) = program(lab, &network, &[]).await;
+        // It is in another network, and refuses `GREET` before it shows its key.
+        let wrong = lab.slow(&[]).await;
+        let wrong_only = EndpointAddr::from_parts(right.id(), addr(&wrong).addrs);
+        let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let both = wrong_only.clone().with_ip_addr(socket.local_addr().unwrap());
+        let dials = async {
+            let endpoint = lab.endpoint().await;
+            let client = Client::new(endpoint.clone()).with_network(network.clone());
+            assert_eq!(client.ping(wrong_only).await.unwrap_err().kind, FailKind::Handshake);
+            // From the second on, the request is sent as 0-RTT data.
+            for _ in 0..3 {
+                client.ping(both.clone()).await.unwrap();
+            }
+            let greeted = connect(&endpoint, both, GREET, Default::default()).await;
+            assert_eq!(greeted.unwrap().remote_id(), right.id());
+        };
+        tokio::select! {
+            () = awaited("the dials", dials) => {}
+            () = far_away(socket, right.endpoint().bound_sockets()[0]) => panic!("the link failed"),
+        }
     })
     .await;
 }

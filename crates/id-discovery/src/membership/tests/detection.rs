@@ -200,7 +200,8 @@ fn whoever_alone_suspects_a_peer_dials_it_and_removes_it_if_there_is_no_answer()
     }
     let asked = probed(&effects_of(world.run_for(secs(2))));
     assert!(asked.contains(&dead.id()) && asked.contains(&alive.id()), "{asked:?}");
-    let gone = forgotten(&world.probe_fails(dead));
+    assert!(forgotten(&world.probe_fails(dead)).is_empty(), "it may still refute");
+    let gone = forgotten(&effects_of(world.run_for(secs(1))));
     assert_eq!(gone, [(dead.id(), RemovalReason::ProbeFailed)]);
     let answer = alive.clone().announce(world.now);
     world.probe_answers(alive, &answer);
@@ -216,7 +217,8 @@ fn whoever_is_heard_while_it_is_dialled_in_vain_stays() {
     world.node.on_silence(alive.id(), true, world.now);
     assert!(probed(&effects_of(world.run_for(secs(2)))).contains(&alive.id()));
     world.meet(&mut alive);
-    world.advance(secs(2));
+    // The refutation came at once, and the timeout fires late.
+    world.advance(secs(4));
     assert!(forgotten(&world.probe_fails(&alive)).is_empty());
     assert!(world.has(&alive));
 }
@@ -237,7 +239,8 @@ fn a_node_compares_its_table_with_a_neighbours_and_dials_whom_that_one_lacks() {
     let effects = world.handle(Event::Synced { peer: neighbour, end });
     assert_eq!(probed(&effects), [peers[0].id()]);
     assert_eq!(suspected(&effects), [peers[0].id()], "it may refute it");
-    assert_eq!(forgotten(&world.probe_fails(&peers[0])).len(), 1);
+    assert!(forgotten(&world.probe_fails(&peers[0])).is_empty(), "a dial can fail at once");
+    assert_eq!(forgotten(&effects_of(world.run_for(secs(3)))).len(), 1);
 }
 
 /// Others suspect the peer by what it said to all, which is older, and remove it.

@@ -64,7 +64,7 @@ impl Network {
 }
 
 fn check_generated(seeds: RangeInclusive<u64>) {
-    let (mut times, mut failures) = (Vec::new(), Vec::new());
+    let (mut times, mut failures) = (Vec::<[Duration; 2]>::new(), Vec::new());
     for seed in seeds {
         let (topology, mut network) = (Topology::generate(seed, 24), Network::new(seed));
         network.start_topology(&topology, Duration::from_millis([0, 50, 2000][seed as usize % 3]));
@@ -76,8 +76,9 @@ fn check_generated(seeds: RangeInclusive<u64>) {
     }
     for (index, what) in ["converged", "crash known"].into_iter().enumerate() {
         times.sort_by_key(|took| took[index]);
-        let at =
-            |percent| times.get(times.len().saturating_sub(1) * percent / 100).map(|it| it[index]);
+        let at = |percent: usize| {
+            times.get(times.len().saturating_sub(1) * percent / 100).map(|it| it[index])
+        };
         let [median, most, worst] = [50, 95, 100].map(|percent| at(percent).unwrap_or_default());
         say(&format!(
             "{} topologies, {what}: median {median:?}, 95 % {most:?}, worst {worst:?}",
@@ -155,7 +156,8 @@ fn simultaneous_starters_have_not_joined_until_they_know_the_running_network() {
         };
         let new = [(); 2].map(|()| network.start(Release::Today, 0, &[]));
         find(&mut network, new[0], new[1]);
-        for millis in (0..1500).step_by(10) {
+        network.told = Some(Vec::new());
+        for millis in (0..1000).step_by(10) {
             for id in new {
                 if millis == 240 {
                     (0..4).for_each(|old| find(&mut network, id, old));
@@ -166,7 +168,8 @@ fn simultaneous_starters_have_not_joined_until_they_know_the_running_network() {
         }
         assert!(
             network.is_agreed() && new.iter().all(|id| network.nodes[*id].has_joined()),
-            "{seed}"
+            "{seed}: {:?}",
+            network.told
         );
     }
 }

@@ -21,9 +21,12 @@ pub(super) struct Refill {
 }
 
 impl Refill {
-    /// Counts a list of peers from a non-neighbour. Returns whether the state should try them.
-    pub(super) fn goes_on(&mut self, n_neighbours: usize, now: Duration) -> bool {
+    pub(super) fn count_refusal(&mut self) {
         self.n_refused = self.n_refused.saturating_add(1);
+    }
+
+    /// Returns whether the state may ask another peer.
+    pub(super) fn goes_on(&self, n_neighbours: usize, now: Duration) -> bool {
         let is_recent = n_neighbours == 0 || now < self.since + SEARCH_TIME;
         is_recent && (n_neighbours < FEW || self.n_refused < MAX_REFUSED)
     }
@@ -41,7 +44,14 @@ mod tests {
     #[test]
     fn search_ends_until_the_neighbours_change() {
         let mut refill = Refill::default();
-        let tries = |it: &mut Refill, n, now| (0..100).filter(|_| it.goes_on(n, now)).count();
+        let tries = |it: &mut Refill, n, now| {
+            (0..100)
+                .filter(|_| {
+                    it.count_refusal();
+                    it.goes_on(n, now)
+                })
+                .count()
+        };
         assert_eq!(tries(&mut refill, 4, Duration::ZERO), 3);
         assert_eq!(tries(&mut refill, 2, Duration::ZERO), 100);
         assert_eq!(tries(&mut refill, 2, SEARCH_TIME), 0);
