@@ -43,6 +43,9 @@ impl Known {
     /// Takes in what `peers` found, and forgets what it found before.
     pub(crate) fn learn(&mut self, network: &Network, found: &Document) {
         let (network_tag, policy) = (network.tag(), AddressPolicy::new(network));
+        // Peers that weren't dialled may be in the local networks of the start nodes.
+        let policy =
+            found.peers.iter().filter_map(seed_addr).fold(policy, |it, seed| it.open(&seed));
         let nodes = found.peers.iter().take(MAX_KNOWN).filter_map(|peer| {
             let addr = addr(peer, &policy)?;
             let node = Node { name: peer.name.clone(), addr, network_tag };
@@ -151,6 +154,16 @@ fn addr(peer: &Peer, policy: &AddressPolicy) -> Option<EndpointAddr> {
     }
     let announced = peer.addrs.iter().flatten().filter_map(|addr| transport(addr));
     Some(policy.select(EndpointAddr::from_parts(id, announced)))
+}
+
+/// Returns the addresses at which a start node was dialled, or those that it announces if it runs on this machine.
+fn seed_addr(peer: &Peer) -> Option<EndpointAddr> {
+    let id = peer.node_id.parse().ok().filter(|_| peer.depth == Some(0))?;
+    let dialled = peer.dialled.iter().filter_map(|it| transport(&it.addr));
+    let dialled = EndpointAddr::from_parts(id, dialled);
+    let is_local = dialled.ip_addrs().any(|addr| addr.ip().is_loopback());
+    let announced = peer.addrs.iter().flatten().filter_map(|addr| transport(addr));
+    Some(if is_local { EndpointAddr::from_parts(id, announced) } else { dialled })
 }
 
 fn transport(addr: &str) -> Option<TransportAddr> {

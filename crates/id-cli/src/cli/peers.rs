@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
 use id_client::id_proto::{PeerRef, TagFilter};
 
 use super::{CrawlArgs, DnsNames, NetworkArgs};
@@ -28,12 +28,17 @@ Examples:
   id-cli peers idticket… --depth -1 --discover
                                                import what is found into this machine's node
 
+The table shows what the node knows. With -v, a crawl option or another format, its peers are dialled too.
 The table is for reading and may change; scripts use tsv, json or jsonl.";
 
 /// Arguments of `peers`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = PEERS_EXAMPLES)]
 pub(crate) struct PeersArgs {
+    // First, because the other fields remove their arguments from the matches.
+    #[command(flatten)]
+    has_crawl_option: HasCrawlOption,
+
     /// Node to start from [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
 
@@ -116,4 +121,76 @@ pub(crate) struct PeersArgs {
 
     #[command(flatten)]
     pub(crate) network: NetworkArgs,
+}
+
+/// The arguments whose meaning depends on dialling the listed peers.
+const CRAWL_OPTIONS: [&str; 13] = [
+    "rpc",
+    "gossip",
+    "depth",
+    "max_peers",
+    "timeout",
+    "concurrency",
+    "min_peers",
+    "expect",
+    "check",
+    "resume",
+    "discover",
+    "discover_to",
+    "status",
+];
+
+impl PeersArgs {
+    /// Returns whether the output is the table for people, and no option calls for a crawl.
+    pub(crate) fn is_plain_table(&self) -> bool {
+        let is_table = self.format == Format::Table && !self.json;
+        is_table && !self.has_crawl_option.0 && self.crawl.bootstrap.is_empty()
+    }
+}
+
+/// Whether the command line has one of [`CRAWL_OPTIONS`], even with its default value.
+#[derive(Debug, Clone)]
+struct HasCrawlOption(bool);
+
+impl FromArgMatches for HasCrawlOption {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        Ok(Self(CRAWL_OPTIONS.into_iter().any(is_given)))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0 |= Self::from_arg_matches(matches)?.0;
+        Ok(())
+    }
+}
+
+impl Args for HasCrawlOption {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_plain_table(line: &str) -> bool {
+        let command = PeersArgs::augment_args(Command::new("peers").no_binary_name(true));
+        let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
+        PeersArgs::from_arg_matches(&matches).unwrap().is_plain_table()
+    }
+
+    #[test]
+    fn other_formats_and_crawl_options_still_crawl() {
+        assert!(["", "--format table", "--tag role=db"].into_iter().all(is_plain_table));
+        for line in
+            ["--json", "--format tsv", "--depth 1", "--timeout 30", "--status failed", "--check"]
+        {
+            assert!(!is_plain_table(line), "{line}");
+        }
+    }
 }

@@ -9,7 +9,8 @@ mod verdict;
 use std::time::SystemTime;
 
 use anyhow::Result;
-use id_client::{Past, StopReason, id_proto::SignedAnnouncement, iroh::Endpoint};
+use id_client::{Depth, Past, StopReason, id_proto::SignedAnnouncement, iroh::Endpoint};
+use id_node::endpoint::Relay;
 
 use self::resume::{Frame, Journal};
 use super::find_network;
@@ -28,7 +29,16 @@ use id_render::{Document, Extras, Header};
 
 pub(crate) async fn run(mut args: PeersArgs, host: &CommandContext) -> Result<Exit> {
     find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, host).await?;
-    let settings = PeersSettings::new(args)?;
+    // The node knows who is up. Dialling would only add the wait for peers behind firewalls.
+    let is_listing = args.is_plain_table() && !host.is_verbose;
+    let is_local = args.node.is_none();
+    let mut settings = PeersSettings::new(args)?;
+    if is_listing && matches!(settings.source, Source::Rpc(_)) {
+        settings.limits.max_depth = Depth::Hops(0);
+        if is_local {
+            settings.relay = Relay::Disabled;
+        }
+    }
     if settings.progress.is_chatty() {
         fallback(&settings).iter().for_each(|text| stderr::note(text));
     }

@@ -2,7 +2,9 @@
 
 use std::{
     cmp::Ordering,
+    collections::HashMap,
     io::{self, Write},
+    net::SocketAddr,
 };
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
@@ -37,7 +39,8 @@ pub(crate) fn render(
     out: &mut impl Write,
 ) -> io::Result<()> {
     let columns = columns(extras, detail);
-    let mut peers: Vec<&Peer> = document.peers.iter().collect();
+    let mut peers = document.peers.clone();
+    prefer_distinct_addresses(&mut peers);
     peers.sort_by(|a, b| by_name((&a.name, &a.node_id), (&b.name, &b.node_id)));
     let mut gone: Vec<&GonePeer> = extras.absence.iter().flat_map(|it| &it.gone).collect();
     gone.sort_by(|a, b| by_name((&a.name, &a.node_id), (&b.name, &b.node_id)));
@@ -59,6 +62,18 @@ pub(crate) fn render(
         }
     }
     table.lines().try_for_each(|line| writeln!(out, "{}", line.trim_end()))
+}
+
+/// Moves addresses that many peers announce, such as docker0's, to the end of each list.
+fn prefer_distinct_addresses(peers: &mut [Peer]) {
+    let ip = |addr: &String| addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
+    let mut counts = HashMap::<_, usize>::new();
+    for addr in peers.iter().flat_map(|peer| peer.addrs.iter().flatten()) {
+        *counts.entry(ip(addr)).or_default() += 1;
+    }
+    for addrs in peers.iter_mut().filter_map(|peer| peer.addrs.as_mut()) {
+        addrs.sort_by_cached_key(|addr| counts[&ip(addr)]);
+    }
 }
 
 fn columns(extras: &Extras, detail: Detail) -> Vec<Column<'_>> {
@@ -175,6 +190,15 @@ cellar�     fd1724385a  192.0.2.9  lost             1h00m  0.1.0    -         
 
 "#]]
         );
+    }
+
+    #[test]
+    fn shared_address_is_not_shown() {
+        let mut document = samples::partial();
+        for addrs in document.peers.iter_mut().filter_map(|peer| peer.addrs.as_mut()) {
+            addrs.insert(0, "172.17.0.1:4433".to_owned());
+        }
+        assert_eq!(shown(&document, Detail::Usual), shown(&samples::partial(), Detail::Usual));
     }
 
     #[test]
