@@ -20,7 +20,7 @@ use id_node::{
         SecretHistory, as_created, cli_key, default_data_dir, is_locked, keyring, last_network,
         operator_key, secret_history,
     },
-    endpoint::Relay,
+    endpoint::{Relay, saved_token},
     settings::{running, running_accepted_secret},
 };
 
@@ -203,7 +203,8 @@ impl LocalNode {
 
     /// The relays that it uses, if it runs in `network`. A node of an earlier release doesn't note them.
     pub(crate) fn relay(&self, network: &Network) -> Option<Relay> {
-        self.data_dir.as_deref().filter(|_| self.is_in(network)).and_then(running)?.relay
+        let dir = self.data_dir.as_deref().filter(|_| self.is_in(network))?;
+        Some(running(dir)?.relay?.with_token(saved_token(dir).as_deref()))
     }
 
     /// Its data directory.

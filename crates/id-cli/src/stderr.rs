@@ -5,9 +5,10 @@
 use std::io::{Write, stderr};
 
 use anyhow::{Error, Result};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
 
 use id_node::{
+    endpoint::RelayLogFilter,
     terminal::{is_coloured, log_filter},
     text::without_tickets,
 };
@@ -16,10 +17,13 @@ use id_render::sanitize;
 use crate::exit::{CliError, Exit, is_closed_pipe};
 
 /// What is logged unless `-v` or `RUST_LOG` say otherwise. The network stack reports as errors what
-/// is an everyday event for us, such as a peer that is gone; so only our own crates are heard.
+/// is an everyday event for us, such as a peer that is gone; so only our own crates are heard,
+/// and the warning of a relay's rate limit.
 const FILTERS: [&str; 4] = [
-    "off,id_cli=warn,id_client=warn,id_node=warn,id_discovery=warn",
-    "off,id_cli=info,id_client=info,id_node=info,id_discovery=info",
+    "off,id_cli=warn,id_client=warn,id_node=warn,id_discovery=warn,\
+     iroh::socket::transports::relay::actor=warn",
+    "off,id_cli=info,id_client=info,id_node=info,id_discovery=info,\
+     iroh::socket::transports::relay::actor=warn",
     "info,id_cli=debug,id_client=debug,id_node=debug,id_discovery=debug",
     "debug,id_cli=trace,id_client=trace,id_node=trace,id_discovery=trace",
 ];
@@ -36,6 +40,8 @@ pub(crate) fn init_logs(verbosity: u8) {
         .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new(default)))
         .with_writer(stderr)
         .with_ansi(is_coloured(&stderr()))
+        .finish()
+        .with(RelayLogFilter)
         .init();
 }
 

@@ -9,6 +9,7 @@ use futures::StreamExt;
 use id_proto::iroh_base::RelayUrl;
 use iroh::{Endpoint, Watcher, endpoint::RelayStatus};
 use tokio::{sync::watch, time::sleep_until};
+use tracing::warn;
 
 use crate::{interfaces::NameServers, membership::View, overlay::spread_out, shared::Clock};
 
@@ -31,12 +32,14 @@ pub(crate) async fn keep_connected(
     let mut statuses = std::pin::pin!(endpoint.home_relay_status().stream());
     let is_isolated = view.borrow().isolated;
     let mut need = Need { is_isolated, ..Need::default() };
+    let mut is_denied = false;
     loop {
         let due = need.due.map(|due| clock.instant(due).into());
         tokio::select! {
             Some(statuses) = statuses.next() => {
                 need.has_relays |= !statuses.is_empty();
                 need.is_connected = statuses.iter().any(RelayStatus::is_connected);
+                is_denied = !need.is_connected && (is_denied || warn_if_denied(&statuses));
             }
             changed = view.changed() => match changed {
                 Ok(()) => need.on_view(view.borrow_and_update().isolated, clock.now().mono),
@@ -53,6 +56,14 @@ pub(crate) async fn keep_connected(
         }
         need.update(clock.now().mono);
     }
+}
+
+/// Logs a relay's refusal, and returns whether there is one.
+fn warn_if_denied(statuses: &[RelayStatus]) -> bool {
+    let denied = statuses.iter().find(|status| status.auth_denied_reason().is_some());
+    let Some(relay) = denied.map(RelayStatus::url) else { return false };
+    warn!(event = "relay_denied", %relay, "the relay denies access: check the relay token");
+    true
 }
 
 /// Has iroh measure all relays. It does so whenever one is taken from its list, even if that wasn't on it.

@@ -1,5 +1,11 @@
 //! How the binaries make an endpoint. Libraries are given one.
 
+#[cfg(feature = "program")]
+mod log_filter;
+#[cfg(feature = "program")]
+mod proxy;
+mod token;
+
 use std::{
     fmt, fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6},
@@ -19,6 +25,14 @@ use iroh::{
 };
 use tokio::task::spawn_blocking;
 use tracing::warn;
+
+#[cfg(feature = "program")]
+#[doc(hidden)]
+pub use self::{
+    log_filter::RelayLogFilter,
+    proxy::configured_proxy,
+    token::sources::{configured_token, saved_token},
+};
 
 /// Most sessions that can be resumed when a peer is asked again, which saves both ends signatures. Origin: eight for each
 /// of 512 peers; 0.6 kB each.
@@ -40,7 +54,7 @@ pub struct EndpointOptions {
 }
 
 /// The relays of an endpoint.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub enum Relay {
     /// None, and no third party at all: no relay, no lookup service, no port mapping, and no names
     /// resolved but by the system's own resolver.
@@ -58,7 +72,7 @@ impl Relay {
         match self {
             Self::Disabled => Vec::new(),
             Self::Default => RelayMode::Default.relay_map().urls(),
-            Self::Custom(urls) => urls.clone(),
+            Self::Custom(urls) => urls.iter().map(|url| token::with_fragment(url, None)).collect(),
         }
     }
 }
@@ -102,15 +116,24 @@ impl fmt::Display for Relay {
         match self {
             Self::Disabled => f.write_str("disabled"),
             Self::Default => f.write_str("default"),
-            Self::Custom(urls) => {
-                let urls: Vec<_> = urls.iter().map(RelayUrl::to_string).collect();
+            Self::Custom(_) => {
+                let urls: Vec<_> = self.urls().iter().map(RelayUrl::to_string).collect();
                 f.write_str(&urls.join(","))
             }
         }
     }
 }
 
-/// Binds an endpoint. Never waits for a relay or for anything else that is remote.
+impl fmt::Debug for Relay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Relay({self})")
+    }
+}
+
+/// Binds an endpoint, without waiting for its connection to a relay.
+///
+/// With the feature `program`, `HTTPS_PROXY`, `NO_PROXY` and `ID_RELAY_TOKEN` apply. If a proxy is set, the paths to
+/// [`Relay::Custom`] relays are probed first, for about two seconds at most.
 ///
 /// The certificates of relays may be signed by whomever this machine trusts, besides those whom everybody trusts.
 ///
@@ -122,7 +145,20 @@ pub async fn bind(options: EndpointOptions) -> Result<Endpoint, BindError> {
         Relay::Disabled => CaTlsConfig::embedded(),
         Relay::Default | Relay::Custom(_) => trust_of_machine().await,
     };
-    let builder = || builder(&options).ca_tls_config(trust.clone());
+    #[cfg(feature = "program")]
+    let (proxy, options) = {
+        let token = configured_token().inspect_err(|error| warn!("{error:#}")).unwrap_or_default();
+        let relay = options.relay.with_token(token.as_deref());
+        (proxy::choose(&relay).await, EndpointOptions { relay, ..options })
+    };
+    let builder = || {
+        let builder = builder(&options).ca_tls_config(trust.clone());
+        #[cfg(feature = "program")]
+        if let Some(proxy) = &proxy {
+            return builder.proxy_url(proxy.clone());
+        }
+        builder
+    };
     if let Some(addr) = options.bind {
         return listen(builder().clear_ip_transports(), addr).bind().await;
     }
@@ -166,7 +202,7 @@ fn builder(options: &EndpointOptions) -> Builder {
             .portmapper_config(PortmapperConfig::Disabled)
             .dns_resolver(system_resolver(Fallback::None)),
         Relay::Custom(urls) => Endpoint::builder(presets::Minimal)
-            .relay_mode(RelayMode::custom(urls.iter().cloned()))
+            .relay_mode(RelayMode::Custom(token::relay_map(urls)))
             .dns_resolver(system_resolver(Fallback::None)),
     };
     let crypto = match &options.relay {

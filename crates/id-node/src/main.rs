@@ -87,7 +87,9 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     cli::warn_if_open(&settings.network);
     cli::warn_of_misplaced(&settings.tags());
     let secrets = settings.secrets(settings.network.clone())?;
+    let relay_token = endpoint::configured_token()?;
     if let Some(dir) = &data_dir {
+        dir.save_relay_token(relay_token.as_deref())?;
         let (network, is_replaced) = secrets.in_use(dir);
         let last = dir.save_network(&network)?;
         last.iter().for_each(|last| cli::warn_of_change(last, &network));

@@ -5,7 +5,7 @@ use std::io::{Write, stdout};
 use anyhow::Result;
 use id_client::{
     Client, FailKind, Whoami,
-    id_proto::{Ticket, iroh_base::EndpointAddr},
+    id_proto::{Ticket, iroh_base::EndpointAddr, limits::MAX_ADDRS},
 };
 
 use crate::{
@@ -28,9 +28,15 @@ pub(crate) async fn run(args: TicketArgs, host: &CommandContext) -> Result<Exit>
         async move { whoami.await.map(|whoami| (node, whoami)) }
     };
     let (node, whoami) = ask_first(&ask.nodes, answer).await?;
+    let mut addr = announced_addr(&node, &whoami)?;
+    // A node that has just started announces no relay yet. On a private network, nothing else can look it up.
+    let lacks_relay = addr.relay_urls().next().is_none() && addr.addrs.len() < MAX_ADDRS;
+    if lacks_relay && args.node.is_none() && ask.network.is_private() {
+        addr = ask.relay.urls().into_iter().take(1).fold(addr, EndpointAddr::with_relay_url);
+    }
     let ticket = Ticket {
         network_tag: ask.network.tag(),
-        peers: vec![announced_addr(&node, &whoami)?],
+        peers: vec![addr],
         invitation: settings.invitation.clone(),
     };
     writeln!(stdout(), "{ticket}")?;

@@ -9,6 +9,7 @@ use std::{
 use anyhow::Result;
 use id_node::{
     config_file::{LogFormat, LogLevel},
+    endpoint::RelayLogFilter,
     terminal::{is_coloured, log_filter},
     text::without_tickets,
 };
@@ -28,7 +29,7 @@ impl Logger {
     /// Installs the logger of this process.
     pub(crate) fn install(format: LogFormat, level: LogLevel) -> Self {
         let (filter, handle) = reload::Layer::new(filter(level));
-        let logger = tracing_subscriber::registry().with(filter);
+        let logger = tracing_subscriber::registry().with(filter).with(RelayLogFilter);
         let lines = fmt::layer().with_writer(stderr);
         match format {
             LogFormat::Json => {
@@ -64,11 +65,13 @@ fn directives(level: LogLevel) -> &'static str {
         // it one when the endpoint closes as it was told to. Whoever sends SIGHUP is told what came of it.
         LogLevel::Warn => {
             "warn,id_node=warn,id_node::cli::reload=info,mainline=off,\
-              iroh=error,iroh_gossip=error,noq=error,iroh::socket::transports::relay=off"
+              iroh=error,iroh_gossip=error,noq=error,iroh::socket::transports::relay=off,\
+              iroh::socket::transports::relay::actor=warn"
         }
         LogLevel::Info => {
             "warn,id_node=info,id_discovery=info,mainline=off,iroh=error,iroh_gossip=error,\
-              iroh::socket::transports::relay=off"
+              iroh::socket::transports::relay=off,\
+              iroh::socket::transports::relay::actor=warn"
         }
         LogLevel::Debug => "info,id_node=debug,id_discovery=debug,id_client=debug",
         LogLevel::All => "debug",
