@@ -1,5 +1,6 @@
 //! `doctor`: why has this node no peers?
 
+mod listed;
 mod local;
 mod network;
 mod peers;
@@ -74,8 +75,14 @@ struct AsNode {
 pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     let named = args.nodes.iter().flat_map(PeerRef::addrs).cloned().collect();
     let settings = Settings::of_options(args.config.clone(), options(&args)?);
-    let settings =
+    let mut settings =
         settings.map_err(|error| CliError::usage(format!("the node's settings: {error}")))?;
+    // The node's token goes to the node's relays only.
+    let has_same_relays =
+        |dir: &&Path| running(dir).and_then(|it| it.relay).as_ref() == Some(&settings.relay);
+    let token =
+        settings.data_dir.as_deref().filter(has_same_relays).and_then(endpoint::saved_token);
+    settings.relay = settings.relay.with_token(token.as_deref());
     let patient = DoctorRun::new(settings, named).await?;
     let facts = patient.examine().await;
     let as_node = patient.as_node.get().map(|it| it.endpoint.clone());
@@ -179,7 +186,12 @@ impl DoctorRun {
         };
         let mdns = mdns.shared();
         let near = async { mdns.clone().await.map_or_else(Vec::new, |it| it.peers) };
-        let (names, (relays, outside), dht, mdns, (peers, heard)) = tokio::join!(
+        let listed = async {
+            let node = runtime.as_ref().filter(|_| matches!(own, Own::Answers(_)))?;
+            within("listed peers", listed::dial(self, node.endpoint_addr())).await?
+        };
+        let (listed, names, (relays, outside), dht, mdns, (peers, heard)) = tokio::join!(
+            listed,
             within("names", network::names(self)),
             relays::look(self),
             dht,
@@ -205,6 +217,7 @@ impl DoctorRun {
             dht,
             mdns,
             peers,
+            listed: listed.unwrap_or_default(),
             heard,
         }
     }

@@ -6,7 +6,10 @@ use std::{
     path::PathBuf,
 };
 
-use id_client::{FailKind, PathKind, id_proto::iroh_base::PublicKey};
+use id_client::{
+    FailKind, PathKind,
+    id_proto::iroh_base::{EndpointAddr, PublicKey},
+};
 use id_node::checkup::{DhtCheck, MdnsCheck};
 
 /// Everything.
@@ -30,6 +33,8 @@ pub(crate) struct Facts {
     /// `None`: not used.
     pub(crate) mdns: Option<LocalNetwork>,
     pub(crate) peers: Vec<Peer>,
+    /// The running node and its live peers.
+    pub(crate) listed: Vec<Listed>,
     /// What was heard in the topic, where no node could be asked for it.
     pub(crate) heard: Option<TopicPeers>,
 }
@@ -188,6 +193,24 @@ pub(crate) struct Peer {
     /// Whether it refuses the node itself, if not others; `None` if that wasn't tried.
     pub(crate) refuses_node: Option<bool>,
     pub(crate) outcome: Result<Answer, Failure>,
+}
+
+/// A live entry of the node's table.
+#[derive(Debug)]
+pub(crate) struct Listed {
+    pub(crate) name: Option<String>,
+    /// The announced addresses.
+    pub(crate) addr: EndpointAddr,
+    pub(crate) dial: Dial,
+}
+
+/// The outcome of a dial at the announced addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dial {
+    Skipped,
+    /// The peer responded, possibly with a refusal.
+    Reached,
+    Failed(FailKind),
 }
 
 /// Why it was asked.

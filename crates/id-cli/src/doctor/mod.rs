@@ -19,6 +19,7 @@ mod mdns;
 mod membership;
 mod nat;
 mod peers;
+mod reachability;
 mod relay;
 mod rpc;
 mod step;
@@ -87,7 +88,11 @@ fn without_consequences(judged: Vec<Finding>) -> Vec<Finding> {
     let faulty: Vec<Step> =
         judged.iter().filter(|it| it.verdict == Verdict::Fault).map(|it| it.step).collect();
     let explained = |finding: Finding| {
-        let blamed = finding.step.rests_on().iter().find(|step| faulty.contains(step));
+        let blamed = finding
+            .step
+            .rests_on()
+            .iter()
+            .find(|step| **step != finding.step && faulty.contains(step));
         match (finding.verdict, blamed) {
             (Verdict::Fault | Verdict::Warning, Some(blamed)) => finding.because_of(*blamed),
             _ => finding,

@@ -1,13 +1,31 @@
 //! Do the peers answer that this node is told of?
 
 use super::{
-    Finding, Step,
+    Finding, Step, Verdict,
     facts::{Facts, Failure, Peer, Why},
+    reachability,
 };
 
 const STEP: Step = Step::Peers;
 
 pub(super) fn judge(facts: &Facts) -> Finding {
+    let named = judge_named(facts);
+    match (named.verdict, reachability::judge(facts)) {
+        (_, None) => named,
+        (Verdict::Ok | Verdict::Skipped, Some(listed)) => listed,
+        (verdict, Some(listed)) => Finding {
+            step: STEP,
+            verdict: if verdict == Verdict::Fault { verdict } else { listed.verdict },
+            seen: format!("{}; {}", named.seen, listed.seen),
+            advice: named
+                .advice
+                .zip(listed.advice)
+                .map(|(a, b)| format!("{b}; of the named peers: {a}")),
+        },
+    }
+}
+
+fn judge_named(facts: &Facts) -> Finding {
     let told: Vec<&Peer> = facts.peers.iter().filter(|peer| peer.why != Why::Found).collect();
     let silent: Vec<(&Peer, &Failure)> =
         told.iter().filter_map(|peer| Some((*peer, peer.outcome.as_ref().err()?))).collect();

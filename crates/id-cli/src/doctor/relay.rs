@@ -23,8 +23,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (None, failed) => Finding::fault(
             STEP,
             format!("no relay can be reached: {}", failed.join(", ")),
-            "is the URL right, does the relay run, does a firewall or proxy let TCP to it through? \
-             Peers that can't be dialled directly aren't reached without one",
+            "check the URL, that the relay runs, and that TCP reaches it. Set HTTPS_PROXY behind a proxy, \
+             and ID_RELAY_TOKEN if the relay requires a token",
         ),
     }
 }

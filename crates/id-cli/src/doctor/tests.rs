@@ -9,7 +9,7 @@ use std::{
 use id_client::{
     FailKind, PathKind,
     id_proto::{
-        iroh_base::{PublicKey, SecretKey},
+        iroh_base::{EndpointAddr, PublicKey, SecretKey},
         version::ProtocolVersion,
     },
 };
@@ -18,8 +18,8 @@ use id_node::checkup::{DhtCheck, MdnsCheck};
 use super::{
     Diagnosis, Facts, Step, Verdict,
     facts::{
-        Announced, Answer, Config, DataDir, Failure, Instance, Key, LocalNetwork, Name,
-        NetworkMatch, Own, OwnStatus, Peer, Relay, RelayState, TopicPeers, WaysOut, Why,
+        Announced, Answer, Config, DataDir, Dial, Failure, Instance, Key, Listed, LocalNetwork,
+        Name, NetworkMatch, Own, OwnStatus, Peer, Relay, RelayState, TopicPeers, WaysOut, Why,
     },
 };
 
@@ -90,6 +90,7 @@ fn well() -> Facts {
         dht: Some(dht()),
         mdns: Some(local_network(Some(Ipv4Addr::new(10, 0, 0, 1).into()))),
         peers: vec![peer(2), peer(3)],
+        listed: Vec::new(),
         heard: None,
     }
 }
@@ -450,4 +451,39 @@ fn nodes_of_another_network_nearby_are_told_to_one_that_is_alone() {
     assert_eq!(verdict(&public, Step::Membership), Verdict::Warning);
     let others = LocalNetwork { n_other_private: 1, ..local_network(way_out) };
     assert!(faults(&Facts { mdns: Some(others), ..well() }).is_empty());
+}
+
+fn listed(seed: u8, addrs: &[&str], dial: Dial) -> Listed {
+    let addrs = addrs.iter().map(|addr| addr.parse().unwrap());
+    let addr = addrs.fold(EndpointAddr::new(id(seed)), EndpointAddr::with_ip_addr);
+    Listed { name: Some(format!("n{seed}")), addr, dial }
+}
+
+#[test]
+fn undialable_peer_is_named_with_the_reason() {
+    use FailKind::{ForbiddenAddress, Handshake, NoAddress, Timeout};
+    let (docker, lan) = ("172.17.0.2:4433", "192.168.1.9:4433");
+    for (seed, addrs, kind, expected, reason) in [
+        (2, &[lan][..], Timeout, Verdict::Fault, "reachable at an outer address"),
+        (9, &[docker], Handshake, Verdict::Fault, "which other nodes have too"),
+        (9, &[lan], Handshake, Verdict::Warning, "another node answers"),
+        (9, &[docker, lan], Handshake, Verdict::Warning, "behind NAT or a firewall"),
+        (9, &[lan], Timeout, Verdict::Warning, "behind NAT or a firewall"),
+        (9, &[lan], ForbiddenAddress, Verdict::Warning, "of another network"),
+        (9, &[], NoAddress, Verdict::Warning, "announces no address"),
+    ] {
+        let listed =
+            vec![listed(1, &[docker], Dial::Skipped), listed(seed, addrs, Dial::Failed(kind))];
+        let facts = Facts { listed, ..well() };
+        let cause = Diagnosis::of(&facts).cause;
+        assert_eq!(verdict(&facts, Step::Peers), expected, "{cause}");
+        assert!(cause.contains(reason) && cause.contains(&format!(". n{seed}")), "{cause}");
+    }
+}
+
+#[test]
+fn neighbour_limit_is_a_fault() {
+    let channels = [("gossip".to_owned(), "517 neighbours; neighbour limit reached".to_owned())];
+    let own = Own::Answers(Box::new(OwnStatus { channels: channels.into(), ..own() }));
+    assert_blamed(&Facts { own, ..well() }, Step::Gossip);
 }

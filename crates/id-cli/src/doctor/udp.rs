@@ -4,7 +4,7 @@ use id_client::PathKind;
 
 use super::{
     Finding, Step,
-    facts::{Facts, LocalNetwork, Peer},
+    facts::{Dial, Facts, LocalNetwork, Peer},
 };
 
 const STEP: Step = Step::Udp;
@@ -81,8 +81,11 @@ fn asked(facts: &Facts) -> Vec<Asked> {
         .filter(|peer| !peer.is_here)
         .filter_map(Peer::was_asked_by_udp)
         .collect();
+    // Without a relay, peers stay alive only by UDP, even if none of them can be dialled.
+    let is_heard = facts.relays.is_empty()
+        && facts.listed.iter().any(|peer| matches!(peer.dial, Dial::Failed(_)));
     if !dialled.is_empty() {
-        asked.push(Asked { who: "peers", has_answered: dialled.contains(&true) });
+        asked.push(Asked { who: "peers", has_answered: is_heard || dialled.contains(&true) });
     }
     asked
 }

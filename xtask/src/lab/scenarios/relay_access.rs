@@ -55,6 +55,8 @@ pub(super) fn wrong_token(world: &mut World) -> Result<Finding> {
     let report = world.doctor(1, &[])?;
     let cause = report.json["cause"].as_str().unwrap_or_default();
     ensure!(report.json["fault"] == "relay" && cause.contains("not authorized"), "{cause}");
+    let n_warnings = world.all_logs()?.matches("relay_denied").count();
+    ensure!(n_warnings == 1, "the node warns {n_warnings} times");
     Ok(Finding::took(report.took).noting(cause))
 }
 

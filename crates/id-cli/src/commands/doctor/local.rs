@@ -10,7 +10,7 @@ use std::{
 use id_node::{
     DhtBootstrap, checkup,
     data_dir::{DataDirError, RuntimeFile, read_key},
-    endpoint::Relay,
+    endpoint::{Relay, configured_proxy},
     settings::Settings,
 };
 use tokio::time::sleep;
@@ -40,8 +40,11 @@ fn third_parties(settings: &Settings) -> Vec<String> {
     match &settings.relay {
         Relay::Disabled => {}
         Relay::Default => all.push("n0's relays, lookup services and DNS resolvers".to_owned()),
-        Relay::Custom(urls) => all.extend(urls.iter().map(|url| format!("the relay {url}"))),
+        own @ Relay::Custom(_) => {
+            all.extend(own.urls().iter().map(|url| format!("the relay {url}")))
+        }
     }
+    all.extend(configured_proxy(&settings.relay).map(|proxy| format!("the proxy {proxy}")));
     if let Some(dht) = settings.dht.as_ref().filter(|_| settings.gossip) {
         let which = match dht {
             DhtBootstrap::Public => "the BitTorrent DHT",

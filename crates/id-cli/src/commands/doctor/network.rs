@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use id_node::checkup;
+use id_node::{checkup, endpoint::configured_proxy};
 use tokio::{net::lookup_host, time::timeout};
 
 use super::DoctorRun;
@@ -36,6 +36,9 @@ pub(super) async fn names(patient: &DoctorRun) -> Vec<Name> {
         let port = url.port_or_known_default()?;
         Some((format!("{}:{port}", url.host_str()?), "a relay"))
     });
+    // A proxy resolves the names of relays itself.
+    let is_proxied = configured_proxy(&settings.relay).is_some();
+    let relays = relays.filter(|_| !is_proxied);
     let hosts = hosts.chain(relays).filter(|(host, _)| is_name(host));
     let hosts = join_all(hosts.map(|(host, purpose)| resolve(host, purpose)));
     let records = join_all(settings.bootstrap_dns.iter().map(|name| look_up(patient, name)));

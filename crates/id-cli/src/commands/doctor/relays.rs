@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use id_client::iroh::{Endpoint, RelayUrl, Watcher, endpoint::RelayStatus};
-use id_node::endpoint::Relay as Chosen;
+use id_node::endpoint::{Relay as Chosen, configured_proxy};
 use tokio::{
     net::TcpStream,
     time::{sleep, timeout},
@@ -26,20 +26,20 @@ pub(super) async fn look(patient: &DoctorRun) -> (Vec<Relay>, Option<Outside>) {
     if *relay == Chosen::Disabled {
         return (Vec::new(), None);
     }
-    let urls = relay.urls();
+    let (urls, proxy) = (relay.urls(), configured_proxy(relay));
     within("relays", async {
-        tokio::join!(states(&patient.endpoint, &urls), outside(&patient.endpoint, relay))
+        tokio::join!(states(&patient.endpoint, &urls, proxy), outside(&patient.endpoint, relay))
     })
     .await
     .unwrap_or_default()
 }
 
 /// What became of each relay.
-async fn states(endpoint: &Endpoint, urls: &[RelayUrl]) -> Vec<Relay> {
+async fn states(endpoint: &Endpoint, urls: &[RelayUrl], proxy: Option<String>) -> Vec<Relay> {
     // Whom TCP doesn't reach needn't be waited for.
     let hopeless = async {
         let errors = join_all(urls.iter().map(tcp_error)).await;
-        if errors.iter().any(Option::is_none) {
+        if proxy.is_some() || errors.iter().any(Option::is_none) {
             std::future::pending::<()>().await;
         }
         errors
@@ -56,7 +56,8 @@ async fn states(endpoint: &Endpoint, urls: &[RelayUrl]) -> Vec<Relay> {
     let failed = urls.iter().zip(errors).map(|(url, error)| {
         let error =
             error.or_else(|| last.clone()).unwrap_or_else(|| "no answer in time".to_owned());
-        named(url, RelayState::Failed(error))
+        let proxied = proxy.as_ref().map(|proxy| format!("{error}; nor through the proxy {proxy}"));
+        named(url, RelayState::Failed(proxied.unwrap_or(error)))
     });
     failed.collect()
 }
@@ -80,7 +81,7 @@ async fn connected(endpoint: &Endpoint) -> RelayUrl {
 
 fn last_error(endpoint: &Endpoint) -> Option<String> {
     let statuses = endpoint.home_relay_status().get();
-    statuses.iter().find_map(RelayStatus::last_error).map(ToString::to_string)
+    statuses.iter().find_map(RelayStatus::last_error).map(|error| format!("{error:#}"))
 }
 
 /// Why TCP doesn't reach it; `None` if it does.

@@ -1,0 +1,68 @@
+//! Dials the peers that this machine's node lists, at the addresses that they announce.
+
+use std::collections::BTreeSet;
+
+use futures::{TryStreamExt, future::join_all};
+use id_client::{
+    AddressPolicy, Client, FailKind,
+    id_proto::{PeerState, SignedAnnouncement, iroh_base::EndpointAddr},
+};
+use id_node::endpoint::{self, EndpointOptions};
+use tokio::time::timeout;
+
+use super::{CLOSE_TIMEOUT, DoctorRun, peers::PEER_TIMEOUT};
+use crate::doctor::facts::{Dial, Listed};
+
+/// The most peers that are dialled. Origin: the concurrency of a crawl, so one round suffices.
+const MAX_DIALLED: usize = 64;
+
+/// Returns the node and its live peers.
+pub(super) async fn dial(run: &DoctorRun, node: EndpointAddr) -> Option<Vec<Listed>> {
+    let before = live(run, &node).await?;
+    // A separate endpoint: the other one also knows the addresses of `--bootstrap` and mDNS.
+    let bind = run.settings.bind.map(|addr| (addr.ip(), 0).into());
+    let options = EndpointOptions { bind, relay: run.settings.relay.clone(), ..Default::default() };
+    let endpoint = endpoint::bind(options).await.ok()?;
+    let client = Client::new(endpoint.clone()).with_timeout(PEER_TIMEOUT);
+    let client = client.with_network(run.settings.network.clone());
+    let (own, peers): (Vec<_>, Vec<_>) = before.iter().partition(|it| it.node_id == node.id);
+    let policy = AddressPolicy::new(&run.settings.network).open(&endpoint.addr());
+    let policy = own.iter().fold(policy, |policy, own| policy.open(&own.endpoint_addr()));
+    let dials = peers
+        .into_iter()
+        .take(MAX_DIALLED)
+        .map(async |peer| (peer.node_id, outcome(&client, &policy, peer.endpoint_addr()).await));
+    let dials = join_all(dials).await;
+    let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
+    // A peer that had crashed is suspected by now, and left out.
+    let listed = live(run, &node).await?.into_iter().map(|peer| Listed {
+        name: peer.name.clone(),
+        addr: peer.endpoint_addr(),
+        dial: dials.iter().find(|(id, _)| *id == peer.node_id).map_or(Dial::Skipped, |it| it.1),
+    });
+    Some(listed.collect())
+}
+
+async fn outcome(client: &Client, policy: &AddressPolicy, announced: EndpointAddr) -> Dial {
+    let allowed = policy.select(announced.clone());
+    if allowed.is_empty() && !announced.is_empty() {
+        return Dial::Failed(FailKind::ForbiddenAddress);
+    }
+    match client.whoami(allowed).await.map_err(|error| error.kind) {
+        Err(kind @ (FailKind::Timeout | FailKind::Handshake | FailKind::NoAddress)) => {
+            Dial::Failed(kind)
+        }
+        _ => Dial::Reached,
+    }
+}
+
+async fn live(run: &DoctorRun, node: &EndpointAddr) -> Option<Vec<SignedAnnouncement>> {
+    let session = run.client.connect(node.clone()).await.ok()?;
+    let absent = session.states().await.ok()?;
+    let absent = absent.iter().filter(|peer| peer.state != PeerState::Here);
+    let absent: BTreeSet<_> = absent.map(|peer| peer.entry.announcement.node_id).collect();
+    let listed = run.client.list_peers(node.clone()).map_ok(|entry| entry.announcement);
+    let mut listed: Vec<_> = listed.try_collect().await.ok()?;
+    listed.retain(|peer| !absent.contains(&peer.node_id));
+    Some(listed)
+}
