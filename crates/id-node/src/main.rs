@@ -151,7 +151,8 @@ async fn serve(
         ..NodeConfig::new(settings.network.clone())
     };
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-    let node = Node::spawn_in(endpoint, config, cli::tags(settings, http), secrets).await?;
+    let tags = cli::tags(settings, http);
+    let node = Node::spawn_with_hosts(endpoint, config, tags, secrets, settings.hosts()).await?;
     node.set_relays(settings.relay.urls()).await;
     node.remember_gone(settings.layers.remember_gone()).await;
     let http = listener.map(|listener| node.serve_http(listener, settings.http_host.clone()));
