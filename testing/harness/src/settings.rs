@@ -7,7 +7,10 @@ const OF_SERVICE_MANAGERS: [&str; 2] = ["STATE_DIRECTORY", "CREDENTIALS_DIRECTOR
 
 /// Whether a variable of this name changes what our programs do.
 pub fn is_setting(name: &str) -> bool {
-    name.starts_with("ID_") || name == "RUST_LOG" || OF_SERVICE_MANAGERS.contains(&name)
+    name.starts_with("ID_")
+        || name == "RUST_LOG"
+        || OF_SERVICE_MANAGERS.contains(&name)
+        || ["HTTPS_PROXY", "NO_PROXY"].iter().any(|it| name.eq_ignore_ascii_case(it))
 }
 
 /// Removes every such variable from the environment of `command`, but for those that were set on it.

@@ -239,7 +239,7 @@ exec env "$@"
         self.host_dir(host).join("net")
     }
 
-    fn host_dir(&self, host: usize) -> PathBuf {
+    pub(crate) fn host_dir(&self, host: usize) -> PathBuf {
         self.dir.join(format!("host{host}"))
     }
 }
@@ -260,7 +260,7 @@ exec ip -batch -
     batch(command, script)
 }
 
-fn has_ipv6() -> bool {
+pub(crate) fn has_ipv6() -> bool {
     Path::new("/proc/sys/net/ipv6").exists()
 }
 

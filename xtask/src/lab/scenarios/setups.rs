@@ -33,7 +33,7 @@ const SETUPS: &[(When, &str, Setup, &str)] = &[
     (All,    "forwarded-port", forwarded_port, "all behind NAT, one with a forwarded port"),
     (All,    "own-relay",      own_relay,      "all behind NAT, and a relay with a token"),
     (ByHand, "public",         public,         "the public network behind NAT; the lab's relay and DHT stand in for the internet's"),
-    (All,    "relay-only",     relay_only,     "no UDP; all start together by the ticket printed at start"),
+    (All,    "relay-only",     relay_only,     "no UDP except DNS; all start together by the ticket printed at start"),
     (ByHand, "proxy",          proxy,          "only an HTTP proxy leads to the relay"),
     (ByHand, "offline",        offline,        "mDNS only"),
     (ByHand, "subnets",        subnets,        "three routed subnets"),
@@ -78,7 +78,7 @@ fn public(world: &mut World) -> Result<()> {
 }
 
 fn relay_only(world: &mut World) -> Result<()> {
-    world.network().filter("meta l4proto udp drop")?;
+    world.network().filter("udp dport != 53 drop")?;
     join_by_relay(world)
 }
 
@@ -250,7 +250,8 @@ fn verify_host(world: &World, host: usize, is_dialable: fn(usize) -> bool) -> Re
         let peer = peers.iter().find(|peer| peer["node_id"] == id).unwrap_or(&Value::Null);
         let status = if other == host || is_dialable(other) { "answered" } else { "failed" };
         let is_right = peer["status"] == status && peer["state"] == "here";
-        ensure!(is_right, "host {host} should list {other} as {status} and here: {peer}");
+        let seen = ["status", "state", "error_message", "dialled"].map(|it| peer[it].to_string());
+        ensure!(is_right, "host {host} should list {other} as {status}: {}", seen.join(" "));
         n_failed += usize::from(status == "failed");
     }
     if host == 1 || host == world.n_hosts() { verify_doctor(world, host, n_failed) } else { Ok(()) }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::World;
 use crate::{
-    lab::network::{DHT_HOST, RELAY_NAME, addr},
+    lab::network::{DHT_HOST, Dns, RELAY_NAME, addr},
     project::capture,
     swarm::REST,
 };
@@ -65,6 +65,8 @@ impl World {
         ensure!(output.status.success(), "no certificate: {said}");
         self.set_variable("SSL_CERT_FILE", &dir.join("ca.crt").to_string_lossy());
         self.set_variable("ID_RELAY_TOKEN", RELAY_TOKEN);
+        self.start_dns_with_relay()?;
+        (1..=self.n_hosts()).try_for_each(|host| self.set_dns(host, Dns::Served))?;
         let (bind, dir) = (format!("{}:443", addr(DHT_HOST)), dir.display().to_string());
         let args = ["relay", "--bind", &bind, "--cert-dir", &dir, "--token", RELAY_TOKEN];
         self.help(DHT_HOST, "relay", &args)?;
