@@ -87,7 +87,9 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     cli::warn_if_open(&settings.network);
     cli::warn_of_misplaced(&settings.tags());
     let secrets = settings.secrets(settings.network.clone())?;
+    let relay_token = endpoint::configured_token()?;
     if let Some(dir) = &data_dir {
+        dir.save_relay_token(relay_token.as_deref())?;
         let (network, is_replaced) = secrets.in_use(dir);
         let last = dir.save_network(&network)?;
         last.iter().for_each(|last| cli::warn_of_change(last, &network));
@@ -149,7 +151,8 @@ async fn serve(
         ..NodeConfig::new(settings.network.clone())
     };
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-    let node = Node::spawn_in(endpoint, config, cli::tags(settings, http), secrets).await?;
+    let tags = cli::tags(settings, http);
+    let node = Node::spawn_with_hosts(endpoint, config, tags, secrets, settings.hosts()).await?;
     node.set_relays(settings.relay.urls()).await;
     node.remember_gone(settings.layers.remember_gone()).await;
     let http = listener.map(|listener| node.serve_http(listener, settings.http_host.clone()));
