@@ -498,8 +498,9 @@ impl Membership {
 
     /// Notes that a peer is in another part of the network, which is about to be ours: what it tells is
     /// news to our part.
-    pub(crate) fn note_other_part(&mut self, peer: PublicKey, now: Duration) {
-        self.healer.returned(peer, now);
+    pub(crate) fn note_other_part(&mut self, peer: PublicKey, now: Now) {
+        self.healer.returned(peer, now.mono);
+        self.pass_on(peer, peer, now);
     }
 
     /// Looks for peers that an earlier run knew as for those that were lost.

@@ -319,7 +319,7 @@ impl Core {
         }
         let priority = match error {
             None if members.was_answered(&peer, now.mono) => {
-                members.note_other_part(peer, now.mono);
+                members.note_other_part(peer, now);
                 Priority::High
             }
             // It is there and speaks nothing but gossip, so nobody can say in which part it is.

@@ -60,7 +60,8 @@ impl Membership {
                 let size = self.table.len();
                 let author = entry.announcement.claimed().node_id;
                 // A neighbour that tells of itself what we haven't heard has said it to nobody here.
-                let was_heard = author != by && self.hears(&author, now.mono);
+                let was_heard =
+                    author != by && self.table.contains(&author) && self.hears(&author, now.mono);
                 let was_removed = self.tombstones.contains(&author);
                 let verdict = self.admit_announcement(
                     entry.announcement,
@@ -112,7 +113,7 @@ impl Membership {
     }
 
     /// Tells our part of the network of an author that a part which we had lost has told us of.
-    fn pass_on(&mut self, author: PublicKey, by: PublicKey, now: Now) {
+    pub(super) fn pass_on(&mut self, author: PublicKey, by: PublicKey, now: Now) {
         if let Some(entry) = self.table.get(&author)
             && self.healer.passes_on(&by, now.mono)
         {
