@@ -114,6 +114,10 @@ const PORT: &str = "port";
 const HTTP_PORT: &str = "http-port";
 const CLI_KEY: &str = "cli-key";
 const OPERATOR_KEY: &str = "operator-key";
+/// The files that contain keys or secrets.
+#[cfg(unix)]
+const SECRET_FILES: [&str; 6] =
+    ["identity", CLI_KEY, OPERATOR_KEY, NETWORK, keyring::KEYRING, RELAY_TOKEN];
 
 impl DataDirError {
     fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
@@ -164,6 +168,8 @@ impl DataDir {
             }
         }
         files::sweep(&path).map_err(DataDirError::io(&path))?;
+        #[cfg(unix)]
+        revoke_group_access(&path);
         Ok(Self { path, remembered: Mutex::default(), reserved_seq: Mutex::default(), _lock: lock })
     }
 
@@ -403,13 +409,41 @@ fn create(path: &Path) -> Result<SecretKey, DataDirError> {
     Ok(key)
 }
 
+/// Rejects a key file that other users can access, unless Kubernetes' `fsGroup` explains its mode.
 #[cfg(unix)]
 fn refuse_loose_mode(path: &Path) -> Result<(), DataDirError> {
+    use std::os::unix::fs::MetadataExt;
+    let file = fs::metadata(path).map_err(DataDirError::io(path))?;
+    let mode = file.mode() & 0o7777;
+    match mode & 0o077 == 0 || is_on_group_volume(path, &file) {
+        true => Ok(()),
+        false => Err(DataDirError::LooseMode { path: path.to_owned(), mode }),
+    }
+}
+
+/// Returns whether a file is as the kubelet leaves it at each mount: mode 0660, in a setgid directory that the same group can
+/// write to. That group could replace the key in any case.
+#[cfg(unix)]
+fn is_on_group_volume(path: &Path, file: &fs::Metadata) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    const SETGID_RWX: u32 = 0o2070;
+    let is_shared =
+        |dir: fs::Metadata| dir.mode() & SETGID_RWX == SETGID_RWX && dir.gid() == file.gid();
+    file.mode() & 0o7777 == 0o660 && fs::metadata(files::parent(path)).is_ok_and(is_shared)
+}
+
+/// Restores mode 0600 of the files that `fsGroup` has opened to the group. Files of another user stay as they are.
+#[cfg(unix)]
+fn revoke_group_access(dir: &Path) {
     use std::os::unix::fs::PermissionsExt;
-    let mode = fs::metadata(path).map_err(DataDirError::io(path))?.permissions().mode() & 0o7777;
-    match mode & 0o077 {
-        0 => Ok(()),
-        _ => Err(DataDirError::LooseMode { path: path.to_owned(), mode }),
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let path = entry.path();
+        if SECRET_FILES.iter().any(|name| entry.file_name() == *name)
+            && entry.metadata().is_ok_and(|file| file.is_file() && is_on_group_volume(&path, &file))
+            && let Err(error) = fs::set_permissions(&path, fs::Permissions::from_mode(0o600))
+        {
+            tracing::warn!(file = %path.display(), %error, "cannot revoke the group's access");
+        }
     }
 }
 

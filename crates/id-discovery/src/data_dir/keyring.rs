@@ -13,7 +13,7 @@ use super::{
 };
 use crate::rotation::history::{MAX_HISTORY, SecretHistory};
 
-const KEYRING: &str = "keyring";
+pub(super) const KEYRING: &str = "keyring";
 /// Most operators that a node trusts. Origin: a guess; a network has one or two.
 pub(crate) const MAX_TRUSTED: usize = 64;
 /// A secret of the history: the tag of its network, and its place in [`STATES`].

@@ -227,3 +227,26 @@ fn runtime_file_of_an_earlier_release_is_read() {
     assert_eq!(runtime.http, None);
     assert!(!String::from_utf8(runtime.to_json()).unwrap().contains("http"));
 }
+
+#[cfg(unix)]
+#[test]
+fn fs_group_access_is_revoked_and_other_loose_modes_are_refused() {
+    use std::os::unix::fs::PermissionsExt;
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("identity");
+    let id = DataDir::open(dir.path()).unwrap().identity().unwrap().public();
+    for (dir_mode, key_mode, is_accepted) in [
+        (0o2770, 0o660, true),
+        (0o2777, 0o660, true),
+        (0o2770, 0o664, false),
+        (0o2750, 0o660, false),
+        (0o770, 0o660, false),
+    ] {
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(dir_mode)).unwrap();
+        fs::set_permissions(&key, fs::Permissions::from_mode(key_mode)).unwrap();
+        let loaded = DataDir::open(dir.path()).unwrap().identity().ok().map(|key| key.public());
+        let mode = fs::metadata(&key).unwrap().permissions().mode() & 0o777;
+        let expected = if is_accepted { (Some(id), 0o600) } else { (None, key_mode) };
+        assert_eq!((loaded, mode), expected, "{dir_mode:o} {key_mode:o}");
+    }
+}
