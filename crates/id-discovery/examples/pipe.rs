@@ -23,7 +23,7 @@ async fn main() -> Result<()> {
         (send, recv)
     } else {
         let listener = id.find(|peer| peer.name() == Some(name)).await;
-        let (mut send, recv) = endpoint.connect(listener.id, PIPE).await?.open_bi().await?;
+        let (mut send, recv) = id.connect(listener.id, PIPE).await?.open_bi().await?;
         send.write_all(b"hello").await?; // else the other end never hears of it
         (send, recv)
     };

@@ -12,7 +12,10 @@ pub(crate) mod mdns;
 use std::time::Duration;
 
 use futures::{StreamExt, future::join_all};
-use id_proto::iroh_base::{EndpointAddr, PublicKey};
+use id_proto::{
+    Seed,
+    iroh_base::{EndpointAddr, PublicKey},
+};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
@@ -26,10 +29,14 @@ use crate::{
     address_book::Book,
     config::NodeConfig,
     counts::Counts,
+    discovery::Ties,
     overlay::{Input, Source},
     shared::Shared,
     topic::{self, GossipCount},
 };
+
+/// The status of a channel that is not in use.
+const DISABLED: &str = "disabled";
 
 /// A way to find peers, which runs by itself until this is dropped.
 #[derive(Debug)]
@@ -54,6 +61,7 @@ pub(crate) struct Channels {
     dht: Option<Channel>,
     mdns: Option<Channel>,
     dns: Option<Channel>,
+    seeds: watch::Sender<Vec<Seed>>,
     #[cfg(feature = "dht")]
     dht_counts: Counts<DhtOutcome>,
     #[cfg(feature = "dht")]
@@ -77,6 +85,7 @@ impl Channels {
     /// Opens those that `config` wants. Each begins to look at once.
     pub(crate) fn open(
         config: &NodeConfig,
+        ties: &Ties,
         shared: &Shared,
         found: mpsc::Sender<Input<'static>>,
     ) -> Self {
@@ -94,10 +103,20 @@ impl Channels {
         if config.mdns {
             channels.mdns = Some(mdns::search(resolver.clone()));
         }
-        if !config.bootstrap_dns.is_empty() {
-            channels.dns = Some(dns::ask_for(&config.bootstrap_dns, resolver));
-        }
+        channels.seeds.send_replace(ties.hosts.seeds.clone());
+        let (names, seeds) = (config.bootstrap_dns.clone(), channels.seeds.subscribe());
+        channels.dns = Some(dns::spawn(names, seeds, &ties.hosts, ties.keyrings.clone(), resolver));
         channels
+    }
+
+    /// Replaces the seeds.
+    pub(crate) fn set_seeds(&self, seeds: Vec<Seed>) {
+        self.seeds.send_replace(seeds);
+    }
+
+    /// Makes the DNS channel submit its peers again, after the candidates and the address policy were reset.
+    pub(crate) fn resubmit(&self) {
+        self.seeds.send_modify(|_| {});
     }
 
     /// What they report, beside gossip itself, if there is a topic to join.
@@ -121,7 +140,7 @@ impl Reports {
             ("gossip", self.gossip.is_some()),
             ("dht", self.dht.is_some()),
             ("mdns", self.mdns.is_some()),
-            ("dns", self.dns.is_some()),
+            ("dns", self.dns.as_ref().is_some_and(|status| *status.borrow() != DISABLED)),
         ]
     }
 
@@ -136,7 +155,7 @@ impl Reports {
             |report: &Option<watch::Receiver<String>>| Some(report.as_ref()?.borrow().clone());
         let (dht, mdns, dns) = (last(&self.dht), last(&self.mdns), last(&self.dns));
         let all = [("gossip", gossip), ("dht", dht), ("mdns", mdns), ("dns", dns)];
-        let shown = |what: Option<String>| what.unwrap_or_else(|| "disabled".to_owned());
+        let shown = |what: Option<String>| what.unwrap_or_else(|| DISABLED.to_owned());
         all.into_iter().map(|(channel, what)| (channel.to_owned(), shown(what))).collect()
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use id_client::AddressPolicy;
 use id_proto::{
-    Network, PeerAnnouncement,
+    HostPort, Network, PeerAnnouncement,
     iroh_base::{EndpointAddr, RelayUrl, TransportAddr},
     limits::{self, MAX_ADDRS},
 };
@@ -46,8 +46,10 @@ pub struct NodeConfig {
     /// Whether to look for others on the local network by multicast DNS, and, as a member, to be
     /// found there.
     pub mdns: bool,
-    /// Names whose TXT records name peers; see [`parse_dns_names`]. They are asked for by the
-    /// endpoint's resolver, which may ask public ones where the system's fail.
+    /// DNS names that lead to peers; see [`parse_dns_names`]. `NAME:PORT` stands for its A and AAAA records. `NAME` stands for
+    /// the peers in its TXT records, else its SRV records if it starts with `_`, else its A and AAAA records with port 4433.
+    ///
+    /// SRV queries go to the system's name servers. All others use the endpoint's resolver, which may fall back to public ones.
     pub bootstrap_dns: Vec<String>,
     /// Which of its addresses a node announces.
     pub announce_addrs: AnnounceAddrs,
@@ -274,7 +276,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Reads a comma-separated list of names to ask the DNS for: at most [`MAX_DNS_NAMES`].
+/// Reads a comma-separated list of `NAME[:PORT]`: at most [`MAX_DNS_NAMES`].
 ///
 /// # Errors
 ///
@@ -282,7 +284,9 @@ pub fn check_name(name: &str) -> Result<(), String> {
 pub fn parse_dns_names(list: &str) -> Result<Vec<String>, String> {
     let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
     let names: Vec<_> = names.map(str::to_owned).collect();
-    if let Some(wrong) = names.iter().find(|name| !is_dns_name(name)) {
+    if let Some(wrong) =
+        names.iter().find(|name| !is_dns_name(name) && name.parse::<HostPort>().is_err())
+    {
         return Err(format!("`{wrong}` is no name in the DNS"));
     }
     match names.len() {
@@ -460,6 +464,7 @@ mod tests {
     fn dns_names_are_names_and_few() {
         let two = parse_dns_names("peers.example.org, _id.example.org.,").unwrap();
         assert_eq!(two, ["peers.example.org", "_id.example.org."]);
+        assert_eq!(parse_dns_names("peers:4433").unwrap(), ["peers:4433"]);
         let long = format!("{}.org", "x".repeat(64));
         for wrong in ["", ",", "a b", "a..b", ".", "käse.org", "http://a.org", "a@b", &long] {
             assert!(parse_dns_names(wrong).is_err(), "{wrong:?}");

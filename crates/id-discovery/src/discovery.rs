@@ -6,11 +6,12 @@ mod start;
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    Network, PeerEntry, PeerState, SignedAnnouncement, TagError, Tags, Ticket,
+    Network, PeerEntry, PeerState, Seed, SignedAnnouncement, TagError, Tags, Ticket,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use iroh::{
     Endpoint,
+    endpoint::{ConnectError, ConnectOptions, Connection},
     protocol::{IncomingFilter, RouterBuilder},
 };
 use iroh_gossip::TopicId;
@@ -34,6 +35,7 @@ use crate::{
     events::{Peer, PeerEvents},
     handover::ReloadEnd,
     host::Host,
+    hosts::MAX_SEEDS,
     membership::{Stats, View},
     networks::Joined,
     registration::RegisterError,
@@ -99,7 +101,7 @@ pub struct Discovery {
     programs: ProgramTopics,
     /// The relays that the endpoint may use, as far as we were told.
     relays: watch::Sender<Vec<RelayUrl>>,
-    _channels: Channels,
+    channels: Channels,
     _lookup: LookupInUse,
     _tasks: Vec<AbortOnDropHandle<()>>,
 }
@@ -161,6 +163,8 @@ impl Discovery {
     }
 
     /// What keeps a flood of connections from wearing the endpoint out, for a router to filter what comes in.
+    ///
+    /// It also keeps this node from failing [dials](Self::connect) that are meant for another node with the same address.
     pub fn incoming_filter(&self) -> IncomingFilter {
         self.host.incoming_filter()
     }
@@ -186,7 +190,7 @@ impl Discovery {
     /// ```no_run
     /// # async fn ask(id: &id_discovery::Discovery) -> Result<(), Box<dyn std::error::Error>> {
     /// let worker = id.find(|peer| peer.tag("role") == Some("worker")).await;
-    /// let connection = id.endpoint().connect(worker.id, b"my/protocol/1").await?;
+    /// let connection = id.connect(worker.id, b"my/protocol/1").await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -202,6 +206,20 @@ impl Discovery {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Connects to `peer` like [`Endpoint::connect`], also if another node responds first at one of its addresses, as happens
+    /// when every host has 172.17.0.1. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// If the peer cannot be reached, or does not serve `alpn`.
+    pub async fn connect(
+        &self,
+        peer: impl Into<EndpointAddr>,
+        alpn: &[u8],
+    ) -> Result<Connection, ConnectError> {
+        id_client::connect(self.endpoint(), peer, alpn, ConnectOptions::new()).await
     }
 
     /// The peers that are gone, and why: [`Peer::state`], [`Peer::gone_since`]. Those that left or were lost are remembered
@@ -350,6 +368,13 @@ impl Discovery {
         let (done, changed) = oneshot::channel();
         self.command(Command::SetBootstrap(peers, done)).await;
         let _ = changed.await;
+        self.channels.resubmit();
+    }
+
+    /// Replaces the [seeds](Builder::seeds), and resolves them in the background. Only the first 64 are used.
+    pub fn set_seeds(&self, mut seeds: Vec<Seed>) {
+        seeds.truncate(MAX_SEEDS);
+        self.channels.set_seeds(seeds);
     }
 
     /// Tells the node which relays its endpoint was configured with, for the endpoint doesn't say. Peers that aren't

@@ -2,9 +2,11 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use id_proto::HostPort;
+use id_proto::{HostPort, Seed};
 use iroh::dns::{DnsError, DnsResolver};
 
+/// Maximum number of seeds. Origin: the number of candidates that the overlay keeps.
+pub const MAX_SEEDS: usize = 64;
 /// Timeout of one lookup. Origin: the default of resolv.conf.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -13,6 +15,13 @@ pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct HostConfig {
     /// External addresses of this node.
     pub advertise: Vec<HostPort>,
+    /// Bootstrap peers that are named by their host.
+    pub seeds: Vec<Seed>,
+    /// The port of seeds and A or AAAA records that have none, if it is not [`Seed::DEFAULT_PORT`].
+    pub default_port: Option<u16>,
+    /// Whether the endpoint is known to use the system's name servers. SRV queries can go only to those, so otherwise they are
+    /// limited to names that start with an underscore.
+    pub uses_system_dns: bool,
 }
 
 /// Returns the sorted addresses of `host`, from the hosts file or its A and AAAA records. Search domains apply.

@@ -53,7 +53,9 @@ pub use discovery::{Builder, Discovery, NobodyMet, NodeError};
 pub use events::{PeerEvent, PeerEvents};
 pub use id_client::{
     self, crypto_provider,
-    id_proto::{HostPort, Network, PeerRef, PeerState, TagError, Tags, Ticket},
+    id_proto::{
+        BootstrapList, HostPort, Network, PeerRef, PeerState, Seed, TagError, Tags, Ticket,
+    },
 };
 pub use iroh;
 pub use iroh_gossip::api::Event as GossipEvent;
@@ -68,8 +70,9 @@ pub mod daemon {
     pub use crate::{
         actor::PROBE_TIMEOUT,
         advertise::MAX_ADVERTISED,
+        bootstrap::dns::oneshot::{check_names, resolve_seed},
         discovery::Acceptor,
-        hosts::HostConfig,
+        hosts::{HostConfig, MAX_SEEDS},
         interfaces::interface_index,
         membership::stated,
         rotation::{NetworkChanges, Reader, Rotation, SecretSettings},

@@ -70,6 +70,11 @@ impl Networks {
         !self.0.has_left.load(Ordering::Relaxed) && joined.iter().any(|it| it.network.tag() == tag)
     }
 
+    /// Returns whether the endpoint is in more than one network.
+    pub(crate) fn are_several(&self) -> bool {
+        self.read().len() > 1
+    }
+
     /// Whether nobody is answered any more.
     pub(crate) fn has_left(&self) -> Arc<AtomicBool> {
         self.0.has_left.clone()

@@ -23,7 +23,7 @@ use std::{
 
 use futures::future::join_all;
 use id_proto::{
-    KeyringRequest, Network, NetworkTag, PeerEntry, SecretChange, SignedAnnouncement,
+    KeyringRequest, Network, NetworkTag, PeerEntry, SecretChange, Seed, SignedAnnouncement,
     SignedKeyring, Tags, Ticket,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl, SecretKey},
 };
@@ -158,7 +158,7 @@ impl Rotation {
             warn!(%error, "can't save which secrets were replaced");
         }
         secrets.trust(keeper::trusted(&settings, &kept_trust, own_key.as_ref()));
-        let live = Live::new(config, tags);
+        let live = Live::new(config, hosts, tags);
         let (notes, noted) = mpsc::channel(MAX_NOTES);
         let first = live.start_first(endpoint, &secrets, notes.clone(), advertiser)?;
         let host = first.host().clone();
@@ -315,6 +315,10 @@ impl Rotation {
 
     pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
         self.live.set(Change::Bootstrap(peers), &self.networks).await;
+    }
+
+    pub async fn set_seeds(&self, seeds: Vec<Seed>) {
+        self.live.set(Change::Seeds(seeds), &self.networks).await;
     }
 
     pub async fn set_relays(&self, relays: Vec<RelayUrl>) {

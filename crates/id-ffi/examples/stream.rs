@@ -32,7 +32,7 @@ async fn main() -> Result<()> {
 
 async fn send(id: &Discovery) -> Result<()> {
     let receiver = id.find(|peer| peer.tag("role") == Some("receive")).await;
-    let connection = id.endpoint().connect(receiver.id, PROTOCOL).await?;
+    let connection = id.connect(receiver.id, PROTOCOL).await?;
     let mut stream = connection.open_uni().await?;
     let part = vec![7; PART];
     for _ in 0..N_PARTS {

@@ -7,10 +7,13 @@ use std::{
 };
 
 use id_discovery::{
-    Connections, DhtBootstrap, Network, PeerEvents, PeerRef, Tags,
+    BootstrapList, Connections, DhtBootstrap, HostPort, Network, PeerEvents, Tags, id_client,
     text::{ambiguity, seen},
 };
-use iroh::{Endpoint, EndpointAddr, EndpointId, endpoint::presets};
+use iroh::{
+    Endpoint, EndpointAddr, EndpointId,
+    endpoint::{ConnectOptions, presets},
+};
 use tokio::{sync::OnceCell, time::timeout};
 
 use crate::{
@@ -38,7 +41,7 @@ pub struct Settings {
     /// The protocols that it accepts.
     #[uniffi(default = [])]
     pub protocols: Vec<String>,
-    /// Tickets, or ids with addresses, of nodes to join through.
+    /// Nodes to join through: tickets, ids, or `[id@]host:port`.
     #[uniffi(default = [])]
     pub peers: Vec<String>,
     /// Whether to use public relays and name servers, which reach nodes behind routers. Else it stays on the local network.
@@ -51,6 +54,9 @@ pub struct Settings {
     /// and at an address that others can reach.
     #[uniffi(default = None)]
     pub dht: Option<bool>,
+    /// Addresses at which peers reach this node, `host[:port]` each, such as a published container port.
+    #[uniffi(default = [])]
+    pub advertise: Vec<String>,
 }
 
 /// A peer as it was when it was asked for.
@@ -151,7 +157,9 @@ impl Discovery {
         };
         let network = network.map_err(invalid)?;
         Tags::new(&settings.tags).map_err(invalid)?;
-        let peers = PeerRef::parse_list(&settings.peers.join(",")).map_err(invalid)?;
+        let BootstrapList { peers, seeds, .. } =
+            settings.peers.join(",").parse().map_err(invalid)?;
+        let advertise = HostPort::parse_list(&settings.advertise.join(",")).map_err(invalid)?;
         let endpoint = match settings.relay {
             true => Endpoint::builder(presets::N0),
             false => Endpoint::builder(presets::Minimal),
@@ -172,7 +180,8 @@ impl Discovery {
             None if settings.relay => builder,
             _ => builder.dht(None),
         };
-        let builder = builder.tags(&settings.tags).bootstrap(peers);
+        let builder =
+            builder.tags(&settings.tags).bootstrap(peers).seeds(seeds).advertise(advertise);
         let builder = settings.name.into_iter().fold(builder, |builder, name| builder.name(name));
         let started = async {
             let inner = builder.spawn().await.map_err(invalid)?;
@@ -303,7 +312,13 @@ impl Discovery {
     pub async fn connect(&self, peer: String, protocol: String) -> Result<Arc<Connection>> {
         self.inner()?;
         let id: EndpointId = peer.parse().map_err(|_| invalid(format!("`{peer}` is no id")))?;
-        let connecting = self.0.endpoint.connect(EndpointAddr::new(id), protocol.as_bytes());
+        // Not `Discovery::connect`: a pending dial must not keep the node alive after it has left.
+        let connecting = id_client::connect(
+            &self.0.endpoint,
+            EndpointAddr::new(id),
+            protocol.as_bytes(),
+            ConnectOptions::new(),
+        );
         let connection = run(connecting).await.map_err(failed)?;
         Ok(Arc::new(connection.into()))
     }

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import multiprocessing
+import socket
 import subprocess
 import sys
 import time
@@ -101,6 +102,18 @@ started.wait()
 
 
 class Tests(unittest.IsolatedAsyncioTestCase):
+    async def test_joins_by_host_name(self) -> None:
+        with socket.socket(type=socket.SOCK_DGRAM) as free:
+            free.bind(("127.0.0.1", 0))
+            port = free.getsockname()[1]
+        seed = await Discovery.start(
+            "tests", secret="theirs", tags={"role": "seed"}, relay=False, bind=f"127.0.0.1:{port}", advertise="localhost",
+        )
+        async with asyncio.timeout(40), seed, await start(f"localhost:{port}") as birch:
+            self.assertEqual((await birch.find(role="seed")).id, seed.id)
+        with self.assertRaisesRegex(DiscoveryError, "invalid address"):
+            await Discovery.start("tests", relay=False, bind="127.0.0.1:0", advertise="0.0.0.0")
+
     async def test_two_find_each_other_talk_and_part(self) -> None:
         async with asyncio.timeout(40), await start() as ash:
             async with await start(ash.ticket, role="asker") as birch:

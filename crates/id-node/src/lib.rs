@@ -37,6 +37,10 @@ pub use node::Node;
 #[doc(hidden)]
 pub use id_discovery::daemon::SecretSettings;
 
+/// For `id-cli`, which resolves host names as a node does.
+#[doc(hidden)]
+pub use id_discovery::daemon::{HostConfig, check_names, resolve_seed};
+
 pub use crate::node::Observer;
 
 /// What programs write to a terminal besides text, and to their logs.

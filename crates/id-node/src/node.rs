@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use id_discovery::daemon::{Acceptor, HostConfig, NetworkChanges, Rotation, SecretSettings};
 use id_proto::{
-    Network, PeerEntry, SignedAnnouncement, Source, Tags, Ticket,
+    Network, PeerEntry, Seed, SignedAnnouncement, Source, Tags, Ticket,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use iroh::Endpoint;
@@ -234,6 +234,11 @@ impl Node {
         self.discovery.set_bootstrap(peers).await;
     }
 
+    /// As [`Discovery::set_seeds`](crate::Discovery::set_seeds). Cancel safe.
+    pub async fn set_seeds(&self, seeds: Vec<Seed>) {
+        self.discovery.set_seeds(seeds).await;
+    }
+
     /// As [`Discovery::set_relays`](crate::Discovery::set_relays). Cancel safe.
     pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
         self.discovery.set_relays(relays).await;
@@ -295,8 +300,26 @@ impl Observer {
     ///
     /// As [`Node::spawn`]; not if nobody can be reached.
     pub async fn join(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
+        Self::join_with_hosts(endpoint, config, HostConfig::default()).await
+    }
+
+    /// Joins like [`Observer::join`], also through the seeds of `hosts`. Advertises nothing.
+    ///
+    /// # Errors
+    ///
+    /// As [`Node::spawn`].
+    #[doc(hidden)]
+    pub async fn join_with_hosts(
+        endpoint: Endpoint,
+        config: NodeConfig,
+        hosts: HostConfig,
+    ) -> Result<Self, NodeError> {
         let config = NodeConfig { role: Role::Observer, ..config };
-        Ok(Self { node: Node::spawn(endpoint, config).await? })
+        let hosts = HostConfig { advertise: Vec::new(), ..hosts };
+        let secrets = SecretSettings::of(config.network.clone());
+        Ok(Self {
+            node: Node::start(endpoint, config, Tags::default(), secrets, hosts, true).await?,
+        })
     }
 
     /// Waits until somebody is known and nobody new has come for a second. For ever, if nobody is

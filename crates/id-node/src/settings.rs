@@ -17,7 +17,8 @@ mod tags;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use id_proto::PeerRef;
+use id_discovery::daemon::MAX_SEEDS;
+use id_proto::{BootstrapList, PeerRef};
 use serde_json::Value;
 
 pub(crate) use self::added::Added;
@@ -49,12 +50,19 @@ impl Settings {
 // Whom a node joins through: parsed, of its network, and admitted.
 
 fn parse_bootstrap(list: Option<&str>) -> Result<Vec<PeerRef>> {
-    PeerRef::parse_list(list.unwrap_or_default()).context("--bootstrap")
+    Ok(bootstrap_list(list)?.peers)
+}
+
+fn bootstrap_list(list: Option<&str>) -> Result<BootstrapList> {
+    let list: BootstrapList = list.unwrap_or_default().parse().context("--bootstrap")?;
+    ensure!(list.seeds.len() <= MAX_SEEDS, "--bootstrap: expected at most {MAX_SEEDS} hosts");
+    Ok(list)
 }
 
 /// Whoever is to be joined through can't be one to have nothing to do with.
-fn check_admitted(bootstrap: &[PeerRef], access: &AccessList) -> Result<()> {
-    let mut peers = bootstrap.iter().flat_map(PeerRef::addrs).map(|peer| peer.id);
+fn check_admitted(bootstrap: &BootstrapList, access: &AccessList) -> Result<()> {
+    let peers = bootstrap.peers.iter().flat_map(PeerRef::addrs).map(|peer| peer.id);
+    let mut peers = peers.chain(bootstrap.seeds.iter().filter_map(|seed| seed.id));
     let Some(peer) = peers.find(|peer| !access.admits(peer)) else {
         return Ok(());
     };

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_client::{AddressPolicy, Client};
 use id_proto::{
-    HostPort, Network, NetworkTag, PeerState, SignedAnnouncement, TagError, Tags,
+    HostPort, Network, NetworkTag, PeerState, Seed, SignedAnnouncement, TagError, Tags,
     iroh_base::EndpointAddr,
 };
 use iroh::Endpoint;
@@ -28,7 +28,7 @@ use crate::{
     events::EventSender,
     handover::{self, Reloads},
     host::Host,
-    hosts::HostConfig,
+    hosts::{HostConfig, MAX_SEEDS},
     membership::{
         Effect, Membership, MembershipConfig, OwnFacts, REMEMBER_GONE, floor_without_record,
     },
@@ -47,9 +47,10 @@ const MAX_FOUND: usize = 256;
 /// Most pages of tables that wait for the actor. Origin: a guess; whoever reads them waits for it.
 const MAX_PAGES: usize = 4;
 
-/// What a network has to do with others of the endpoint. Nothing, unless its secret replaces theirs.
+/// Start parameters beyond [`NodeConfig`]: host names, and the links to networks whose secret this one replaces.
 #[derive(Debug, Default)]
 pub(crate) struct Ties {
+    pub(crate) hosts: HostConfig,
     /// The blobs that its members see, too.
     #[cfg(feature = "blobs")]
     pub(crate) blobs: Option<Blobs>,
@@ -142,7 +143,7 @@ impl Discovery {
         };
         // Without gossip there is no topic to find others in.
         let (finder, found) = mpsc::channel(MAX_FOUND);
-        let channels = topic.is_some().then(|| Channels::open(&config, &shared, finder));
+        let channels = topic.is_some().then(|| Channels::open(&config, &ties, &shared, finder));
         let channels = channels.unwrap_or_default();
         let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
         let (handover, handed) = handover::channel();
@@ -155,7 +156,7 @@ impl Discovery {
             network: shared.network.clone(),
             role,
             agent: config.membership.agent.clone(),
-            features: features(&config, has_blobs),
+            features: features(&config, &ties.hosts, has_blobs),
             clock,
             view: shared.view.clone(),
             channels: channels.reports(config.gossip.then(|| shared.gossip.clone())),
@@ -216,7 +217,7 @@ impl Discovery {
             answerer,
             programs,
             relays,
-            _channels: channels,
+            channels,
             _lookup: lookup,
             _tasks: tasks.map(AbortOnDropHandle::new).collect(),
         })
@@ -310,6 +311,23 @@ impl Builder {
         self
     }
 
+    /// Adds up to 64 peers to join through by `[ID@]HOST[:PORT]`. The port defaults to 4433.
+    ///
+    /// A name stands for all its A and AAAA records, and is resolved again while the node runs; it may include this node, or
+    /// not exist yet. On a private network, a peer without an id must prove the secret before it is joined. For TXT and SRV
+    /// records, see [`NodeConfig::bootstrap_dns`].
+    ///
+    /// ```no_run
+    /// # async fn join(builder: id_discovery::Builder) -> Result<(), Box<dyn std::error::Error>> {
+    /// let id = builder.seeds(["seed.example.org:4433".parse()?]).spawn().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn seeds(mut self, seeds: impl IntoIterator<Item = Seed>) -> Self {
+        self.hosts.seeds.extend(seeds);
+        self
+    }
+
     /// Adds up to six addresses at which peers reach this endpoint, such as a published container port or a 1:1 NAT address.
     ///
     /// They come first in announcements regardless of [`AnnounceAddrs`](crate::AnnounceAddrs), and are part of tickets. The port
@@ -361,29 +379,21 @@ impl Builder {
     ///
     /// If something that was asked for can't be. Not if nobody can be reached.
     pub async fn spawn(self) -> Result<Discovery, NodeError> {
+        check(&self.config)?;
+        if self.hosts.seeds.len() > MAX_SEEDS {
+            return Err(NodeError::OutOfBounds("seeds"));
+        }
+        let (tags, ties) = (self.tags?, Ties { hosts: self.hosts, ..Ties::default() });
         let discovery = match self.place {
             Place::Endpoint(endpoint) => {
-                let advertiser = Advertiser::start(&endpoint, &self.hosts.advertise).await?;
-                Discovery::start_tied(
-                    endpoint,
-                    self.config,
-                    self.tags?,
-                    Ties::default(),
-                    advertiser,
-                )?
+                let advertiser = Advertiser::start(&endpoint, &ties.hosts.advertise).await?;
+                Discovery::start_tied(endpoint, self.config, tags, ties, advertiser)?
             }
-            Place::Host(_) if !self.hosts.advertise.is_empty() => {
+            Place::Host(_) if !ties.hosts.advertise.is_empty() => {
                 return Err(NodeError::AdvertiseOnJoin);
             }
             Place::Host(host) => {
-                check(&self.config)?;
-                Discovery::enter(
-                    host,
-                    self.config,
-                    self.tags?,
-                    EventSender::default(),
-                    Ties::default(),
-                )?
+                Discovery::enter(host, self.config, tags, EventSender::default(), ties)?
             }
         };
         discovery.remember_gone(self.remember_gone).await;
@@ -467,12 +477,12 @@ fn membership(
     Membership::new(key, membership, facts.clone(), seq_floor, clock.now())
 }
 
-fn features(config: &NodeConfig, has_blobs: bool) -> Vec<String> {
+fn features(config: &NodeConfig, hosts: &HostConfig, has_blobs: bool) -> Vec<String> {
     let features = [
         ("gossip", config.gossip),
         ("dht", config.gossip && config.dht.is_some()),
         ("mdns", config.gossip && config.mdns),
-        ("dns", config.gossip && !config.bootstrap_dns.is_empty()),
+        ("dns", config.gossip && !(config.bootstrap_dns.is_empty() && hosts.seeds.is_empty())),
         ("blobs", has_blobs),
     ];
     features.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name.to_owned()).collect()

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_proto::{
-    Network, Tags,
+    Network, Seed, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use iroh::Endpoint;
@@ -17,6 +17,7 @@ use crate::{
     discovery::Ties,
     events::EventSender,
     host::Host,
+    hosts::HostConfig,
     membership::{MembershipConfig, REMEMBER_GONE},
 };
 
@@ -30,6 +31,7 @@ pub(super) enum Change {
     /// Whom the keyring shuts out.
     Excluded(BTreeSet<PublicKey>),
     Bootstrap(Vec<EndpointAddr>),
+    Seeds(Vec<Seed>),
     Relays(Vec<RelayUrl>),
     RememberGone(Duration),
 }
@@ -41,6 +43,7 @@ pub(super) struct Live(Mutex<State>);
 #[derive(Debug)]
 struct State {
     config: NodeConfig,
+    hosts: HostConfig,
     tags: Tags,
     relays: Vec<RelayUrl>,
     remember_gone: Duration,
@@ -83,9 +86,10 @@ impl State {
 }
 
 impl Live {
-    pub(super) fn new(config: NodeConfig, tags: Tags) -> Self {
+    pub(super) fn new(config: NodeConfig, hosts: HostConfig, tags: Tags) -> Self {
         Self(Mutex::new(State {
             config,
+            hosts,
             tags,
             relays: Vec::new(),
             remember_gone: REMEMBER_GONE,
@@ -114,7 +118,7 @@ impl Live {
         let mut state = self.0.try_lock().expect("nobody else has it yet");
         state.excluded = secrets.excluded().copied().collect();
         let config = state.config_for(secrets.wanted().used);
-        let ties = ties(secrets, Vec::new(), notes);
+        let ties = Ties { hosts: state.hosts.clone(), ..ties(secrets, Vec::new(), notes) };
         Discovery::start_tied(endpoint, config, state.tags.clone(), ties, advertiser)
     }
 
@@ -128,6 +132,7 @@ impl Live {
     ) -> Result<(), NodeError> {
         let state = self.0.lock().await;
         let config = state.config_for(network);
+        let ties = Ties { hosts: state.hosts.clone(), ..ties };
         #[cfg(feature = "blobs")]
         let ties = Ties { blobs: host.blobs(), ..ties };
         let events = EventSender::default();
@@ -149,6 +154,7 @@ impl Live {
             Change::Excluded(excluded) if state.excluded == *excluded => return,
             Change::Excluded(excluded) => state.excluded.clone_from(excluded),
             Change::Bootstrap(peers) => state.config.bootstrap.clone_from(peers),
+            Change::Seeds(seeds) => state.hosts.seeds.clone_from(seeds),
             Change::Relays(relays) => state.relays.clone_from(relays),
             Change::RememberGone(time) => state.remember_gone = *time,
         }
@@ -160,6 +166,7 @@ impl Live {
                 Change::Name(name) => drop(network.set_name(name).await),
                 Change::Tags(tags) => network.set_tags(tags).await,
                 Change::Bootstrap(peers) => network.set_bootstrap(peers).await,
+                Change::Seeds(seeds) => network.set_seeds(seeds),
                 Change::Relays(relays) => network.set_relays(relays).await,
                 Change::RememberGone(time) => network.remember_gone(time).await,
                 Change::Access(_) | Change::Excluded(_) => {}
@@ -174,7 +181,6 @@ pub(super) fn ties(secrets: &Secrets, through: Vec<EndpointAddr>, notes: Notes) 
         former: secrets.removed().map(Network::tag).collect(),
         keyrings: Some(notes),
         through,
-        #[cfg(feature = "blobs")]
-        blobs: None,
+        ..Ties::default()
     }
 }

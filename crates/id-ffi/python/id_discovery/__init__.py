@@ -136,6 +136,7 @@ class Discovery:
         relay: bool = True,
         bind: str | None = None,
         dht: bool | None = None,
+        advertise: str | Iterable[str] = (),
     ) -> Discovery:
         """Starts to find everybody who names the same network and secret.
 
@@ -145,6 +146,9 @@ class Discovery:
         only nodes are reached that need none. `bind` is the address to listen at, such as `127.0.0.1:0` in a test. `dht` is whether
         to look for others in BitTorrent's DHT, which finds them wherever they are; by default, only with relays and without a
         secret.
+
+        `peers` also takes `host:port` and `id@host:port`; names are resolved again while the node runs. `advertise` lists the
+        `host[:port]` addresses at which peers reach this node, such as a published container port.
         """
         settings = id_ffi.Settings(
             network=network,
@@ -156,6 +160,7 @@ class Discovery:
             relay=relay,
             bind=bind,
             dht=dht,
+            advertise=_list(advertise),
         )
         _process.has_threads = True
         return cls(await id_ffi.start(settings))

@@ -155,6 +155,7 @@ impl<'a> Reloader<'a> {
             self.node.remember_gone(new.layers.remember_gone()).await;
         }
         if changed.contains(&"bootstrap") {
+            self.node.set_seeds(new.hosts().seeds).await;
             self.node.set_bootstrap(new.live.bootstrap.clone()).await;
         }
         if changed.contains(&"log-level") {

@@ -29,6 +29,7 @@ const EXAMPLES: &str = "\
 Examples:
   id-node                                      join the public network
   id-node --bootstrap idticket…                join through a ticket
+  id-node --bootstrap seed.example.org:4433    join through a host
   id-node --topic-secret-file secret --topic office
                                                a private network
   id-node --bind 127.0.0.1:0 --no-dht --no-relay --ephemeral
@@ -137,7 +138,7 @@ pub struct Options {
     #[serde(serialize_with = "as_path")]
     pub topic_secret_file: Option<PathBuf>,
 
-    /// Join through these peers: node ids, `id@ip:port[,ip:port]` or tickets
+    /// Join through these peers: `[id@]host:port`, `id@ip:port[,ip:port]`, node ids or tickets
     #[arg(help_heading = DISCOVERY, long, value_name = "PEER,…", env = "ID_NODE_BOOTSTRAP")]
     #[serde(deserialize_with = "text_or_list")]
     pub bootstrap: Option<String>,
@@ -197,8 +198,8 @@ pub struct Options {
     #[arg(help_heading = DISCOVERY, long, env = "ID_NODE_NO_MDNS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_mdns: Option<bool>,
 
-    /// Join through the peers in the TXT records of these DNS names
-    #[arg(help_heading = DISCOVERY, long, value_name = "NAME,…", env = "ID_NODE_BOOTSTRAP_DNS")]
+    /// Join through the TXT, else SRV, else A and AAAA records of these DNS names; with a port, A and AAAA only
+    #[arg(help_heading = DISCOVERY, long, value_name = "NAME[:PORT],…", env = "ID_NODE_BOOTSTRAP_DNS")]
     #[serde(deserialize_with = "text_or_list")]
     pub bootstrap_dns: Option<String>,
 

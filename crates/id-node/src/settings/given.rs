@@ -272,6 +272,24 @@ mod tests {
     }
 
     #[test]
+    fn advertise_flags_accumulate_and_override_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("node.toml");
+        std::fs::write(&path, "advertise = ['a', 'b:1']").unwrap();
+        let advertised = |flags: &[&str]| {
+            let args = [&["--config", path.to_str().unwrap()], flags].concat();
+            given(&args).with_file().unwrap().advertise().ok()
+        };
+        assert_eq!(advertised(&[]), HostPort::parse_list("a,b:1").ok());
+        assert_eq!(
+            advertised(&["--advertise=c,d", "--advertise=e"]),
+            HostPort::parse_list("c,d,e").ok()
+        );
+        assert_eq!(advertised(&["--advertise=0.0.0.0"]), None);
+        assert_eq!(advertised(&["--advertise=a,b,c,d,e,f,g"]), None);
+    }
+
+    #[test]
     fn flags_behind_a_subcommand_are_as_good_as_those_before_it() {
         let before = given(&["--name", "n", "config", "show"]);
         let behind = given(&["config", "show", "--name", "n", "-vv"]);

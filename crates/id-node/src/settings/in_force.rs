@@ -8,7 +8,7 @@ use id_proto::{DEFAULT_TOPIC, Network, PeerRef, Tags, limits::INTERVAL_SECS};
 
 use super::{
     args::Options,
-    check_admitted,
+    bootstrap_list, check_admitted,
     given::{Given, Layers, Origin},
     live::Live,
     network::{CREDENTIALS_DIRECTORY, accepted, check_tickets, credential, invites, network},
@@ -59,9 +59,9 @@ impl Settings {
     fn of_layers(layers: Layers) -> Result<Self> {
         let options = &layers.options;
         settings::check(options)?;
-        let bootstrap = parse_bootstrap(options.bootstrap.as_deref())?;
+        let bootstrap = bootstrap_list(options.bootstrap.as_deref())?;
         let accepted = layers.accept_secret_file();
-        let network = network(options, accepted, &bootstrap, data_dir(options)?.as_deref())?;
+        let network = network(options, accepted, &bootstrap.peers, data_dir(options)?.as_deref())?;
         let settings = Self::of(layers, network)?;
         check_admitted(&bootstrap, &settings.live.access)?;
         Ok(settings)
@@ -168,7 +168,13 @@ impl Settings {
     /// Returns the settings that contain host names.
     #[doc(hidden)]
     pub fn hosts(&self) -> HostConfig {
-        HostConfig { advertise: self.layers.advertise().expect("validated on construction") }
+        let bootstrap = bootstrap_list(self.layers.options.bootstrap.as_deref());
+        HostConfig {
+            advertise: self.layers.advertise().expect("validated on construction"),
+            seeds: bootstrap.expect("validated on construction").seeds,
+            default_port: self.bind.map(|addr| addr.port()).filter(|port| *port != 0),
+            uses_system_dns: true,
+        }
     }
 
     /// Where the value of an option comes from.

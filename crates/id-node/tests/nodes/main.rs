@@ -16,6 +16,7 @@ mod programs;
 mod resuming;
 mod rotating;
 mod routerless;
+mod seeds;
 mod several;
 mod sharing;
 mod stalling;

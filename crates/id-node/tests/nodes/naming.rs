@@ -144,7 +144,9 @@ async fn name_that_comes_later_is_found_later() {
         let second = node_that_asks(&server).await;
         let client = Client::new(lab.endpoint().await);
         let refused = async {
-            while said(&client, &second).await != "no TXT record" {
+            while said(&client, &second).await
+                != "no TXT record, SRV record or address (peers.id.test)"
+            {
                 tokio::task::yield_now().await;
             }
         };

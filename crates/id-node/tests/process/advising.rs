@@ -46,7 +46,7 @@ async fn settings_that_make_no_sense() {
     let config = config.to_str().unwrap();
     let ticket = ephemeral().start().await;
     let cases: [(&[&str], &[&str]); 7] = [
-        (&["--bootstrap", "localhost:4433"], &["--bootstrap", "`id@ip:port`", "ticket"]),
+        (&["--bootstrap", "localhost"], &["--bootstrap", "`[id@]host:port`", "ticket"]),
         (&["--bootstrap", ticket.ticket(), "--topic", "x"], &["for network", "give those"]),
         (&["--topic-secret-file", "/nonexistent"], &["--topic-secret-file /nonexistent"]),
         (&["--deny-file", "/nonexistent"], &["--deny-file /nonexistent"]),

@@ -181,7 +181,7 @@ async fn a_bad_value_gets_one_line_that_says_which() {
         (&["--bootstrap", "nobody"], &["--bootstrap", "nobody"]),
         (&["--bootstrap", &id[1..]], &["--bootstrap", &id[1..]]),
         (&["--bootstrap", &format!("{id}@")], &["--bootstrap"]),
-        (&["--bootstrap", &format!("{id}@127.0.0.1")], &["--bootstrap", "127.0.0.1"]),
+        (&["--bootstrap", &format!("{id}@127.0.0.1:x")], &["--bootstrap", "127.0.0.1"]),
         (&["--bootstrap", "idticket"], &["--bootstrap", "ticket"]),
         (&["--bootstrap", &ticket[..40]], &["--bootstrap", "ticket"]),
         (&["--bootstrap", ticket], &["--bootstrap", "ticket", "network"]),

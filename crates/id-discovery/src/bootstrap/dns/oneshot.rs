@@ -1,0 +1,64 @@
+//! Single lookups for programs that do not run the channel, such as `id-cli`.
+
+use futures::future::{join_all, select_ok};
+use id_proto::{Network, Seed, iroh_base::EndpointAddr};
+use iroh::Endpoint;
+use tokio::time::timeout;
+
+use super::{
+    lookup::{Lookup, Query, Records},
+    probe::{self, ProbeError},
+};
+use crate::hosts::{HostConfig, LOOKUP_TIMEOUT};
+
+/// Returns the first node that responds at an address of `seed` and, if `network` is private, proves one of its secrets. A seed
+/// with an id is only resolved.
+///
+/// # Errors
+///
+/// One line with the reason why there is no such node.
+pub async fn resolve_seed(
+    endpoint: &Endpoint,
+    network: &Network,
+    seed: &Seed,
+) -> Result<EndpointAddr, String> {
+    let lookup = Lookup::new(endpoint, network, &HostConfig::default());
+    let mut records = non_empty(&lookup, &Query::Host(seed.clone())).await?;
+    if let Some(peer) = records.peers.pop() {
+        return Ok(peer);
+    }
+    let identify = async |addr| {
+        let id = probe::server_key(endpoint, addr).await?;
+        if network.is_private() {
+            let secrets = std::iter::once(network).chain(network.accepted());
+            select_ok(secrets.map(|it| Box::pin(probe::authenticate(endpoint, it, id, addr))))
+                .await?;
+        }
+        Ok::<_, ProbeError>(EndpointAddr::new(id).with_ip_addr(addr))
+    };
+    let first = select_ok(records.addrs.into_iter().map(|addr| Box::pin(identify(addr)))).await;
+    first.map(|(peer, _)| peer).map_err(|error| error.to_string())
+}
+
+/// Resolves `names` and the named seeds as a node does. Returns each name with the reason why it yields nothing, if so.
+pub async fn check_names(
+    endpoint: &Endpoint,
+    network: &Network,
+    names: &[String],
+    hosts: &HostConfig,
+) -> Vec<(String, Result<(), String>)> {
+    let lookup = &Lookup::new(endpoint, network, hosts);
+    let queries = Query::all(names, &hosts.seeds).into_iter();
+    let names =
+        queries.filter(|query| !matches!(query, Query::Host(seed) if seed.host.ip().is_some()));
+    join_all(names.map(|query| async move {
+        let result = timeout(LOOKUP_TIMEOUT, non_empty(lookup, &query)).await;
+        (query.to_string(), result.unwrap_or_else(|_| Err("lookup timed out".to_owned())).map(drop))
+    }))
+    .await
+}
+
+async fn non_empty(lookup: &Lookup, query: &Query) -> Result<Records, String> {
+    let mut records = lookup.resolve(query).await?;
+    records.why_empty.take().map_or(Ok(records), Err)
+}
