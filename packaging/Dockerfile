@@ -4,7 +4,7 @@
 #   docker run --name cellar --volume id-node:/var/lib/id-node --network host id-node --name cellar
 #
 # A node wants its own port on the machine's address: --network host, or --publish 4433:4433/udp with
-# `--bind 0.0.0.0:4433`. The secret of a private network comes as a file:
+# `--bind 0.0.0.0:4433 --advertise HOST`. The secret of a private network comes as a file:
 #
 #   docker run … --volume /etc/id/secret:/run/secrets/topic-secret:ro id-node \
 #     --topic office --topic-secret-file /run/secrets/topic-secret

@@ -1,6 +1,19 @@
 # A node on each machine of a cluster. The image is that of packaging/Dockerfile.
 #
 #   kubectl create secret generic id-node --from-file=topic-secret=secret
+apiVersion: v1
+kind: Service
+metadata:
+  name: id-node
+spec:
+  # Headless: the name resolves to the addresses of the pods.
+  clusterIP: None
+  # A pod is ready only once it has a peer, so it must be listed before that.
+  publishNotReadyAddresses: true
+  selector: { app: id-node }
+  ports:
+    - { name: id, port: 4433, protocol: UDP }
+---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -12,20 +25,22 @@ spec:
     metadata:
       labels: { app: id-node }
     spec:
-      # Local networks are asked, and NAT is crossed, as by the machine itself.
+      # Lets peers outside the cluster reach the nodes. Remove both lines if there are none.
       hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
       securityContext: { runAsUser: 65532, runAsNonRoot: true, fsGroup: 65532 }
       containers:
         - name: id-node
           image: id-node
-          args: [--topic=office, --topic-secret-file=/run/secrets/id/topic-secret, "--bind=0.0.0.0:4433", "--http=0.0.0.0:9479"]
+          args: [--topic=office, --topic-secret-file=/run/secrets/id/topic-secret, "--bind=0.0.0.0:4433", "--http=0.0.0.0:9479", "--bootstrap-dns=id-node:4433", --no-mdns]
           env:
             - name: ID_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
           livenessProbe:
             httpGet: { path: /livez, port: 9479 }
           readinessProbe:
-            httpGet: { path: /readyz, port: 9479 }
+            # A rollout waits until the new pod has joined. In a cluster of one machine, use /readyz.
+            httpGet: { path: "/readyz?min_peers=1", port: 9479 }
           volumeMounts:
             - { name: data, mountPath: /var/lib/id-node }
             - { name: secret, mountPath: /run/secrets/id, readOnly: true }
