@@ -1,12 +1,12 @@
 //! A DNS server that knows a few names; every other one doesn't exist.
 
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use anyhow::{Context, Result};
 use clap::Args;
 use simple_dns::{
     CLASS, Name, Packet, PacketFlag, QTYPE, Question, RCODE, ResourceRecord, TYPE,
-    rdata::{A, RData, TXT},
+    rdata::{RData, SRV, TXT},
 };
 use tokio::net::UdpSocket;
 
@@ -30,14 +30,25 @@ pub(crate) struct Dns {
     /// A name and what its TXT record says; a name can have several
     #[arg(long, value_name = "NAME=VALUE", num_args = 1.., value_parser = parse_record)]
     txt: Vec<(String, String)>,
-    /// A name and its IPv4 address
+    /// An A or AAAA record; a name can have several
     #[arg(long, value_name = "NAME=IP", num_args = 1.., value_parser = parse_address)]
-    a: Vec<(String, Ipv4Addr)>,
+    a: Vec<(String, IpAddr)>,
+    /// An SRV record; a name can have several
+    #[arg(long, value_name = "NAME=TARGET:PORT", num_args = 1.., value_parser = parse_service)]
+    srv: Vec<(String, SRV<'static>)>,
 }
 
-fn parse_address(text: &str) -> Result<(String, Ipv4Addr), String> {
+fn parse_service(text: &str) -> Result<(String, SRV<'static>), String> {
+    let (name, value) = parse_record(text)?;
+    let (target, port) = value.split_once(':').ok_or("expected TARGET:PORT")?;
+    let target = Name::new(target).map_err(|error| error.to_string())?.into_owned();
+    let port = port.parse().map_err(|_| format!("invalid port {port:?}"))?;
+    Ok((name, SRV { priority: 0, weight: 0, port, target }))
+}
+
+fn parse_address(text: &str) -> Result<(String, IpAddr), String> {
     let (name, ip) = parse_record(text)?;
-    Ok((name, ip.parse().map_err(|_| format!("`{ip}` is no IPv4 address"))?))
+    Ok((name, ip.parse().map_err(|_| format!("invalid IP address {ip:?}"))?))
 }
 
 fn parse_record(text: &str) -> Result<(String, String), String> {
@@ -50,7 +61,8 @@ impl Dns {
     /// Says `ready` once it listens, and answers until it is killed.
     pub(crate) async fn run(&self) -> Result<()> {
         let mut zone = Zone::new(&self.txt);
-        zone.addresses.extend(self.a.iter().map(|(name, ip)| (name.to_ascii_lowercase(), *ip)));
+        self.a.iter().for_each(|(name, ip)| zone.add(name, address(*ip)));
+        self.srv.iter().for_each(|(name, srv)| zone.add(name, RData::SRV(srv.clone())));
         let socket = UdpSocket::bind(&self.bind).await.context("can't listen")?;
         println!("ready");
         serve(&socket, &zone).await
@@ -71,17 +83,18 @@ async fn serve(socket: &UdpSocket, zone: &Zone) -> Result<()> {
 /// What there is, by names in lower case.
 #[derive(Debug)]
 struct Zone {
-    values: BTreeMap<String, Vec<String>>,
-    addresses: BTreeMap<String, Ipv4Addr>,
+    records: BTreeMap<String, Vec<RData<'static>>>,
 }
 
 impl Zone {
-    fn new(records: &[(String, String)]) -> Self {
-        let mut values = BTreeMap::<String, Vec<String>>::new();
-        for (name, value) in records {
-            values.entry(name.to_ascii_lowercase()).or_default().push(value.clone());
-        }
-        Self { values, addresses: BTreeMap::new() }
+    fn new(texts: &[(String, String)]) -> Self {
+        let mut zone = Self { records: BTreeMap::new() };
+        texts.iter().for_each(|(name, value)| zone.add(name, txt(value)));
+        zone
+    }
+
+    fn add(&mut self, name: &str, data: RData<'static>) {
+        self.records.entry(name.to_ascii_lowercase()).or_default().push(data);
     }
 
     /// What to answer to a datagram; `None` if it is no question.
@@ -95,18 +108,14 @@ impl Zone {
         }
         reply.questions.push(question.clone());
         let name = question.qname.to_string().to_ascii_lowercase();
-        match (self.values.get(&name), self.addresses.get(&name)) {
-            (None, None) => *reply.rcode_mut() = RCODE::NameError,
-            (Some(values), _) if asks_for(question, TYPE::TXT) => {
-                reply.answers = values.iter().map(|value| txt(question, value)).collect();
+        match self.records.get(&name) {
+            None => *reply.rcode_mut() = RCODE::NameError,
+            Some(records) => {
+                let matching = records.iter().filter(|data| asks_for(question, data.type_code()));
+                let record =
+                    |data| ResourceRecord::new(question.qname.clone(), CLASS::IN, TTL, data);
+                reply.answers = matching.cloned().map(record).collect();
             }
-            (_, Some(ip)) if asks_for(question, TYPE::A) => {
-                let address = RData::A(A { address: ip.to_bits() });
-                let record = ResourceRecord::new(question.qname.clone(), CLASS::IN, TTL, address);
-                reply.answers.push(record);
-            }
-            // The name exists, but has no records of that type.
-            _ => {}
         }
         let max = query.opt().map_or(MAX_PLAIN_ANSWER, |opt| opt.udp_packet_size.into());
         within(reply, max.clamp(MAX_PLAIN_ANSWER, MAX_ANSWER))
@@ -117,12 +126,19 @@ fn asks_for(question: &Question<'_>, kind: TYPE) -> bool {
     question.qtype == QTYPE::ANY || question.qtype == QTYPE::TYPE(kind)
 }
 
-fn txt<'a>(question: &Question<'a>, value: &'a str) -> ResourceRecord<'a> {
+fn address(ip: IpAddr) -> RData<'static> {
+    match ip {
+        IpAddr::V4(ip) => RData::A(ip.into()),
+        IpAddr::V6(ip) => RData::AAAA(ip.into()),
+    }
+}
+
+fn txt(value: &str) -> RData<'static> {
     let mut strings = TXT::new();
     for string in value.as_bytes().chunks(MAX_STRING) {
         strings.add_char_string(simple_dns::CharacterString::new(string).expect("a chunk fits"));
     }
-    ResourceRecord::new(question.qname.clone(), CLASS::IN, TTL, RData::TXT(strings))
+    RData::TXT(strings.into_owned())
 }
 
 /// The bytes of a reply; an answer that is too long is replaced by the word that it is.
@@ -187,7 +203,7 @@ mod tests {
     #[test]
     fn addresses_are_told_to_whoever_asks_for_them() {
         let mut zone = zone(&[]);
-        zone.addresses.insert("relay.lab.example".to_owned(), Ipv4Addr::new(10, 77, 1, 1));
+        zone.add("relay.lab.example", address([10, 77, 1, 1].into()));
         let reply = zone.answer(&query("Relay.lab.example", TYPE::A)).unwrap();
         let reply = Packet::parse(&reply).unwrap();
         assert!(matches!(&reply.answers[..], [one] if matches!(one.rdata, RData::A(_))));

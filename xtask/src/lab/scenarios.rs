@@ -4,6 +4,7 @@
 //! scenario is about one way to find each other, the others are shut in the network, not by a flag.
 
 mod causes;
+mod cluster;
 mod dht;
 mod doctor;
 mod far;
@@ -147,6 +148,13 @@ const SINGLE: &[Scenario] = &[
     s(Everyday, "own-relay",                    2,  within(10),    &relays::own,                       "2 nodes behind usual NAT, and a relay with a certificate of one's own: a direct path"),
     s(All,      "own-relay-strict",             2,  within(10),    &relays::own_behind_strict_nat,     "the same behind the hardest kind of NAT: they join, by the relay"),
     s(All,      "dns-changed",                  2,  within(30),    &names::changed,                    "a machine is told to ask another name server: its node joins by a TXT record"),
+    s(Everyday, "cluster-start",                10, within(5),     &cluster::start,                    "10 nodes with the Kubernetes manifest's arguments, only A records: all agree"),
+    s(All,      "cluster-late-records",         10, within(10),    &cluster::late_records,             "the same when the records appear after the nodes"),
+    s(All,      "cluster-rolling",              20, within(5),     &cluster::rolling,                  "all 10 are replaced in turn, and stay one network: the slowest join"),
+    s(Everyday, "dns-srv",                      3,  within(5),     &cluster::srv,                      "nodes join by SRV records in a search domain"),
+    s(All,      "dns-aaaa",                     2,  within(5),     &cluster::aaaa,                     "a node joins by an AAAA record in a search domain"),
+    s(Everyday, "bootstrap-hosts",              5,  within(5),     &cluster::forms,                    "IP:PORT, HOST and ID@HOST:PORT in id-node and id-cli; the hosts file, by a reload"),
+    s(All,      "advertise-name",               2,  within(40),    &cluster::advertised_name,          "an advertised name appears and changes: a peer sees the new address"),
     s(All,      "dns-late",                     2,  within(30),    &names::late,                       "the name server starts 40 s after the node, which joins by a TXT record"),
     s(Everyday, "dns-link-local",               2,  within(5),     &names::link_local,                 "the name server is at a link-local address: a node joins by a TXT record"),
     s(All,      "dns-removed",                  2,  within(60),    &names::removed,                    "the TXT record of a dead peer is removed: its peer is looked for no longer"),

@@ -7,6 +7,7 @@ mod relays;
 mod stability;
 mod surroundings;
 mod watching;
+mod zone;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
