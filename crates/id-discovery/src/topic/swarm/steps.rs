@@ -167,6 +167,9 @@ impl Swarm {
             self.rate_limiter.dial_answered();
         }
         match connection {
+            // The peer's own dial was faster. It would close this connection after 10 s without a stream,
+            // and that would look like its crash.
+            Some(_) if !self.waiting.contains_key(&peer) => {}
             Some(connection) if self.may_talk_to(&peer) => {
                 self.open(peer, SharedConnection::new(connection, self.topics.clone()));
             }

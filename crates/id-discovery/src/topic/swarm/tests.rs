@@ -229,3 +229,22 @@ async fn whoever_leaves_does_not_wait_for_a_peer_that_has_all_that_there_was_for
     swarm.leave(heard).now_or_never().expect("nothing is left to wait for");
     futures::join!(here.close(), there.close());
 }
+
+#[tokio::test]
+async fn crossed_dial_leaves_no_link_without_a_stream() {
+    let (mut swarm, _heard, here) = swarm_with_links().await;
+    let there = endpoint().await;
+    let accept = async |at: &Endpoint| at.accept().await.unwrap().await.unwrap();
+    let (ours, unused) = futures::join!(here.connect(there.addr(), ALPN), accept(&there));
+    let (_theirs, accepted) = futures::join!(there.connect(here.addr(), ALPN), accept(&here));
+    swarm.waiting.insert(there.id(), vec![JOIN.to_vec()]);
+    swarm.open(there.id(), SharedConnection::new(accepted, Topics::default()));
+    swarm.on_dialled(Ok(DialResult {
+        peer: there.id(),
+        way: DialKind::Asked,
+        connection: ours.ok(),
+    }));
+    assert_eq!([1, 2].map(|link| swarm.links.peer_of(link)), [Some(there.id()), None]);
+    unused.closed().await;
+    futures::join!(here.close(), there.close());
+}
