@@ -10,13 +10,14 @@
 //! - `admission`: whether a statement is accepted, within the budgets of `accounts` and the memory of `tombstones`.
 //! - `table`: the peers, and who goes when there is no room.
 //! - `detection`, `suspicions`: who is dead. `presence`: who counts as there, and who is remembered.
-//! - `dials`: who is dialled, and why. `syncs`: whose table is asked for.
+//! - `dials`: who is dialled, and why. `syncs`, `anti_entropy`: whose table is asked for.
 //! - `neighbours`: what follows when they come and go, and when an operator changes lists or names.
 //! - `own`: what we say, when, and under which number. `duplicate`: what another node says in our name.
 //! - `view`: what readers see, and why a peer is listed or isn't.
 
 mod accounts;
 mod admission;
+mod anti_entropy;
 mod detection;
 mod dials;
 mod duplicate;

@@ -115,7 +115,7 @@ impl Membership {
     /// Tells our part of the network of an author that a part which we had lost has told us of.
     pub(super) fn pass_on(&mut self, author: PublicKey, by: PublicKey, now: Now) {
         if let Some(entry) = self.table.get(&author)
-            && self.healer.passes_on(&by, now.mono)
+            && (self.healer.passes_on(&by, now.mono) || self.has_synced() && self.is_forming(now))
         {
             self.effects.push(Effect::Broadcast(GossipMessage::announce(&entry.announcement)));
         }

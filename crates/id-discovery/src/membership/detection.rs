@@ -18,10 +18,10 @@ use id_proto::{
 use super::{
     DialReason, Entry, Membership, Removal,
     accounts::Budget,
+    anti_entropy::Cause,
     event::{Effect, Now, Provenance},
     refusals::Refusal,
     suspicions::Decision,
-    syncs::Cause,
 };
 use crate::{
     bucket::Rate,

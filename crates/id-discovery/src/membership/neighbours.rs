@@ -10,7 +10,7 @@ use id_proto::{
 
 use super::{
     Membership, Now, Removal,
-    syncs::Cause,
+    anti_entropy::Cause,
     table::{DialEnd, Entry},
 };
 use crate::access::AccessList;
@@ -31,7 +31,7 @@ pub(super) const JOINING: Duration = Duration::from_secs(60);
 /// later is compared with them, and may be there only because it saw us join.
 pub(super) const JOINING_TABLES: usize = FEW_NEIGHBOURS;
 
-/// Below this many peers, a joiner passes on what a new neighbour adds. Origin: a guess at a site.
+/// Below this many peers, a network may still be forming. Origin: a guess at a site.
 const SMALL_PART: usize = 32;
 
 /// A node that has just come takes whole tables on one peer's word.
@@ -50,9 +50,7 @@ impl Membership {
         }
         self.table.protect(peer);
         let is_first = !self.hears_anybody();
-        // A joiner's next table is no news to its neighbours, unless they are a small island.
-        let is_small = self.has_synced() && self.table.len() < SMALL_PART;
-        let is_settled = !is_first && (is_small || now.mono >= self.joining.until);
+        let is_settled = !is_first && now.mono >= self.joining.until;
         if is_first {
             self.joining.until = now.mono + JOINING;
             self.joining.n_tables = JOINING_TABLES;
@@ -101,6 +99,12 @@ impl Membership {
     /// Whether the node has just come, and has nobody to compare with.
     pub(super) fn is_joining(&self, now: Now) -> bool {
         self.joining.n_tables > 0 && now.mono < self.joining.until
+    }
+
+    /// Returns whether the node has just joined a small network, whose parts may still be merging. News in a
+    /// table is then news to its other neighbours, too.
+    pub(super) fn is_forming(&self, now: Now) -> bool {
+        now.mono < self.joining.until && self.table.len() < SMALL_PART && self.syncs.compares()
     }
 
     /// Whether there is a topic, but no neighbour in it that is heard.

@@ -14,7 +14,9 @@ use std::{
 
 use id_proto::{PeerState, SignedAnnouncement, Source, StatedPeer, iroh_base::PublicKey};
 
-use super::{CHECK_TIMEOUT, Entry, Membership, Moment, Now, Removal, Stats, View, syncs::Cause};
+use super::{
+    CHECK_TIMEOUT, Entry, Membership, Moment, Now, Removal, Stats, View, anti_entropy::Cause,
+};
 use crate::{
     bucket::make_room,
     events::{Peer, PeerEvent},

@@ -26,6 +26,9 @@ const MAX_TRIED: usize = 64;
 const MAX_HINTS: usize = 8;
 /// How many likely peers are tried in one round. Origin: a connected node lacks two neighbours at most.
 const LIKELY_PER_ROUND: usize = 2;
+/// The longest time between rounds in a private network, where the search ends by itself. Origin: a reachable
+/// peer has responded by then.
+const ROUND: Duration = Duration::from_secs(3);
 /// When a peer is tried again, since a firewall may have opened. Origin: a guess.
 const RETRY_AFTER: Duration = Duration::from_secs(30 * 60);
 
@@ -74,6 +77,9 @@ impl NeighbourSearch {
             return Vec::new();
         }
         self.backoff.attempted(now, rng.random());
+        if members.is_private() {
+            self.backoff.hurry(now + ROUND);
+        }
         let others = members.entries().map(|entry| &**entry).filter(|entry| {
             !entry.is_overdue(now) && !members.neighbours().contains(&entry.node_id())
         });

@@ -229,14 +229,17 @@ fn a_node_compares_its_table_with_a_neighbours_and_dials_whom_that_one_lacks() {
     let (mut world, peers) = network_with(5, |config| config.verify_gap = verify_gap);
     let neighbour = world.neighbour();
     let asks = |effect: &Effect| matches!(effect, Effect::SyncFrom(peer) if *peer == neighbour);
-    assert!(effects_of(world.run_for(secs(5))).iter().any(asks));
-    let now = world.now;
-    for peer in &peers[1..] {
-        let announcement = world.entry(peer).announcement.clone();
-        world.told(&announcement, now.mono);
-    }
-    let end = crate::membership::SyncEnd::Complete;
-    let effects = world.handle(Event::Synced { peer: neighbour, end });
+    let mut compare_after = |time| {
+        assert!(effects_of(world.run_for(time)).iter().any(asks));
+        let now = world.now;
+        for peer in &peers[1..] {
+            let announcement = world.entry(peer).announcement.clone();
+            world.told(&announcement, now.mono);
+        }
+        world.handle(Event::Synced { peer: neighbour, end: crate::membership::SyncEnd::Complete })
+    };
+    assert!(suspected(&compare_after(secs(5))).is_empty(), "the neighbour may not have met it yet");
+    let effects = compare_after(secs(13));
     assert_eq!(probed(&effects), [peers[0].id()]);
     assert_eq!(suspected(&effects), [peers[0].id()], "it may refute it");
     assert!(forgotten(&world.probe_fails(&peers[0])).is_empty(), "a dial can fail at once");

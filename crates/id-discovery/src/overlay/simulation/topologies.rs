@@ -44,11 +44,11 @@ impl Network {
         let converged = self.time_to_agreement(MINUTE).ok_or("tables don't converge")?;
         self.run_for(MINUTE);
         let changes = |it: &Self| it.counts.neighbours_up + it.counts.neighbours_down;
-        let before = (changes(self), self.n_false("suspect"));
+        let before = changes(self);
         self.run_for(rest);
-        let at_rest = (changes(self) - before.0, self.n_false("suspect") - before.1);
+        let at_rest = (changes(self) - before, self.n_false("suspect"));
         if at_rest != (0, 0) {
-            return Err(format!("neighbour changes and suspicions at rest: {at_rest:?}"));
+            return Err(format!("neighbour changes at rest, false suspicions: {at_rest:?}"));
         }
         let n_lost_before = self.n_false("lost");
         self.kill(victim);
