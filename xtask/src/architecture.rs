@@ -49,6 +49,7 @@ const BANS: &[Ban] = &[
             "crates/id-discovery/src/overlay.rs",
             "crates/id-discovery/src/sought.rs",
             "crates/id-discovery/src/bucket.rs",
+            "crates/id-discovery/src/bootstrap/dns/schedule.rs",
             "crates/id-discovery/src/rendezvous/search.rs",
             "crates/id-discovery/src/rendezvous/look.rs",
             "crates/id-discovery/src/blobs/holdings.rs",

@@ -31,7 +31,7 @@ pub(crate) use self::{
 };
 
 const AFTER_HELP: &str = "\
-NODE and PEER: a node id, an id with addresses (id@ip:port[,ip:port]), a ticket, or the name or
+NODE and PEER: a node id, [id@]host:port, id@ip:port[,ip:port], a ticket, or the name or
 first digits of the id of a node that this machine's node knows.
 A flag takes precedence over its environment variable. Manual: README.md
 
@@ -319,18 +319,6 @@ impl FromStr for At {
             "local" => Ok(Self::Local),
             node => node.parse().map(Self::Node),
         }
-    }
-}
-
-/// Peers, separated by commas.
-#[derive(Debug, Clone)]
-pub(crate) struct PeerList(pub(crate) Vec<PeerRef>);
-
-impl FromStr for PeerList {
-    type Err = ParsePeerError;
-
-    fn from_str(s: &str) -> Result<Self, Self::Err> {
-        PeerRef::parse_list(s).map(Self)
     }
 }
 

@@ -26,7 +26,12 @@ use id_node::{
 };
 
 use crate::{
-    Misunderstood, cli::Cli, exit::CliError, known::Known, names_a_node, settings::variable,
+    Misunderstood,
+    cli::{Cli, NetworkArgs},
+    exit::CliError,
+    known::Known,
+    names_a_node,
+    settings::{hosts, variable},
     source::LocalNode,
 };
 
@@ -43,7 +48,7 @@ pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, Misunderstood> {
     let matches_of =
         |words: &[OsString]| heed_no_empty_variable(Cli::command()).try_get_matches_from(words);
     let mut known = LocalKnown::new(data_dir(&words));
-    let mut matches = look_up(words, &matches_of, |name| known.find(name))?;
+    let mut matches = look_up(words, &matches_of, None, |name| known.find(name))?;
     let cli = Cli::from_arg_matches_mut(&mut matches);
     cli.map_err(|error| Misunderstood::Clap(error.format(&mut Cli::command())))
 }
@@ -52,21 +57,38 @@ pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, Misunderstood> {
 pub(crate) fn look_up(
     mut words: Vec<OsString>,
     matches_of: &dyn Fn(&[OsString]) -> Result<ArgMatches, clap::Error>,
+    session: Option<&NetworkArgs>,
     mut find: impl FnMut(&str) -> Found,
 ) -> Result<ArgMatches, Misunderstood> {
+    let mut seeds = Vec::new();
     let matches = loop {
         let usage = match matches_of(&words) {
             Ok(matches) => break matches,
             Err(usage) => usage,
         };
         let Some(name) = refused_name(&usage) else { return Err(Misunderstood::Clap(usage)) };
-        let (Some(place), Some(found)) = (place_of(&words, &name), find(&name)) else {
-            return Err(Misunderstood::Clap(usage));
+        let Some(place) = place_of(&words, &name) else { return Err(Misunderstood::Clap(usage)) };
+        // Without a port, a peer's name takes precedence over a host of the same name.
+        let seed = hosts::seed(&name);
+        let has_port = seed.as_ref().is_some_and(|seed| seed.host.port().is_some());
+        let found = if is_name(&name) && !has_port { find(&name) } else { None };
+        let node = match (found, seed) {
+            (Some(Ok(node)), _) => node,
+            (_, Some(seed)) => {
+                seeds.push((place, seed));
+                hosts::PLACEHOLDER.to_owned()
+            }
+            (Some(Err(error)), None) => return Err(Misunderstood::Words(error)),
+            (None, None) => return Err(Misunderstood::Clap(usage)),
         };
         // What is found is a node, and isn't refused again.
-        put(&mut words[place], &name, &found.map_err(Misunderstood::Words)?);
+        put(&mut words[place], &name, &node);
     };
-    let mut has_more = false;
+    let mut has_more = !seeds.is_empty();
+    for (place, seed) in seeds {
+        let node = hosts::resolve_node(&seed, &matches, session).map_err(Misunderstood::Words)?;
+        put(&mut words[place], hosts::PLACEHOLDER, &node);
+    }
     for (word, id) in bare_ids(&matches) {
         // Where nobody knows an address, the id alone may do.
         if let Some(place) = place_of(&words, &word)
@@ -111,12 +133,10 @@ fn put(word: &mut OsString, name: &str, node: &str) {
     *word = format!("{before}{node}").into();
 }
 
-/// The word that names no node by itself. What has an address or is a ticket is wrong, and no name.
+/// Returns the NODE argument that clap has rejected.
 fn refused_name(usage: &clap::Error) -> Option<String> {
     match usage.get(ContextKind::InvalidValue) {
-        Some(ContextValue::String(word)) if names_a_node(usage) && is_name(word) => {
-            Some(word.clone())
-        }
+        Some(ContextValue::String(word)) if names_a_node(usage) => Some(word.clone()),
         _ => None,
     }
 }

@@ -8,6 +8,7 @@ mod colon;
 #[cfg(feature = "blobs")]
 mod folders;
 mod handover;
+pub(crate) mod hosts;
 mod watch;
 
 use std::{
@@ -105,8 +106,7 @@ pub(crate) struct AskSettings {
 
 impl PeersSettings {
     pub(crate) fn new(args: PeersArgs) -> Result<Self> {
-        let bootstrap = bootstrap(&args.crawl);
-        let network = network(&args.network, args.node.iter().chain(&bootstrap))?;
+        let (bootstrap, network) = bootstrap(&args.crawl, args.node.as_ref(), &args.network)?;
         let wanted = match (args.rpc, args.gossip) {
             (true, _) => Wanted::Rpc,
             (_, true) => Wanted::Gossip,
@@ -358,8 +358,17 @@ fn shows_edges(format: Format, is_asked_for: bool) -> Result<bool, CliError> {
     }
 }
 
-fn bootstrap(args: &CrawlArgs) -> Vec<PeerRef> {
-    args.bootstrap.iter().flat_map(|list| list.0.iter().cloned()).collect()
+/// Returns the `--bootstrap` peers, with hosts resolved, and the network of the crawl.
+fn bootstrap(
+    crawl: &CrawlArgs,
+    node: Option<&PeerRef>,
+    args: &NetworkArgs,
+) -> Result<(Vec<PeerRef>, Network)> {
+    let mut peers: Vec<_> = crawl.bootstrap.iter().flat_map(|list| list.peers.clone()).collect();
+    let seeds: Vec<_> = crawl.bootstrap.iter().flat_map(|list| list.seeds.clone()).collect();
+    let network = network(args, node.into_iter().chain(&peers))?;
+    hosts::extend(&mut peers, &seeds, node, &network)?;
+    Ok((peers, network))
 }
 
 fn limits(args: &CrawlArgs) -> Limits {

@@ -3,8 +3,9 @@
 use std::{num::NonZeroUsize, time::Duration};
 
 use clap::{Args, builder::RangedI64ValueParser};
+use id_client::id_proto::BootstrapList;
 
-use super::{PeerList, parse_secs};
+use super::parse_secs;
 
 /// How far to ask, and from where besides.
 #[derive(Debug, Clone, Args)]
@@ -28,5 +29,5 @@ pub(crate) struct CrawlArgs {
 
     /// Additional peers to start from
     #[arg(long, value_name = "PEER,…", env = "ID_CLI_BOOTSTRAP", hide_env_values = true)]
-    pub(crate) bootstrap: Vec<PeerList>,
+    pub(crate) bootstrap: Vec<BootstrapList>,
 }

@@ -59,7 +59,7 @@ pub(crate) struct PeersArgs {
           hide_default_value = true, hide_possible_values = true)]
     pub(crate) no_mdns: bool,
 
-    /// With --gossip: join through the peers in the TXT records of these DNS names
+    /// With --gossip: join through the TXT, SRV, A or AAAA records of these DNS names
     #[arg(long, value_name = "NAME,…", env = "ID_CLI_BOOTSTRAP_DNS", hide_env_values = true)]
     pub(crate) bootstrap_dns: Option<DnsNames>,
 

@@ -115,7 +115,7 @@ impl Command {
 
 impl NetworkArgs {
     /// Variables were read when the session was started, and its flags beat them.
-    fn fill_in(&mut self, said: &ArgMatches, session: &Self) {
+    pub(crate) fn fill_in(&mut self, said: &ArgMatches, session: &Self) {
         let is_said = |id| source(said, id) == ValueSource::CommandLine;
         if !is_said("topic") {
             self.topic.clone_from(&session.topic);

@@ -134,8 +134,9 @@ impl Session {
             found.or_else(|| local.find(name))
         };
         // It may ask this machine's node, and blocks meanwhile.
-        let matches =
-            tokio::task::block_in_place(|| named::look_up(words, &Line::matches_of, find))?;
+        let matches = tokio::task::block_in_place(|| {
+            named::look_up(words, &Line::matches_of, Some(&self.args.network), find)
+        })?;
         let line = Line::new(matches, &self.args).map_err(Misunderstood::Clap)?;
         Ok(Some(line.wish))
     }

@@ -15,7 +15,7 @@ use id_client::{
 };
 use id_node::endpoint::Relay;
 
-use super::{bootstrap, limits, max_concurrency, network, relay};
+use super::{bootstrap, limits, max_concurrency, relay};
 use crate::{
     cli::WatchArgs,
     source::{LocalNode, Source, Wanted},
@@ -40,8 +40,7 @@ pub(crate) struct WatchSettings {
 
 impl WatchSettings {
     pub(crate) fn new(args: &WatchArgs) -> Result<Self> {
-        let bootstrap = bootstrap(&args.crawl);
-        let network = network(&args.network, args.node.iter().chain(&bootstrap))?;
+        let (bootstrap, network) = bootstrap(&args.crawl, args.node.as_ref(), &args.network)?;
         let node = args.node.as_ref().map(PeerRef::addrs);
         let more = bootstrap.iter().flat_map(PeerRef::addrs).cloned().collect();
         let mut key = None;

@@ -61,7 +61,7 @@ fn what_names_no_node_is_a_usage_error() {
     let cases = [
         ("nonsense", "`nonsense` is no node id"),
         (&id[..63], "is no node id"),
-        (&*format!("{id}@localhost"), "`localhost` is no address"),
+        (&*format!("{id}@localhost:x"), "`localhost:x` is no address"),
         ("idticketnonsense", "the ticket is damaged"),
     ];
     for (node, says) in cases {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use id_node::{checkup, endpoint::configured_proxy};
+use id_node::{check_names, checkup, endpoint::configured_proxy};
 use tokio::{net::lookup_host, time::timeout};
 
 use super::DoctorRun;
@@ -41,8 +41,12 @@ pub(super) async fn names(patient: &DoctorRun) -> Vec<Name> {
     let relays = relays.filter(|_| !is_proxied);
     let hosts = hosts.chain(relays).filter(|(host, _)| is_name(host));
     let hosts = join_all(hosts.map(|(host, purpose)| resolve(host, purpose)));
-    let records = join_all(settings.bootstrap_dns.iter().map(|name| look_up(patient, name)));
+    let config = settings.hosts();
+    let records =
+        check_names(&patient.endpoint, &settings.network, &settings.bootstrap_dns, &config);
     let (hosts, records) = futures::future::join(hosts, records).await;
+    let records =
+        records.into_iter().map(|(name, resolved)| Name { name, purpose: "bootstrap", resolved });
     hosts.into_iter().chain(records).collect()
 }
 
@@ -60,16 +64,4 @@ async fn resolve(host_port: String, purpose: &'static str) -> Name {
     };
     let name = host_port.rsplit_once(':').map_or(host_port.as_str(), |(host, _)| host).to_owned();
     Name { name, purpose, resolved }
-}
-
-/// By the endpoint's resolver, as the node does it.
-async fn look_up(patient: &DoctorRun, name: &str) -> Name {
-    let resolved = match patient.endpoint.dns_resolver() {
-        Ok(resolver) => match resolver.lookup_txt(name, NAME_TIMEOUT).await {
-            Ok(_) => Ok(()),
-            Err(error) => Err(error.to_string()),
-        },
-        Err(error) => Err(error.to_string()),
-    };
-    Name { name: name.to_owned(), purpose: "--bootstrap-dns", resolved }
 }

@@ -4,7 +4,7 @@ use std::{pin::pin, time::Duration};
 
 use anyhow::{Context, Result};
 use id_client::{StopReason, id_proto::iroh_base::EndpointAddr};
-use id_node::{DhtBootstrap, NodeConfig, Observer, endpoint::Relay};
+use id_node::{DhtBootstrap, HostConfig, NodeConfig, Observer, endpoint::Relay};
 use tokio::time::{Instant, interval, sleep_until};
 
 use super::{Outcome, Reached, Search};
@@ -34,7 +34,8 @@ impl Search<'_> {
         if !leads_anywhere(&config) {
             return Err(nobody_named().into());
         }
-        let observer = Observer::join(self.endpoint.clone(), config);
+        let hosts = HostConfig { uses_system_dns: true, ..HostConfig::default() };
+        let observer = Observer::join_with_hosts(self.endpoint.clone(), config, hosts);
         let observer = observer.await.context("can't join the topic")?;
         let stopped_by = self.hear(&observer, started + settings.limits.timeout).await;
         let mut entries = observer.entries();
