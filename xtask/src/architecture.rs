@@ -47,6 +47,12 @@ const BANS: &[Ban] = &[
         rooms: &[
             "crates/id-discovery/src/membership",
             "crates/id-discovery/src/overlay.rs",
+            "crates/id-discovery/src/overlay/backoff.rs",
+            "crates/id-discovery/src/overlay/observed.rs",
+            "crates/id-discovery/src/overlay/search.rs",
+            "crates/id-discovery/src/topic/mesh/neighbours.rs",
+            "crates/id-discovery/src/topic/mesh/redundancy.rs",
+            "crates/id-discovery/src/topic/mesh/refill.rs",
             "crates/id-discovery/src/sought.rs",
             "crates/id-discovery/src/bucket.rs",
             "crates/id-discovery/src/bootstrap/dns/schedule.rs",

@@ -48,6 +48,8 @@ use crate::{
     sought::Candidates,
 };
 
+/// The size of HyParView's active view. Origin: iroh-gossip's, from the HyParView paper, p. 9.
+pub(crate) const ACTIVE_VIEW: usize = 5;
 /// Most peers of the table that an isolated node asks at once whether they are there. Origin: one in two
 /// may be dead, and one that lives is enough.
 const MAX_ASKED: usize = 16;

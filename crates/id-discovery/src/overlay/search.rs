@@ -3,6 +3,9 @@
 //! The node first asks random peers for a free slot, which suffices where all can dial all. Then it
 //! insists: with peers that are likely to be reachable, and with a growing random sample. In a private
 //! network each peer is tried once, so that a node behind NAT comes to rest.
+//!
+//! A joiner sends the first requests even if it has enough neighbours. HyParView links nodes that join
+//! together mostly to each other, and the crash of their bootstrap peer would cut them off.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,7 +15,7 @@ use std::{
 use id_proto::iroh_base::{PublicKey, TransportAddr};
 use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
-use super::{Backoff, FIRST, Priority};
+use super::{ACTIVE_VIEW, Backoff, FIRST, Priority};
 use crate::membership::{Entry, Membership};
 
 /// How many requests of low priority come first. Origin: a guess; three in four nodes have a free slot.
@@ -35,6 +38,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(30 * 60);
 #[derive(Debug, Default)]
 pub(super) struct NeighbourSearch {
     backoff: Backoff,
+    /// How many rounds there were since the node was last isolated.
+    n_rounds: u32,
     /// When each peer was tried, and which addresses it announced then.
     tried: BTreeMap<PublicKey, (Duration, Vec<TransportAddr>)>,
     /// Referred peers and former neighbours.
@@ -67,7 +72,12 @@ impl NeighbourSearch {
         rng: &mut StdRng,
         now: Duration,
     ) -> Vec<(PublicKey, Priority)> {
-        let is_needed = !members.is_isolated() && members.wants_neighbours();
+        if members.is_isolated() {
+            self.n_rounds = 0;
+        }
+        let has_slot = members.n_heard() < ACTIVE_VIEW.min(members.table_size());
+        let is_mixing = has_slot && self.n_rounds < LOW_PRIORITY_REQUESTS;
+        let is_needed = !members.is_isolated() && (is_mixing || members.wants_neighbours());
         // HyParView refills a slot from its passive view first.
         self.backoff.observe(is_needed, now, FIRST);
         if !is_needed {
@@ -76,6 +86,7 @@ impl NeighbourSearch {
         if self.due().is_none_or(|due| now < due) {
             return Vec::new();
         }
+        self.n_rounds = self.n_rounds.saturating_add(1);
         self.backoff.attempted(now, rng.random());
         if members.is_private() {
             self.backoff.hurry(now + ROUND);

@@ -37,10 +37,8 @@ use super::{
     notice::Notice,
     wire::{self, InboundFrame, Message},
 };
-use crate::overlay::Priority;
+use crate::overlay::{ACTIVE_VIEW, Priority};
 
-/// The size of HyParView's active view. Origin: iroh-gossip's, from the HyParView paper, p. 9.
-pub(super) const ACTIVE_VIEW: usize = 5;
 /// How many neighbours a node needs. Origin: the active view less two; gossip reaches all nodes with three.
 const FEW: usize = 3;
 /// How often a node shuffles passive views with a random peer. Origin: iroh-gossip does so each minute, over

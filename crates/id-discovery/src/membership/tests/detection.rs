@@ -226,7 +226,8 @@ fn whoever_is_heard_while_it_is_dialled_in_vain_stays() {
 #[test]
 fn a_node_compares_its_table_with_a_neighbours_and_dials_whom_that_one_lacks() {
     let verify_gap = Some(Duration::from_secs(3600));
-    let (mut world, peers) = network_with(5, |config| config.verify_gap = verify_gap);
+    let (mut world, mut peers) = network_with(5, |config| config.verify_gap = verify_gap);
+    world.meet(&mut peers[0]);
     let neighbour = world.neighbour();
     let asks = |effect: &Effect| matches!(effect, Effect::SyncFrom(peer) if *peer == neighbour);
     let mut compare_after = |time| {

@@ -166,10 +166,9 @@ fn simultaneous_starters_have_not_joined_until_they_know_the_running_network() {
             }
             network.run_for(Duration::from_millis(10));
         }
-        assert!(
-            network.is_agreed() && new.iter().all(|id| network.nodes[*id].has_joined()),
-            "{seed}: {:?}",
-            network.told
-        );
+        assert!(network.is_agreed(), "{seed}: {:?}", network.told);
+        // Further tables may be under way, with round trips of up to 80 ms.
+        network.run_for(SECOND / 2);
+        assert!(new.iter().all(|id| network.nodes[*id].has_joined()), "{seed}");
     }
 }
