@@ -172,6 +172,7 @@ const SINGLE: &[Scenario] = &[
     s(All,      "doctor-no-dns",                2,  doctor::BOUND, &doctor::no_dns,                    "no resolver answers: doctor names it"),
     s(All,      "doctor-no-udp",                2,  doctor::BOUND, &doctor::no_udp,                    "UDP is dropped on the way: doctor names it"),
     s(Everyday, "doctor-wrong-secret",          2,  doctor::BOUND, &doctor::wrong_secret,              "the secret is another one than the peer's: doctor names it"),
+    s(All,      "doctor-bootstrap-host",        2,  doctor::BOUND, &doctor::bootstrap_host,            "a bootstrap host is silent, then has another secret: doctor names both"),
     s(All,      "doctor-clock",                 2,  doctor::BOUND, &doctor::clock,                     "a clock is an hour ahead: doctor names it"),
     s(All,      "doctor-loose-key",             2,  doctor::BOUND, &doctor::loose_key,                 "others may read the key: doctor names it"),
     s(All,      "doctor-second-instance",       2,  doctor::BOUND, &doctor::second_instance,           "a node runs on the data directory already: doctor names it"),

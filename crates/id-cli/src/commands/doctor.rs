@@ -38,7 +38,7 @@ use crate::{
     cli::DoctorArgs,
     doctor::{
         Diagnosis, Facts,
-        facts::{Instance, LocalNetwork, Own, Peer, TopicPeers},
+        facts::{Instance, LocalNetwork, Own, Peer, TopicPeers, Why},
     },
     exit::{CliError, Exit},
     output::{doctor::Document, fit},
@@ -190,7 +190,8 @@ impl DoctorRun {
             let node = runtime.as_ref().filter(|_| matches!(own, Own::Answers(_)))?;
             within("listed peers", listed::dial(self, node.endpoint_addr())).await?
         };
-        let (listed, names, (relays, outside), dht, mdns, (peers, heard)) = tokio::join!(
+        let (seeds, listed, names, (relays, outside), dht, mdns, (mut peers, heard)) = tokio::join!(
+            peers::seeds(self),
             listed,
             within("names", network::names(self)),
             relays::look(self),
@@ -198,6 +199,11 @@ impl DoctorRun {
             mdns.clone(),
             self.meet(own_id, is_alone, near),
         );
+        let silent_seeds = seeds.iter().filter_map(|seed| seed.as_ref().err().cloned()).collect();
+        for seed in seeds.into_iter().flatten().filter(|seed| Some(seed.node_id) != own_id) {
+            peers.retain(|peer| peer.node_id != seed.node_id || peer.why != Why::Found);
+            peers.push(seed);
+        }
         let mdns = mdns.map(|it| LocalNetwork {
             check: it.summary,
             hears_itself: it.hears_itself,
@@ -218,6 +224,7 @@ impl DoctorRun {
             mdns,
             peers,
             listed: listed.unwrap_or_default(),
+            silent_seeds,
             heard,
         }
     }

@@ -33,6 +33,8 @@ pub(crate) struct Facts {
     /// `None`: not used.
     pub(crate) mdns: Option<LocalNetwork>,
     pub(crate) peers: Vec<Peer>,
+    /// Bootstrap hosts at which no node responds, each with the reason.
+    pub(crate) silent_seeds: Vec<String>,
     /// The running node and its live peers.
     pub(crate) listed: Vec<Listed>,
     /// What was heard in the topic, where no node could be asked for it.

@@ -6,7 +6,7 @@ use super::{
 };
 
 const STEP: Step = Step::Gossip;
-/// Part of the status of the channel `gossip` while the node refuses neighbours.
+/// Part of the status of the channel `gossip` while the node refuses neighbours, or is refused.
 const NEIGHBOUR_LIMIT: &str = "neighbour limit reached";
 const ADVICE: &str = "is another node of this network running? Name one by --bootstrap";
 
@@ -14,18 +14,18 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     if !facts.config.gossip {
         return Finding::skipped(STEP, "not joined (--no-gossip)");
     }
+    let status = facts.own_status().and_then(|own| own.channels.get("gossip"));
+    if let Some(status) = status.filter(|status| status.contains(NEIGHBOUR_LIMIT)) {
+        return Finding::fault(
+            STEP,
+            format!("a hub refuses peers that can reach no other node ({status})"),
+            "run a second hub and add it to --bootstrap, or give all nodes a --relay",
+        );
+    }
     match (&facts.own, facts.heard) {
         (Own::Answers(own), _) if own.neighbours.is_empty() => {
             Finding::warning(STEP, format!("the node has no neighbour ({})", channels(own)), ADVICE)
         }
-        (Own::Answers(own), _) if is_at_limit(own) => Finding::fault(
-            STEP,
-            format!(
-                "{NEIGHBOUR_LIMIT} at {}: the node refuses peers that can reach no other node",
-                own.neighbours.len()
-            ),
-            "run a second node that all can dial and add it to --bootstrap, or give all nodes a --relay",
-        ),
         (Own::Answers(own), _) if n_unheard(own) > 0 => Finding::warning(
             STEP,
             format!(
@@ -51,10 +51,6 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         ),
         (_, None) => Finding::skipped(STEP, "nobody could be asked"),
     }
-}
-
-fn is_at_limit(own: &super::facts::OwnStatus) -> bool {
-    own.channels.get("gossip").is_some_and(|status| status.contains(NEIGHBOUR_LIMIT))
 }
 
 fn n_unheard(own: &super::facts::OwnStatus) -> u64 {

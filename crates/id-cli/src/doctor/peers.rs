@@ -31,7 +31,8 @@ fn judge_named(facts: &Facts) -> Finding {
         told.iter().filter_map(|peer| Some((*peer, peer.outcome.as_ref().err()?))).collect();
     let n_answered = facts.answers().count();
     let wants_named = silent.iter().any(|(peer, _)| peer.why == Why::Named);
-    match (told.len(), silent.len()) {
+    let seeds = &facts.silent_seeds;
+    match (told.len() + seeds.len(), silent.len() + seeds.len()) {
         (0, _) if facts.peers.is_empty() => {
             Finding::skipped(STEP, "no peer is named, by --bootstrap or here, and none was found")
         }
@@ -41,20 +42,20 @@ fn judge_named(facts: &Facts) -> Finding {
         (_, 0) => Finding::ok(STEP, format!("{n_answered} of {} answer", facts.peers.len())),
         (n_told, n_silent) if n_told == n_silent || wants_named => Finding::fault(
             STEP,
-            format!("{n_silent} of {n_told} named peers don't answer: {}", listed(&silent)),
+            format!("{n_silent} of {n_told} named peers don't answer: {}", listed(&silent, seeds)),
             "do they run, are id and address right, does a firewall there drop UDP?",
         ),
         (n_told, n_silent) => Finding::warning(
             STEP,
-            format!("{n_silent} of {n_told} named peers don't answer: {}", listed(&silent)),
+            format!("{n_silent} of {n_told} named peers don't answer: {}", listed(&silent, seeds)),
             "take those out of --bootstrap that are gone for good",
         ),
     }
 }
 
-fn listed(silent: &[(&Peer, &Failure)]) -> String {
+fn listed(silent: &[(&Peer, &Failure)], seeds: &[String]) -> String {
     let one = |(peer, failure): &(&Peer, &Failure)| {
         format!("{} {} ({})", peer.short_id(), failure.kind, failure.message)
     };
-    silent.iter().take(3).map(one).collect::<Vec<_>>().join(", ")
+    silent.iter().map(one).chain(seeds.iter().cloned()).take(3).collect::<Vec<_>>().join(", ")
 }

@@ -91,6 +91,7 @@ fn well() -> Facts {
         mdns: Some(local_network(Some(Ipv4Addr::new(10, 0, 0, 1).into()))),
         peers: vec![peer(2), peer(3)],
         listed: Vec::new(),
+        silent_seeds: Vec::new(),
         heard: None,
     }
 }
@@ -482,8 +483,10 @@ fn undialable_peer_is_named_with_the_reason() {
 }
 
 #[test]
-fn neighbour_limit_is_a_fault() {
-    let channels = [("gossip".to_owned(), "517 neighbours; neighbour limit reached".to_owned())];
-    let own = Own::Answers(Box::new(OwnStatus { channels: channels.into(), ..own() }));
-    assert_blamed(&Facts { own, ..well() }, Step::Gossip);
+fn neighbour_limit_is_a_fault_on_hub_and_spoke() {
+    for neighbours in [own().neighbours, BTreeSet::new()] {
+        let channels = [("gossip".to_owned(), "neighbour limit reached".to_owned())].into();
+        let own = Own::Answers(Box::new(OwnStatus { channels, neighbours, ..own() }));
+        assert_blamed(&Facts { own, ..well() }, Step::Gossip);
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::Bound;
+use super::{Bound, PRIVATE};
 use crate::lab::{
     network::{DHT_HOST, Dns, NO_FAKETIME, Network, addr, faketime},
     report::Finding,
@@ -77,6 +77,16 @@ pub(super) fn wrong_secret(world: &mut World) -> Result<Finding> {
     let flags = [&RED[..], &["--no-dht=false", "--relay", &relay, "--bootstrap", &peer]].concat();
     world.start(SICK, &flags)?;
     judge(&world.doctor(SICK, &flags)?, Some("membership"))
+}
+
+/// The bootstrap peer is given by host alone. First nothing runs there, then a node with another secret.
+pub(super) fn bootstrap_host(world: &mut World) -> Result<Finding> {
+    let host = format!("{}:4433", addr(WELL));
+    world.start(SICK, &[&PRIVATE[..], &["--no-mdns", "--bootstrap", &host]].concat())?;
+    let cause = world.doctor(SICK, &[])?.json["cause"].to_string();
+    ensure!(cause.contains("cause is peers") && cause.contains(&host), "{cause}");
+    world.start(WELL, &["--topic", "office", "--topic-secret", "red", "--bind", &host])?;
+    judge(&world.doctor(SICK, &[])?, Some("membership"))
 }
 
 pub(super) fn clock(world: &mut World) -> Result<Finding> {

@@ -8,10 +8,13 @@ use std::{
 use futures::{StreamExt, TryStreamExt, future::join_all};
 use id_client::{
     AskError, FailKind, PathKind, Session, Whoami,
-    id_proto::iroh_base::{EndpointAddr, PublicKey},
+    id_proto::{
+        Network,
+        iroh_base::{EndpointAddr, PublicKey},
+    },
 };
-use id_node::data_dir::RuntimeFile;
-use tokio::time::sleep;
+use id_node::{data_dir::RuntimeFile, resolve_seed};
+use tokio::time::{sleep, timeout};
 
 use super::{AsNode, DoctorRun, within};
 use crate::doctor::facts::{
@@ -66,6 +69,24 @@ pub(super) async fn told(patient: &DoctorRun) -> Vec<Peer> {
     let named = patient.named.iter().map(|peer| (peer, Why::Named));
     let all = named.chain(bootstrap.map(|peer| (peer, Why::Bootstrap)));
     join_all(all.map(|(peer, why)| ask(patient, peer.clone(), why))).await
+}
+
+/// Queries the bootstrap peers that are given by host. An error names a host at which no node responds.
+pub(super) async fn seeds(patient: &DoctorRun) -> Vec<Result<Peer, String>> {
+    let hosts = patient.settings.hosts();
+    // Any node will do here: the step `membership` reports a wrong secret.
+    let network = Network::public();
+    let queries = hosts.seeds.iter().cloned().map(async |mut seed| {
+        if let (None, Some(port)) = (seed.host.port(), hosts.default_port) {
+            seed.host = format!("{}:{port}", seed.host).parse().unwrap_or(seed.host);
+        }
+        let peer = timeout(PEER_TIMEOUT, resolve_seed(&patient.endpoint, &network, &seed)).await;
+        match peer.unwrap_or_else(|_| Err("no response".to_owned())) {
+            Ok(peer) => Ok(ask(patient, peer, Why::Bootstrap).await),
+            Err(why) => Err(format!("{} ({why})", seed.host)),
+        }
+    });
+    join_all(queries).await
 }
 
 /// Asks some of those that were found, but nobody whom [`told`] asks.
