@@ -49,6 +49,9 @@ const SHUFFLE_INTERVAL: Duration = Duration::from_secs(300);
 const NOTICE_DELAY: Duration = Duration::from_millis(50);
 /// How long after a ban the offender is expected under another key. Origin: the first ban's length.
 const ALARM: Duration = Duration::from_secs(60);
+/// The first bytes of `GossipMessage`'s variants.
+const ANNOUNCE: u8 = 0;
+const LEAVE: u8 = 1;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Config {
@@ -57,8 +60,8 @@ pub(crate) struct Config {
     pub(crate) is_private: bool,
     /// Maximum number of neighbours beyond the active view. With zero, evictions are HyParView's.
     pub(crate) max_retained: usize,
-    /// Whether a broadcast may be delayed by a redundancy trial.
-    pub(crate) may_delay: fn(&[u8]) -> bool,
+    /// Whether the broadcasts are `GossipMessage`s rather than a program's.
+    pub(crate) has_statements: bool,
 }
 
 impl Config {
@@ -69,8 +72,7 @@ impl Config {
             is_private,
             // Origin: 512 dependents cost a hub 0.4 MB/s. Strangers get half of their 256 links.
             max_retained: if is_private { 512 } else { 128 },
-            // Announcements only: goodbyes and suspicions are urgent.
-            may_delay: |content| content.first() == Some(&0),
+            has_statements: true,
         }
     }
 }
@@ -166,10 +168,7 @@ impl Mesh {
         self.now = now;
         match input {
             Input::Frame(peer, frame) => self.on_frame(peer, frame),
-            Input::Broadcast(content) => {
-                self.start_trial(&content, None);
-                self.command(Command::Broadcast(content.into(), Scope::Swarm));
-            }
+            Input::Broadcast(content) => self.broadcast(content),
             Input::Join(peers) => self.command(Command::Join(peers)),
             Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
             // The state only asks peers of its own choice. It takes the response for a request.
@@ -194,6 +193,16 @@ impl Mesh {
             }
         }
         std::mem::take(&mut self.outputs)
+    }
+
+    fn broadcast(&mut self, content: Vec<u8>) {
+        // The only eager neighbour may be dead, and a lazy one would request the leave too late.
+        if self.config.has_statements && content.first() == Some(&LEAVE) {
+            let all: Vec<_> = self.neighbours.iter().collect();
+            all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
+        }
+        self.start_trial(&content, None);
+        self.command(Command::Broadcast(content.into(), Scope::Swarm));
     }
 
     fn on_frame(&mut self, peer: PublicKey, frame: InboundFrame) {
@@ -407,7 +416,8 @@ impl Mesh {
     /// Tests the spare links with a new broadcast, if that is due. After an offence none is given up.
     fn start_trial(&mut self, content: &[u8], from: Option<PublicKey>) {
         let is_due = self.redundancy.is_due(self.now) && self.now >= self.alarm_until;
-        if !is_due || !(self.config.may_delay)(content) {
+        let is_urgent = self.config.has_statements && content.first() != Some(&ANNOUNCE);
+        if !is_due || is_urgent {
             return;
         }
         let peers: Vec<_> = self.neighbours.spare().filter(|peer| Some(*peer) != from).collect();

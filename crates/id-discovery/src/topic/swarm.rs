@@ -142,9 +142,7 @@ impl Swarm {
     ) -> (Self, mpsc::Receiver<(u64, LinkEvent)>) {
         let (link_events, queue) = mpsc::channel(MAX_LINK_EVENTS);
         let mut config = mesh::Config::new(rules.topic, shared.network.is_private());
-        if matches!(kind, TopicKind::Program(_)) {
-            config.may_delay = |_| true;
-        }
+        config.has_statements = matches!(kind, TopicKind::Statements);
         let started = Instant::now();
         let mut swarm = Self {
             config,

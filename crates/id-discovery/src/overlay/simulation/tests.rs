@@ -32,17 +32,17 @@ fn joins_cause_joins_in_the_first_release_and_in_this_one_neighbours_stay() {
         let mut network = Network::new(1);
         network.start_many(100, release, Duration::from_millis(10));
         assert!(network.time_to_agreement(MINUTE).is_some());
-        (network.watch(secs(30)), network)
+        network.run_for(secs(30));
+        (network.counts().neighbours_up / 100, network)
     };
     let ((first, _), (today, mut network)) =
         (after_start(Release::First), after_start(Release::Today));
-    say(&format!("100 nodes, 30 s after they agreed: {first:?}; {today:?}"));
-    assert!(first.neighbours_up > 10.0, "or else the test tests nothing: {first:?}");
-    assert!(today.neighbours_up <= 0.5, "{today:?}");
-    network.run_for(MINUTE);
+    say(&format!("new neighbours of each of 100 nodes until they settle: {first}; {today}"));
+    assert!(first > 20, "or else the test tests nothing: {first}");
+    assert!(today < 10, "each slot is filled twice at most: {today}");
     let rest = network.watch(10 * MINUTE);
     say(&format!("100 nodes at rest: {rest:?}"));
-    assert!(rest.neighbours_up <= 1.0 && rest.bytes_per_sec <= 3_500.0, "{rest:?}");
+    assert!(rest.neighbours_up == 0.0 && rest.bytes_per_sec <= 3_500.0, "{rest:?}");
 }
 
 #[test]

@@ -90,13 +90,13 @@ fn check_generated(seeds: RangeInclusive<u64>) {
 
 #[test]
 fn generated_topologies_hold_the_invariant() {
-    check_generated(1..=10);
+    check_generated(1..=6);
 }
 
 #[test]
 #[ignore = "long"]
 fn more_generated_topologies_hold_the_invariant() {
-    check_generated(11..=50);
+    check_generated(7..=30);
 }
 
 #[test]

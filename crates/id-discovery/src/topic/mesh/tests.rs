@@ -116,3 +116,12 @@ fn one_sided_neighbour_is_corrected() {
     let outputs = hub(2).frame(peer(9), &Notice::Degree(Degree::Few).to_frame());
     assert_eq!(receivers(&outputs, wire::is_last), [peer(9)].into());
 }
+
+#[test]
+fn leave_is_pushed_to_lazy_neighbours_too() {
+    const PRUNE: &[u8] = &[1, 1];
+    let mut hub = hub(3);
+    hub.frame(peer(1), PRUNE);
+    assert_eq!(receivers(&hub.input(Input::Broadcast(CONTENT.into())), is_content).len(), 2);
+    assert_eq!(receivers(&hub.input(Input::Broadcast(vec![LEAVE])), is_content).len(), 3);
+}
