@@ -351,6 +351,7 @@ impl Core {
             self.isolated.attempted(now, self.rng.random());
             self.ask_the_table(now);
         }
+        self.membership.set_confined(self.few.is_exhausted());
         let requests = self.few.poll(&self.membership, &mut self.rng, now).into_iter();
         self.outputs
             .extend(requests.map(|(peer, priority)| Output::RequestNeighbour(peer, priority)));

@@ -248,7 +248,8 @@ impl Membership {
     /// After several deaths: dials somebody whose neighbours may all be dead. Each node begins with those whose ids come
     /// after its own, so that all together dial everybody.
     fn check_a_possible_orphan(&mut self, now: Now) {
-        if !self.orphan_checks.has(ORPHAN_CHECKS, now.mono) {
+        // The spokes of a hub would all accuse each other.
+        if self.dials.is_confined || !self.orphan_checks.has(ORPHAN_CHECKS, now.mono) {
             return;
         }
         let is_unwatched = |peer: &&PublicKey| {

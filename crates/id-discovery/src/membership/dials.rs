@@ -91,6 +91,11 @@ impl Membership {
         }
     }
 
+    /// Records whether this node fails to dial most live peers.
+    pub(crate) fn set_confined(&mut self, is_confined: bool) {
+        self.dials.is_confined = is_confined;
+    }
+
     /// Dials from before lead where nobody is any more: whoever is dialled again gets a dial of its own.
     pub(crate) fn forget_dials(&mut self) {
         self.dials.under_way.clear();
@@ -286,6 +291,8 @@ struct Dial {
 pub(super) struct Dials {
     /// Most probes at a time.
     max: usize,
+    /// Whether most dials of live peers fail, as behind NAT.
+    pub(super) is_confined: bool,
     under_way: BTreeMap<PublicKey, Dial>,
     /// Those who are probed on our own account.
     waiting: VecDeque<PublicKey>,

@@ -76,7 +76,8 @@ pub(super) async fn seeds(patient: &DoctorRun) -> Vec<Result<Peer, String>> {
     let hosts = patient.settings.hosts();
     // Any node will do here: the step `membership` reports a wrong secret.
     let network = Network::public();
-    let queries = hosts.seeds.iter().cloned().map(async |mut seed| {
+    let queries = hosts.seeds.iter().map(async |seed| {
+        let mut seed = seed.clone();
         if let (None, Some(port)) = (seed.host.port(), hosts.default_port) {
             seed.host = format!("{}:{port}", seed.host).parse().unwrap_or(seed.host);
         }

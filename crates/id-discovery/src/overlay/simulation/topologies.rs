@@ -129,6 +129,17 @@ fn hubs_keep_a_hundred_spokes() {
 }
 
 #[test]
+fn crash_of_several_spokes_raises_no_false_suspicion() {
+    let mut network = Network::new(1);
+    network.start_topology(&Topology::hubs(1, 20), Duration::from_millis(50));
+    network.run_for(MINUTE);
+    (1..=5).for_each(|spoke| network.kill(spoke));
+    assert!(network.time_to_agreement(CRASH_KNOWN).is_some());
+    network.run_for(MINUTE);
+    assert_eq!((network.n_false("suspect"), network.n_false("lost")), (0, 0));
+}
+
+#[test]
 fn spoke_past_the_limit_backs_off_and_both_ends_report_it() {
     let mut network = Network::new(1);
     network.max_retained = Some(3);
