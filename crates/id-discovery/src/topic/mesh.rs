@@ -85,6 +85,8 @@ pub(crate) enum Input {
     RequestNeighbour(PublicKey, Priority),
     /// The link to a peer has ended, or couldn't be opened.
     Disconnected(PublicKey),
+    /// The last link to a non-neighbour has ended.
+    Forget(PublicKey),
     /// This node's addresses have changed.
     OwnAddrs(PeerData),
     /// A peer was banned.
@@ -177,6 +179,11 @@ impl Mesh {
                 self.outputs.extend(request.map(|frame| Output::Send(peer, frame)));
             }
             Input::Disconnected(peer) => self.on_disconnected(peer),
+            // The state forgets a connection only at a message from a non-neighbour.
+            Input::Forget(peer) => {
+                self.inject(peer, &wire::SHUFFLE_REPLY_OF_NOBODY);
+                self.withdraw_request();
+            }
             Input::OwnAddrs(addrs) => {
                 self.own_addrs = addrs.clone();
                 self.step(InEvent::UpdatePeerData(addrs));
@@ -228,10 +235,16 @@ impl Mesh {
             self.refill.count_refusal();
         }
         self.receive(peer, peers);
+        if !self.refill.goes_on(self.neighbours.len(), self.now) {
+            self.withdraw_request();
+        }
+    }
+
+    /// Drops the request that the state makes at each `ShuffleReply`, as if it had been refused.
+    fn withdraw_request(&mut self) {
         let is_request =
             |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_neighbour_request(frame));
-        if !self.refill.goes_on(self.neighbours.len(), self.now)
-            && let Some(index) = self.outputs.iter().position(is_request)
+        if let Some(index) = self.outputs.iter().position(is_request)
             && let Output::Send(asked, _) = self.outputs.remove(index)
         {
             self.inject(asked, &wire::GOODBYE);

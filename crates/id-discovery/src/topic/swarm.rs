@@ -394,7 +394,7 @@ impl Swarm {
             self.step(Input::Disconnected(peer));
         }
         if !self.links.have(&peer) && !self.mesh.neighbours().contains(&peer) {
-            self.forget(peer);
+            self.step(Input::Forget(peer));
         }
     }
 
@@ -409,14 +409,6 @@ impl Swarm {
         self.shared.gossip.count(what);
         self.may_lack_since.get_or_insert(Instant::now());
         self.links.close(end, |it| *it == peer);
-    }
-
-    /// Has the state forget that `peer` was ever connected, which it does only at a message from somebody
-    /// who is no neighbour.
-    fn forget(&mut self, peer: PublicKey) {
-        if let Some(nothing) = wire::noop_message(self.rules.topic) {
-            self.step(Input::Frame(peer, InboundFrame::Message(nothing)));
-        }
     }
 
     async fn leave(mut self, mut heard: mpsc::Receiver<(u64, LinkEvent)>) {

@@ -28,7 +28,7 @@ const LAST_ROUND: u16 = u16::MAX;
 /// `Swarm`, `Disconnect`.
 const DISCONNECT: [u8; 2] = [0, 5];
 /// `Swarm`, `ShuffleReply`, no peers.
-const SHUFFLE_REPLY_OF_NOBODY: [u8; 3] = [0, 3, 0];
+pub(super) const SHUFFLE_REPLY_OF_NOBODY: [u8; 3] = [0, 3, 0];
 
 pub(crate) type Message = proto::Message<PublicKey>;
 
@@ -171,11 +171,6 @@ pub(super) fn offered(message: &Message) -> Vec<ContentId> {
         Ok(Wire::Gossip(Broadcast::IHave(ids))) => ids.into_iter().map(|(id, _)| id).collect(),
         _ => Vec::new(),
     }
-}
-
-/// A message that says nothing: a `ShuffleReply` that names nobody.
-pub(super) fn noop_message(topic: TopicId) -> Option<Box<Message>> {
-    read(topic, &SHUFFLE_REPLY_OF_NOBODY).ok()
 }
 
 /// Returns whether `frame` is a `Neighbor` message.

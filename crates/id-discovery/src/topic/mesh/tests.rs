@@ -125,3 +125,14 @@ fn leave_is_pushed_to_lazy_neighbours_too() {
     assert_eq!(receivers(&hub.input(Input::Broadcast(CONTENT.into())), is_content).len(), 2);
     assert_eq!(receivers(&hub.input(Input::Broadcast(vec![LEAVE])), is_content).len(), 3);
 }
+
+#[test]
+fn node_at_rest_requests_no_link_after_a_shuffle() {
+    let (mut node, reply) = (hub(3), [&[0, 3, 1][..], peer(8).as_bytes(), &[0]].concat());
+    node.now += SHUFFLE_INTERVAL;
+    for outputs in [node.frame(peer(9), &reply), node.input(Input::Forget(peer(9)))] {
+        assert!(receivers(&outputs, wire::is_neighbour_request).is_empty());
+    }
+    let refill = node.input(Input::Disconnected(peer(1)));
+    assert_eq!(receivers(&refill, wire::is_neighbour_request), [peer(8)].into());
+}

@@ -231,7 +231,7 @@ fn of_what_passes_nothing_is_made_that_can_not_be_written() {
             | InboundFrame::Goodbye(message)
             | InboundFrame::Statement { message, .. } => message,
             InboundFrame::TooLong(_) | InboundFrame::Notice(_) | InboundFrame::Nothing => {
-                noop_message(TOPIC).unwrap()
+                read(TOPIC, &SHUFFLE_REPLY_OF_NOBODY).unwrap()
             }
         };
         let world = World::after(&frames, judged);
