@@ -77,13 +77,14 @@ impl Membership {
             self.dial_unlisted(if is_other_part { N_SAMPLED } else { MAX_DIALLED }, now);
         }
         self.healer.told_all(&peer);
+        // The first table may be that of a node which is joining itself.
+        let is_growing = (self.syncs.taught || !self.has_synced()) && self.is_forming(now);
         // It was us who dialled, and a handshake is a handshake.
         if end != SyncEnd::Failed {
             self.note_synced();
         }
         if end == SyncEnd::Complete {
             self.joining.n_tables = self.joining.n_tables.saturating_sub(1);
-            let is_growing = self.syncs.taught && self.is_forming(now);
             if is_growing || self.syncs.was_cut_short() && self.is_joining(now) {
                 self.syncs.want();
             }
@@ -358,6 +359,8 @@ impl Syncs {
         self.under_way = Some((peer, now.mono));
         self.last = Some(peer);
         self.gap_since = Some(now.mono);
+        // A newcomer lists nothing yet, which says nothing against the peers of this table.
+        let compares = compares && stranger.is_none();
         if let Some(anti_entropy) = self.anti_entropy.as_mut().filter(|_| compares) {
             let listed = table.iter().map(|entry| entry.node_id());
             anti_entropy.start(peer, listed, spread, now.mono);

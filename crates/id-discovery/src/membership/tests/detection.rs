@@ -230,6 +230,8 @@ fn a_node_compares_its_table_with_a_neighbours_and_dials_whom_that_one_lacks() {
     world.meet(&mut peers[0]);
     let neighbour = world.neighbour();
     let asks = |effect: &Effect| matches!(effect, Effect::SyncFrom(peer) if *peer == neighbour);
+    // A joiner fetches a second table, which isn't compared.
+    world.handle(Event::Synced { peer: neighbour, end: crate::membership::SyncEnd::Complete });
     let mut compare_after = |time| {
         assert!(effects_of(world.run_for(time)).iter().any(asks));
         let now = world.now;
