@@ -38,7 +38,7 @@ use super::{
     peer_addr_cache::{self, PeerAddrCache},
     program::Joiner,
     shared_connection::{Arrival, NetworkTopics, SharedConnection, Topics},
-    wire::{self, InboundFrame, Rules},
+    wire::{InboundFrame, Rules},
 };
 use crate::{overlay::Priority, shared::Shared};
 
@@ -93,7 +93,6 @@ pub(super) struct Channels {
 
 pub(super) struct Swarm {
     shared: Shared,
-    rules: Rules,
     kind: TopicKind,
     /// Where streams go that are of other topics.
     topics: Topics,
@@ -149,7 +148,6 @@ impl Swarm {
             mesh: new_mesh(&shared, config, started),
             links: Links::new(rules, link_events, config.max_retained),
             shared,
-            rules,
             kind,
             topics,
             ban_list: BanList::default(),

@@ -7,7 +7,7 @@ use super::{
     steps::{DialKind, RECOVERED_AFTER},
     *,
 };
-use crate::topic::Event::Gossip;
+use crate::topic::{Event::Gossip, wire};
 
 /// `Swarm`, `Join`, nowhere.
 const JOIN: &[u8] = &[0, 0, 0];
@@ -44,7 +44,7 @@ impl Swarm {
     }
 
     fn hear_from(&mut self, peer: PublicKey, frame: &[u8]) {
-        let bytes = [self.rules.topic.as_bytes(), frame].concat();
+        let bytes = [self.config.topic.as_bytes(), frame].concat();
         self.step(Input::Frame(peer, InboundFrame::Message(postcard::from_bytes(&bytes).unwrap())));
     }
 }
@@ -139,7 +139,7 @@ async fn strangers_are_rationed_and_news_of_those_we_know_are_not() {
     let n_rationed = |swarm: &mut Swarm, by, author| {
         let before = swarm.shared.gossip.get(GossipCount::Rationed);
         for n in 0..5_000_u32 {
-            swarm.on_heard(by, 0, statement(swarm.rules.topic, author, &n.to_le_bytes()));
+            swarm.on_heard(by, 0, statement(swarm.config.topic, author, &n.to_le_bytes()));
             swarm.events.truncate(10);
         }
         swarm.shared.gossip.get(GossipCount::Rationed) - before
