@@ -195,7 +195,9 @@ impl Candidates {
             return false;
         };
         let mut wanted = self.peers.iter().filter(|(_, it)| it.is_wanted(self.connectivity));
-        if now < MDNS_ANSWERED && wanted.clone().any(|(_, it)| it.source == Source::Mdns) {
+        // Without a candidate, another node has found this one first, perhaps by mDNS.
+        let source = wanted.clone().map(|(_, it)| it.source).max();
+        if now < MDNS_ANSWERED && source.is_none_or(|source| source == Source::Mdns) {
             self.pending_join = Some((MDNS_ANSWERED, until));
         } else if wanted.any(|(peer, _)| !is_listed(peer)) {
             self.pending_join = Some((until, until));

@@ -219,3 +219,13 @@ fn whoever_is_not_found_any_more_is_forgotten_unless_another_source_names_it() {
     candidates.remove(&peer(2).id, Source::Mdns);
     assert_eq!(candidates.peers.keys().collect::<Vec<_>>(), [&peer(2).id]);
 }
+
+#[test]
+fn node_that_is_joined_at_its_start_waits_for_mdns_responses() {
+    let (mut candidates, now) = (Candidates::default(), MDNS_ANSWERED / 2);
+    candidates.observe(Connectivity::Connected, now);
+    candidates.observe_table(Some(2), now, || 0.5);
+    assert!(candidates.is_join_pending(|_| true, now));
+    assert_eq!(candidates.due(), Some(MDNS_ANSWERED));
+    assert!(!candidates.is_join_pending(|_| true, MDNS_ANSWERED));
+}
