@@ -29,7 +29,7 @@ use id_render::{Document, Extras, Header};
 
 pub(crate) async fn run(mut args: PeersArgs, host: &CommandContext) -> Result<Exit> {
     find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, host).await?;
-    // The node knows who is up. Dialling would only add the wait for peers behind firewalls.
+    // The node knows which peers are up. Dialling would only add the wait for peers behind firewalls.
     let is_listing = args.is_plain_table() && !host.is_verbose;
     let is_local = args.node.is_none();
     let mut settings = PeersSettings::new(args)?;

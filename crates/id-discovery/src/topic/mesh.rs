@@ -70,7 +70,7 @@ impl Config {
         Self {
             topic,
             is_private,
-            // Origin: 512 dependents cost a hub 0.4 MB/s. Strangers get half of their 256 links.
+            // Origin: each dependent costs a hub 0.5 kB/s. Strangers get half of their 256 links.
             max_retained: if is_private { 512 } else { 128 },
             has_statements: true,
         }
