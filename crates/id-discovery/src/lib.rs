@@ -78,4 +78,7 @@ pub mod daemon {
         rotation::{NetworkChanges, Reader, Rotation, SecretSettings},
         service::{Answerer, n_tasks},
     };
+
+    /// The package version and, if known, the source commit: `0.1.1+05d117e`.
+    pub const VERSION: &str = env!("ID_VERSION");
 }

@@ -39,7 +39,7 @@ pub use id_discovery::daemon::SecretSettings;
 
 /// For `id-cli`, which resolves host names as a node does.
 #[doc(hidden)]
-pub use id_discovery::daemon::{HostConfig, check_names, resolve_seed};
+pub use id_discovery::daemon::{HostConfig, VERSION, check_names, resolve_seed};
 
 pub use crate::node::Observer;
 

@@ -409,7 +409,7 @@ fn default_config(endpoint: &Endpoint, network: Network) -> NodeConfig {
         mdns: cfg!(feature = "mdns") && !is_local,
         ..NodeConfig::new(network)
     };
-    config.membership.agent = concat!("id-discovery/", env!("CARGO_PKG_VERSION")).to_owned();
+    config.membership.agent = concat!("id-discovery/", env!("ID_VERSION")).to_owned();
     config
 }
 

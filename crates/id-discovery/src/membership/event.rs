@@ -299,7 +299,7 @@ impl MembershipConfig {
             configured: BTreeSet::new(),
             access: AccessList::default(),
             sync_gap: Duration::from_secs(1),
-            agent: concat!("id-node/", env!("CARGO_PKG_VERSION")).to_owned(),
+            agent: concat!("id-node/", env!("ID_VERSION")).to_owned(),
         }
     }
 
