@@ -1,10 +1,14 @@
 //! Ways to find the first neighbour, besides the peers that are configured or remembered.
 //!
 //! Each channel runs by itself, and leads to the same place: a [`Resolver`] that notes where peers are
-//! and hands them to [`crate::overlay`], which decides whom to join. What a channel is told, strangers may
+//! and hands them to [`crate::core::overlay`], which decides whom to join. What a channel is told, strangers may
 //! have said, so each bounds what it keeps; and none is ever fatal: what it last did is there for people to
 //! read.
 
+#[cfg(feature = "daemon")]
+pub mod checkup;
+#[cfg(feature = "dht")]
+pub(crate) mod dht;
 pub(crate) mod dns;
 #[cfg(feature = "mdns")]
 pub(crate) mod mdns;
@@ -24,19 +28,40 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info};
 
 #[cfg(feature = "dht")]
-use crate::rendezvous::{self, DhtOutcome};
+use crate::net::status::DhtOutcome;
 use crate::{
-    address_book::Book,
-    config::NodeConfig,
-    counts::Counts,
-    discovery::Ties,
-    overlay::{Input, Source},
-    shared::Shared,
-    topic::{self, GossipCount},
+    core::{
+        counters::Counts,
+        overlay::{Input, Source},
+    },
+    net::{
+        address_book::Book,
+        context::{Context, KeyringNotes},
+        hosts::HostConfig,
+        status::{DISABLED, GossipCount, Reports},
+    },
 };
 
-/// The status of a channel that is not in use.
-const DISABLED: &str = "disabled";
+/// Through which nodes a DHT is entered.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum DhtBootstrap {
+    /// The public ones of the BitTorrent network.
+    #[default]
+    Public,
+    /// Those of a private DHT, `host:port` each.
+    Private(Vec<String>),
+}
+
+/// The bootstrap sources of one network.
+pub(crate) struct Config {
+    pub(crate) dht: Option<DhtBootstrap>,
+    pub(crate) mdns: bool,
+    pub(crate) dns_names: Vec<String>,
+    pub(crate) hosts: HostConfig,
+    pub(crate) keyrings: Option<KeyringNotes>,
+    /// Returns whether the endpoint is in other networks, too.
+    pub(crate) has_other_networks: Box<dyn Fn() -> bool + Send + Sync>,
+}
 
 /// A way to find peers, which runs by itself until this is dropped.
 #[derive(Debug)]
@@ -65,47 +90,31 @@ pub(crate) struct Channels {
     #[cfg(feature = "dht")]
     dht_counts: Counts<DhtOutcome>,
     #[cfg(feature = "dht")]
-    _dht_lookup: Option<rendezvous::DhtLookup>,
-}
-
-/// What each channel last did, as it changes.
-#[derive(Debug, Clone, Default)]
-pub struct Reports {
-    /// What happened in the topic, if there is one.
-    gossip: Option<Counts<GossipCount>>,
-    dht: Option<watch::Receiver<String>>,
-    mdns: Option<watch::Receiver<String>>,
-    dns: Option<watch::Receiver<String>>,
-    /// What was done in the DHT, and how it ended; nothing, if it isn't in use.
-    #[cfg(feature = "dht")]
-    pub dht_counts: Counts<DhtOutcome>,
+    _dht_lookup: Option<dht::DhtLookup>,
 }
 
 impl Channels {
     /// Opens those that `config` wants. Each begins to look at once.
     pub(crate) fn open(
-        config: &NodeConfig,
-        ties: &Ties,
-        shared: &Shared,
+        config: Config,
+        context: &Context,
         found: mpsc::Sender<Input<'static>>,
     ) -> Self {
-        let resolver = Resolver::new(shared.clone(), found);
+        let resolver = Resolver::new(context.clone(), found);
         let mut channels = Self::default();
         #[cfg(feature = "dht")]
         if let Some(bootstrap) = &config.dht {
-            let dht =
-                rendezvous::Dht::new(bootstrap.clone(), rendezvous::ipv4_of(&shared.endpoint));
+            let dht = dht::Dht::new(bootstrap.clone(), dht::ipv4_of(&context.endpoint));
             channels.dht_counts = dht.counts().clone();
-            channels._dht_lookup = Some(rendezvous::add_lookup_to(shared, dht.clone()));
-            channels.dht = Some(rendezvous::search(dht, resolver.clone()));
+            channels._dht_lookup = Some(dht::add_lookup_to(context, dht.clone()));
+            channels.dht = Some(dht::search(dht, resolver.clone()));
         }
         #[cfg(feature = "mdns")]
         if config.mdns {
             channels.mdns = Some(mdns::search(resolver.clone()));
         }
-        channels.seeds.send_replace(ties.hosts.seeds.clone());
-        let (names, seeds) = (config.bootstrap_dns.clone(), channels.seeds.subscribe());
-        channels.dns = Some(dns::spawn(names, seeds, &ties.hosts, ties.keyrings.clone(), resolver));
+        channels.seeds.send_replace(config.hosts.seeds.clone());
+        channels.dns = Some(dns::spawn(config, channels.seeds.subscribe(), resolver));
         channels
     }
 
@@ -130,33 +139,6 @@ impl Channels {
             #[cfg(feature = "dht")]
             dht_counts: self.dht_counts.clone(),
         }
-    }
-}
-
-impl Reports {
-    /// Each channel, and whether it is in use, always in this order.
-    pub fn in_use(&self) -> [(&'static str, bool); 4] {
-        [
-            ("gossip", self.gossip.is_some()),
-            ("dht", self.dht.is_some()),
-            ("mdns", self.mdns.is_some()),
-            ("dns", self.dns.as_ref().is_some_and(|status| *status.borrow() != DISABLED)),
-        ]
-    }
-
-    /// Each channel and what it last did, always in this order.
-    pub(crate) fn list(&self, n_neighbours: usize) -> Vec<(String, String)> {
-        let gossip =
-            self.gossip.as_ref().map(|counts| match (n_neighbours, topic::describe(counts)) {
-                (0, what) => format!("no neighbour{what}"),
-                (n, what) => format!("{n} neighbours{what}"),
-            });
-        let last =
-            |report: &Option<watch::Receiver<String>>| Some(report.as_ref()?.borrow().clone());
-        let (dht, mdns, dns) = (last(&self.dht), last(&self.mdns), last(&self.dns));
-        let all = [("gossip", gossip), ("dht", dht), ("mdns", mdns), ("dns", dns)];
-        let shown = |what: Option<String>| what.unwrap_or_else(|| DISABLED.to_owned());
-        all.into_iter().map(|(channel, what)| (channel.to_owned(), shown(what))).collect()
     }
 }
 
@@ -193,20 +175,20 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// and with it every later attempt, although the address may be there a second after.
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver {
-    pub(crate) shared: Shared,
+    pub(crate) context: Context,
     book: Book,
     found: mpsc::Sender<Input<'static>>,
 }
 
 impl Resolver {
-    fn new(shared: Shared, found: mpsc::Sender<Input<'static>>) -> Self {
-        let book = shared.networks.found().clone();
-        Self { shared, book, found }
+    fn new(context: Context, found: mpsc::Sender<Input<'static>>) -> Self {
+        let book = context.addresses.found.clone();
+        Self { context, book, found }
     }
 
     /// Hands over those of `peers` whose addresses are found in time.
     pub(crate) async fn resolve(self, source: Source, mut peers: Vec<PublicKey>) {
-        peers.retain(|peer| self.shared.access.admits(peer));
+        peers.retain(|peer| self.context.access.admits(peer));
         let lookups = peers.into_iter().map(|peer| timeout(LOOKUP_TIMEOUT, self.look_up(peer)));
         let found = join_all(lookups).await.into_iter().filter_map(|found| found.ok().flatten());
         found.for_each(|peer| self.hand_over(source, peer));
@@ -219,7 +201,7 @@ impl Resolver {
 
     /// Hands over a peer whose addresses come along.
     fn hand_over(&self, source: Source, peer: EndpointAddr) {
-        if !self.shared.access.admits(&peer.id) {
+        if !self.context.access.admits(&peer.id) {
             return;
         }
         self.book.note(peer.clone());
@@ -234,7 +216,7 @@ impl Resolver {
     }
 
     async fn look_up(&self, peer: PublicKey) -> Option<EndpointAddr> {
-        let mut found = Box::pin(self.shared.endpoint.address_lookup().ok()?.resolve(peer));
+        let mut found = Box::pin(self.context.endpoint.address_lookup().ok()?.resolve(peer));
         while let Some(item) = found.next().await {
             if let Ok(Ok(item)) = item {
                 return Some(item.to_endpoint_addr()).filter(|addr| !addr.is_empty());

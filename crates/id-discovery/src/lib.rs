@@ -5,52 +5,28 @@
     allow(dead_code, unreachable_pub, reason = "some of it serves only what is left out")
 )]
 
-pub mod access;
-#[cfg(feature = "daemon")]
-pub mod checkup;
-pub mod config;
-pub mod data_dir;
-pub mod membership;
-pub mod text;
+// A layer imports only from the layers below it, and modules of one layer do not import each other.
+// `cargo xtask architecture` checks both.
 
-mod acceptor;
-mod actor;
-mod address_book;
-mod advertise;
-#[cfg(feature = "blobs")]
-mod blobs;
+// Layer 5
+mod api;
+// Layer 4
+mod runtime;
+// Layer 3
 mod bootstrap;
-mod bucket;
-mod counts;
-mod discovery;
-mod events;
-mod handover;
-mod host;
-mod hosts;
-mod interfaces;
-mod networks;
-mod overlay;
-mod registration;
-mod relays;
-#[cfg(feature = "dht")]
-mod rendezvous;
-mod rotation;
-mod service;
-mod shared;
-mod sought;
+mod gossip;
+mod rpc;
+// Layer 2
+mod net;
+mod store;
+// Layer 1
+mod core;
+
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 mod testing;
-mod topic;
-#[cfg(feature = "test-util")]
-pub mod untrusted;
 
-pub use acceptor::Connections;
-pub use access::AccessList;
-#[cfg(feature = "blobs")]
-pub use blobs::BlobStore;
-pub use config::{AnnounceAddrs, DhtBootstrap, NodeConfig, Role};
-pub use discovery::{Builder, Discovery, NobodyMet, NodeError};
-pub use events::{PeerEvent, PeerEvents};
 pub use id_client::{
     self, crypto_provider,
     id_proto::{
@@ -59,26 +35,45 @@ pub use id_client::{
 };
 pub use iroh;
 pub use iroh_gossip::api::Event as GossipEvent;
-pub use registration::RegisterError;
-pub use topic::{GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN};
 
-pub use crate::{events::Peer, handover::ReloadEnd};
+#[cfg(feature = "blobs")]
+pub use crate::store::blobs::BlobStore;
+pub use crate::{
+    api::{builder::Builder, discovery::Discovery},
+    bootstrap::DhtBootstrap,
+    core::{
+        Role,
+        access::AccessList,
+        event::{Peer, PeerEvent, RegisterError},
+        membership::MembershipConfig,
+    },
+    gossip::{GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN},
+    net::announce::AnnounceAddrs,
+    runtime::{
+        acceptor::Connections,
+        config::NodeConfig,
+        error::{NobodyMet, NodeError},
+        events::PeerEvents,
+    },
+    store::data_dir::{DataDir, DataDirError},
+};
 
-/// What the program `id-node` reads of a node. It changes with every release: nothing here is promised to anybody else.
+// Released paths that only the daemon and its tests need. They are hidden from the documentation,
+// but not from cargo-semver-checks, which skips hidden items.
+
+#[cfg(feature = "test-util")]
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use crate::api::untrusted;
+#[cfg(feature = "daemon")]
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use crate::bootstrap::checkup;
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use crate::{
+    api::hidden::{access, config},
+    core::membership,
+    rpc::operator::ReloadEnd,
+    store::{data_dir, text},
+};
+
 #[doc(hidden)]
-pub mod daemon {
-    pub use crate::{
-        actor::PROBE_TIMEOUT,
-        advertise::MAX_ADVERTISED,
-        bootstrap::dns::oneshot::{check_names, resolve_seed},
-        discovery::Acceptor,
-        hosts::{HostConfig, MAX_SEEDS},
-        interfaces::interface_index,
-        membership::stated,
-        rotation::{NetworkChanges, Reader, Rotation, SecretSettings},
-        service::{Answerer, n_tasks},
-    };
-
-    /// The package version and, if known, the source commit: `0.1.1+05d117e`.
-    pub const VERSION: &str = env!("ID_VERSION");
-}
+pub use crate::api::hidden::daemon;

@@ -1,18 +1,26 @@
 //! What tests of several modules need.
 
+use std::collections::BTreeSet;
+
 use id_client::{AddressPolicy, limited_transport};
-use id_proto::{Network, PeerAnnouncement, SignedAnnouncement};
+use id_proto::{
+    Network, PeerAnnouncement, SignedAnnouncement,
+    iroh_base::{PublicKey, SecretKey},
+};
 use iroh::{Endpoint, RelayMode, endpoint::presets};
 use tokio::sync::watch;
 
 use crate::{
-    access::{Access, AccessList},
-    address_book::{AddressBook, Routes},
-    config::{AnnounceAddrs, Role},
-    counts::Counts,
-    networks::Networks,
-    service::made_up::answerer,
-    shared::{Clock, Shared},
+    core::{Role, access::AccessList, counters::Counts},
+    net::{
+        access::Access,
+        address_book::{AddressBook, Routes},
+        advertise::Advertised,
+        announce::AnnounceAddrs,
+        clock::Clock,
+        context::{Addresses, Context},
+    },
+    rpc::made_up::answerer,
 };
 
 /// An endpoint that only this machine reaches, made as the programs make theirs.
@@ -27,7 +35,7 @@ pub(crate) async fn endpoint() -> Endpoint {
 }
 
 /// What the parts of a node on this endpoint share, in the public network.
-pub(crate) fn shared(endpoint: Endpoint) -> Shared {
+pub(crate) fn context(endpoint: Endpoint) -> Context {
     let network = Network::public();
     let own = PeerAnnouncement {
         node_id: endpoint.id(),
@@ -41,7 +49,7 @@ pub(crate) fn shared(endpoint: Endpoint) -> Shared {
         agent: "test".to_owned(),
     };
     let own = SignedAnnouncement::sign(own, endpoint.secret_key()).expect("it is in bounds");
-    Shared {
+    Context {
         role: Role::Member,
         announce_addrs: AnnounceAddrs::Auto,
         clock: Clock::start(),
@@ -51,8 +59,19 @@ pub(crate) fn shared(endpoint: Endpoint) -> Shared {
         address_book: AddressBook::default(),
         routes: Routes::default(),
         gossip: Counts::default(),
-        networks: Networks::of(&endpoint, crate::advertise::Advertised::default()),
+        addresses: Addresses::register(&endpoint, Advertised::default()),
         network,
         endpoint,
     }
+}
+
+/// Returns a node id derived from `seed`.
+pub(crate) fn id(seed: u16) -> PublicKey {
+    let mut bytes = [3; 32];
+    bytes[..2].copy_from_slice(&seed.to_le_bytes());
+    SecretKey::from_bytes(&bytes).public()
+}
+
+pub(crate) fn ids(seeds: &[u16]) -> BTreeSet<PublicKey> {
+    seeds.iter().copied().map(id).collect()
 }

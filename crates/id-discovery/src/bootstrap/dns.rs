@@ -28,15 +28,14 @@ use self::{
     probe::ProbeError,
     schedule::{Schedule, Task},
 };
-use super::{Channel, DISABLED, Report, Resolver};
+use super::{Channel, Config, DISABLED, Report, Resolver};
 use crate::{
-    config::most_useful,
-    hosts::HostConfig,
-    interfaces::{Interfaces, NameServers},
-    membership::Event,
-    overlay::Source,
-    rotation::{KeyringNote, Notes},
-    shared::Shared,
+    core::{keyring_sync::KeyringNote, membership::Event, overlay::Source},
+    net::{
+        announce::most_useful,
+        context::{Context, KeyringNotes},
+        interfaces::{Interfaces, NameServers},
+    },
 };
 
 /// Maximum number of times that records widen the address policy. Origin: a guess; a network has few private ranges.
@@ -46,27 +45,27 @@ const MAX_WARNINGS: usize = 16;
 
 /// Starts the channel. It idles while there are neither `names` nor `seeds`.
 pub(super) fn spawn(
-    names: Vec<String>,
+    config: Config,
     seeds: watch::Receiver<Vec<Seed>>,
-    hosts: &HostConfig,
-    keyrings: Option<Notes>,
     resolver: Resolver,
 ) -> Channel {
+    let Config { dns_names: names, hosts, keyrings, has_other_networks, .. } = config;
     let (report, status) = Report::new("dns");
-    let Shared { endpoint, network, .. } = &resolver.shared;
+    let Context { endpoint, network, .. } = &resolver.context;
     let mut schedule = Schedule::new(endpoint.id(), rand::random());
     schedule.set_queries(Query::all(&names, &seeds.borrow()));
     if schedule.is_empty() {
         report.last.send_replace(DISABLED.to_owned());
     }
     let driver = Driver {
-        lookup: Lookup::new(endpoint, network, hosts),
+        lookup: Lookup::new(endpoint, network, &hosts),
         schedule,
         tasks: JoinSet::new(),
         peers: BTreeMap::new(),
         warnings: BTreeSet::new(),
         n_policy_changes: 0,
         keyrings,
+        has_other_networks,
         resolver,
         report,
     };
@@ -81,7 +80,8 @@ struct Driver {
     peers: BTreeMap<PublicKey, EndpointAddr>,
     warnings: BTreeSet<String>,
     n_policy_changes: usize,
-    keyrings: Option<Notes>,
+    keyrings: Option<KeyringNotes>,
+    has_other_networks: Box<dyn Fn() -> bool + Send + Sync>,
     resolver: Resolver,
     report: Report,
 }
@@ -95,7 +95,7 @@ enum Outcome {
 
 impl Driver {
     async fn run(mut self, names: Vec<String>, mut seeds: watch::Receiver<Vec<Seed>>) {
-        let Shared { endpoint, clock, mut view, .. } = self.resolver.shared.clone();
+        let Context { endpoint, clock, mut view, .. } = self.resolver.context.clone();
         // Only a closed endpoint has no resolver.
         let Ok(dns) = endpoint.dns_resolver() else { return };
         let mut servers = NameServers::new();
@@ -124,18 +124,18 @@ impl Driver {
     }
 
     fn start_due_tasks(&mut self) {
-        let shared = &self.resolver.shared;
-        let (view, now) = (shared.view.borrow().clone(), shared.clock.now().mono);
+        let context = &self.resolver.context;
+        let (view, now) = (context.view.borrow().clone(), context.clock.now().mono);
         self.schedule.set_isolated(view.isolated, now);
         for task in self.schedule.poll(now, |peer| view.hears(peer, now)) {
-            let (lookup, shared) = (self.lookup.clone(), shared.clone());
+            let (lookup, context) = (self.lookup.clone(), context.clone());
             self.tasks.spawn(async move {
                 match task {
                     Task::Lookup(query) => {
                         let result = lookup.resolve(&query).await;
                         Outcome::Lookup(query, result)
                     }
-                    Task::Probe(addr) => Outcome::Probe(addr, identify(&shared, addr).await),
+                    Task::Probe(addr) => Outcome::Probe(addr, identify(&context, addr).await),
                 }
             });
         }
@@ -165,8 +165,8 @@ impl Driver {
                 );
             }
         }
-        let shared = &self.resolver.shared;
-        let (view, now) = (shared.view.borrow().clone(), shared.clock.now().mono);
+        let context = &self.resolver.context;
+        let (view, now) = (context.view.borrow().clone(), context.clock.now().mono);
         self.schedule.on_lookup(query, result, now, |peer| view.hears(peer, now));
         self.update_peers();
         self.submit(listed);
@@ -175,7 +175,7 @@ impl Driver {
     fn on_probe(&mut self, addr: SocketAddr, result: Result<PublicKey, ProbeError>) {
         // While a secret is rotated, seeds are expected to be in only one of the networks.
         if let Err(error @ (ProbeError::OtherNetwork(_) | ProbeError::TooOld(_))) = &result
-            && !self.resolver.shared.networks.are_several()
+            && !(self.has_other_networks)()
         {
             self.warn_once(format!("cannot join through {addr}: {error}"));
         }
@@ -185,7 +185,7 @@ impl Driver {
                 .try_send(KeyringNote::Elsewhere(EndpointAddr::new(*id).with_ip_addr(addr)));
         }
         let found = result.iter().copied().collect();
-        self.schedule.on_probe(addr, result, self.resolver.shared.clock.now().mono);
+        self.schedule.on_probe(addr, result, self.resolver.context.clock.now().mono);
         self.update_peers();
         self.submit(found);
     }
@@ -227,9 +227,9 @@ impl Driver {
 
     /// Allows announced addresses in the ranges of `peer`, as for a configured peer.
     fn open_policy(&mut self, peer: &EndpointAddr) {
-        let shared = &self.resolver.shared;
+        let context = &self.resolver.context;
         let has_changed = self.n_policy_changes < MAX_POLICY_CHANGES
-            && shared.policy.send_if_modified(|policy| {
+            && context.policy.send_if_modified(|policy| {
                 let before = policy.clone();
                 *policy = before.clone().open(peer);
                 *policy != before
@@ -237,7 +237,7 @@ impl Driver {
         if has_changed {
             self.n_policy_changes += 1;
             self.resolver
-                .tell(Event::PolicyChanged(shared.policy_at(&shared.endpoint.addr())).into());
+                .tell(Event::PolicyChanged(context.policy_at(&context.endpoint.addr())).into());
         }
     }
 
@@ -252,22 +252,22 @@ impl Driver {
 /// Returns the id of the member at `addr`, which may be this node.
 ///
 /// Joining sends the gossip topic id, which admits its holder to the network, so the peer must prove the secret first.
-async fn identify(shared: &Shared, addr: SocketAddr) -> Result<PublicKey, ProbeError> {
-    let id = probe::server_key(&shared.endpoint, addr).await?;
-    if id == shared.endpoint.id() || is_member_at(shared, &id, addr) {
+async fn identify(context: &Context, addr: SocketAddr) -> Result<PublicKey, ProbeError> {
+    let id = probe::server_key(&context.endpoint, addr).await?;
+    if id == context.endpoint.id() || is_member_at(context, &id, addr) {
         return Ok(id);
     }
-    if !shared.access.admits(&id) {
+    if !context.access.admits(&id) {
         return Err(ProbeError::Denied(id));
     }
-    probe::authenticate(&shared.endpoint, &shared.network, id, addr).await.map(|()| id)
+    probe::authenticate(&context.endpoint, &context.network, id, addr).await.map(|()| id)
 }
 
 /// Returns whether `id` is already present in the topic and announces `addr`.
-fn is_member_at(shared: &Shared, id: &PublicKey, addr: SocketAddr) -> bool {
-    let view = shared.view.borrow();
+fn is_member_at(context: &Context, id: &PublicKey, addr: SocketAddr) -> bool {
+    let view = context.view.borrow();
     !view.isolated
-        && view.hears(id, shared.clock.now().mono)
+        && view.hears(id, context.clock.now().mono)
         && view
             .entry(id)
             .is_some_and(|entry| entry.announcement.addrs.contains(&TransportAddr::Ip(addr)))

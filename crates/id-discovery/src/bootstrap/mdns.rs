@@ -33,10 +33,10 @@ use self::{
 };
 use super::{Channel, Report, Resolver};
 #[cfg(feature = "daemon")]
-use crate::checkup::{LocalNetworkCheck, MdnsCheck};
+use crate::bootstrap::checkup::{LocalNetworkCheck, MdnsCheck};
 use crate::{
-    bucket::make_room, config::Role, interfaces::Interfaces, membership::View, overlay::Source,
-    shared::Shared,
+    core::{Role, membership::View, overlay::Source, rate_limit::make_room},
+    net::{context::Context, interfaces::Interfaces},
 };
 
 const CONTEXT_SERVICE: &str = "id 2026-11-21 network v1 mdns service";
@@ -56,12 +56,12 @@ const FORGOTTEN_AFTER: Duration = packet::LIFETIME.saturating_mul(3);
 /// Looks for members on the local networks, and is found there by them. An observer isn't.
 pub(super) fn search(resolver: Resolver) -> Channel {
     let (report, status) = Report::new("mdns");
-    let shared = &resolver.shared;
-    let (now, addrs) = (shared.clock.now().mono, shared.endpoint.watch_addr().stream());
+    let context = &resolver.context;
+    let (now, addrs) = (context.clock.now().mono, context.endpoint.watch_addr().stream());
     let neighbourhood = Neighbourhood {
-        service: service_name(shared.network.tag()),
-        view: shared.view.clone(),
-        own: shared.endpoint.addr(),
+        service: service_name(context.network.tag()),
+        view: context.view.clone(),
+        own: context.endpoint.addr(),
         resolver,
         sockets: Sockets::new(),
         found: FoundPeers::default(),
@@ -113,7 +113,7 @@ pub(crate) async fn listen(
     except: Option<PublicKey>,
     time: Duration,
 ) -> LocalNetworkCheck {
-    let (service, clock) = (service_name(tag), crate::shared::Clock::start());
+    let (service, clock) = (service_name(tag), crate::net::clock::Clock::start());
     let mut sockets = Sockets::new();
     sockets.refresh(&Interfaces::now(), || Timing::new(Duration::ZERO, rand::random()));
     let (mut found, mut hears_itself) = (FoundPeers::default(), false);
@@ -180,7 +180,7 @@ impl Neighbourhood {
     async fn run(mut self, addrs: impl Stream<Item = EndpointAddr>) {
         let mut addrs = std::pin::pin!(addrs);
         loop {
-            let now = self.resolver.shared.clock.now().mono;
+            let now = self.resolver.context.clock.now().mono;
             if now >= self.check_at {
                 self.check(now);
             }
@@ -195,14 +195,14 @@ impl Neighbourhood {
                     Ok(()) => self.observe(),
                     Err(_) => return,
                 },
-                () = sleep_until(self.resolver.shared.clock.instant(due).into()) => {}
+                () = sleep_until(self.resolver.context.clock.instant(due).into()) => {}
             }
         }
     }
 
     /// Whoever loses its last neighbour asks who is near, as somebody new would.
     fn observe(&mut self) {
-        let now = self.resolver.shared.clock.now().mono;
+        let now = self.resolver.context.clock.now().mono;
         let is_isolated = self.view.borrow_and_update().neighbours.is_empty();
         let was_isolated = std::mem::replace(&mut self.is_isolated, is_isolated);
         if is_isolated && !was_isolated && now >= self.asked_anew_at + ASK_ANEW_AFTER {
@@ -213,7 +213,7 @@ impl Neighbourhood {
 
     fn check(&mut self, now: Duration) {
         self.check_at = now + CHECK_EVERY;
-        let sockets = self.resolver.shared.endpoint.bound_sockets();
+        let sockets = self.resolver.context.endpoint.bound_sockets();
         let interfaces = match sockets.iter().all(|socket| socket.ip().is_loopback()) {
             true => Interfaces::now(),
             false => Interfaces::now_or_loopback(),
@@ -236,7 +236,7 @@ impl Neighbourhood {
         }
         self.own = addr;
         // Another address may mean another network.
-        let now = self.resolver.shared.clock.now().mono;
+        let now = self.resolver.context.clock.now().mono;
         self.check_at = now;
         self.sockets.iter_mut().for_each(|socket| socket.state.announce(now, rand::random()));
     }
@@ -247,13 +247,13 @@ impl Neighbourhood {
         {
             self.sockets.iter().for_each(|socket| socket.send(&record));
         }
-        let Self { sockets, own, service, resolver: Resolver { shared, .. }, .. } = self;
+        let Self { sockets, own, service, resolver: Resolver { context, .. }, .. } = self;
         for socket in sockets.iter_mut().filter(|socket| socket.state.due() <= now) {
-            let addrs = match shared.role {
-                Role::Member => shared.announce_addrs.select_on(own, &socket.interface),
+            let addrs = match context.role {
+                Role::Member => context.announce_addrs.select_on(own, &socket.interface),
                 Role::Observer => Vec::new(),
             };
-            let me = shared.endpoint.id();
+            let me = context.endpoint.id();
             let answer = (!addrs.is_empty()).then_some((&me, &addrs[..]));
             send_due(socket, now, service, answer);
         }
@@ -261,11 +261,11 @@ impl Neighbourhood {
 
     fn on_datagram(&mut self, datagram: &Datagram) {
         let Some(socket) = self.sockets.get_mut(datagram.place) else { return };
-        let now = self.resolver.shared.clock.now().mono;
+        let now = self.resolver.context.clock.now().mono;
         match packet::read(&datagram.bytes, &self.service) {
             Some(Received::Question) => socket.state.on_question(now, rand::random()),
             Some(Received::Answer(peers)) => {
-                let me = self.resolver.shared.endpoint.id();
+                let me = self.resolver.context.endpoint.id();
                 for (id, addrs) in peers.into_iter().filter(|(id, _)| *id != me) {
                     socket.state.on_answer();
                     if let Some(peer) = reachable(id, addrs, datagram.from)
@@ -277,7 +277,7 @@ impl Neighbourhood {
                 self.say();
             }
             None if packet::asks_for_services(&datagram.bytes) => {
-                let is_member = self.resolver.shared.role == Role::Member;
+                let is_member = self.resolver.context.role == Role::Member;
                 let after = LISTED_WITHIN.mul_f64(rand::random());
                 self.list_at = self.list_at.or(is_member.then_some(now + after));
             }
@@ -295,7 +295,7 @@ impl Neighbourhood {
             1 => "found 1 peer".to_owned(),
             n => format!("found {n} peers"),
         };
-        let Shared { announce_addrs, role, .. } = &self.resolver.shared;
+        let Context { announce_addrs, role, .. } = &self.resolver.context;
         let told = |socket: &MulticastSocket<Timing>| {
             announce_addrs.select_on(&self.own, &socket.interface)
         };

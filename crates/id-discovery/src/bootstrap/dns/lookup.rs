@@ -19,7 +19,7 @@ use rand::seq::SliceRandom;
 use tokio::time::timeout;
 
 use super::txt;
-use crate::hosts::{HostConfig, LOOKUP_TIMEOUT, lookup_ips, records};
+use crate::net::hosts::{HostConfig, LOOKUP_TIMEOUT, lookup_ips, records};
 
 /// Maximum number of peers, SRV targets or addresses taken from one name. Origin: HyParView's passive view.
 const MAX_PER_NAME: usize = 30;
@@ -34,7 +34,7 @@ pub(super) enum Query {
 }
 
 impl Query {
-    /// Returns the queries for [`crate::NodeConfig::bootstrap_dns`] and the seeds.
+    /// Returns the queries for [`crate::runtime::config::NodeConfig::bootstrap_dns`] and the seeds.
     pub(super) fn all(names: &[String], seeds: &[Seed]) -> BTreeSet<Self> {
         let of_name = |name: &String| match name.parse::<HostPort>() {
             Ok(host) if host.port().is_some() || host.ip().is_some() => Self::Host(host.into()),

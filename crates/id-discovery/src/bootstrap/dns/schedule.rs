@@ -13,9 +13,9 @@ use super::{
     lookup::{Query, Records},
     probe::ProbeError,
 };
-use crate::{
-    bucket::{Bucket, Rate},
-    overlay::spread_out,
+use crate::core::{
+    backoff::spread_out,
+    rate_limit::{Bucket, Rate},
 };
 
 /// First retry delay; it doubles with each attempt. Origin: nodes that start together appear within a second.

@@ -9,7 +9,7 @@ use id_proto::{
 };
 use iroh::dns::TxtRecordData;
 
-use crate::{config::most_useful, interfaces::Interfaces};
+use crate::net::{announce::most_useful, interfaces::Interfaces};
 
 /// Maximum number of records read from one response. Origin: a guess; 64 tickets fill a response over TCP.
 const MAX_RECORDS: usize = 64;

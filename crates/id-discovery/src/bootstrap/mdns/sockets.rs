@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::packet::MAX_LEN;
-use crate::interfaces::{Interface, Interfaces};
+use crate::net::interfaces::{Interface, Interfaces};
 
 /// Where questions go. Origin: RFC 6762, 3.
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);

@@ -1,0 +1,39 @@
+//! Public modules that only re-export, and are hidden from the documentation.
+
+/// Access lists and their text formats.
+pub mod access {
+    pub use crate::{core::access::AccessList, net::access::Access, store::id_list::*};
+}
+
+/// The configuration of a node, and parsers for its values.
+pub mod config {
+    pub use crate::{
+        bootstrap::DhtBootstrap,
+        core::{Role, at_relays},
+        net::announce::AnnounceAddrs,
+        runtime::config::*,
+        store::secret_file::read_secret,
+    };
+}
+
+/// The internals that `id-node` uses. They may change in any release.
+pub mod daemon {
+    pub use crate::{
+        bootstrap::dns::oneshot::{check_names, resolve_seed},
+        core::membership::stated,
+        net::{
+            advertise::MAX_ADVERTISED,
+            hosts::{HostConfig, MAX_SEEDS},
+            interfaces::interface_index,
+        },
+        rpc::{Answerer, n_tasks},
+        runtime::{
+            acceptor::Acceptor,
+            actor::PROBE_TIMEOUT,
+            rotation::{NetworkChanges, Reader, Rotation, SecretSettings},
+        },
+    };
+
+    /// The package version and, if known, the source commit: `0.1.1+05d117e`.
+    pub const VERSION: &str = env!("ID_VERSION");
+}

@@ -1,0 +1,97 @@
+//! What is counted since the start, for people and programs to read.
+
+use std::{
+    marker::PhantomData,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+/// An enum whose variants have stable names.
+pub trait Named: Copy + 'static {
+    /// Every variant, in order.
+    const ALL: &'static [Self];
+    /// Their names.
+    const NAMES: &'static [&'static str];
+
+    /// The place in that order.
+    fn index(self) -> usize;
+
+    /// The variant's name.
+    fn name(self) -> &'static str {
+        Self::NAMES[self.index()]
+    }
+}
+
+/// Declares an enum whose variants have stable names.
+macro_rules! named {
+    ($(#[$meta:meta])* $vis:vis enum $name:ident { $($(#[$doc:meta])* $variant:ident = $text:literal,)+ }) => {
+        $(#[$meta])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        $vis enum $name { $($(#[$doc])* $variant,)+ }
+
+        impl $crate::core::counters::Named for $name {
+            const ALL: &'static [Self] = &[$(Self::$variant,)+];
+            const NAMES: &'static [&'static str] = &[$($text,)+];
+
+            fn index(self) -> usize {
+                self as usize
+            }
+        }
+    };
+}
+pub(crate) use named;
+
+/// How often each variant of `K` has happened. Cheap to clone.
+#[derive(Debug)]
+pub struct Counts<K>(Arc<[AtomicU64]>, PhantomData<K>);
+
+impl<K> Clone for Counts<K> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone(), PhantomData)
+    }
+}
+
+impl<K: Named> Default for Counts<K> {
+    fn default() -> Self {
+        Self(K::ALL.iter().map(|_| AtomicU64::new(0)).collect(), PhantomData)
+    }
+}
+
+impl<K: Named> Counts<K> {
+    pub(crate) fn count(&self, what: K) {
+        self.0[what.index()].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn get(&self, what: K) -> u64 {
+        self.0[what.index()].load(Ordering::Relaxed)
+    }
+
+    /// Every name, and how often that has happened.
+    pub fn all(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        K::ALL.iter().map(|what| (what.name(), self.get(*what)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    named! {
+        enum Outcome {
+            Found = "found",
+            Failed = "failed",
+        }
+    }
+
+    #[test]
+    fn each_variant_is_counted_under_its_name() {
+        for outcome in Outcome::ALL {
+            let counts = Counts::<Outcome>::default();
+            counts.count(*outcome);
+            let counted: Vec<_> = counts.all().filter(|(_, n)| *n > 0).collect();
+            assert_eq!(counted, [(outcome.name(), 1)]);
+        }
+    }
+}

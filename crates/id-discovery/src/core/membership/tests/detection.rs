@@ -1,0 +1,274 @@
+//! Who is taken for dead, on whose word, and when.
+
+use std::time::Duration;
+
+use id_proto::{
+    GossipMessage, SignedAnnouncement, SignedSuspicion, Suspicion, iroh_base::PublicKey,
+};
+
+use super::fixture::{Peer, World, announced, effects_of, forgotten, millis, probed, secs};
+use crate::core::membership::{Effect, Event, MembershipConfig, Refusal, RemovalReason};
+
+/// Longer than a suspect in a small network has to refute what three say.
+const SOON: Duration = Duration::from_millis(2200);
+
+impl Peer {
+    /// Says that it doesn't hear `suspect`, whose last announcement it knows.
+    pub(super) fn suspect(&mut self, world: &World, suspect: &Peer) -> Vec<u8> {
+        self.suspect_id(world, suspect.id(), suspect.seq)
+    }
+
+    pub(super) fn suspect_id(
+        &mut self,
+        world: &World,
+        suspect: PublicKey,
+        suspect_seq: u64,
+    ) -> Vec<u8> {
+        self.seq += 1;
+        let suspicion = Suspicion {
+            node_id: self.id(),
+            timestamp_secs: world.now.unix.as_secs(),
+            seq: self.seq,
+            network_tag: self.network.tag(),
+            suspect,
+            suspect_seq,
+        };
+        GossipMessage::suspect(&SignedSuspicion::sign(suspicion, &self.key).unwrap())
+    }
+}
+
+/// A node in a network of `n` others, of which it has met all.
+pub(super) fn network(n: u16) -> (World, Vec<Peer>) {
+    network_with(n, |_| {})
+}
+
+fn network_with(n: u16, configure: impl FnOnce(&mut MembershipConfig)) -> (World, Vec<Peer>) {
+    let mut world = World::settled_with(configure);
+    let mut peers: Vec<_> = (1..=n).map(Peer::new).collect();
+    peers.iter_mut().for_each(|peer| drop(world.meet(peer)));
+    world.run_for(secs(5));
+    (world, peers)
+}
+
+fn suspected(effects: &[Effect]) -> Vec<PublicKey> {
+    let suspect = |effect: &Effect| match effect {
+        Effect::Broadcast(bytes) => match GossipMessage::decode(bytes).unwrap() {
+            GossipMessage::Suspect(suspicion) => Some(suspicion.verify().unwrap().suspect),
+            _ => None,
+        },
+        _ => None,
+    };
+    effects.iter().filter_map(suspect).collect()
+}
+
+#[test]
+fn a_silent_neighbour_is_suspected_by_whoever_hears_another() {
+    let (mut world, peers) = network(2);
+    let silent = peers[0].id();
+    assert!(world.silence(silent, true).is_empty(), "it is no neighbour");
+    world.handle(Event::NeighbourUp(silent));
+    assert_eq!(suspected(&world.silence(silent, true)), [silent]);
+    assert!(!world.node.is_isolated());
+    let other = world.neighbour();
+    assert_eq!(suspected(&world.silence(other, true)), [], "it may be us");
+    assert!(world.node.is_isolated());
+    world.silence(other, false);
+    assert!(!world.node.is_isolated());
+}
+
+#[test]
+fn whoever_was_alone_says_whom_it_does_not_hear_once_somebody_hears_it() {
+    let (mut world, peers) = network(2);
+    let (silent, other) = (peers[0].id(), world.neighbour());
+    world.handle(Event::NeighbourUp(silent));
+    world.silence(other, true);
+    assert_eq!(suspected(&world.silence(silent, true)), [], "it may be us");
+    assert_eq!(suspected(&world.handle(Event::NeighbourUp(peers[1].id()))), [silent]);
+}
+
+#[test]
+fn three_that_suspect_a_peer_remove_it_soon_two_later_and_one_never() {
+    for (n, within) in [(3, SOON), (2, SOON * 2), (1, Duration::MAX)] {
+        let (mut world, mut peers) = network(9);
+        let dead = peers.pop().unwrap();
+        let start = world.now.mono;
+        for accuser in &mut peers[..n] {
+            world.gossip(&accuser.suspect(&world, &dead));
+            world.gossip(&accuser.suspect(&world, &dead));
+        }
+        let done = world.run_for(secs(90));
+        let gone = done.iter().find(|(_, effect)| matches!(effect, Effect::Forgotten { .. }));
+        assert_eq!(gone.is_some(), within < Duration::MAX, "{n} suspect it");
+        assert!(gone.is_none_or(|(at, _)| *at - start <= within), "{n}: {gone:?}");
+        let expected = gone.map(|_| (dead.id(), RemovalReason::ProbeFailed));
+        assert_eq!(forgotten(&effects_of(done)), expected.into_iter().collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn of_three_nodes_two_are_all_who_can_say_that_the_third_is_dead() {
+    let (mut world, mut peers) = network(2);
+    assert_eq!(world.node.table.len(), 2);
+    let dead = peers.pop().unwrap();
+    world.handle(Event::NeighbourUp(dead.id()));
+    world.silence(dead.id(), true);
+    world.gossip(&peers[0].suspect(&world, &dead));
+    assert_eq!(
+        forgotten(&effects_of(world.run_for(SOON))),
+        [(dead.id(), RemovalReason::ProbeFailed)]
+    );
+}
+
+#[test]
+fn a_suspect_that_announces_itself_stays_and_one_that_did_before_does_not() {
+    let (mut world, mut peers) = network(9);
+    let mut suspect = peers.pop().unwrap();
+    let suspicions: Vec<_> = peers.iter_mut().map(|peer| peer.suspect(&world, &suspect)).collect();
+    suspicions.iter().for_each(|suspicion| drop(world.gossip(suspicion)));
+    world.advance(secs(1));
+    world.meet(&mut suspect);
+    world.run_for(secs(10));
+    assert!(world.has(&suspect));
+    suspicions.iter().for_each(|suspicion| drop(world.gossip(suspicion)));
+    world.run_for(secs(10));
+    assert!(world.has(&suspect), "it has refuted them");
+    peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &suspect))));
+    world.run_for(secs(10));
+    assert!(!world.has(&suspect));
+}
+
+#[test]
+fn strangers_and_forgers_accuse_in_vain() {
+    let (mut world, mut peers) = network(9);
+    let suspect = peers.pop().unwrap();
+    for stranger in 20..30 {
+        world.gossip(&Peer::new(stranger).suspect(&world, &suspect));
+    }
+    assert_eq!(world.refused(Refusal::AuthorBudget), 10);
+    for peer in &mut peers {
+        let mut forged = peer.suspect(&world, &suspect);
+        let last = forged.len() - 1;
+        forged[last] ^= 1;
+        world.gossip(&forged);
+    }
+    world.run_for(secs(10));
+    assert!(world.has(&suspect));
+}
+
+#[test]
+fn whoever_knows_no_suspicions_is_not_removed_for_them() {
+    let (mut world, mut peers) = network(9);
+    let mut old = Peer::new(50);
+    let draft = old.draft(world.now);
+    world.hear(&SignedAnnouncement::sign(draft, &old.key).unwrap());
+    peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &old))));
+    world.run_for(secs(10));
+    assert!(world.has(&old));
+}
+
+#[test]
+fn nobody_removes_a_neighbour_that_it_hears() {
+    let (mut world, mut peers) = network(9);
+    let suspect = peers.pop().unwrap();
+    world.handle(Event::NeighbourUp(suspect.id()));
+    peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &suspect))));
+    world.run_for(secs(10));
+    assert!(world.has(&suspect));
+}
+
+#[test]
+fn a_node_answers_those_who_suspect_it_all_at_once() {
+    let (mut world, mut peers) = network(9);
+    world.run_for(secs(20));
+    let me = world.node.me;
+    let mut said = Vec::new();
+    for peer in &mut peers {
+        said.extend(world.gossip(&peer.suspect_id(&world, me, u64::MAX)));
+        world.advance(millis(10));
+    }
+    assert_eq!(announced(&said).len(), 1);
+    assert_eq!(announced(&effects_of(world.run_for(secs(2)))).len(), 1, "for all that followed");
+}
+
+#[test]
+fn whoever_alone_suspects_a_peer_dials_it_and_removes_it_if_there_is_no_answer() {
+    let (mut world, peers) = network(9);
+    let (dead, alive) = (&peers[0], &peers[1]);
+    for peer in [dead, alive] {
+        world.handle(Event::NeighbourUp(peer.id()));
+        world.node.on_silence(peer.id(), true, world.now);
+    }
+    let asked = probed(&effects_of(world.run_for(secs(2))));
+    assert!(asked.contains(&dead.id()) && asked.contains(&alive.id()), "{asked:?}");
+    assert!(forgotten(&world.probe_fails(dead)).is_empty(), "it may still refute");
+    let gone = forgotten(&effects_of(world.run_for(secs(1))));
+    assert_eq!(gone, [(dead.id(), RemovalReason::ProbeFailed)]);
+    let answer = alive.clone().announce(world.now);
+    world.probe_answers(alive, &answer);
+    world.run_for(secs(60));
+    assert!(world.has(alive));
+}
+
+#[test]
+fn whoever_is_heard_while_it_is_dialled_in_vain_stays() {
+    let (mut world, mut peers) = network(9);
+    let mut alive = peers.remove(0);
+    world.handle(Event::NeighbourUp(alive.id()));
+    world.node.on_silence(alive.id(), true, world.now);
+    assert!(probed(&effects_of(world.run_for(secs(2)))).contains(&alive.id()));
+    world.meet(&mut alive);
+    // The refutation came at once, and the timeout fires late.
+    world.advance(secs(4));
+    assert!(forgotten(&world.probe_fails(&alive)).is_empty());
+    assert!(world.has(&alive));
+}
+
+#[test]
+fn a_node_compares_its_table_with_a_neighbours_and_dials_whom_that_one_lacks() {
+    let verify_gap = Some(Duration::from_secs(3600));
+    let (mut world, mut peers) = network_with(5, |config| config.verify_gap = verify_gap);
+    world.meet(&mut peers[0]);
+    let neighbour = world.neighbour();
+    let asks = |effect: &Effect| matches!(effect, Effect::SyncFrom(peer) if *peer == neighbour);
+    // A joiner fetches a second table, which isn't compared.
+    world
+        .handle(Event::Synced { peer: neighbour, end: crate::core::membership::SyncEnd::Complete });
+    let mut compare_after = |time| {
+        assert!(effects_of(world.run_for(time)).iter().any(asks));
+        let now = world.now;
+        for peer in &peers[1..] {
+            let announcement = world.entry(peer).announcement.clone();
+            world.told(&announcement, now.mono);
+        }
+        world.handle(Event::Synced {
+            peer: neighbour,
+            end: crate::core::membership::SyncEnd::Complete,
+        })
+    };
+    assert!(suspected(&compare_after(secs(5))).is_empty(), "the neighbour may not have met it yet");
+    let effects = compare_after(secs(13));
+    assert_eq!(probed(&effects), [peers[0].id()]);
+    assert_eq!(suspected(&effects), [peers[0].id()], "it may refute it");
+    assert!(forgotten(&world.probe_fails(&peers[0])).is_empty(), "a dial can fail at once");
+    assert_eq!(forgotten(&effects_of(world.run_for(secs(3)))).len(), 1);
+}
+
+/// Others suspect the peer by what it said to all, which is older, and remove it.
+#[test]
+fn a_peer_that_said_its_last_words_to_us_alone_is_dialled_when_others_suspect_it() {
+    let (mut world, mut peers) = network(9);
+    let mut dead = peers.remove(0);
+    let suspicions: Vec<_> = peers.iter_mut().map(|peer| peer.suspect(&world, &dead)).collect();
+    let news = dead.announce(world.now);
+    world.told(&news, Duration::ZERO);
+    assert_eq!(probed(&world.gossip(&suspicions[0])), [], "it has just spoken");
+    world.advance(secs(2));
+    assert_eq!(probed(&world.gossip(&suspicions[1])), [dead.id()]);
+    assert_eq!(probed(&world.gossip(&suspicions[2])), [], "it is being dialled");
+    world.advance(secs(3));
+    assert_eq!(suspected(&world.probe_fails(&dead)), [dead.id()], "it may refute it");
+    assert!(world.has(&dead));
+    assert!(probed(&effects_of(world.run_for(secs(2)))).contains(&dead.id()));
+    world.advance(secs(3));
+    assert_eq!(forgotten(&world.probe_fails(&dead)), [(dead.id(), RemovalReason::ProbeFailed)]);
+}

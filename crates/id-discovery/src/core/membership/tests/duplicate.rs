@@ -1,0 +1,221 @@
+//! Two nodes with one identity: one speaks, the other stands aside, and both know.
+
+use std::time::Duration;
+
+use id_proto::{
+    PeerAnnouncement, SignedAnnouncement,
+    iroh_base::{PublicKey, TransportAddr},
+};
+
+use super::fixture::{
+    UNIX_START, World, announced, config, facts, forge, gossip_message, millis, secret, secs,
+};
+use crate::core::membership::{
+    Effect, Event, Membership, Now, OwnFacts, own::floor_without_record,
+};
+
+/// Nodes with the same identity, in a network that brings each what the other says.
+struct Twins {
+    nodes: Vec<Membership>,
+    now: Duration,
+    /// Who said what that others believed, and when.
+    said: Vec<(usize, Duration, PeerAnnouncement)>,
+}
+
+fn at(mono: Duration) -> Now {
+    Now { mono, unix: UNIX_START + mono }
+}
+
+fn neighbour() -> PublicKey {
+    secret(1000).public()
+}
+
+fn port(port: u16) -> OwnFacts {
+    OwnFacts { addrs: vec![TransportAddr::Ip(([192, 0, 2, 1], port).into())], ..facts() }
+}
+
+impl Twins {
+    fn new() -> Self {
+        Self { nodes: Vec::new(), now: Duration::ZERO, said: Vec::new() }
+    }
+
+    fn start(&mut self, facts: OwnFacts) {
+        let now = at(self.now);
+        let floor = floor_without_record(now.unix);
+        let (mut node, _) = Membership::new(secret(0), config(), facts, floor, now);
+        let effects = node.handle(Event::NeighbourUp(neighbour()), now);
+        self.nodes.push(node);
+        self.carry(self.nodes.len() - 1, effects);
+    }
+
+    fn carry(&mut self, from: usize, effects: Vec<Effect>) {
+        let newest = self.said.iter().map(|(.., it)| it.seq).max().unwrap_or_default();
+        let believed = announced(&effects).into_iter().filter(|it| it.seq > newest);
+        self.said.extend(believed.map(|it| (from, self.now, it)));
+        for effect in effects {
+            let Effect::Broadcast(message) = effect else { continue };
+            for to in (0..self.nodes.len()).filter(|to| *to != from) {
+                let event = Event::Gossip { message: &message, from: neighbour() };
+                let effects = self.nodes[to].handle(event, at(self.now));
+                self.nodes[to].check_invariants(at(self.now));
+                self.carry(to, effects);
+            }
+        }
+    }
+
+    fn run_for(&mut self, time: Duration) {
+        let end = self.now + time;
+        loop {
+            let next = self.nodes.iter().map(Membership::next_deadline);
+            let (due, node) = next.zip(0..).min().expect("there are nodes");
+            if due > end {
+                break;
+            }
+            self.now = self.now.max(due);
+            let effects = self.nodes[node].handle(Event::Tick, at(self.now));
+            self.carry(node, effects);
+        }
+        self.now = end;
+    }
+
+    fn speakers_since(&self, start: Duration) -> Vec<usize> {
+        let mut speakers: Vec<_> =
+            self.said.iter().filter(|(_, at, _)| *at >= start).map(|(by, ..)| *by).collect();
+        speakers.sort_unstable();
+        speakers.dedup();
+        speakers
+    }
+
+    fn sees_other(&mut self, node: usize) -> Option<bool> {
+        self.nodes[node].view().knowledge.duplicate.map(|other| other.yields_to_duplicate)
+    }
+}
+
+#[test]
+fn the_one_that_starts_last_gives_way_and_both_know() {
+    let mut twins = Twins::new();
+    twins.start(port(1));
+    twins.run_for(secs(100));
+    assert_eq!(twins.sees_other(0), None);
+    // It has the lower address, and the higher numbers.
+    twins.start(port(0));
+    twins.run_for(secs(5));
+    let settled = twins.now;
+    twins.run_for(secs(600));
+    assert_eq!(twins.speakers_since(settled), [0]);
+    assert_eq!((twins.sees_other(0), twins.sees_other(1)), (Some(false), Some(true)));
+    let n_said = twins.said.iter().filter(|(_, at, _)| (secs(100)..settled).contains(at)).count();
+    assert!(n_said <= 4, "{n_said} announcements to decide it");
+}
+
+#[test]
+fn alarm_ends_soon_after_the_other_has_gone() {
+    let mut twins = Twins::new();
+    twins.start(port(1));
+    twins.run_for(secs(100));
+    twins.start(port(2));
+    twins.run_for(secs(900));
+    assert!(twins.sees_other(0).is_some());
+    twins.nodes.pop();
+    twins.run_for(secs(150));
+    assert_eq!(twins.sees_other(0), None);
+}
+
+#[test]
+fn of_two_that_have_just_started_one_speaks_and_the_other_knows() {
+    for (ports, gap) in [([1, 0], 5000), ([0, 1], 5000), ([0, 1], 1), ([1, 0], 1), ([1, 0], 900)] {
+        let mut twins = Twins::new();
+        twins.start(port(ports[0]));
+        twins.run_for(millis(gap));
+        twins.start(port(ports[1]));
+        twins.run_for(secs(3));
+        let settled = twins.now;
+        twins.run_for(secs(300));
+        let speakers = twins.speakers_since(settled);
+        assert_eq!(speakers.len(), 1, "{ports:?} {gap}");
+        assert_eq!(twins.sees_other(1 - speakers[0]), Some(true), "{ports:?} {gap}");
+    }
+}
+
+#[test]
+fn of_two_that_have_run_for_long_one_gives_way() {
+    for ports in [[1, 2], [2, 1]] {
+        let mut twins = Twins::new();
+        twins.start(port(ports[0]));
+        // In another part of the network.
+        let mut other = Twins::new();
+        other.start(port(ports[1]));
+        twins.run_for(secs(100));
+        other.run_for(secs(100));
+        twins.nodes.append(&mut other.nodes);
+        twins.run_for(secs(60));
+        let settled = twins.now;
+        twins.run_for(secs(600));
+        assert_eq!(twins.speakers_since(settled).len(), 1, "{ports:?}");
+        assert!(twins.sees_other(0).is_some() && twins.sees_other(1).is_some());
+    }
+}
+
+#[test]
+fn who_stands_aside_speaks_once_the_other_has_gone() {
+    for says_goodbye in [true, false] {
+        let mut twins = Twins::new();
+        twins.start(port(1));
+        twins.run_for(secs(100));
+        twins.start(port(2));
+        twins.run_for(secs(200));
+        if says_goodbye {
+            let effects = twins.nodes[0].handle(Event::Leaving, at(twins.now));
+            twins.carry(0, effects);
+        }
+        twins.nodes.remove(0);
+        let gone = twins.now;
+        twins.run_for(if says_goodbye { secs(1) } else { secs(125) });
+        assert!(!twins.speakers_since(gone).is_empty(), "goodbye: {says_goodbye}");
+    }
+}
+
+#[test]
+fn who_stands_aside_goes_without_a_word() {
+    let mut twins = Twins::new();
+    twins.start(port(1));
+    twins.run_for(secs(100));
+    twins.start(port(2));
+    twins.run_for(secs(200));
+    let effects = twins.nodes[1].handle(Event::Leaving, at(twins.now));
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Broadcast(_))), "{effects:?}");
+}
+
+/// The clock was set back, and the record of the numbers is lost.
+#[test]
+fn what_was_said_in_an_earlier_life_is_answered_once_and_is_nobody() {
+    let mut earlier = World::settled();
+    earlier.now.unix += secs(200);
+    earlier.run_for(secs(40));
+    let last = earlier.node.own_announcement().clone();
+
+    let mut world = World::settled();
+    world.run_for(secs(10));
+    assert!(last.seq > world.node.own_announcement().seq);
+    let effects = world.told(&last, secs(15));
+    let answers = announced(&effects);
+    assert_eq!(answers.len(), 1);
+    assert!(answers[0].seq > last.seq);
+    world.told(&last, secs(16));
+    assert_eq!(world.node.view().knowledge.duplicate, None);
+}
+
+#[test]
+fn a_forged_announcement_in_our_name_is_nothing() {
+    let mut world = World::settled();
+    world.run_for(secs(10));
+    let mut claims = (**world.node.own_announcement()).clone();
+    claims.seq += 10_000;
+    let signed = SignedAnnouncement::sign(claims, &secret(0)).unwrap();
+    let forged = forge::<PeerAnnouncement>(signed.bytes());
+    for _ in 0..3 {
+        let effects = world.gossip(&gossip_message(0, &forged));
+        assert_eq!(announced(&effects), []);
+    }
+    assert_eq!(world.node.view().knowledge.duplicate, None);
+}

@@ -1,0 +1,144 @@
+//! Chooses the peers that a node with few neighbours asks for another link.
+//!
+//! The node first asks random peers for a free slot, which suffices where all can dial all. Then it
+//! insists: with peers that are likely to be reachable, and with a growing random sample. In a private
+//! network each peer is tried once, so that a node behind NAT comes to rest.
+//!
+//! A joiner sends the first requests even if it has enough neighbours. HyParView links nodes that join
+//! together mostly to each other, and the crash of their bootstrap peer would cut them off.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use id_proto::iroh_base::{PublicKey, TransportAddr};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
+
+use super::{ACTIVE_VIEW, Backoff, FIRST, Priority};
+use crate::core::membership::{Entry, Membership};
+
+/// How many requests of low priority come first. Origin: a guess; three in four nodes have a free slot.
+const LOW_PRIORITY_REQUESTS: u32 = 3;
+/// The size of the random sample after each round of high priority. Origin: a hub is then missed by all
+/// of its spokes with a probability of e⁻¹⁶.
+const SAMPLES: [usize; 3] = [1, 6, 16];
+/// Maximum number of peers that are tried, likely ones included. Origin: four samples.
+const MAX_TRIED: usize = 64;
+/// Maximum number of hints. Origin: three referrals from each of two neighbours, and the two themselves.
+const MAX_HINTS: usize = 8;
+/// How many likely peers are tried in one round. Origin: a connected node lacks two neighbours at most.
+const LIKELY_PER_ROUND: usize = 2;
+/// The longest time between rounds in a private network, where the search ends by itself. Origin: a reachable
+/// peer has responded by then.
+const ROUND: Duration = Duration::from_secs(3);
+/// When a peer is tried again, since a firewall may have opened. Origin: a guess.
+const RETRY_AFTER: Duration = Duration::from_secs(30 * 60);
+
+#[derive(Debug, Default)]
+pub(super) struct NeighbourSearch {
+    backoff: Backoff,
+    /// How many rounds there were since the node was last isolated.
+    n_rounds: u32,
+    /// When each peer was tried, and which addresses it announced then.
+    tried: BTreeMap<PublicKey, (Duration, Vec<TransportAddr>)>,
+    /// Referred peers and former neighbours.
+    hints: VecDeque<PublicKey>,
+}
+
+impl NeighbourSearch {
+    pub(super) fn due(&self) -> Option<Duration> {
+        self.backoff.due()
+    }
+
+    /// Returns whether the search has failed, which suggests that this node can't dial most peers.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.due().is_some()
+            && self.backoff.n_attempts() > LOW_PRIORITY_REQUESTS + SAMPLES.len() as u32
+    }
+
+    /// Records a peer that is likely to be reachable.
+    pub(super) fn hint(&mut self, peer: PublicKey, now: Duration) {
+        if !self.hints.contains(&peer) {
+            self.hints.truncate(MAX_HINTS - 1);
+            self.hints.push_front(peer);
+            self.backoff.hurry(now + FIRST);
+        }
+    }
+
+    pub(super) fn on_neighbour_down(&mut self, peer: PublicKey, now: Duration) {
+        self.tried.remove(&peer);
+        self.hint(peer, now);
+    }
+
+    /// Returns the requests that are due.
+    pub(super) fn poll(
+        &mut self,
+        members: &Membership,
+        rng: &mut StdRng,
+        now: Duration,
+    ) -> Vec<(PublicKey, Priority)> {
+        if members.is_isolated() {
+            self.n_rounds = 0;
+        }
+        let has_slot = members.n_heard() < ACTIVE_VIEW.min(members.table_size());
+        let is_mixing = has_slot && self.n_rounds < LOW_PRIORITY_REQUESTS;
+        let is_needed = !members.is_isolated() && (is_mixing || members.wants_neighbours());
+        // HyParView refills a slot from its passive view first.
+        self.backoff.observe(is_needed, now, FIRST);
+        if !is_needed {
+            self.tried.clear();
+        }
+        if self.due().is_none_or(|due| now < due) {
+            return Vec::new();
+        }
+        self.n_rounds = self.n_rounds.saturating_add(1);
+        self.backoff.attempted(now, rng.random());
+        if members.is_private() {
+            self.backoff.hurry(now + ROUND);
+        }
+        let others = members.entries().map(|entry| &**entry).filter(|entry| {
+            !entry.is_overdue(now) && !members.neighbours().contains(&entry.node_id())
+        });
+        let others: Vec<_> = others.collect();
+        let random = others.iter().choose(rng).map(|entry| entry.node_id());
+        let Some(round) = self.backoff.n_attempts().checked_sub(LOW_PRIORITY_REQUESTS + 1) else {
+            return random.map(|peer| (peer, Priority::Low)).into_iter().collect();
+        };
+        let mut chosen = self.choose_untried(&others, round as usize, members, rng, now);
+        // Strangers could fill the table with unreachable peers to keep this node to themselves.
+        if chosen.is_empty() && !members.is_private() {
+            chosen.extend(random);
+        }
+        chosen.into_iter().map(|peer| (peer, Priority::High)).collect()
+    }
+
+    fn choose_untried(
+        &mut self,
+        others: &[&Entry],
+        round: usize,
+        members: &Membership,
+        rng: &mut StdRng,
+        now: Duration,
+    ) -> Vec<PublicKey> {
+        self.tried.retain(|peer, (at, addrs)| {
+            let is_unchanged = |entry: &Entry| entry.announcement.addrs == *addrs;
+            now < *at + RETRY_AFTER && members.entry(peer).is_some_and(is_unchanged)
+        });
+        let untried = others.iter().filter(|entry| !self.tried.contains_key(&entry.node_id()));
+        let (likely, rest): (Vec<&Entry>, Vec<_>) = untried.partition(|entry| {
+            members.is_configured(&entry.node_id()) || self.hints.contains(&entry.node_id())
+        });
+        if likely.len() > LIKELY_PER_ROUND && self.tried.len() < MAX_TRIED {
+            self.backoff.hurry(now + FIRST);
+        }
+        let n_random = SAMPLES[round.min(SAMPLES.len() - 1)].saturating_sub(self.tried.len());
+        let mut chosen = likely.into_iter().sample(rng, LIKELY_PER_ROUND);
+        chosen.extend(rest.into_iter().sample(rng, n_random));
+        chosen.truncate(MAX_TRIED - self.tried.len());
+        for entry in &chosen {
+            self.tried.insert(entry.node_id(), (now, entry.announcement.addrs.clone()));
+        }
+        chosen.into_iter().map(Entry::node_id).collect()
+    }
+}

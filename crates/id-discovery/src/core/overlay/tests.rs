@@ -1,0 +1,106 @@
+//! Where one node looks for others, and when.
+
+use id_proto::{
+    GossipMessage, Network, PeerAnnouncement, SignedAnnouncement,
+    iroh_base::{SecretKey, TransportAddr},
+};
+
+use super::*;
+use crate::core::membership::{MembershipConfig, OwnFacts};
+
+const START: Duration = Duration::from_secs(1_800_000_000);
+const SECOND: Duration = Duration::from_secs(1);
+
+fn at(mono: Duration) -> Now {
+    Now { mono, unix: START + mono }
+}
+
+fn relay(name: &str) -> RelayUrl {
+    format!("https://{name}.example").parse().unwrap()
+}
+
+fn core() -> Core {
+    let config = MembershipConfig { verify_gap: None, ..MembershipConfig::new(&Network::public()) };
+    let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };
+    let key = SecretKey::from_bytes(&[1; 32]);
+    let (membership, _) = Membership::new(key, config, facts, 0, at(Duration::ZERO));
+    let mut core = Core::new(membership, 7, Duration::ZERO);
+    core.handle(Input::Relays(vec![relay("a"), relay("b")]), at(Duration::ZERO));
+    core
+}
+
+/// A neighbour that says that it is at relay a, or has no relay.
+fn neighbour(core: &mut Core, has_relay: bool, now: Duration) -> PublicKey {
+    let key = SecretKey::from_bytes(&[2; 32]);
+    let addr = match has_relay {
+        true => TransportAddr::Relay(relay("a")),
+        false => TransportAddr::Ip(([8, 8, 8, 8], 1).into()),
+    };
+    let announcement = PeerAnnouncement {
+        node_id: key.public(),
+        name: None,
+        blob_count: 0,
+        timestamp_secs: at(now).unix.as_secs(),
+        seq: 1,
+        network_tag: Network::public().tag(),
+        interval_secs: 30,
+        addrs: vec![addr],
+        agent: "test".to_owned(),
+    };
+    let signed = SignedAnnouncement::sign(announcement, &key).unwrap();
+    let (from, message) = (key.public(), GossipMessage::announce(&signed));
+    core.handle(Event::NeighbourUp(from), at(now));
+    core.handle(Event::Gossip { message: &message, from }, at(now));
+    from
+}
+
+/// At which relays the peer is asked.
+fn asked_at(effects: &[Output], peer: PublicKey) -> Vec<RelayUrl> {
+    let asked = effects.iter().filter_map(|effect| match effect {
+        Output::Effect(Effect::Probe(addr)) if addr.id == peer => Some(addr),
+        _ => None,
+    });
+    asked.flat_map(|addr| addr.relay_urls().cloned()).collect()
+}
+
+#[test]
+fn the_last_neighbour_is_looked_for_at_all_our_relays_as_soon_as_it_is_silent() {
+    let mut core = core();
+    let peer = neighbour(&mut core, true, SECOND);
+    let effects = core.handle(Input::Silence { peer, is_silent: true }, at(2 * SECOND));
+    assert_eq!(asked_at(&effects, peer), [relay("a"), relay("b")]);
+}
+
+#[test]
+fn peer_without_a_relay_is_looked_for_at_none() {
+    let mut core = core();
+    let peer = neighbour(&mut core, false, SECOND);
+    let effects = core.handle(Input::Silence { peer, is_silent: true }, at(2 * SECOND));
+    let is_probe = |effect: &Output| matches!(effect, Output::Effect(Effect::Probe(_)));
+    assert!(effects.iter().any(is_probe));
+    assert!(asked_at(&effects, peer).is_empty());
+}
+
+#[test]
+fn node_that_moved_to_another_relay_gives_up_silent_connections_and_begins_anew() {
+    let mut core = core();
+    let peer = neighbour(&mut core, true, SECOND);
+    let is_disconnect = |effect: &Output| matches!(effect, Output::Disconnect(it) if *it == peer);
+    // A neighbour that is heard is reached in another way.
+    assert!(!core.handle(Input::RelayChanged, at(2 * SECOND)).iter().any(is_disconnect));
+    let effects = core.handle(Input::Silence { peer, is_silent: true }, at(3 * SECOND));
+    assert!(effects.iter().any(is_disconnect));
+    assert_eq!(asked_at(&effects, peer).len(), 2);
+    let again = core.handle(Input::RelayChanged, at(4 * SECOND));
+    assert!(again.iter().any(is_disconnect) && asked_at(&again, peer).len() == 2);
+}
+
+#[test]
+fn peer_that_is_named_by_its_id_only_is_looked_for_at_our_relays() {
+    let mut core = core();
+    let peer = SecretKey::from_bytes(&[3; 32]).public();
+    core.handle(Input::Configured([(peer, peer.into())].into()), at(SECOND));
+    let later: Vec<_> =
+        (2..20).flat_map(|second| core.handle(Event::Tick, at(second * SECOND))).collect();
+    assert!(asked_at(&later, peer).contains(&relay("b")));
+}

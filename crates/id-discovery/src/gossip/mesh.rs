@@ -1,0 +1,447 @@
+//! The neighbours of a topic and the broadcasts between them, without I/O.
+//!
+//! iroh-gossip's HyParView assumes that every node can dial every other: a full node evicts a random
+//! neighbour for each newcomer. Behind NAT, that link may be the neighbour's only one, or the only one
+//! between two sites. [`Mesh`] therefore *retains* an evicted neighbour: it leaves HyParView's active
+//! view, stays in Plumtree, and notices nothing. The link closes once both ends have enough other
+//! neighbours (`neighbours`) and a broadcast has taken a path around it (`redundancy`).
+
+mod neighbours;
+mod redundancy;
+mod refill;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use id_proto::iroh_base::PublicKey;
+use iroh_gossip::{
+    TopicId,
+    api::Event,
+    proto::{
+        self, Command, DeliveryScope, HyparviewConfig, InEvent, OutEvent, PeerData, PlumtreeConfig,
+        Scope,
+    },
+};
+use rand::rngs::StdRng;
+use tokio::time::Instant;
+use tracing::warn;
+
+pub(super) use self::neighbours::Neighbours;
+use self::{
+    redundancy::{Redundancy, TRIAL_TIME},
+    refill::Refill,
+};
+use super::{
+    missed::CONTENT_KEPT,
+    notice::Notice,
+    wire::{self, InboundFrame, Message},
+};
+use crate::core::overlay::{ACTIVE_VIEW, Priority};
+
+/// How many neighbours a node needs. Origin: the active view less two; gossip reaches all nodes with three.
+const FEW: usize = 3;
+/// How often a node shuffles passive views with a random peer. Origin: iroh-gossip does so each minute, over
+/// two new connections, a third of what a node of a hundred costs at rest. With few neighbours, the overlay
+/// takes more from the table.
+const SHUFFLE_INTERVAL: Duration = Duration::from_secs(300);
+/// How long notices wait for further changes. Origin: a guess; it bounds what a flapping neighbour causes.
+const NOTICE_DELAY: Duration = Duration::from_millis(50);
+/// How long after a ban the offender is expected under another key. Origin: the first ban's length.
+const ALARM: Duration = Duration::from_secs(60);
+/// The first bytes of `GossipMessage`'s variants.
+const ANNOUNCE: u8 = 0;
+const LEAVE: u8 = 1;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Config {
+    pub(crate) topic: TopicId,
+    /// Whether only holders of a secret can become neighbours.
+    pub(crate) is_private: bool,
+    /// Maximum number of neighbours beyond the active view. With zero, evictions are HyParView's.
+    pub(crate) max_retained: usize,
+    /// Whether the broadcasts are `GossipMessage`s rather than a program's.
+    pub(crate) has_statements: bool,
+}
+
+impl Config {
+    /// Returns the configuration for the topic of a network's nodes.
+    pub(crate) fn new(topic: TopicId, is_private: bool) -> Self {
+        Self {
+            topic,
+            is_private,
+            // Origin: each dependent costs a hub 0.5 kB/s. Strangers get half of their 256 links.
+            max_retained: if is_private { 512 } else { 128 },
+            has_statements: true,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Input {
+    Frame(PublicKey, InboundFrame),
+    Broadcast(Vec<u8>),
+    Join(Vec<PublicKey>),
+    RequestNeighbour(PublicKey, Priority),
+    /// The link to a peer has ended, or couldn't be opened.
+    Disconnected(PublicKey),
+    /// The last link to a non-neighbour has ended.
+    Forget(PublicKey),
+    /// This node's addresses have changed.
+    OwnAddrs(PeerData),
+    /// A peer was banned.
+    Offence,
+    Timer(Timer),
+    Quit,
+}
+
+#[derive(Debug)]
+pub(crate) enum Output {
+    Send(PublicKey, Vec<u8>),
+    /// Close the link after sending what is queued.
+    Close(PublicKey),
+    Schedule(Duration, Timer),
+    Event(Event),
+    /// A message claims these addresses for a peer.
+    PeerAddrs(PublicKey, PeerData),
+    /// A notice for the layers above.
+    Notice(PublicKey, Notice),
+    /// A request was refused at the neighbour limit.
+    LimitReached,
+}
+
+#[derive(Debug)]
+pub(crate) enum Timer {
+    Protocol(proto::Timer<PublicKey>),
+    Notices,
+    TrialEnd,
+}
+
+pub(crate) struct Mesh {
+    config: Config,
+    state: proto::State<PublicKey, StdRng>,
+    own_addrs: PeerData,
+    neighbours: Neighbours,
+    redundancy: Redundancy,
+    refill: Refill,
+    are_notices_scheduled: bool,
+    alarm_until: Duration,
+    epoch: Instant,
+    /// The time of the current input, since `epoch`.
+    now: Duration,
+    outputs: Vec<Output>,
+}
+
+impl Mesh {
+    /// Creates a mesh whose times count from `epoch`. The first [`Input::Join`] subscribes it.
+    pub(crate) fn new(
+        me: PublicKey,
+        own_addrs: PeerData,
+        config: Config,
+        rng: StdRng,
+        epoch: Instant,
+    ) -> Self {
+        let broadcast =
+            PlumtreeConfig { message_cache_retention: CONTENT_KEPT, ..PlumtreeConfig::default() };
+        let membership =
+            HyparviewConfig { shuffle_interval: SHUFFLE_INTERVAL, ..HyparviewConfig::default() };
+        let protocol = proto::Config { membership, broadcast, ..proto::Config::default() };
+        Self {
+            config,
+            state: proto::State::new(me, own_addrs.clone(), protocol, rng),
+            own_addrs,
+            neighbours: Neighbours::default(),
+            redundancy: Redundancy::default(),
+            refill: Refill::default(),
+            are_notices_scheduled: false,
+            alarm_until: Duration::ZERO,
+            epoch,
+            now: Duration::ZERO,
+            outputs: Vec::new(),
+        }
+    }
+
+    pub(crate) fn neighbours(&self) -> &Neighbours {
+        &self.neighbours
+    }
+
+    /// Processes one input. The outputs must be performed in order.
+    pub(crate) fn handle(&mut self, input: Input, now: Duration) -> Vec<Output> {
+        self.now = now;
+        match input {
+            Input::Frame(peer, frame) => self.on_frame(peer, frame),
+            Input::Broadcast(content) => self.broadcast(content),
+            Input::Join(peers) => self.command(Command::Join(peers)),
+            Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
+            // The state only asks peers of its own choice. It takes the response for a request.
+            Input::RequestNeighbour(peer, priority) => {
+                let request = wire::neighbour_request(priority, &self.own_addrs);
+                self.outputs.extend(request.map(|frame| Output::Send(peer, frame)));
+            }
+            Input::Disconnected(peer) => self.on_disconnected(peer),
+            // The state forgets a connection only at a message from a non-neighbour.
+            Input::Forget(peer) => {
+                self.inject(peer, &wire::SHUFFLE_REPLY_OF_NOBODY);
+                self.withdraw_request();
+            }
+            Input::OwnAddrs(addrs) => {
+                self.own_addrs = addrs.clone();
+                self.step(InEvent::UpdatePeerData(addrs));
+            }
+            Input::Offence => self.alarm_until = now + ALARM,
+            Input::Timer(Timer::Protocol(timer)) => self.step(InEvent::TimerExpired(timer)),
+            Input::Timer(Timer::Notices) => self.send_notices(),
+            Input::Timer(Timer::TrialEnd) => self.finish_trial(),
+            Input::Quit => self.quit(),
+        }
+        for peer in self.redundancy.take_proven() {
+            if self.neighbours.spare().any(|spare| spare == peer) {
+                self.dismiss(peer);
+            }
+        }
+        std::mem::take(&mut self.outputs)
+    }
+
+    fn broadcast(&mut self, content: Vec<u8>) {
+        // The only eager neighbour may be dead, and a lazy one would request the leave too late.
+        if self.config.has_statements && content.first() == Some(&LEAVE) {
+            let all: Vec<_> = self.neighbours.iter().collect();
+            all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
+        }
+        self.start_trial(&content, None);
+        self.command(Command::Broadcast(content.into(), Scope::Swarm));
+    }
+
+    fn on_frame(&mut self, peer: PublicKey, frame: InboundFrame) {
+        match frame {
+            InboundFrame::Message(message) | InboundFrame::Statement { message, .. } => {
+                if self.neighbours.is_retained(&peer) {
+                    let offered = wire::offered(&message).into_iter();
+                    offered.for_each(|content| self.redundancy.on_offer(peer, content));
+                }
+                self.receive(peer, *message);
+            }
+            InboundFrame::Introduction(message) => self.on_introduction(peer, *message),
+            InboundFrame::Request(message) => self.on_request(peer, *message),
+            InboundFrame::Goodbye(message) => self.on_goodbye(peer, *message),
+            InboundFrame::Notice(notice) => self.on_notice(peer, notice),
+            InboundFrame::TooLong(_) | InboundFrame::Nothing => {}
+        }
+    }
+
+    /// Adds peers to the passive view. The state then asks one of them for a link, which may be withdrawn.
+    fn on_introduction(&mut self, peer: PublicKey, peers: Message) {
+        if !self.neighbours.contains(&peer) {
+            self.refill.count_refusal();
+        }
+        self.receive(peer, peers);
+        if !self.refill.goes_on(self.neighbours.len(), self.now) {
+            self.withdraw_request();
+        }
+    }
+
+    /// Drops the request that the state makes at each `ShuffleReply`, as if it had been refused.
+    fn withdraw_request(&mut self) {
+        let is_request =
+            |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_neighbour_request(frame));
+        if let Some(index) = self.outputs.iter().position(is_request)
+            && let Output::Send(asked, _) = self.outputs.remove(index)
+        {
+            self.inject(asked, &wire::GOODBYE);
+        }
+    }
+
+    fn on_request(&mut self, peer: PublicKey, request: Message) {
+        let (n, Config { max_retained, is_private, .. }) = (self.neighbours.len(), self.config);
+        if n < ACTIVE_VIEW || self.neighbours.contains(&peer) {
+            return self.receive(peer, request);
+        }
+        if !is_private && self.now < self.alarm_until {
+            // An offender that returns under ever new keys replaces only itself.
+            self.neighbours.newest().into_iter().for_each(|newest| self.dismiss(newest));
+        } else if max_retained > 0 && n >= ACTIVE_VIEW + max_retained {
+            return self.refuse(peer);
+        }
+        self.receive(peer, request);
+    }
+
+    /// Has the state treat a request as one of low priority, whose refusal names other peers to try.
+    fn refuse(&mut self, peer: PublicKey) {
+        let before_close = self.outputs.len();
+        self.inject(peer, &wire::LOW_PRIORITY_REQUEST);
+        if !self.neighbours.contains(&peer) {
+            self.outputs.insert(before_close, Output::Send(peer, Notice::Full.to_frame()));
+            self.outputs.push(Output::LimitReached);
+        }
+    }
+
+    fn on_notice(&mut self, peer: PublicKey, notice: Notice) {
+        match (self.neighbours.contains(&peer), notice) {
+            (true, Notice::Degree(degree)) => {
+                if self.neighbours.set_degree(&peer, degree) {
+                    self.on_change();
+                }
+            }
+            // A request and a goodbye have crossed. The peer would report this node as silent.
+            (false, Notice::Degree(_)) => {
+                self.outputs.push(Output::Send(peer, wire::GOODBYE.to_vec()));
+            }
+            (false, Notice::Full) => {
+                // Only the caller's backoff shall retry. The state drops a live peer from its
+                // passive view at the second disconnection.
+                self.step(InEvent::PeerDisconnected(peer));
+                self.step(InEvent::PeerDisconnected(peer));
+                self.outputs.push(Output::Notice(peer, Notice::Full));
+            }
+            (true, Notice::Full) | (false, _) => {}
+            (true, notice) => self.outputs.push(Output::Notice(peer, notice)),
+        }
+    }
+
+    fn on_goodbye(&mut self, peer: PublicKey, goodbye: Message) {
+        self.receive(peer, goodbye);
+        if self.neighbours.is_retained(&peer) {
+            self.on_disconnected(peer);
+        }
+    }
+
+    fn on_disconnected(&mut self, peer: PublicKey) {
+        if self.neighbours.is_retained(&peer) {
+            self.on_down(peer);
+            self.outputs.push(Output::Close(peer));
+        }
+        self.step(InEvent::PeerDisconnected(peer));
+    }
+
+    /// Ends a neighbourship from this side.
+    fn dismiss(&mut self, peer: PublicKey) {
+        self.outputs.push(Output::Send(peer, wire::GOODBYE.to_vec()));
+        if let Ok(goodbye) = wire::read(self.config.topic, &wire::GOODBYE) {
+            self.on_goodbye(peer, *goodbye);
+        }
+    }
+
+    fn quit(&mut self) {
+        self.finish_trial();
+        for peer in self.neighbours.iter().filter(|peer| self.neighbours.is_retained(peer)) {
+            self.outputs.extend([Output::Send(peer, wire::QUIT.to_vec()), Output::Close(peer)]);
+        }
+        self.command(Command::Quit);
+    }
+
+    fn command(&mut self, command: Command<PublicKey>) {
+        self.step(InEvent::Command(self.config.topic, command));
+    }
+
+    fn receive(&mut self, peer: PublicKey, message: Message) {
+        self.step(InEvent::RecvMessage(peer, message));
+    }
+
+    /// Feeds the state a frame as if `peer` had sent it.
+    fn inject(&mut self, peer: PublicKey, frame: &[u8]) {
+        if let Ok(message) = wire::read(self.config.topic, frame) {
+            self.receive(peer, *message);
+        }
+    }
+
+    /// Steps iroh-gossip's state, and turns its evictions into retentions.
+    fn step(&mut self, event: InEvent<PublicKey>) {
+        let subject = match &event {
+            InEvent::RecvMessage(peer, _) | InEvent::PeerDisconnected(peer) => Some(*peer),
+            _ => None,
+        };
+        let outs: Vec<_> = self.state.handle(event, self.epoch + self.now, None).collect();
+        // The state forwards a new broadcast before it reports it.
+        if let Some(OutEvent::EmitEvent(_, proto::Event::Received(it))) = outs.last()
+            && matches!(it.scope, DeliveryScope::Swarm(_))
+        {
+            self.start_trial(&it.content, subject);
+        }
+        let mut evicted = None;
+        for out in outs {
+            match out {
+                OutEvent::EmitEvent(_, proto::Event::NeighborDown(peer))
+                    if subject != Some(peer) && self.config.max_retained > 0 =>
+                {
+                    self.neighbours.retain(&peer);
+                    evicted = Some(peer);
+                }
+                out => self.perform(out),
+            }
+        }
+        if let Some(peer) = evicted {
+            self.inject(peer, &wire::GRAFT);
+            self.on_change();
+        }
+    }
+
+    fn perform(&mut self, out: OutEvent<PublicKey>) {
+        match out {
+            OutEvent::SendMessage(peer, message) => match wire::write(&message) {
+                // The goodbye is dropped. The peers that precede it may give the neighbour other links.
+                Some(frame) if wire::is_last(&frame) && self.neighbours.is_retained(&peer) => {}
+                Some(frame) => {
+                    let frame = self.redundancy.filter(&peer, frame);
+                    self.outputs.extend(frame.map(|frame| Output::Send(peer, frame)));
+                }
+                None => warn!(%peer, "a message is too long for gossip, not sent"),
+            },
+            OutEvent::EmitEvent(_, proto::Event::NeighborUp(peer)) => self.on_up(peer),
+            OutEvent::EmitEvent(_, proto::Event::NeighborDown(peer)) => self.on_down(peer),
+            OutEvent::EmitEvent(_, event) => self.outputs.push(Output::Event(event.into())),
+            OutEvent::ScheduleTimer(delay, timer) => {
+                self.outputs.push(Output::Schedule(delay, Timer::Protocol(timer)));
+            }
+            OutEvent::DisconnectPeer(peer) if self.neighbours.is_retained(&peer) => {}
+            OutEvent::DisconnectPeer(peer) => self.outputs.push(Output::Close(peer)),
+            OutEvent::PeerData(peer, data) => self.outputs.push(Output::PeerAddrs(peer, data)),
+        }
+    }
+
+    fn on_up(&mut self, peer: PublicKey) {
+        if self.neighbours.activate(peer, self.now) {
+            self.outputs.push(Output::Event(Event::NeighborUp(peer)));
+            self.refill.restart(self.now);
+            self.on_change();
+        }
+    }
+
+    fn on_down(&mut self, peer: PublicKey) {
+        self.neighbours.remove(&peer);
+        self.outputs.push(Output::Event(Event::NeighborDown(peer)));
+        self.refill.restart(self.now);
+        self.on_change();
+    }
+
+    fn on_change(&mut self) {
+        self.redundancy.rearm(self.now);
+        if !std::mem::replace(&mut self.are_notices_scheduled, true) {
+            self.outputs.push(Output::Schedule(NOTICE_DELAY, Timer::Notices));
+        }
+    }
+
+    fn send_notices(&mut self) {
+        self.are_notices_scheduled = false;
+        let notices = self.neighbours.take_notices().into_iter();
+        self.outputs.extend(notices.map(|(peer, notice)| Output::Send(peer, notice.to_frame())));
+    }
+
+    /// Tests the spare links with a new broadcast, if that is due. After an offence none is given up.
+    fn start_trial(&mut self, content: &[u8], from: Option<PublicKey>) {
+        let is_due = self.redundancy.is_due(self.now) && self.now >= self.alarm_until;
+        let is_urgent = self.config.has_statements && content.first() != Some(&ANNOUNCE);
+        if !is_due || is_urgent {
+            return;
+        }
+        let peers: Vec<_> = self.neighbours.spare().filter(|peer| Some(*peer) != from).collect();
+        if !peers.is_empty() {
+            self.redundancy.start(*blake3::hash(content).as_bytes(), peers);
+            self.outputs.push(Output::Schedule(TRIAL_TIME, Timer::TrialEnd));
+        }
+    }
+
+    fn finish_trial(&mut self) {
+        let owed = self.redundancy.finish().into_iter();
+        self.outputs.extend(owed.map(|(peer, frame)| Output::Send(peer, frame)));
+    }
+}

@@ -1,0 +1,120 @@
+//! The neighbours of one topic: which links are spare, and which notices each neighbour is owed.
+
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+
+use id_proto::iroh_base::PublicKey;
+
+use super::{ACTIVE_VIEW, FEW};
+use crate::gossip::notice::{Degree, MAX_REFERRALS, Notice};
+
+#[derive(Debug, Default)]
+pub(crate) struct Neighbours(BTreeMap<PublicKey, Neighbour>);
+
+#[derive(Debug, Default)]
+struct Neighbour {
+    since: Duration,
+    /// Whether it is outside HyParView's active view.
+    is_retained: bool,
+    /// The degree that it reports. Earlier releases report none.
+    degree: Option<Degree>,
+    sent_degree: Option<Degree>,
+    sent_referral: Vec<PublicKey>,
+}
+
+impl Neighbour {
+    fn is_dependent(&self) -> bool {
+        self.degree == Some(Degree::Few)
+    }
+}
+
+impl Neighbours {
+    pub(crate) fn contains(&self, peer: &[u8; 32]) -> bool {
+        self.0.contains_key(peer)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = PublicKey> {
+        self.0.keys().copied()
+    }
+
+    /// Returns when `peer` became a neighbour.
+    pub(crate) fn since(&self, peer: &PublicKey) -> Option<Duration> {
+        self.0.get(peer).map(|it| it.since)
+    }
+
+    pub(super) fn newest(&self) -> Option<PublicKey> {
+        self.0.iter().max_by_key(|(_, it)| it.since).map(|(peer, _)| *peer)
+    }
+
+    pub(super) fn is_retained(&self, peer: &PublicKey) -> bool {
+        self.0.get(peer).is_some_and(|it| it.is_retained)
+    }
+
+    /// Records that `peer` has entered the active view. Returns whether it is a new neighbour.
+    pub(super) fn activate(&mut self, peer: PublicKey, now: Duration) -> bool {
+        let is_new = !self.0.contains_key(&peer);
+        let new = || Neighbour { since: now, ..Neighbour::default() };
+        self.0.entry(peer).or_insert_with(new).is_retained = false;
+        is_new
+    }
+
+    /// Records that `peer` has left the active view, and stays a neighbour.
+    pub(super) fn retain(&mut self, peer: &PublicKey) {
+        if let Some(neighbour) = self.0.get_mut(peer) {
+            neighbour.is_retained = true;
+        }
+    }
+
+    pub(super) fn remove(&mut self, peer: &PublicKey) {
+        self.0.remove(peer);
+    }
+
+    /// Records the degree that `peer` reports. Returns whether it has changed.
+    pub(super) fn set_degree(&mut self, peer: &PublicKey, degree: Degree) -> bool {
+        self.0.get_mut(peer).is_some_and(|it| it.degree.replace(degree) != Some(degree))
+    }
+
+    /// Returns the retained neighbours whose link neither end needs for its number of neighbours.
+    ///
+    /// Dependents lead nowhere else, so they don't count towards the neighbours that this node needs.
+    pub(super) fn spare(&self) -> impl Iterator<Item = PublicKey> {
+        let independent = self.0.iter().filter(|(_, it)| !it.is_dependent());
+        let has_surplus = self.len() > ACTIVE_VIEW && independent.clone().count() > FEW;
+        independent.filter(move |(_, it)| has_surplus && it.is_retained).map(|(peer, _)| *peer)
+    }
+
+    /// Returns the notices that bring each neighbour up to date, and records them as sent.
+    pub(super) fn take_notices(&mut self) -> Vec<(PublicKey, Notice)> {
+        let degree = match self.len() {
+            n if n <= FEW => Degree::Few,
+            n if n <= ACTIVE_VIEW => Degree::Enough,
+            _ => Degree::Hub,
+        };
+        let referral = if degree == Degree::Hub { self.best_connected() } else { Vec::new() };
+        let mut notices = Vec::new();
+        for (peer, it) in &mut self.0 {
+            if it.sent_degree.replace(degree) != Some(degree) {
+                notices.push((*peer, Notice::Degree(degree)));
+            }
+            if it.is_dependent() && !referral.is_empty() && it.sent_referral != referral {
+                it.sent_referral.clone_from(&referral);
+                notices.push((*peer, Notice::Referral(referral.clone())));
+            }
+        }
+        notices
+    }
+
+    fn best_connected(&self) -> Vec<PublicKey> {
+        let mut best: Vec<_> =
+            self.0.iter().filter(|(_, it)| it.degree > Some(Degree::Few)).collect();
+        best.sort_by_key(|(_, it)| (Reverse(it.degree), it.since));
+        best.into_iter().take(MAX_REFERRALS).map(|(peer, _)| *peer).collect()
+    }
+}

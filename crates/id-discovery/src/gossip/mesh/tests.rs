@@ -1,0 +1,138 @@
+use std::collections::BTreeSet;
+
+use id_proto::iroh_base::SecretKey;
+use rand::SeedableRng;
+
+use super::*;
+use crate::gossip::{notice::Degree, wire::Rules};
+
+const TOPIC: TopicId = TopicId::from_bytes([7; 32]);
+const JOIN: &[u8] = &[0, 0, 0];
+const CONTENT: &[u8] = b"\0an announcement";
+
+fn peer(n: u8) -> PublicKey {
+    SecretKey::from_bytes(&[n; 32]).public()
+}
+
+/// Returns a node of a public network that peers 1 to `n` have joined.
+fn hub(n: u8) -> Mesh {
+    let (config, rng) = (Config::new(TOPIC, false), StdRng::seed_from_u64(1));
+    let mut mesh = Mesh::new(peer(0), PeerData::default(), config, rng, Instant::now());
+    mesh.input(Input::Join(Vec::new()));
+    for n in 1..=n {
+        assert!(receivers(&mesh.frame(peer(n), JOIN), wire::is_last).is_empty());
+    }
+    mesh
+}
+
+impl Mesh {
+    fn input(&mut self, input: Input) -> Vec<Output> {
+        self.handle(input, self.now + Duration::from_millis(1))
+    }
+
+    fn frame(&mut self, from: PublicKey, frame: &[u8]) -> Vec<Output> {
+        let (frame, _) = wire::judge(Rules { topic: TOPIC, max_len: 100 }, frame).unwrap();
+        self.input(Input::Frame(from, frame))
+    }
+
+    fn offer(&mut self, from: PublicKey) -> Vec<Output> {
+        self.frame(from, &wire::ihave(&[*blake3::hash(CONTENT).as_bytes()]).unwrap())
+    }
+}
+
+fn receivers(outputs: &[Output], is_meant: impl Fn(&[u8]) -> bool) -> BTreeSet<PublicKey> {
+    let sent = outputs.iter().filter_map(|output| match output {
+        Output::Send(peer, frame) if is_meant(frame) => Some(*peer),
+        _ => None,
+    });
+    sent.collect()
+}
+
+fn is_content(frame: &[u8]) -> bool {
+    wire::content_of(frame).is_some()
+}
+
+#[test]
+fn dependents_get_broadcasts_at_once_and_are_never_dismissed() {
+    let mut hub = hub(20);
+    (1..=20).for_each(|n| drop(hub.frame(peer(n), &Notice::Degree(Degree::Few).to_frame())));
+    assert_eq!(receivers(&hub.input(Input::Broadcast(CONTENT.into())), is_content).len(), 20);
+    (1..=20).for_each(|n| drop(hub.offer(peer(n))));
+    assert_eq!(hub.neighbours.len(), 20);
+}
+
+#[test]
+fn trial_closes_the_redundant_link_and_keeps_the_bridge() {
+    let mut hub = hub(7);
+    let [redundant, bridge] = hub.neighbours.spare().collect::<Vec<_>>()[..] else { panic!() };
+    assert_eq!(receivers(&hub.input(Input::Broadcast(CONTENT.into())), is_content).len(), 5);
+    assert_eq!(receivers(&hub.offer(redundant), wire::is_last), [redundant].into());
+    assert_eq!(receivers(&hub.input(Input::Timer(Timer::TrialEnd)), is_content), [bridge].into());
+    hub.offer(bridge);
+    assert!(hub.neighbours.contains(&bridge) && !hub.neighbours.contains(&redundant));
+}
+
+#[test]
+fn suspicions_are_never_withheld() {
+    let sent = hub(7).input(Input::Broadcast(b"\x02a suspicion".into()));
+    assert_eq!(receivers(&sent, is_content).len(), 7);
+}
+
+#[test]
+fn request_past_the_limit_is_refused_until_a_neighbour_leaves() {
+    let (mut hub, late) = (hub(133), peer(200));
+    let outputs = hub.frame(late, JOIN);
+    assert_eq!(receivers(&outputs, |frame| frame == Notice::Full.to_frame()), [late].into());
+    assert_eq!(receivers(&outputs, wire::is_last), [late].into());
+    assert!(matches!(outputs.last(), Some(Output::LimitReached)));
+    let retained = hub.neighbours.spare().next().unwrap();
+    hub.frame(retained, &wire::QUIT);
+    hub.frame(late, JOIN);
+    assert!(hub.neighbours.contains(&late) && hub.neighbours.len() == 133);
+}
+
+#[test]
+fn after_an_offence_newcomers_replace_the_newest_neighbour() {
+    let mut hub = hub(5);
+    hub.input(Input::Offence);
+    for n in 6..60 {
+        hub.frame(peer(n), JOIN);
+        let neighbours: BTreeSet<_> = hub.neighbours.iter().collect();
+        assert_eq!(neighbours, [1, 2, 3, 4, n].map(peer).into());
+    }
+}
+
+#[test]
+fn quit_flushes_the_trial_and_says_goodbye_to_all() {
+    let mut hub = hub(9);
+    hub.input(Input::Broadcast(CONTENT.into()));
+    let outputs = hub.input(Input::Quit);
+    assert_eq!(receivers(&outputs, is_content).len(), 4);
+    assert_eq!(receivers(&outputs, wire::is_last).len(), 9);
+}
+
+#[test]
+fn one_sided_neighbour_is_corrected() {
+    let outputs = hub(2).frame(peer(9), &Notice::Degree(Degree::Few).to_frame());
+    assert_eq!(receivers(&outputs, wire::is_last), [peer(9)].into());
+}
+
+#[test]
+fn leave_is_pushed_to_lazy_neighbours_too() {
+    const PRUNE: &[u8] = &[1, 1];
+    let mut hub = hub(3);
+    hub.frame(peer(1), PRUNE);
+    assert_eq!(receivers(&hub.input(Input::Broadcast(CONTENT.into())), is_content).len(), 2);
+    assert_eq!(receivers(&hub.input(Input::Broadcast(vec![LEAVE])), is_content).len(), 3);
+}
+
+#[test]
+fn node_at_rest_requests_no_link_after_a_shuffle() {
+    let (mut node, reply) = (hub(3), [&[0, 3, 1][..], peer(8).as_bytes(), &[0]].concat());
+    node.now += SHUFFLE_INTERVAL;
+    for outputs in [node.frame(peer(9), &reply), node.input(Input::Forget(peer(9)))] {
+        assert!(receivers(&outputs, wire::is_neighbour_request).is_empty());
+    }
+    let refill = node.input(Input::Disconnected(peer(1)));
+    assert_eq!(receivers(&refill, wire::is_neighbour_request), [peer(8)].into());
+}

@@ -1,0 +1,21 @@
+//! Layer 2: the machine's network, and the state that the protocols of layer 3 share.
+
+pub(crate) mod access;
+pub(crate) mod address_book;
+pub(crate) mod advertise;
+pub(crate) mod announce;
+pub(crate) mod clock;
+pub(crate) mod context;
+pub(crate) mod hosts;
+pub(crate) mod interfaces;
+pub(crate) mod relays;
+pub(crate) mod status;
+
+use iroh::endpoint::{RecvStream, SendStream, VarInt};
+
+/// Closes both halves of a stream with an error code.
+pub(crate) fn refuse((mut send, mut recv): (SendStream, RecvStream), code: VarInt) {
+    // An error means that the stream is closed already.
+    let _ = send.reset(code);
+    let _ = recv.stop(code);
+}

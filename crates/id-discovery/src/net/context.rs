@@ -1,0 +1,80 @@
+//! The state that gossip, bootstrap and the runtime share for one network.
+
+use std::sync::Arc;
+
+use id_client::AddressPolicy;
+use id_proto::{
+    Network,
+    iroh_base::{EndpointAddr, TransportAddr},
+};
+use iroh::Endpoint;
+use tokio::sync::{mpsc, watch};
+
+use super::{
+    access::Access,
+    address_book::{AddressBook, Book, Lookups, Routes},
+    advertise::Advertised,
+    announce::AnnounceAddrs,
+    clock::Clock,
+    status::GossipCount,
+};
+use crate::core::{Role, counters::Counts, keyring_sync::KeyringNote, membership::View};
+
+/// A sender of hints that a peer may have a newer keyring.
+pub(crate) type KeyringNotes = mpsc::Sender<KeyringNote>;
+
+/// Handles to the state of a node in one network. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Context {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) network: Network,
+    pub(crate) role: Role,
+    pub(crate) announce_addrs: AnnounceAddrs,
+    pub(crate) clock: Clock,
+    /// The latest snapshot of the membership.
+    pub(crate) view: watch::Receiver<Arc<View>>,
+    /// The announced addresses that may be dialled, besides those on the local networks.
+    pub(crate) policy: watch::Sender<AddressPolicy>,
+    pub(crate) access: Access,
+    /// The addresses of the peers in the table.
+    pub(crate) address_book: AddressBook,
+    pub(crate) routes: Routes,
+    pub(crate) gossip: Counts<GossipCount>,
+    pub(crate) addresses: Addresses,
+}
+
+impl Context {
+    /// Selects the addresses to announce from `own`, advertised addresses first.
+    pub(crate) fn announced(&self, own: &EndpointAddr) -> Vec<TransportAddr> {
+        let selected = self.announce_addrs.select(own, self.network.is_private());
+        self.addresses.advertised.prepend_to(selected)
+    }
+
+    /// Returns the dial policy of a node with the addresses `own`.
+    pub(crate) fn policy_at(&self, own: &EndpointAddr) -> AddressPolicy {
+        self.policy.borrow().clone().open(own)
+    }
+}
+
+/// The address state that all networks of an endpoint share. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Addresses {
+    /// The address lookups of the networks.
+    pub(crate) lookups: Lookups,
+    /// The addresses of bootstrap candidates, which are not in a table yet.
+    pub(crate) found: Book,
+    pub(crate) advertised: Advertised,
+}
+
+impl Addresses {
+    /// Creates the state and adds it to the endpoint's address lookup services.
+    pub(crate) fn register(endpoint: &Endpoint, advertised: Advertised) -> Self {
+        let addresses = Self { advertised, ..Self::default() };
+        // A closed endpoint needs no addresses.
+        if let Ok(services) = endpoint.address_lookup() {
+            services.add(addresses.lookups.clone());
+            services.add(addresses.found.lookup());
+        }
+        addresses
+    }
+}

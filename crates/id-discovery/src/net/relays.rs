@@ -1,0 +1,181 @@
+//! Has the endpoint look for another relay soon after its own is gone.
+//!
+//! iroh measures its relays every 20 to 26 s, and moves to another one only then. Where a relay is the only way, a
+//! node is alone until it has moved.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::StreamExt;
+use id_proto::iroh_base::RelayUrl;
+use iroh::{Endpoint, Watcher, endpoint::RelayStatus};
+use tokio::{sync::watch, time::sleep_until};
+use tracing::warn;
+
+use crate::{
+    core::{backoff::spread_out, membership::View},
+    net::{clock::Clock, interfaces::NameServers},
+};
+
+/// How long an endpoint may be without a relay before its relays are measured. Origin: it connects again by itself
+/// within a round trip or two, if the relay is there.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// How often they are measured in a row, each time after twice as long; later, as often as iroh does it by itself. Origin:
+/// a measurement asks a name server that refuses to answer a thousand times.
+const MAX_IN_A_ROW: u32 = 4;
+
+/// Runs until the node is gone. `relays` are those that the endpoint was configured with, as far as it is known.
+pub(crate) async fn keep_connected(
+    endpoint: Endpoint,
+    clock: Clock,
+    mut view: watch::Receiver<Arc<View>>,
+    mut relays: watch::Receiver<Vec<RelayUrl>>,
+) {
+    let Ok(resolver) = endpoint.dns_resolver().cloned() else { return };
+    let mut names = NameServers::new();
+    let mut statuses = std::pin::pin!(endpoint.home_relay_status().stream());
+    let is_isolated = view.borrow().isolated;
+    let mut need = Need { is_isolated, ..Need::default() };
+    let mut is_denied = false;
+    loop {
+        let due = need.due.map(|due| clock.instant(due).into());
+        tokio::select! {
+            Some(statuses) = statuses.next() => {
+                need.has_relays |= !statuses.is_empty();
+                need.is_connected = statuses.iter().any(RelayStatus::is_connected);
+                is_denied = !need.is_connected && (is_denied || warn_if_denied(&statuses));
+            }
+            changed = view.changed() => match changed {
+                Ok(()) => need.on_view(view.borrow_and_update().isolated, clock.now().mono),
+                Err(_) => return,
+            },
+            Ok(()) = relays.changed() => {
+                need.has_relays |= !relays.borrow_and_update().is_empty();
+            }
+            () = names.changed(&resolver), if need.has_relays => need.again(clock.now().mono),
+            () = sleep_until(due.unwrap_or_else(|| clock.instant(Duration::ZERO).into())), if due.is_some() => {
+                need.measured(clock.now().mono, rand::random());
+                measure(&endpoint).await;
+            }
+        }
+        need.update(clock.now().mono);
+    }
+}
+
+/// Logs a relay's refusal, and returns whether there is one.
+fn warn_if_denied(statuses: &[RelayStatus]) -> bool {
+    let denied = statuses.iter().find(|status| status.auth_denied_reason().is_some());
+    let Some(relay) = denied.map(RelayStatus::url) else { return false };
+    warn!(event = "relay_denied", %relay, "the relay denies access: check the relay token");
+    true
+}
+
+/// Has iroh measure all relays. It does so whenever one is taken from its list, even if that wasn't on it.
+async fn measure(endpoint: &Endpoint) {
+    let nobody: RelayUrl = "https://relay.invalid".parse().expect("a URL");
+    endpoint.remove_relay(&nobody).await;
+}
+
+/// When to measure. Time and chance are arguments.
+#[derive(Debug, Default)]
+struct Need {
+    has_relays: bool,
+    is_connected: bool,
+    is_isolated: bool,
+    due: Option<Duration>,
+    n_measured: u32,
+}
+
+impl Need {
+    /// A relay whose host is gone seems to be connected for another 20 s; that nobody is heard any more is known sooner.
+    fn on_view(&mut self, is_isolated: bool, now: Duration) {
+        let was_isolated = std::mem::replace(&mut self.is_isolated, is_isolated);
+        if is_isolated && !was_isolated && self.has_relays {
+            self.due = Some(now);
+        }
+    }
+
+    /// Notes that what failed before may work now.
+    fn again(&mut self, now: Duration) {
+        if !self.is_connected {
+            (self.due, self.n_measured) = (Some(now), 0);
+        }
+    }
+
+    fn measured(&mut self, now: Duration, spread: f64) {
+        self.n_measured = (self.n_measured + 1).min(MAX_IN_A_ROW);
+        let wait = PATIENCE * 2_u32.pow(self.n_measured);
+        self.due = self.wants_more().then(|| now + spread_out(wait, spread));
+    }
+
+    fn update(&mut self, now: Duration) {
+        if self.is_connected {
+            self.n_measured = 0;
+        } else if self.has_relays && self.wants_more() {
+            self.due = self.due.or(Some(now + PATIENCE));
+        }
+    }
+
+    fn wants_more(&self) -> bool {
+        !self.is_connected && self.n_measured < MAX_IN_A_ROW
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const T: Duration = Duration::from_secs(1000);
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn connected() -> Need {
+        Need { has_relays: true, is_connected: true, ..Need::default() }
+    }
+
+    #[test]
+    fn relays_are_measured_soon_after_ours_is_gone_and_then_left_to_iroh() {
+        let mut need = connected();
+        need.update(T);
+        assert_eq!(need.due, None);
+        need.is_connected = false;
+        need.update(T);
+        let mut waits = vec![(need.due.unwrap() - T).as_secs()];
+        while let Some(now) = need.due {
+            need.measured(now, 0.5);
+            need.update(now);
+            waits.extend(need.due.map(|due| (due - now).as_secs()));
+        }
+        assert_eq!(waits, [1, 2, 4, 8]);
+        need.is_connected = true;
+        need.update(T);
+        assert_eq!((need.due, need.n_measured), (None, 0));
+    }
+
+    #[test]
+    fn whoever_gets_isolated_measures_once_although_its_relay_seems_to_be_there() {
+        let mut need = connected();
+        need.on_view(true, T);
+        assert_eq!(need.due, Some(T));
+        need.measured(T, 0.5);
+        need.on_view(true, T + SECOND);
+        assert_eq!(need.due, None);
+    }
+
+    #[test]
+    fn node_without_relays_measures_nothing() {
+        let mut need = Need::default();
+        need.on_view(true, T);
+        need.update(T);
+        assert_eq!(need.due, None);
+    }
+
+    #[test]
+    fn other_name_servers_are_tried_at_once() {
+        let mut need = connected();
+        need.again(T);
+        assert_eq!(need.due, None);
+        need.is_connected = false;
+        need.update(T);
+        need.again(T);
+        assert_eq!(need.due, Some(T));
+    }
+}

@@ -1,0 +1,15 @@
+//! Layer 4: the tasks that feed the core and perform its outputs.
+//!
+//! A [`host::Host`] serves an endpoint. It carries one [`instance::Instance`] per network, whose
+//! [`actor::Actor`] owns the core. [`rotation::Rotation`] starts and stops instances while the
+//! network secret changes.
+
+pub(crate) mod acceptor;
+pub(crate) mod actor;
+pub(crate) mod config;
+pub(crate) mod error;
+pub(crate) mod events;
+pub(crate) mod host;
+pub(crate) mod instance;
+mod registration;
+pub(crate) mod rotation;

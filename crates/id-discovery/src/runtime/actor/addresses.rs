@@ -1,0 +1,121 @@
+//! Where peers are, and whom the topic is to have as neighbours.
+
+use id_proto::{
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
+    limits::MAX_ADDRS,
+};
+use tracing::info;
+
+use super::{Actor, by_id};
+use crate::{
+    core::{
+        membership::{Event, OwnFacts},
+        overlay::{Input, Output},
+    },
+    gossip::{Notice, TopicCommand},
+    runtime::config::address_policy,
+};
+
+impl Actor {
+    /// Has the topic do what the core wants of its neighbours.
+    pub(super) fn join(&self, output: &Output) {
+        let command = match output {
+            Output::Join(peer) => TopicCommand::Join(vec![*peer]),
+            Output::RequestNeighbour(peer, priority) => {
+                TopicCommand::RequestNeighbour(*peer, *priority)
+            }
+            Output::Disconnect(peer) => TopicCommand::Disconnect(*peer),
+            Output::Effect(_)
+            | Output::ObservedAddrsChanged
+            | Output::Tell(_)
+            | Output::AskForSecret(_) => return,
+        };
+        if let Some(topic) = &self.topic {
+            topic.command(command);
+        }
+    }
+
+    pub(super) fn on_notice(&mut self, by: PublicKey, notice: Notice) {
+        match notice {
+            Notice::Referral(peers) => self.step(Input::Referral(peers)),
+            Notice::Full => self.step(Input::LimitReached(by)),
+            Notice::Observed { addr, was_dialled } => {
+                self.step(Input::Observed { by, addr, was_dialled })
+            }
+            Notice::Degree(_) => {}
+        }
+    }
+
+    /// Announces the endpoint's addresses, followed by the ones that neighbours observe.
+    pub(super) fn announce_addrs(&mut self, own: &EndpointAddr) {
+        let mut addrs = self.context.announced(own);
+        let mut observed: Vec<_> =
+            self.core.observed_addrs().into_iter().map(TransportAddr::Ip).collect();
+        if !observed.is_empty() {
+            let allowed = self.context.announced(&own.clone().with_addrs(observed.clone()));
+            observed.retain(|addr| allowed.contains(addr) && !addrs.contains(addr));
+            addrs.truncate(MAX_ADDRS - observed.len());
+            addrs.extend(observed);
+        }
+        self.change(OwnFacts { addrs, ..self.facts.clone() });
+    }
+
+    /// Addresses first: those of the new peers are looked up as soon as they are joined.
+    pub(super) fn set_bootstrap(&mut self, peers: &[EndpointAddr]) {
+        self.configured = by_id(peers);
+        let policy = address_policy(&self.context.network, peers);
+        self.context.policy.send_replace(policy.open(&self.own_relays()));
+        self.open_policy(&self.context.endpoint.addr());
+        self.configured.keys().for_each(|peer| self.note_configured(peer));
+        self.step(Input::Configured(self.configured.clone()));
+    }
+
+    /// Which announced addresses may be dialled follows from our own.
+    pub(super) fn open_policy(&mut self, own: &EndpointAddr) {
+        let policy = self.context.policy_at(own);
+        self.step(Event::PolicyChanged(policy));
+    }
+
+    /// Notes which relays the endpoint may use. Others may use them as well, and say so.
+    pub(super) fn set_relays(&mut self, relays: Vec<RelayUrl>) {
+        self.relays = relays;
+        self.step(Input::Relays(self.relays.clone()));
+        let own = self.own_relays();
+        self.context.policy.send_modify(|policy| *policy = policy.clone().open(&own));
+        self.open_policy(&self.context.endpoint.addr());
+    }
+
+    fn own_relays(&self) -> EndpointAddr {
+        let relays = self.relays.iter().cloned().map(TransportAddr::Relay);
+        EndpointAddr::from_parts(self.context.endpoint.id(), relays)
+    }
+
+    /// Has others looked for anew if the endpoint has moved from one relay to another.
+    pub(super) fn note_relay(&mut self, own: &EndpointAddr) {
+        let Some(relay) = own.relay_urls().next().cloned() else { return };
+        let before = self.relay.replace(relay.clone());
+        if before.is_some_and(|before| before != relay) {
+            info!(event = "relay_changed", %relay, "this node is at another relay");
+            self.step(Input::RelayChanged);
+        }
+    }
+
+    /// Notes where a peer is that an operator names, beside what it says of itself if it is in the table.
+    pub(super) fn note_configured(&self, peer: &PublicKey) {
+        let addr = match self.view.borrow().entry(peer) {
+            Some(entry) => self.members().dialable(&entry.announcement),
+            None => EndpointAddr::new(*peer),
+        };
+        let addr = self.with_configured(addr);
+        if self.configured.contains_key(peer) && !addr.is_empty() {
+            self.context.address_book.set(addr);
+        }
+    }
+
+    /// The address with what an operator says of it.
+    pub(super) fn with_configured(&self, mut addr: EndpointAddr) -> EndpointAddr {
+        let configured = self.configured.get(&addr.id).map(|peer| peer.addrs.iter().cloned());
+        addr.addrs.extend(configured.into_iter().flatten());
+        addr
+    }
+}

@@ -1,0 +1,56 @@
+//! Errors of starting a node and joining a network.
+
+use std::time::Duration;
+
+use id_proto::TagError;
+
+use crate::net::advertise::AdvertiseError;
+
+/// An error starting or configuring a node. The endpoint stays open.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    /// The name is empty, too long, or contains control characters.
+    #[error("invalid name: {0}")]
+    Name(String),
+    /// The named setting is outside its allowed range.
+    #[error("{0} is out of bounds")]
+    OutOfBounds(&'static str),
+    /// The configuration needs the named Cargo feature, which is disabled.
+    #[error("the feature `{0}` of id-discovery is disabled")]
+    Lacks(&'static str),
+    /// A tag is invalid, or the tags exceed the size limit.
+    #[error("invalid tags: {0}")]
+    Tags(#[from] TagError),
+    /// Another node runs on the endpoint.
+    #[error("another node runs on this endpoint")]
+    Taken,
+    /// The endpoint is in this network already.
+    #[error("this endpoint is in that network already")]
+    Joined,
+    /// The endpoint is closed.
+    #[error("the endpoint is closed")]
+    EndpointClosed,
+    /// [`Builder::advertise`](crate::Builder::advertise) was called on a builder from
+    /// [`Discovery::join`](crate::Discovery::join).
+    #[error("advertised addresses must be set for the endpoint's first network")]
+    AdvertiseOnJoin,
+}
+
+impl AdvertiseError {
+    pub(super) fn into_node_error(self) -> NodeError {
+        match self {
+            Self::TooMany => NodeError::OutOfBounds("advertise"),
+            Self::EndpointClosed => NodeError::EndpointClosed,
+        }
+    }
+}
+
+/// The timeout error of [`Discovery::joined`](crate::Discovery::joined).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[error("no peer of the network was found within {within:?}")]
+pub struct NobodyMet {
+    /// The timeout that elapsed.
+    pub within: Duration,
+}

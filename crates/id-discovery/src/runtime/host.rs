@@ -1,0 +1,162 @@
+//! An endpoint that discovery uses: what serves its callers, in however many networks it is.
+
+use std::sync::{Mutex, PoisonError};
+#[cfg(feature = "blobs")]
+use std::time::Duration;
+
+use iroh::{
+    Endpoint,
+    protocol::{IncomingFilter, RouterBuilder},
+};
+#[cfg(feature = "blobs")]
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+#[cfg(feature = "blobs")]
+use tracing::warn;
+
+use super::{
+    acceptor::{Acceptor, Connections},
+    config::NodeConfig,
+    error::NodeError,
+    events::EventSender,
+    registration::{EndpointClaim, Filter, Handlers, Registration},
+};
+use crate::{
+    core::{Role, counters::Counts, event::RegisterError},
+    gossip::{GossipHandler, Topics},
+    net::{advertise::Advertiser, clock::Clock, context::Addresses},
+    rpc::{callers::Busy, networks::Networks},
+};
+#[cfg(feature = "blobs")]
+use crate::{
+    rpc::Provider,
+    store::blobs::{Blobs, Passes},
+};
+
+/// How long the store of blobs may take to close. Origin: a guess; it writes nothing then.
+#[cfg(feature = "blobs")]
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What lasts as long as the endpoint is in any network.
+#[derive(Debug)]
+pub(crate) struct Host {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) clock: Clock,
+    pub(crate) networks: Networks,
+    pub(crate) addresses: Addresses,
+    pub(crate) topics: Topics,
+    pub(crate) role: Role,
+    pub(crate) has_gossip: bool,
+    pub(crate) busy: Counts<Busy>,
+    registration: Registration,
+    /// Until they are registered.
+    handlers: Mutex<Option<Handlers>>,
+    filter: Filter,
+    /// The store, and what keeps it.
+    #[cfg(feature = "blobs")]
+    pub(crate) blobs: Option<(Blobs, AbortOnDropHandle<()>)>,
+    #[cfg(feature = "blobs")]
+    pub(crate) passes: Passes,
+    _claim: EndpointClaim,
+    _advertiser: Advertiser,
+    /// Tells the program if nobody can reach it.
+    _watching: Option<AbortOnDropHandle<()>>,
+}
+
+impl Host {
+    /// Takes the endpoint. What `config` says of the first network decides which protocols are served.
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        config: &NodeConfig,
+        events: &EventSender,
+        advertiser: Advertiser,
+    ) -> Result<Self, NodeError> {
+        endpoint.address_lookup().map_err(|_| NodeError::EndpointClosed)?;
+        let claim = EndpointClaim::take(&endpoint).ok_or(NodeError::Taken)?;
+        let addresses = Addresses::register(&endpoint, advertiser.addrs.clone());
+        let (networks, topics) = (Networks::default(), Topics::default());
+        let (registration, busy) =
+            (Registration::new(endpoint.clone(), networks.has_left()), Counts::default());
+        let mut handlers = Handlers::new(&registration, config.role, &networks, &busy);
+        #[cfg(feature = "blobs")]
+        let (blobs, passes) = {
+            let place = config.blobs.clone().filter(|_| config.role == Role::Member);
+            (place.map(Blobs::open), Passes::default())
+        };
+        #[cfg(feature = "blobs")]
+        if let Some((blobs, _)) = &blobs {
+            let (networks, passes) = (networks.clone(), passes.clone());
+            let provider = Provider::new(blobs.clone(), networks, passes, busy.clone());
+            handlers.serve_blobs(&registration, provider);
+        }
+        if config.gossip {
+            handlers.serve_gossip(
+                &registration,
+                GossipHandler::new(topics.clone(), networks.access().clone()),
+            );
+        }
+        Ok(Self {
+            clock: Clock::start(),
+            networks,
+            addresses,
+            topics,
+            role: config.role,
+            has_gossip: config.gossip,
+            busy,
+            filter: Filter(handlers.incoming_filter()),
+            handlers: Mutex::new(Some(handlers)),
+            #[cfg(feature = "blobs")]
+            blobs,
+            #[cfg(feature = "blobs")]
+            passes,
+            _claim: claim,
+            _advertiser: advertiser,
+            // Who only watches needs no router.
+            _watching: (config.role == Role::Member).then(|| {
+                AbortOnDropHandle::new(tokio::spawn(registration.watch(events.downgrade())))
+            }),
+            registration,
+            endpoint,
+        })
+    }
+
+    pub(crate) fn register(&self, router: RouterBuilder) -> Result<RouterBuilder, RegisterError> {
+        self.registration.begin(&router)?;
+        Ok(self.take_handlers()?.register(router))
+    }
+
+    pub(crate) fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
+        self.registration.begin_alone()?;
+        Ok(Acceptor::spawn(self.endpoint.clone(), self.take_handlers()?, has_hooks))
+    }
+
+    pub(crate) fn accept(&self, alpns: &[&[u8]]) -> Result<Connections, RegisterError> {
+        self.registration.begin_alone()?;
+        Ok(Connections::accept(self.endpoint.clone(), self.take_handlers()?, alpns))
+    }
+
+    fn take_handlers(&self) -> Result<Handlers, RegisterError> {
+        let handlers = self.handlers.lock().unwrap_or_else(PoisonError::into_inner).take();
+        handlers.ok_or(RegisterError::Twice)
+    }
+
+    pub(crate) fn incoming_filter(&self) -> IncomingFilter {
+        self.filter.0.clone()
+    }
+
+    /// The blobs that members of every network may see whose table is shown as one with that of the first.
+    #[cfg(feature = "blobs")]
+    pub(crate) fn blobs(&self) -> Option<Blobs> {
+        self.blobs.as_ref().map(|(blobs, _)| blobs.clone())
+    }
+
+    /// Closes the store, once the last network was left.
+    #[cfg(feature = "blobs")]
+    pub(crate) async fn close_blobs(&self) {
+        if let Some(blobs) = self.blobs()
+            && timeout(CLOSE_TIMEOUT, blobs.close()).await.is_err()
+        {
+            warn!("the store of blobs takes too long to close");
+        }
+    }
+}

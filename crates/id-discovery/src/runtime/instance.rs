@@ -1,0 +1,176 @@
+//! A node's running membership of one network.
+
+mod start;
+
+use std::{sync::Arc, time::Duration};
+
+use id_proto::{
+    Network, Seed, Tags, Ticket,
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl},
+};
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::timeout,
+};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
+
+pub(crate) use self::start::Ties;
+use super::{
+    actor::Command,
+    error::NobodyMet,
+    events::{PeerEvents, Subscribe},
+    host::Host,
+};
+use crate::{
+    bootstrap::Channels,
+    core::{access::AccessList, membership::View},
+    gossip::ProgramTopics,
+    net::{address_book::LookupInUse, announce::AnnounceAddrs, context::Context, hosts::MAX_SEEDS},
+    rpc::{Answerer, networks::Joined, operator::ReloadEnd},
+};
+
+/// Timeout for leaving a network. Origin: the sum of the timeouts of its steps.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A setting that can change while a node runs.
+#[derive(Debug, Clone)]
+pub(crate) enum Change {
+    /// A validated name.
+    Name(Option<String>),
+    Tags(Tags),
+    Access(AccessList),
+    Bootstrap(Vec<EndpointAddr>),
+    Seeds(Vec<Seed>),
+    Relays(Vec<RelayUrl>),
+    RememberGone(Duration),
+}
+
+/// The handle to the tasks of one network. Dropping it aborts them without sending a leave.
+#[derive(Debug)]
+pub(crate) struct Instance {
+    pub(crate) host: Arc<Host>,
+    pub(crate) context: Context,
+    commands: mpsc::Sender<Command>,
+    subscriptions: mpsc::Sender<Subscribe>,
+    pub(crate) answerer: Arc<Answerer>,
+    joined: Joined,
+    pub(crate) programs: ProgramTopics,
+    /// The relays that the endpoint was configured with.
+    relays: watch::Sender<Vec<RelayUrl>>,
+    channels: Channels,
+    _lookup: LookupInUse,
+    _tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+impl Instance {
+    pub(crate) fn network(&self) -> &Network {
+        &self.context.network
+    }
+
+    pub(crate) fn view(&self) -> Arc<View> {
+        self.context.view.borrow().clone()
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<View>> {
+        self.context.view.clone()
+    }
+
+    pub(crate) fn events(&self) -> PeerEvents {
+        PeerEvents::new(self.subscriptions.clone())
+    }
+
+    pub(crate) fn ticket(&self) -> Ticket {
+        let mut addr = self.context.endpoint.addr();
+        // Until the endpoint has a home relay, name a configured one: callers then try all of
+        // theirs (`at_relays`).
+        if addr.relay_urls().next().is_none()
+            && let Some(relay) = self.relays.borrow().first()
+        {
+            addr = addr.with_relay_url(relay.clone());
+        }
+        let own = AnnounceAddrs::All.select(&addr, self.network().is_private());
+        let addrs = self.context.addresses.advertised.prepend_to(own);
+        Ticket {
+            network_tag: self.network().tag(),
+            peers: vec![EndpointAddr::from_parts(addr.id, addrs)],
+            invitation: None,
+        }
+    }
+
+    pub(crate) async fn apply(&self, change: Change) {
+        match change {
+            Change::Name(name) => self.send(Command::SetName(name)).await,
+            Change::Tags(tags) => self.send(Command::SetTags(tags)).await,
+            Change::Access(list) => drop(self.request(|done| Command::SetAccess(list, done)).await),
+            Change::Bootstrap(peers) => {
+                self.request(|done| Command::SetBootstrap(peers, done)).await;
+                self.channels.resubmit();
+            }
+            Change::Seeds(seeds) => self.set_seeds(seeds),
+            Change::Relays(relays) => {
+                self.relays.send_replace(relays.clone());
+                self.send(Command::SetRelays(relays)).await;
+            }
+            Change::RememberGone(time) => self.send(Command::RememberGone(time)).await,
+        }
+    }
+
+    pub(crate) fn set_seeds(&self, mut seeds: Vec<Seed>) {
+        seeds.truncate(MAX_SEEDS);
+        self.channels.set_seeds(seeds);
+    }
+
+    /// Forgets a gone peer and returns whether it was known.
+    pub(crate) async fn forget(&self, peer: PublicKey) -> bool {
+        self.request(|done| Command::Forget(peer, done)).await.unwrap_or(false)
+    }
+
+    /// Waits for the actor to process a command. Returns `false` if it has ended.
+    pub(crate) async fn is_responsive(&self) -> bool {
+        self.request(Command::Ping).await.is_some()
+    }
+
+    pub(crate) fn note_reload(&self, end: ReloadEnd) {
+        self.answerer.reloads.note(end, self.context.clock.now().mono);
+    }
+
+    /// Broadcasts a leave and stops serving the network.
+    pub(crate) async fn leave(&self) {
+        self.programs.leave().await;
+        if timeout(LEAVE_TIMEOUT, self.request(Command::Leave)).await.is_err() {
+            warn!("timed out sending the leave");
+        }
+        self.joined.leave();
+    }
+
+    /// Closes the blob store if this is the endpoint's last network.
+    pub(crate) async fn close(self) {
+        #[cfg(feature = "blobs")]
+        if self.joined.end() {
+            self.host.close_blobs().await;
+        }
+    }
+
+    pub(crate) async fn send(&self, command: Command) {
+        // The actor ends early only by a panic, which is logged.
+        let _ = self.commands.send(command).await;
+    }
+
+    async fn request<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+        let (done, response) = oneshot::channel();
+        self.send(command(done)).await;
+        response.await.ok()
+    }
+}
+
+/// Waits until a view shows a completed join.
+pub(crate) async fn joined(
+    mut views: watch::Receiver<Arc<View>>,
+    within: Duration,
+) -> Result<(), NobodyMet> {
+    match timeout(within, views.wait_for(|view| view.has_joined())).await {
+        Ok(Ok(_)) => Ok(()),
+        _ => Err(NobodyMet { within }),
+    }
+}

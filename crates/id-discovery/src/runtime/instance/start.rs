@@ -1,0 +1,331 @@
+//! Starts discovery: on an endpoint of its own, or in one more network of an endpoint that it uses already.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use id_client::{AddressPolicy, Client};
+use id_proto::{Network, NetworkTag, PeerState, SignedAnnouncement, Tags, iroh_base::EndpointAddr};
+use iroh::Endpoint;
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::info;
+
+use super::Instance;
+#[cfg(feature = "blobs")]
+use crate::store::blobs::Blobs;
+use crate::{
+    bootstrap::{self, Channels},
+    core::{
+        Role,
+        counters::Counts,
+        membership::{Effect, Membership, MembershipConfig, OwnFacts, floor_without_record},
+        overlay::Core,
+    },
+    gossip::{ProgramTopics, Topic},
+    net::{
+        address_book::{AddressBook, Routes},
+        advertise::{AdvertiseError, Advertised, Advertiser},
+        clock::Clock,
+        context::{Context, KeyringNotes},
+        hosts::HostConfig,
+        relays,
+    },
+    rpc::{
+        Answerer,
+        operator::{self, Reloads},
+    },
+    runtime::{
+        actor::{Actor, FIRST_SAVE, Sources, by_id},
+        config::NodeConfig,
+        error::NodeError,
+        events::EventSender,
+        host::Host,
+    },
+};
+
+/// Most commands that wait for the actor. Origin: a guess; it takes them within microseconds.
+const MAX_COMMANDS: usize = 16;
+/// Most found peers that wait for the actor. Origin: a guess; it takes them within microseconds.
+const MAX_FOUND: usize = 256;
+/// Most pages of tables that wait for the actor. Origin: a guess; whoever reads them waits for it.
+const MAX_PAGES: usize = 4;
+
+/// Start parameters beyond [`NodeConfig`]: host names, and the links to networks whose secret this one replaces.
+#[derive(Debug, Default)]
+pub(crate) struct Ties {
+    pub(crate) hosts: HostConfig,
+    /// The blobs that its members see, too.
+    #[cfg(feature = "blobs")]
+    pub(crate) blobs: Option<Blobs>,
+    /// The networks of the secrets that were replaced: whom the last run knew there is remembered here.
+    pub(crate) former: Vec<NetworkTag>,
+    /// Who wants to know where there may be a newer keyring.
+    pub(crate) keyrings: Option<KeyringNotes>,
+    /// Through whom to join besides those whom the last run knew.
+    pub(crate) through: Vec<EndpointAddr>,
+}
+
+impl Ties {
+    /// The networks whose peers are remembered, that of `network` first.
+    fn tags(&self, network: &Network) -> Vec<NetworkTag> {
+        [&[network.tag()][..], &self.former].concat()
+    }
+}
+
+impl Instance {
+    /// Takes over `endpoint` and joins its first network.
+    pub(crate) async fn start_advertised(
+        endpoint: Endpoint,
+        config: NodeConfig,
+        tags: Tags,
+        ties: Ties,
+    ) -> Result<Self, NodeError> {
+        let advertiser = Advertiser::start(&endpoint, &ties.hosts.advertise).await;
+        Self::start(
+            endpoint,
+            config,
+            tags,
+            ties,
+            advertiser.map_err(AdvertiseError::into_node_error)?,
+        )
+    }
+
+    pub(crate) fn start(
+        endpoint: Endpoint,
+        config: NodeConfig,
+        tags: Tags,
+        ties: Ties,
+        advertiser: Advertiser,
+    ) -> Result<Self, NodeError> {
+        config.check()?;
+        let events = EventSender::default();
+        let host = Arc::new(Host::new(endpoint, &config, &events, advertiser)?);
+        #[cfg(feature = "blobs")]
+        let ties = Ties { blobs: host.blobs(), ..ties };
+        Self::enter(host, config, tags, events, ties)
+    }
+
+    /// Joins the network of `config`, which was checked, beside those that the endpoint is in.
+    pub(crate) fn enter(
+        host: Arc<Host>,
+        config: NodeConfig,
+        tags: Tags,
+        events: EventSender,
+        ties: Ties,
+    ) -> Result<Self, NodeError> {
+        if host.networks.has(config.network.tag()) {
+            return Err(NodeError::Joined);
+        }
+        // Who serves nobody can only watch other networks, too.
+        let role = if host.role == Role::Observer { host.role } else { config.role };
+        let config = NodeConfig { role, gossip: config.gossip && host.has_gossip, ..config };
+        let (endpoint, clock) = (host.endpoint.clone(), host.clock);
+        let policy = config.address_policy();
+        let here = policy.clone().open(&endpoint.addr());
+        let remembered = remembered_peers(&config, &ties);
+        let addrs = remembered.iter().map(|peer| here.select(peer.endpoint_addr()));
+        let remembered_addrs: Vec<_> = addrs.chain(ties.through.iter().cloned()).collect();
+        let facts = own_facts(&endpoint, &config, &host.addresses.advertised);
+        let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
+        first.extend(membership.begin_with_tags(tags, clock.now()));
+        membership.remember(remembered, clock.now());
+        let known = known_peers(&config, &ties, clock.now().unix);
+        membership.begin_with_known(known, config.network.is_private(), clock.now());
+
+        let (view_sender, view) = watch::channel(Arc::new(membership.view()));
+        let address_book = AddressBook::default();
+        let lookup = host.addresses.lookups.add(address_book.clone());
+        let known = by_id(config.bootstrap.iter().chain(&remembered_addrs)).into_values();
+        known.filter(|peer| !peer.is_empty()).for_each(|peer| address_book.set(peer));
+        let context = Context {
+            network: config.network.clone(),
+            role: config.role,
+            announce_addrs: config.announce_addrs,
+            clock,
+            view,
+            policy: watch::Sender::new(policy),
+            access: host.networks.access_by(config.membership.access.clone()),
+            address_book,
+            routes: Routes::default(),
+            gossip: Counts::default(),
+            addresses: host.addresses.clone(),
+            endpoint: endpoint.clone(),
+        };
+        let (topic, topic_events) =
+            match config.gossip.then(|| Topic::subscribe(&context, &host.topics)) {
+                Some((topic, events)) => (Some(topic), Some(events)),
+                None => (None, None),
+            };
+        // Without gossip there is no topic to find others in.
+        let (finder, found) = mpsc::channel(MAX_FOUND);
+        let networks = host.networks.clone();
+        let sources = bootstrap::Config {
+            dht: config.dht.clone(),
+            mdns: config.mdns,
+            dns_names: config.bootstrap_dns.clone(),
+            hosts: ties.hosts.clone(),
+            keyrings: ties.keyrings.clone(),
+            has_other_networks: Box::new(move || networks.are_several()),
+        };
+        let channels = topic.is_some().then(|| Channels::open(sources, &context, finder));
+        let channels = channels.unwrap_or_default();
+        let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
+        let (handover, handed) = operator::channel();
+        let (subscriptions, subscription_queue) = mpsc::channel(MAX_COMMANDS);
+        #[cfg(feature = "blobs")]
+        let has_blobs = ties.blobs.is_some();
+        #[cfg(not(feature = "blobs"))]
+        let has_blobs = false;
+        let answerer = Arc::new(Answerer {
+            me: endpoint.id(),
+            network: context.network.clone(),
+            role,
+            agent: config.membership.agent.clone(),
+            features: features(&config, &ties.hosts, has_blobs),
+            clock,
+            view: context.view.clone(),
+            channels: channels.reports(config.gossip.then(|| context.gossip.clone())),
+            #[cfg(feature = "daemon")]
+            endpoint: endpoint.metrics().clone(),
+            gossip: context.gossip.clone(),
+            access: context.access.clone(),
+            busy: host.busy.clone(),
+            reloads: Reloads::default(),
+            handover,
+            routes: context.routes.clone(),
+            max_entries: config.membership.max_entries,
+            max_probes: config.membership.max_probes,
+            #[cfg(feature = "blobs")]
+            blobs: ties.blobs.clone(),
+            #[cfg(feature = "blobs")]
+            passes: host.passes.clone(),
+        });
+        let programs = ProgramTopics::new(context.clone(), topic.is_some().then_some(&host.topics));
+        let (told, pages) = mpsc::channel(MAX_PAGES);
+        let actor = Actor {
+            core: Core::new(membership, rand::random(), clock.now().mono),
+            networks: host.networks.clone(),
+            facts,
+            client: Client::new(endpoint.clone()).with_network(config.network),
+            topic,
+            own_addrs: BTreeSet::new(),
+            relays: Vec::new(),
+            relay: None,
+            configured: by_id(&config.bootstrap),
+            view: view_sender,
+            events,
+            untold: Vec::new(),
+            data_dir: config.data_dir,
+            shown_at: clock.now().mono,
+            save_at: clock.now().mono + FIRST_SAVE,
+            tasks: JoinSet::new(),
+            told,
+            keyrings: ties.keyrings,
+            context: context.clone(),
+        };
+        let sources = Sources {
+            commands: command_queue,
+            subscriptions: subscription_queue,
+            pages,
+            handed,
+            found,
+            topic: topic_events,
+        };
+        let acting = actor.run(first, remembered_addrs, sources);
+        info!(event = "serving", node_id = %endpoint.id(), network = %context.network.tag(), "serving");
+        let (relays, told_relays) = watch::channel(Vec::new());
+        let keeper = relays::keep_connected(endpoint, clock, context.view.clone(), told_relays);
+        let tasks = [tokio::spawn(keeper), tokio::spawn(acting)].into_iter();
+        #[cfg(feature = "blobs")]
+        let tasks =
+            tasks.chain(ties.blobs.map(|blobs| tokio::spawn(count_blobs(blobs, commands.clone()))));
+        Ok(Self {
+            joined: host.networks.add(answerer.clone()),
+            host,
+            context,
+            commands,
+            subscriptions,
+            answerer,
+            programs,
+            relays,
+            channels,
+            _lookup: lookup,
+            _tasks: tasks.map(AbortOnDropHandle::new).collect(),
+        })
+    }
+}
+
+/// Has the number of blobs announced. The schedule of announcements gathers what changes quickly.
+#[cfg(feature = "blobs")]
+async fn count_blobs(blobs: Blobs, commands: mpsc::Sender<crate::runtime::actor::Command>) {
+    let mut count = blobs.count();
+    while count.changed().await.is_ok() {
+        let now = *count.borrow_and_update();
+        if commands.send(crate::runtime::actor::Command::SetBlobCount(now)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Most remembered peers that a node joins through. Origin: HyParView's passive view.
+const MAX_REMEMBERED: usize = 30;
+
+/// Whom the last run knew, the most certain first.
+fn remembered_peers(config: &NodeConfig, ties: &Ties) -> Vec<SignedAnnouncement> {
+    let tags = ties.tags(&config.network);
+    let remembered = config.data_dir.iter().flat_map(|dir| dir.peers_of(&tags));
+    let remembered = remembered.filter(|peer| config.membership.access.admits(&peer.node_id));
+    remembered.take(MAX_REMEMBERED).collect()
+}
+
+/// Whom the last run knew, the state of each, and how long ago that was.
+fn known_peers(
+    config: &NodeConfig,
+    ties: &Ties,
+    unix: Duration,
+) -> Vec<(SignedAnnouncement, PeerState, Duration)> {
+    let tags = ties.tags(&config.network);
+    let known = config.data_dir.iter().flat_map(|dir| dir.known_of(&tags));
+    known.map(|(peer, state, since)| (peer, state, unix.saturating_sub(since))).collect()
+}
+
+fn own_facts(endpoint: &Endpoint, config: &NodeConfig, advertised: &Advertised) -> OwnFacts {
+    let addrs = config.announce_addrs.select(&endpoint.addr(), config.network.is_private());
+    OwnFacts { name: config.name.clone(), blob_count: 0, addrs: advertised.prepend_to(addrs) }
+}
+
+fn membership(
+    endpoint: &Endpoint,
+    config: &NodeConfig,
+    address_policy: AddressPolicy,
+    facts: &OwnFacts,
+    clock: Clock,
+) -> (Membership, Vec<Effect>) {
+    let lead = floor_without_record(clock.now().unix);
+    // Whoever keeps nothing has a new identity, of which nobody has heard.
+    let seq_floor = config.data_dir.as_ref().map_or(0, |dir| dir.seq_floor().max(lead));
+    let configured = config.bootstrap.iter().map(|peer| peer.id);
+    let membership = MembershipConfig {
+        gossip: config.gossip,
+        // An observer asks nobody anything that it needn't.
+        verify_gap: config.membership.verify_gap.filter(|_| config.role == Role::Member),
+        configured: config.membership.configured.iter().copied().chain(configured).collect(),
+        address_policy,
+        ..config.membership.clone()
+    };
+    let key = endpoint.secret_key().clone();
+    Membership::new(key, membership, facts.clone(), seq_floor, clock.now())
+}
+
+fn features(config: &NodeConfig, hosts: &HostConfig, has_blobs: bool) -> Vec<String> {
+    let features = [
+        ("gossip", config.gossip),
+        ("dht", config.gossip && config.dht.is_some()),
+        ("mdns", config.gossip && config.mdns),
+        ("dns", config.gossip && !(config.bootstrap_dns.is_empty() && hosts.seeds.is_empty())),
+        ("blobs", has_blobs),
+    ];
+    features.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name.to_owned()).collect()
+}
