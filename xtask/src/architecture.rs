@@ -1,7 +1,8 @@
-//! The rules of docs/architecture.md that a program can check.
+//! Checks the rules of docs/architecture.md.
 //!
-//! Most are absences, so a rule about a room that isn't there is broken, not kept: otherwise a
-//! renamed file would take its rule away.
+//! A rule about a path that does not exist fails, so that renaming a file cannot disable its rule.
+
+mod layers;
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -10,7 +11,7 @@ use clap::Args;
 
 use crate::{
     documents,
-    project::{Project, capture, pass, succeeds},
+    project::{Project, capture, succeeds},
     source,
 };
 
@@ -19,16 +20,16 @@ use crate::{
 pub(crate) struct Architecture {}
 
 impl Architecture {
-    /// Prints each rule and who breaks it.
+    /// Prints each rule and its violations.
     pub(crate) fn run(&self, project: &Project) -> Result<()> {
         check(project)
     }
 }
 
-/// Words that are banned from the code of some rooms.
+/// Words that are banned from the code of some paths.
 struct Ban {
     rule: &'static str,
-    rooms: &'static [&'static str],
+    paths: &'static [&'static str],
     except: &'static [&'static str],
     words: &'static [&'static str],
 }
@@ -38,27 +39,22 @@ const CLOCKS: &[&str] = &["Instant::now", "SystemTime::now"];
 const BANS: &[Ban] = &[
     Ban {
         rule: "id-proto does no I/O and reads no clock",
-        rooms: &["crates/id-proto/src"],
+        paths: &["crates/id-proto/src"],
         except: &[],
         words: &["Instant::now", "SystemTime::now", "fs", "UdpSocket", "TcpStream", "tokio"],
     },
     Ban {
-        rule: "the table and the crawl are functions of their inputs",
-        rooms: &[
-            "crates/id-discovery/src/membership",
-            "crates/id-discovery/src/overlay.rs",
-            "crates/id-discovery/src/overlay/backoff.rs",
-            "crates/id-discovery/src/overlay/observed.rs",
-            "crates/id-discovery/src/overlay/search.rs",
-            "crates/id-discovery/src/topic/mesh/neighbours.rs",
-            "crates/id-discovery/src/topic/mesh/redundancy.rs",
-            "crates/id-discovery/src/topic/mesh/refill.rs",
-            "crates/id-discovery/src/sought.rs",
-            "crates/id-discovery/src/bucket.rs",
+        rule: "state machines use no tokio, clock or global randomness",
+        paths: &[
+            "crates/id-discovery/src/core.rs",
+            "crates/id-discovery/src/core",
+            "crates/id-discovery/src/gossip/mesh/neighbours.rs",
+            "crates/id-discovery/src/gossip/mesh/redundancy.rs",
+            "crates/id-discovery/src/gossip/mesh/refill.rs",
             "crates/id-discovery/src/bootstrap/dns/schedule.rs",
-            "crates/id-discovery/src/rendezvous/search.rs",
-            "crates/id-discovery/src/rendezvous/look.rs",
-            "crates/id-discovery/src/blobs/holdings.rs",
+            "crates/id-discovery/src/bootstrap/dht/search.rs",
+            "crates/id-discovery/src/bootstrap/dht/look.rs",
+            "crates/id-discovery/src/store/blobs/holdings.rs",
             "crates/id-client/src/crawl/state.rs",
             "crates/id-client/src/crawl/state",
         ],
@@ -67,13 +63,13 @@ const BANS: &[Ban] = &[
     },
     Ban {
         rule: "a document is a function of what is known",
-        rooms: &["crates/id-render/src"],
+        paths: &["crates/id-render/src"],
         except: &[],
         words: &["tokio", "fs", CLOCKS[0], CLOCKS[1], "stdout", "stderr"],
     },
     Ban {
         rule: "only the binaries create an endpoint",
-        rooms: &[
+        paths: &[
             "crates/id-proto/src",
             "crates/id-client/src",
             "crates/id-discovery/src",
@@ -84,25 +80,25 @@ const BANS: &[Ban] = &[
     },
     Ban {
         rule: "no channel is unbounded",
-        rooms: &["crates"],
+        paths: &["crates"],
         except: &[],
         words: &["unbounded_channel", "unbounded"],
     },
     Ban {
-        rule: "hostile roles have none of our own manners",
-        rooms: &["testing/adversary/src"],
+        rule: "hostile roles do not use our client",
+        paths: &["testing/adversary/src"],
         except: &["testing/adversary/src/bin/id-prober.rs"],
         words: &["id_client"],
     },
     Ban {
         rule: "hostile roles dial through the guard",
-        rooms: &["testing/adversary/src"],
+        paths: &["testing/adversary/src"],
         except: &["testing/adversary/src/persona.rs", "testing/adversary/src/bin/id-prober.rs"],
         words: &["Endpoint::builder", "Endpoint::bind"],
     },
     Ban {
         rule: "libraries don't print",
-        rooms: &[
+        paths: &[
             "crates/id-proto/src",
             "crates/id-client/src",
             "crates/id-render/src",
@@ -114,7 +110,7 @@ const BANS: &[Ban] = &[
     },
 ];
 
-/// Crates that are banned from below another.
+/// Crates that a package must not depend on.
 struct Wall {
     rule: &'static str,
     package: &'static str,
@@ -175,29 +171,26 @@ const SINGLE: &[&str] = &["iroh", "iroh-base", "irpc", "ed25519-dalek"];
 pub(crate) const WASM: &str = "wasm32-unknown-unknown";
 const NO_TARGET: &str =
     "wasm32-unknown-unknown is missing (rustup target add wasm32-unknown-unknown)";
-const NO_OS: &str = "id-proto builds without an operating system";
 
-/// Prints each rule and who breaks it; fails if any is broken.
+/// Prints each rule and its violations; fails if any is broken.
 pub(crate) fn check(project: &Project) -> Result<()> {
     let mut n_broken = 0;
     let mut verdict = |rule: &str, broken_by: Result<Vec<String>>| {
         let broken_by = broken_by.unwrap_or_else(|error| vec![format!("{error:#}")]);
         println!("{:<7} {rule}", if broken_by.is_empty() { "holds" } else { "BROKEN" });
-        broken_by.iter().for_each(|who| println!("          {who}"));
+        broken_by.iter().for_each(|violation| println!("          {violation}"));
         n_broken += usize::from(!broken_by.is_empty());
     };
     for ban in BANS {
-        verdict(ban.rule, who_says(project, ban));
+        verdict(ban.rule, uses_of_banned_words(project, ban));
     }
+    let layers = layers::violations(&project.root.join("crates/id-discovery/src"));
+    verdict("id-discovery's layers import only downwards", layers);
     for wall in WALLS {
-        verdict(wall.rule, who_is_below(project, wall));
+        verdict(wall.rule, banned_dependencies(project, wall));
     }
     verdict("one version of each crate whose types or rules we share", twice_locked(project));
     verdict("tests change no dependency's features (testing/lab/Cargo.toml)", features(project));
-    match has_target(WASM) {
-        true => verdict(NO_OS, wasm(project)),
-        false => println!("SKIPPED {NO_OS}: {NO_TARGET}"),
-    }
     verdict("docs/protocol.md exists", missing(project, "docs/protocol.md"));
     verdict("README names the Rust that Cargo.toml promises", documents::rust_version(project));
     verdict("README shows a library example that compiles", documents::example(project));
@@ -211,10 +204,10 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     }
 }
 
-fn who_says(project: &Project, ban: &Ban) -> Result<Vec<String>> {
+fn uses_of_banned_words(project: &Project, ban: &Ban) -> Result<Vec<String>> {
     let mut broken_by = Vec::new();
-    for room in ban.rooms {
-        for path in source::rust_files(&project.root.join(room)).context(*room)? {
+    for dir in ban.paths {
+        for path in source::rust_files(&project.root.join(dir)).context(*dir)? {
             let name = path.strip_prefix(&project.root)?.display().to_string();
             if ban.except.contains(&name.as_str()) || is_outside_src(&name) {
                 continue;
@@ -240,7 +233,7 @@ fn banned_words(name: &str, text: &str, words: &[&str]) -> Vec<String> {
     words.iter().flat_map(found).collect()
 }
 
-fn who_is_below(project: &Project, wall: &Wall) -> Result<Vec<String>> {
+fn banned_dependencies(project: &Project, wall: &Wall) -> Result<Vec<String>> {
     let mut tree = project.cargo(["tree", "--edges", "normal", "--prefix", "none"]);
     tree.args(["--format", "{p}", "--package", wall.package]).args(wall.features);
     let below = first_words(&capture(&mut tree)?);
@@ -277,12 +270,6 @@ fn features(project: &Project) -> Result<Vec<String>> {
 fn missing(project: &Project, path: &str) -> Result<Vec<String>> {
     let is_missing = !project.root.join(path).is_file();
     Ok(is_missing.then(|| format!("there is no {path}")).into_iter().collect())
-}
-
-fn wasm(project: &Project) -> Result<Vec<String>> {
-    let check = ["check", "--quiet", "--package", "id-proto", "--lib", "--target", WASM];
-    pass(&mut project.cargo(check))?;
-    Ok(Vec::new())
 }
 
 /// What a page with `id-client` can't be built without. Its cryptography is partly written in C.

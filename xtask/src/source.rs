@@ -33,7 +33,7 @@ pub(crate) fn lines_with(text: &str, word: &str) -> Vec<usize> {
 }
 
 /// The lines without comments, up to the test module, which by our style is the end.
-fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub(crate) fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let end = text.find("\n#[cfg(test)]\nmod tests {").unwrap_or(text.len());
     text[..end].lines().enumerate().map(|(index, line)| (index + 1, without_comment(line)))
 }
