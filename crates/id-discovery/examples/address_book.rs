@@ -1,6 +1,7 @@
-//! An address book: `cargo run -p id-discovery --example address_book -- NAME [KEY=VALUE]… [TICKET]…`
+//! An address book: `cargo run -p id-discovery --example address_book -- NAME [KEY=VALUE]…
+//! [TICKET]…`
 //!
-//! Everybody has a card, such as `mail=ash@example.org room=12`, and sees those of all others, as they are now.
+//! Each node announces tags, such as `mail=ash@example.org room=12`, and prints those of its peers.
 
 use std::env::args;
 

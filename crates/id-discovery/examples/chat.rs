@@ -1,7 +1,7 @@
 //! A chat: `cargo run -p id-discovery --example chat -- NAME [TICKET]`
 //!
-//! What you write goes to everybody. `@NAME TEXT` goes to one of them, over a protocol of the program's own. `/status TEXT`
-//! changes what others see of you, and `/leave` leaves the chat.
+//! Lines are broadcast by gossip. `@NAME TEXT` goes to one peer over the application's own
+//! protocol. `/status TEXT` changes a tag, and `/leave` quits.
 
 use std::env::args;
 
@@ -25,7 +25,7 @@ async fn main() -> Result<()> {
     let name = args().nth(1).context("usage: chat NAME [TICKET]")?;
     let friends = PeerRef::parse_list(&args().skip(2).collect::<Vec<_>>().join(","))?;
 
-    // Reaches the local network. `presets::N0` has relays too, and with them the rest of the world.
+    // Enough for a local network. `presets::N0` adds relays, for peers anywhere.
     let endpoint = Endpoint::bind(presets::Minimal).await?;
     let network = Network::derive("example chat", "what only its users know")?;
     let id = Discovery::builder(endpoint.clone(), network)
@@ -48,14 +48,14 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Until the user leaves.
+/// Runs until the user leaves.
 async fn chat(id: &Discovery, name: &str, lines: &mut Lines<BufReader<Stdin>>) -> Result<()> {
     let mut room = id.join_topic(ROOM, |peer| peer.tag("status").is_some())?;
     let mut events = id.events();
     loop {
         let line = tokio::select! {
             Some(event) = events.next() => {
-                tell(&event);
+                print_event(&event);
                 continue;
             }
             Some(event) = room.next() => {
@@ -81,8 +81,8 @@ async fn chat(id: &Discovery, name: &str, lines: &mut Lines<BufReader<Stdin>>) -
     }
 }
 
-/// What happens to others.
-fn tell(event: &PeerEvent) {
+/// Prints a membership event.
+fn print_event(event: &PeerEvent) {
     let (what, peer) = match event {
         PeerEvent::Up(peer) | PeerEvent::Back(peer) => ("is", peer),
         PeerEvent::Changed(peer) => ("is now", peer),
@@ -94,7 +94,7 @@ fn tell(event: &PeerEvent) {
     println!("* {name} ({}) {what} {status}", peer.id.fmt_short());
 }
 
-/// By its id alone: discovery knows where everybody is.
+/// Sends a direct message. The id is enough: discovery supplies the addresses.
 async fn whisper(endpoint: &Endpoint, to: EndpointId, text: &str) -> Result<()> {
     let connection = endpoint.connect(to, WHISPER).await?;
     let mut stream = connection.open_uni().await?;
@@ -116,7 +116,7 @@ impl ProtocolHandler for Whisper {
     }
 }
 
-/// Others choose what they write, and a terminal does what it reads.
+/// Strips control characters: peers choose the text, and a terminal would interpret them.
 fn printable(text: &[u8]) -> String {
     String::from_utf8_lossy(text).chars().filter(|c| !c.is_control()).collect()
 }

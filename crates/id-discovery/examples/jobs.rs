@@ -1,8 +1,7 @@
-//! A job queue: `cargo run -p id-discovery --example jobs -- work [TICKET]`, as often as you like, and then
-//! `… -- count-primes TICKET`
+//! A job queue: start workers with `cargo run -p id-discovery --example jobs -- work [TICKET]`,
+//! then run `… -- count-primes TICKET`.
 //!
-//! The one who has the jobs finds workers by their tag and dials them by their id. What a worker was doing that is lost,
-//! another one does.
+//! The scheduler finds workers by tag and dials them by id. It reassigns the job of a lost worker.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +21,7 @@ use id_discovery::{
 use tokio::{task::JoinSet, task::spawn_blocking};
 
 const COUNT_PRIMES: &[u8] = b"example/count-primes/1";
-/// How many numbers are a job.
+/// Numbers per job.
 const JOB: u32 = 20_000;
 const N_JOBS: u32 = 50;
 
@@ -57,7 +56,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Has each job done by whoever is free, and adds up what they answer.
+/// Assigns each job to an idle worker, and sums the results.
 async fn hand_out(id: &Discovery, mut jobs: Vec<Range<u32>>) -> Result<u32> {
     let mut events = id.events();
     let mut free = BTreeSet::new();
@@ -75,7 +74,7 @@ async fn hand_out(id: &Discovery, mut jobs: Vec<Range<u32>>) -> Result<u32> {
         }
         tokio::select! {
             Some(asked) = answers.join_next() => {
-                // An error is a question that was taken back.
+                // An error means that the request was aborted.
                 let Ok((worker, answer)) = asked else { continue };
                 let Some((job, _)) = busy.remove(&worker) else { continue };
                 match answer {
@@ -98,7 +97,7 @@ async fn hand_out(id: &Discovery, mut jobs: Vec<Range<u32>>) -> Result<u32> {
                 }
                 PeerEvent::Left(peer) | PeerEvent::Lost(peer) => {
                     free.remove(&peer.id);
-                    // It is known to be gone long before its connection times out.
+                    // Discovery reports the failure long before the connection times out.
                     if let Some((job, asking)) = busy.remove(&peer.id) {
                         println!("{} is gone, another one does its job", peer.id.fmt_short());
                         asking.abort();
@@ -131,7 +130,7 @@ impl ProtocolHandler for Worker {
         recv.read_exact(&mut start).await.map_err(AcceptError::from_err)?;
         recv.read_exact(&mut end).await.map_err(AcceptError::from_err)?;
         let (start, end) = (u32::from_be_bytes(start), u32::from_be_bytes(end));
-        // Who asks for more than a job is helped with a job.
+        // Cap the work that one request can cause.
         let numbers = start..end.min(start.saturating_add(JOB));
         let count = spawn_blocking(|| numbers.filter(|n| is_prime(*n)).count() as u32);
         let count = count.await.map_err(AcceptError::from_err)?;

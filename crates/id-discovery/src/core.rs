@@ -17,17 +17,18 @@ pub(crate) mod reconnect;
 
 use id_proto::iroh_base::{EndpointAddr, RelayUrl, TransportAddr};
 
-/// Whether a node is a member of its network or only watches it.
+/// Whether a node is a member of its network or only observes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Announces itself and answers queries.
+    /// Announces itself and serves requests.
     Member,
-    /// Says nothing and answers nothing.
+    /// Lists peers, but does not announce itself or serve requests.
     Observer,
 }
 
-/// Where to look for a peer that was last said to be at `addr`, by whoever uses `relays`. Its relay may be gone, and it then is
-/// at another one: at one of ours, if anywhere that we know of. So is a peer of whom only the id is known.
+/// Adds `relays` to the address of a peer that uses a relay or has no known address.
+///
+/// The peer's last relay may have failed, in which case it has probably moved to one of ours.
 pub fn at_relays(mut addr: EndpointAddr, relays: &[RelayUrl]) -> EndpointAddr {
     if addr.is_empty() || addr.relay_urls().next().is_some() {
         addr.addrs.extend(relays.iter().cloned().map(TransportAddr::Relay));

@@ -1,4 +1,4 @@
-//! What tests of several modules need.
+//! Fixtures for the tests of several modules.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ use crate::{
     rpc::made_up::answerer,
 };
 
-/// An endpoint that only this machine reaches, made as the programs make theirs.
+/// Binds an endpoint to loopback, with the daemon's transport settings.
 pub(crate) async fn endpoint() -> Endpoint {
     let builder = Endpoint::builder(presets::Minimal)
         .relay_mode(RelayMode::Disabled)
@@ -34,7 +34,7 @@ pub(crate) async fn endpoint() -> Endpoint {
     bound.expect("a port is free")
 }
 
-/// What the parts of a node on this endpoint share, in the public network.
+/// Returns the context of a member of the public network with an empty table.
 pub(crate) fn context(endpoint: Endpoint) -> Context {
     let network = Network::public();
     let own = PeerAnnouncement {

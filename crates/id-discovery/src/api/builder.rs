@@ -15,7 +15,7 @@ use crate::{
         error::NodeError,
         events::EventSender,
         host::Host,
-        instance::{Instance, Ties},
+        instance::{Instance, StartOptions},
     },
 };
 
@@ -155,11 +155,16 @@ impl Builder {
         if self.hosts.seeds.len() > MAX_SEEDS {
             return Err(NodeError::OutOfBounds("seeds"));
         }
-        let (tags, ties) = (self.tags?, Ties { hosts: self.hosts, ..Ties::default() });
+        let (tags, options) =
+            (self.tags?, StartOptions { hosts: self.hosts, ..StartOptions::default() });
         let discovery = Discovery(match self.host {
-            None => Instance::start_advertised(self.endpoint, self.config, tags, ties).await?,
-            Some(_) if !ties.hosts.advertise.is_empty() => return Err(NodeError::AdvertiseOnJoin),
-            Some(host) => Instance::enter(host, self.config, tags, EventSender::default(), ties)?,
+            None => Instance::start_advertised(self.endpoint, self.config, tags, options).await?,
+            Some(_) if !options.hosts.advertise.is_empty() => {
+                return Err(NodeError::AdvertiseOnJoin);
+            }
+            Some(host) => {
+                Instance::enter(host, self.config, tags, EventSender::default(), options)?
+            }
         });
         discovery.remember_gone(self.remember_gone).await;
         Ok(discovery)

@@ -30,7 +30,7 @@ use crate::{
         config::{NodeConfig, check_name},
         error::{NobodyMet, NodeError},
         events::PeerEvents,
-        instance::{self, Change, Instance, Ties},
+        instance::{self, Change, Instance, StartOptions},
     },
 };
 
@@ -340,7 +340,8 @@ impl Discovery {
     /// Starts discovery without a builder.
     #[doc(hidden)]
     pub fn start(endpoint: Endpoint, config: NodeConfig, tags: Tags) -> Result<Self, NodeError> {
-        Instance::start(endpoint, config, tags, Ties::default(), Advertiser::default()).map(Self)
+        Instance::start(endpoint, config, tags, StartOptions::default(), Advertiser::default())
+            .map(Self)
     }
 
     /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.

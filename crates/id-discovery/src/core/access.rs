@@ -7,46 +7,48 @@ use std::{collections::BTreeSet, fmt};
 
 use id_proto::iroh_base::PublicKey;
 
-/// Whom a node has to do with. By default with everybody.
+/// The peers that a node communicates with, and their privileges. The default admits every peer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessList {
-    /// Not with these, whatever [`AccessList::allow`] says.
+    /// Peers that are refused, even if they are in [`AccessList::allow`].
     pub deny: BTreeSet<PublicKey>,
-    /// If there is such a list, with nobody else. An empty one leaves the node alone.
+    /// If set, the only peers that are admitted. An empty list isolates the node.
     pub allow: Option<BTreeSet<PublicKey>>,
-    /// The keys of the operator's own tools, to which neither applies.
+    /// The keys of the operator's local tools, which are admitted regardless of both lists.
     pub own: BTreeSet<PublicKey>,
-    /// Who may hand peers over, as [`AccessList::is_operator`] says. They aren't admitted for that.
+    /// Peers that may import announcements and forget gone peers. They must also be admitted.
     pub operators: BTreeSet<PublicKey>,
-    /// Who, besides the operators, may change the names of the node's blobs, and send it blobs. They aren't
-    /// admitted for that.
+    /// Peers that may upload, rename and delete blobs, as operators may. They must also be
+    /// admitted.
     pub writers: BTreeSet<PublicKey>,
 }
 
 impl AccessList {
-    /// Whether a node has to do with `peer`.
+    /// Returns whether the node communicates with `peer`.
     pub fn admits(&self, peer: &PublicKey) -> bool {
         let is_allowed = self.allow.as_ref().is_none_or(|allow| allow.contains(peer));
         (is_allowed && !self.deny.contains(peer)) || self.own.contains(peer)
     }
 
-    /// Whether `peer` may hand peers over. They are believed no more than others are.
+    /// Returns whether `peer` is an admitted operator. Announcements that it imports are validated
+    /// like any others.
     pub fn is_operator(&self, peer: &PublicKey) -> bool {
         self.operators.contains(peer) && self.admits(peer)
     }
 
-    /// Whether `peer` may read this node's data directory, and therefore do everything.
+    /// Returns whether `peer` holds the operator key from the data directory, which permits
+    /// everything.
     pub(crate) fn is_owner(&self, peer: &PublicKey) -> bool {
         self.own.contains(peer) && self.operators.contains(peer)
     }
 
-    /// Whether `peer` may change the names of the node's blobs, and send it blobs.
+    /// Returns whether `peer` may upload, rename and delete blobs.
     pub fn is_writer(&self, peer: &PublicKey) -> bool {
         let is_named = self.writers.contains(peer) || self.operators.contains(peer);
         is_named && self.admits(peer)
     }
 
-    /// The list that admits whom this one admits, and whom the other does.
+    /// Returns a list that admits every peer that either list admits.
     pub(crate) fn or(&self, other: &Self) -> Self {
         let admitted = |list: &Self| -> BTreeSet<PublicKey> {
             let allowed = list.allow.iter().flatten().chain(&list.own).copied();
@@ -67,13 +69,13 @@ impl AccessList {
         }
     }
 
-    /// Whether the operator has named `peer` as one to have to do with.
+    /// Returns whether there is an allow list and it admits `peer`.
     pub(crate) fn vouches_for(&self, peer: &PublicKey) -> bool {
         self.allow.is_some() && self.admits(peer)
     }
 }
 
-/// How many are on which list, for people. The operator's own tools are no news.
+/// Summarises the sizes of the lists, without the operator's local tools.
 impl fmt::Display for AccessList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.allow, self.deny.len()) {
@@ -103,21 +105,21 @@ mod tests {
     use crate::testing::{id, ids};
 
     #[test]
-    fn without_lists_everybody_is_admitted_and_nobody_vouched_for() {
+    fn default_admits_all_and_vouches_for_none() {
         let list = AccessList::default();
         assert!(list.admits(&id(1)));
         assert!(!list.vouches_for(&id(1)));
     }
 
     #[test]
-    fn who_is_denied_is_not_admitted_and_all_others_are() {
+    fn deny_list_refuses_only_listed_peers() {
         let list = AccessList { deny: ids(&[1]), ..AccessList::default() };
         assert!(!list.admits(&id(1)));
         assert!(list.admits(&id(2)));
     }
 
     #[test]
-    fn with_an_allow_list_nobody_else_is_admitted() {
+    fn allow_list_admits_only_listed_peers() {
         let list = AccessList { allow: Some(ids(&[1])), ..AccessList::default() };
         assert!(list.admits(&id(1)) && list.vouches_for(&id(1)));
         assert!(!list.admits(&id(2)) && !list.vouches_for(&id(2)));
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operators_own_tools_are_admitted_in_any_case() {
+    fn own_keys_bypass_both_lists() {
         let list = AccessList {
             deny: ids(&[1]),
             allow: Some(ids(&[])),
@@ -146,21 +148,21 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_is_one_who_is_named_and_admitted() {
+    fn operator_must_be_listed_and_admitted() {
         let list = AccessList { operators: ids(&[1, 2]), ..AccessList::default() };
         assert!(list.is_operator(&id(1)) && list.is_operator(&id(2)));
-        assert!(!list.is_operator(&id(3)), "whoever may ask may not hand over");
+        assert!(!list.is_operator(&id(3)), "admission does not grant operator rights");
         let list = AccessList { deny: ids(&[1]), ..list };
         assert!(!list.is_operator(&id(1)) && list.is_operator(&id(2)));
         let list = AccessList { allow: Some(ids(&[1])), own: ids(&[3]), ..list };
         assert!(!list.is_operator(&id(1)) && !list.is_operator(&id(2)));
-        assert!(!list.is_operator(&id(3)), "the tools that crawl hand nothing over");
+        assert!(!list.is_operator(&id(3)), "an own key is not an operator by itself");
         let list = AccessList { operators: ids(&[3]), ..list };
         assert!(list.is_operator(&id(3)));
     }
 
     #[test]
-    fn operators_are_counted_for_people_but_for_the_own_one() {
+    fn display_omits_the_own_operator_key() {
         let with = |operators: &[u16]| AccessList {
             deny: ids(&[9]),
             own: ids(&[1]),
@@ -174,7 +176,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn who_is_admitted_is_never_denied_and_always_allowed(
+        fn admitted_iff_allowed_and_not_denied(
             deny in prop::collection::vec(0_u16..8, 0..8),
             allow in prop::option::of(prop::collection::vec(0_u16..8, 0..8)),
             peer in 0_u16..8,

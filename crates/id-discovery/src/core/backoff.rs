@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-/// The first wait. Origin: a node that is started a moment before its bootstrap node.
+/// The first delay. Origin: covers a node that starts just before its bootstrap peer.
 pub(crate) const FIRST: Duration = Duration::from_secs(1);
-/// The longest wait. Origin: with the longest spread, a default announce interval.
+/// The longest delay. Origin: with maximum jitter, the default announce interval.
 const LONGEST: Duration = Duration::from_secs(20);
 
-/// The waits between attempts, while there is need of them.
+/// The retry schedule of an operation. Idle while no retry is needed.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff {
     due: Option<Duration>,
@@ -15,25 +15,25 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// There is need, and the first attempt is being made at `now`.
+    /// Starts a schedule whose first attempt is made at `now`.
     pub(crate) fn new(now: Duration) -> Self {
         Self { due: Some(now + FIRST), n_attempts: 1 }
     }
 
-    /// When to try again; `None` while there is no need.
+    /// Returns the time of the next attempt, or `None` while idle.
     pub(crate) fn due(&self) -> Option<Duration> {
         self.due
     }
 
-    /// How many attempts were made since there is need.
+    /// Returns the number of attempts since the schedule was last idle.
     pub(crate) fn n_attempts(&self) -> u32 {
         self.n_attempts
     }
 
-    /// Notes whether there is need. If it is new, the first attempt is due after `patience`.
-    pub(crate) fn observe(&mut self, is_needed: bool, now: Duration, patience: Duration) {
+    /// Starts or stops the schedule. A new schedule makes its first attempt after `delay`.
+    pub(crate) fn observe(&mut self, is_needed: bool, now: Duration, delay: Duration) {
         match (is_needed, self.due) {
-            (true, None) => *self = Self { due: Some(now + patience), n_attempts: 0 },
+            (true, None) => *self = Self { due: Some(now + delay), n_attempts: 0 },
             (false, Some(_)) => self.due = None,
             _ => {}
         }
@@ -44,7 +44,7 @@ impl Backoff {
         self.due = self.due.map(|due| due.min(at));
     }
 
-    /// Notes an attempt. `spread` within 0..1 keeps nodes that lost the same peer out of step.
+    /// Records an attempt. `spread`, in 0..1, desynchronises nodes that lost the same peer.
     pub(crate) fn attempted(&mut self, now: Duration, spread: f64) {
         let wait = FIRST.saturating_mul(1 << self.n_attempts.saturating_sub(1).min(16));
         self.n_attempts = self.n_attempts.saturating_add(1);
@@ -52,7 +52,7 @@ impl Backoff {
     }
 }
 
-/// Half of `wait` to one and a half of it.
+/// Scales `wait` by a factor from 0.5 to 1.5, for `spread` in 0..1.
 pub(crate) fn spread_out(wait: Duration, spread: f64) -> Duration {
     wait.mul_f64(0.5 + spread.clamp(0.0, 1.0))
 }
@@ -64,7 +64,7 @@ mod tests {
     const T: Duration = Duration::from_secs(100);
 
     #[test]
-    fn waits_double_up_to_the_longest() {
+    fn delay_doubles_up_to_the_maximum() {
         let mut backoff = Backoff::new(T);
         let mut waits = Vec::new();
         for _ in 0..8 {
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn new_need_begins_anew_after_some_patience() {
+    fn restart_resets_the_delay() {
         let mut backoff = Backoff::new(T);
         backoff.attempted(T, 0.0);
         backoff.observe(false, T, FIRST);

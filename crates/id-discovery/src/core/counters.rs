@@ -1,4 +1,4 @@
-//! What is counted since the start, for people and programs to read.
+//! Monotonic counters with stable names, for `status` and metrics.
 
 use std::{
     marker::PhantomData,
@@ -10,15 +10,15 @@ use std::{
 
 /// An enum whose variants have stable names.
 pub trait Named: Copy + 'static {
-    /// Every variant, in order.
+    /// All variants, in declaration order.
     const ALL: &'static [Self];
-    /// Their names.
+    /// The names of [`Self::ALL`].
     const NAMES: &'static [&'static str];
 
-    /// The place in that order.
+    /// Returns the position in [`Self::ALL`].
     fn index(self) -> usize;
 
-    /// The variant's name.
+    /// Returns the variant's name.
     fn name(self) -> &'static str {
         Self::NAMES[self.index()]
     }
@@ -43,7 +43,7 @@ macro_rules! named {
 }
 pub(crate) use named;
 
-/// How often each variant of `K` has happened. Cheap to clone.
+/// One counter for each variant of `K`. Clones share their state.
 #[derive(Debug)]
 pub struct Counts<K>(Arc<[AtomicU64]>, PhantomData<K>);
 
@@ -68,7 +68,7 @@ impl<K: Named> Counts<K> {
         self.0[what.index()].load(Ordering::Relaxed)
     }
 
-    /// Every name, and how often that has happened.
+    /// Returns the name and value of each counter.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         K::ALL.iter().map(|what| (what.name(), self.get(*what)))
     }

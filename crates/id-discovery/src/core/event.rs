@@ -12,32 +12,34 @@ use id_proto::{
 
 use super::membership::Entry;
 
-/// What happened to a peer.
+/// A change in the membership of a network.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum PeerEvent {
-    /// It is there.
+    /// The peer is present: it has joined, or was present when the subscription started.
     Up(Peer),
-    /// It has another name, address, program, number of blobs, or tag.
+    /// The peer has announced a different name, address, agent, blob count or tag.
     Changed(Peer),
-    /// Somebody who was connected to it doesn't hear it any more. It is `Back` or `Lost` within seconds, as a rule.
+    /// A neighbour of the peer suspects that it has failed. `Back` or `Lost` usually follows within
+    /// seconds.
     Suspect(Peer),
-    /// It was suspected or lost, and is there.
+    /// The peer was suspected or lost, and is present again.
     Back(Peer),
-    /// It said goodbye.
+    /// The peer has left the network gracefully.
     Left(Peer),
-    /// It isn't among [`crate::runtime::instance::Instance::peers`] any more, and didn't say goodbye. [`Peer::state`] says whether it doesn't
-    /// answer, or nobody does, so that this node may be cut off itself.
+    /// The peer was removed from [`peers`](crate::Discovery::peers) without leaving.
+    /// [`Peer::state`] distinguishes a failed peer from the case that this node is isolated.
     Lost(Peer),
-    /// So many events are missing here, because they weren't taken in time. [`crate::runtime::instance::Instance::peers`] says who is
-    /// there.
+    /// This many events were dropped because the subscriber fell behind. Read
+    /// [`peers`](crate::Discovery::peers) to catch up.
     Missed(u64),
-    /// Others can't reach this node, for a mistake of the program's.
+    /// Peers cannot connect to this node, because the application does not serve its protocols.
     Unreachable(RegisterError),
 }
 
 impl PeerEvent {
-    /// That the table holds `new` now, in place of `old`. None if that is no news.
+    /// Returns the event for replacing the entry `old` by `new`, or `None` if nothing visible
+    /// changed.
     pub(crate) fn of(old: Option<&Entry>, new: &Arc<Entry>, was_missed: bool) -> Option<Self> {
         let is_same = |old: &Entry| {
             let (old, new) = (&old.announcement, &new.announcement);
@@ -55,15 +57,15 @@ impl PeerEvent {
     }
 }
 
-/// A peer as it was when it was asked for. Cheap to clone.
+/// A snapshot of a peer. Cheap to clone.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Peer {
-    /// By which it is dialled: the table is an address lookup of the endpoint.
+    /// The peer's id, which is enough to dial it: the table is an address lookup of the endpoint.
     pub id: PublicKey,
     entry: Arc<Entry>,
     state: PeerState,
-    /// Since when it is gone, in unix time.
+    /// The time at which the peer went, since the Unix epoch.
     gone_since: Option<Duration>,
 }
 
@@ -76,64 +78,65 @@ impl Peer {
         Self { state, gone_since, ..self }
     }
 
-    /// Where it is, as far as this node knows.
+    /// Returns the peer's state as seen by this node.
     pub fn state(&self) -> PeerState {
         self.state
     }
 
-    /// Since when it is gone, by this machine's clock; `None` of a peer that is there.
+    /// Returns the local time at which the peer went, or `None` if it is present.
     pub fn gone_since(&self) -> Option<SystemTime> {
         self.gone_since.map(|since| UNIX_EPOCH + since)
     }
 
-    /// What it calls itself. Hostile in a terminal: it may hold anything that is UTF-8.
+    /// Returns the announced name. It is untrusted and may contain control characters.
     pub fn name(&self) -> Option<&str> {
         self.entry.announcement.name.as_deref()
     }
 
-    /// The value of its tag of that key, if it has one.
+    /// Returns the value of the tag `key`.
     pub fn tag(&self, key: &str) -> Option<&str> {
         self.entry.announcement.tag(key)
     }
 
-    /// Its tags, in the order of their keys.
+    /// Returns all tags, sorted by key.
     pub fn tags(&self) -> Vec<(&str, &str)> {
         self.entry.announcement.tags()
     }
 
-    /// Its program and version, as it says.
+    /// Returns the announced program name and version.
     pub fn agent(&self) -> &str {
         &self.entry.announcement.agent
     }
 
-    /// Where it says that it is. To dial it, its id is enough.
+    /// Returns the announced addresses. They are not needed to dial the peer.
     pub fn addr(&self) -> EndpointAddr {
         self.entry.announcement.endpoint_addr()
     }
 
-    /// What it signed.
+    /// Returns the peer's signed announcement.
     pub fn announcement(&self) -> &SignedAnnouncement {
         &self.entry.announcement
     }
 }
 
-/// Why others can't reach a node.
+/// An error serving the discovery protocols, which leaves the node unreachable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// [`crate::runtime::instance::Instance::register`] wasn't called.
+    /// Neither [`register`](crate::Discovery::register) nor [`accept`](crate::Discovery::accept)
+    /// was called.
     #[error("no router serves this node's protocols: call `register` with the endpoint's router")]
     Missing,
-    /// It was called twice.
+    /// The protocols are served already.
     #[error("this node's protocols are registered already")]
     Twice,
-    /// The router is another endpoint's.
-    #[error("the router is of another endpoint than this node")]
+    /// The router belongs to another endpoint.
+    #[error("the router belongs to another endpoint")]
     OtherEndpoint,
-    /// The router has ended or the [`Connections`](crate::Connections) were dropped, or the program has another handler for the
-    /// protocol.
+    /// The named protocol is no longer served: the router has stopped, another handler has replaced
+    /// ours, or the [`Connections`](crate::Connections) were dropped.
     #[error(
-        "`{0}` isn't served any more: the router has ended or has another handler for it, or what `accept` returned was dropped"
+        "`{0}` is no longer served: the router has stopped or has another handler for it, or the result of `accept` was dropped"
     )]
     Gone(String),
 }

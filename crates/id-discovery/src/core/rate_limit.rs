@@ -1,28 +1,27 @@
-//! What bounds everything that others can cause: token buckets, one or more for each peer, and maps that never grow
-//! beyond a size.
+//! Token buckets and bounded maps, which limit the work and memory that peers can cause.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-/// How often something may happen.
+/// The parameters of a token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rate {
-    /// As many at once.
+    /// The capacity, in tokens.
     pub(crate) burst: u32,
-    /// One more each time this has passed.
+    /// The time to refill one token.
     pub(crate) gap: Duration,
 }
 
-/// What is left of a [`Rate`]. It is a single moment, however large the burst: when the bucket will be full again. Never
-/// further ahead than a whole burst.
+/// The state of a token bucket, stored as the time at which it will be full (GCRA). That time is
+/// never more than one burst ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Bucket {
     full_at: Duration,
 }
 
 impl Bucket {
-    /// How many may be taken now.
+    /// Returns the number of available tokens.
     pub(crate) fn left(&self, rate: Rate, now: Duration) -> u32 {
         let missing = self.deficit(now).as_nanos().div_ceil(rate.gap.as_nanos());
         rate.burst.saturating_sub(u32::try_from(missing).unwrap_or(u32::MAX))
@@ -32,7 +31,7 @@ impl Bucket {
         self.left(rate, now) > 0
     }
 
-    /// Takes one, if there is one.
+    /// Takes a token and returns whether one was available.
     pub(crate) fn take(&mut self, rate: Rate, now: Duration) -> bool {
         let has_one = self.has(rate, now);
         if has_one {
@@ -41,27 +40,27 @@ impl Bucket {
         has_one
     }
 
-    /// Puts one back.
+    /// Refunds a token.
     pub(crate) fn give_back(&mut self, rate: Rate) {
         self.full_at = self.full_at.saturating_sub(rate.gap);
     }
 
-    /// How long until one may be taken.
+    /// Returns the time until a token is available.
     pub(crate) fn next_in(&self, rate: Rate, now: Duration) -> Duration {
         let may_be_missing = rate.gap * rate.burst.saturating_sub(1);
         self.deficit(now).saturating_sub(may_be_missing)
     }
 
-    /// How long until it is full.
+    /// Returns the time until the bucket is full.
     fn deficit(&self, now: Duration) -> Duration {
         self.full_at.saturating_sub(now)
     }
 }
 
-/// `N` buckets for each peer. Full ones aren't kept.
+/// `N` token buckets per peer. Peers whose buckets are full need no entry.
 #[derive(Debug, Clone)]
 pub(crate) struct PeerBuckets<const N: usize> {
-    /// Most peers whose buckets are kept: the emptiest ones.
+    /// Maximum number of entries. The emptiest buckets are kept.
     max: usize,
     of: BTreeMap<PublicKey, [Bucket; N]>,
 }
@@ -71,13 +70,15 @@ impl<const N: usize> PeerBuckets<N> {
         Self { max, of: BTreeMap::new() }
     }
 
-    /// How many the peer may take now from its bucket of this number.
+    /// Returns the number of tokens in the peer's bucket `number`.
     pub(crate) fn left(&self, peer: &PublicKey, number: usize, rate: Rate, now: Duration) -> u32 {
         self.of.get(peer).map_or(rate.burst, |buckets| buckets[number].left(rate, now))
     }
 
-    /// Takes one, if there is one. If that is one peer too many, the one with the fullest buckets is forgotten, which gives
-    /// the least away.
+    /// Takes a token and returns whether one was available.
+    ///
+    /// If the map overflows, the peer with the fullest buckets is evicted, which refunds the fewest
+    /// tokens.
     pub(crate) fn take(
         &mut self,
         peer: PublicKey,
@@ -96,14 +97,14 @@ impl<const N: usize> PeerBuckets<N> {
         has_one
     }
 
-    /// Puts one back.
+    /// Refunds a token.
     pub(crate) fn give_back(&mut self, peer: &PublicKey, number: usize, rate: Rate) {
         if let Some(buckets) = self.of.get_mut(peer) {
             buckets[number].give_back(rate);
         }
     }
 
-    /// Forgets those whose buckets are full.
+    /// Removes the peers whose buckets are full.
     pub(crate) fn expire(&mut self, now: Duration) {
         self.of.retain(|_, buckets| !deficit(buckets, now).is_zero());
     }
@@ -113,7 +114,7 @@ impl<const N: usize> PeerBuckets<N> {
         self.of.len()
     }
 
-    /// What must hold after every event.
+    /// Asserts the bounds on the map and on each bucket.
     #[cfg(test)]
     pub(crate) fn check_invariants(&self, rate: impl Fn(usize) -> Rate, now: Duration) {
         assert!(self.of.len() <= self.max);
@@ -127,7 +128,7 @@ fn deficit(buckets: &[Bucket], now: Duration) -> Duration {
     buckets.iter().map(|bucket| bucket.deficit(now)).max().unwrap_or_default()
 }
 
-/// Makes room for `key` in a map of at most `max` entries: the one of the lowest rank goes.
+/// Makes room for `key` in a map of at most `max` entries by evicting the entry of the lowest rank.
 pub(crate) fn make_room<K: Ord + Copy, V, R: Ord>(
     map: &mut BTreeMap<K, V>,
     max: usize,

@@ -13,14 +13,14 @@ use tokio::sync::watch;
 
 use crate::core::access::AccessList;
 
-/// The list of now, as it changes. Cheap to clone.
+/// The current access list, with change notification. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Access(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     list: watch::Sender<Arc<AccessList>>,
-    /// Of all networks of an endpoint.
+    /// Shared by all networks of an endpoint.
     n_refused: Arc<AtomicU64>,
 }
 
@@ -36,13 +36,13 @@ impl Access {
         Self(Arc::new(Inner { list, n_refused: Arc::default() }))
     }
 
-    /// Another list, whose callers that are refused are counted together with those of this one.
+    /// Returns a handle with its own list, which shares this handle's count of refused callers.
     pub(crate) fn beside(&self, list: AccessList) -> Self {
         let list = watch::Sender::new(Arc::new(list));
         Self(Arc::new(Inner { list, n_refused: self.0.n_refused.clone() }))
     }
 
-    /// From now on it is this one.
+    /// Replaces the list.
     pub(crate) fn set(&self, list: Arc<AccessList>) {
         self.0.list.send_replace(list);
     }
@@ -64,29 +64,29 @@ impl Access {
         self.0.list.borrow().is_writer(peer)
     }
 
-    /// What tells of changes from now on.
+    /// Subscribes to changes of the list.
     pub(crate) fn changes(&self) -> watch::Receiver<Arc<AccessList>> {
         self.0.list.subscribe()
     }
 
-    /// Waits until `peer` is admitted no more. Cancel safe.
+    /// Waits until `peer` is no longer admitted. Cancel safe.
     pub(crate) async fn revoked(&self, peer: PublicKey) {
         let mut list = self.0.list.subscribe();
-        // It can't fail: the sender lives as long as we do.
+        // This cannot fail: `self` holds the sender.
         let _ = list.wait_for(|list| !list.admits(&peer)).await;
     }
 
-    /// Notes that a caller was refused.
+    /// Counts a refused caller.
     pub(crate) fn count_refused(&self) {
         self.0.n_refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many callers were refused.
+    /// Returns the number of refused callers.
     pub fn n_refused(&self) -> u64 {
         self.0.n_refused.load(Ordering::Relaxed)
     }
 
-    /// How many nodes are on each list.
+    /// Returns the size of each list.
     pub fn list_sizes(&self) -> [(&'static str, u64); 4] {
         let list = self.list();
         [
@@ -97,7 +97,7 @@ impl Access {
         ]
     }
 
-    /// Every counter by its stable name.
+    /// Returns the list sizes and the refusal count under their stable names.
     pub(crate) fn counters(&self) -> Vec<(String, u64)> {
         let sizes = self.list_sizes().into_iter();
         let counters = sizes.chain([("refused", self.n_refused())]);
@@ -111,7 +111,7 @@ mod tests {
     use crate::testing::{id, ids};
 
     #[tokio::test]
-    async fn whoever_waits_for_a_revocation_hears_of_it_and_of_no_other() {
+    async fn revoked_completes_only_for_its_peer() {
         let access = Access::new(AccessList::default());
         let revoked = access.revoked(id(1));
         tokio::pin!(revoked);

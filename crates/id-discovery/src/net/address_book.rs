@@ -1,7 +1,7 @@
-//! Where the peers of the table can be dialled, for an endpoint to look up.
+//! Address lookups for the endpoint, and a record of the paths to peers.
 //!
-//! A table may hold tens of thousands of peers that nobody ever dials, so what is kept of each is as
-//! small as it can be: iroh's own lookup keeps four times as much.
+//! A table may hold tens of thousands of peers that are never dialled, so entries are minimal:
+//! iroh's `MemoryLookup` takes four times the memory.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -25,11 +25,10 @@ use iroh::{
     endpoint::{Connection, WeakConnectionHandle},
 };
 
-/// What is said of an address' origin in iroh's logs.
+/// The name of this lookup in iroh's logs.
 const PROVENANCE: &str = "table";
 
-/// The addresses of peers. Holds whom its owner puts in, until they are taken out. Cheap to clone: all
-/// clones are one book.
+/// The addresses of the peers in a table. Entries stay until removed. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AddressBook {
     peers: Arc<RwLock<Peers>>,
@@ -38,7 +37,7 @@ pub(crate) struct AddressBook {
 type Peers = BTreeMap<PublicKey, Box<[TransportAddr]>>;
 
 impl AddressBook {
-    /// Notes where a peer can be dialled, instead of what was known before.
+    /// Replaces the addresses of a peer.
     pub(crate) fn set(&self, addr: EndpointAddr) {
         let addrs = addr.addrs.into_iter().collect();
         self.write().insert(addr.id, addrs);
@@ -48,7 +47,7 @@ impl AddressBook {
         self.write().remove(peer);
     }
 
-    /// Whether something is known of the peer of this id.
+    /// Returns whether the book has an entry for `id`.
     pub(crate) fn has(&self, id: &[u8; 32]) -> bool {
         self.read().contains_key(id)
     }
@@ -70,7 +69,8 @@ impl AddressLookup for AddressBook {
     }
 }
 
-/// The lookups of all networks of an endpoint, as one: an endpoint takes lookups, and never gives one back. Cheap to clone.
+/// The lookups of all networks of an endpoint, combined because iroh cannot remove a lookup. Clones
+/// share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Lookups(Arc<RwLock<AllLookups>>);
 
@@ -78,11 +78,11 @@ pub(crate) struct Lookups(Arc<RwLock<AllLookups>>);
 struct AllLookups {
     n_added: u64,
     lookups: BTreeMap<u64, Box<dyn AddressLookup>>,
-    /// What the endpoint last said of itself.
+    /// The endpoint's latest data, for lookups that are added later.
     published: Option<EndpointData>,
 }
 
-/// A lookup that is in use until this is dropped.
+/// A guard that removes its lookup when dropped.
 #[derive(Debug)]
 pub(crate) struct LookupInUse(Lookups, u64);
 
@@ -123,16 +123,15 @@ impl Drop for LookupInUse {
     }
 }
 
-// Addresses that channels were told, and that strangers may have made up: the newest ones only.
-
-/// Most peers whose addresses are kept. Origin: four times what a channel finds at most.
+/// Maximum number of peers in a [`Book`]. Origin: four times the results of one bootstrap channel.
 const MAX_PEERS: usize = 256;
 
-/// An address book that forgets the oldest. Cheap to clone: all clones are one book.
+/// The unauthenticated addresses that bootstrap channels have found, with eviction of the oldest.
+/// Clones share their state.
 #[derive(Debug, Clone)]
 pub(crate) struct Book {
     lookup: MemoryLookup,
-    /// Whom the book holds, the oldest first.
+    /// The peers in the book, oldest first.
     order: Arc<Mutex<VecDeque<PublicKey>>>,
 }
 
@@ -144,13 +143,12 @@ impl Default for Book {
 }
 
 impl Book {
-    /// What makes an endpoint look into the book.
+    /// Returns the lookup to add to the endpoint.
     pub(crate) fn lookup(&self) -> MemoryLookup {
         self.lookup.clone()
     }
 
-    /// Notes addresses, beside those that are known of the peer already; instead of them, if they
-    /// would become too many.
+    /// Adds addresses for a peer. They replace the known ones if there would be too many.
     pub(crate) fn note(&self, addr: EndpointAddr) {
         let id = addr.id;
         let n_known = self.lookup.get_endpoint_info(id).map_or(0, |info| info.addrs().count());
@@ -171,29 +169,28 @@ impl Book {
     }
 }
 
-// How peers are reached: over the connections of gossip that are open, and by the last probe or sync that was
-// answered.
-
-/// Most peers of whom a dial is remembered; beyond, somebody's is forgotten. Origin: the default table.
+/// Maximum number of peers per map of [`Routes`]; beyond it, an arbitrary one is evicted. Origin:
+/// the default table size.
 const MAX_DIALLED: usize = 65_536;
 
-/// How peers are reached. Cheap to clone.
+/// The paths to peers, from open gossip connections and the last successful probe or sync. Clones
+/// share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Routes(Arc<Mutex<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// As many as gossip has connections, and those that were closed since the last one was opened.
+    /// The gossip connections. Closed ones are pruned when the next one opens.
     open: BTreeMap<PublicKey, WeakConnectionHandle>,
     dialled: BTreeMap<PublicKey, Route>,
-    /// From where they answered last, if not through a relay.
+    /// The source IP address of each peer's last direct response.
     places: BTreeMap<PublicKey, IpAddr>,
     /// The address of the last direct connection, which the peer may not announce.
     worked: BTreeMap<PublicKey, SocketAddr>,
 }
 
 impl Routes {
-    /// Notes a connection that gossip holds.
+    /// Records a gossip connection.
     pub(crate) fn opened(&self, connection: &Connection) {
         let mut known = self.lock();
         known.open.retain(|_, connection| connection.upgrade().is_some());
@@ -221,7 +218,7 @@ impl Routes {
         peer
     }
 
-    /// Notes how a dial of ours ended; `None` if nobody answered.
+    /// Records the result of an outgoing dial: `None` if it failed.
     pub(crate) fn dialled(&self, peer: PublicKey, route: Option<Route>) {
         let mut known = self.lock();
         known.dialled.remove(&peer);
@@ -233,7 +230,7 @@ impl Routes {
         }
     }
 
-    /// Notes from where a peer answered a dial of ours.
+    /// Records the IP address from which a peer responded to a dial.
     pub fn answered_from(&self, peer: PublicKey, ip: IpAddr) {
         let mut known = self.lock();
         if known.places.len() >= MAX_DIALLED {
@@ -242,7 +239,7 @@ impl Routes {
         known.places.insert(peer, ip);
     }
 
-    /// From where each peer answered last, if not through a relay.
+    /// Returns the IP address of each peer's last direct response.
     pub fn places(&self) -> BTreeMap<PublicKey, IpAddr> {
         let known = self.lock();
         let mut places = known.places.clone();
@@ -251,7 +248,7 @@ impl Routes {
         places
     }
 
-    /// How each peer is reached, as far as it is known: an open connection knows better than a dial of old.
+    /// Returns the route to each peer, preferring an open connection to an earlier dial.
     pub fn all(&self) -> BTreeMap<PublicKey, Route> {
         let known = self.lock();
         let mut routes = known.dialled.clone();
@@ -275,7 +272,7 @@ pub(crate) fn remote_addr(connection: &Connection) -> Option<SocketAddr> {
     socket_of(best.remote_addr())
 }
 
-/// Where a path leads to, if not to a relay.
+/// Returns the socket address of a direct path.
 pub(crate) fn socket_of(addr: &TransportAddr) -> Option<SocketAddr> {
     match addr {
         TransportAddr::Ip(addr) => Some(*addr),
@@ -297,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_holds_until_it_is_taken_back() {
+    fn set_replaces_and_remove_deletes() {
         let peer = SecretKey::from_bytes(&[1; 32]).public();
         let at = |port| EndpointAddr::new(peer).with_ip_addr(([192, 0, 2, 1], port).into());
         let book = AddressBook::default();
@@ -333,7 +330,7 @@ mod book_tests {
     }
 
     #[test]
-    fn addresses_from_two_channels_stand_side_by_side() {
+    fn addresses_of_one_peer_are_merged() {
         let book = Book::default();
         book.note(at(id(1), 1));
         book.note(at(id(1), 2));
@@ -348,7 +345,7 @@ mod book_tests {
     }
 
     #[test]
-    fn flood_of_peers_pushes_out_the_oldest() {
+    fn overflow_evicts_the_oldest_peer() {
         let book = Book::default();
         (0..MAX_PEERS + 1).for_each(|seed| book.note(at(id(seed), 1)));
         assert_eq!(n_addrs(&book, id(0)), 0);

@@ -15,18 +15,19 @@ use super::interfaces::{Interface, Interfaces, Rank};
 use crate::core::counters::{Named, named};
 
 named! {
-    /// Which of its addresses a node announces: [`NodeConfig::announce_addrs`](crate::NodeConfig::announce_addrs).
+    /// The policy for which of its addresses a node announces. See
+    /// [`NodeConfig::announce_addrs`](crate::NodeConfig::announce_addrs).
     #[derive(Default)]
     pub enum AnnounceAddrs {
-        /// Relays and addresses that anyone can dial; in a private network, or without a relay, those
-        /// of the local network too. Loopback only if it listens nowhere else.
+        /// Relays and public addresses. Local network addresses are added on a private network or
+        /// without a relay, and loopback only if the node listens nowhere else.
         #[default]
         Auto = "auto",
-        /// Whatever it has.
+        /// All addresses.
         All = "all",
         /// Relays only.
         Relay = "relay",
-        /// None: who wants to dial it must look it up.
+        /// No addresses. Peers must find the node through an address lookup.
         None = "none",
     }
 }
@@ -36,7 +37,9 @@ impl std::str::FromStr for AnnounceAddrs {
 
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         let named = <Self as Named>::ALL.iter().find(|it| it.name() == s);
-        named.copied().ok_or_else(|| format!("`{s}`: auto, all, relay or none is expected"))
+        named.copied().ok_or_else(|| {
+            format!("invalid address policy {s:?}: expected auto, all, relay or none")
+        })
     }
 }
 
@@ -47,7 +50,7 @@ impl std::fmt::Display for AnnounceAddrs {
 }
 
 impl AnnounceAddrs {
-    /// Those of `addr` to announce, the most useful first, at most [`MAX_ADDRS`].
+    /// Selects at most [`MAX_ADDRS`] addresses of `addr` to announce, the most useful first.
     pub(crate) fn select(self, addr: &EndpointAddr, private: bool) -> Vec<TransportAddr> {
         self.select_by(addr, private, &Interfaces::now())
     }
@@ -79,10 +82,10 @@ impl AnnounceAddrs {
         selected
     }
 
-    /// Those of `addr` to tell the network that `interface` leads to: the addresses there; behind them the others, if
-    /// all are wanted. At most [`MAX_ADDRS`].
+    /// Selects at most [`MAX_ADDRS`] addresses of `addr` to announce by mDNS on `interface`: its
+    /// own, followed by the others if the policy is `All`.
     ///
-    /// Never a relay: who is told to be reached by relays only isn't found on the local network.
+    /// Relays are never included, so a relay-only node is not found on the local network.
     pub(crate) fn select_on(self, addr: &EndpointAddr, interface: &Interface) -> Vec<SocketAddr> {
         let is_dialable = |addr: &SocketAddr| {
             let is_there =
@@ -102,7 +105,7 @@ impl AnnounceAddrs {
     }
 }
 
-/// Whether an address means something only together with an interface.
+/// Returns whether an address is valid only with a scope id.
 fn is_scoped(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local())
 }
@@ -123,7 +126,7 @@ fn reach(ip: IpAddr) -> Reach {
     }
 }
 
-/// Whether an address is of 100.64/10, which providers and overlay networks use inside. Origin: RFC 6598.
+/// Returns whether an address is in 100.64/10, used by carrier-grade NAT and VPNs (RFC 6598).
 fn is_shared(ip: Ipv4Addr) -> bool {
     matches!(ip.octets(), [100, 64..=127, ..])
 }
@@ -136,8 +139,9 @@ fn usefulness(addr: &TransportAddr, interfaces: &Interfaces) -> (u8, Rank, Reach
     }
 }
 
-/// At most [`MAX_ADDRS`] of the addresses at which somebody is, the most useful ones. Those of a peer come last that are
-/// this machine's too, as the bridges of containers are on every host.
+/// Truncates a peer's addresses to the [`MAX_ADDRS`] most useful.
+///
+/// Addresses that this machine also has rank last: container bridges are the same on every host.
 pub(crate) fn most_useful(addr: EndpointAddr, own: &LazyLock<Interfaces>) -> EndpointAddr {
     if addr.addrs.len() <= MAX_ADDRS {
         return addr;
@@ -185,7 +189,7 @@ mod tests {
     const ALL: &[&str] = &["127.0.0.1:1", "192.168.0.2:1", "8.8.8.8:1", RELAY];
 
     #[test]
-    fn auto_announces_the_local_network_only_where_it_helps() {
+    fn auto_announces_lan_if_private_or_without_relay() {
         let auto = AnnounceAddrs::Auto;
         assert_eq!(selected(auto, ALL, false), [RELAY, "8.8.8.8:1"]);
         assert_eq!(selected(auto, ALL, true), [RELAY, "8.8.8.8:1", "192.168.0.2:1"]);
@@ -193,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn auto_announces_loopback_only_when_there_is_nothing_else() {
+    fn auto_announces_loopback_as_last_resort() {
         assert_eq!(selected(AnnounceAddrs::Auto, &["127.0.0.1:1"], false), ["127.0.0.1:1"]);
         assert_eq!(
             selected(AnnounceAddrs::Auto, &["127.0.0.1:1", "10.0.0.1:1"], true),
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_are_read_as_they_are_written() {
+    fn policy_roundtrips_through_text() {
         use AnnounceAddrs::{All, Auto, None, Relay};
         for policy in [Auto, All, Relay, None] {
             assert_eq!(policy.to_string().parse(), Ok(policy));
@@ -210,13 +214,13 @@ mod tests {
     }
 
     #[test]
-    fn all_relay_and_none_mean_what_they_say() {
+    fn explicit_policies_select_their_addresses() {
         assert_eq!(selected(AnnounceAddrs::All, ALL, false).len(), 4);
         assert_eq!(selected(AnnounceAddrs::Relay, ALL, true), [RELAY]);
         assert!(selected(AnnounceAddrs::None, ALL, true).is_empty());
     }
 
-    /// What the endpoint of [`docker_host`] says of itself.
+    /// Returns the addresses of an endpoint on [`docker_host`].
     fn docker_addrs() -> Vec<String> {
         let interfaces = docker_host();
         let ips = interfaces.iter().flat_map(|interface| interface.addrs.clone());
@@ -224,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn host_of_containers_announces_where_others_reach_it() {
+    fn container_bridges_rank_last() {
         let addrs = docker_addrs();
         let mut addrs: Vec<&str> = addrs.iter().map(String::as_str).collect();
         addrs.push("8.8.8.8:7");
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn long_list_of_a_peer_loses_what_this_machine_has_too() {
+    fn truncation_drops_addresses_shared_with_this_host() {
         let addrs = docker_addrs();
         let mut addrs: Vec<&str> = addrs.iter().map(String::as_str).collect();
         addrs.extend(["192.168.7.3:1", RELAY]);
@@ -247,33 +251,33 @@ mod tests {
     }
 
     #[test]
-    fn address_behind_a_providers_nat_is_no_public_one() {
+    fn carrier_grade_nat_address_is_not_public() {
         let addrs = ["100.64.0.1:1", "100.127.0.1:1", "100.128.0.1:1", RELAY];
         assert_eq!(selected(AnnounceAddrs::Auto, &addrs, false), [RELAY, "100.128.0.1:1"]);
     }
 
-    fn told_on(policy: AnnounceAddrs, name: &str, addrs: &[&str]) -> Vec<String> {
+    fn selected_on(policy: AnnounceAddrs, name: &str, addrs: &[&str]) -> Vec<String> {
         let host = docker_host();
         let interface = host.iter().find(|interface| interface.name == name).unwrap();
         policy.select_on(&addr(addrs), interface).iter().map(SocketAddr::to_string).collect()
     }
 
     #[test]
-    fn each_local_network_is_told_where_we_are_in_it() {
+    fn mdns_announces_the_address_of_each_interface() {
         let addrs = docker_addrs();
         let mut addrs: Vec<&str> = addrs.iter().map(String::as_str).collect();
         addrs.extend(["127.0.0.1:1", "[fe80::1]:1", RELAY]);
         for (name, there) in [("eth0", "192.168.7.2:1"), ("eth1", "192.168.9.2:1")] {
-            assert_eq!(told_on(AnnounceAddrs::Auto, name, &addrs), [there]);
-            let all = told_on(AnnounceAddrs::All, name, &addrs);
+            assert_eq!(selected_on(AnnounceAddrs::Auto, name, &addrs), [there]);
+            let all = selected_on(AnnounceAddrs::All, name, &addrs);
             assert_eq!((all[0].as_str(), all.len()), (there, MAX_ADDRS));
         }
     }
 
     #[test]
-    fn who_announces_no_address_or_relays_only_is_silent_on_the_local_network() {
+    fn none_and_relay_announce_nothing_by_mdns() {
         for policy in [AnnounceAddrs::None, AnnounceAddrs::Relay] {
-            assert!(told_on(policy, "eth0", &["192.168.7.2:1"]).is_empty());
+            assert!(selected_on(policy, "eth0", &["192.168.7.2:1"]).is_empty());
         }
     }
 }

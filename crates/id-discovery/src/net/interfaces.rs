@@ -1,7 +1,7 @@
-//! This machine's network interfaces, and which of its addresses are of most use to others.
+//! The machine's network interfaces, and a ranking of its addresses.
 //!
-//! Whatever holds a bounded number of addresses keeps those of the best [`Rank`]. A host of containers has a
-//! bridge, and with it an address, for each of their networks, and nobody outside gets there.
+//! Bounded address lists keep the best [`Rank`]s. A container host has a bridge, and thus an
+//! address, for each container network, none of which is reachable from outside.
 
 use std::{
     fs,
@@ -15,26 +15,26 @@ use if_addrs::get_if_addrs;
 use iroh::dns::DnsResolver;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// An address for each family to which only the default route leads. Nothing is sent there. Origin: RFC 5737 and RFC
-/// 3849, which keep them for documentation.
+/// One address per family that matches only the default route. Nothing is sent to them. Origin: the
+/// documentation ranges of RFC 5737 and RFC 3849.
 const OUTSIDE: [SocketAddr; 2] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9),
     SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 9),
 ];
 
-/// How likely it is that others reach an address, the likeliest first.
+/// The likelihood that peers can reach an address, highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
-    /// No interface has it: a relay saw us there, a router forwards a port, or an operator says so.
+    /// Not on any interface: observed by a relay, mapped by a router, or configured.
     Seen,
-    /// Packets to the internet are sent from it.
+    /// The source address of the default route.
     Source,
-    /// It belongs to the interface that leads to the internet.
+    /// On the interface of the default route.
     Uplink,
-    /// It belongs to another interface.
+    /// On another interface.
     Attached,
-    /// It belongs to a bridge that doesn't lead to the internet, or to an interface without a carrier. Behind such a
-    /// bridge are, most likely, containers of this machine only.
+    /// On an interface without a carrier, or on a bridge without the default route, which usually
+    /// connects only local containers.
     Internal,
 }
 
@@ -42,28 +42,29 @@ pub(crate) enum Rank {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Interface {
     pub(crate) name: String,
-    /// The system's number of it.
+    /// The system's interface index.
     pub(crate) index: u32,
     pub(crate) addrs: Vec<IpAddr>,
-    /// That of its addresses, but for [`Rank::Source`].
+    /// The rank of its addresses, except one of [`Rank::Source`].
     rank: Rank,
 }
 
-/// The interfaces of this machine but the loopback one, those of the best rank first.
+/// The machine's interfaces except loopback, best rank first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Interfaces {
     all: Vec<Interface>,
-    /// From where packets to the internet are sent.
+    /// The source addresses of the default routes.
     sources: Vec<IpAddr>,
 }
 
 impl Interfaces {
-    /// Those that there are now. None, if the system doesn't tell.
+    /// Lists the current interfaces. Empty if the system call fails.
     pub(crate) fn now() -> Self {
         Self::read(|addr| !addr.is_loopback())
     }
 
-    /// The same; the loopback one, if there is no other: programs of a machine without a network meet there.
+    /// Like [`Self::now`], but falls back to loopback so that nodes on an offline machine find each
+    /// other.
     pub(crate) fn now_or_loopback() -> Self {
         let others = Self::now();
         if others.all.is_empty() { Self::read(|_| true) } else { others }
@@ -80,7 +81,7 @@ impl Interfaces {
                 known.addrs.push(ip);
                 continue;
             }
-            // One without a carrier is in an unknown state on some systems, and down on others.
+            // Systems report an interface without a carrier as either unknown or down.
             let is_internal = !addr.is_oper_up() || is_bridge(&addr.name);
             let rank = if is_internal { Rank::Internal } else { Rank::Attached };
             let index = addr.index.unwrap_or_default();
@@ -89,7 +90,7 @@ impl Interfaces {
         Self::new(all, sources)
     }
 
-    /// Those that there are when somebody first looks.
+    /// Lists the interfaces on first use.
     pub(crate) fn when_needed() -> LazyLock<Self> {
         LazyLock::new(Self::now)
     }
@@ -108,7 +109,7 @@ impl Interfaces {
         self.all.iter()
     }
 
-    /// How useful an address of our own is to others.
+    /// Returns the rank of one of this machine's addresses.
     pub(crate) fn rank(&self, own: IpAddr) -> Rank {
         let interface = self.all.iter().find(|interface| interface.addrs.contains(&own));
         match interface {
@@ -119,17 +120,18 @@ impl Interfaces {
     }
 }
 
-/// The system's number of an interface.
+/// Returns the system's index of the interface `name`.
 pub fn interface_index(name: &str) -> Option<u32> {
     Interfaces::now().iter().find(|it| it.name == name).map(|it| it.index)
 }
 
-/// Linux says so; other systems have no network of containers on the host itself.
+/// Returns whether an interface is a Linux bridge. Other systems run containers in a virtual
+/// machine.
 fn is_bridge(name: &str) -> bool {
     Path::new("/sys/class/net").join(name).join("bridge").exists()
 }
 
-/// By which of this machine's addresses packets to `target` would leave it. Sends nothing.
+/// Returns the source address of packets to `target`, without sending any.
 pub fn way_out(target: SocketAddr) -> Option<IpAddr> {
     let unspecified: IpAddr = match target {
         SocketAddr::V4(_) => std::net::Ipv4Addr::UNSPECIFIED.into(),
@@ -141,19 +143,17 @@ pub fn way_out(target: SocketAddr) -> Option<IpAddr> {
     Some(ip).filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
 }
 
-// Notices that this machine has other settings for names: it joined another network, or its network came up late.
-//
-// The endpoint's resolver reads them once, and iroh has it read them again only if an interface or the default route
-// changes.
-
-/// What the resolver reads.
+/// The files that the resolver reads.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
-/// How often to look at the files. Origin: a guess; that costs microseconds, and somebody waits for a name.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The interval for polling [`FILES`]. Origin: a guess; a poll takes microseconds.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 type State = [Option<(SystemTime, u64)>; FILES.len()];
 
-/// The settings as they were seen last.
+/// A watcher of the system's resolver configuration.
+///
+/// iroh reloads the configuration only when an interface or the default route changes, which misses
+/// a network that came up late.
 #[derive(Debug)]
 pub(crate) struct NameServers {
     looks: Interval,
@@ -162,19 +162,19 @@ pub(crate) struct NameServers {
 
 impl NameServers {
     pub(crate) fn new() -> Self {
-        let mut looks = interval(LOOK_EVERY);
+        let mut looks = interval(POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { looks, state: state(&FILES) }
     }
 
-    /// Waits until the settings are others, and has `resolver` read them. Cancel safe.
+    /// Waits until the configuration changes, and reloads `resolver`. Cancel safe.
     pub(crate) async fn changed(&mut self, resolver: &DnsResolver) {
         loop {
             self.looks.tick().await;
             let now = state(&FILES);
             if std::mem::replace(&mut self.state, now) != now {
                 resolver.reset();
-                // Another network may have other answers.
+                // Another network may resolve names differently.
                 resolver.clear_cache();
                 return;
             }
@@ -182,7 +182,7 @@ impl NameServers {
     }
 }
 
-/// When each file was written, and how long it is; wherever a link leads.
+/// Returns the modification time and length of each file, following links.
 fn state<P: AsRef<Path>>(files: &[P; FILES.len()]) -> State {
     files.each_ref().map(|file| {
         let metadata = fs::metadata(file).ok()?;
@@ -194,7 +194,7 @@ fn state<P: AsRef<Path>>(files: &[P; FILES.len()]) -> State {
 pub(crate) mod tests {
     use super::*;
 
-    /// A host of containers: its bridges come first by number and by address.
+    /// Returns the interfaces of a container host whose bridges sort first by index and by address.
     pub(crate) fn docker_host() -> Interfaces {
         let interface = |name: &str, index, addr: &str, rank| Interface {
             name: name.to_owned(),
@@ -213,7 +213,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn route_decides_and_bridges_come_last() {
+    fn default_route_ranks_first_and_bridges_last() {
         let host = docker_host();
         let names: Vec<&str> = host.iter().map(|interface| interface.name.as_str()).collect();
         assert_eq!(names[..3], ["eth0", "eth1", "br-1"]);
@@ -225,7 +225,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn bridge_that_leads_to_the_internet_is_no_internal_one() {
+    fn bridge_with_default_route_is_not_internal() {
         let source: IpAddr = "192.168.7.2".parse().unwrap();
         let addrs = vec![source, "fd00::2".parse().unwrap()];
         let bridge = Interface { name: "br0".to_owned(), index: 1, addrs, rank: Rank::Internal };
@@ -240,7 +240,7 @@ mod name_servers_tests {
     use super::*;
 
     #[test]
-    fn file_that_comes_changes_or_goes_is_noticed() {
+    fn created_changed_and_removed_files_are_detected() {
         let dir = tempfile::tempdir().unwrap();
         let files = [dir.path().join("resolv.conf"), dir.path().join("hosts")];
         let nothing = state(&files);

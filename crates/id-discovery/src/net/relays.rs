@@ -1,7 +1,7 @@
-//! Has the endpoint look for another relay soon after its own is gone.
+//! Speeds up failover to another relay.
 //!
-//! iroh measures its relays every 20 to 26 s, and moves to another one only then. Where a relay is the only way, a
-//! node is alone until it has moved.
+//! iroh measures its relays every 20 to 26 s, and changes its home relay only then. A node that
+//! depends on a relay is isolated in the meantime.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,14 +16,14 @@ use crate::{
     net::{clock::Clock, interfaces::NameServers},
 };
 
-/// How long an endpoint may be without a relay before its relays are measured. Origin: it connects again by itself
-/// within a round trip or two, if the relay is there.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How often they are measured in a row, each time after twice as long; later, as often as iroh does it by itself. Origin:
-/// a measurement asks a name server that refuses to answer a thousand times.
+/// Time without a relay before the first measurement. Origin: iroh reconnects to a working relay
+/// within two round trips.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of consecutive measurements, with doubling delays; iroh's own schedule applies
+/// afterwards. Origin: one measurement sends a thousand queries to a name server that refuses them.
 const MAX_IN_A_ROW: u32 = 4;
 
-/// Runs until the node is gone. `relays` are those that the endpoint was configured with, as far as it is known.
+/// Runs until the node stops. `relays` are the endpoint's configured relays, if known.
 pub(crate) async fn keep_connected(
     endpoint: Endpoint,
     clock: Clock,
@@ -34,7 +34,7 @@ pub(crate) async fn keep_connected(
     let mut names = NameServers::new();
     let mut statuses = std::pin::pin!(endpoint.home_relay_status().stream());
     let is_isolated = view.borrow().isolated;
-    let mut need = Need { is_isolated, ..Need::default() };
+    let mut need = Schedule { is_isolated, ..Schedule::default() };
     let mut is_denied = false;
     loop {
         let due = need.due.map(|due| clock.instant(due).into());
@@ -69,15 +69,15 @@ fn warn_if_denied(statuses: &[RelayStatus]) -> bool {
     true
 }
 
-/// Has iroh measure all relays. It does so whenever one is taken from its list, even if that wasn't on it.
+/// Makes iroh measure all relays. It does so on every `remove_relay`, even of an unknown relay.
 async fn measure(endpoint: &Endpoint) {
-    let nobody: RelayUrl = "https://relay.invalid".parse().expect("a URL");
-    endpoint.remove_relay(&nobody).await;
+    let unknown: RelayUrl = "https://relay.invalid".parse().expect("a URL");
+    endpoint.remove_relay(&unknown).await;
 }
 
-/// When to measure. Time and chance are arguments.
+/// The schedule of measurements. Time and randomness are arguments.
 #[derive(Debug, Default)]
-struct Need {
+struct Schedule {
     has_relays: bool,
     is_connected: bool,
     is_isolated: bool,
@@ -85,8 +85,9 @@ struct Need {
     n_measured: u32,
 }
 
-impl Need {
-    /// A relay whose host is gone seems to be connected for another 20 s; that nobody is heard any more is known sooner.
+impl Schedule {
+    /// Measures at once when the node becomes isolated: a dead relay appears connected for another
+    /// 20 s.
     fn on_view(&mut self, is_isolated: bool, now: Duration) {
         let was_isolated = std::mem::replace(&mut self.is_isolated, is_isolated);
         if is_isolated && !was_isolated && self.has_relays {
@@ -94,7 +95,7 @@ impl Need {
         }
     }
 
-    /// Notes that what failed before may work now.
+    /// Restarts the schedule after the resolver configuration has changed.
     fn again(&mut self, now: Duration) {
         if !self.is_connected {
             (self.due, self.n_measured) = (Some(now), 0);
@@ -103,7 +104,7 @@ impl Need {
 
     fn measured(&mut self, now: Duration, spread: f64) {
         self.n_measured = (self.n_measured + 1).min(MAX_IN_A_ROW);
-        let wait = PATIENCE * 2_u32.pow(self.n_measured);
+        let wait = RECONNECT_TIMEOUT * 2_u32.pow(self.n_measured);
         self.due = self.wants_more().then(|| now + spread_out(wait, spread));
     }
 
@@ -111,7 +112,7 @@ impl Need {
         if self.is_connected {
             self.n_measured = 0;
         } else if self.has_relays && self.wants_more() {
-            self.due = self.due.or(Some(now + PATIENCE));
+            self.due = self.due.or(Some(now + RECONNECT_TIMEOUT));
         }
     }
 
@@ -127,12 +128,12 @@ mod tests {
     const T: Duration = Duration::from_secs(1000);
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn connected() -> Need {
-        Need { has_relays: true, is_connected: true, ..Need::default() }
+    fn connected() -> Schedule {
+        Schedule { has_relays: true, is_connected: true, ..Schedule::default() }
     }
 
     #[test]
-    fn relays_are_measured_soon_after_ours_is_gone_and_then_left_to_iroh() {
+    fn relay_loss_triggers_bounded_measurements() {
         let mut need = connected();
         need.update(T);
         assert_eq!(need.due, None);
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_gets_isolated_measures_once_although_its_relay_seems_to_be_there() {
+    fn isolation_triggers_one_measurement() {
         let mut need = connected();
         need.on_view(true, T);
         assert_eq!(need.due, Some(T));
@@ -162,14 +163,14 @@ mod tests {
 
     #[test]
     fn node_without_relays_measures_nothing() {
-        let mut need = Need::default();
+        let mut need = Schedule::default();
         need.on_view(true, T);
         need.update(T);
         assert_eq!(need.due, None);
     }
 
     #[test]
-    fn other_name_servers_are_tried_at_once() {
+    fn resolver_change_triggers_a_measurement() {
         let mut need = connected();
         need.again(T);
         assert_eq!(need.due, None);

@@ -7,21 +7,21 @@ use crate::core::counters::{Counts, named};
 /// The status of a channel that is not in use.
 pub(crate) const DISABLED: &str = "disabled";
 
-/// What each channel last did, as it changes.
+/// The current status of gossip and of each bootstrap channel.
 #[derive(Debug, Clone, Default)]
 pub struct Reports {
-    /// What happened in the topic, if there is one.
+    /// The gossip counters, or `None` if gossip is disabled.
     pub(crate) gossip: Option<Counts<GossipCount>>,
     pub(crate) dht: Option<watch::Receiver<String>>,
     pub(crate) mdns: Option<watch::Receiver<String>>,
     pub(crate) dns: Option<watch::Receiver<String>>,
-    /// What was done in the DHT, and how it ended; nothing, if it isn't in use.
+    /// The results of DHT operations. All zero if the DHT is disabled.
     #[cfg(feature = "dht")]
     pub dht_counts: Counts<DhtOutcome>,
 }
 
 impl Reports {
-    /// Each channel, and whether it is in use, always in this order.
+    /// Returns whether each channel is enabled, in a fixed order.
     pub fn in_use(&self) -> [(&'static str, bool); 4] {
         [
             ("gossip", self.gossip.is_some()),
@@ -31,7 +31,7 @@ impl Reports {
         ]
     }
 
-    /// Each channel and what it last did, always in this order.
+    /// Returns the status line of each channel, in a fixed order.
     pub(crate) fn list(&self, n_neighbours: usize) -> Vec<(String, String)> {
         let gossip = self.gossip.as_ref().map(|counts| match (n_neighbours, describe(counts)) {
             (0, what) => format!("no neighbour{what}"),
@@ -48,44 +48,46 @@ impl Reports {
 
 #[cfg(feature = "dht")]
 named! {
-    /// What was done in the DHT, and how it has ended.
+    /// The result of a DHT operation.
     pub enum DhtOutcome {
-        /// A look found records of others.
+        /// A lookup found records of other nodes.
         LookFound = "look_found",
-        /// A look found none; a DHT that can't be entered looks the same.
+        /// A lookup found no record, or the DHT is unreachable.
         LookEmpty = "look_empty",
-        /// A look came to no end.
+        /// A lookup timed out.
         LookTimedOut = "look_timed_out",
         /// Our record was published.
         RecordPublished = "leave_done",
-        /// It wasn't.
+        /// Publishing our record failed.
         RecordFailed = "leave_failed",
         /// Our addresses were published.
         AddrsPublished = "publish_done",
-        /// They weren't.
+        /// Publishing our addresses failed.
         AddrsFailed = "publish_failed",
     }
 }
 
 named! {
-    /// What is counted of the gossip of a node.
+    /// A countable event of the gossip transport.
     pub enum GossipCount {
-        /// A neighbour was cut off because it took nothing.
+        /// A neighbour was disconnected because it stopped reading.
         CutOff = "cut_off",
-        /// A neighbour was cut off because it sent a frame that stops iroh-gossip.
+        /// A neighbour was disconnected for a frame that would stop iroh-gossip.
         Poisoned = "poisoned",
-        /// A connection was refused: of an offender, of one whom our operator denies, or too many in all.
+        /// A connection was refused: the peer is banned or denied, or the connection limit is
+        /// reached.
         Refused = "refused",
-        /// A message was not sent to a neighbour that doesn't keep up.
+        /// A message to a slow neighbour was dropped.
         Dropped = "dropped",
-        /// A stranger's statement was not heard: the neighbour that brought it had brought too many.
+        /// A statement by an unknown author was dropped because the forwarding neighbour exceeded
+        /// its rate limit.
         Rationed = "rationed",
-        /// Gossip was started anew.
+        /// The gossip state was rebuilt.
         Rebuilt = "rebuilt",
     }
 }
 
-/// What to say behind the number of neighbours; nothing if nothing happened.
+/// Returns the suffix of the gossip status line. Empty if nothing was counted.
 fn describe(counts: &Counts<GossipCount>) -> String {
     let cut_off = match counts.get(GossipCount::CutOff) {
         0 => String::new(),
@@ -110,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_read_what_happened_and_nothing_of_what_did_not() {
+    fn description_lists_only_nonzero_counters() {
         let counts = Counts::default();
         assert_eq!(describe(&counts), "");
         counts.count(GossipCount::CutOff);

@@ -1,8 +1,8 @@
-//! Accepts connections on an endpoint that has no router: for a node alone, or for a program that wants its own from one loop.
+//! The accept loop of an endpoint without a router.
 //!
-//! Most of a node's carry one question and its answer, and are over after milliseconds. A [`Router`](iroh::protocol::Router)
-//! gives each as much as one that lasts for days: it tries greater packets, and other paths to the caller. That is more
-//! than half of their bytes. Here it is left out until a connection has lasted for a while.
+//! Most connections to a node carry one request and last for milliseconds. A
+//! [`Router`](iroh::protocol::Router) runs MTU discovery and hole punching on each, which is more
+//! than half of their bytes. This loop defers both until a connection has lasted for a while.
 
 use std::sync::Arc;
 
@@ -19,12 +19,13 @@ use tracing::{debug, error};
 
 use crate::runtime::registration::Handlers;
 
-/// How many connections wait for a program. Origin: a guess; Linux lets 4096 wait at a TCP port.
+/// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
+/// is 4096.
 const MAX_WAITING: usize = 1024;
-/// What a caller is told whom the program doesn't take in time.
+/// The close reason for connections that overflow the queue.
 const BUSY: &[u8] = b"busy";
 
-/// Accepts connections until it is dropped.
+/// A handle to the accept loop, which stops when the handle is dropped.
 #[derive(Debug)]
 pub struct Acceptor {
     stop: CancellationToken,
@@ -32,7 +33,8 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// With `hooks`, the endpoint's hooks are asked about every connection, which costs each of them the full price.
+    /// Starts the loop. With `has_hooks`, every connection takes the regular path, which runs the
+    /// endpoint's hooks.
     pub(crate) fn spawn(endpoint: Endpoint, handlers: Handlers, has_hooks: bool) -> Self {
         let alpns = handlers.alpns();
         endpoint.set_alpns(alpns.clone());
@@ -46,7 +48,7 @@ impl Acceptor {
         Self { stop, task: AbortOnDropHandle::new(tokio::spawn(accepting)) }
     }
 
-    /// Ends all connections, and closes the endpoint.
+    /// Closes all connections and the endpoint.
     pub async fn shutdown(self) {
         self.stop.cancel();
         let _ = self.task.await;
@@ -66,7 +68,7 @@ async fn run(
             biased;
             () = stop.cancelled() => break,
             Some(ended) = connections.join_next() => {
-                note_end(ended);
+                log_result(ended);
                 continue;
             }
             incoming = endpoint.accept() => incoming,
@@ -90,10 +92,10 @@ async fn run(
     connections.shutdown().await;
 }
 
-fn note_end(ended: Result<Result<(), AcceptError>, tokio::task::JoinError>) {
+fn log_result(ended: Result<Result<(), AcceptError>, tokio::task::JoinError>) {
     match ended {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => debug!(%error, "a connection came to nothing"),
+        Ok(Err(error)) => debug!(%error, "connection failed"),
         Err(error) if error.is_panic() => error!(%error, "a connection's task has panicked"),
         Err(_) => {}
     }
@@ -104,7 +106,7 @@ async fn accept(
     handlers: Arc<Handlers>,
     brief: Option<Arc<ServerConfig>>,
 ) -> Result<(), AcceptError> {
-    match brief.filter(|_| is_question(&incoming)) {
+    match brief.filter(|_| is_rpc(&incoming)) {
         Some(config) => handlers.answer(incoming.accept_with(config)?).await,
         None => {
             let mut accepting: Accepting = incoming.accept()?;
@@ -114,17 +116,16 @@ async fn accept(
     }
 }
 
-/// Whether the caller offers the protocol of questions, and no other.
-fn is_question(incoming: &Incoming) -> bool {
+/// Returns whether the caller offers only the RPC protocol.
+fn is_rpc(incoming: &Incoming) -> bool {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
     alpns.is_some_and(|mut alpns| alpns.all(|alpn| alpn.is_ok_and(|alpn| alpn == META_ALPN)))
 }
 
-// For programs.
-
-/// The connections to a program's own protocols, on an endpoint without a router. See [`crate::runtime::instance::Instance::accept`].
+/// The incoming connections for an application's own protocols, returned by
+/// [`Discovery::accept`](crate::Discovery::accept).
 #[derive(Debug)]
-#[must_use = "others reach this node only as long as it is kept"]
+#[must_use = "dropping this makes the node unreachable"]
 pub struct Connections {
     waiting: mpsc::Receiver<Connection>,
     _acceptor: Acceptor,
@@ -134,23 +135,25 @@ impl Connections {
     pub(crate) fn accept(endpoint: Endpoint, mut handlers: Handlers, alpns: &[&[u8]]) -> Self {
         let (sender, waiting) = mpsc::channel(MAX_WAITING);
         for alpn in alpns {
-            handlers.add(alpn, HandOver(sender.clone()));
+            handlers.add(alpn, Enqueue(sender.clone()));
         }
-        // It may have hooks.
+        // The application's endpoint may have hooks.
         Self { waiting, _acceptor: Acceptor::spawn(endpoint, handlers, true) }
     }
 
-    /// The next one; its protocol is [`Connection::alpn`]. `None` once the endpoint is closed. Cancel safe.
+    /// Returns the next connection, or `None` once the endpoint is closed. Cancel safe.
+    ///
+    /// [`Connection::alpn`] returns its protocol.
     pub async fn next(&mut self) -> Option<Connection> {
         self.waiting.recv().await
     }
 }
 
-/// Gives connections to who waits for them.
+/// A protocol handler that queues connections for the application.
 #[derive(Debug)]
-struct HandOver(mpsc::Sender<Connection>);
+struct Enqueue(mpsc::Sender<Connection>);
 
-impl ProtocolHandler for HandOver {
+impl ProtocolHandler for Enqueue {
     async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
         if let Err(error) = self.0.try_send(connection) {
             error.into_inner().close(VarInt::from_u32(0), BUSY);

@@ -1,4 +1,4 @@
-//! The one task that owns the membership: it turns what happens into events, and performs effects.
+//! The task that owns the core: it turns I/O into inputs, and performs the outputs.
 
 mod addresses;
 mod requests;
@@ -46,46 +46,47 @@ use crate::{
     store::data_dir::DataDir,
 };
 
-/// How long a probe may take. Origin: protocol.md.
+/// Timeout of a probe. Origin: protocol.md.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a leave may travel before the connections close. Origin: a guess; iroh-gossip doesn't
-/// say when a message has left, and a few round trips of a continent fit.
+/// Delay between sending a leave and closing the connections. Origin: a few continental round
+/// trips; iroh-gossip does not report when a message has been sent.
 const LEAVE_LINGER: Duration = Duration::from_millis(250);
-/// When they are saved first. Origin: a joiner knows its network by then.
+/// Delay before the peers are first saved. Origin: a joining node has the table by then.
 pub(crate) const FIRST_SAVE: Duration = Duration::from_secs(5);
 
-/// What the owner of a [`crate::Node`] asks of the actor.
+/// A request to the actor. The response channels signal completion.
 #[derive(Debug)]
 pub(crate) enum Command {
     SetName(Option<String>),
     SetBlobCount(u64),
     SetTags(Tags),
-    /// Say that the node has this version of the network's keyring; and whether that is news to all others.
+    /// Announce this keyring version; immediately if the flag is set, for a version that originates
+    /// here.
     SetKeyring(Option<u64>, bool),
-    /// Look for these, who are in another network of the node, and may be in this one.
+    /// Try to join through peers from another of the node's networks.
     Introduce(Vec<EndpointAddr>),
-    /// Remember whom the network knew whose secret was replaced, and what was counted there.
+    /// Take over the peers and counters of the network whose secret was replaced.
     Inherit(Vec<(SignedAnnouncement, PeerState, Duration)>, Box<Stats>),
-    /// Remember peers that are gone for so long.
+    /// Set how long gone peers are listed.
     RememberGone(Duration),
-    /// Forget a peer that is gone; then say whether it was known.
+    /// Forget a gone peer. The response is whether it was known.
     Forget(PublicKey, oneshot::Sender<bool>),
-    /// Have to do only with these from now on; then say so.
+    /// Replace the access list.
     SetAccess(AccessList, oneshot::Sender<()>),
-    /// Join through these from now on; then say so.
+    /// Replace the bootstrap peers.
     SetBootstrap(Vec<EndpointAddr>, oneshot::Sender<()>),
-    /// These are the relays that the endpoint may use.
+    /// Set the relays that the endpoint may use.
     SetRelays(Vec<RelayUrl>),
-    /// Say that a turn was taken.
+    /// Respond, to publish_view that the actor is running.
     Ping(oneshot::Sender<()>),
-    /// Say goodbye, save, and end.
+    /// Save the peers, broadcast a leave, and stop.
     Leave(oneshot::Sender<()>),
 }
 
-/// Where an operator says that peers are.
+/// The configured addresses of the bootstrap peers.
 pub(crate) type Configured = BTreeMap<PublicKey, EndpointAddr>;
 
-/// The addresses of each peer, all together.
+/// Merges the addresses of each peer.
 pub(crate) fn by_id<'a>(peers: impl IntoIterator<Item = &'a EndpointAddr>) -> Configured {
     let mut all = Configured::new();
     for peer in peers {
@@ -95,24 +96,24 @@ pub(crate) fn by_id<'a>(peers: impl IntoIterator<Item = &'a EndpointAddr>) -> Co
     all
 }
 
-/// A part of a table that was asked for.
+/// A page of a peer's table, received during a sync.
 #[derive(Debug)]
 pub(crate) struct SyncPage {
     by: PublicKey,
     page: PeersPage,
-    /// Whether the next page is wanted.
-    go_on: oneshot::Sender<bool>,
+    /// The channel for whether to fetch the next page.
+    wants_more: oneshot::Sender<bool>,
 }
 
-/// Where inputs come from, besides the actor's own tasks.
+/// The actor's input channels.
 pub(crate) struct Sources {
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) subscriptions: mpsc::Receiver<Subscribe>,
-    /// Of tables that were asked for.
+    /// Pages from sync tasks.
     pub(crate) pages: mpsc::Receiver<SyncPage>,
-    /// What operators hand over.
+    /// Requests of operators.
     pub(crate) handed: mpsc::Receiver<Request>,
-    /// What the ways to find peers tell.
+    /// Results of the bootstrap channels.
     pub(crate) found: mpsc::Receiver<Input<'static>>,
     pub(crate) topic: Option<Events>,
 }
@@ -124,31 +125,31 @@ pub(crate) struct Actor {
     pub(crate) facts: OwnFacts,
     pub(crate) client: Client,
     pub(crate) topic: Option<Topic>,
-    /// Where the endpoint can be dialled without a relay.
+    /// The endpoint's direct addresses.
     pub(crate) own_addrs: BTreeSet<SocketAddr>,
-    /// The relays that the endpoint may use, as far as we were told.
+    /// The endpoint's configured relays, if known.
     pub(crate) relays: Vec<RelayUrl>,
-    /// The one that it uses, or used last.
+    /// The current or last home relay.
     pub(crate) relay: Option<RelayUrl>,
-    /// Whom an operator names to join through.
+    /// The bootstrap peers.
     pub(crate) configured: Configured,
     pub(crate) view: watch::Sender<Arc<View>>,
     pub(crate) events: EventSender,
-    /// Events that are told with the next view: what they say is true of it.
-    pub(crate) untold: Vec<PeerEvent>,
+    /// Events held back until the next view, so that the view is never older than an event.
+    pub(crate) pending_events: Vec<PeerEvent>,
     pub(crate) data_dir: Option<Arc<DataDir>>,
-    pub(crate) shown_at: Duration,
+    pub(crate) published_at: Duration,
     pub(crate) save_at: Duration,
     pub(crate) tasks: JoinSet<Outcome>,
-    /// Where the pages of tables go that are asked for.
+    /// The sender that sync tasks use.
     pub(crate) told: mpsc::Sender<SyncPage>,
-    /// Who wants to know where there may be a newer keyring.
+    /// The recipient of hints about newer keyrings.
     pub(crate) keyrings: Option<KeyringNotes>,
 }
 
 impl Actor {
-    /// Runs until it is told to leave, or until its owner is gone. `remembered` are peers that the last run knew: they are
-    /// joined through as the configured ones are.
+    /// Runs until [`Command::Leave`], or until the handle is dropped. The `remembered` peers of the
+    /// last run are joined like bootstrap peers.
     pub(crate) async fn run(
         mut self,
         first: Vec<membership::Effect>,
@@ -167,7 +168,8 @@ impl Actor {
         }
     }
 
-    /// Returns whom to tell that the goodbye was said.
+    /// Processes inputs until the actor must stop. Returns the response channel of
+    /// [`Command::Leave`].
     async fn take_inputs(&mut self, mut sources: Sources) -> Option<oneshot::Sender<()>> {
         let mut addrs = self.context.endpoint.watch_addr().stream();
         loop {
@@ -180,30 +182,30 @@ impl Actor {
                     None => return None,
                 },
                 event = next_event(&mut sources.topic) => self.on_topic(event),
-                Some(page) = sources.pages.recv() => self.on_told(page),
+                Some(page) = sources.pages.recv() => self.on_sync_page(page),
                 Some(request) = sources.handed.recv() => match request {
-                    Request::Import(import) => self.on_handed(import),
+                    Request::Import(import) => self.on_import(import),
                     Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)),
                 },
                 Some(request) = sources.subscriptions.recv() => {
-                    self.show(self.context.clock.now().mono);
+                    self.publish_view(self.context.clock.now().mono);
                     self.events.subscribe(request, self.view.borrow().entries.clone());
                 }
                 Some(found) = sources.found.recv() => self.step(found),
-                Some(ended) = self.tasks.join_next() => self.on_ended(ended),
+                Some(ended) = self.tasks.join_next() => self.on_task_ended(ended),
                 Some(addr) = addrs.next() => self.on_addr(&addr),
                 () = sleep_until(deadline) => self.step(Event::Tick),
             }
-            self.do_what_is_due();
+            self.run_due();
         }
     }
 
     fn deadline(&self) -> Duration {
-        let show =
-            (self.members().news() != News::Nothing).then_some(self.shown_at + self.view_gap());
+        let publish_view =
+            (self.members().news() != News::Nothing).then_some(self.published_at + self.view_gap());
         let next = self.core.next_deadline();
         let save = self.data_dir.is_some().then_some(self.save_at);
-        [show, save].into_iter().flatten().fold(next, Duration::min)
+        [publish_view, save].into_iter().flatten().fold(next, Duration::min)
     }
 
     fn members(&self) -> &membership::Membership {
@@ -234,7 +236,7 @@ impl Actor {
             Command::Forget(peer, done) => {
                 let was_known = self.members().is_gone(&peer);
                 self.step(Input::Forget(peer));
-                self.show(self.context.clock.now().mono);
+                self.publish_view(self.context.clock.now().mono);
                 let _ = done.send(was_known);
             }
             Command::SetAccess(list, done) => {
@@ -258,12 +260,12 @@ impl Actor {
         self.step(Event::OwnChanged(self.facts.clone()));
     }
 
-    /// Connections first: nothing that comes over them shall be heard after it.
+    /// Closes connections first, so that no message of a denied peer is processed afterwards.
     fn set_access(&mut self, list: Arc<AccessList>) {
         self.context.access.set(list.clone());
         self.networks.update_access();
         self.step(Event::AccessChanged(list));
-        self.show(self.context.clock.now().mono);
+        self.publish_view(self.context.clock.now().mono);
         self.save();
     }
 
@@ -314,16 +316,16 @@ impl Actor {
         }
     }
 
-    fn on_told(&mut self, told: SyncPage) {
+    fn on_sync_page(&mut self, told: SyncPage) {
         for item in told.page.items().filter_map(Result::ok) {
             self.step(Event::Told { item, by: told.by });
         }
-        let _ = told.go_on.send(self.members().wants_more_of(&told.by));
+        let _ = told.wants_more.send(self.members().wants_more_of(&told.by));
     }
 
-    fn on_handed(&mut self, handed: Imported) {
+    fn on_import(&mut self, handed: Imported) {
         let (by, mut verdicts) = (handed.by, Verdicts::default());
-        // What is behind a length that lies is nothing, and refused as that.
+        // An item with an invalid length becomes empty, and is refused as malformed.
         for signed in handed.request.items().map(Result::unwrap_or_default) {
             for effect in self.core.handle(Event::Handed { signed, by }, self.context.clock.now()) {
                 match effect {
@@ -332,13 +334,14 @@ impl Actor {
                 }
             }
         }
-        // Whoever asks behind the report sees what it says, or soon does if the table is large.
-        self.do_what_is_due();
-        // Whoever has hung up doesn't want to know.
+        // Publish the view before responding, unless the table is large enough for views to be
+        // throttled.
+        self.run_due();
+        // An error means that the caller has disconnected.
         let _ = handed.report.send(verdicts.report());
     }
 
-    fn on_ended(&mut self, ended: Result<Outcome, tokio::task::JoinError>) {
+    fn on_task_ended(&mut self, ended: Result<Outcome, tokio::task::JoinError>) {
         match ended {
             Ok(Outcome::Probed { peer, route, from, answer }) => {
                 self.context.routes.dialled(peer, route);
@@ -346,11 +349,11 @@ impl Actor {
                 self.step(Event::Probed { peer, answer });
             }
             Ok(Outcome::Synced { peer, route, end }) => {
-                // One that failed says nothing of the way: the peer may have answered, and refused.
+                // A failed sync reveals nothing about the route: the peer may have refused it.
                 route.into_iter().for_each(|route| self.context.routes.dialled(peer, Some(route)));
                 self.step(Event::Synced { peer, end });
             }
-            Err(error) => warn!(%error, "a task of the membership failed"),
+            Err(error) => warn!(%error, "probe or sync task failed"),
         }
     }
 
@@ -365,7 +368,7 @@ impl Actor {
             Output::ObservedAddrsChanged => {
                 return self.announce_addrs(&self.context.endpoint.addr());
             }
-            Output::Tell(event) => return self.untold.push(event),
+            Output::Tell(event) => return self.pending_events.push(event),
             Output::AskForSecret(peer) => {
                 return self.note_keyring(KeyringNote::Elsewhere(self.with_configured(peer)));
             }
@@ -394,7 +397,7 @@ impl Actor {
                 info!(event = "peer_removed", peer = %peer, reason, table_size, %network, "peer removed");
             }
             Effect::ReserveSeq(seq) => self.reserve_seq(seq),
-            // `on_handed` reports the one; the overlay decides on the other.
+            // `on_import` reports verdicts, and the overlay consumes joins.
             Effect::Judged(_) | Effect::Join(_) => {}
         }
     }
@@ -421,7 +424,7 @@ impl Actor {
 
     fn note_keyring(&self, note: KeyringNote) {
         if let Some(notes) = &self.keyrings {
-            // If there are too many at once, one of them is enough.
+            // If the queue is full, the hints in it are enough.
             let _ = notes.try_send(note);
         }
     }
@@ -429,13 +432,13 @@ impl Actor {
     fn reserve_seq(&self, seq: u64) {
         let reserved = self.data_dir.as_ref().map(|dir| dir.reserve_seq(seq));
         if let Some(Err(error)) = reserved {
-            warn!(%error, "can't reserve sequence numbers: after a clock step back, a restart may go unheard");
+            warn!(%error, "cannot reserve sequence numbers: if the clock steps back, peers may ignore this node after a restart");
         }
     }
 
     async fn leave(mut self) {
         self.tasks.shutdown().await;
-        self.show(self.context.clock.now().mono);
+        self.publish_view(self.context.clock.now().mono);
         self.save();
         self.step(Event::Leaving);
         if let Some(topic) = self.topic.take() {
@@ -448,7 +451,7 @@ impl Actor {
     }
 }
 
-/// The next event of the topic. Never, if there is no topic or gossip has ended.
+/// Returns the next gossip event. Never completes if gossip is disabled or has ended.
 async fn next_event(topic: &mut Option<Events>) -> gossip::Event {
     if let Some(events) = topic {
         if let Some(event) = events.recv().await {

@@ -1,4 +1,4 @@
-//! What a node is told when it is spawned.
+//! The configuration of a node.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
     store::data_dir::DataDir,
 };
 
-/// Most names that are asked for in the DNS. Origin: a guess; a network has one, or one per site.
+/// Maximum number of DNS bootstrap names. Origin: a guess; a network has one, or one per site.
 pub const MAX_DNS_NAMES: usize = 8;
 
 /// The configuration of a node.
@@ -23,37 +23,41 @@ pub const MAX_DNS_NAMES: usize = 8;
 pub struct NodeConfig {
     /// The network to join.
     pub network: Network,
-    /// What others shall call it; checked by [`check_name`].
+    /// The name to announce: 1 to 64 bytes, without control characters.
     pub name: Option<String>,
-    /// Whether it is a member or only watches.
+    /// Whether the node is a member or an observer.
     pub role: Role,
-    /// Peers to join through. Others may be found besides.
+    /// Peers to join through, besides those found by mDNS, DNS or the DHT.
     pub bootstrap: Vec<EndpointAddr>,
-    /// Whether to join the gossip topic. Without it, a node knows nobody, but can be asked.
+    /// Whether to join the gossip topic. Without it, the node finds no peers but still serves
+    /// requests.
     pub gossip: bool,
-    /// The mainline DHT in which to meet others by records; none if there is none.
+    /// The mainline DHT in which to look up peers, if any.
     pub dht: Option<DhtBootstrap>,
-    /// Whether to look for others on the local network by multicast DNS, and, as a member, to be
-    /// found there.
+    /// Whether to find peers on the local network by multicast DNS. A member also announces itself
+    /// there.
     pub mdns: bool,
-    /// DNS names that lead to peers; see [`parse_dns_names`]. `NAME:PORT` stands for its A and AAAA records. `NAME` stands for
-    /// the peers in its TXT records, else its SRV records if it starts with `_`, else its A and AAAA records with port 4433.
+    /// DNS names to bootstrap from. `NAME:PORT` stands for its A and AAAA records. `NAME` stands
+    /// for the peers in its TXT records, else its SRV records if it starts with `_`, else its A and
+    /// AAAA records with port 4433.
     ///
-    /// SRV queries go to the system's name servers. All others use the endpoint's resolver, which may fall back to public ones.
+    /// SRV queries go to the system's name servers. All others use the endpoint's resolver, which
+    /// may fall back to public ones.
     pub bootstrap_dns: Vec<String>,
-    /// Which of its addresses a node announces.
+    /// The policy for which addresses to announce.
     pub announce_addrs: AnnounceAddrs,
-    /// The knobs of the table and its schedule.
+    /// The limits and timers of the peer table.
     pub membership: MembershipConfig,
-    /// Where to keep what shall survive a restart; nowhere if there is none.
+    /// The directory for state that survives a restart. Without one, nothing is saved.
     pub data_dir: Option<Arc<DataDir>>,
-    /// Where to keep blobs; a node without such a place holds none.
+    /// The blob store. Without one, the node holds no blobs.
     #[cfg(feature = "blobs")]
     pub blobs: Option<BlobStore>,
 }
 
 impl NodeConfig {
-    /// A member of `network` that keeps nothing on disk, holds no blobs, and uses gossip, but neither DHT nor DNS.
+    /// Returns the configuration of a member of `network` that uses gossip, but no data directory,
+    /// blob store, DHT, mDNS or DNS.
     pub fn new(network: Network) -> Self {
         Self {
             name: None,
@@ -72,7 +76,7 @@ impl NodeConfig {
         }
     }
 
-    /// One who watches `network` in silence: announces nothing, serves nothing.
+    /// Like [`NodeConfig::new`], but for an [observer](Role::Observer).
     pub fn observer(network: Network) -> Self {
         Self { role: Role::Observer, ..Self::new(network) }
     }
@@ -90,56 +94,58 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// Which announced addresses may be dialled: peers may be where the configured ones are.
+    /// Returns the dial policy, which includes the networks of the bootstrap peers.
     pub(crate) fn address_policy(&self) -> AddressPolicy {
         address_policy(&self.network, &self.bootstrap)
     }
 }
 
-/// Which announced addresses may be dialled by a member of `network` that is to join through `bootstrap`.
+/// Returns the dial policy of a member of `network` that joins through `bootstrap`.
 pub(crate) fn address_policy(network: &Network, bootstrap: &[EndpointAddr]) -> AddressPolicy {
     bootstrap.iter().fold(AddressPolicy::new(network), AddressPolicy::open)
 }
 
-/// Checks a name that an operator gives: short enough, and harmless in a terminal.
+/// Checks that a node name is short enough and safe to print.
 ///
 /// # Errors
 ///
-/// One line that says what is wrong.
+/// Returns a one-line description of the fault.
 pub fn check_name(name: &str) -> Result<(), String> {
     let max = id_proto::limits::MAX_NAME_LEN;
     match name {
-        "" => Err("a name has at least one character".to_owned()),
-        long if long.len() > max => Err(format!("{} bytes, a name has at most {max}", long.len())),
+        "" => Err("expected at least one character".to_owned()),
+        long if long.len() > max => {
+            Err(format!("expected at most {max} bytes, got {}", long.len()))
+        }
         odd if odd.chars().any(char::is_control) => {
-            Err("a name has no control characters".to_owned())
+            Err("control characters are not allowed".to_owned())
         }
         _ => Ok(()),
     }
 }
 
-/// Reads a comma-separated list of `NAME[:PORT]`: at most [`MAX_DNS_NAMES`].
+/// Parses a comma-separated list of at most [`MAX_DNS_NAMES`] `NAME[:PORT]`.
 ///
 /// # Errors
 ///
-/// One line that says what is wrong.
+/// Returns a one-line description of the fault.
 pub fn parse_dns_names(list: &str) -> Result<Vec<String>, String> {
     let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
     let names: Vec<_> = names.map(str::to_owned).collect();
     if let Some(wrong) =
         names.iter().find(|name| !is_dns_name(name) && name.parse::<HostPort>().is_err())
     {
-        return Err(format!("`{wrong}` is no name in the DNS"));
+        return Err(format!("invalid DNS name {wrong:?}: expected NAME or NAME:PORT"));
     }
     match names.len() {
-        0 => Err("at least one name is expected".to_owned()),
+        0 => Err("expected at least one name".to_owned()),
         1..=MAX_DNS_NAMES => Ok(names),
-        n => Err(format!("{n} names are too many: at most {MAX_DNS_NAMES}")),
+        n => Err(format!("expected at most {MAX_DNS_NAMES} names, got {n}")),
     }
 }
 
-/// Whether a name can be asked for: labels of letters, digits, `-` and `_`, with a dot at the end or
-/// without.
+/// Returns whether `name` consists of labels of letters, digits, `-` and `_`, with an optional
+/// trailing dot.
 fn is_dns_name(name: &str) -> bool {
     // Origin of the lengths: RFC 1035.
     let is_label = |label: &str| {
@@ -155,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dns_names_are_names_and_few() {
+    fn dns_names_are_validated_and_capped() {
         let two = parse_dns_names("peers.example.org, _id.example.org.,").unwrap();
         assert_eq!(two, ["peers.example.org", "_id.example.org."]);
         assert_eq!(parse_dns_names("peers:4433").unwrap(), ["peers:4433"]);
@@ -167,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_short_and_harmless() {
+    fn empty_long_and_control_names_are_rejected() {
         assert!(check_name("käse-1").is_ok());
         for wrong in ["", "a\nb", "\u{1b}[31m", &"x".repeat(65)] {
             assert!(check_name(wrong).is_err(), "{wrong:?}");

@@ -1,4 +1,4 @@
-//! An endpoint that discovery uses: what serves its callers, in however many networks it is.
+//! The state that all networks of one endpoint share.
 
 use std::sync::{Mutex, PoisonError};
 #[cfg(feature = "blobs")]
@@ -33,11 +33,11 @@ use crate::{
     store::blobs::{Blobs, Passes},
 };
 
-/// How long the store of blobs may take to close. Origin: a guess; it writes nothing then.
+/// Timeout for closing the blob store. Origin: a guess; it has no writes pending by then.
 #[cfg(feature = "blobs")]
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What lasts as long as the endpoint is in any network.
+/// An endpoint with its protocol handlers. It lives as long as the endpoint is in any network.
 #[derive(Debug)]
 pub(crate) struct Host {
     pub(crate) endpoint: Endpoint,
@@ -49,22 +49,22 @@ pub(crate) struct Host {
     pub(crate) has_gossip: bool,
     pub(crate) busy: Counts<Busy>,
     registration: Registration,
-    /// Until they are registered.
+    /// `None` once they are registered.
     handlers: Mutex<Option<Handlers>>,
     filter: Filter,
-    /// The store, and what keeps it.
+    /// The blob store and its task.
     #[cfg(feature = "blobs")]
     pub(crate) blobs: Option<(Blobs, AbortOnDropHandle<()>)>,
     #[cfg(feature = "blobs")]
     pub(crate) passes: Passes,
     _claim: EndpointClaim,
     _advertiser: Advertiser,
-    /// Tells the program if nobody can reach it.
+    /// Notifies the application if the protocols are not served.
     _watching: Option<AbortOnDropHandle<()>>,
 }
 
 impl Host {
-    /// Takes the endpoint. What `config` says of the first network decides which protocols are served.
+    /// Claims the endpoint. The first network's `config` decides which protocols are served.
     pub(crate) fn new(
         endpoint: Endpoint,
         config: &NodeConfig,
@@ -111,7 +111,7 @@ impl Host {
             passes,
             _claim: claim,
             _advertiser: advertiser,
-            // Who only watches needs no router.
+            // An observer needs no router.
             _watching: (config.role == Role::Member).then(|| {
                 AbortOnDropHandle::new(tokio::spawn(registration.watch(events.downgrade())))
             }),
@@ -144,19 +144,19 @@ impl Host {
         self.filter.0.clone()
     }
 
-    /// The blobs that members of every network may see whose table is shown as one with that of the first.
+    /// Returns the blob store, which the first network shares with those that replace its secret.
     #[cfg(feature = "blobs")]
     pub(crate) fn blobs(&self) -> Option<Blobs> {
         self.blobs.as_ref().map(|(blobs, _)| blobs.clone())
     }
 
-    /// Closes the store, once the last network was left.
+    /// Closes the blob store. Called after leaving the last network.
     #[cfg(feature = "blobs")]
     pub(crate) async fn close_blobs(&self) {
         if let Some(blobs) = self.blobs()
             && timeout(CLOSE_TIMEOUT, blobs.close()).await.is_err()
         {
-            warn!("the store of blobs takes too long to close");
+            warn!("timed out closing the blob store");
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-pub(crate) use self::start::Ties;
+pub(crate) use self::start::StartOptions;
 use super::{
     actor::Command,
     error::NobodyMet,

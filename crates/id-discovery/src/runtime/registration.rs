@@ -1,4 +1,4 @@
-//! How the protocols of a node come to be served by a router, and what is said if they aren't.
+//! Registers a node's protocol handlers, and reports when they are not served.
 
 use std::{
     fmt, ptr,
@@ -38,12 +38,14 @@ use crate::{
     runtime::events::WeakEventSender,
 };
 
-/// How long a program may take to register the protocols. Origin: a guess; it is one call after the other.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a node may run without its router. Origin: a guess; a program that ends may end them in either order.
+/// Time for the application to register the protocols. Origin: a guess; the calls are usually
+/// consecutive.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that a node may outlive its router. Origin: a guess; an application may stop them in either
+/// order.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// What has become of a node's protocols.
+/// The state of a node's protocol handlers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RegistrationState {
     Unregistered,
@@ -56,7 +58,7 @@ enum RegistrationState {
 pub(crate) struct Registration {
     endpoint: Endpoint,
     state: watch::Sender<RegistrationState>,
-    /// Whether the node has left: then it answers no more.
+    /// Set once the node has left its last network and no longer serves requests.
     has_left: Arc<AtomicBool>,
 }
 
@@ -66,7 +68,7 @@ impl Registration {
         Self { endpoint, state, has_left }
     }
 
-    /// Notes that `router` is to serve the protocols.
+    /// Records that `router` serves the protocols.
     pub(crate) fn begin(&self, router: &RouterBuilder) -> Result<(), RegisterError> {
         if !are_same(router.endpoint(), &self.endpoint) {
             return Err(RegisterError::OtherEndpoint);
@@ -74,7 +76,7 @@ impl Registration {
         self.begin_alone()
     }
 
-    /// Notes that the protocols are served by the node itself.
+    /// Records that the node's own accept loop serves the protocols.
     pub(crate) fn begin_alone(&self) -> Result<(), RegisterError> {
         let is_first = self.state.send_if_modified(|state| {
             let is_first = *state == RegistrationState::Unregistered;
@@ -86,31 +88,32 @@ impl Registration {
         if is_first { Ok(()) } else { Err(RegisterError::Twice) }
     }
 
-    /// A handler that notes when it is dropped.
-    pub(crate) fn tie<H>(&self, alpn: &[u8], handler: H) -> Tied<H> {
+    /// Wraps a handler so that dropping it is detected.
+    pub(crate) fn monitor<H>(&self, alpn: &[u8], handler: H) -> Monitored<H> {
         let alpn = String::from_utf8_lossy(alpn).into_owned();
-        Tied { handler, alpn, state: self.state.clone(), has_left: self.has_left.clone() }
+        Monitored { handler, alpn, state: self.state.clone(), has_left: self.has_left.clone() }
     }
 
-    /// Says so if nobody can reach the node.
+    /// Returns a future that reports when the node is unreachable.
     pub(crate) fn watch(&self, events: WeakEventSender) -> impl Future<Output = ()> + use<> {
         let mut states = self.state.subscribe();
         async move {
             let registered = states.wait_for(|state| *state != RegistrationState::Unregistered);
-            let is_registered = timeout(PATIENCE, registered).await.is_ok();
+            let is_registered = timeout(REGISTER_TIMEOUT, registered).await.is_ok();
             let mut why = RegisterError::Missing;
             if is_registered {
                 let Some(alpn) = gone(&mut states).await else { return };
                 why = RegisterError::Gone(alpn);
                 sleep(GRACE).await;
             }
-            error!(event = "unreachable", %why, "others can't reach this node");
+            error!(event = "unreachable", %why, "peers cannot reach this node");
             events.send(PeerEvent::Unreachable(why));
         }
     }
 }
 
-/// Waits until a protocol isn't served any more; `None` if the node has ended.
+/// Waits until a protocol is no longer served, and returns its ALPN, or `None` if the node has
+/// stopped.
 async fn gone(states: &mut watch::Receiver<RegistrationState>) -> Option<String> {
     match &*states.wait_for(|state| matches!(state, RegistrationState::Gone(_))).await.ok()? {
         RegistrationState::Gone(alpn) => Some(alpn.clone()),
@@ -118,27 +121,28 @@ async fn gone(states: &mut watch::Receiver<RegistrationState>) -> Option<String>
     }
 }
 
-/// Whether both are handles of one endpoint; two may have the same key.
+/// Returns whether two handles refer to the same endpoint. Distinct endpoints may have the same
+/// key.
 fn are_same(one: &Endpoint, other: &Endpoint) -> bool {
     mark(one).is_some_and(|one| mark(other) == Some(one))
 }
 
-/// What only this endpoint has, and each handle of it, unless it is closed: where its lookup services are in memory.
+/// Returns a value that identifies an open endpoint: the memory address of its lookup services.
 fn mark(endpoint: &Endpoint) -> Option<usize> {
     endpoint.address_lookup().ok().map(|services| ptr::from_ref(services).addr())
 }
 
-/// A handler of a node's.
+/// A protocol handler that reports when it is dropped, and refuses callers after the node has left.
 #[derive(Debug)]
-pub(crate) struct Tied<H> {
+pub(crate) struct Monitored<H> {
     pub(crate) handler: H,
     alpn: String,
     state: watch::Sender<RegistrationState>,
     has_left: Arc<AtomicBool>,
 }
 
-impl Tied<Service> {
-    /// As [`Service::answer`].
+impl Monitored<Service> {
+    /// See [`Service::answer`].
     async fn answer(&self, accepting: Accepting) -> Result<(), AcceptError> {
         if self.has_left.load(Ordering::Relaxed) {
             return ProtocolHandler::accept(self, accepting.await?).await;
@@ -147,7 +151,7 @@ impl Tied<Service> {
     }
 }
 
-impl<H: ProtocolHandler> ProtocolHandler for Tied<H> {
+impl<H: ProtocolHandler> ProtocolHandler for Monitored<H> {
     async fn on_accepting(&self, accepting: Accepting) -> Result<Connection, AcceptError> {
         self.handler.on_accepting(accepting).await
     }
@@ -165,7 +169,7 @@ impl<H: ProtocolHandler> ProtocolHandler for Tied<H> {
     }
 }
 
-impl<H> Drop for Tied<H> {
+impl<H> Drop for Monitored<H> {
     fn drop(&mut self) {
         if !self.has_left.load(Ordering::Relaxed) {
             self.state.send_replace(RegistrationState::Gone(std::mem::take(&mut self.alpn)));
@@ -173,7 +177,7 @@ impl<H> Drop for Tied<H> {
     }
 }
 
-/// What comes in at a router.
+/// An [`IncomingFilter`] that implements `Debug`.
 pub(crate) struct Filter(pub(crate) IncomingFilter);
 
 impl fmt::Debug for Filter {
@@ -182,19 +186,19 @@ impl fmt::Debug for Filter {
     }
 }
 
-/// The marks of endpoints on which a node runs.
+/// The [`mark`]s of the endpoints on which a node runs.
 static TAKEN: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
-/// An endpoint is one node's as long as this lives.
+/// A guard that reserves an endpoint for one node.
 #[derive(Debug)]
 pub(crate) struct EndpointClaim {
     mark: usize,
-    /// Another one could have its mark once it is gone.
+    /// Keeps the mark from being reused by another endpoint.
     _endpoint: Endpoint,
 }
 
 impl EndpointClaim {
-    /// `None`, if another node runs on `endpoint`.
+    /// Returns `None` if another node runs on `endpoint`.
     pub(crate) fn take(endpoint: &Endpoint) -> Option<Self> {
         let mark = mark(endpoint)?;
         let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -212,19 +216,17 @@ impl Drop for EndpointClaim {
     }
 }
 
-// The protocols of discovery, for the program's router.
-
-/// What answers others, by protocol.
+/// The protocol handlers of a node, by ALPN.
 #[derive(Debug)]
 pub(crate) struct Handlers {
     me: PublicKey,
-    /// The one of questions, which is among all, too.
-    service: Option<Arc<Tied<Service>>>,
+    /// The RPC handler, which is also in `all`.
+    service: Option<Arc<Monitored<Service>>>,
     all: Vec<(Vec<u8>, Box<dyn DynProtocolHandler>)>,
 }
 
 impl Handlers {
-    /// Those of a member answer questions, and all others too.
+    /// Returns the RPC handler for a member, and no handler for an observer.
     pub(crate) fn new(
         registration: &Registration,
         role: Role,
@@ -233,7 +235,7 @@ impl Handlers {
     ) -> Self {
         let service = || {
             let service = Service::new(networks.clone(), busy.clone());
-            Arc::new(registration.tie(META_ALPN, service))
+            Arc::new(registration.monitor(META_ALPN, service))
         };
         let mut handlers = Self {
             me: registration.endpoint.id(),
@@ -246,14 +248,14 @@ impl Handlers {
         handlers
     }
 
-    /// Serves the topics of all networks, and programs' own.
+    /// Adds the gossip handler, which serves the topics of networks and of the application.
     pub(crate) fn serve_gossip(&mut self, registration: &Registration, handler: GossipHandler) {
-        self.add(GOSSIP_ALPN, registration.tie(GOSSIP_ALPN, handler));
+        self.add(GOSSIP_ALPN, registration.monitor(GOSSIP_ALPN, handler));
     }
 
     #[cfg(feature = "blobs")]
     pub(crate) fn serve_blobs(&mut self, registration: &Registration, provider: Provider) {
-        let provider = registration.tie(iroh_blobs::ALPN, provider);
+        let provider = registration.monitor(iroh_blobs::ALPN, provider);
         self.add(iroh_blobs::ALPN, provider);
     }
 
@@ -281,7 +283,7 @@ impl Handlers {
         all.fold(router, |router, (alpn, handler)| router.accept(alpn, handler))
     }
 
-    /// Serves a caller that has chosen one of the protocols.
+    /// Passes a connection to the handler of `alpn`.
     pub(crate) async fn accept(
         &self,
         alpn: &[u8],
@@ -291,16 +293,16 @@ impl Handlers {
         handler.accept(handler.on_accepting(accepting).await?).await
     }
 
-    /// Serves a caller that probably has one question only.
+    /// Serves an RPC connection that probably carries a single request.
     pub(crate) async fn answer(&self, accepting: Accepting) -> Result<(), AcceptError> {
         match &self.service {
             Some(service) => service.answer(accepting).await,
-            // The end of the handshake tells the caller that this protocol isn't served.
+            // The failed handshake shows the caller that the protocol is not served.
             None => Ok(accepting.await.map(drop)?),
         }
     }
 
-    /// Lets them end well.
+    /// Shuts the handlers down gracefully.
     pub(crate) async fn shutdown(&self) {
         for (_, handler) in &self.all {
             handler.shutdown().await;

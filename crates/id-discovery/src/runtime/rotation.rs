@@ -1,12 +1,14 @@
-//! Changes the secret of a node's network without a moment apart.
+//! Changes the secret of a node's network without interruption.
 //!
-//! For a while the node is in the networks of both secrets, which are shown as one. An operator adds a secret, has it used, and
-//! removes the old one; each step makes a new [`keyring`], which travels from node to node:
+//! For a while the node is in the networks of both secrets, which are presented as one. An operator
+//! adds a secret, switches to it, and removes the old one. Each step produces a new keyring, which
+//! spreads from node to node:
 //!
-//! 1. Announcements say which version their author has. Who has an older one asks one of them ([`asking`]).
-//! 2. [`keyring`] decides whether what it is told counts, and who else is told.
-//! 3. The [`Keeper`] saves it, joins networks and leaves them: an old one only once it is connected in the new one.
-//! 4. [`shown`] makes one view and one stream of events of all networks.
+//! 1. Announcements carry their author's keyring version. A node with an older version requests the
+//!    keyring from a peer ([`crate::core::keyring_sync`]).
+//! 2. [`crate::core::keyring`] validates it, and decides which callers may fetch it.
+//! 3. The [`task`] saves it, and joins and leaves networks: an old one only once the new one is joined.
+//! 4. [`merged_view`] combines the views and events of all networks.
 
 mod merged_view;
 mod settings;
@@ -25,9 +27,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use self::{
-    merged_view::{Networks, Presenter},
-    settings::Live,
-    task::{Keeper, Wish},
+    merged_view::{Merger, Networks},
+    settings::Settings,
+    task::{Request, RotationTask},
 };
 use super::{
     acceptor::Acceptor,
@@ -50,26 +52,26 @@ use crate::{
     store::data_dir::{DataDir, KeptKeyring, last_network},
 };
 
-/// Most wishes that wait for the keeper. Origin: a guess; an operator has one at a time.
-const MAX_WISHES: usize = 16;
-/// Most notes of others' versions that wait. Origin: a guess; one is enough.
+/// Capacity of the task's request queues. Origin: a guess; an operator makes one request at a time.
+const MAX_REQUESTS: usize = 16;
+/// Capacity of the queue of keyring hints. Origin: a guess; one hint is enough.
 const MAX_NOTES: usize = 64;
 
-/// What the settings say of the secrets of a node's network.
+/// The configured secrets of a node's network.
 #[derive(Debug, Clone)]
 pub struct SecretSettings {
     /// The network to join.
     pub network: Network,
-    /// Those of other secrets that are accepted, too.
+    /// The networks of further accepted secrets.
     pub accepted: Vec<Network>,
-    /// The operators who may change the secret, besides those who may read the data directory.
+    /// The operators that may change the secret, besides the operator key in the data directory.
     pub operators: BTreeSet<PublicKey>,
-    /// Those who invited the node: it trusts the operators that they name.
+    /// The peers that invited the node. It trusts the operators that they name.
     pub inviters: BTreeSet<PublicKey>,
 }
 
 impl SecretSettings {
-    /// Only this network, and no other operator.
+    /// Returns settings with a single secret and no further operator.
     pub fn of(network: Network) -> Self {
         let (operators, inviters) = (BTreeSet::new(), BTreeSet::new());
         Self { network, accepted: Vec::new(), operators, inviters }
@@ -77,7 +79,8 @@ impl SecretSettings {
 }
 
 impl SecretSettings {
-    /// The network whose secret a node with this data directory uses, and whether the one that the settings name was replaced.
+    /// Returns the network that a node with this data directory uses, and whether the configured
+    /// secret was replaced.
     pub fn in_use(&self, dir: &DataDir) -> (Network, bool) {
         let me = dir.identity().unwrap_or_else(|_| SecretKey::generate()).public();
         let (secrets, _) = self.resume(me, Some(dir));
@@ -88,38 +91,38 @@ impl SecretSettings {
         Wanted { used: self.network.clone(), accepted: self.accepted.clone() }
     }
 
-    /// The secrets at a start, and what was kept of them.
+    /// Returns the secrets at startup, and the saved keyring.
     fn resume(&self, me: PublicKey, dir: Option<&DataDir>) -> (Secrets, KeptKeyring) {
         let kept = dir.map(DataDir::load_keyring).unwrap_or_default();
         let used = dir.and_then(|dir| last_network(dir.path()).ok()??.network().ok());
         let earlier =
             Earlier { keyring: kept.keyring.clone(), history: kept.history.clone(), used };
-        // Whose signature counts was decided when the keyring was taken over.
+        // The signer was validated when the keyring was adopted.
         (Secrets::new(me, self.wanted(), BTreeSet::new(), earlier), kept)
     }
 }
 
-/// A node, in as many networks as the change of its secret takes.
+/// A node that is in one network per accepted secret.
 #[derive(Debug)]
 pub struct Rotation {
     host: Arc<Host>,
-    /// The network that it was started in.
+    /// The network in which the node started.
     first: Network,
     networks: watch::Receiver<Networks>,
-    live: Arc<Live>,
+    live: Arc<Settings>,
     handle: SecretsHandle,
     view: watch::Receiver<Arc<View>>,
-    /// Of who sends the events of all networks.
-    wishes: mpsc::Sender<Wish>,
+    /// Subscriptions to the merged events of all networks.
+    requests: mpsc::Sender<Request>,
     subscriptions: mpsc::Sender<Subscribe>,
-    keeper: AbortOnDropHandle<()>,
-    presenter: AbortOnDropHandle<()>,
+    task: AbortOnDropHandle<()>,
+    merger: AbortOnDropHandle<()>,
 }
 
-#[expect(missing_docs, reason = "what has none is as the same of `Discovery`")]
+#[expect(missing_docs, reason = "undocumented methods match those of `Discovery`")]
 impl Rotation {
-    /// Starts a node as [`Discovery::start`] does, in the networks that `settings` and an earlier run name. That of `config` counts
-    /// for nothing.
+    /// Starts a node in the networks that `settings` and the data directory name. The network of
+    /// `config` is ignored.
     pub async fn start(
         endpoint: Endpoint,
         config: NodeConfig,
@@ -130,7 +133,8 @@ impl Rotation {
         let dir = config.data_dir.as_deref();
         let own_key = dir.and_then(|dir| dir.make_operator_key().ok());
         let (mut secrets, kept) = settings.resume(endpoint.id(), dir);
-        // Who was trusted in another network has no say in this one. Its file stays for now: the settings may be a mistake.
+        // Operators of another network are not trusted in this one. Their file stays, in case the
+        // settings are a mistake.
         let is_same = kept.network.is_none_or(|network| secrets.knows(network));
         let kept_trust = if is_same { kept.trusted } else { BTreeSet::new() };
         let is_step = is_same || !settings.accepted.is_empty();
@@ -138,22 +142,22 @@ impl Rotation {
             && *secrets.history() != kept.history
             && let Err(error) = dir.save_keyring(&task::kept(&secrets, &kept_trust))
         {
-            warn!(%error, "can't save which secrets were replaced");
+            warn!(%error, "cannot save which secrets were replaced");
         }
         secrets.trust(task::trusted(&settings, &kept_trust, own_key.as_ref()));
-        let live = Live::new(config, hosts, tags);
+        let live = Settings::new(config, hosts, tags);
         let (notes, noted) = mpsc::channel(MAX_NOTES);
         let first = live.start_first(endpoint, &secrets, notes.clone()).await?;
         let host = first.host.clone();
-        let (wishes, wish_queue) = mpsc::channel(MAX_WISHES);
+        let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
         let (networks_sender, networks) = watch::channel(vec![Arc::new(first)]);
-        let (presenter, view) = Presenter::new(host.clock, networks.clone());
-        let (subscriptions, subscription_queue) = mpsc::channel(MAX_WISHES);
-        let (changes, change_queue) = mpsc::channel(MAX_WISHES);
+        let (merger, view) = Merger::new(host.clock, networks.clone());
+        let (subscriptions, subscription_queue) = mpsc::channel(MAX_REQUESTS);
+        let (changes, change_queue) = mpsc::channel(MAX_REQUESTS);
         let handle = SecretsHandle::new(secrets, view.clone(), changes);
         host.networks.set_secrets(handle.clone());
         let live = Arc::new(live);
-        let keeper = Keeper::new(task::Parts {
+        let task = RotationTask::new(task::Parts {
             host: host.clone(),
             live: live.clone(),
             handle: handle.clone(),
@@ -164,8 +168,8 @@ impl Rotation {
             kept_trust,
         });
         let first = networks.borrow()[0].network().clone();
-        let presenter = tokio::spawn(presenter.run(subscription_queue));
-        let keeper = tokio::spawn(keeper.run(wish_queue, change_queue, noted));
+        let merger = tokio::spawn(merger.run(subscription_queue));
+        let task = tokio::spawn(task.run(request_queue, change_queue, noted));
         Ok(Self {
             first,
             host,
@@ -173,42 +177,42 @@ impl Rotation {
             live,
             handle,
             view,
-            wishes,
+            requests,
             subscriptions,
-            keeper: AbortOnDropHandle::new(keeper),
-            presenter: AbortOnDropHandle::new(presenter),
+            task: AbortOnDropHandle::new(task),
+            merger: AbortOnDropHandle::new(merger),
         })
     }
 
-    /// The network whose secret is used, and those whose secrets are accepted.
+    /// Returns the network of the secret in use, followed by those of the accepted secrets.
     pub fn networks(&self) -> Vec<Network> {
         self.networks.borrow().iter().map(|it| it.network().clone()).collect()
     }
 
-    /// The same as it changes. Cancel safe.
+    /// Subscribes to changes of [`Self::networks`].
     pub fn watch_networks(&self) -> NetworkChanges {
         let seen = self.networks().iter().map(Network::tag).collect();
         NetworkChanges { networks: self.networks.clone(), seen }
     }
 
-    /// The one in which it was started.
+    /// Returns the network in which the node started.
     pub fn first_network(&self) -> &Network {
         &self.first
     }
 
-    /// Takes over what the settings say by now.
+    /// Applies reloaded settings.
     pub async fn set_secrets(&self, settings: SecretSettings) {
         let (done, is_done) = oneshot::channel();
-        let _ = self.wishes.send(Wish::Configure(settings.into(), done)).await;
+        let _ = self.requests.send(Request::Configure(settings.into(), done)).await;
         let _ = is_done.await;
     }
 
-    /// Whether the secret of this network is accepted, or was.
+    /// Returns whether the secret of `network` is or was accepted.
     pub fn knows(&self, network: &Network) -> bool {
         self.handle.lock().knows(network.tag())
     }
 
-    /// Whether the settings name a secret that was replaced.
+    /// Returns whether the configured secret was replaced.
     pub fn is_configured_replaced(&self) -> bool {
         self.handle.lock().is_configured_replaced()
     }
@@ -225,17 +229,17 @@ impl Rotation {
         &self.host.endpoint
     }
 
-    /// As [`Discovery::serve_alone`].
+    /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.
     pub fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
         self.host.serve_alone(has_hooks)
     }
 
-    /// What is known in all networks.
+    /// Returns the merged view of all networks.
     pub fn view(&self) -> Arc<View> {
         self.view.borrow().clone()
     }
 
-    /// The same, as it changes.
+    /// Returns a receiver of merged views.
     pub fn watch(&self) -> watch::Receiver<Arc<View>> {
         self.view.clone()
     }
@@ -309,34 +313,34 @@ impl Rotation {
         self.all().iter().for_each(|network| network.note_reload(end));
     }
 
-    /// What reads the same, for who outlives this.
+    /// Returns a read-only handle that may outlive this one.
     pub fn reader(&self) -> Reader {
         Reader(ReadFrom::Node { networks: self.networks.clone(), view: self.view.clone() })
     }
 
-    /// Whether all tasks still take turns that decide something. Cancel safe.
+    /// Returns whether the actors of all networks respond. Cancel safe.
     pub async fn turn(&self) -> bool {
         self.reader().turn().await
     }
 
-    /// Says goodbye to all networks.
+    /// Broadcasts a leave in all networks.
     pub async fn say_goodbye(&self) {
         let all = self.all();
         join_all(all.iter().map(|network| network.leave())).await;
     }
 
-    /// Closes what it holds, such as the data directory.
+    /// Stops the tasks and releases the data directory.
     pub async fn close(self) {
-        let _ = self.wishes.send(Wish::Stop).await;
-        let _ = self.keeper.await;
-        self.presenter.abort();
-        let _ = self.presenter.await;
+        let _ = self.requests.send(Request::Stop).await;
+        let _ = self.task.await;
+        self.merger.abort();
+        let _ = self.merger.await;
         #[cfg(feature = "blobs")]
         self.host.close_blobs().await;
     }
 }
 
-/// Tells when the node is in other networks than before.
+/// A subscription to changes of a node's networks.
 #[derive(Debug)]
 pub struct NetworkChanges {
     networks: watch::Receiver<Networks>,
@@ -344,7 +348,8 @@ pub struct NetworkChanges {
 }
 
 impl NetworkChanges {
-    /// The networks after the next change, the one first whose secret is used; `None` if the node is gone. Cancel safe.
+    /// Waits for a change and returns the networks, the one in use first, or `None` once the node
+    /// has stopped. Cancel safe.
     pub async fn next(&mut self) -> Option<Vec<Network>> {
         let tags = |networks: &Networks| -> Vec<_> {
             networks.iter().map(|it| it.network().tag()).collect()
@@ -356,7 +361,7 @@ impl NetworkChanges {
     }
 }
 
-/// Reads what a node knows, in however many networks it is.
+/// A read-only handle to a node's state in all its networks.
 #[derive(Debug, Clone)]
 pub struct Reader(ReadFrom);
 
@@ -366,19 +371,19 @@ enum ReadFrom {
         networks: watch::Receiver<Networks>,
         view: watch::Receiver<Arc<View>>,
     },
-    /// A table that nobody fills.
+    /// A fixed table, for tests.
     #[cfg(feature = "test-util")]
     Table(Arc<Answerer>),
 }
 
 impl Reader {
-    /// Reads a table that nobody fills.
+    /// Returns a reader of a fixed table.
     #[cfg(feature = "test-util")]
     pub fn of_table(answerer: Answerer) -> Self {
         Self(ReadFrom::Table(answerer.into()))
     }
 
-    /// What answers are made of: for the network whose secret is used, with the view of all.
+    /// Returns the service state of the network in use, with the merged view.
     pub fn answerer(&self) -> Arc<Answerer> {
         match &self.0 {
             ReadFrom::Node { networks, view } => {
@@ -390,7 +395,7 @@ impl Reader {
         }
     }
 
-    /// Whether all tasks still take turns that decide something. Cancel safe.
+    /// Returns whether the actors of all networks respond. Cancel safe.
     pub async fn turn(&self) -> bool {
         let all = match &self.0 {
             ReadFrom::Node { networks, .. } => networks.borrow().clone(),

@@ -1,4 +1,4 @@
-//! Where peers are, and whom the topic is to have as neighbours.
+//! Keeps addresses and the dial policy current, and forwards overlay outputs to gossip.
 
 use id_proto::{
     iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Actor {
-    /// Has the topic do what the core wants of its neighbours.
+    /// Translates an overlay output into a gossip command.
     pub(super) fn join(&self, output: &Output) {
         let command = match output {
             Output::Join(peer) => TopicCommand::Join(vec![*peer]),
@@ -60,7 +60,8 @@ impl Actor {
         self.change(OwnFacts { addrs, ..self.facts.clone() });
     }
 
-    /// Addresses first: those of the new peers are looked up as soon as they are joined.
+    /// Replaces the bootstrap peers. Their addresses are stored first, because joining looks them
+    /// up.
     pub(super) fn set_bootstrap(&mut self, peers: &[EndpointAddr]) {
         self.configured = by_id(peers);
         let policy = address_policy(&self.context.network, peers);
@@ -70,13 +71,13 @@ impl Actor {
         self.step(Input::Configured(self.configured.clone()));
     }
 
-    /// Which announced addresses may be dialled follows from our own.
+    /// Updates the dial policy for the node's own addresses.
     pub(super) fn open_policy(&mut self, own: &EndpointAddr) {
         let policy = self.context.policy_at(own);
         self.step(Event::PolicyChanged(policy));
     }
 
-    /// Notes which relays the endpoint may use. Others may use them as well, and say so.
+    /// Records the endpoint's relays, which peers may then announce, too.
     pub(super) fn set_relays(&mut self, relays: Vec<RelayUrl>) {
         self.relays = relays;
         self.step(Input::Relays(self.relays.clone()));
@@ -90,17 +91,18 @@ impl Actor {
         EndpointAddr::from_parts(self.context.endpoint.id(), relays)
     }
 
-    /// Has others looked for anew if the endpoint has moved from one relay to another.
+    /// Notifies the core when the home relay changes.
     pub(super) fn note_relay(&mut self, own: &EndpointAddr) {
         let Some(relay) = own.relay_urls().next().cloned() else { return };
         let before = self.relay.replace(relay.clone());
         if before.is_some_and(|before| before != relay) {
-            info!(event = "relay_changed", %relay, "this node is at another relay");
+            info!(event = "relay_changed", %relay, "home relay changed");
             self.step(Input::RelayChanged);
         }
     }
 
-    /// Notes where a peer is that an operator names, beside what it says of itself if it is in the table.
+    /// Stores a peer's configured addresses, together with its announced ones if it is in the
+    /// table.
     pub(super) fn note_configured(&self, peer: &PublicKey) {
         let addr = match self.view.borrow().entry(peer) {
             Some(entry) => self.members().dialable(&entry.announcement),
@@ -112,7 +114,7 @@ impl Actor {
         }
     }
 
-    /// The address with what an operator says of it.
+    /// Adds the peer's configured addresses to `addr`.
     pub(super) fn with_configured(&self, mut addr: EndpointAddr) -> EndpointAddr {
         let configured = self.configured.get(&addr.id).map(|peer| peer.addrs.iter().cloned());
         addr.addrs.extend(configured.into_iter().flatten());

@@ -1,4 +1,4 @@
-//! Questions to peers, each in a task of its own: probes and syncs.
+//! Probes and syncs. Each request runs in its own task.
 
 #[cfg(test)]
 mod tests;
@@ -24,16 +24,16 @@ use crate::{
     net::{access::Access, address_book::socket_of},
 };
 
-/// Most entries of one sync. Origin: the default table.
+/// Maximum number of entries per sync. Origin: the default table size.
 const MAX_SYNC_ENTRIES: u32 = 65_536;
 
-/// How a task that an effect started has ended.
+/// The result of a probe or sync task.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Probed {
         peer: PublicKey,
         route: Option<Route>,
-        /// From which address it answered.
+        /// The address from which the peer responded.
         from: Option<SocketAddr>,
         answer: Result<UnverifiedAnnouncement, FailKind>,
     },
@@ -44,7 +44,7 @@ pub(crate) enum Outcome {
     },
 }
 
-/// Finds out whether a peer is alive, and fetches its newest announcement on the way.
+/// Checks that a peer is alive, and fetches its latest announcement.
 pub(super) async fn probe(
     client: Client,
     endpoint: Endpoint,
@@ -58,19 +58,19 @@ pub(super) async fn probe(
         pong = client.ping(addr) => pong.map_err(|error| error.kind),
     };
     let route = pong.as_ref().ok().map(|pong| pong.route);
-    let from = if route.is_some() { place_of(&endpoint, peer).await } else { None };
+    let from = if route.is_some() { active_addr(&endpoint, peer).await } else { None };
     let answer = pong.and_then(|pong| own_announcement(pong.whoami));
     Outcome::Probed { peer, route, from, answer }
 }
 
-/// The address by which the endpoint has just reached a peer.
-async fn place_of(endpoint: &Endpoint, peer: PublicKey) -> Option<SocketAddr> {
+/// Returns the direct address by which the endpoint currently reaches a peer.
+async fn active_addr(endpoint: &Endpoint, peer: PublicKey) -> Option<SocketAddr> {
     let info = endpoint.remote_info(peer).await?;
     let used = info.addrs().filter(|it| matches!(it.usage(), TransportAddrUsage::Active));
     used.map(TransportAddrInfo::addr).find_map(socket_of)
 }
 
-/// The announcement with which a peer answers. The gate checks it like any other.
+/// Extracts the announcement from a response. Admission validates it like any other.
 fn own_announcement(whoami: Whoami) -> Result<UnverifiedAnnouncement, FailKind> {
     let own = whoami.about.ok_or(FailKind::NotMember)?.announcement;
     UnverifiedAnnouncement::decode(own.bytes()).map_err(|_| FailKind::Protocol)
@@ -96,7 +96,7 @@ pub(super) async fn sync(
     Outcome::Synced { peer, route, end }
 }
 
-/// Whether the peer may have a table for us another time.
+/// Maps a failure to whether the peer is worth another sync.
 fn end_of(failure: FailKind) -> SyncEnd {
     match failure {
         FailKind::Refused
@@ -108,7 +108,7 @@ fn end_of(failure: FailKind) -> SyncEnd {
     }
 }
 
-/// Hands over what the peer tells, and returns how it was reached.
+/// Streams the peer's pages to the actor, and returns the route.
 async fn fetch(
     client: Client,
     peer: PublicKey,
@@ -117,9 +117,9 @@ async fn fetch(
     let session: Session = client.connect(peer.into()).await?;
     let mut pages = std::pin::pin!(session.list_peers(MAX_SYNC_ENTRIES));
     while let Some(page) = pages.next().await {
-        let (go_on, goes_on) = oneshot::channel();
-        let sent = told.send(SyncPage { by: peer, page: page?, go_on }).await;
-        // If the actor is gone, so is the question.
+        let (wants_more, goes_on) = oneshot::channel();
+        let sent = told.send(SyncPage { by: peer, page: page?, wants_more }).await;
+        // Stop if the actor has ended or wants no more pages.
         if sent.is_err() || goes_on.await != Ok(true) {
             break;
         }

@@ -1,4 +1,4 @@
-//! What readers and the disk are shown of the membership, and how often.
+//! Publishes views to readers and saves peers to disk, each at a limited rate.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,22 +10,21 @@ use crate::{
     rpc::operator,
 };
 
-/// Below this many peers every change of them is shown at once; above, at most every [`VIEW_GAP`],
-/// and more rarely by [`VIEW_SIZE`].
+/// Table size below which every change of peers is published at once. Larger tables are published
+/// at most every [`VIEW_GAP`], scaled by [`VIEW_SIZE`].
 const SMALL_TABLE: usize = 1024;
 
 /// Origin: copying 65,536 shared entries takes 2 ms; this makes it at most 2 % of a core.
 const VIEW_GAP: Duration = Duration::from_millis(100);
 
-/// Each time a table has so many more, its views come as much more rarely: making one and dropping the one
-/// before takes time by their length. Origin: views of a few thousand took a tenth of the time of nodes that
-/// were flooded.
+/// Number of entries for which the gap grows by one [`VIEW_GAP`], since the cost of a view is
+/// linear. Origin: views of a few thousand entries took a tenth of the CPU time of flooded nodes.
 const VIEW_SIZE: usize = 4096;
 
-/// So many events don't wait for the next view. Origin: as many as a program may be behind.
-const MAX_UNTOLD: usize = 1024;
+/// Number of pending events that forces a view. Origin: the capacity of a subscriber's queue.
+const MAX_PENDING_EVENTS: usize = 1024;
 
-/// How often the peers are saved. Origin: what a crash may forget.
+/// Interval between saves. Origin: the state that a crash may lose.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Actor {
@@ -34,11 +33,11 @@ impl Actor {
         VIEW_GAP * u32::try_from(sizes).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn show(&mut self, now: Duration) {
-        self.shown_at = now;
+    pub(super) fn publish_view(&mut self, now: Duration) {
+        self.published_at = now;
         let view = Arc::new(self.core.view());
         let before = self.view.send_replace(view.clone());
-        self.untold.drain(..).for_each(|event| self.events.send(event));
+        self.pending_events.drain(..).for_each(|event| self.events.send(event));
         if before.duplicate().is_none()
             && let Some(what) = operator::duplicate(&view, now)
         {
@@ -58,17 +57,17 @@ impl Actor {
         }
     }
 
-    pub(super) fn do_what_is_due(&mut self) {
+    pub(super) fn run_due(&mut self) {
         let now = self.context.clock.now().mono;
         let at_once = self.members().table_size() <= SMALL_TABLE;
         let is_due = match self.members().news() {
-            _ if self.untold.len() >= MAX_UNTOLD => true,
-            News::Nothing => !self.untold.is_empty(),
+            _ if self.pending_events.len() >= MAX_PENDING_EVENTS => true,
+            News::Nothing => !self.pending_events.is_empty(),
             News::Peers if at_once => true,
-            News::Peers | News::Counters => now >= self.shown_at + self.view_gap(),
+            News::Peers | News::Counters => now >= self.published_at + self.view_gap(),
         };
         if is_due {
-            self.show(now);
+            self.publish_view(now);
         }
         if now >= self.save_at {
             self.save_at = now + SAVE_INTERVAL;
@@ -76,8 +75,7 @@ impl Actor {
         }
     }
 
-    /// Saves the peers, those that answered our own dial first, then the last heard; and behind them
-    /// those that were lost lately.
+    /// Saves the peers: verified ones first, then the most recently heard, then the recently lost.
     pub(super) fn save(&self) {
         let Some(dir) = self.data_dir.as_ref().filter(|_| self.context.role == Role::Member) else {
             return;
@@ -87,17 +85,17 @@ impl Actor {
         let peers =
             entries.iter().map(|entry| &entry.announcement).chain(self.members().lost()).cloned();
         let (tag, peers) = (self.context.network.tag(), peers.collect::<Vec<_>>());
-        // An isolated node's empty table must not erase the way back.
+        // An isolated node's empty table must not erase the peers to rejoin through.
         if !peers.is_empty()
             && let Err(error) = dir.save_peers_of(tag, peers)
         {
-            warn!(%error, "can't save the peers: a restart will need a bootstrap peer");
+            warn!(%error, "cannot save the peers: a restart will need a bootstrap peer");
         }
         let now = self.context.clock.now();
         let known = self.members().known(now.mono);
         let known = known.map(|(peer, state, age)| (peer, state, now.unix.saturating_sub(age)));
         if let Err(error) = dir.save_known_of(tag, known) {
-            warn!(%error, "can't save who is gone: a restart will forget it");
+            warn!(%error, "cannot save the gone peers: a restart will forget them");
         }
     }
 }

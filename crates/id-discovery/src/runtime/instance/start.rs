@@ -1,4 +1,4 @@
-//! Starts discovery: on an endpoint of its own, or in one more network of an endpoint that it uses already.
+//! Starts an [`Instance`], in the first or an additional network of an endpoint.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -45,30 +45,30 @@ use crate::{
     },
 };
 
-/// Most commands that wait for the actor. Origin: a guess; it takes them within microseconds.
+/// Capacity of the actor's command queue. Origin: a guess; a command takes microseconds.
 const MAX_COMMANDS: usize = 16;
-/// Most found peers that wait for the actor. Origin: a guess; it takes them within microseconds.
+/// Capacity of the queue of bootstrap results. Origin: a guess; a result takes microseconds.
 const MAX_FOUND: usize = 256;
-/// Most pages of tables that wait for the actor. Origin: a guess; whoever reads them waits for it.
+/// Capacity of the queue of sync pages. Origin: a guess; sync tasks wait when it is full.
 const MAX_PAGES: usize = 4;
 
 /// Start parameters beyond [`NodeConfig`]: host names, and the links to networks whose secret this one replaces.
 #[derive(Debug, Default)]
-pub(crate) struct Ties {
+pub(crate) struct StartOptions {
     pub(crate) hosts: HostConfig,
-    /// The blobs that its members see, too.
+    /// The blob store to serve to this network.
     #[cfg(feature = "blobs")]
     pub(crate) blobs: Option<Blobs>,
-    /// The networks of the secrets that were replaced: whom the last run knew there is remembered here.
+    /// The networks of replaced secrets, whose saved peers carry over to this one.
     pub(crate) former: Vec<NetworkTag>,
-    /// Who wants to know where there may be a newer keyring.
+    /// The recipient of hints about newer keyrings.
     pub(crate) keyrings: Option<KeyringNotes>,
-    /// Through whom to join besides those whom the last run knew.
+    /// Peers to join through, besides the saved ones.
     pub(crate) through: Vec<EndpointAddr>,
 }
 
-impl Ties {
-    /// The networks whose peers are remembered, that of `network` first.
+impl StartOptions {
+    /// Returns the networks whose saved peers are loaded, `network` first.
     fn tags(&self, network: &Network) -> Vec<NetworkTag> {
         [&[network.tag()][..], &self.former].concat()
     }
@@ -80,14 +80,14 @@ impl Instance {
         endpoint: Endpoint,
         config: NodeConfig,
         tags: Tags,
-        ties: Ties,
+        options: StartOptions,
     ) -> Result<Self, NodeError> {
-        let advertiser = Advertiser::start(&endpoint, &ties.hosts.advertise).await;
+        let advertiser = Advertiser::start(&endpoint, &options.hosts.advertise).await;
         Self::start(
             endpoint,
             config,
             tags,
-            ties,
+            options,
             advertiser.map_err(AdvertiseError::into_node_error)?,
         )
     }
@@ -96,42 +96,42 @@ impl Instance {
         endpoint: Endpoint,
         config: NodeConfig,
         tags: Tags,
-        ties: Ties,
+        options: StartOptions,
         advertiser: Advertiser,
     ) -> Result<Self, NodeError> {
         config.check()?;
         let events = EventSender::default();
         let host = Arc::new(Host::new(endpoint, &config, &events, advertiser)?);
         #[cfg(feature = "blobs")]
-        let ties = Ties { blobs: host.blobs(), ..ties };
-        Self::enter(host, config, tags, events, ties)
+        let options = StartOptions { blobs: host.blobs(), ..options };
+        Self::enter(host, config, tags, events, options)
     }
 
-    /// Joins the network of `config`, which was checked, beside those that the endpoint is in.
+    /// Joins the network of a validated `config`, in addition to the endpoint's other networks.
     pub(crate) fn enter(
         host: Arc<Host>,
         config: NodeConfig,
         tags: Tags,
         events: EventSender,
-        ties: Ties,
+        options: StartOptions,
     ) -> Result<Self, NodeError> {
         if host.networks.has(config.network.tag()) {
             return Err(NodeError::Joined);
         }
-        // Who serves nobody can only watch other networks, too.
+        // An endpoint without handlers is an observer in every network.
         let role = if host.role == Role::Observer { host.role } else { config.role };
         let config = NodeConfig { role, gossip: config.gossip && host.has_gossip, ..config };
         let (endpoint, clock) = (host.endpoint.clone(), host.clock);
         let policy = config.address_policy();
         let here = policy.clone().open(&endpoint.addr());
-        let remembered = remembered_peers(&config, &ties);
+        let remembered = remembered_peers(&config, &options);
         let addrs = remembered.iter().map(|peer| here.select(peer.endpoint_addr()));
-        let remembered_addrs: Vec<_> = addrs.chain(ties.through.iter().cloned()).collect();
+        let remembered_addrs: Vec<_> = addrs.chain(options.through.iter().cloned()).collect();
         let facts = own_facts(&endpoint, &config, &host.addresses.advertised);
         let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
         first.extend(membership.begin_with_tags(tags, clock.now()));
         membership.remember(remembered, clock.now());
-        let known = known_peers(&config, &ties, clock.now().unix);
+        let known = known_peers(&config, &options, clock.now().unix);
         membership.begin_with_known(known, config.network.is_private(), clock.now());
 
         let (view_sender, view) = watch::channel(Arc::new(membership.view()));
@@ -158,15 +158,15 @@ impl Instance {
                 Some((topic, events)) => (Some(topic), Some(events)),
                 None => (None, None),
             };
-        // Without gossip there is no topic to find others in.
+        // Without gossip there is no topic to join, so bootstrap is pointless.
         let (finder, found) = mpsc::channel(MAX_FOUND);
         let networks = host.networks.clone();
         let sources = bootstrap::Config {
             dht: config.dht.clone(),
             mdns: config.mdns,
             dns_names: config.bootstrap_dns.clone(),
-            hosts: ties.hosts.clone(),
-            keyrings: ties.keyrings.clone(),
+            hosts: options.hosts.clone(),
+            keyrings: options.keyrings.clone(),
             has_other_networks: Box::new(move || networks.are_several()),
         };
         let channels = topic.is_some().then(|| Channels::open(sources, &context, finder));
@@ -175,7 +175,7 @@ impl Instance {
         let (handover, handed) = operator::channel();
         let (subscriptions, subscription_queue) = mpsc::channel(MAX_COMMANDS);
         #[cfg(feature = "blobs")]
-        let has_blobs = ties.blobs.is_some();
+        let has_blobs = options.blobs.is_some();
         #[cfg(not(feature = "blobs"))]
         let has_blobs = false;
         let answerer = Arc::new(Answerer {
@@ -183,7 +183,7 @@ impl Instance {
             network: context.network.clone(),
             role,
             agent: config.membership.agent.clone(),
-            features: features(&config, &ties.hosts, has_blobs),
+            features: features(&config, &options.hosts, has_blobs),
             clock,
             view: context.view.clone(),
             channels: channels.reports(config.gossip.then(|| context.gossip.clone())),
@@ -198,7 +198,7 @@ impl Instance {
             max_entries: config.membership.max_entries,
             max_probes: config.membership.max_probes,
             #[cfg(feature = "blobs")]
-            blobs: ties.blobs.clone(),
+            blobs: options.blobs.clone(),
             #[cfg(feature = "blobs")]
             passes: host.passes.clone(),
         });
@@ -216,13 +216,13 @@ impl Instance {
             configured: by_id(&config.bootstrap),
             view: view_sender,
             events,
-            untold: Vec::new(),
+            pending_events: Vec::new(),
             data_dir: config.data_dir,
-            shown_at: clock.now().mono,
+            published_at: clock.now().mono,
             save_at: clock.now().mono + FIRST_SAVE,
             tasks: JoinSet::new(),
             told,
-            keyrings: ties.keyrings,
+            keyrings: options.keyrings,
             context: context.clone(),
         };
         let sources = Sources {
@@ -239,8 +239,8 @@ impl Instance {
         let keeper = relays::keep_connected(endpoint, clock, context.view.clone(), told_relays);
         let tasks = [tokio::spawn(keeper), tokio::spawn(acting)].into_iter();
         #[cfg(feature = "blobs")]
-        let tasks =
-            tasks.chain(ties.blobs.map(|blobs| tokio::spawn(count_blobs(blobs, commands.clone()))));
+        let tasks = tasks
+            .chain(options.blobs.map(|blobs| tokio::spawn(count_blobs(blobs, commands.clone()))));
         Ok(Self {
             joined: host.networks.add(answerer.clone()),
             host,
@@ -257,7 +257,7 @@ impl Instance {
     }
 }
 
-/// Has the number of blobs announced. The schedule of announcements gathers what changes quickly.
+/// Forwards the blob count to the actor, whose announce schedule coalesces rapid changes.
 #[cfg(feature = "blobs")]
 async fn count_blobs(blobs: Blobs, commands: mpsc::Sender<crate::runtime::actor::Command>) {
     let mut count = blobs.count();
@@ -269,24 +269,24 @@ async fn count_blobs(blobs: Blobs, commands: mpsc::Sender<crate::runtime::actor:
     }
 }
 
-/// Most remembered peers that a node joins through. Origin: HyParView's passive view.
+/// Maximum number of saved peers to join through. Origin: HyParView's passive view.
 const MAX_REMEMBERED: usize = 30;
 
-/// Whom the last run knew, the most certain first.
-fn remembered_peers(config: &NodeConfig, ties: &Ties) -> Vec<SignedAnnouncement> {
-    let tags = ties.tags(&config.network);
+/// Returns the saved peers of the last run, the most reliable first.
+fn remembered_peers(config: &NodeConfig, options: &StartOptions) -> Vec<SignedAnnouncement> {
+    let tags = options.tags(&config.network);
     let remembered = config.data_dir.iter().flat_map(|dir| dir.peers_of(&tags));
     let remembered = remembered.filter(|peer| config.membership.access.admits(&peer.node_id));
     remembered.take(MAX_REMEMBERED).collect()
 }
 
-/// Whom the last run knew, the state of each, and how long ago that was.
+/// Returns the saved peers of the last run, with their state and its age.
 fn known_peers(
     config: &NodeConfig,
-    ties: &Ties,
+    options: &StartOptions,
     unix: Duration,
 ) -> Vec<(SignedAnnouncement, PeerState, Duration)> {
-    let tags = ties.tags(&config.network);
+    let tags = options.tags(&config.network);
     let known = config.data_dir.iter().flat_map(|dir| dir.known_of(&tags));
     known.map(|(peer, state, since)| (peer, state, unix.saturating_sub(since))).collect()
 }
@@ -304,12 +304,12 @@ fn membership(
     clock: Clock,
 ) -> (Membership, Vec<Effect>) {
     let lead = floor_without_record(clock.now().unix);
-    // Whoever keeps nothing has a new identity, of which nobody has heard.
+    // A node without a data directory has a new identity, so any sequence number is fresh.
     let seq_floor = config.data_dir.as_ref().map_or(0, |dir| dir.seq_floor().max(lead));
     let configured = config.bootstrap.iter().map(|peer| peer.id);
     let membership = MembershipConfig {
         gossip: config.gossip,
-        // An observer asks nobody anything that it needn't.
+        // An observer makes no optional requests.
         verify_gap: config.membership.verify_gap.filter(|_| config.role == Role::Member),
         configured: config.membership.configured.iter().copied().chain(configured).collect(),
         address_policy,

@@ -1,4 +1,4 @@
-//! The networks that a node is in while its secret is being changed, shown as one: one view, and each event once.
+//! Merges the networks of a node into one view and one event stream, without duplicate events.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,39 +21,39 @@ use crate::{
     },
 };
 
-/// The networks that a node is in, the one whose secret is used first.
+/// The networks of a node, the one in use first.
 pub(super) type Networks = Vec<Arc<Instance>>;
 
-/// Makes one of several networks.
-pub(super) struct Presenter {
+/// The task that merges them.
+pub(super) struct Merger {
     clock: Clock,
     networks: watch::Receiver<Networks>,
-    /// What is heard of each, also of some that were left.
-    news: SelectAll<BoxStream<'static, News>>,
+    /// The updates of each network, including some that were left.
+    updates: SelectAll<BoxStream<'static, Update>>,
     parts: Vec<Part>,
-    /// The views of which the last one was made.
+    /// The views from which the current one was merged.
     shown: Vec<Arc<View>>,
     view: watch::Sender<Arc<View>>,
     events: EventSender,
     filter: EventFilter,
 }
 
-/// A network, and its last view.
+/// A network and its latest view.
 #[derive(Debug)]
 struct Part {
     tag: NetworkTag,
     views: watch::Receiver<Arc<View>>,
 }
 
-/// What is heard of a network.
-struct News {
+/// An update from one network.
+struct Update {
     of: NetworkTag,
-    /// None, if only its view has changed.
+    /// `None` if only the view has changed.
     event: Option<PeerEvent>,
 }
 
-impl Presenter {
-    /// The other end is a view of all networks, as it changes.
+impl Merger {
+    /// Returns the task and a receiver of merged views.
     pub(super) fn new(
         clock: Clock,
         mut networks: watch::Receiver<Networks>,
@@ -61,20 +61,20 @@ impl Presenter {
         let first = networks.borrow()[0].view();
         let (view, views) = watch::channel(first);
         networks.mark_changed();
-        let presenter = Self {
+        let merger = Self {
             clock,
             networks,
-            news: SelectAll::new(),
+            updates: SelectAll::new(),
             parts: Vec::new(),
             shown: Vec::new(),
             view,
             events: EventSender::default(),
             filter: EventFilter::default(),
         };
-        (presenter, views)
+        (merger, views)
     }
 
-    /// Runs until nobody changes the networks any more.
+    /// Runs until the sender of `networks` is dropped.
     pub(super) async fn run(mut self, mut subscriptions: mpsc::Receiver<Subscribe>) {
         loop {
             tokio::select! {
@@ -84,10 +84,10 @@ impl Presenter {
                     Err(_) => return,
                 },
                 Some(request) = subscriptions.recv() => {
-                    self.show();
+                    self.publish_view();
                     self.events.subscribe(request, self.view.borrow().entries.clone());
                 }
-                Some(news) = self.news.next() => self.on_news(news),
+                Some(update) = self.updates.next() => self.on_update(update),
             }
         }
     }
@@ -99,13 +99,13 @@ impl Presenter {
             let tag = network.network().tag();
             let known = before.iter().position(|part| part.tag == tag);
             let part = known.map(|at| before.remove(at)).unwrap_or_else(|| {
-                self.news.push(news_of(network));
+                self.updates.push(updates_of(network));
                 Part { tag, views: network.watch() }
             });
             self.parts.push(part);
         }
         let left: Vec<_> = before.iter().map(|part| part.views.borrow().clone()).collect();
-        self.show();
+        self.publish_view();
         let view = self.view.borrow().clone();
         for entry in left.iter().flat_map(|view| &view.entries) {
             let peer = entry.node_id();
@@ -117,20 +117,20 @@ impl Presenter {
         }
     }
 
-    fn on_news(&mut self, news: News) {
-        self.show();
-        let Some(place) = self.parts.iter().position(|part| part.tag == news.of) else { return };
-        if let Some(PeerEvent::Missed(_)) = news.event {
-            // Who is told so looks who is there.
+    fn on_update(&mut self, update: Update) {
+        self.publish_view();
+        let Some(place) = self.parts.iter().position(|part| part.tag == update.of) else { return };
+        if let Some(PeerEvent::Missed(_)) = update.event {
+            // A subscriber that receives `Missed` reads the view to catch up.
             let view = self.view.borrow().clone();
             self.filter.here = view.entries.iter().map(|entry| entry.node_id()).collect();
         }
-        let event = news.event.and_then(|event| self.filter.pass(event, place, &self.shown));
+        let event = update.event.and_then(|event| self.filter.pass(event, place, &self.shown));
         event.into_iter().for_each(|event| self.events.send(event));
     }
 
-    /// What an event says is true of the view by then.
-    fn show(&mut self) {
+    /// Publishes the merged view. Called before each event, so that the view is never older.
+    fn publish_view(&mut self) {
         let parts = self.parts.iter_mut();
         let views: Vec<_> = parts.map(|part| part.views.borrow_and_update().clone()).collect();
         let is_same = |(one, other)| Arc::ptr_eq(one, other);
@@ -144,33 +144,33 @@ impl Presenter {
     }
 }
 
-/// The views of a network and its events, until it ends.
-fn news_of(network: &Instance) -> BoxStream<'static, News> {
+/// Returns the view changes and events of a network, until it stops.
+fn updates_of(network: &Instance) -> BoxStream<'static, Update> {
     let of = network.network().tag();
     let views = stream::unfold(network.watch(), move |mut views| async move {
         views.changed().await.ok()?;
-        Some((News { of, event: None }, views))
+        Some((Update { of, event: None }, views))
     });
-    let events = network.events().map(move |event| News { of, event: Some(event) });
+    let events = network.events().map(move |event| Update { of, event: Some(event) });
     stream::select(views, events).boxed()
 }
 
-/// Says which events of several networks are news.
+/// A filter for events that other networks have made redundant.
 #[derive(Debug, Default)]
 struct EventFilter {
-    /// Whom programs were told to be there.
+    /// The peers that subscribers know as present.
     here: BTreeSet<PublicKey>,
 }
 
 impl EventFilter {
-    /// What an event of the network at `place` means to who sees all of them as one.
+    /// Returns the event of the network at index `place` if it changes the merged state.
     fn pass(&mut self, event: PeerEvent, place: usize, views: &[Arc<View>]) -> Option<PeerEvent> {
         let is_elsewhere = |is_there: fn(&View, &PublicKey) -> bool, peer: &Peer| {
             let others = views.iter().enumerate().filter(|(other, _)| *other != place);
             others.map(|(_, view)| view).any(|view| is_there(view, &peer.id))
         };
         let has = |view: &View, peer: &PublicKey| view.entry(peer).is_some();
-        let is_news = match &event {
+        let is_new = match &event {
             PeerEvent::Up(peer) => self.here.insert(peer.id),
             PeerEvent::Back(peer) => {
                 self.here.insert(peer.id) || !is_elsewhere(View::has_unsuspected, peer)
@@ -182,6 +182,6 @@ impl EventFilter {
             }
             PeerEvent::Missed(_) | PeerEvent::Unreachable(_) => true,
         };
-        is_news.then_some(event)
+        is_new.then_some(event)
     }
 }

@@ -1,4 +1,4 @@
-//! What a node is like now, for its networks of today and those that it joins later.
+//! The current settings of a node, for its networks and for those it joins later.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -22,14 +22,14 @@ use crate::{
         error::NodeError,
         events::EventSender,
         host::Host,
-        instance::{Change, Instance, Ties},
+        instance::{Change, Instance, StartOptions},
     },
     store::data_dir::DataDir,
 };
 
-/// Held while something changes, so that a network that is joined meanwhile misses nothing.
+/// The settings, locked during a change so that a network joined meanwhile does not miss it.
 #[derive(Debug)]
-pub(super) struct Live(Mutex<State>);
+pub(super) struct Settings(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
@@ -38,12 +38,12 @@ struct State {
     tags: Tags,
     relays: Vec<RelayUrl>,
     remember_gone: Duration,
-    /// Whom the keyring shuts out, besides those on the operator's list.
+    /// The peers that the keyring revokes, in addition to the deny list.
     excluded: BTreeSet<PublicKey>,
 }
 
 impl State {
-    /// The configuration of one of the node's networks.
+    /// Returns the configuration for one of the node's networks.
     fn config_for(&self, network: Network) -> NodeConfig {
         let config = &self.config;
         let membership = MembershipConfig {
@@ -76,7 +76,7 @@ impl State {
     }
 }
 
-impl Live {
+impl Settings {
     pub(super) fn new(config: NodeConfig, hosts: HostConfig, tags: Tags) -> Self {
         Self(Mutex::new(State {
             config,
@@ -88,17 +88,17 @@ impl Live {
         }))
     }
 
-    /// Where the node keeps what shall survive a restart.
+    /// Returns the data directory.
     pub(super) async fn data_dir(&self) -> Option<Arc<DataDir>> {
         self.0.lock().await.config.data_dir.clone()
     }
 
-    /// Through which peers its operator wants it to join.
+    /// Returns the configured bootstrap peers.
     pub(super) async fn bootstrap(&self) -> Vec<EndpointAddr> {
         self.0.lock().await.config.bootstrap.clone()
     }
 
-    /// Joins the first network, before there is anybody to change anything.
+    /// Joins the first network.
     pub(super) async fn start_first(
         &self,
         endpoint: Endpoint,
@@ -108,25 +108,28 @@ impl Live {
         let mut state = self.0.lock().await;
         state.excluded = secrets.excluded().copied().collect();
         let config = state.config_for(secrets.wanted().used);
-        let ties = Ties { hosts: state.hosts.clone(), ..ties(secrets, Vec::new(), notes) };
-        Instance::start_advertised(endpoint, config, state.tags.clone(), ties).await
+        let options = StartOptions {
+            hosts: state.hosts.clone(),
+            ..start_options(secrets, Vec::new(), notes)
+        };
+        Instance::start_advertised(endpoint, config, state.tags.clone(), options).await
     }
 
-    /// Joins one more network, and returns all of them, in no order.
+    /// Joins another network and appends it to `networks`.
     pub(super) async fn join(
         &self,
         host: &Arc<Host>,
         network: Network,
-        ties: Ties,
+        options: StartOptions,
         networks: &watch::Sender<Networks>,
     ) -> Result<(), NodeError> {
         let state = self.0.lock().await;
         let config = state.config_for(network);
-        let ties = Ties { hosts: state.hosts.clone(), ..ties };
+        let options = StartOptions { hosts: state.hosts.clone(), ..options };
         #[cfg(feature = "blobs")]
-        let ties = Ties { blobs: host.blobs(), ..ties };
+        let options = StartOptions { blobs: host.blobs(), ..options };
         let events = EventSender::default();
-        let joined = Instance::enter(host.clone(), config, state.tags.clone(), events, ties)?;
+        let joined = Instance::enter(host.clone(), config, state.tags.clone(), events, options)?;
         joined.apply(Change::RememberGone(state.remember_gone)).await;
         joined.apply(Change::Relays(state.relays.clone())).await;
         networks.send_modify(|networks| networks.push(Arc::new(joined)));
@@ -172,12 +175,16 @@ async fn apply(change: Change, networks: &watch::Receiver<Networks>) {
     }
 }
 
-/// What a network has to do with the others of the node.
-pub(super) fn ties(secrets: &Secrets, through: Vec<EndpointAddr>, notes: KeyringNotes) -> Ties {
-    Ties {
+/// Returns the start parameters that link a network to the node's others.
+pub(super) fn start_options(
+    secrets: &Secrets,
+    through: Vec<EndpointAddr>,
+    notes: KeyringNotes,
+) -> StartOptions {
+    StartOptions {
         former: secrets.removed().map(Network::tag).collect(),
         keyrings: Some(notes),
         through,
-        ..Ties::default()
+        ..StartOptions::default()
     }
 }

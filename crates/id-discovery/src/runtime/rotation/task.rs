@@ -1,4 +1,4 @@
-//! The task that has a node take over the secrets of its network: it asks for them, saves them, joins networks and leaves them.
+//! The task that fetches and saves keyrings, and joins and leaves networks accordingly.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use super::{
     SecretSettings,
     merged_view::Networks,
-    settings::{Live, ties},
+    settings::{Settings, start_options},
 };
 use crate::{
     core::{
@@ -33,31 +33,33 @@ use crate::{
     store::data_dir::{KeptKeyring, keyring::MAX_TRUSTED},
 };
 
-/// How long a peer may take to tell its keyring. Origin: a few round trips by satellite.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many are asked of those that were known before. Origin: a guess; some may be gone, and one may lie.
-const KNOWN_ASKED: usize = 8;
-/// Through how many peers a network is joined. Origin: HyParView's passive view.
+/// Timeout of a keyring request. Origin: a few satellite round trips.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of formerly known peers to query. Origin: a guess; some may be gone, and one may lie.
+const MAX_KNOWN_QUERIED: usize = 8;
+/// Number of peers through which a network is joined. Origin: HyParView's passive view.
 const MAX_THROUGH: usize = 30;
-/// When a network in which nobody is met is told who is in the others, at first and at last. Origin: a join takes less.
+/// First and longest interval for introducing the peers of other networks to an isolated one.
+/// Origin: a join takes less.
 const INTRODUCE: Duration = Duration::from_secs(1);
 const LONGEST_INTRODUCE: Duration = Duration::from_secs(60);
-/// When a network is joined that couldn't be joined before. Origin: leaving it takes at most as long.
-const JOIN_AGAIN: Duration = Duration::from_secs(3);
-/// How long an old network is kept at most if nobody is met in the new one. Origin: joining takes a second or two, and a few more
-/// if others come later.
+/// Delay before retrying a failed join. Origin: the timeout for leaving a network.
+const JOIN_RETRY_DELAY: Duration = Duration::from_secs(3);
+/// Maximum time to stay in an old network while the new one is not joined. Origin: a join takes two
+/// seconds, and more if peers switch later.
 const LEAVE_AFTER: Duration = Duration::from_secs(10);
 
-/// What others want of the keeper.
+/// A request to the task.
 #[derive(Debug)]
-pub(super) enum Wish {
-    /// Take over what the settings say.
+pub(super) enum Request {
+    /// Apply reloaded settings.
     Configure(Box<SecretSettings>, oneshot::Sender<()>),
-    /// End, and hold nothing any more.
+    /// Stop and release all resources.
     Stop,
 }
 
-/// Those who may change the secrets: who is configured, whom the inviters named, and who may read the data directory.
+/// Returns the operators that may change the secrets: the configured ones, those named by inviters,
+/// and the data directory's.
 pub(super) fn trusted(
     settings: &SecretSettings,
     kept: &BTreeSet<PublicKey>,
@@ -67,7 +69,7 @@ pub(super) fn trusted(
     own.into_iter().chain(settings.operators.iter().chain(kept).copied()).collect()
 }
 
-/// What the next run has to know. `trusted` are the operators that inviters have named.
+/// Returns the state to save. `trusted` are the operators that inviters have named.
 pub(super) fn kept(secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> KeptKeyring {
     KeptKeyring {
         keyring: secrets.keyring().cloned(),
@@ -77,45 +79,45 @@ pub(super) fn kept(secrets: &Secrets, trusted: &BTreeSet<PublicKey>) -> KeptKeyr
     }
 }
 
-/// What a keeper is made of.
+/// The handles and settings of the task.
 pub(super) struct Parts {
     pub(super) host: Arc<Host>,
-    pub(super) live: Arc<Live>,
+    pub(super) live: Arc<Settings>,
     pub(super) handle: SecretsHandle,
     pub(super) networks: watch::Sender<Networks>,
     pub(super) notes: KeyringNotes,
-    /// The key of who may read the data directory.
+    /// The operator key of the data directory.
     pub(super) own_key: Option<SecretKey>,
     pub(super) settings: SecretSettings,
     /// The operators that inviters have named.
     pub(super) kept_trust: BTreeSet<PublicKey>,
 }
 
-pub(super) struct Keeper {
+pub(super) struct RotationTask {
     parts: Parts,
     asking: Asking,
-    asked: JoinSet<Asked>,
+    asked: JoinSet<Response>,
     leaving: JoinSet<()>,
-    /// Until when networks are kept that are to be left, unless the node is connected in the new one.
+    /// The deadline for leaving old networks even if the new one is not joined.
     keep_until: Duration,
-    /// When to tell the networks in which nobody is met who is in the others, and how often that was done.
+    /// The time of the next introduction, and the number made so far.
     introduce_at: Duration,
     n_introduced: u32,
-    /// When to join a network again that couldn't be joined.
+    /// The time to retry a failed join.
     join_at: Option<Duration>,
-    /// What the log has been told: the version of the keyring, and the networks.
-    said: (u64, Vec<NetworkTag>),
-    /// Operators who sign, and whom this node doesn't trust.
+    /// The keyring version and networks that were last logged.
+    logged: (u64, Vec<NetworkTag>),
+    /// The untrusted signers that were logged.
     warned_of: BTreeSet<PublicKey>,
 }
 
-/// Who was asked, and what it told.
-type Asked = (PublicKey, Result<ToldKeyring, AskError>);
+/// The result of a keyring request, with the peer's id.
+type Response = (PublicKey, Result<ToldKeyring, AskError>);
 
-impl Keeper {
+impl RotationTask {
     pub(super) fn new(parts: Parts) -> Self {
         let now = parts.host.clock.now().mono;
-        let said = {
+        let logged = {
             let secrets = parts.handle.lock();
             (secrets.version(), secrets.wanted().all().map(Network::tag).collect())
         };
@@ -128,15 +130,15 @@ impl Keeper {
             introduce_at: now,
             n_introduced: 0,
             join_at: None,
-            said,
+            logged,
             warned_of: BTreeSet::new(),
         }
     }
 
-    /// Runs until the node is gone.
+    /// Runs until the node stops.
     pub(super) async fn run(
         mut self,
-        mut wishes: mpsc::Receiver<Wish>,
+        mut requests: mpsc::Receiver<Request>,
         mut changes: mpsc::Receiver<ChangeRequest>,
         mut noted: mpsc::Receiver<KeyringNote>,
     ) {
@@ -146,16 +148,16 @@ impl Keeper {
             let due = self.due();
             let at = self.parts.host.clock.instant(due.unwrap_or_default());
             tokio::select! {
-                wish = wishes.recv() => match wish {
-                    Some(Wish::Stop) | None => break,
-                    Some(Wish::Configure(settings, done)) => {
+                request = requests.recv() => match request {
+                    Some(Request::Stop) | None => break,
+                    Some(Request::Configure(settings, done)) => {
                         self.configure(*settings).await;
                         let _ = done.send(());
                     }
                 },
                 Some(request) = changes.recv() => self.on_change(request).await,
-                Some(note) = noted.recv() => self.on_noted(note),
-                Some(Ok((peer, told))) = self.asked.join_next() => self.on_told(peer, told).await,
+                Some(note) = noted.recv() => self.on_hint(note),
+                Some(Ok((peer, told))) = self.asked.join_next() => self.on_response(peer, told).await,
                 Some(_) = self.leaving.join_next() => {}
                 changed = views.changed() => match changed {
                     Ok(()) => drop(views.borrow_and_update()),
@@ -163,9 +165,9 @@ impl Keeper {
                 },
                 () = sleep_until(at.into()), if due.is_some() => {}
             }
-            self.do_what_is_due().await;
+            self.run_due().await;
         }
-        // They hold the data directory.
+        // These tasks hold the data directory.
         self.asked.shutdown().await;
         self.leaving.shutdown().await;
     }
@@ -176,48 +178,49 @@ impl Keeper {
 
     fn due(&self) -> Option<Duration> {
         let leave = (!self.unwanted().is_empty()).then_some(self.keep_until);
-        let introduce = (!self.unmet().is_empty()).then_some(self.introduce_at);
+        let introduce = (!self.isolated().is_empty()).then_some(self.introduce_at);
         let ask = self.asking.due().filter(|_| self.may_ask());
         [ask, leave, introduce, self.join_at].into_iter().flatten().min()
     }
 
-    /// Only a private network has secrets to ask for, and an observer asks nobody.
+    /// Returns whether the node requests keyrings: only a member of a private network does.
     fn may_ask(&self) -> bool {
         self.parts.host.role == Role::Member && self.parts.handle.lock().wanted().used.is_private()
     }
 
-    /// The networks in which nobody is met, although somebody is in another.
-    fn unmet(&self) -> Vec<Arc<Instance>> {
+    /// Returns the networks in which the node is isolated, if there is one in which it is not.
+    fn isolated(&self) -> Vec<Arc<Instance>> {
         let networks = self.parts.networks.borrow();
-        let (unmet, met): (Vec<_>, Vec<_>) =
+        let (isolated, connected): (Vec<_>, Vec<_>) =
             networks.iter().cloned().partition(|it| it.view().isolated);
-        if met.is_empty() { Vec::new() } else { unmet }
+        if connected.is_empty() { Vec::new() } else { isolated }
     }
 
-    /// Who is restarted while the secret is being changed knows nobody in the new network.
+    /// Introduces peers to isolated networks. A node that restarts during a change knows no peer in
+    /// the new one.
     async fn introduce(&mut self, now: Duration) {
-        let unmet = self.unmet();
-        if unmet.is_empty() {
+        let isolated = self.isolated();
+        if isolated.is_empty() {
             (self.introduce_at, self.n_introduced) = (now + INTRODUCE, 0);
         } else if now >= self.introduce_at {
             let wait = INTRODUCE.saturating_mul(1 << self.n_introduced.min(16));
             self.introduce_at = now + wait.min(LONGEST_INTRODUCE);
             self.n_introduced = self.n_introduced.saturating_add(1);
             let version = self.parts.handle.lock().keyring().map(|it| it.version);
-            for network in unmet {
+            for network in isolated {
                 network.send(Command::Introduce(self.through(network.network(), version))).await;
             }
         }
     }
 
-    fn on_noted(&mut self, note: KeyringNote) {
+    fn on_hint(&mut self, note: KeyringNote) {
         match note {
             KeyringNote::Has(peer, version) if version > self.parts.handle.lock().version() => {
                 let n_peers = self.parts.handle.view.borrow().entries.len();
                 self.asking.note(peer, version, n_peers, self.now(), rand::random());
             }
             KeyringNote::Has(..) => {}
-            // The dial that found it out was one of few.
+            // No backoff is needed: the dial that produced this hint was rate limited.
             KeyringNote::Elsewhere(peer) => {
                 if self.may_ask() {
                     self.ask(peer);
@@ -226,7 +229,7 @@ impl Keeper {
         }
     }
 
-    async fn do_what_is_due(&mut self) {
+    async fn run_due(&mut self) {
         let (now, is_alone) = (self.now(), self.parts.handle.view.borrow().isolated);
         self.asking.observe(is_alone, now, rand::random());
         if self.may_ask() {
@@ -251,11 +254,11 @@ impl Keeper {
         let networks: Vec<_> = secrets.wanted().all().cloned().collect();
         let version = secrets.version();
         drop(secrets);
-        let client = Client::new(self.parts.host.endpoint.clone()).with_timeout(ANSWER_TIMEOUT);
+        let client = Client::new(self.parts.host.endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
         self.asked.spawn(ask(client, networks, peer, version));
     }
 
-    /// Some of those whom the node knew before, and those through whom its operator wants it to join.
+    /// Returns the bootstrap peers and a sample of formerly known peers.
     async fn known_before(&self) -> Vec<EndpointAddr> {
         let policy = self.policy(&self.parts.handle.lock().wanted().used);
         let mut known = self.parts.live.bootstrap().await;
@@ -263,11 +266,11 @@ impl Keeper {
         let view = self.parts.handle.view.borrow().clone();
         let gone = view.gone().into_iter().map(|peer| peer.entry.announcement.clone());
         let others: Vec<_> = remembered.into_iter().flatten().chain(gone).collect();
-        let free = KNOWN_ASKED.saturating_sub(known.len());
+        let free = MAX_KNOWN_QUERIED.saturating_sub(known.len());
         let chosen = others.into_iter().sample(&mut rand::rng(), free);
         known.extend(chosen.iter().map(|peer| policy.select(peer.endpoint_addr())));
         known.retain(|peer| peer.id != self.parts.host.endpoint.id());
-        known.truncate(KNOWN_ASKED);
+        known.truncate(MAX_KNOWN_QUERIED);
         known
     }
 
@@ -275,7 +278,7 @@ impl Keeper {
         AddressPolicy::new(network).open(&self.parts.host.endpoint.addr())
     }
 
-    async fn on_told(&mut self, peer: PublicKey, told: Result<ToldKeyring, AskError>) {
+    async fn on_response(&mut self, peer: PublicKey, told: Result<ToldKeyring, AskError>) {
         let told = match told {
             Ok(told) => told,
             Err(_) => return self.asking.refused(&peer, self.now(), rand::random()),
@@ -294,7 +297,7 @@ impl Keeper {
         }
         self.asking.refused(&peer, self.now(), rand::random());
         let trusts = self.parts.handle.lock().trusted().contains(&operator);
-        // Our inviter may still name its operators.
+        // The inviter may still name its operators.
         let is_learning =
             self.parts.kept_trust.is_empty() && !self.parts.settings.inviters.is_empty();
         if !trusts
@@ -306,7 +309,7 @@ impl Keeper {
                 event = "secret_refused",
                 %operator,
                 version,
-                "a peer tells of a new secret, signed by an operator whom this node doesn't trust: --secret-operator says whom to trust"
+                "ignoring a keyring signed by an untrusted operator: to trust it, pass its id to --secret-operator"
             );
         }
     }
@@ -359,7 +362,8 @@ impl Keeper {
         self.parts.handle.lock().changed(change, &key, known, fresh, unix)
     }
 
-    /// Takes over what has changed: on disk first, so that a restart at any moment finds the way.
+    /// Applies a changed keyring. It is saved first, so that the node can rejoin after a crash at
+    /// any point.
     async fn adopt(&mut self, is_news: bool) {
         self.save().await;
         let (version, wanted) = {
@@ -368,7 +372,7 @@ impl Keeper {
         };
         self.asking.adopted(version);
         let known = (version, wanted.all().map(Network::tag).collect());
-        if std::mem::replace(&mut self.said, known.clone()) != known {
+        if std::mem::replace(&mut self.logged, known.clone()) != known {
             let (n_accepted, network) = (wanted.accepted.len(), wanted.used.tag());
             info!(event = "secrets_changed", version, %network, n_accepted, "secrets changed");
         }
@@ -384,11 +388,11 @@ impl Keeper {
             (kept(&secrets, &self.parts.kept_trust), secrets.wanted().used)
         };
         if let Err(error) = dir.save_keyring(&kept).and_then(|()| dir.save_network(&used)) {
-            warn!(%error, "can't save the secrets: after a restart, the node asks others for them");
+            warn!(%error, "cannot save the secrets: after a restart, the node requests them from peers");
         }
     }
 
-    /// Joins what is to be joined. `is_news`, if this node is the first to know the keyring.
+    /// Joins the missing networks. `is_news` is whether the keyring originates at this node.
     async fn apply(&mut self, is_news: bool) {
         let (wanted, version, excluded) = {
             let secrets = self.parts.handle.lock();
@@ -403,11 +407,12 @@ impl Keeper {
                 continue;
             }
             let through = self.through(network, version);
-            let ties = ties(&self.parts.handle.lock(), through, self.parts.notes.clone());
+            let options =
+                start_options(&self.parts.handle.lock(), through, self.parts.notes.clone());
             let Parts { host, live, networks, .. } = &self.parts;
-            if let Err(error) = live.join(host, network.clone(), ties, networks).await {
-                warn!(%error, "can't join the network of another secret yet");
-                self.join_at = Some(self.now() + JOIN_AGAIN);
+            if let Err(error) = live.join(host, network.clone(), options, networks).await {
+                warn!(%error, "cannot join the network of another secret; retrying");
+                self.join_at = Some(self.now() + JOIN_RETRY_DELAY);
                 continue;
             }
             let gone = self.known(&self.parts.handle.view.borrow().clone());
@@ -429,7 +434,7 @@ impl Keeper {
         }
     }
 
-    /// Those of whom it is most likely that they are in `network`: first who has the same keyring.
+    /// Returns the peers most likely to be in `network`: first those with the same keyring version.
     fn through(&self, network: &Network, version: Option<u64>) -> Vec<EndpointAddr> {
         let (policy, view) = (self.policy(network), self.parts.handle.view.borrow().clone());
         let has_keyring = |it: &SignedAnnouncement| version.is_some() && it.keyring() >= version;
@@ -439,7 +444,7 @@ impl Keeper {
         peers.map(|peer| policy.select(peer.endpoint_addr())).collect()
     }
 
-    /// Whom a view knows, their states, and how long they are gone.
+    /// Returns the peers of a view, with their state and the time since they went.
     fn known(&self, view: &View) -> Vec<(SignedAnnouncement, PeerState, Duration)> {
         let (now, secrets) = (self.now(), self.parts.handle.lock());
         let here = view.entries.iter().map(|it| (it, PeerState::Here, Duration::ZERO));
@@ -449,14 +454,14 @@ impl Keeper {
         credible.map(|(it, state, age)| (it.announcement.clone(), state, age)).collect()
     }
 
-    /// The networks to be left.
+    /// Returns the networks to leave.
     fn unwanted(&self) -> Vec<Arc<Instance>> {
         let wanted = self.parts.handle.lock().wanted();
         let networks = self.parts.networks.borrow();
         networks.iter().filter(|it| !wanted.has(it.network().tag())).cloned().collect()
     }
 
-    /// Leaves them, if the node is connected in the network that it prefers, or waits in vain.
+    /// Leaves old networks once the network in use is joined, or at the deadline.
     async fn leave_unwanted(&mut self) {
         let unwanted = self.unwanted();
         if unwanted.is_empty() {
@@ -482,8 +487,8 @@ impl Keeper {
     }
 }
 
-/// Asks a peer as a member of each of `networks`, until it takes us for one.
-async fn ask(client: Client, networks: Vec<Network>, peer: EndpointAddr, version: u64) -> Asked {
+/// Requests a peer's keyring, with the proof of each network in turn until one is accepted.
+async fn ask(client: Client, networks: Vec<Network>, peer: EndpointAddr, version: u64) -> Response {
     let (id, mut answer) = (peer.id, Err(AskError::new(FailKind::NotMember, "no network")));
     for network in networks {
         let client = client.clone().with_network(network);

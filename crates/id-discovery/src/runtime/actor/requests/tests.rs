@@ -28,7 +28,7 @@ fn announcement(of: &Endpoint) -> SignedAnnouncement {
 }
 
 #[tokio::test]
-async fn a_sync_tells_how_the_peer_was_reached_if_it_answered() {
+async fn sync_reports_the_route_only_on_success() {
     let (here, there) = (endpoint().await, endpoint().await);
     let book = AddressBook::default();
     here.address_lookup().unwrap().add(book.clone());
