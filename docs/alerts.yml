@@ -1,4 +1,4 @@
-# Rules for Prometheus: what is worth waking somebody for, and what can wait.
+# Prometheus alert rules. Severity `page` needs immediate attention, and `warn` can wait.
 # `job="id-node"` is the name of the scrape job; see docs/monitoring.md.
 groups:
   - name: id-node
@@ -18,7 +18,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} has no neighbour"
-          description: "It has joined a topic and nobody in it talks to it. `id-cli status` says what each way of finding peers last did."
+          description: "The node has no gossip connection. `id-cli status` shows the last result of each discovery channel."
       - alert: IdNodeDuplicateIdentity
         expr: id_duplicate_identity == 1
         labels:
@@ -31,7 +31,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} starts again and again"
+          summary: "{{ $labels.instance }} restarts repeatedly"
           description: "More than three starts in half an hour. Its log says how each run ended."
       - alert: IdNodeLosesPeers
         expr: sum by (instance) (id_table_peers) < 0.5 * sum by (instance) (id_table_peers offset 1h)
@@ -48,15 +48,15 @@ groups:
           severity: warn
         annotations:
           summary: "The table of {{ $labels.instance }} is nearly full"
-          description: "New peers take the places of others. `id-cli status` says who brought them."
+          description: "New peers evict unverified ones. `id-cli status` shows their introducers."
       - alert: IdNodeForgedAnnouncements
         expr: rate(id_announcements_refused_total{reason="bad_signature"}[10m]) > 0.1
         for: 10m
         labels:
           severity: warn
         annotations:
-          summary: "{{ $labels.instance }} is told forged announcements"
-          description: "Nothing of them is believed. `id-cli explain NODE` says who delivered them; --deny keeps them away."
+          summary: "{{ $labels.instance }} receives forged announcements"
+          description: "They are rejected. `id-cli explain NODE` shows the peer that delivered them; --deny blocks it."
       - alert: IdNodeClock
         expr: sum by (instance) (rate(id_announcements_refused_total{reason=~"future_dated|expired"}[10m])) > 0.5 * sum by (instance) (rate(id_announcements_believed_total[10m])) and sum by (instance) (rate(id_announcements_refused_total{reason=~"future_dated|expired"}[10m])) > 0.01
         for: 10m
@@ -71,16 +71,16 @@ groups:
         labels:
           severity: warn
         annotations:
-          summary: "Most peers that {{ $labels.instance }} dials don't answer"
-          description: "Does a firewall drop its UDP? Is whoever names these peers honest? `id-cli status` says who brought them."
+          summary: "Most peers that {{ $labels.instance }} dials don't respond"
+          description: "A firewall may drop its UDP, or an introducer may report invented peers. `id-cli status` shows the introducers."
       - alert: IdNodeBusy
         expr: sum by (instance) (rate(id_busy_total[10m])) > 1
         for: 10m
         labels:
           severity: warn
         annotations:
-          summary: "{{ $labels.instance }} turns callers away"
-          description: "Somebody asks more than is answered, or there are too many of them. `id_busy_total` says by `what`; honest callers come again a second later."
+          summary: "{{ $labels.instance }} refuses callers"
+          description: "Callers exceed a rate or connection limit; the label `what` of `id_busy_total` names it. Honest callers retry after a second."
       - alert: IdNodeDhtSilent
         expr: sum by (instance) (increase(id_dht_total{outcome=~"failed|timed_out"}[1h])) > 5 and sum by (instance) (increase(id_dht_total{outcome=~"found|done"}[1h])) == 0
         for: 10m
@@ -88,11 +88,11 @@ groups:
           severity: warn
         annotations:
           summary: "{{ $labels.instance }} gets nothing from the DHT"
-          description: "Nodes that know nobody won't find it there. `id-cli doctor` says whether its names resolve, and whether UDP comes through."
+          description: "New nodes can't find it through the DHT. `id-cli doctor` checks name resolution and UDP."
       - alert: IdNodeStalledNeighbours
         expr: increase(id_gossip_events_total{event=~"cut_off|poisoned"}[1h]) > 10
         labels:
           severity: warn
         annotations:
           summary: "{{ $labels.instance }} cuts off neighbours"
-          description: "Neighbours that take nothing, or send what would stop others. One in a while is ordinary."
+          description: "Neighbours stop reading, or send messages that can't be forwarded. An occasional case is normal."
