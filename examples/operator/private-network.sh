@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# A private network of three nodes, set up as an operator would on three machines; here all are on this one,
-# on loopback, so that it can be tried. What goes to which machine is a directory of its own.
+# Starts a private network of three nodes on loopback. Each node's directory stands for one machine.
 #
 # usage: private-network.sh [--check] [DIR]
-#   DIR      where its files are; kept, and used again the next time. Default: a temporary one.
-#   --check  show that the nodes know each other, and end; else they run until Ctrl-C.
+#   DIR      directory for the files; kept and reused. Default: a temporary one.
+#   --check  list the nodes and exit, instead of running until Ctrl-C.
 set -euo pipefail
 
 check=
@@ -16,18 +15,18 @@ cd "$dir"
 
 nodes=()
 stop() {
-    # SIGTERM is a goodbye: the others know at once.
+    # On SIGTERM a node leaves gracefully.
     for node in "${nodes[@]}"; do kill "$node" 2>/dev/null || true; done
     wait
     if [ -n "${trash-}" ]; then rm -rf "$trash"; fi
 }
 trap stop EXIT
 
-# One secret for all; whoever has it is a member. Only its owner may read it.
+# The shared secret grants membership, so only its owner may read it.
 umask 077
 [ -s secret ] || od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >secret
 
-# The configuration of a node: what is said in `id-node --help` by flags, as TOML.
+# Writes a node's configuration. The keys are the flags of `id-node --help`.
 configure() { # NAME [TICKET]
     mkdir -p "$1"
     cp secret "$1/secret"
@@ -47,10 +46,10 @@ start() { # NAME
     nodes+=($!)
 }
 
-# For id-cli: which network, and whose data directory says where this machine's node is.
+# Points id-cli at the network and at the first node.
 export ID_CLI_TOPIC=office ID_CLI_TOPIC_SECRET_FILE=$PWD/secret ID_CLI_DATA_DIR=$PWD/cellar/data
 
-# Tries until it works, for 20 seconds.
+# Retries a command for up to 20 seconds.
 soon() {
     for _ in $(seq 100); do
         if "$@" 2>last-error; then return; fi
@@ -62,14 +61,14 @@ soon() {
 
 configure cellar
 start cellar
-# The ticket says where the first node is. It holds no secret.
+# The ticket has the first node's address, but not the secret.
 ticket=$(soon id-cli ticket)
 for name in attic shed; do
     configure "$name" "$ticket"
     start "$name"
 done
 
-# Exit code 0: three are known, and all see one network.
+# Exit code 0: three nodes are listed, and the network is not split.
 soon id-cli peers --depth -1 --check --min-peers 3 --format tsv >/dev/null
 id-cli peers
 if [ -n "$check" ]; then exit; fi

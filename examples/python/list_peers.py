@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Lists the peers that an id node knows: a client written from docs/protocol.md, without any of our code.
+"""Lists the peers of an id node. Written from docs/protocol.md, without this project's code.
 
     pip install iroh blake3
     python3 list_peers.py NODE_ID@IP:PORT
@@ -28,19 +28,19 @@ ERROR, PEERS = 0, 2  # numbers of responses
 T = TypeVar("T")
 
 
-class Damaged(Exception):
+class ProtocolError(Exception):
     """Bytes that the protocol doesn't allow."""
 
 
 class Reader:
-    """Reads values from bytes, as section "Encoding" says."""
+    """Reads values from bytes, as specified in section "Encoding"."""
 
     def __init__(self, data: bytes) -> None:
         self.data, self.at = data, 0
 
     def take(self, n: int) -> bytes:
         if n > len(self.data) - self.at:
-            raise Damaged("it ends within a value")
+            raise ProtocolError("unexpected end of data")
         self.at += n
         return self.data[self.at - n : self.at]
 
@@ -53,7 +53,7 @@ class Reader:
                 if value >> bits:
                     break
                 return value
-        raise Damaged("a number is too large")
+        raise ProtocolError("varint is too large")
 
     def blob(self) -> bytes:
         return self.take(self.varint())
@@ -62,12 +62,12 @@ class Reader:
         try:
             return self.blob().decode()
         except UnicodeDecodeError as error:
-            raise Damaged("a text isn't UTF-8") from error
+            raise ProtocolError("string is not valid UTF-8") from error
 
     def flag(self) -> bool:
         (byte,) = self.take(1)
         if byte > 1:
-            raise Damaged("a truth value is neither 0 nor 1")
+            raise ProtocolError("invalid bool: expected 0 or 1")
         return byte == 1
 
     def option(self, read: Callable[[], T]) -> T | None:
@@ -83,7 +83,7 @@ def varint(value: int) -> bytes:
 
 
 class Network:
-    """What a topic and a secret derive to."""
+    """The keys derived from a topic and a secret."""
 
     def __init__(self, topic: str, secret: str) -> None:
         parts = [part.encode() for part in (topic, secret)]
@@ -97,46 +97,46 @@ class Network:
         self.is_private = secret != PUBLIC[1]
 
     def proof(self, client: bytes, server: bytes) -> bytes:
-        """For a request: an option."""
+        """Returns the membership proof for a request, encoded as an option."""
         if not self.is_private:
             return b"\0"
         return b"\1" + blake3(client + server + ALPN, key=self.member_key).digest()
 
 
 def announcement(signed: bytes, network: Network) -> tuple[str, str | None]:
-    """The author and the name in a signed announcement, if the signature holds."""
+    """Verifies a signed announcement, and returns its author and name."""
     if len(signed) > 512:
-        raise Damaged("a statement is too long")
+        raise ProtocolError("announcement is too long")
     signature, body = signed[:64], signed[64:]
     reader = Reader(body)
     if reader.varint(32) != 0:
-        raise Damaged("an announcement of a later version")
+        raise ProtocolError("unsupported announcement version")
     node_id = reader.take(32)
     name = reader.option(reader.string)
     for _ in ("blob_count", "timestamp_secs", "seq"):
         reader.varint()
     if reader.take(16) != network.tag:
-        raise Damaged("an announcement for another network")
-    # iroh checks by the strict rule of section "Keys"; what follows isn't needed here.
+        raise ProtocolError("announcement is for another network")
+    # iroh verifies by the strict rule of section "Keys". The remaining fields aren't needed here.
     key = iroh.EndpointId.from_bytes(node_id)
     key.verify(DOMAIN + body, iroh.Signature.from_bytes(signature))
     return node_id.hex(), name
 
 
 def entries(items: bytes, network: Network) -> Iterator[tuple[str, str | None]]:
-    """Those of a page that can be believed; others are skipped alone."""
+    """Yields the valid entries of a page, and skips invalid ones."""
     reader = Reader(items)
     while reader.at < len(items):
         entry = Reader(reader.blob())
         try:
             if entry.varint(32) == 0:
                 yield announcement(entry.blob(), network)
-        except (Damaged, iroh.IrohError) as error:
-            print(f"skipped an entry: {said(error)}", file=sys.stderr)
+        except (ProtocolError, iroh.IrohError) as error:
+            print(f"skipped an entry: {describe(error)}", file=sys.stderr)
 
 
 async def frame(stream: iroh.RecvStream) -> Reader:
-    """The next response on a stream."""
+    """Reads the next response from a stream."""
     length = shift = 0
     while True:
         (byte,) = await stream.read_exact(1)
@@ -145,12 +145,12 @@ async def frame(stream: iroh.RecvStream) -> Reader:
         if byte < 0x80 or shift > 63:
             break
     if length > MAX_RESPONSE_LEN:
-        raise Damaged("a response is too long")
+        raise ProtocolError("response is too long")
     return Reader(await stream.read_exact(length))
 
 
 async def list_peers(node: str, network: Network) -> dict[str, str | None]:
-    """Asks `ListPeers`, and returns ids and names."""
+    """Sends `ListPeers`, and returns ids and names."""
     node_id, _, addr = node.partition("@")
     bind = "127.0.0.1:0" if addr.startswith("127.") else None
     options = iroh.EndpointOptions(preset=iroh.preset_minimal(), bind_addr=bind)
@@ -169,9 +169,9 @@ async def list_peers(node: str, network: Network) -> dict[str, str | None]:
         response = await frame(stream.recv())
         kind = response.varint(32)
         if kind == ERROR:
-            raise Damaged(f"the node answers error {response.varint(16)}: {response.string()!r}")
+            raise ProtocolError(f"node returned error {response.varint(16)}: {response.string()!r}")
         if kind != PEERS:
-            raise Damaged(f"response {kind} to ListPeers")
+            raise ProtocolError(f"unexpected response {kind} to ListPeers")
         peers.update(entries(response.blob(), network))
         more = response.flag()
     connection.close(0, b"done")
@@ -179,8 +179,8 @@ async def list_peers(node: str, network: Network) -> dict[str, str | None]:
     return peers
 
 
-def said(error: Exception) -> str:
-    """What an error says. iroh's don't say it by themselves."""
+def describe(error: Exception) -> str:
+    """Returns the message of an error, which `str` omits for iroh's errors."""
     return error.message() if isinstance(error, iroh.IrohError) else str(error)
 
 
@@ -194,12 +194,12 @@ def main() -> None:
             secret = file.read().strip()
     peers = asyncio.run(list_peers(sys.argv[1], Network(topic, secret)))
     for node_id, name in sorted(peers.items()):
-        # Names are hostile: control characters stay out of the terminal.
+        # Names are untrusted: keep control characters out of the terminal.
         print(node_id, "".join(c if c.isprintable() else "\ufffd" for c in name or ""), sep="\t")
 
 
 if __name__ == "__main__":
     try:
         main()
-    except (Damaged, iroh.IrohError) as error:
-        sys.exit(f"error: {said(error)}")
+    except (ProtocolError, iroh.IrohError) as error:
+        sys.exit(f"error: {describe(error)}")

@@ -3,7 +3,7 @@
 #
 #   { grep -v '\.id$' /etc/hosts; hosts.sh; } >/tmp/hosts && sudo cp /tmp/hosts /etc/hosts
 #
-# For private networks: on the public one, anybody may be called anything. Needs jq.
+# For private networks: on the public one, any peer can claim any name. Needs jq.
 set -eu
 id-cli peers --json --progress none "$@" | jq -r '
   .peers[] | select(.verified and (.name // "" | test("^[A-Za-z0-9-]+$")))

@@ -3,7 +3,7 @@
 #
 #   ssh-config.sh >~/.ssh/id-peers        # with a line `Include id-peers` at the top of ~/.ssh/config
 #
-# The host's key is kept by the peer's id, so another machine of that name, or at that address, isn't mistaken for it. Needs jq.
+# Host keys are stored under the peer's id, so another machine with the same name or address can't pass for it. Needs jq.
 set -eu
 id-cli peers --json --progress none "$@" | jq -r '
   .peers[] | select(.verified and (.name // "" | test("^[A-Za-z0-9-]+$")))
