@@ -1,7 +1,7 @@
-//! Which secrets the network has, as far as this node knows; who told it, and who is told.
+//! The node's view of the network's secrets, and the rules for accepting and sharing keyrings.
 //!
-//! No I/O, and time is an argument. A keyring counts if an operator signed it whom this node trusts, and if it has the secret in
-//! it that this node uses: then who sent it doesn't matter.
+//! Sans-IO. A keyring is accepted if a trusted operator signed it and it contains the secret that
+//! this node uses. Its sender is irrelevant.
 
 pub(crate) mod history;
 
@@ -16,15 +16,15 @@ use id_proto::{
 
 use self::history::SecretHistory;
 
-/// Most nodes that a keyring names. Origin: as many fit into one, with the longest secrets.
+/// Maximum number of nodes in a keyring. Origin: that many fit beside the longest secrets.
 const MAX_MEMBERS: usize = 8000;
 
-/// The networks that a node is to be in.
+/// The networks that a node should be in.
 #[derive(Debug, Clone)]
 pub(crate) struct Wanted {
-    /// The one whose secret is handed on.
+    /// The network of the primary secret, which invitations contain.
     pub(crate) used: Network,
-    /// Those of the other secrets that are accepted.
+    /// The networks of the other accepted secrets.
     pub(crate) accepted: Vec<Network>,
 }
 
@@ -38,27 +38,25 @@ impl Wanted {
     }
 }
 
-/// Why secrets stay as they are, or aren't told.
+/// The reason why a change of secrets or a keyring request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error("this network is public: it has no secret")]
     Public,
-    #[error(
-        "that is no secret of a private network: it has 1 to 1,024 bytes, and isn't the default one"
-    )]
-    NoSecret,
-    #[error("that secret was replaced before: take a new one")]
+    #[error("invalid secret: expected 1 to 1,024 bytes that differ from the default secret")]
+    InvalidSecret,
+    #[error("that secret was already replaced: choose a new one")]
     Replaced,
     #[error("no other secret is accepted: add one first")]
     NothingAccepted,
-    #[error("there are too many secrets: remove the old ones first")]
-    TooMany,
-    #[error("more than {MAX_MEMBERS} nodes would have to be named")]
+    #[error("too many secrets: remove the old ones first")]
+    TooManySecrets,
+    #[error("too many nodes: a keyring lists at most {MAX_MEMBERS}")]
     TooManyNodes,
-    #[error("that names something that is no node")]
-    NoNode,
+    #[error("the exclusion contains an invalid node id")]
+    InvalidNodeId,
     #[error("a node can't exclude itself")]
-    Oneself,
+    SelfExclusion,
     #[error("this network is private")]
     NotMember,
 }
@@ -68,34 +66,35 @@ pub(crate) enum Refusal {
 pub(crate) struct Secrets {
     me: PublicKey,
     configured: Wanted,
-    /// What is used in place of a configured secret that was replaced.
+    /// The network used instead of a configured secret that was replaced.
     successor: Option<Network>,
     history: SecretHistory,
-    /// The operators whose keyrings count.
+    /// The operators whose keyrings are accepted.
     trusted: BTreeSet<PublicKey>,
     keyring: Option<SignedKeyring>,
-    /// The networks of its secrets.
+    /// The networks of the keyring's secrets.
     networks: Vec<(Network, SecretState)>,
 }
 
-/// What an earlier run has left.
+/// The state persisted by the previous run.
 #[derive(Debug, Default)]
 pub(crate) struct Earlier {
     pub(crate) keyring: Option<SignedKeyring>,
     pub(crate) history: SecretHistory,
-    /// The network whose secret it used.
+    /// The network of its primary secret.
     pub(crate) used: Option<Network>,
 }
 
 impl Secrets {
-    /// Those that the settings name. What an earlier run had is of no use if it doesn't know them.
+    /// Combines the configured secrets with the persisted state, which is discarded if it knows
+    /// none of them.
     pub(crate) fn new(
         me: PublicKey,
         configured: Wanted,
         trusted: BTreeSet<PublicKey>,
-        earlier: Earlier,
+        persisted: Earlier,
     ) -> Self {
-        let Earlier { keyring, history, used } = earlier;
+        let Earlier { keyring, history, used } = persisted;
         let networks = keyring.iter().flat_map(|it| it.networks().unwrap_or_default()).collect();
         let mut secrets = Self {
             me,
@@ -111,15 +110,15 @@ impl Secrets {
     }
 
     fn set(&mut self, keyring: SignedKeyring) {
-        // Its bounds are those of a network's.
+        // Cannot fail: a keyring's secrets have the same bounds as a network's.
         self.networks = keyring.networks().unwrap_or_default();
         self.keyring = Some(keyring);
-        self.note_history();
+        self.update_history();
     }
 
-    fn note_history(&mut self) {
+    fn update_history(&mut self) {
         let removed: Vec<_> = self.removed().map(Network::tag).collect();
-        self.history.note(&self.wanted(), &removed);
+        self.history.record(&self.wanted(), &removed);
         self.history.trim(&self.configured);
     }
 
@@ -127,12 +126,13 @@ impl Secrets {
         &self.history
     }
 
-    /// The networks to be in.
+    /// Returns the networks that the node should be in.
     pub(crate) fn wanted(&self) -> Wanted {
         let with = |state| self.networks.iter().filter(move |it| it.1 == state).map(|it| &it.0);
         let used = with(SecretState::Used).next().or(self.successor.as_ref());
         let used = used.unwrap_or(&self.configured.used).clone();
-        // What only this node's settings accept is no business of the others. They can't take back what an operator has removed.
+        // Secrets that only the local configuration accepts stay accepted, unless an operator has
+        // removed them.
         let is_own = |it: &&Network| {
             let is_removed = self.keyring.is_some() && self.history.is_removed(it.tag());
             it.tag() != used.tag() && !self.is_in_keyring(it.tag()) && !is_removed
@@ -141,7 +141,7 @@ impl Secrets {
         Wanted { accepted: with(SecretState::Accepted).chain(own).cloned().collect(), used }
     }
 
-    /// Takes over what the settings say now. Returns whether they still name this network.
+    /// Applies a new configuration. Returns whether it still names the same network.
     pub(crate) fn configure(&mut self, configured: Wanted) -> bool {
         let is_same = configured.all().any(|network| self.knows(network.tag()));
         self.successor =
@@ -153,11 +153,11 @@ impl Secrets {
             self.history = SecretHistory::default();
         }
         self.configured = configured;
-        self.note_history();
+        self.update_history();
         is_same
     }
 
-    /// Whether that is the network of one of our secrets, also of one that was replaced.
+    /// Returns whether `tag` belongs to a current or replaced secret.
     pub(crate) fn knows(&self, tag: NetworkTag) -> bool {
         self.history.has(tag) || self.is_in_keyring(tag)
     }
@@ -166,29 +166,29 @@ impl Secrets {
         self.networks.iter().any(|(network, _)| network.tag() == tag)
     }
 
-    /// Whether the keyring is one of our network: it knows the secret that we use.
+    /// Returns whether `keyring` has this node's topic and primary secret.
     fn is_ours(&self, keyring: &Keyring) -> bool {
         let Invitation { topic, secret } = self.wanted().used.invitation();
         topic == keyring.topic && keyring.secrets.iter().any(|it| it.secret == secret)
     }
 
-    /// Whether the secret that the settings name was replaced, so that they need a change.
+    /// Returns whether the configured secret was replaced, so that the configuration is stale.
     pub(crate) fn is_configured_replaced(&self) -> bool {
         self.history.is_removed(self.configured.used.tag())
     }
 
-    /// The networks whose secrets were replaced.
+    /// Returns the networks of the keyring's removed secrets.
     pub(crate) fn removed(&self) -> impl Iterator<Item = &Network> {
         let removed = self.networks.iter().filter(|(_, state)| *state == SecretState::Removed);
         removed.map(|(network, _)| network)
     }
 
-    /// The operators whose keyrings count.
+    /// Returns the operators whose keyrings are accepted.
     pub(crate) fn trusted(&self) -> &BTreeSet<PublicKey> {
         &self.trusted
     }
 
-    /// Trusts these from now on, besides those that a member has named who invited us.
+    /// Replaces the set of trusted operators.
     pub(crate) fn trust(&mut self, operators: BTreeSet<PublicKey>) {
         self.trusted = operators;
     }
@@ -197,34 +197,36 @@ impl Secrets {
         self.keyring.as_ref()
     }
 
-    /// The version of the keyring; 0 if there is none.
+    /// Returns the keyring's version, or 0 without a keyring.
     pub(crate) fn version(&self) -> u64 {
         self.keyring.as_ref().map_or(0, |keyring| keyring.version)
     }
 
-    /// Whom to have nothing to do with.
+    /// Returns the revoked nodes.
     pub(crate) fn excluded(&self) -> impl Iterator<Item = &PublicKey> {
         self.keyring.iter().flat_map(|keyring| &keyring.excluded)
     }
 
-    /// Whether somebody whom an old network knows may be remembered: not whom a thief may have made up.
+    /// Returns whether a peer from an old network may be remembered. After a compromise only the
+    /// keyring's members may, since an attacker can invent peers.
     pub(crate) fn is_credible(&self, peer: &PublicKey) -> bool {
         self.keyring.as_ref().is_none_or(|it| it.n_stolen == 0 || it.members.contains(peer))
     }
 
-    /// Takes a keyring over that somebody has sent. Returns whether it counts, and is newer.
+    /// Adopts a received keyring if it is acceptable and newer. Returns whether it was adopted.
     pub(crate) fn offer(&mut self, keyring: SignedKeyring) -> bool {
-        let counts = keyring.version > self.version()
+        let is_acceptable = keyring.version > self.version()
             && self.trusted.contains(&keyring.operator)
             && !keyring.excluded.contains(&self.me)
             && self.is_ours(&keyring);
-        if counts {
+        if is_acceptable {
             self.set(keyring);
         }
-        counts
+        is_acceptable
     }
 
-    /// The keyring for somebody with an older one. `is_known` says whether this node knew it before.
+    /// Authorizes a keyring request, and returns the keyring if it is newer than `version`.
+    /// `is_known` returns whether this node already knew the caller.
     pub(crate) fn tell(
         &self,
         caller: &PublicKey,
@@ -239,19 +241,21 @@ impl Secrets {
             return if is_member { Ok(None) } else { Err(Refusal::NotMember) };
         };
         let proven = self.networks.iter().position(|(network, _)| knows(network));
-        // Who knows the newest one learns no other.
+        // A caller that proves the newest secret learns no newer one.
         let newest = self.networks.iter().rposition(|(_, state)| *state != SecretState::Removed);
-        let may_know = proven == newest
+        let is_authorized = proven == newest
             || keyring.members.contains(caller)
             || (proven.is_some_and(|at| at >= keyring.n_stolen) && is_known());
-        if proven.is_none() || keyring.excluded.contains(caller) || !may_know {
+        if proven.is_none() || keyring.excluded.contains(caller) || !is_authorized {
             return Err(Refusal::NotMember);
         }
         Ok(Some(keyring).filter(|keyring| keyring.version > version))
     }
 
-    /// What becomes of the secrets if the operator with this key changes them. `known` are the other nodes that this one knows in a
-    /// network, also those that are gone; `fresh` is a new secret.
+    /// Returns the keyring that results from `change`, signed with the operator's `key`.
+    ///
+    /// `known` returns the peers that this node knows in a network, including departed ones.
+    /// `fresh` is a newly generated secret.
     pub(crate) fn changed(
         &self,
         change: SecretChange,
@@ -260,7 +264,7 @@ impl Secrets {
         fresh: String,
         unix: Duration,
     ) -> Result<SignedKeyring, Refusal> {
-        let mut keyring = self.editable()?;
+        let mut keyring = self.to_unsigned()?;
         match change {
             SecretChange::Add(secret) => add(&mut keyring, secret.unwrap_or(fresh))?,
             SecretChange::Use => {
@@ -271,7 +275,7 @@ impl Secrets {
                 let newest =
                     keyring.secrets.iter().rposition(|it| it.state != SecretState::Removed);
                 let newest = newest.ok_or(Refusal::NothingAccepted)?;
-                // It may have been asked for twice.
+                // The request may be a retry.
                 if let Some(same) = &self.keyring
                     && keyring.secrets[newest].state == SecretState::Used
                 {
@@ -293,12 +297,12 @@ impl Secrets {
                 add(&mut keyring, fresh)?;
             }
         }
-        // A thief may be among those whom the network of a stolen secret knows.
-        let is_clean = |network: &&Network| {
+        // The peers known under a compromised secret may include the attacker.
+        let is_uncompromised = |network: &&Network| {
             let Invitation { secret, .. } = network.invitation();
             !keyring.secrets[..keyring.n_stolen].iter().any(|it| it.secret == secret)
         };
-        let known: Vec<_> = self.wanted().all().filter(is_clean).flat_map(known).collect();
+        let known: Vec<_> = self.wanted().all().filter(is_uncompromised).flat_map(known).collect();
         keyring.members.extend(known);
         keyring.members.insert(self.me);
         let Keyring { excluded, members, .. } = &mut keyring;
@@ -306,25 +310,26 @@ impl Secrets {
         if keyring.n_stolen > 0 && keyring.members.len() + keyring.excluded.len() > MAX_MEMBERS {
             return Err(Refusal::TooManyNodes);
         }
-        // Who is left out is told by those who know it.
+        // A node that is left out gets the keyring from peers that know it.
         while keyring.members.len() + keyring.excluded.len() > MAX_MEMBERS {
             keyring.members.pop_last();
         }
         keyring.operator = key.public();
         let now = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);
         keyring.version = now.max(self.version() + 1);
-        SignedKeyring::sign(keyring, key).map_err(|_| Refusal::NoSecret)
+        SignedKeyring::sign(keyring, key).map_err(|_| Refusal::InvalidSecret)
     }
 
-    /// Those that there are, to be changed.
-    fn editable(&self) -> Result<Keyring, Refusal> {
+    /// Returns the current secrets as an unsigned keyring.
+    fn to_unsigned(&self) -> Result<Keyring, Refusal> {
         let wanted = self.wanted();
         if !wanted.used.is_private() {
             return Err(Refusal::Public);
         }
         if let Some(keyring) = &self.keyring {
             let mut keyring = Keyring::clone(keyring);
-            // Also those of the settings, which `remove` and `exclude` would otherwise leave in force.
+            // Includes configured secrets, which `remove` and `exclude` would otherwise leave
+            // valid.
             for network in &wanted.accepted {
                 add(&mut keyring, network.invitation().secret)?;
             }
@@ -348,12 +353,13 @@ impl Secrets {
         })
     }
 
-    /// All secrets so far are stolen: who knows no other is told the next only if the operator has confirmed it.
+    /// Revokes nodes and marks all current secrets as compromised. A caller that knows only those
+    /// gets the next secret only if the operator has confirmed it as a member.
     fn exclude(&self, keyring: &mut Keyring, exclusion: &Exclusion) -> Result<(), Refusal> {
         let named = exclusion.excluded().and_then(|it| Ok((it, exclusion.members()?)));
-        let (excluded, members) = named.map_err(|_| Refusal::NoNode)?;
+        let (excluded, members) = named.map_err(|_| Refusal::InvalidNodeId)?;
         if excluded.contains(&self.me) {
-            return Err(Refusal::Oneself);
+            return Err(Refusal::SelfExclusion);
         }
         keyring.excluded.extend(excluded);
         keyring.members = members;
@@ -366,17 +372,17 @@ fn add(keyring: &mut Keyring, secret: String) -> Result<(), Refusal> {
     let known = keyring.secrets.iter().find(|it| it.secret == secret);
     match known.map(|it| it.state) {
         Some(SecretState::Removed) => return Err(Refusal::Replaced),
-        // It may have been asked for twice.
+        // The request may be a retry.
         Some(_) => return Ok(()),
         None => {}
     }
     let is_private = Network::derive(&keyring.topic, &secret).is_ok_and(|it| it.is_private());
     if !is_private {
-        return Err(Refusal::NoSecret);
+        return Err(Refusal::InvalidSecret);
     }
     if keyring.secrets.len() >= MAX_SECRETS {
         let oldest = keyring.secrets.iter().position(|it| it.state == SecretState::Removed);
-        let oldest = oldest.ok_or(Refusal::TooMany)?;
+        let oldest = oldest.ok_or(Refusal::TooManySecrets)?;
         keyring.secrets.remove(oldest);
         keyring.n_stolen -= usize::from(oldest < keyring.n_stolen);
     }

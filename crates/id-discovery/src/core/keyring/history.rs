@@ -1,43 +1,44 @@
-//! Which secrets a node's network has had, by the tags of their networks.
+//! The history of a network's secrets, stored as network tags.
 //!
-//! A keyring holds only the last few, and none that the settings alone have changed. Settings and tickets may name a replaced one for
-//! years, and that must not let anybody in again.
+//! A keyring holds only the last few secrets, and none that were changed by configuration alone.
+//! Configuration files and tickets may name a replaced secret for years, and it must stay invalid.
 
 use id_proto::{Network, NetworkTag, SecretState};
 
 use super::Wanted;
 
-/// Most secrets that are remembered. Origin: a change each week for twenty years.
+/// Maximum number of remembered secrets. Origin: a weekly change for twenty years.
 pub(crate) const MAX_HISTORY: usize = 1024;
 
-/// The secrets that a node has known of its network, the oldest first.
+/// The secrets that a node has known for its network, oldest first.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct SecretHistory(pub(crate) Vec<(NetworkTag, SecretState)>);
 
 impl SecretHistory {
-    /// How many secrets came before that of this network; `None` if the node never had it.
+    /// Returns the index of the secret with this tag, or `None` if the node never had it.
     pub fn position(&self, tag: NetworkTag) -> Option<usize> {
         self.0.iter().position(|(known, _)| *known == tag)
     }
 
-    /// Whether the node has the secret of this network, or had it.
+    /// Returns whether the node has or had the secret with this tag.
     pub fn has(&self, tag: NetworkTag) -> bool {
         self.position(tag).is_some()
     }
 
-    /// Whether it was replaced, and isn't accepted any more.
+    /// Returns whether the secret with this tag was replaced and is no longer accepted.
     pub fn is_removed(&self, tag: NetworkTag) -> bool {
         self.0.contains(&(tag, SecretState::Removed))
     }
 
-    /// All that were.
+    /// Returns the tags of all removed secrets.
     pub fn removed(&self) -> impl Iterator<Item = NetworkTag> {
         self.0.iter().filter(|(_, state)| *state == SecretState::Removed).map(|(tag, _)| *tag)
     }
 
-    /// Notes which secrets are in force now, and which a keyring has removed. Of those that were in force before, an older one than
-    /// that in use is replaced; a newer one was given up, and is forgotten.
-    pub(super) fn note(&mut self, wanted: &Wanted, removed: &[NetworkTag]) {
+    /// Records the active secrets and the ones that a keyring has removed. A secret that is no
+    /// longer active is marked as removed if it is older than the primary one. A newer one belongs
+    /// to an abandoned rotation, and is forgotten.
+    pub(super) fn record(&mut self, wanted: &Wanted, removed: &[NetworkTag]) {
         removed.iter().for_each(|tag| self.set(*tag, SecretState::Removed));
         self.set(wanted.used.tag(), SecretState::Used);
         wanted.accepted.iter().for_each(|it| self.set(it.tag(), SecretState::Accepted));
@@ -51,17 +52,17 @@ impl SecretHistory {
         });
     }
 
-    /// Forgets the oldest beyond the limit, but none that the settings name.
+    /// Drops the oldest removed secrets beyond the limit, except configured ones.
     pub(super) fn trim(&mut self, configured: &Wanted) {
         let mut n_over = self.0.len().saturating_sub(MAX_HISTORY);
         self.0.retain(|(tag, state)| {
-            let goes = n_over > 0 && *state == SecretState::Removed && !configured.has(*tag);
-            n_over -= usize::from(goes);
-            !goes
+            let is_dropped = n_over > 0 && *state == SecretState::Removed && !configured.has(*tag);
+            n_over -= usize::from(is_dropped);
+            !is_dropped
         });
     }
 
-    /// Whether settings are those of before a change, and would take the node away from `current`.
+    /// Returns whether `configured` predates a rotation and would move the node off `current`.
     pub(super) fn outdates(&self, configured: &Wanted, current: &Network) -> bool {
         self.is_removed(configured.used.tag()) && self.has(current.tag())
     }
@@ -79,14 +80,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_history_keeps_what_the_settings_name() {
+    fn trim_keeps_configured_secrets() {
         let only = |n: usize| Wanted {
             used: Network::derive("office", &n.to_string()).unwrap(),
             accepted: Vec::new(),
         };
         let (mut history, configured) = (SecretHistory::default(), only(0));
         for n in 0..=MAX_HISTORY {
-            history.note(&only(n), &[]);
+            history.record(&only(n), &[]);
             history.trim(&configured);
         }
         assert_eq!(history.0.len(), MAX_HISTORY);

@@ -18,7 +18,7 @@ fn wanted(used: &str, accepted: &[&str]) -> Wanted {
     Wanted { used: network(used), accepted: accepted.iter().map(|it| network(it)).collect() }
 }
 
-/// A node that trusts the operator 100.
+/// Returns a node that trusts operator 100.
 fn node(seed: u8, used: &str) -> Secrets {
     Secrets::new(id(seed), wanted(used, &[]), [id(100)].into(), Earlier::default())
 }
@@ -30,31 +30,31 @@ fn changed(node: &Secrets, change: SecretChange, fresh: &str) -> SignedKeyring {
 
 fn restarted(node: &Secrets, configured: Wanted) -> Secrets {
     let (keyring, history) = (node.keyring.clone(), node.history.clone());
-    let earlier = Earlier { keyring, history, used: Some(node.wanted().used) };
-    Secrets::new(node.me, configured, node.trusted.clone(), earlier)
+    let persisted = Earlier { keyring, history, used: Some(node.wanted().used) };
+    Secrets::new(node.me, configured, node.trusted.clone(), persisted)
 }
 
-/// Takes all three steps.
+/// Rotates the secret: add, use, remove.
 fn replace(node: &mut Secrets, fresh: &str) {
     for change in [SecretChange::Add(None), SecretChange::Use, SecretChange::Remove] {
         assert!(node.offer(changed(node, change, fresh)));
     }
 }
 
-fn shown(wanted: &Wanted) -> String {
+fn secrets_of(wanted: &Wanted) -> String {
     let secrets = wanted.all().map(|network| network.invitation().secret);
     secrets.collect::<Vec<_>>().join(" ")
 }
 
-/// What a caller that knows `secret` and no keyring is told by `node`.
-fn tells(node: &Secrets, caller: u8, secret: &str, is_known: bool) -> Result<u64, Refusal> {
+/// Returns the version that `node` gives a caller with `secret` and no keyring.
+fn request(node: &Secrets, caller: u8, secret: &str, is_known: bool) -> Result<u64, Refusal> {
     let proof = network(secret).prove(&id(caller), &node.me);
-    let told = node.tell(&id(caller), Some(&proof), 0, || is_known)?;
-    Ok(told.map_or(0, |keyring| keyring.version))
+    let response = node.tell(&id(caller), Some(&proof), 0, || is_known)?;
+    Ok(response.map_or(0, |keyring| keyring.version))
 }
 
 #[test]
-fn secret_is_added_used_and_the_old_one_removed() {
+fn rotation_adds_uses_and_removes() {
     let (mut first, mut second) = (node(1, "old"), node(2, "old"));
     for (change, secrets) in [
         (SecretChange::Add(None), "old new"),
@@ -64,7 +64,7 @@ fn secret_is_added_used_and_the_old_one_removed() {
         let keyring = changed(&first, change, "new");
         assert!(first.offer(keyring.clone()) && second.offer(keyring.clone()));
         assert!(!second.offer(keyring), "it isn't newer");
-        assert_eq!([&first, &second].map(|it| shown(&it.wanted())), [secrets, secrets]);
+        assert_eq!([&first, &second].map(|it| secrets_of(&it.wanted())), [secrets, secrets]);
     }
     assert!(second.is_configured_replaced());
     let again = first.changed(
@@ -78,7 +78,7 @@ fn secret_is_added_used_and_the_old_one_removed() {
 }
 
 #[test]
-fn who_says_twice_that_the_new_secret_is_to_be_used_keeps_it() {
+fn use_is_idempotent() {
     let mut node = node(1, "old");
     for change in [SecretChange::Add(None), SecretChange::Use] {
         let keyring = changed(&node, change, "new");
@@ -88,7 +88,7 @@ fn who_says_twice_that_the_new_secret_is_to_be_used_keeps_it() {
 }
 
 #[test]
-fn only_a_trusted_operators_keyring_of_the_same_network_counts() {
+fn rejects_untrusted_operator_and_foreign_keyring() {
     let mut node = node(1, "old");
     let good = changed(&node, SecretChange::Add(None), "new");
     let forged = Keyring { operator: id(66), version: good.version + 9, ..(*good).clone() };
@@ -102,22 +102,22 @@ fn only_a_trusted_operators_keyring_of_the_same_network_counts() {
 }
 
 #[test]
-fn latecomer_is_told_if_it_was_a_member_and_a_stranger_is_not() {
+fn old_secret_gets_keyring_only_for_known_members() {
     let mut node = node(1, "old");
     for change in [SecretChange::Add(None), SecretChange::Use, SecretChange::Remove] {
         let keyring = changed(&node, change, "new");
         assert!(node.offer(keyring));
     }
     let version = node.version();
-    assert_eq!(tells(&node, 2, "old", false), Ok(version), "the keyring names it");
-    assert_eq!(tells(&node, 9, "old", true), Ok(version), "this node knew it");
-    assert_eq!(tells(&node, 9, "old", false), Err(Refusal::NotMember));
-    assert_eq!(tells(&node, 9, "new", false), Ok(version), "it knows the newest secret");
-    assert_eq!(tells(&node, 2, "other", true), Err(Refusal::NotMember));
+    assert_eq!(request(&node, 2, "old", false), Ok(version), "the keyring names it");
+    assert_eq!(request(&node, 9, "old", true), Ok(version), "this node knew it");
+    assert_eq!(request(&node, 9, "old", false), Err(Refusal::NotMember));
+    assert_eq!(request(&node, 9, "new", false), Ok(version), "it knows the newest secret");
+    assert_eq!(request(&node, 2, "other", true), Err(Refusal::NotMember));
 }
 
 #[test]
-fn after_a_theft_only_those_are_told_whom_the_operator_has_confirmed() {
+fn compromised_secret_gets_keyring_only_for_confirmed_members() {
     let mut node = node(1, "old");
     let change = |node: &mut Secrets, change, fresh: &str, in_new: &[u8]| {
         let known = |network: &Network| match &*network.invitation().secret {
@@ -129,30 +129,30 @@ fn after_a_theft_only_those_are_told_whom_the_operator_has_confirmed() {
     };
     let exclusion = Exclusion::new(&[id(66)].into(), &[2, 3].map(id).into());
     change(&mut node, SecretChange::Exclude(exclusion), "new", &[]);
-    assert_eq!(shown(&node.wanted()), "old new");
+    assert_eq!(secrets_of(&node.wanted()), "old new");
     for step in [None, Some(SecretChange::Use), Some(SecretChange::Remove)] {
         if let Some(step) = step {
             change(&mut node, step, "", &[2, 3]);
         }
-        assert!([1, 2, 3].iter().all(|member| tells(&node, *member, "old", false).is_ok()));
+        assert!([1, 2, 3].iter().all(|member| request(&node, *member, "old", false).is_ok()));
         for thief in [66, 67, 68] {
-            assert_eq!(tells(&node, thief, "old", true), Err(Refusal::NotMember));
+            assert_eq!(request(&node, thief, "old", true), Err(Refusal::NotMember));
         }
     }
-    // Who was invited with the new secret is a member like all others when that is changed.
+    // A node invited with the new secret is an ordinary member in the next rotation.
     change(&mut node, SecretChange::Add(None), "third", &[2, 3, 4]);
-    assert!(tells(&node, 4, "new", false).is_ok() && tells(&node, 5, "new", true).is_ok());
-    assert_eq!(tells(&node, 67, "old", true), Err(Refusal::NotMember));
-    assert_eq!(tells(&node, 66, "new", true), Err(Refusal::NotMember), "it is shut out");
+    assert!(request(&node, 4, "new", false).is_ok() && request(&node, 5, "new", true).is_ok());
+    assert_eq!(request(&node, 67, "old", true), Err(Refusal::NotMember));
+    assert_eq!(request(&node, 66, "new", true), Err(Refusal::NotMember), "it is revoked");
 }
 
 #[test]
-fn no_secret_is_one_that_everybody_knows_or_was_replaced() {
+fn rejects_default_empty_and_oversized_secrets() {
     let node = node(1, "old");
     for (secret, refusal) in [
-        (id_proto::DEFAULT_SECRET.to_owned(), Refusal::NoSecret),
-        (String::new(), Refusal::NoSecret),
-        ("x".repeat(1025), Refusal::NoSecret),
+        (id_proto::DEFAULT_SECRET.to_owned(), Refusal::InvalidSecret),
+        (String::new(), Refusal::InvalidSecret),
+        ("x".repeat(1025), Refusal::InvalidSecret),
     ] {
         let add = SecretChange::Add(Some(secret));
         let made = node.changed(add, &key(100), |_| BTreeSet::new(), String::new(), UNIX);
@@ -161,9 +161,9 @@ fn no_secret_is_one_that_everybody_knows_or_was_replaced() {
 }
 
 #[test]
-fn settings_of_before_the_change_lead_to_the_new_secret_and_others_to_another_network() {
-    let mut earlier = node(1, "old");
-    replace(&mut earlier, "new");
+fn stale_config_resolves_to_new_secret() {
+    let mut persisted = node(1, "old");
+    replace(&mut persisted, "new");
     for (configured, secrets, is_replaced) in [
         (wanted("old", &[]), "new", true),
         (wanted("new", &[]), "new", false),
@@ -171,70 +171,70 @@ fn settings_of_before_the_change_lead_to_the_new_secret_and_others_to_another_ne
         (wanted("new", &["third"]), "new third", false),
         (wanted("other", &[]), "other", false),
     ] {
-        let node = restarted(&earlier, configured);
-        assert_eq!(shown(&node.wanted()), secrets);
+        let node = restarted(&persisted, configured);
+        assert_eq!(secrets_of(&node.wanted()), secrets);
         assert_eq!(node.is_configured_replaced(), is_replaced, "{secrets}");
     }
 }
 
 #[test]
-fn configured_secrets_stay_removed_when_the_keyring_has_no_place_for_them() {
+fn secrets_stay_removed_after_keyring_evicts_them() {
     let configured = wanted("old", &["spare"]);
     let mut node = restarted(&node(1, "old"), configured.clone());
     for fresh in (0..3 * MAX_SECRETS).map(|n| n.to_string()) {
         replace(&mut node, &fresh);
         for node in [&node, &restarted(&node, configured.clone())] {
-            assert_eq!(shown(&node.wanted()), fresh);
+            assert_eq!(secrets_of(&node.wanted()), fresh);
             assert!(node.is_configured_replaced() && node.keyring().is_some());
-            assert_eq!(tells(node, 9, "old", false), Err(Refusal::NotMember));
+            assert_eq!(request(node, 9, "old", false), Err(Refusal::NotMember));
         }
     }
 }
 
 #[test]
-fn settings_alone_change_a_secret_too_by_reloads_or_restarts() {
+fn config_rotates_secret_on_reload_or_restart() {
     let (mut reloaded, mut started) = (node(1, "old"), node(1, "old"));
     for (configured, secrets, is_replaced) in [
         (wanted("old", &["new"]), "old new", false),
         (wanted("new", &["old"]), "new old", false),
-        // It is given up before the last step, and begun again.
+        // The rotation is abandoned before its last step, and restarted.
         (wanted("old", &[]), "old", false),
         (wanted("new", &["old"]), "new old", false),
         (wanted("new", &[]), "new", false),
-        // Old files come back.
+        // A stale configuration is restored.
         (wanted("old", &[]), "new", true),
         (wanted("old", &["new"]), "new", true),
-        // For a machine that was forgotten.
+        // The old secret is accepted again for a machine that was missed.
         (wanted("new", &["old"]), "new old", false),
         (wanted("other", &[]), "other", false),
     ] {
         started = restarted(&started, configured.clone());
         reloaded.configure(configured);
         for node in [&reloaded, &started] {
-            assert_eq!(shown(&node.wanted()), secrets);
+            assert_eq!(secrets_of(&node.wanted()), secrets);
             assert_eq!(node.is_configured_replaced(), is_replaced, "{secrets}");
         }
     }
 }
 
 #[test]
-fn settings_change_a_secret_that_an_operator_has_made() {
+fn config_replaces_keyring_secret() {
     let mut node = node(1, "old");
     replace(&mut node, "new");
     let keyring = node.keyring().cloned().unwrap();
     node.configure(wanted("new", &["third"]));
     node.configure(wanted("third", &["new"]));
-    assert!(!node.offer(keyring), "a peer that is a step behind takes it back");
-    assert_eq!(shown(&node.wanted()), "third new");
+    assert!(!node.offer(keyring), "a stale keyring must not undo the change");
+    assert_eq!(secrets_of(&node.wanted()), "third new");
 }
 
 #[test]
-fn operator_removes_a_secret_that_only_the_settings_accept() {
+fn rotation_removes_config_only_secret() {
     let mut node = node(1, "old");
     replace(&mut node, "new");
     node.configure(wanted("new", &["spare"]));
     replace(&mut node, "third");
-    assert_eq!(shown(&node.wanted()), "third");
+    assert_eq!(secrets_of(&node.wanted()), "third");
 }
 
 #[test]
