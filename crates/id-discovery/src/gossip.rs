@@ -1,22 +1,27 @@
-//! The gossip topic: bytes in, bytes out. Whom to join is [`crate::core::overlay`]'s to say.
+//! Gossip transport: best-effort broadcast of opaque messages. [`crate::core::overlay`] chooses the
+//! peers to join.
 //!
-//! It is iroh-gossip's protocol, by iroh-gossip's own state machine, but with network code of ours. That
-//! of iroh-gossip 0.101 waits for each neighbour, so that one that takes nothing stops it for ever and
-//! for everybody; it reads frames that it can't write again, and then silently sends no more; and it
-//! dials whoever is named, wherever they are said to be. Ours (`swarm`) waits for nobody, lets nothing
-//! in that can't be sent on (`wire`), cuts off whoever takes nothing (`link`), keeps offenders out for a
-//! while and limits what strangers say (`ban_list`), dials where our policy allows it
-//! (`peer_addr_cache`), and tells those who missed a program's message of it (`missed`). `mesh` keeps
-//! the neighbours that depend on this node.
+//! The protocol is iroh-gossip's (HyParView and Plumtree), run by iroh-gossip's own state machine,
+//! but the network layer is ours. That of iroh-gossip 0.101 awaits each send, so one stalled
+//! neighbour blocks the topic indefinitely; it accepts frames too long to forward, and then
+//! silently stops sending; and it dials any address that a message names. In this module:
+//!
+//! - `swarm` runs a topic and never blocks on a peer,
+//! - `wire` rejects or truncates frames that could not be forwarded,
+//! - `link` disconnects stalled peers,
+//! - `ban_list` bans offenders temporarily and rate-limits statements of unknown authors,
+//! - `peer_addr_cache` applies the address policy to dials,
+//! - `backlog` advertises application messages that a neighbour missed,
+//! - `mesh` retains the neighbours that depend on this node.
 
+mod app_topic;
+mod backlog;
 mod ban_list;
 mod link;
 mod links;
 pub(crate) mod mesh;
-mod missed;
 mod notice;
 mod peer_addr_cache;
-mod program;
 mod shared_connection;
 mod swarm;
 pub(crate) mod wire;
@@ -36,49 +41,50 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-pub use self::program::{GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN};
+pub use self::app_topic::{
+    GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN,
+};
+pub(crate) use self::{
+    app_topic::ProgramTopics, notice::Notice, shared_connection::Topics, swarm::TopicCommand,
+};
 use self::{
     link::End,
     shared_connection::{NetworkTopics, SharedConnection},
     swarm::{Channels, Swarm, TopicKind},
-    wire::Rules,
-};
-pub(crate) use self::{
-    notice::Notice, program::ProgramTopics, shared_connection::Topics, swarm::TopicCommand,
+    wire::FrameRules,
 };
 use crate::net::{access::Access, context::Context, status::GossipCount};
 
-/// How long what was sent before may take to be on its way. Origin: a node shall be gone a second and a half after it
-/// was told to, whoever hangs; this, the next and the endpoint's closing share that.
+/// Timeout for flushing queued commands. Origin: a node must exit within 1.5 s even if peers hang;
+/// this, [`SHUTDOWN_TIMEOUT`] and closing the endpoint share that budget.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long gossip may take to stop. Origin: a goodbye takes a round trip, which is a third of a second to the
-/// other end of the world.
+/// Timeout for leaving a topic. Origin: a `Disconnect` takes one round trip, which is a third of a
+/// second to the other side of the world.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(350);
-/// Most commands that wait for gossip. Origin: a guess; more than a few mean that it hangs.
+/// Capacity of the command queue. Origin: a guess; more than a few mean that the task hangs.
 const MAX_COMMANDS: usize = 64;
-/// Most streams of peers that wait for gossip. Origin: [`MAX_COMMANDS`].
-const MAX_ARRIVALS: usize = 64;
-/// Most accepted connections that may be open without a stream. Origin: as many as gossip keeps.
-const MAX_UNUSED: usize = 256;
-/// Most events that are handed over ahead of whoever listens. Origin: gossip queues more by itself, and
-/// then says that it lost some.
+/// Capacity of the queue of incoming streams. Origin: [`MAX_COMMANDS`].
+const MAX_INCOMING: usize = 64;
+/// Maximum number of accepted connections without a stream. Origin: a public topic's link limit.
+const MAX_PENDING: usize = 256;
+/// Capacity of the event channel. Origin: the swarm buffers more, and then reports `Lagged`.
 const MAX_EVENTS: usize = 64;
 
-/// Sends to the topic. What it sends may get lost: gossip is a best effort.
+/// Handle to a network's membership topic. Delivery is best effort.
 #[derive(Debug)]
 pub(crate) struct Topic {
     commands: mpsc::Sender<TopicCommand>,
-    running: AbortOnDropHandle<()>,
+    task: AbortOnDropHandle<()>,
 }
 
-/// What happens in the topic.
+/// An event of the topic.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// What iroh-gossip says.
+    /// An event of iroh-gossip.
     Gossip(GossipEvent),
-    /// A neighbour isn't heard any more.
+    /// A neighbour has stopped responding.
     Silent(PublicKey),
-    /// It is heard again.
+    /// A silent neighbour responds again.
     Heard(PublicKey),
     /// A peer has sent a notice.
     Notice(PublicKey, Notice),
@@ -86,71 +92,72 @@ pub(crate) enum Event {
     LimitReached,
 }
 
-/// Ends with the topic.
+/// The topic's events. The channel closes when the topic is left.
 pub(crate) type Events = mpsc::Receiver<Event>;
 
 impl Topic {
     /// Subscribes to the topic of a network.
     pub(crate) fn subscribe(context: &Context, topics: &Topics) -> (Self, Events) {
         let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
-        let (arrivals, arrived) = mpsc::channel(MAX_ARRIVALS);
+        let (incoming, incoming_queue) = mpsc::channel(MAX_INCOMING);
         let (event_sender, events) = mpsc::channel(MAX_EVENTS);
-        let rules = Rules { topic: context.network.gossip_topic().into(), max_len: MAX_GOSSIP_LEN };
-        topics.add_network(rules.topic, arrivals);
+        let rules =
+            FrameRules { topic: context.network.gossip_topic().into(), max_len: MAX_GOSSIP_LEN };
+        topics.add_network(rules.topic, incoming);
         let channels =
-            Channels { commands: command_queue, arrivals: arrived, events: event_sender };
-        let (swarm, heard) =
-            Swarm::new(context.clone(), rules, TopicKind::Statements, topics.clone());
-        let running = AbortOnDropHandle::new(tokio::spawn(swarm.run(heard, channels)));
-        (Self { commands, running }, events)
+            Channels { commands: command_queue, incoming: incoming_queue, events: event_sender };
+        let (swarm, link_events) =
+            Swarm::new(context.clone(), rules, TopicKind::Membership, topics.clone());
+        let task = AbortOnDropHandle::new(tokio::spawn(swarm.run(link_events, channels)));
+        (Self { commands, task }, events)
     }
 
-    /// Sends a message to everyone in the topic, some time soon.
+    /// Queues a message for broadcast.
     pub(crate) fn broadcast(&self, message: Vec<u8>) {
         if message.len() > MAX_GOSSIP_LEN {
-            return warn!(len = message.len(), "a message is too long for gossip, not sent");
+            return warn!(len = message.len(), "dropping oversized gossip message");
         }
         self.command(TopicCommand::Broadcast(message));
     }
 
-    /// Waits until everything that was sent before is on its way, within the time-out.
+    /// Waits up to [`FLUSH_TIMEOUT`] until all earlier commands have been processed.
     pub(crate) async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
         self.command(TopicCommand::Flush(done));
         let _ = timeout(FLUSH_TIMEOUT, flushed).await;
     }
 
-    /// Leaves the topic and stops gossip, within the time-out.
+    /// Leaves the topic and stops its task, within [`SHUTDOWN_TIMEOUT`].
     pub(crate) async fn shutdown(self) {
         let (done, left) = oneshot::channel();
         self.command(TopicCommand::Leave(done));
         if timeout(SHUTDOWN_TIMEOUT, left).await.is_err() {
-            warn!("not every neighbour takes our goodbye, leaving without");
+            warn!("timed out disconnecting from gossip neighbours");
         }
-        drop(self.running);
+        drop(self.task);
     }
 
-    /// Asks gossip for something, some time soon.
+    /// Queues a command, or drops it if the queue is full.
     pub(crate) fn command(&self, command: TopicCommand) {
         if let Err(error) = self.commands.try_send(command) {
-            warn!(%error, "gossip doesn't keep up, a command is lost");
+            warn!(%error, "failed to queue gossip command");
         }
     }
 }
 
-/// Hands connections to gossip.
+/// Protocol handler for incoming gossip connections.
 #[derive(Debug)]
 pub(crate) struct GossipHandler {
     topics: Topics,
     /// The union of the access lists of all networks.
     access: Access,
-    /// How many more connections may be open that haven't said what they are for.
-    room: Semaphore,
+    /// Permits for connections that have not opened a stream yet.
+    permits: Semaphore,
 }
 
 impl GossipHandler {
     pub(crate) fn new(topics: Topics, access: Access) -> Self {
-        Self { topics, access, room: Semaphore::new(MAX_UNUSED) }
+        Self { topics, access, permits: Semaphore::new(MAX_PENDING) }
     }
 }
 
@@ -159,8 +166,8 @@ impl ProtocolHandler for GossipHandler {
         let topics = self.topics.clone();
         let is_denied = matches!(topics.networks(), NetworkTopics::Several)
             && !self.access.admits(&connection.remote_id());
-        match self.room.try_acquire() {
-            Ok(_place) if !is_denied => SharedConnection::accept(connection, topics).await,
+        match self.permits.try_acquire() {
+            Ok(_permit) if !is_denied => SharedConnection::accept(connection, topics).await,
             _ => End::Refused.close(&connection),
         }
         Ok(())

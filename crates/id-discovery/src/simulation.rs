@@ -1,15 +1,25 @@
-//! Whole nodes in virtual time: each is a [`Core`] on the topic's own `Mesh`, with the real timers,
-//! joined by a model of links.
+//! A deterministic discrete-event simulation of whole nodes. The same seed gives the same history.
 //!
-//! What is real: every decision, every message of the topic, every statement, its signature (checked once
-//! for all nodes, as it is the same for all), and the order of things. What is modelled: a link takes one and
-//! a half round trips to open and costs what was measured; what it carries comes in order, later if a packet
-//! was lost; a peer that vanishes is noticed after iroh's idle time-out. The same seed gives the same history.
+//! Each node runs the production `Core` and `Mesh`: their decisions, timers and encoded messages
+//! are real. So are signatures, though each is verified once for all nodes. The runtime, `Swarm`,
+//! QUIC and bootstrap do not run. Models replace them:
+//!
+//! - **Failure detection.** `FailureDetector` is not simulated. A broken link is reported silent
+//!   after a random delay of 1.5 to 3 s, which is part of every crash detection time measured
+//!   here, and closes after iroh's idle timeout.
+//! - **False alarms** are drawn from a formula of the packet loss rate. Without loss there are
+//!   none, so a lossless run says little about false positives.
+//! - **Traffic** is message bytes plus measured constants per message, link and request.
+//!   Keep-alives and pings cost no bytes, so a real node sends more.
+//! - **Links** open in 1.5 round trips, with a fixed one-way latency of 2 to 40 ms and unlimited
+//!   bandwidth. A lost message arrives late, and may be overtaken, which QUIC would prevent.
+//! - **Probes and table requests** read the peer's state directly, and suffer no packet loss.
+//! - **Processing** takes no time. Send queues, bans and the swarm's rate limits are absent.
 
-mod change;
+mod convergence;
 mod node;
 mod presence;
-mod tables;
+mod rotation;
 mod tests;
 #[cfg(unix)]
 mod topologies;
@@ -27,119 +37,120 @@ use id_proto::{
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 pub(super) use self::node::Release;
-use self::node::{Birth, Node};
+use self::node::{Node, NodeParams};
 use crate::core::membership::{self, MembershipConfig};
 
-/// A node by its place in the order of births.
+/// A node's index, in order of starting.
 type Id = usize;
-/// A frame of the topic.
+/// A gossip frame.
 type Message = Vec<u8>;
 
-/// What a new link costs both ends together, and a connection for one question, in bytes. Origin: measured on loopback.
-const CONNECTION: u64 = 15_000;
-const QUESTION: u64 = 8_000;
-/// What a message costs besides its own bytes: headers, and its share of acknowledgements. Origin: the
-/// same.
-const PACKET: u64 = 100;
-/// When a neighbour that vanished is found silent, in milliseconds. Origin: `topic/failure_detector.rs`.
+/// Bytes that both ends send to open a link, and for a one-request connection. Origin: measured on
+/// loopback.
+const LINK_BYTES: u64 = 15_000;
+const REQUEST_BYTES: u64 = 8_000;
+/// Overhead per message, in bytes: headers and a share of the ACKs. Origin: measured on loopback.
+const MESSAGE_OVERHEAD: u64 = 100;
+/// Delay until a broken link is reported silent, in milliseconds. Origin: it stands in for
+/// `core/failure_detector.rs`.
 const SILENT_AFTER: std::ops::Range<u64> = 1500..3000;
-/// When the link to a peer that vanished is dead, and a dial of one is given up.
+/// Timeouts of a broken link, and of a dial to an unreachable peer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a packet that was lost takes to be sent again, beyond a round trip.
-const RESEND: Duration = Duration::from_millis(50);
-/// How often QUIC asks for a sign of life before a neighbour is found silent.
-const QUESTIONS: i32 = 7;
-/// How long a lull lasts beyond that, in milliseconds.
-const LULL: std::ops::Range<u64> = 200..1500;
+/// Retransmission delay beyond one round trip.
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(50);
+/// Number of consecutive lost pings that cause a false alarm.
+const LOST_PINGS: i32 = 7;
+/// Duration of a false alarm, in milliseconds.
+const FALSE_ALARM_MS: std::ops::Range<u64> = 200..1500;
 
-/// What comes to a node.
+/// An event for one node.
 #[derive(Debug)]
-enum Arrival {
-    /// A message of the topic, over this link.
+enum SimEvent {
+    /// A gossip frame arrives.
     Message { from: Id, link: u64, message: Message },
-    /// A link has opened, or couldn't.
+    /// A dial has succeeded or failed.
     Dialled { peer: Id, link: Option<u64> },
-    /// The other end has closed the link.
+    /// The peer has closed the link.
     Closed { peer: Id, link: u64 },
-    /// Nothing may have come over the link for a while.
+    /// The modelled failure detector checks the link.
     Silence { peer: Id, link: u64 },
-    /// Packets may be lost in a row for so long that the peer seems silent, or come again.
-    Lull { peer: Id, link: u64, is_over: bool },
-    /// Nothing may have come for so long that it is dead.
+    /// A false alarm due to packet loss starts or ends.
+    FalseAlarm { peer: Id, link: u64, is_over: bool },
+    /// The idle timeout expires, if the link is still broken.
     Idle { peer: Id, link: u64 },
-    /// A timer of the topic's.
+    /// A timer of the mesh expires.
     Timer(crate::gossip::mesh::Timer),
-    /// A deadline of the core's.
+    /// A deadline of the core expires.
     Tick,
-    /// The answer to a probe.
+    /// A probe completes.
     Probed { peer: Id, answer: Option<UnverifiedAnnouncement> },
-    /// The table that was asked for; none, if the peer isn't there.
+    /// A table request completes; `None` if the peer is unreachable.
     Table { of: Id, entries: Option<Vec<Vec<u8>>> },
 }
 
-/// Something under way: when it comes, which of those that come at once is first, to whom.
-struct UnderWay {
+/// A queued event. `number` orders simultaneous events.
+struct Scheduled {
     at: Duration,
     number: u64,
     to: Id,
-    // Boxed, for what is under way is moved about all the time.
-    arrival: Box<Arrival>,
+    // Boxed, since the heap moves its entries often.
+    event: Box<SimEvent>,
 }
 
-impl PartialEq for UnderWay {
+impl PartialEq for Scheduled {
     fn eq(&self, other: &Self) -> bool {
         self.number == other.number
     }
 }
-impl Eq for UnderWay {}
-impl PartialOrd for UnderWay {
+impl Eq for Scheduled {}
+impl PartialOrd for Scheduled {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
-impl Ord for UnderWay {
+impl Ord for Scheduled {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.number).cmp(&(other.at, other.number))
     }
 }
 
-/// What is counted, of all nodes together.
+/// Totals over all nodes.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Counts {
-    /// What was sent.
+    /// Bytes sent, without keep-alives.
     pub(super) bytes: u64,
-    /// Links and questions, each a connection.
+    /// Connections opened for links and requests.
     pub(super) connections: u64,
-    /// Times that a node got a neighbour.
+    /// `NeighborUp` events.
     pub(super) neighbours_up: u64,
-    /// Times that a node lost one.
+    /// `NeighborDown` events.
     pub(super) neighbours_down: u64,
-    /// Live peers that were removed without a goodbye.
-    pub(super) lost_alive: u64,
+    /// Removals of live peers, other than by a leave message.
+    pub(super) false_removals: u64,
 }
 
 pub(super) struct Network {
     rng: StdRng,
     now: Duration,
-    under_way: BinaryHeap<Reverse<UnderWay>>,
+    queue: BinaryHeap<Reverse<Scheduled>>,
     n_sent: u64,
     n_links: u64,
     nodes: Vec<Node>,
     ids: HashMap<[u8; 8], Id>,
     counts: Counts,
-    /// Links of nodes over which nothing comes.
+    /// The links that carry no packets, by node.
     broken: HashSet<(Id, u64)>,
-    /// The share of packets that are lost.
+    /// The packet loss rate.
     loss: f64,
-    /// A node, and the only other one that it reaches and is reached by.
-    recluse: Option<(Id, Id)>,
-    /// The pairs of which the first can't open a connection to the second, unless they have a link.
+    /// An isolated node, and the only peer with which it can exchange packets.
+    isolated: Option<(Id, Id)>,
+    /// Pairs in which the first node cannot dial the second, unless they have a link.
     undialable: HashSet<(Id, Id)>,
     /// Replaces the neighbour limit of nodes that start from now on.
     max_retained: Option<usize>,
-    /// What programs were told, if anybody wants to know.
-    told: Option<Vec<presence::Told>>,
+    /// The application events of all nodes, if they are being recorded.
+    events: Option<Vec<presence::RecordedEvent>>,
 }
 
 impl Network {
@@ -148,7 +159,7 @@ impl Network {
         Self {
             rng: StdRng::seed_from_u64(seed),
             now: Duration::ZERO,
-            under_way: BinaryHeap::new(),
+            queue: BinaryHeap::new(),
             n_sent: 0,
             n_links: 0,
             nodes: Vec::new(),
@@ -156,14 +167,14 @@ impl Network {
             counts: Counts::default(),
             broken: HashSet::new(),
             loss: 0.0,
-            recluse: None,
+            isolated: None,
             undialable: HashSet::new(),
             max_retained: None,
-            told: None,
+            events: None,
         }
     }
 
-    /// A node is born in a group; it is told of `seeds`.
+    /// Starts a node in a partition `group`, with `seeds` as its bootstrap peers.
     pub(super) fn start(&mut self, release: Release, group: usize, seeds: &[Id]) -> Id {
         let id = self.nodes.len();
         let key = key(id);
@@ -172,14 +183,19 @@ impl Network {
         let clock_error = Duration::from_millis(self.rng.random_range(0..20_000));
         let seed = self.rng.random();
         let config = MembershipConfig::new(&NetworkKeys::public());
-        let birth =
-            Birth { seed, group, born: self.now, clock_error, max_retained: self.max_retained };
-        self.nodes.push(Node::new(release, key, config, birth));
+        let params = NodeParams {
+            seed,
+            group,
+            started_at: self.now,
+            clock_error,
+            max_retained: self.max_retained,
+        };
+        self.nodes.push(Node::new(release, key, config, params));
         self.with(id, |node, world| node.begin(&seeds, world));
         id
     }
 
-    /// `n` nodes join one by one, each through the first.
+    /// Starts `n` nodes, `gap` apart, with node 0 as their bootstrap peer.
     pub(super) fn start_many(&mut self, n: usize, release: Release, gap: Duration) {
         for _ in 0..n {
             let seeds: &[Id] = if self.nodes.is_empty() { &[] } else { &[0] };
@@ -188,36 +204,36 @@ impl Network {
         }
     }
 
-    /// The node vanishes without a word.
+    /// Crashes a node.
     pub(super) fn kill(&mut self, id: Id) {
         self.nodes[id].is_alive = false;
         self.break_links();
     }
 
-    /// The node says goodbye.
+    /// Shuts a node down gracefully.
     pub(super) fn leave(&mut self, id: Id) {
         self.with(id, Node::leave);
         self.nodes[id].is_alive = false;
     }
 
-    /// Cuts the network into groups that can't reach each other, or joins them again.
-    pub(super) fn regroup(&mut self, group_of: impl Fn(Id) -> usize) {
+    /// Assigns each node to a group. Different groups cannot reach each other.
+    pub(super) fn partition(&mut self, group_of: impl Fn(Id) -> usize) {
         for (id, node) in self.nodes.iter_mut().enumerate() {
             node.group = group_of(id);
         }
         self.break_links();
-        // Those that still lead somewhere carry packets again.
+        // Links within a group carry packets again.
         for id in 0..self.nodes.len() {
             let links = self.nodes[id].links.open();
             let whole: Vec<_> = links.filter(|(peer, _)| self.reaches(id, *peer)).collect();
             for (peer, link) in whole {
                 self.broken.remove(&(id, link));
-                self.send_at(self.now + RESEND, id, Arrival::Silence { peer, link });
+                self.schedule_at(self.now + RETRANSMIT_DELAY, id, SimEvent::Silence { peer, link });
             }
         }
     }
 
-    /// Links whose ends can't reach each other are noticed after a while.
+    /// Schedules the silence report and the idle timeout of each newly broken link.
     fn break_links(&mut self) {
         for id in 0..self.nodes.len() {
             let links = self.nodes[id].links.open();
@@ -227,36 +243,36 @@ impl Network {
                     continue;
                 }
                 let silent_after = Duration::from_millis(self.rng.random_range(SILENT_AFTER));
-                self.send_at(self.now + silent_after, id, Arrival::Silence { peer, link });
-                self.send_at(self.now + IDLE_TIMEOUT, id, Arrival::Idle { peer, link });
+                self.schedule_at(self.now + silent_after, id, SimEvent::Silence { peer, link });
+                self.schedule_at(self.now + IDLE_TIMEOUT, id, SimEvent::Idle { peer, link });
             }
         }
     }
 
-    /// When packets are lost, a link seems dead from time to time to either end.
-    fn schedule_lull(&mut self, id: Id, peer: Id, link: u64) {
+    /// Schedules a link's next false alarm, as a Poisson process whose rate depends on the loss.
+    fn schedule_false_alarm(&mut self, id: Id, peer: Id, link: u64) {
         let lost = 1.0 - (1.0 - self.loss).powi(2);
-        let per_second = lost.powi(QUESTIONS);
+        let per_second = lost.powi(LOST_PINGS);
         if per_second > 0.0 {
             let after = -self.rng.random::<f64>().max(1e-9).ln() / per_second;
             let at = self.now + Duration::from_secs_f64(after.min(1e9));
-            self.send_at(at, id, Arrival::Lull { peer, link, is_over: false });
+            self.schedule_at(at, id, SimEvent::FalseAlarm { peer, link, is_over: false });
         }
     }
 
-    /// Loses this share of all packets from now on.
-    pub(super) fn lose(&mut self, loss: f64) {
+    /// Sets the packet loss rate.
+    pub(super) fn set_loss(&mut self, loss: f64) {
         self.loss = loss;
         for id in 0..self.nodes.len() {
             for (peer, link) in self.nodes[id].links.open().collect::<Vec<_>>() {
-                self.schedule_lull(id, peer, link);
+                self.schedule_false_alarm(id, peer, link);
             }
         }
     }
 
-    /// From now on only `friend` and `recluse` reach each other, of all connections of the latter.
-    pub(super) fn seclude(&mut self, recluse: Id, friend: Id) {
-        self.recluse = Some((recluse, friend));
+    /// Cuts `id` off from all nodes except `bridge`.
+    pub(super) fn isolate(&mut self, id: Id, bridge: Id) {
+        self.isolated = Some((id, bridge));
         self.break_links();
     }
 
@@ -264,45 +280,45 @@ impl Network {
         self.nodes[from].is_alive && self.nodes[to].is_alive && self.are_connected(from, to)
     }
 
-    /// Whether packets come from one to the other.
+    /// Returns whether packets pass between two nodes.
     fn are_connected(&self, one: Id, other: Id) -> bool {
-        let is_barred = |(recluse, friend): (Id, Id)| {
-            (one == recluse && other != friend) || (other == recluse && one != friend)
+        let is_blocked = |(id, bridge): (Id, Id)| {
+            (one == id && other != bridge) || (other == id && one != bridge)
         };
-        self.nodes[one].group == self.nodes[other].group && !self.recluse.is_some_and(is_barred)
+        self.nodes[one].group == self.nodes[other].group && !self.isolated.is_some_and(is_blocked)
     }
 
-    fn send_at(&mut self, at: Duration, to: Id, arrival: Arrival) {
+    fn schedule_at(&mut self, at: Duration, to: Id, event: SimEvent) {
         self.n_sent += 1;
-        let arrival = Box::new(arrival);
-        self.under_way.push(Reverse(UnderWay { at, number: self.n_sent, to, arrival }));
+        let event = Box::new(event);
+        self.queue.push(Reverse(Scheduled { at, number: self.n_sent, to, event }));
     }
 
     pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
-        while self.under_way.peek().is_some_and(|next| next.0.at <= end) {
-            let Some(Reverse(UnderWay { at, to, arrival, .. })) = self.under_way.pop() else {
+        while self.queue.peek().is_some_and(|next| next.0.at <= end) {
+            let Some(Reverse(Scheduled { at, to, event, .. })) = self.queue.pop() else {
                 break;
             };
             self.now = at;
-            if self.nodes[to].is_alive && self.arrives(to, &arrival) {
-                self.with(to, |node, world| node.on_arrival(*arrival, world));
+            if self.nodes[to].is_alive && self.arrives(to, &event) {
+                self.with(to, |node, world| node.on_event(*event, world));
             }
         }
         self.now = end;
     }
 
-    /// What was on its way when a cut came is lost.
-    fn arrives(&self, to: Id, arrival: &Arrival) -> bool {
-        match arrival {
-            Arrival::Message { from, .. } => self.are_connected(*from, to),
+    /// Returns `false` for a message that was in flight when a partition began.
+    fn arrives(&self, to: Id, event: &SimEvent) -> bool {
+        match event {
+            SimEvent::Message { from, .. } => self.are_connected(*from, to),
             _ => true,
         }
     }
 
-    /// Lends a node the rest of the world.
+    /// Runs `act` on a node, with access to the rest of the network.
     fn with(&mut self, id: Id, act: impl FnOnce(&mut Node, &mut World<'_>)) {
-        let placeholder = Node::nobody(self.nodes[id].key, self.nodes[id].group);
+        let placeholder = Node::placeholder(self.nodes[id].key, self.nodes[id].group);
         let mut node = std::mem::replace(&mut self.nodes[id], placeholder);
         act(&mut node, &mut World { network: self, me: id });
         self.nodes[id] = node;
@@ -320,17 +336,18 @@ impl Network {
         self.alive().count()
     }
 
-    /// How many nodes there ever were.
-    pub(super) fn n_born(&self) -> usize {
+    /// Returns the number of nodes ever started.
+    pub(super) fn n_started(&self) -> usize {
         self.nodes.len()
     }
 
-    /// No operator names anybody any more: only what nodes found out themselves is left.
+    /// Removes all bootstrap peers, which leaves only the peers that nodes have discovered.
     pub(super) fn forget_seeds(&mut self) {
-        (0..self.nodes.len()).for_each(|id| self.with(id, |node, world| node.name(&[], world)));
+        (0..self.nodes.len())
+            .for_each(|id| self.with(id, |node, world| node.set_seeds(&[], world)));
     }
 
-    /// What all live nodes have counted by that name.
+    /// Returns the sum of a counter over all live nodes.
     pub(super) fn total(&self, counter: &str) -> u64 {
         let of = |node: &Node| {
             let counters = node.members().counters();
@@ -339,10 +356,10 @@ impl Network {
         self.alive().map(|(_, node)| of(node)).sum()
     }
 
-    /// Runs until all tables are right. Returns how long it took, or nothing if it takes longer.
-    pub(super) fn time_to_agreement(&mut self, at_most: Duration) -> Option<Duration> {
+    /// Runs until all tables are correct. Returns the time taken, or `None` after `at_most`.
+    pub(super) fn time_to_converge(&mut self, at_most: Duration) -> Option<Duration> {
         let start = self.now;
-        while !self.is_agreed() {
+        while !self.is_converged() {
             if self.now >= start + at_most {
                 return None;
             }
@@ -351,20 +368,20 @@ impl Network {
         Some(self.now - start)
     }
 
-    /// What happens within `time`, of each node on average.
-    pub(super) fn watch(&mut self, time: Duration) -> Rest {
+    /// Runs for `time`, and returns the averages per node.
+    pub(super) fn measure(&mut self, time: Duration) -> Averages {
         let before = self.counts;
         self.run_for(time);
         let n = self.n_alive() as f64;
         let per_node = |count: u64| count as f64 / n;
-        Rest {
+        Averages {
             bytes_per_sec: per_node(self.counts.bytes - before.bytes) / time.as_secs_f64(),
             connections: per_node(self.counts.connections - before.connections),
             neighbours_up: per_node(self.counts.neighbours_up - before.neighbours_up),
         }
     }
 
-    /// How many neighbours nodes have: how many have none, one, two and so on.
+    /// Returns a histogram of neighbour counts. The last bucket is 7 or more.
     pub(super) fn degrees(&self) -> Vec<usize> {
         let mut degrees = vec![0; 8];
         for (_, node) in self.alive() {
@@ -375,15 +392,15 @@ impl Network {
     }
 }
 
-/// What happened to a node on average.
+/// Averages per node over a period.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rest {
+pub(super) struct Averages {
     pub(super) bytes_per_sec: f64,
     pub(super) connections: f64,
     pub(super) neighbours_up: f64,
 }
 
-/// All but one node.
+/// The network as seen from the running node.
 struct World<'a> {
     network: &'a mut Network,
     me: Id,
@@ -406,7 +423,7 @@ impl World<'_> {
         &mut self.network.counts
     }
 
-    /// The same for a pair at all times, so that what one sends comes in order.
+    /// Returns the one-way latency, which is constant per pair to keep messages in order.
     fn latency(&self, peer: Id) -> Duration {
         let (low, high) = (self.me.min(peer) as u64, self.me.max(peer) as u64);
         let mixed = (low << 32 | high).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
@@ -427,68 +444,68 @@ impl World<'_> {
         self.network.nodes[self.id(peer)].is_alive
     }
 
-    fn later(&mut self, after: Duration, arrival: Arrival) {
+    fn schedule(&mut self, after: Duration, event: SimEvent) {
         let at = self.network.now + after;
-        self.network.send_at(at, self.me, arrival);
+        self.network.schedule_at(at, self.me, event);
     }
 
     /// Opens a link, after one and a half round trips.
     fn dial(&mut self, peer: Id) {
         if !self.can_dial(peer) {
-            return self.later(DIAL_TIMEOUT, Arrival::Dialled { peer, link: None });
+            return self.schedule(DIAL_TIMEOUT, SimEvent::Dialled { peer, link: None });
         }
         self.network.counts.connections += 1;
-        self.network.counts.bytes += CONNECTION;
+        self.network.counts.bytes += LINK_BYTES;
         self.network.n_links += 1;
         let (link, me) = (Some(self.network.n_links), self.me);
         let after = self.latency(peer) * 3;
-        self.later(after, Arrival::Dialled { peer, link });
+        self.schedule(after, SimEvent::Dialled { peer, link });
         let at = self.network.now + after;
-        self.network.send_at(at, peer, Arrival::Dialled { peer: me, link });
+        self.network.schedule_at(at, peer, SimEvent::Dialled { peer: me, link });
     }
 
     fn send(&mut self, to: Id, link: u64, message: Message) {
-        self.network.counts.bytes += message.len() as u64 + PACKET;
+        self.network.counts.bytes += message.len() as u64 + MESSAGE_OVERHEAD;
         let mut delay = self.latency(to);
         if self.network.loss > 0.0 && self.network.rng.random_bool(self.network.loss) {
-            delay += delay * 2 + RESEND;
+            delay += delay * 2 + RETRANSMIT_DELAY;
         }
         let (at, from) = (self.network.now + delay, self.me);
-        self.network.send_at(at, to, Arrival::Message { from, link, message });
+        self.network.schedule_at(at, to, SimEvent::Message { from, link, message });
     }
 
-    /// The other end hears of it behind all that was sent.
+    /// Closes a link. The peer learns of it after one latency.
     fn close(&mut self, peer: Id, link: u64) {
         let at = self.network.now + self.latency(peer);
         let me = self.me;
-        self.network.send_at(at, peer, Arrival::Closed { peer: me, link });
+        self.network.schedule_at(at, peer, SimEvent::Closed { peer: me, link });
     }
 
     fn probe(&mut self, peer: Id, timeout: Duration) {
         if !self.can_dial(peer) {
-            return self.later(timeout, Arrival::Probed { peer, answer: None });
+            return self.schedule(timeout, SimEvent::Probed { peer, answer: None });
         }
         self.network.counts.connections += 1;
-        self.network.counts.bytes += QUESTION;
+        self.network.counts.bytes += REQUEST_BYTES;
         let answer = self.network.nodes[peer].own_announcement();
-        self.later(self.latency(peer) * 4, Arrival::Probed { peer, answer });
+        self.schedule(self.latency(peer) * 4, SimEvent::Probed { peer, answer });
     }
 
-    fn ask_for_table(&mut self, of: Id) {
+    fn request_table(&mut self, of: Id) {
         if !self.can_dial(of) {
-            return self.later(DIAL_TIMEOUT, Arrival::Table { of, entries: None });
+            return self.schedule(DIAL_TIMEOUT, SimEvent::Table { of, entries: None });
         }
-        let entries = self.network.nodes[of].told(self.network.now);
+        let entries = self.network.nodes[of].encoded_table(self.network.now);
         let len: usize = entries.iter().map(Vec::len).sum();
         self.network.counts.connections += 1;
-        self.network.counts.bytes += QUESTION + len as u64 * 11 / 10;
-        self.later(self.latency(of) * 4, Arrival::Table { of, entries: Some(entries) });
+        self.network.counts.bytes += REQUEST_BYTES + len as u64 * 11 / 10;
+        self.schedule(self.latency(of) * 4, SimEvent::Table { of, entries: Some(entries) });
     }
 }
 
-/// Enough of a key to tell nodes apart.
+/// Returns a key prefix that is long enough to be unique.
 fn short(key: &PublicKey) -> [u8; 8] {
-    *key.as_bytes().first_chunk().expect("a key is longer")
+    *key.as_bytes().first_chunk().expect("a key has 32 bytes")
 }
 
 fn key(id: Id) -> SecretKey {

@@ -1,4 +1,4 @@
-//! One connection to a peer: reads frames from it, and writes frames to it, each at the peer's pace.
+//! A topic's link to one peer: a rate-limited reader, and a writer with stall detection.
 
 use std::{
     future::Future,
@@ -21,41 +21,43 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     notice::Notice,
-    shared_connection::{Frames, NOT_HERE, SharedConnection},
-    wire::{self, InboundFrame, MAX_FRAME, Rules},
+    shared_connection::{Frames, SharedConnection, UNKNOWN_TOPIC},
+    wire::{self, FrameRules, InboundFrame, MAX_FRAME},
 };
 use crate::net::address_book::remote_addr;
 
-/// Most frames that wait for a peer; further ones are not sent to it. Origin: a burst of a second, and
-/// half a megabyte of our own messages.
-const MAX_WAITING: usize = 512;
-/// Most streams of a peer that wait to be read; what further ones say is lost. Origin: a peer opens the next one when the
-/// last has ended, and what waits is in memory.
+/// Capacity of the send queue; further frames are dropped. Origin: a one-second burst, or 0.5 MB of
+/// membership messages.
+const MAX_QUEUED: usize = 512;
+/// Maximum number of streams waiting to be read; further ones are discarded. Origin: a peer opens a
+/// stream only after its last has ended, and waiting streams take memory.
 const MAX_STREAMS: usize = 1;
-/// How often to look whether a peer takes what it is sent.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a frame may be seen stuck, at [`LOOK_INTERVAL`]: 3 s. Counted, so that a process that was
-/// stopped for a while blames nobody. Origin: a guess; on a bad path something leaves every second or two.
-const MAX_LOOKS_STUCK: u32 = 6;
-/// How often a peer may be seen silent and still be there, at [`LOOK_INTERVAL`]: 7 s. Whoever is silent
-/// longer doesn't stall but is gone, which QUIC notices. Origin: iroh's keep-alives come every 5 s.
-const MAX_LOOKS_SILENT: u32 = 14;
-/// Most messages of one peer, a second, on the average; more are read later. Origin: a guess; four times
-/// what the loudest flood of the adversary's makes an honest neighbour say.
+/// Interval at which a blocked write is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of polls for which a write may block: 3 s. Counting polls keeps a suspended process from
+/// blaming its peers. Origin: a guess; a bad path makes progress every second or two.
+const MAX_BLOCKED_POLLS: u32 = 6;
+/// Number of silent polls after which a peer is considered dead rather than stalled: 7 s. QUIC's
+/// idle timeout handles that case. Origin: iroh sends keep-alives every 5 s.
+const MAX_SILENT_POLLS: u32 = 14;
+/// Maximum average number of messages read per second and link. Origin: a guess; four times what an
+/// honest neighbour forwards during the adversary suite's largest flood.
 const MAX_RATE: u32 = 4000;
-/// How long a peer has to take our last frames, and to say its own last words. Origin: iroh-gossip's.
+/// How long a closing link waits for the peer's acknowledgement, and for its last frames. Origin:
+/// iroh-gossip.
 const LINGER: Duration = Duration::from_secs(5);
-/// How long after refusing a stream a peer that leaves may take to close. Origin: a guess.
-const LEAVES_WITHIN: Duration = Duration::from_millis(1500);
-/// How long what a peer sent before it was gone may be on its way, of that. Origin: a guess; a few packets at most, and
-/// a round trip by satellite.
-const LAST_WORDS: Duration = Duration::from_millis(700);
+/// How long a departing peer may take to close the connection after stopping a stream. Origin: a
+/// guess.
+const CLOSE_GRACE: Duration = Duration::from_millis(1500);
+/// The part of [`CLOSE_GRACE`] in which packets of a dead peer may still arrive. Origin: a guess; a
+/// few packets and a satellite round trip.
+const DRAIN_TIME: Duration = Duration::from_millis(700);
 
-/// What is known of a link by its number.
+/// An event of a link.
 #[derive(Debug)]
 pub(super) enum LinkEvent {
     Frame(InboundFrame),
-    /// Everything that there was for the peer was taken.
+    /// The link is finished, and its send queue has been written.
     Flushed,
     Ended(End),
 }
@@ -66,65 +68,65 @@ pub(super) struct Link {
     queue: Option<mpsc::Sender<Vec<u8>>>,
     streams: mpsc::Sender<Frames>,
     shared_connection: Arc<SharedConnection>,
-    n_taken: Arc<AtomicU64>,
+    n_written: Arc<AtomicU64>,
     /// The address that was last reported to the peer.
     reported: Option<SocketAddr>,
     _task: AbortOnDropHandle<()>,
 }
 
-/// Where the events of a link go: its number, and what there is.
+/// The channel for link events, each tagged with the link's number.
 pub(super) type Events = mpsc::Sender<(u64, LinkEvent)>;
 
 impl Link {
     pub(super) fn open(
         number: u64,
         shared_connection: Arc<SharedConnection>,
-        rules: Rules,
+        rules: FrameRules,
         events: Events,
     ) -> Self {
-        let (sender, queue) = mpsc::channel(MAX_WAITING);
+        let (sender, queue) = mpsc::channel(MAX_QUEUED);
         let (streams, opened) = mpsc::channel(MAX_STREAMS);
         let connection = shared_connection.connection().clone();
-        let reader = Reader { number, rules, streams: opened, events, pace: Pace::new() };
+        let reader = Reader { number, rules, streams: opened, events, pacer: Pacer::new() };
         let stall_detector = StallDetector::new(connection.clone());
-        let n_taken = Arc::<AtomicU64>::default();
+        let n_written = Arc::<AtomicU64>::default();
         let writer = Writer {
             topic: rules.topic,
             stream: None,
             queue,
             stall_detector,
-            n_taken: n_taken.clone(),
+            n_written: n_written.clone(),
         };
         let _task = AbortOnDropHandle::new(tokio::spawn(run(connection, reader, writer)));
-        Self { queue: Some(sender), streams, shared_connection, n_taken, reported: None, _task }
+        Self { queue: Some(sender), streams, shared_connection, n_written, reported: None, _task }
     }
 
-    /// Whether it is over this connection.
+    /// Returns whether the link runs over this connection.
     pub(super) fn is_over(&self, shared_connection: &Arc<SharedConnection>) -> bool {
         Arc::ptr_eq(&self.shared_connection, shared_connection)
     }
 
-    /// Has a stream read that the peer has opened.
+    /// Queues an incoming stream for reading.
     pub(super) fn read(&self, frames: Frames) {
         let _ = self.streams.try_send(frames);
     }
 
-    /// Whether half as many frames wait for the peer as can.
-    pub(super) fn is_behind(&self) -> bool {
-        self.queue.as_ref().is_some_and(|queue| queue.capacity() < MAX_WAITING / 2)
+    /// Returns whether the send queue is more than half full.
+    pub(super) fn is_congested(&self) -> bool {
+        self.queue.as_ref().is_some_and(|queue| queue.capacity() < MAX_QUEUED / 2)
     }
 
-    /// How many frames were handed to QUIC.
-    pub(super) fn n_taken(&self) -> u64 {
-        self.n_taken.load(Ordering::Relaxed)
+    /// Returns the number of frames handed to QUIC.
+    pub(super) fn n_written(&self) -> u64 {
+        self.n_written.load(Ordering::Relaxed)
     }
 
-    /// Whether there can be more frames.
-    pub(super) fn takes_frames(&self) -> bool {
+    /// Returns whether the link still accepts frames.
+    pub(super) fn is_writable(&self) -> bool {
         self.queue.is_some()
     }
 
-    /// Queues a frame. Never waits: if the peer doesn't keep up, the frame comes back.
+    /// Queues a frame without blocking. Returns the frame if the queue is full.
     pub(super) fn send(&self, frame: Vec<u8>) -> Result<(), Vec<u8>> {
         match self.queue.as_ref().map(|queue| queue.try_send(frame)) {
             Some(Err(mpsc::error::TrySendError::Full(frame))) => Err(frame),
@@ -142,12 +144,12 @@ impl Link {
         }
     }
 
-    /// How many packets have come over it.
+    /// Returns the number of UDP datagrams received on the connection.
     pub(super) fn n_received(&self) -> u64 {
         self.shared_connection.connection().stats().udp_rx.datagrams
     }
 
-    /// There will be no more frames: it ends soon after the last one was taken.
+    /// Closes the send queue. The link ends soon after its last frame is written.
     pub(super) fn finish(&mut self) {
         self.queue = None;
     }
@@ -178,14 +180,14 @@ async fn run(connection: Connection, reader: Reader, writer: Writer) {
 
 struct Reader {
     number: u64,
-    rules: Rules,
+    rules: FrameRules,
     streams: mpsc::Receiver<Frames>,
     events: Events,
-    pace: Pace,
+    pacer: Pacer,
 }
 
 impl Reader {
-    /// Reads one stream after the other, as iroh-gossip makes them, until the link has to end.
+    /// Reads the peer's streams in sequence, as iroh-gossip opens them, until the link ends.
     async fn run(mut self, connection: Connection) -> End {
         let mut newest = 0;
         loop {
@@ -194,7 +196,7 @@ impl Reader {
                 Some(frames) = self.streams.recv() => frames,
                 _ = connection.closed() => return End::Closed,
             };
-            // The goodbye of an earlier stream, lost at first, would end what a later one began.
+            // A retransmitted `Disconnect` on an older stream must not undo a newer join.
             if frames.number < newest {
                 continue;
             }
@@ -208,28 +210,29 @@ impl Reader {
     async fn read(&mut self, frames: &mut Frames) -> Result<(), End> {
         while let Some(frame) = frames.queue.recv().await {
             let frame = frame?;
-            let (heard, cost) = wire::judge(self.rules, &frame).map_err(|_| End::Malformed)?;
-            let event = (self.number, LinkEvent::Frame(heard));
+            let (inbound, cost) = wire::decode(self.rules, &frame).map_err(|_| End::Malformed)?;
+            let event = (self.number, LinkEvent::Frame(inbound));
             self.events.send(event).await.map_err(|_| End::Closed)?;
-            self.pace.spend(cost).await;
+            self.pacer.spend(cost).await;
         }
         Ok(())
     }
 }
 
-/// Keeps the average at [`MAX_RATE`], with a second's worth at once.
-struct Pace {
-    paid: Instant,
+/// A limiter that averages [`MAX_RATE`], with a burst of one second.
+struct Pacer {
+    busy_until: Instant,
 }
 
-impl Pace {
+impl Pacer {
     fn new() -> Self {
-        Self { paid: Instant::now() }
+        Self { busy_until: Instant::now() }
     }
 
     async fn spend(&mut self, cost: u32) {
-        self.paid = self.paid.max(Instant::now()) + Duration::from_secs(cost.into()) / MAX_RATE;
-        sleep_until(self.paid - Duration::from_secs(1)).await;
+        self.busy_until =
+            self.busy_until.max(Instant::now()) + Duration::from_secs(cost.into()) / MAX_RATE;
+        sleep_until(self.busy_until - Duration::from_secs(1)).await;
     }
 }
 
@@ -238,15 +241,15 @@ struct Writer {
     stream: Option<SendStream>,
     queue: mpsc::Receiver<Vec<u8>>,
     stall_detector: StallDetector,
-    n_taken: Arc<AtomicU64>,
+    n_written: Arc<AtomicU64>,
 }
 
 impl Writer {
-    /// Writes whatever is queued, until there will be no more and the peer has taken it.
+    /// Writes frames until the queue is closed and drained.
     async fn run(mut self) -> Result<(), End> {
         while let Some(frame) = self.queue.recv().await {
             self.write(&frame).await?;
-            self.n_taken.fetch_add(1, Ordering::Relaxed);
+            self.n_written.fetch_add(1, Ordering::Relaxed);
             if wire::is_last(&frame) {
                 self.finish().await;
             }
@@ -258,16 +261,16 @@ impl Writer {
     async fn write(&mut self, frame: &[u8]) -> Result<(), End> {
         let connection = self.stall_detector.connection.clone();
         if self.stream.is_none() {
-            let opened = self.stall_detector.unless_stuck(connection.open_uni()).await?;
+            let opened = self.stall_detector.unless_stalled(connection.open_uni()).await?;
             let stream = self.stream.insert(opened.map_err(|_| End::Closed)?);
             let header = framed(self.topic.as_bytes());
-            give(&mut self.stall_detector, stream, &header).await?;
+            write_all(&mut self.stall_detector, stream, &header).await?;
         }
         let Some(stream) = &mut self.stream else { return Ok(()) };
-        give(&mut self.stall_detector, stream, &framed(frame)).await
+        write_all(&mut self.stall_detector, stream, &framed(frame)).await
     }
 
-    /// Ends the stream, and waits until the peer has all of it, or ought to.
+    /// Finishes the stream, and waits up to [`LINGER`] for the acknowledgement.
     async fn finish(&mut self) {
         if let Some(mut stream) = self.stream.take()
             && stream.finish().is_ok()
@@ -282,96 +285,96 @@ fn framed(message: &[u8]) -> Vec<u8> {
     [&len.to_be_bytes(), message].concat()
 }
 
-async fn give(
+async fn write_all(
     stall_detector: &mut StallDetector,
     stream: &mut SendStream,
     bytes: &[u8],
 ) -> Result<(), End> {
-    match stall_detector.unless_stuck(stream.write_all(bytes)).await? {
+    match stall_detector.unless_stalled(stream.write_all(bytes)).await? {
         Ok(()) => Ok(()),
-        Err(WriteError::Stopped(code)) if code == NOT_HERE => Err(End::Closed),
-        Err(WriteError::Stopped(_)) => Err(refused(&stall_detector.connection, stream).await),
+        Err(WriteError::Stopped(code)) if code == UNKNOWN_TOPIC => Err(End::Closed),
+        Err(WriteError::Stopped(_)) => Err(classify_stop(&stall_detector.connection, stream).await),
         Err(_) => Err(End::Closed),
     }
 }
 
-/// What it means that a peer refuses a stream. Whoever leaves does so a moment before it closes; and whoever
-/// is killed in that moment, or told twice to stop, is gone without, and may be back already.
-async fn refused(connection: &Connection, stream: &mut SendStream) -> End {
-    if timeout(LAST_WORDS, connection.closed()).await.is_ok() {
+/// Classifies a `STOP_SENDING` as a stall or a departure.
+///
+/// A departing peer stops its streams just before it closes. If it is killed or force-stopped in
+/// between, it never closes, and may already have restarted.
+async fn classify_stop(connection: &Connection, stream: &mut SendStream) -> End {
+    if timeout(DRAIN_TIME, connection.closed()).await.is_ok() {
         return End::Closed;
     }
-    let n_heard = connection.stats().udp_rx.datagrams;
-    // Whoever is there acknowledges this.
+    let n_received = connection.stats().udp_rx.datagrams;
+    // A live peer acknowledges the reset.
     let _ = stream.reset(VarInt::from_u32(0));
-    match timeout(LEAVES_WITHIN - LAST_WORDS, connection.closed()).await {
-        Err(_) if connection.stats().udp_rx.datagrams > n_heard => End::Stalled,
+    match timeout(CLOSE_GRACE - DRAIN_TIME, connection.closed()).await {
+        Err(_) if connection.stats().udp_rx.datagrams > n_received => End::Stalled,
         _ => End::Closed,
     }
 }
 
-/// Whether the peer is heard, on whatever stream, if only by its acknowledgements.
+/// Detector of writes that stay blocked while the peer still sends packets, if only ACKs.
 struct StallDetector {
     connection: Connection,
-    looks: Interval,
+    polls: Interval,
     n_datagrams: u64,
-    n_looks_silent: u32,
+    n_silent_polls: u32,
 }
 
 impl StallDetector {
     fn new(connection: Connection) -> Self {
-        let mut looks = interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { connection, looks, n_datagrams: 0, n_looks_silent: 0 }
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { connection, polls, n_datagrams: 0, n_silent_polls: 0 }
     }
 
-    async fn look(&mut self) {
-        self.looks.tick().await;
+    async fn poll(&mut self) {
+        self.polls.tick().await;
         let n_datagrams = self.connection.stats().udp_rx.datagrams;
-        let is_heard = n_datagrams != self.n_datagrams;
+        let is_alive = n_datagrams != self.n_datagrams;
         self.n_datagrams = n_datagrams;
-        self.n_looks_silent = if is_heard { 0 } else { self.n_looks_silent + 1 };
+        self.n_silent_polls = if is_alive { 0 } else { self.n_silent_polls + 1 };
     }
 
-    /// Gives `future` up if the peer is there and still takes nothing.
-    async fn unless_stuck<T>(&mut self, future: impl Future<Output = T>) -> Result<T, End> {
-        let (mut future, mut n_looks) = (pin!(future), 0);
+    /// Awaits `future`, or fails with [`End::Stalled`] if it stays blocked while the peer is alive.
+    async fn unless_stalled<T>(&mut self, future: impl Future<Output = T>) -> Result<T, End> {
+        let (mut future, mut n_polls) = (pin!(future), 0);
         self.n_datagrams = self.connection.stats().udp_rx.datagrams;
-        self.n_looks_silent = 0;
-        self.looks.reset();
+        self.n_silent_polls = 0;
+        self.polls.reset();
         loop {
             tokio::select! {
                 biased;
                 done = &mut future => return Ok(done),
-                () = self.look() => n_looks += 1,
+                () = self.poll() => n_polls += 1,
             }
-            let is_heard = self.n_looks_silent < n_looks.min(MAX_LOOKS_SILENT + 1);
-            if n_looks > MAX_LOOKS_STUCK && is_heard {
+            let is_alive = self.n_silent_polls < n_polls.min(MAX_SILENT_POLLS + 1);
+            if n_polls > MAX_BLOCKED_POLLS && is_alive {
                 return Err(End::Stalled);
             }
         }
     }
 }
 
-// Frames as they come from a stream, and how a link ends that breaks their rules.
-
-/// Why a link has ended.
+/// The reason why a link ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// Either side has closed it, or the path is gone.
+    /// Either side closed it, or the path failed.
     Closed,
-    /// The peer takes nothing, or says that it won't.
+    /// The peer is alive but does not read, or has stopped the stream.
     Stalled,
-    /// The peer sent a frame that no well-behaved member can have written.
+    /// The peer sent a frame longer than any conforming peer writes.
     Poisoned,
-    /// The peer sent something that can't be read.
+    /// The peer sent a frame that cannot be decoded.
     Malformed,
-    /// The peer is kept out, for now or by our operator.
+    /// The peer is banned, denied by the access lists, or over a limit.
     Refused,
 }
 
 impl End {
-    /// What the peer is told. Origin of the number: `busy` of id/meta/1.
+    /// Closes the connection with this reason. Origin of code 5: `busy` in id/meta/1.
     pub(super) fn close(self, connection: &Connection) {
         let (code, reason): (u32, &[u8]) = match self {
             Self::Closed => (0, b"done"),
@@ -384,14 +387,14 @@ impl End {
     }
 }
 
-/// How much of a stream is read at once. Origin: a guess; four of the longest frames.
+/// Maximum size of one read. Origin: a guess; four frames of maximum length.
 const MAX_READ: usize = 16 * 1024;
 
-/// A stream of frames. As much as has come is read at once, since what is sent faster than it is read takes memory.
+/// A reader of length-prefixed frames. It reads in large chunks, since unread data takes memory.
 #[derive(Debug)]
 pub(super) struct FrameReader {
     stream: RecvStream,
-    /// What has come, and from where on it wasn't given out yet.
+    /// The buffer; `next` is the offset of its first unconsumed byte.
     bytes: Vec<u8>,
     next: usize,
 }
@@ -401,7 +404,7 @@ impl FrameReader {
         Self { stream, bytes: Vec::new(), next: 0 }
     }
 
-    /// The next frame, or none at the end of the stream. Cancel safe.
+    /// Returns the next frame, or `None` at the end of the stream. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, End> {
         loop {
             let rest = &self.bytes[self.next..];
@@ -424,13 +427,13 @@ impl FrameReader {
         }
     }
 
-    /// Which of the peer's streams it is.
+    /// Returns the index of the QUIC stream.
     pub(super) fn number(&self) -> u64 {
         self.stream.id().index()
     }
 
-    /// The stream, without what has come of it.
-    pub(super) fn into_rest(self) -> RecvStream {
+    /// Returns the stream, and discards the buffer.
+    pub(super) fn into_inner(self) -> RecvStream {
         self.stream
     }
 }

@@ -1,10 +1,11 @@
 //! The neighbours of a topic and the broadcasts between them, without I/O.
 //!
-//! iroh-gossip's HyParView assumes that every node can dial every other: a full node evicts a random
-//! neighbour for each newcomer. Behind NAT, that link may be the neighbour's only one, or the only one
-//! between two sites. [`Mesh`] therefore *retains* an evicted neighbour: it leaves HyParView's active
-//! view, stays in Plumtree, and notices nothing. The link closes once both ends have enough other
-//! neighbours (`neighbours`) and a broadcast has taken a path around it (`redundancy`).
+//! iroh-gossip's HyParView assumes that every node can dial every other: a full node evicts a
+//! random neighbour for each newcomer. Behind NAT, that link may be the neighbour's only one, or
+//! the only one between two sites. [`Mesh`] therefore *retains* an evicted neighbour: it leaves
+//! HyParView's active view, stays in Plumtree, and is not notified. The link closes once both ends
+//! have enough other neighbours (`neighbours`) and a broadcast has taken a path around it
+//! (`redundancy`).
 
 mod neighbours;
 mod redundancy;
@@ -33,22 +34,24 @@ use self::{
     refill::Refill,
 };
 use super::{
-    missed::CONTENT_KEPT,
+    backlog::CACHE_RETENTION,
     notice::Notice,
     wire::{self, InboundFrame, Message},
 };
 use crate::core::overlay::{ACTIVE_VIEW, Priority};
 
-/// How many neighbours a node needs. Origin: the active view less two; gossip reaches all nodes with three.
-const FEW: usize = 3;
-/// How often a node shuffles passive views with a random peer. Origin: iroh-gossip does so each minute, over
-/// two new connections, a third of what a node of a hundred costs at rest. With few neighbours, the overlay
-/// takes more from the table.
+/// Number of neighbours that a node needs. Origin: the active view less two; broadcasts reach all
+/// nodes with three.
+const MIN_NEIGHBOURS: usize = 3;
+/// Interval of HyParView's shuffle. Origin: iroh-gossip's 60 s, with two new connections each time,
+/// is a third of the idle traffic at 100 nodes. A node with few neighbours takes candidates from
+/// the peer table instead.
 const SHUFFLE_INTERVAL: Duration = Duration::from_secs(300);
-/// How long notices wait for further changes. Origin: a guess; it bounds what a flapping neighbour causes.
+/// Debounce delay for notices. Origin: a guess; it bounds the traffic of a flapping neighbour.
 const NOTICE_DELAY: Duration = Duration::from_millis(50);
-/// How long after a ban the offender is expected under another key. Origin: the first ban's length.
-const ALARM: Duration = Duration::from_secs(60);
+/// How long after a ban the offender is expected back under another key. Origin: the length of the
+/// first ban.
+const BAN_ALERT: Duration = Duration::from_secs(60);
 /// The first bytes of `GossipMessage`'s variants.
 const ANNOUNCE: u8 = 0;
 const LEAVE: u8 = 1;
@@ -60,17 +63,18 @@ pub(crate) struct Config {
     pub(crate) is_private: bool,
     /// Maximum number of neighbours beyond the active view. With zero, evictions are HyParView's.
     pub(crate) max_retained: usize,
-    /// Whether the broadcasts are `GossipMessage`s rather than a program's.
+    /// Whether the broadcasts are `GossipMessage`s rather than application messages.
     pub(crate) has_statements: bool,
 }
 
 impl Config {
-    /// Returns the configuration for the topic of a network's nodes.
+    /// Returns the configuration for a network's membership topic.
     pub(crate) fn new(topic: TopicId, is_private: bool) -> Self {
         Self {
             topic,
             is_private,
-            // Origin: each dependent costs a hub 0.5 kB/s. Strangers get half of their 256 links.
+            // Origin: each dependent costs a hub 0.5 kB/s. In a public network, half of its 256
+            // links.
             max_retained: if is_private { 512 } else { 128 },
             has_statements: true,
         }
@@ -90,7 +94,7 @@ pub(crate) enum Input {
     /// This node's addresses have changed.
     OwnAddrs(PeerData),
     /// A peer was banned.
-    Offence,
+    PeerBanned,
     Timer(Timer),
     Quit,
 }
@@ -125,7 +129,7 @@ pub(crate) struct Mesh {
     redundancy: Redundancy,
     refill: Refill,
     are_notices_scheduled: bool,
-    alarm_until: Duration,
+    alert_until: Duration,
     epoch: Instant,
     /// The time of the current input, since `epoch`.
     now: Duration,
@@ -141,8 +145,10 @@ impl Mesh {
         rng: StdRng,
         epoch: Instant,
     ) -> Self {
-        let broadcast =
-            PlumtreeConfig { message_cache_retention: CONTENT_KEPT, ..PlumtreeConfig::default() };
+        let broadcast = PlumtreeConfig {
+            message_cache_retention: CACHE_RETENTION,
+            ..PlumtreeConfig::default()
+        };
         let membership =
             HyparviewConfig { shuffle_interval: SHUFFLE_INTERVAL, ..HyparviewConfig::default() };
         let protocol = proto::Config { membership, broadcast, ..proto::Config::default() };
@@ -154,7 +160,7 @@ impl Mesh {
             redundancy: Redundancy::default(),
             refill: Refill::default(),
             are_notices_scheduled: false,
-            alarm_until: Duration::ZERO,
+            alert_until: Duration::ZERO,
             epoch,
             now: Duration::ZERO,
             outputs: Vec::new(),
@@ -173,22 +179,23 @@ impl Mesh {
             Input::Broadcast(content) => self.broadcast(content),
             Input::Join(peers) => self.command(Command::Join(peers)),
             Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
-            // The state only asks peers of its own choice. It takes the response for a request.
+            // The state machine only sends requests to peers of its own choice, so this bypasses
+            // it. It handles the response as an incoming request.
             Input::RequestNeighbour(peer, priority) => {
                 let request = wire::neighbour_request(priority, &self.own_addrs);
                 self.outputs.extend(request.map(|frame| Output::Send(peer, frame)));
             }
             Input::Disconnected(peer) => self.on_disconnected(peer),
-            // The state forgets a connection only at a message from a non-neighbour.
+            // The state machine drops its connection entry only on a message from a non-neighbour.
             Input::Forget(peer) => {
-                self.inject(peer, &wire::SHUFFLE_REPLY_OF_NOBODY);
+                self.inject(peer, &wire::EMPTY_SHUFFLE_REPLY);
                 self.withdraw_request();
             }
             Input::OwnAddrs(addrs) => {
                 self.own_addrs = addrs.clone();
                 self.step(InEvent::UpdatePeerData(addrs));
             }
-            Input::Offence => self.alarm_until = now + ALARM,
+            Input::PeerBanned => self.alert_until = now + BAN_ALERT,
             Input::Timer(Timer::Protocol(timer)) => self.step(InEvent::TimerExpired(timer)),
             Input::Timer(Timer::Notices) => self.send_notices(),
             Input::Timer(Timer::TrialEnd) => self.finish_trial(),
@@ -221,33 +228,34 @@ impl Mesh {
                 }
                 self.receive(peer, *message);
             }
-            InboundFrame::Introduction(message) => self.on_introduction(peer, *message),
+            InboundFrame::ShuffleReply(message) => self.on_shuffle_reply(peer, *message),
             InboundFrame::Request(message) => self.on_request(peer, *message),
-            InboundFrame::Goodbye(message) => self.on_goodbye(peer, *message),
+            InboundFrame::Disconnect(message) => self.on_disconnect_message(peer, *message),
             InboundFrame::Notice(notice) => self.on_notice(peer, notice),
-            InboundFrame::TooLong(_) | InboundFrame::Nothing => {}
+            InboundFrame::TooLong(_) | InboundFrame::HopLimit => {}
         }
     }
 
-    /// Adds peers to the passive view. The state then asks one of them for a link, which may be withdrawn.
-    fn on_introduction(&mut self, peer: PublicKey, peers: Message) {
+    /// Adds peers to the passive view. The state machine then sends one of them a `Neighbor`
+    /// request, which is withdrawn if the refill has ended.
+    fn on_shuffle_reply(&mut self, peer: PublicKey, peers: Message) {
         if !self.neighbours.contains(&peer) {
             self.refill.count_refusal();
         }
         self.receive(peer, peers);
-        if !self.refill.goes_on(self.neighbours.len(), self.now) {
+        if !self.refill.may_continue(self.neighbours.len(), self.now) {
             self.withdraw_request();
         }
     }
 
-    /// Drops the request that the state makes at each `ShuffleReply`, as if it had been refused.
+    /// Drops the request that follows each `ShuffleReply`, as if it had been refused.
     fn withdraw_request(&mut self) {
         let is_request =
             |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_neighbour_request(frame));
         if let Some(index) = self.outputs.iter().position(is_request)
-            && let Output::Send(asked, _) = self.outputs.remove(index)
+            && let Output::Send(peer, _) = self.outputs.remove(index)
         {
-            self.inject(asked, &wire::GOODBYE);
+            self.inject(peer, &wire::DISCONNECT);
         }
     }
 
@@ -256,8 +264,8 @@ impl Mesh {
         if n < ACTIVE_VIEW || self.neighbours.contains(&peer) {
             return self.receive(peer, request);
         }
-        if !is_private && self.now < self.alarm_until {
-            // An offender that returns under ever new keys replaces only itself.
+        if !is_private && self.now < self.alert_until {
+            // An offender that keeps returning under new keys evicts only itself.
             self.neighbours.newest().into_iter().for_each(|newest| self.dismiss(newest));
         } else if max_retained > 0 && n >= ACTIVE_VIEW + max_retained {
             return self.refuse(peer);
@@ -265,7 +273,7 @@ impl Mesh {
         self.receive(peer, request);
     }
 
-    /// Has the state treat a request as one of low priority, whose refusal names other peers to try.
+    /// Refuses a request by downgrading it to low priority. The refusal names other peers to try.
     fn refuse(&mut self, peer: PublicKey) {
         let before_close = self.outputs.len();
         self.inject(peer, &wire::LOW_PRIORITY_REQUEST);
@@ -282,12 +290,12 @@ impl Mesh {
                     self.on_change();
                 }
             }
-            // A request and a goodbye have crossed. The peer would report this node as silent.
+            // A request and a `Disconnect` have crossed. The peer would report this node as silent.
             (false, Notice::Degree(_)) => {
-                self.outputs.push(Output::Send(peer, wire::GOODBYE.to_vec()));
+                self.outputs.push(Output::Send(peer, wire::DISCONNECT.to_vec()));
             }
             (false, Notice::Full) => {
-                // Only the caller's backoff shall retry. The state drops a live peer from its
+                // Only the caller's backoff may retry. The state machine drops a live peer from its
                 // passive view at the second disconnection.
                 self.step(InEvent::PeerDisconnected(peer));
                 self.step(InEvent::PeerDisconnected(peer));
@@ -298,8 +306,8 @@ impl Mesh {
         }
     }
 
-    fn on_goodbye(&mut self, peer: PublicKey, goodbye: Message) {
-        self.receive(peer, goodbye);
+    fn on_disconnect_message(&mut self, peer: PublicKey, disconnect: Message) {
+        self.receive(peer, disconnect);
         if self.neighbours.is_retained(&peer) {
             self.on_disconnected(peer);
         }
@@ -313,11 +321,11 @@ impl Mesh {
         self.step(InEvent::PeerDisconnected(peer));
     }
 
-    /// Ends a neighbourship from this side.
+    /// Disconnects from a neighbour.
     fn dismiss(&mut self, peer: PublicKey) {
-        self.outputs.push(Output::Send(peer, wire::GOODBYE.to_vec()));
-        if let Ok(goodbye) = wire::read(self.config.topic, &wire::GOODBYE) {
-            self.on_goodbye(peer, *goodbye);
+        self.outputs.push(Output::Send(peer, wire::DISCONNECT.to_vec()));
+        if let Ok(disconnect) = wire::read(self.config.topic, &wire::DISCONNECT) {
+            self.on_disconnect_message(peer, *disconnect);
         }
     }
 
@@ -337,21 +345,21 @@ impl Mesh {
         self.step(InEvent::RecvMessage(peer, message));
     }
 
-    /// Feeds the state a frame as if `peer` had sent it.
+    /// Feeds the state machine a frame as if `peer` had sent it.
     fn inject(&mut self, peer: PublicKey, frame: &[u8]) {
         if let Ok(message) = wire::read(self.config.topic, frame) {
             self.receive(peer, *message);
         }
     }
 
-    /// Steps iroh-gossip's state, and turns its evictions into retentions.
+    /// Steps iroh-gossip's state machine, and turns its evictions into retentions.
     fn step(&mut self, event: InEvent<PublicKey>) {
         let subject = match &event {
             InEvent::RecvMessage(peer, _) | InEvent::PeerDisconnected(peer) => Some(*peer),
             _ => None,
         };
         let outs: Vec<_> = self.state.handle(event, self.epoch + self.now, None).collect();
-        // The state forwards a new broadcast before it reports it.
+        // The state machine forwards a new broadcast before it reports it.
         if let Some(OutEvent::EmitEvent(_, proto::Event::Received(it))) = outs.last()
             && matches!(it.scope, DeliveryScope::Swarm(_))
         {
@@ -378,13 +386,14 @@ impl Mesh {
     fn perform(&mut self, out: OutEvent<PublicKey>) {
         match out {
             OutEvent::SendMessage(peer, message) => match wire::write(&message) {
-                // The goodbye is dropped. The peers that precede it may give the neighbour other links.
+                // The `Disconnect` is dropped. The `ShuffleReply` before it is sent, since it may
+                // give the neighbour other links.
                 Some(frame) if wire::is_last(&frame) && self.neighbours.is_retained(&peer) => {}
                 Some(frame) => {
                     let frame = self.redundancy.filter(&peer, frame);
                     self.outputs.extend(frame.map(|frame| Output::Send(peer, frame)));
                 }
-                None => warn!(%peer, "a message is too long for gossip, not sent"),
+                None => warn!(%peer, "dropping oversized gossip message"),
             },
             OutEvent::EmitEvent(_, proto::Event::NeighborUp(peer)) => self.on_up(peer),
             OutEvent::EmitEvent(_, proto::Event::NeighborDown(peer)) => self.on_down(peer),
@@ -426,9 +435,9 @@ impl Mesh {
         self.outputs.extend(notices.map(|(peer, notice)| Output::Send(peer, notice.to_frame())));
     }
 
-    /// Tests the spare links with a new broadcast, if that is due. After an offence none is given up.
+    /// Tests the spare links with a new broadcast, if a trial is due. Trials pause after a ban.
     fn start_trial(&mut self, content: &[u8], from: Option<PublicKey>) {
-        let is_due = self.redundancy.is_due(self.now) && self.now >= self.alarm_until;
+        let is_due = self.redundancy.is_due(self.now) && self.now >= self.alert_until;
         let is_urgent = self.config.has_statements && content.first() != Some(&ANNOUNCE);
         if !is_due || is_urgent {
             return;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::wire::PING;
 
-/// Maximum number of peers in a referral. Origin: a node looks for three neighbours.
+/// Maximum number of peers in a referral. Origin: a node needs three neighbours.
 pub(super) const MAX_REFERRALS: usize = 3;
 /// Maximum number of bytes that are decoded. Origin: the longest referral.
 const MAX_LEN: usize = 2 + MAX_REFERRALS * PublicKey::LENGTH;
@@ -41,7 +41,7 @@ pub(crate) enum Degree {
 
 impl Notice {
     pub(super) fn to_frame(&self) -> Vec<u8> {
-        postcard::to_extend(self, PING.to_vec()).expect("a vector grows")
+        postcard::to_extend(self, PING.to_vec()).expect("writing to a Vec cannot fail")
     }
 
     pub(super) fn from_frame(frame: &[u8]) -> Option<Self> {

@@ -1,6 +1,6 @@
-//! Where peers are, by gossip's own messages, and what we say there of ourselves.
+//! Peer addresses from HyParView messages (`PeerData`), and the encoding of this node's own.
 //!
-//! Strangers say it, so what is dialled of it is for our policy to judge.
+//! The addresses are unauthenticated, so the address policy filters them before a dial.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,21 +12,21 @@ use id_proto::iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr};
 use iroh_gossip::proto::PeerData;
 use serde::{Deserialize, Serialize};
 
-use super::wire::MAX_PLACES;
+use super::wire::MAX_PEER_DATA;
 
-/// Most peers whose places are remembered. Origin: gossip names a few dozen others at a time, and uses
-/// what it is told at once.
+/// Capacity of the cache. Origin: HyParView tracks a few dozen peers, and uses an address soon
+/// after receiving it.
 const MAX_PEERS: usize = 1024;
 
-/// Where the peers are that gossip's messages named last.
+/// The addresses of the most recently named peers.
 #[derive(Debug, Default)]
 pub(super) struct PeerAddrCache {
     by_peer: BTreeMap<PublicKey, (u64, EndpointAddr)>,
     by_age: BTreeMap<u64, PublicKey>,
-    n_noted: u64,
+    n_inserted: u64,
 }
 
-/// As iroh-gossip 0.101 writes it.
+/// The encoding of `PeerData` in iroh-gossip 0.101.
 #[derive(Debug, Serialize, Deserialize)]
 struct Wire {
     relay: Option<RelayUrl>,
@@ -34,12 +34,12 @@ struct Wire {
 }
 
 impl PeerAddrCache {
-    /// Notes where `peer` is said to be. Returns who is forgotten for it.
-    pub(super) fn note(&mut self, peer: PublicKey, data: &PeerData) -> Option<PublicKey> {
+    /// Stores the addresses claimed for `peer`. Returns the evicted peer, if any.
+    pub(super) fn insert(&mut self, peer: PublicKey, data: &PeerData) -> Option<PublicKey> {
         self.remove(&peer);
-        self.n_noted += 1;
-        self.by_peer.insert(peer, (self.n_noted, read(peer, data)));
-        self.by_age.insert(self.n_noted, peer);
+        self.n_inserted += 1;
+        self.by_peer.insert(peer, (self.n_inserted, read(peer, data)));
+        self.by_age.insert(self.n_inserted, peer);
         let (_, oldest) =
             self.by_age.first_key_value().filter(|_| self.by_age.len() > MAX_PEERS)?;
         let oldest = *oldest;
@@ -53,10 +53,11 @@ impl PeerAddrCache {
         }
     }
 
-    /// Where to dial `peer`, besides where the endpoint knows it to be.
-    pub(super) fn of(&self, peer: PublicKey, policy: &AddressPolicy) -> EndpointAddr {
-        let said = self.by_peer.get(&peer).map(|(_, addr)| addr.clone());
-        policy.select(said.unwrap_or(EndpointAddr::new(peer)))
+    /// Returns the cached addresses of `peer` that `policy` allows. A dial also uses the addresses
+    /// that the endpoint knows.
+    pub(super) fn get(&self, peer: PublicKey, policy: &AddressPolicy) -> EndpointAddr {
+        let claimed = self.by_peer.get(&peer).map(|(_, addr)| addr.clone());
+        policy.select(claimed.unwrap_or(EndpointAddr::new(peer)))
     }
 }
 
@@ -68,12 +69,12 @@ fn read(peer: PublicKey, data: &PeerData) -> EndpointAddr {
     EndpointAddr::from_parts(peer, wire.sockets.into_iter().map(TransportAddr::Ip).chain(relay))
 }
 
-/// What to say of ourselves: as many of `addrs`, the most useful first, as others pass on.
+/// Encodes the longest prefix of `addrs` that fits into [`MAX_PEER_DATA`].
 pub(super) fn write(addrs: &[TransportAddr]) -> PeerData {
     let mut n = addrs.len();
     loop {
         let data = write_all(&addrs[..n]);
-        if n == 0 || data.len() <= MAX_PLACES {
+        if n == 0 || data.len() <= MAX_PEER_DATA {
             return PeerData::new(data);
         }
         n -= 1;
@@ -115,36 +116,36 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_what_the_policy_forbids_is_left_out() {
-        let said = [ip("8.8.8.8:1"), ip("10.0.0.1:2"), relay("https://relay.example")];
-        let mut places = PeerAddrCache::default();
-        places.note(peer(1), &write(&said));
-        let all = places.of(peer(1), &AddressPolicy::anything());
-        assert_eq!(all, EndpointAddr::from_parts(peer(1), said.clone()));
-        let strict = places.of(peer(1), &AddressPolicy::new(&Network::public()));
-        let [first, _, last] = said;
+    fn addrs_round_trip_and_policy_filters_them() {
+        let claimed = [ip("8.8.8.8:1"), ip("10.0.0.1:2"), relay("https://relay.example")];
+        let mut cache = PeerAddrCache::default();
+        cache.insert(peer(1), &write(&claimed));
+        let all = cache.get(peer(1), &AddressPolicy::anything());
+        assert_eq!(all, EndpointAddr::from_parts(peer(1), claimed.clone()));
+        let strict = cache.get(peer(1), &AddressPolicy::new(&Network::public()));
+        let [first, _, last] = claimed;
         assert_eq!(strict, EndpointAddr::from_parts(peer(1), [first, last]));
     }
 
     #[test]
-    fn of_many_addresses_the_most_useful_are_said() {
+    fn encoding_keeps_leading_addrs() {
         let addrs: Vec<_> = (1..100).map(|n| ip(&format!("[2001:4860::{n}]:1"))).collect();
         let data = write(&addrs);
-        assert!((MAX_PLACES - 30..=MAX_PLACES).contains(&data.as_bytes().len()));
+        assert!((MAX_PEER_DATA - 30..=MAX_PEER_DATA).contains(&data.as_bytes().len()));
         let read = read(peer(1), &data);
         assert!(read.addrs.contains(&addrs[0]) && !read.addrs.contains(&addrs[98]));
     }
 
     #[test]
-    fn garbage_is_no_place_and_the_oldest_is_forgotten_first() {
-        let mut places = PeerAddrCache::default();
+    fn ignores_garbage_and_evicts_oldest() {
+        let mut cache = PeerAddrCache::default();
         for n in 0..MAX_PEERS as u16 {
-            assert_eq!(places.note(peer(n), &PeerData::new(vec![7; 9])), None);
+            assert_eq!(cache.insert(peer(n), &PeerData::new(vec![7; 9])), None);
         }
-        assert!(places.of(peer(1), &AddressPolicy::anything()).is_empty());
-        places.note(peer(0), &write(&[ip("8.8.8.8:1")]));
-        assert_eq!(places.note(peer(2000), &PeerData::default()), Some(peer(1)));
-        assert!(!places.of(peer(0), &AddressPolicy::anything()).is_empty());
-        assert_eq!((places.by_peer.len(), places.by_age.len()), (MAX_PEERS, MAX_PEERS));
+        assert!(cache.get(peer(1), &AddressPolicy::anything()).is_empty());
+        cache.insert(peer(0), &write(&[ip("8.8.8.8:1")]));
+        assert_eq!(cache.insert(peer(2000), &PeerData::default()), Some(peer(1)));
+        assert!(!cache.get(peer(0), &AddressPolicy::anything()).is_empty());
+        assert_eq!((cache.by_peer.len(), cache.by_age.len()), (MAX_PEERS, MAX_PEERS));
     }
 }

@@ -1,8 +1,8 @@
-//! A connection that speaks gossip, and what carries the frames of each of its streams to the topic that it is of.
+//! A gossip connection, and the demultiplexer that routes each of its streams to a topic.
 //!
-//! Topics may share a connection. It is closed when the last of them has no use for it, or at once if a peer does harm.
-//! Frames that no topic takes are read all the same: what waits in a stream is in memory, and a stock iroh-gossip peer
-//! sends us nothing more, of whatever topic, once we have refused one of its streams.
+//! Topics may share a connection. It closes when the last of them drops it, or at once if the peer
+//! misbehaves. Frames without a topic are read and discarded: unread data takes memory, and a stock
+//! iroh-gossip peer stops sending on all topics once one of its streams is stopped.
 
 use std::{
     collections::BTreeMap,
@@ -29,120 +29,123 @@ use super::{
 };
 use crate::net::refuse;
 
-/// With this code earlier releases refuse a stream whose topic they haven't joined, or not with its peer.
-pub(super) const NOT_HERE: VarInt = VarInt::from_u32(1);
+/// The code with which earlier releases stop a stream whose topic they have not joined, or not with
+/// this peer.
+pub(super) const UNKNOWN_TOPIC: VarInt = VarInt::from_u32(1);
 
-/// How long an accepted connection may take to bring a stream. Origin: whoever dials has something to say; a dial may
-/// take as long.
-const FIRST_STREAM: Duration = Duration::from_secs(10);
+/// Timeout for the first stream of an accepted connection. Origin: the dial timeout; a peer dials
+/// only when it has a frame to send.
+const FIRST_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Most bytes of a connection that are read for nobody. Origin: a guess; a busy topic that we leave brings as much until
-/// its members know.
-const MAX_IGNORED: usize = 16 * 1024 * 1024;
-/// How many frames of a stream wait for its topic. Origin: a guess; more wait in the stream.
-const MAX_CARRIED: usize = 8;
-/// When a topic is asked again that took no frames. Origin: a guess; whoever is kept out is for a minute.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// Maximum number of discarded bytes per connection. Origin: a guess; a busy topic sends as much
+/// before its members learn that this node has left.
+const MAX_DISCARDED: usize = 16 * 1024 * 1024;
+/// Number of frames buffered per stream. Origin: a guess; the rest wait in QUIC.
+const MAX_BUFFERED: usize = 8;
+/// Delay before a stream is offered again to a topic that dropped it. Origin: a guess; a ban lasts
+/// a minute.
+const REOFFER_DELAY: Duration = Duration::from_secs(1);
 
-/// The frames of a stream, and how they end. None is lost on us that doesn't come this way.
+/// The frames of one stream, followed by its error, if any.
 #[derive(Debug)]
 pub(crate) struct Frames {
-    /// Which of the peer's streams it is.
+    /// The index of the QUIC stream.
     pub(super) number: u64,
     pub(super) queue: mpsc::Receiver<Result<Vec<u8>, End>>,
 }
 
-/// What comes for a topic.
+/// An incoming connection or stream for a topic.
 #[derive(Debug)]
-pub(crate) enum Arrival {
-    /// A connection, for the topic of the only network to refuse. What its streams are of isn't known yet.
+pub(crate) enum Incoming {
+    /// A new connection, whose topics are still unknown. The node's only network may refuse it.
     Connection(Arc<SharedConnection>),
-    /// A stream of the topic's.
+    /// A stream of this topic.
     Stream(Arc<SharedConnection>, Frames),
 }
 
-/// Where the streams of each topic go. Cheap to clone.
+/// The registry of joined topics. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Topics(Arc<Mutex<BTreeMap<TopicId, Taker>>>);
+pub(crate) struct Topics(Arc<Mutex<BTreeMap<TopicId, Subscriber>>>);
 
 #[derive(Debug)]
-struct Taker {
-    to: mpsc::Sender<Arrival>,
-    kind: TakerKind,
+struct Subscriber {
+    to: mpsc::Sender<Incoming>,
+    kind: SubscriberKind,
 }
 
 #[derive(Debug)]
-enum TakerKind {
-    /// A network's own topic.
+enum SubscriberKind {
+    /// A network's membership topic.
     Network,
-    /// That of a program, which can ask something of it by this.
-    Program(mpsc::WeakSender<TopicCommand>),
+    /// An application topic and its command channel.
+    App(mpsc::WeakSender<TopicCommand>),
 }
 
-impl Taker {
-    /// Whether another one may take its place. A program's topic says goodbye for a moment longer than the program has it.
+impl Subscriber {
+    /// Returns whether the entry may be replaced. An application topic's task outlives its handles
+    /// while it disconnects.
     fn has_left(&self) -> bool {
         let is_dropped =
-            matches!(&self.kind, TakerKind::Program(program) if program.strong_count() == 0);
+            matches!(&self.kind, SubscriberKind::App(commands) if commands.strong_count() == 0);
         is_dropped || self.to.is_closed()
     }
 }
 
-/// How many networks there are whose topics take streams.
+/// The registered membership topics.
 #[derive(Debug)]
 pub(super) enum NetworkTopics {
     None,
-    /// It decides with whom to talk at all.
-    One(mpsc::Sender<Arrival>),
-    /// Each decides on its own streams.
+    /// The only one, which admits or refuses whole connections.
+    One(mpsc::Sender<Incoming>),
+    /// Several, each of which admits or refuses its own streams.
     Several,
 }
 
 impl Topics {
-    /// Notes where those of a network's topic go; `false` if they go somewhere already.
-    pub(super) fn add_network(&self, topic: TopicId, to: mpsc::Sender<Arrival>) -> bool {
-        self.add_taker(topic, Taker { to, kind: TakerKind::Network })
+    /// Registers a membership topic. Returns `false` if the topic is already registered.
+    pub(super) fn add_network(&self, topic: TopicId, to: mpsc::Sender<Incoming>) -> bool {
+        self.register(topic, Subscriber { to, kind: SubscriberKind::Network })
     }
 
-    /// The same with the topic of a program, which asks something of it by `program`.
-    pub(super) fn add(
+    /// Registers an application topic. Returns `false` if the topic is already registered.
+    pub(super) fn add_app(
         &self,
         topic: TopicId,
-        to: mpsc::Sender<Arrival>,
-        program: &mpsc::Sender<TopicCommand>,
+        to: mpsc::Sender<Incoming>,
+        commands: &mpsc::Sender<TopicCommand>,
     ) -> bool {
-        self.add_taker(topic, Taker { to, kind: TakerKind::Program(program.downgrade()) })
+        self.register(topic, Subscriber { to, kind: SubscriberKind::App(commands.downgrade()) })
     }
 
-    fn add_taker(&self, topic: TopicId, taker: Taker) -> bool {
+    fn register(&self, topic: TopicId, subscriber: Subscriber) -> bool {
         let mut topics = self.lock();
-        // Whoever was there before may have ended without a word.
-        topics.retain(|_, taker| !taker.has_left());
+        // Topics don't unregister when they end.
+        topics.retain(|_, subscriber| !subscriber.has_left());
         let is_free = !topics.contains_key(&topic);
         if is_free {
-            topics.insert(topic, taker);
+            topics.insert(topic, subscriber);
         }
         is_free
     }
 
-    fn of(&self, topic: &TopicId) -> Option<mpsc::Sender<Arrival>> {
-        let taker = self.lock().get(topic).map(|taker| taker.to.clone());
-        taker.filter(|to| !to.is_closed())
+    fn get(&self, topic: &TopicId) -> Option<mpsc::Sender<Incoming>> {
+        let subscriber = self.lock().get(topic).map(|subscriber| subscriber.to.clone());
+        subscriber.filter(|to| !to.is_closed())
     }
 
     pub(super) fn networks(&self) -> NetworkTopics {
         let topics = self.lock();
-        let mut takers = topics
+        let mut subscribers = topics
             .values()
-            .filter(|it| matches!(it.kind, TakerKind::Network) && !it.to.is_closed());
-        match (takers.next(), takers.next()) {
+            .filter(|it| matches!(it.kind, SubscriberKind::Network) && !it.to.is_closed());
+        match (subscribers.next(), subscribers.next()) {
             (None, _) => NetworkTopics::None,
             (Some(only), None) => NetworkTopics::One(only.to.clone()),
             (Some(_), Some(_)) => NetworkTopics::Several,
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicId, Taker>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicId, Subscriber>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -151,40 +154,41 @@ impl Topics {
 #[derive(Debug)]
 pub(crate) struct SharedConnection {
     connection: Connection,
-    /// Told once a topic has been handed a stream.
+    /// Notified when a stream is handed to a topic.
     is_used: Notify,
-    carrying: OnceLock<AbortOnDropHandle<()>>,
+    task: OnceLock<AbortOnDropHandle<()>>,
 }
 
 impl SharedConnection {
-    /// Carries what comes over `connection` to its topics from now on.
+    /// Wraps `connection`, and starts routing its streams.
     pub(super) fn new(connection: Connection, topics: Topics) -> Arc<Self> {
         let shared_connection = Arc::new(Self {
             connection: connection.clone(),
             is_used: Notify::new(),
-            carrying: OnceLock::new(),
+            task: OnceLock::new(),
         });
-        // It gives up streams whose connection is gone, so the connection must be there first.
-        let carrier = Carrier {
+        // The task abandons a stream if it cannot upgrade its pointer, so the `Arc` must exist
+        // first.
+        let demux = Demux {
             shared_connection: Arc::downgrade(&shared_connection),
             connection,
             topics,
-            n_ignored: AtomicUsize::new(0),
+            n_discarded: AtomicUsize::new(0),
         };
-        let carrying = AbortOnDropHandle::new(tokio::spawn(async move { carrier.run().await }));
-        let _ = shared_connection.carrying.set(carrying);
+        let task = AbortOnDropHandle::new(tokio::spawn(async move { demux.run().await }));
+        let _ = shared_connection.task.set(task);
         shared_connection
     }
 
-    /// The same with an accepted connection. Topics keep it open from the first stream on.
+    /// Wraps an accepted connection, and holds it until a topic gets its first stream.
     pub(super) async fn accept(connection: Connection, topics: Topics) {
         let networks = topics.networks();
         let shared_connection = Self::new(connection, topics);
         match networks {
             NetworkTopics::None => return,
             NetworkTopics::One(topic) => {
-                let arrival = Arrival::Connection(shared_connection.clone());
-                if topic.send(arrival).await.is_err() {
+                let incoming = Incoming::Connection(shared_connection.clone());
+                if topic.send(incoming).await.is_err() {
                     return;
                 }
             }
@@ -196,7 +200,7 @@ impl SharedConnection {
                 _ = shared_connection.connection.closed() => {}
             }
         };
-        let _ = timeout(FIRST_STREAM, is_decided).await;
+        let _ = timeout(FIRST_STREAM_TIMEOUT, is_decided).await;
     }
 
     pub(super) fn connection(&self) -> &Connection {
@@ -214,29 +218,29 @@ impl Drop for SharedConnection {
     }
 }
 
-/// Carries frames from the streams of a connection to their topics.
-struct Carrier {
+/// The task that routes a connection's streams to their topics.
+struct Demux {
     shared_connection: Weak<SharedConnection>,
     connection: Connection,
     topics: Topics,
-    n_ignored: AtomicUsize,
+    n_discarded: AtomicUsize,
 }
 
-impl Carrier {
+impl Demux {
     async fn run(&self) {
         let mut streams = FuturesUnordered::new();
         loop {
             tokio::select! {
                 stream = self.connection.accept_uni() => match stream {
-                    Ok(stream) => streams.push(self.carry(stream)),
+                    Ok(stream) => streams.push(self.route(stream)),
                     Err(_) => return,
                 },
                 stream = self.connection.accept_bi() => match stream {
-                    // Gossip has none.
-                    Ok(stream) => refuse(stream, NOT_HERE),
+                    // Gossip uses no bidirectional streams.
+                    Ok(stream) => refuse(stream, UNKNOWN_TOPIC),
                     Err(_) => return,
                 },
-                // The end of one must not keep the others from being read.
+                // Only an error closes the connection; the end of one stream does not.
                 Some(ended) = streams.next() => if let Err(end) = ended {
                     return end.close(&self.connection);
                 },
@@ -244,8 +248,8 @@ impl Carrier {
         }
     }
 
-    /// Reads a stream to its end. An error is one of the connection's.
-    async fn carry(&self, stream: RecvStream) -> Result<(), End> {
+    /// Routes a stream until it ends. An error is fatal to the connection.
+    async fn route(&self, stream: RecvStream) -> Result<(), End> {
         let mut stream = FrameReader::new(stream);
         let header = match stream.next().await {
             Ok(Some(header)) => header,
@@ -253,10 +257,10 @@ impl Carrier {
             Err(end) => return Err(end),
         };
         let topic = TopicId::from(<[u8; 32]>::try_from(header).map_err(|_| End::Malformed)?);
-        let (mut taker, mut asked_at) = (None::<mpsc::Sender<_>>, None::<Instant>);
+        let (mut subscriber, mut offered_at) = (None::<mpsc::Sender<_>>, None::<Instant>);
         while let Some(mut frame) = stream.next().await.transpose() {
             let is_last = frame.is_err();
-            if let Some(topic) = &taker {
+            if let Some(topic) = &subscriber {
                 match topic.send(frame).await {
                     Ok(()) if is_last => return Ok(()),
                     Ok(()) => continue,
@@ -266,38 +270,38 @@ impl Carrier {
             if matches!(frame, Err(End::Closed)) {
                 return Ok(());
             }
-            let may_ask = asked_at.is_none_or(|at| at.elapsed() >= ASK_AGAIN);
-            match self.topics.of(&topic).filter(|_| may_ask) {
+            let may_offer = offered_at.is_none_or(|at| at.elapsed() >= REOFFER_DELAY);
+            match self.topics.get(&topic).filter(|_| may_offer) {
                 Some(to) => {
-                    let (sender, queue) = mpsc::channel(MAX_CARRIED);
+                    let (sender, queue) = mpsc::channel(MAX_BUFFERED);
                     let _ = sender.try_send(frame);
-                    (taker, asked_at) = (Some(sender), Some(Instant::now()));
+                    (subscriber, offered_at) = (Some(sender), Some(Instant::now()));
                     let Some(shared_connection) = self.shared_connection.upgrade() else {
                         return Ok(());
                     };
                     let frames = Frames { number: stream.number(), queue };
-                    let _ = to.send(Arrival::Stream(shared_connection.clone(), frames)).await;
+                    let _ = to.send(Incoming::Stream(shared_connection.clone(), frames)).await;
                     shared_connection.is_used.notify_one();
                 }
-                None => self.note_ignored(frame.map_or(0, |frame| frame.len()))?,
+                None => self.count_discarded(frame.map_or(0, |frame| frame.len()))?,
             }
             if is_last {
-                // The members of another topic may have agreed on longer frames.
-                return self.ignore(stream.into_rest()).await;
+                // Another topic may allow longer frames, so this is not a connection error.
+                return self.discard(stream.into_inner()).await;
             }
         }
         Ok(())
     }
 
-    async fn ignore(&self, mut stream: RecvStream) -> Result<(), End> {
+    async fn discard(&self, mut stream: RecvStream) -> Result<(), End> {
         while let Ok(Some(chunk)) = stream.read_chunk(usize::MAX).await {
-            self.note_ignored(chunk.len())?;
+            self.count_discarded(chunk.len())?;
         }
         Ok(())
     }
 
-    fn note_ignored(&self, len: usize) -> Result<(), End> {
-        let n_before = self.n_ignored.fetch_add(len, Ordering::Relaxed);
-        if n_before + len > MAX_IGNORED { Err(End::Refused) } else { Ok(()) }
+    fn count_discarded(&self, len: usize) -> Result<(), End> {
+        let n_before = self.n_discarded.fetch_add(len, Ordering::Relaxed);
+        if n_before + len > MAX_DISCARDED { Err(End::Refused) } else { Ok(()) }
     }
 }

@@ -1,9 +1,10 @@
-//! The task that speaks gossip: the [`Mesh`], and the links that its messages travel on.
+//! The task of one topic. It connects the [`Mesh`] to its links.
 //!
-//! It never waits for a peer. What there is for one is queued at its link, and what a link can't take is
-//! lost to that peer alone; in a program's topic the peer is told of it later.
+//! Sending never blocks. Frames are queued per link, and a full queue drops them for that peer
+//! alone. An application topic advertises the dropped messages later, and pauses for neighbours
+//! that are slow but not stalled.
 
-mod steps;
+mod effects;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -26,80 +27,80 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
-use self::steps::DialResult;
+use self::effects::DialResult;
 use super::{
     GossipCount,
+    app_topic::JoinSelector,
+    backlog::{Backlog, IHAVE_INTERVAL},
     ban_list::{BanList, RateLimiter},
     link::{End, LinkEvent},
     links::Links,
     mesh::{self, Input, Mesh, Timer},
-    missed::{Missed, TELL_INTERVAL},
     peer_addr_cache::{self, PeerAddrCache},
-    program::Joiner,
-    shared_connection::{Arrival, NetworkTopics, SharedConnection, Topics},
-    wire::{InboundFrame, Rules},
+    shared_connection::{Incoming, NetworkTopics, SharedConnection, Topics},
+    wire::{FrameRules, InboundFrame},
 };
 use crate::{
     core::{
-        failure_detector::{FailureDetector, LOOK_INTERVAL},
+        failure_detector::{FailureDetector, POLL_INTERVAL},
         overlay::Priority,
     },
     net::context::Context,
 };
 
-/// Most frames that wait for a dial. Origin: a guess; gossip says two or three things to a newcomer.
-const MAX_WAITING: usize = 16;
-/// Most events that wait for whoever listens; contents beyond are lost, and it is told so. Origin:
+/// Maximum number of frames queued per pending dial. Origin: a guess; a new peer gets two or three.
+const MAX_QUEUED: usize = 16;
+/// Number of queued events beyond which messages are dropped and `Lagged` is reported. Origin:
 /// iroh-gossip's two queues.
 const MAX_EVENTS: usize = 2048;
-/// Most events of all kinds; beyond, nothing more is read. Origin: [`MAX_EVENTS`], twice over.
+/// Number of queued events beyond which links are not read. Origin: twice [`MAX_EVENTS`].
 const MAX_ALL_EVENTS: usize = 4096;
-/// Most link events that wait for this task. Origin: a guess; it takes them within microseconds.
+/// Capacity of the link event channel. Origin: a guess; each takes microseconds to process.
 const MAX_LINK_EVENTS: usize = 256;
-/// How often to look whether those who are behind have caught up, in a program's topic. Origin: half a millisecond
-/// to a few take a queue's half.
-const KEEP_UP: Duration = Duration::from_millis(1);
-/// How often to look after what is kept. Origin: the finest of the times below, with room.
-const HOUSEKEEPING: Duration = Duration::from_secs(1);
+/// Poll interval of an application topic under backpressure. Origin: half a send queue drains in
+/// 0.5 to a few milliseconds.
+const BACKPRESSURE_POLL: Duration = Duration::from_millis(1);
+/// Interval of periodic maintenance. Origin: the shortest timeout that it checks.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is asked of gossip.
+/// A command for the topic's task.
 #[derive(Debug)]
 pub(crate) enum TopicCommand {
     Broadcast(Vec<u8>),
     Join(Vec<PublicKey>),
     RequestNeighbour(PublicKey, Priority),
     Disconnect(PublicKey),
-    /// Answered once everything that was asked before is on its way.
+    /// Responds once all earlier commands have been processed.
     Flush(oneshot::Sender<()>),
-    /// Leaves the topic, and ends once the neighbours have heard of it.
+    /// Leaves the topic, and responds once the links are flushed.
     Leave(oneshot::Sender<()>),
 }
 
-/// Whose messages a topic carries.
+/// The kind of messages that a topic carries.
 #[derive(Debug)]
 pub(super) enum TopicKind {
-    /// Nodes, about nodes. Strangers are rationed.
-    Statements,
-    /// A program, which can wait until others keep up.
-    Program(Joiner),
+    /// Signed membership statements. Unknown authors are rate-limited.
+    Membership,
+    /// Application messages, with backpressure.
+    App(JoinSelector),
 }
 
-/// How soon after it has become a neighbour a peer may open another connection because both have dialled. Origin: a guess; a
-/// dial takes less.
-const BOTH_DIAL_WITHIN: Duration = Duration::from_secs(1);
+/// How long after a peer became a neighbour a second connection is taken for a simultaneous dial,
+/// not a restart. Origin: a guess; a dial takes less.
+const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
-/// Where things come from, and where they go.
+/// The task's inputs and output.
 #[derive(Debug)]
 pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<TopicCommand>,
-    pub(super) arrivals: mpsc::Receiver<Arrival>,
+    pub(super) incoming: mpsc::Receiver<Incoming>,
     pub(super) events: mpsc::Sender<super::Event>,
 }
 
 pub(super) struct Swarm {
     context: Context,
     kind: TopicKind,
-    /// Where streams go that are of other topics.
+    /// The registry that routes the streams of dialled connections.
     topics: Topics,
     config: mesh::Config,
     mesh: Mesh,
@@ -107,25 +108,25 @@ pub(super) struct Swarm {
     ban_list: BanList,
     peer_addrs: PeerAddrCache,
     failures: FailureDetector,
-    /// What is to be said to peers as soon as they are connected.
-    waiting: BTreeMap<PublicKey, Vec<Vec<u8>>>,
-    missed: Missed,
+    /// Frames queued until a dial completes.
+    pending: BTreeMap<PublicKey, Vec<Vec<u8>>>,
+    backlog: Backlog,
     dials: JoinSet<DialResult>,
     rate_limiter: RateLimiter,
     started: Instant,
-    /// Whom we were told to join, and needn't be stingy with.
-    asked: BTreeSet<PublicKey>,
+    /// The peers of the current join or neighbour request. Their dials are not rate-limited.
+    requested: BTreeSet<PublicKey>,
     timers: BTreeMap<(Instant, u64), Timer>,
     n_timers: u64,
     events: VecDeque<super::Event>,
-    /// Who has just started again, and has a new connection.
+    /// The restarted peer whose new connection must stay open during this step.
     reconnecting: Option<PublicKey>,
-    /// Whose place was forgotten; the state shall forget it as well.
-    forgotten: Vec<PublicKey>,
-    /// Whom to join after a new start.
-    lost: Vec<PublicKey>,
-    /// Since when an offender may have kept from us what others said.
-    may_lack_since: Option<Instant>,
+    /// Peers evicted from `peer_addrs`, to be removed from the state machine too.
+    evicted: Vec<PublicKey>,
+    /// Former neighbours to join after a rebuild.
+    to_rejoin: Vec<PublicKey>,
+    /// The time of the first ban since the last `Lagged`. The offender may have withheld messages.
+    banned_at: Option<Instant>,
 }
 
 fn new_mesh(context: &Context, config: mesh::Config, epoch: Instant) -> Mesh {
@@ -146,13 +147,13 @@ fn own_addrs(context: &Context, own: &EndpointAddr) -> PeerData {
 impl Swarm {
     pub(super) fn new(
         context: Context,
-        rules: Rules,
+        rules: FrameRules,
         kind: TopicKind,
         topics: Topics,
     ) -> (Self, mpsc::Receiver<(u64, LinkEvent)>) {
         let (link_events, queue) = mpsc::channel(MAX_LINK_EVENTS);
         let mut config = mesh::Config::new(rules.topic, context.network.is_private());
-        config.has_statements = matches!(kind, TopicKind::Statements);
+        config.has_statements = matches!(kind, TopicKind::Membership);
         let started = Instant::now();
         let mut swarm = Self {
             config,
@@ -164,59 +165,59 @@ impl Swarm {
             ban_list: BanList::default(),
             peer_addrs: PeerAddrCache::default(),
             failures: FailureDetector::default(),
-            waiting: BTreeMap::new(),
-            missed: Missed::default(),
+            pending: BTreeMap::new(),
+            backlog: Backlog::default(),
             dials: JoinSet::new(),
             rate_limiter: RateLimiter::default(),
             started,
-            asked: BTreeSet::new(),
+            requested: BTreeSet::new(),
             timers: BTreeMap::new(),
             n_timers: 0,
             events: VecDeque::new(),
             reconnecting: None,
-            forgotten: Vec::new(),
-            lost: Vec::new(),
-            may_lack_since: None,
+            evicted: Vec::new(),
+            to_rejoin: Vec::new(),
+            banned_at: None,
         };
-        // Joining nobody subscribes to the topic.
+        // A join without peers subscribes to the topic.
         swarm.join(Vec::new());
         (swarm, queue)
     }
 
-    /// Runs until it is told to leave, or until nobody asks anything any more.
+    /// Runs until a `Leave` command arrives or all command senders are dropped.
     pub(super) async fn run(
         mut self,
-        mut heard: mpsc::Receiver<(u64, LinkEvent)>,
+        mut link_events: mpsc::Receiver<(u64, LinkEvent)>,
         channels: Channels,
     ) {
-        let Channels { mut commands, mut arrivals, events } = channels;
+        let Channels { mut commands, mut incoming, events } = channels;
         let mut addrs = self.context.endpoint.watch_addr().stream();
         let mut lists = self.context.access.changes();
-        let mut housekeeping = tokio::time::interval(HOUSEKEEPING);
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
-        let mut tellings = tokio::time::interval(TELL_INTERVAL);
-        for interval in [&mut housekeeping, &mut looks, &mut tellings] {
+        let mut maintenance = tokio::time::interval(MAINTENANCE_INTERVAL);
+        let mut polls = tokio::time::interval(POLL_INTERVAL);
+        let mut ihaves = tokio::time::interval(IHAVE_INTERVAL);
+        for interval in [&mut maintenance, &mut polls, &mut ihaves] {
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
         loop {
             let timer = self.timers.first_key_value().map(|((at, _), _)| *at);
-            let (is_busy, is_idle) = (self.waits_for_others(), self.is_idle());
+            let (is_busy, is_idle) = (self.has_backpressure(), self.is_idle());
             if events.is_closed() {
                 self.events.clear();
             }
             tokio::select! {
-                () = sleep_until(Instant::now() + KEEP_UP), if is_busy => {}
+                () = sleep_until(Instant::now() + BACKPRESSURE_POLL), if is_busy => {}
                 command = commands.recv(), if !is_busy => match command {
                     Some(TopicCommand::Leave(done)) => {
-                        self.leave(heard).await;
+                        self.leave(link_events).await;
                         let _ = done.send(());
                         return;
                     }
                     Some(command) => self.on_command(command),
-                    None => return self.leave(heard).await,
+                    None => return self.leave(link_events).await,
                 },
-                Some(arrival) = arrivals.recv() => self.on_arrival(arrival),
-                Some((link, event)) = heard.recv(),
+                Some(next) = incoming.recv() => self.on_incoming(next),
+                Some((link, event)) = link_events.recv(),
                     if !is_busy && self.events.len() < MAX_ALL_EVENTS =>
                 {
                     self.on_link(link, event);
@@ -224,17 +225,17 @@ impl Swarm {
                 Some(dialled) = self.dials.join_next() => self.on_dialled(dialled),
                 Some(addr) = addrs.next() => self.on_addr(&addr),
                 Ok(()) = lists.changed() => self.on_lists_changed(),
-                Ok(room) = events.reserve(), if !self.events.is_empty() => {
+                Ok(permit) = events.reserve(), if !self.events.is_empty() => {
                     if let Some(event) = self.events.pop_front() {
-                        room.send(event);
+                        permit.send(event);
                     }
                 }
                 () = sleep_until(timer.unwrap_or_else(Instant::now)), if timer.is_some() && !is_busy => {
                     self.on_timers();
                 }
-                _ = tellings.tick(), if !self.missed.is_empty() => self.tell_missed(),
-                _ = looks.tick(), if !is_idle => self.look_for_failures(),
-                _ = housekeeping.tick(), if !is_idle => self.on_maintenance_tick(),
+                _ = ihaves.tick(), if !self.backlog.is_empty() => self.advertise_backlog(),
+                _ = polls.tick(), if !is_idle => self.poll_failure_detector(),
+                _ = maintenance.tick(), if !is_idle => self.on_maintenance_tick(),
             }
         }
     }
@@ -242,7 +243,7 @@ impl Swarm {
     fn on_command(&mut self, command: TopicCommand) {
         match command {
             TopicCommand::Broadcast(message) => {
-                self.on_said(&message);
+                self.on_broadcast(&message);
                 self.step(Input::Broadcast(message));
             }
             TopicCommand::Join(peers) => self.join(peers),
@@ -255,23 +256,23 @@ impl Swarm {
     }
 
     fn join(&mut self, peers: Vec<PublicKey>) {
-        self.asked.extend(&peers);
+        self.requested.extend(&peers);
         self.step(Input::Join(peers));
-        // Their dials have begun, if there was need.
-        self.asked.clear();
+        // Any dials have started by now.
+        self.requested.clear();
     }
 
     fn request_neighbour(&mut self, peer: PublicKey, priority: Priority) {
-        self.asked.insert(peer);
+        self.requested.insert(peer);
         self.step(Input::RequestNeighbour(peer, priority));
-        self.asked.clear();
+        self.requested.clear();
     }
 
     fn on_addr(&mut self, addr: &EndpointAddr) {
         self.step(Input::OwnAddrs(own_addrs(&self.context, addr)));
     }
 
-    /// Whoever isn't admitted any more hears no word of ours from now on.
+    /// Closes the links to peers that the access lists no longer admit.
     fn on_lists_changed(&mut self) {
         let access = &self.context.access;
         self.links.close(End::Refused, |peer| !access.admits(peer));
@@ -279,8 +280,8 @@ impl Swarm {
 
     fn on_timers(&mut self) {
         let now = Instant::now();
-        // Many may be due at once, each with a message to the same neighbour.
-        while !self.waits_for_others()
+        // Many timers may be due at once, each with a message to the same neighbour.
+        while !self.has_backpressure()
             && let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now)
         {
             let timer = entry.remove();
@@ -288,25 +289,23 @@ impl Swarm {
         }
     }
 
-    fn on_arrival(&mut self, arrival: Arrival) {
-        let (shared_connection, frames) = match arrival {
-            Arrival::Connection(shared_connection)
-                if self.may_talk_to(&shared_connection.peer()) =>
-            {
+    fn on_incoming(&mut self, incoming: Incoming) {
+        let (shared_connection, frames) = match incoming {
+            Incoming::Connection(shared_connection) if self.admits(&shared_connection.peer()) => {
                 return;
             }
-            Arrival::Connection(shared_connection) => {
+            Incoming::Connection(shared_connection) => {
                 return self.refuse(shared_connection.connection());
             }
-            Arrival::Stream(shared_connection, frames) => (shared_connection, frames),
+            Incoming::Stream(shared_connection, frames) => (shared_connection, frames),
         };
         let Some(frames) = self.links.read(&shared_connection, frames) else { return };
-        match (self.may_talk_to(&shared_connection.peer()), &self.kind) {
+        match (self.admits(&shared_connection.peer()), &self.kind) {
             (true, _) => {
                 self.open(shared_connection.peer(), shared_connection.clone());
                 self.links.read(&shared_connection, frames);
             }
-            (false, TopicKind::Statements)
+            (false, TopicKind::Membership)
                 if matches!(self.topics.networks(), NetworkTopics::One(_)) =>
             {
                 self.refuse(shared_connection.connection());
@@ -316,9 +315,9 @@ impl Swarm {
         }
     }
 
-    /// Whether a program's messages wait until neighbours have taken those before.
-    fn waits_for_others(&mut self) -> bool {
-        matches!(self.kind, TopicKind::Program(_)) && self.links.are_busy(Instant::now())
+    /// Returns whether an application topic must pause for a slow neighbour.
+    fn has_backpressure(&mut self) -> bool {
+        matches!(self.kind, TopicKind::App(_)) && self.links.has_backpressure(Instant::now())
     }
 
     fn refuse(&self, connection: &Connection) {
@@ -327,69 +326,69 @@ impl Swarm {
     }
 
     fn open(&mut self, peer: PublicKey, shared_connection: Arc<SharedConnection>) {
-        let waiting = self.waiting.remove(&peer).unwrap_or_default();
+        let pending = self.pending.remove(&peer).unwrap_or_default();
         self.context.routes.opened(shared_connection.connection());
         self.links.open(peer, shared_connection);
-        waiting.into_iter().for_each(|frame| self.send(peer, frame));
+        pending.into_iter().for_each(|frame| self.send(peer, frame));
     }
 
-    fn may_talk_to(&self, peer: &PublicKey) -> bool {
-        let is_barred = self.ban_list.is_barred(peer, Instant::now());
-        self.context.access.admits(peer) && !is_barred && self.links.have_room_for(peer)
+    fn admits(&self, peer: &PublicKey) -> bool {
+        let is_banned = self.ban_list.is_banned(peer, Instant::now());
+        self.context.access.admits(peer) && !is_banned && self.links.has_capacity_for(peer)
     }
 
     fn on_link(&mut self, link: u64, event: LinkEvent) {
         let Some(peer) = self.links.peer_of(link) else { return };
         match event {
-            LinkEvent::Frame(heard) => self.on_heard(peer, link, heard),
-            LinkEvent::Flushed => self.links.note_flushed(link),
+            LinkEvent::Frame(frame) => self.on_frame(peer, link, frame),
+            LinkEvent::Flushed => self.links.mark_flushed(link),
             LinkEvent::Ended(end) => self.on_ended(link, peer, end),
         }
     }
 
-    fn on_heard(&mut self, peer: PublicKey, link: u64, heard: InboundFrame) {
-        match heard {
-            InboundFrame::Statement { author, .. } if !self.may_bring(peer, author) => {
+    fn on_frame(&mut self, peer: PublicKey, link: u64, frame: InboundFrame) {
+        match frame {
+            InboundFrame::Statement { author, .. } if !self.within_rate_limit(peer, author) => {
                 return self.context.gossip.count(GossipCount::Rationed);
             }
             InboundFrame::TooLong(content) => return self.on_too_long(peer, content),
-            InboundFrame::Request(_) => self.note_restart(peer, link),
+            InboundFrame::Request(_) => self.detect_restart(peer, link),
             _ => {}
         }
-        self.step(Input::Frame(peer, heard));
+        self.step(Input::Frame(peer, frame));
     }
 
-    /// A neighbour that asks to be one over a new connection has started again, and knows nothing of the old ones. The state
-    /// would answer only once, over one of those.
-    fn note_restart(&mut self, peer: PublicKey, link: u64) {
+    /// Detects a restart: a neighbour sends a request over a new connection. Its old links are
+    /// closed, since the state machine would respond only once, over one of them.
+    fn detect_restart(&mut self, peer: PublicKey, link: u64) {
         let Some(since) = self.mesh.neighbours().since(&peer) else { return };
-        if self.links.close_before(link, &peer, self.started + since + BOTH_DIAL_WITHIN) {
-            // The state would have the new connection closed, too.
+        if self.links.close_before(link, &peer, self.started + since + CROSSED_DIAL_WINDOW) {
+            // The state machine would close the new connection too.
             self.reconnecting = Some(peer);
             self.step(Input::Disconnected(peer));
             self.reconnecting = None;
         }
     }
 
-    /// What peers that we know say is never rationed.
-    fn may_bring(&mut self, neighbour: PublicKey, author: Option<[u8; 32]>) -> bool {
-        if matches!(self.kind, TopicKind::Program(_)) {
+    /// Returns whether a statement is within the rate limit. Known authors are exempt.
+    fn within_rate_limit(&mut self, neighbour: PublicKey, author: Option<[u8; 32]>) -> bool {
+        if matches!(self.kind, TopicKind::App(_)) {
             return true;
         }
         let is_known =
             |id| self.context.address_book.has(id) || self.mesh.neighbours().contains(id);
         author.as_ref().is_some_and(is_known)
-            || self.rate_limiter.takes_stranger(neighbour, self.started.elapsed())
+            || self.rate_limiter.try_unknown_author(neighbour, self.started.elapsed())
     }
 
-    /// It goes no further, but is counted as what it is.
+    /// Delivers an oversized message locally, so that it is counted. It is not forwarded.
     fn on_too_long(&mut self, peer: PublicKey, content: Vec<u8>) {
         let (content, scope) = (content.into(), DeliveryScope::Neighbors);
         self.emit(Event::Received(Content { content, scope, delivered_from: peer }));
     }
 
     fn on_ended(&mut self, link: u64, peer: PublicKey, end: End) {
-        debug!(%peer, ?end, "a gossip connection has ended");
+        debug!(%peer, ?end, "gossip link closed");
         let was_in_use = self.links.remove(link);
         match end {
             End::Stalled => self.ban(peer, end, GossipCount::CutOff),
@@ -397,37 +396,39 @@ impl Swarm {
             End::Closed | End::Malformed | End::Refused => {}
         }
         if was_in_use {
-            // A member that wants other neighbours says so first. This one has ended, or has lost its way to us.
+            // A peer that changes neighbours sends `Disconnect` first, so this one has exited or
+            // lost its path.
             if end == End::Closed && self.mesh.neighbours().contains(&peer) {
                 self.events.push_back(super::Event::Silent(peer));
             }
             self.step(Input::Disconnected(peer));
         }
-        if !self.links.have(&peer) && !self.mesh.neighbours().contains(&peer) {
+        if !self.links.contains(&peer) && !self.mesh.neighbours().contains(&peer) {
             self.step(Input::Forget(peer));
         }
     }
 
-    fn ban(&mut self, peer: PublicKey, end: End, what: GossipCount) {
+    fn ban(&mut self, peer: PublicKey, end: End, counter: GossipCount) {
         let reason = match end {
             End::Poisoned => "it sent what stops iroh-gossip",
             _ => "it takes nothing",
         };
-        warn!(event = "neighbour_cut_off", %peer, reason, "a neighbour is cut off");
+        warn!(event = "neighbour_cut_off", %peer, reason, "banned gossip neighbour");
         self.ban_list.ban(peer, Instant::now());
-        self.step(Input::Offence);
-        self.context.gossip.count(what);
-        self.may_lack_since.get_or_insert(Instant::now());
+        self.step(Input::PeerBanned);
+        self.context.gossip.count(counter);
+        self.banned_at.get_or_insert(Instant::now());
         self.links.close(end, |it| *it == peer);
     }
 
-    async fn leave(mut self, mut heard: mpsc::Receiver<(u64, LinkEvent)>) {
+    async fn leave(mut self, mut link_events: mpsc::Receiver<(u64, LinkEvent)>) {
         self.step(Input::Quit);
         self.links.finish(|_, _| true);
-        // Those that were finished before have been heard of already, and linger for the last words of peers.
+        // Links that were flushed earlier send no second `Flushed`, and would linger.
         self.links.close_flushed();
-        while !self.links.are_none() {
-            if let Some((link, LinkEvent::Flushed | LinkEvent::Ended(_))) = heard.recv().await {
+        while !self.links.is_empty() {
+            if let Some((link, LinkEvent::Flushed | LinkEvent::Ended(_))) = link_events.recv().await
+            {
                 self.links.remove(link);
             }
         }

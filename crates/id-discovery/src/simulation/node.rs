@@ -1,4 +1,4 @@
-//! One node of the simulation: its core, its topic, its links.
+//! A simulated node: its core, mesh and links.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use id_proto::{
 use iroh_gossip::{TopicId, api::Event as TopicEvent, proto::PeerData};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
-use super::{Arrival, DIAL_TIMEOUT, Id, LULL, Message, World};
+use super::{DIAL_TIMEOUT, FALSE_ALARM_MS, Id, Message, SimEvent, World};
 use crate::{
     core::{
         backoff::Backoff,
@@ -27,16 +27,16 @@ use crate::{
     gossip::{
         Notice,
         mesh::{self, Mesh},
-        wire::{self, InboundFrame, Rules},
+        wire::{self, FrameRules, InboundFrame},
     },
 };
 
-/// Which program a node runs.
+/// The release that a node runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Release {
-    /// This one.
-    Today,
-    /// 0.1.0, which joins anew whenever it has fewer than three neighbours.
+    /// The current code.
+    Current,
+    /// A model of commit 9d15a8b, which rejoins whenever it has fewer than three neighbours.
     First,
 }
 
@@ -45,15 +45,15 @@ pub(super) struct Node {
     pub(super) is_alive: bool,
     pub(super) group: usize,
     pub(super) links: Links,
-    /// None while the node acts.
+    /// `None` in the placeholder for the running node.
     inner: Option<Box<Inner>>,
 }
 
-/// When and how a node comes to be.
-pub(super) struct Birth {
+/// The parameters of a starting node.
+pub(super) struct NodeParams {
     pub(super) seed: u64,
     pub(super) group: usize,
-    pub(super) born: Duration,
+    pub(super) started_at: Duration,
     pub(super) clock_error: Duration,
     pub(super) max_retained: Option<usize>,
 }
@@ -63,19 +63,19 @@ struct Inner {
     first: Option<First>,
     topic: Mesh,
     topic_id: TopicId,
-    born: Duration,
+    started_at: Duration,
     clock_error: Duration,
     ticks_at: Duration,
 }
 
-/// How the first release looks for neighbours.
+/// The neighbour search of the first release.
 struct First {
     rng: StdRng,
     backoff: Backoff,
     wanted: BTreeSet<PublicKey>,
 }
 
-/// The links of a node, one for each peer, and what waits for those that are being opened.
+/// A node's links, one per peer, and the frames queued for pending dials.
 #[derive(Default)]
 pub(super) struct Links {
     open: BTreeMap<Id, u64>,
@@ -93,7 +93,7 @@ impl Node {
         release: Release,
         key: SecretKey,
         mut config: MembershipConfig,
-        Birth { seed, group, born, clock_error, max_retained }: Birth,
+        NodeParams { seed, group, started_at, clock_error, max_retained }: NodeParams,
     ) -> Self {
         let network = NetworkKeys::public();
         if release == Release::First {
@@ -101,7 +101,7 @@ impl Node {
         }
         let here = TransportAddr::Ip(([8, 8, 8, 8], 1).into());
         let facts = OwnFacts { name: None, blob_count: 0, addrs: vec![here] };
-        let now = Now { mono: Duration::ZERO, unix: unix(born, clock_error) };
+        let now = Now { mono: Duration::ZERO, unix: unix(started_at, clock_error) };
         let id = key.public();
         let (mut membership, _) = Membership::new(key, config, facts, 0, now);
         membership.begin_with_known(Vec::new(), true, now);
@@ -127,7 +127,7 @@ impl Node {
                 tokio::time::Instant::now(),
             ),
             topic_id: network.gossip_topic().into(),
-            born,
+            started_at,
             clock_error,
             ticks_at: Duration::MAX,
         };
@@ -135,13 +135,13 @@ impl Node {
         Self { key: id, is_alive: true, group, links, inner: Some(Box::new(inner)) }
     }
 
-    /// Stands in for one that acts.
-    pub(super) fn nobody(key: PublicKey, group: usize) -> Self {
+    /// Returns a placeholder for the running node.
+    pub(super) fn placeholder(key: PublicKey, group: usize) -> Self {
         Self { key, is_alive: true, group, links: Links::default(), inner: None }
     }
 
     fn inner(&self) -> &Inner {
-        self.inner.as_deref().expect("the node doesn't act")
+        self.inner.as_deref().expect("not a placeholder")
     }
 
     pub(super) fn members(&self) -> &Membership {
@@ -152,21 +152,21 @@ impl Node {
         UnverifiedAnnouncement::decode(self.members().own_announcement().bytes()).ok()
     }
 
-    /// What it knows of a peer.
+    /// Describes this node's state for `peer`.
     pub(super) fn explain(&mut self, peer: &PublicKey, now: Duration) -> String {
-        let inner = self.inner.as_mut().expect("the node doesn't act");
-        format!("{:?}", inner.core.view().explain(peer, now - inner.born))
+        let inner = self.inner.as_mut().expect("not a placeholder");
+        format!("{:?}", inner.core.view().explain(peer, now - inner.started_at))
     }
 
-    /// How many peers it lists as present, and how many as gone.
+    /// Returns the numbers of present and departed peers.
     pub(super) fn presence(&mut self) -> (usize, usize) {
-        let view = self.inner.as_mut().expect("the node doesn't act").core.view();
+        let view = self.inner.as_mut().expect("not a placeholder").core.view();
         (view.entries.len(), view.gone().len())
     }
 
-    /// Its table, as it tells it.
-    pub(super) fn told(&self, now: Duration) -> Vec<Vec<u8>> {
-        let now = now - self.inner().born;
+    /// Returns the encoded table, as in a response to a table request.
+    pub(super) fn encoded_table(&self, now: Duration) -> Vec<Vec<u8>> {
+        let now = now - self.inner().started_at;
         self.members().to_wire(now).map(|entry| entry.encode()).collect()
     }
 
@@ -176,40 +176,40 @@ impl Node {
             self.gossip(mesh::Input::Join(seeds.to_vec()), world);
             return self.step(Event::Tick, world);
         }
-        self.name(seeds, world);
+        self.set_seeds(seeds, world);
     }
 
-    /// Its operator names these to join through.
-    pub(super) fn name(&mut self, seeds: &[PublicKey], world: &mut World<'_>) {
+    /// Replaces the bootstrap peers.
+    pub(super) fn set_seeds(&mut self, seeds: &[PublicKey], world: &mut World<'_>) {
         let addrs = seeds.iter().map(|seed| (*seed, EndpointAddr::new(*seed))).collect();
         let now = self.clock(world);
-        let inner = self.inner.as_mut().expect("it acts");
+        let inner = self.inner.as_mut().expect("not a placeholder");
         let effects = inner.core.handle(Input::Configured(addrs), now);
         self.perform_all(effects, world);
         self.schedule_tick(world);
     }
 
-    /// Says from now on which version of the keyring it has.
-    pub(super) fn say_keyring(&mut self, version: u64, is_news: bool, world: &mut World<'_>) {
+    /// Sets the keyring version that the node announces.
+    pub(super) fn announce_keyring(&mut self, version: u64, is_news: bool, world: &mut World<'_>) {
         let now = self.clock(world);
-        let inner = self.inner.as_mut().expect("it acts");
+        let inner = self.inner.as_mut().expect("not a placeholder");
         let effects = inner.core.handle(Input::Keyring(Some(version), is_news), now);
         self.perform_all(effects, world);
         self.schedule_tick(world);
     }
 
-    /// Which version of the keyring a peer says that it has.
+    /// Returns the keyring version that `peer` announces.
     pub(super) fn keyring_of(&self, peer: &PublicKey) -> Option<u64> {
         self.members().keyring_of(peer)
     }
 
-    /// Whether it has a neighbour whose table it knows.
+    /// Returns whether the node has a neighbour whose table it has fetched.
     pub(super) fn has_joined(&mut self) -> bool {
-        self.inner.as_mut().expect("it acts").core.view().has_joined()
+        self.inner.as_mut().expect("not a placeholder").core.view().has_joined()
     }
 
     pub(super) fn neighbour_limit(&mut self) -> Option<String> {
-        self.inner.as_mut().expect("it acts").core.view().neighbour_limit()
+        self.inner.as_mut().expect("not a placeholder").core.view().neighbour_limit()
     }
 
     pub(super) fn leave(&mut self, world: &mut World<'_>) {
@@ -221,18 +221,18 @@ impl Node {
 
     fn clock(&self, world: &World<'_>) -> Now {
         let inner = self.inner();
-        Now { mono: world.now() - inner.born, unix: unix(world.now(), inner.clock_error) }
+        Now { mono: world.now() - inner.started_at, unix: unix(world.now(), inner.clock_error) }
     }
 
-    pub(super) fn on_arrival(&mut self, arrival: Arrival, world: &mut World<'_>) {
-        match arrival {
-            Arrival::Message { from, link, message }
+    pub(super) fn on_event(&mut self, event: SimEvent, world: &mut World<'_>) {
+        match event {
+            SimEvent::Message { from, link, message }
                 if self.links.open.get(&from) == Some(&link) =>
             {
-                let rules = Rules { topic: self.inner().topic_id, max_len: usize::MAX };
-                let frame = match wire::judge(rules, &message).expect("a node wrote it").0 {
-                    // The first release tries every peer that it is told of, and knows no notices.
-                    InboundFrame::Introduction(it) if self.inner().first.is_some() => {
+                let rules = FrameRules { topic: self.inner().topic_id, max_len: usize::MAX };
+                let frame = match wire::decode(rules, &message).expect("valid frame").0 {
+                    // The first release tries every introduced peer, and ignores notices.
+                    InboundFrame::ShuffleReply(it) if self.inner().first.is_some() => {
                         InboundFrame::Message(it)
                     }
                     InboundFrame::Notice(_) if self.inner().first.is_some() => return,
@@ -240,66 +240,69 @@ impl Node {
                 };
                 self.gossip(mesh::Input::Frame(world.key(from), frame), world);
             }
-            Arrival::Message { .. } => {}
-            Arrival::Dialled { peer, link: Some(link) } => {
+            SimEvent::Message { .. } => {}
+            SimEvent::Dialled { peer, link: Some(link) } => {
                 self.links.open.insert(peer, link);
-                world.network.schedule_lull(world.me, peer, link);
+                world.network.schedule_false_alarm(world.me, peer, link);
                 let waiting = self.links.waiting.remove(&peer).unwrap_or_default();
                 waiting.into_iter().for_each(|message| world.send(peer, link, message));
             }
-            Arrival::Dialled { peer, link: None } => {
+            SimEvent::Dialled { peer, link: None } => {
                 self.links.waiting.remove(&peer);
                 if !self.links.open.contains_key(&peer) {
                     self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
                 }
             }
-            Arrival::Closed { peer, link } if self.links.open.get(&peer) == Some(&link) => {
+            SimEvent::Closed { peer, link } if self.links.open.get(&peer) == Some(&link) => {
                 self.links.open.remove(&peer);
                 self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
             }
-            Arrival::Closed { .. } => {}
-            Arrival::Silence { peer, link } if self.links.open.get(&peer) == Some(&link) => {
+            SimEvent::Closed { .. } => {}
+            SimEvent::Silence { peer, link } if self.links.open.get(&peer) == Some(&link) => {
                 self.on_silence(peer, !world.reaches(peer), world);
             }
-            Arrival::Silence { .. } => {}
-            Arrival::Lull { peer, link, is_over } if self.links.open.get(&peer) == Some(&link) => {
+            SimEvent::Silence { .. } => {}
+            SimEvent::FalseAlarm { peer, link, is_over }
+                if self.links.open.get(&peer) == Some(&link) =>
+            {
                 self.on_silence(peer, !is_over || !world.reaches(peer), world);
                 if is_over {
-                    world.network.schedule_lull(world.me, peer, link);
+                    world.network.schedule_false_alarm(world.me, peer, link);
                 } else {
-                    let lasts = Duration::from_millis(world.network.rng.random_range(LULL));
-                    world.later(lasts, Arrival::Lull { peer, link, is_over: true });
+                    let lasts =
+                        Duration::from_millis(world.network.rng.random_range(FALSE_ALARM_MS));
+                    world.schedule(lasts, SimEvent::FalseAlarm { peer, link, is_over: true });
                 }
             }
-            Arrival::Lull { .. } => {}
-            Arrival::Idle { peer, link } => {
+            SimEvent::FalseAlarm { .. } => {}
+            SimEvent::Idle { peer, link } => {
                 let is_open = self.links.open.get(&peer) == Some(&link);
                 if is_open && !world.reaches(peer) {
                     self.links.open.remove(&peer);
                     self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
                 }
             }
-            Arrival::Timer(timer) => self.gossip(mesh::Input::Timer(timer), world),
-            Arrival::Tick => {
-                let inner = self.inner.as_mut().expect("it acts");
+            SimEvent::Timer(timer) => self.gossip(mesh::Input::Timer(timer), world),
+            SimEvent::Tick => {
+                let inner = self.inner.as_mut().expect("not a placeholder");
                 if world.now() >= inner.ticks_at {
                     inner.ticks_at = Duration::MAX;
                     self.step(Event::Tick, world);
                 }
             }
-            Arrival::Probed { peer, answer } => {
-                let (peer, is_there) = (world.key(peer), answer.is_some());
+            SimEvent::Probed { peer, answer } => {
+                let (peer, is_reachable) = (world.key(peer), answer.is_some());
                 self.step(Event::Probed { peer, answer: answer.ok_or(FailKind::Timeout) }, world);
-                self.first_on_probed(peer, is_there, world);
+                self.first_release_on_probed(peer, is_reachable, world);
             }
-            Arrival::Table { of, entries } => self.on_table(world.key(of), entries, world),
+            SimEvent::Table { of, entries } => self.on_table(world.key(of), entries, world),
         }
     }
 
-    /// The first release says nothing of it.
+    /// Reports a change of silence to the core. The first release has no failure detector.
     fn on_silence(&mut self, peer: Id, is_silent: bool, world: &mut World<'_>) {
         let (peer, now) = (world.key(peer), self.clock(world));
-        let inner = self.inner.as_mut().expect("it acts");
+        let inner = self.inner.as_mut().expect("not a placeholder");
         if inner.first.is_none() {
             let effects = inner.core.handle(Input::Silence { peer, is_silent }, now);
             self.perform_all(effects, world);
@@ -320,19 +323,19 @@ impl Node {
 
     pub(super) fn step<'a>(&mut self, event: impl Into<Input<'a>>, world: &mut World<'_>) {
         let now = self.clock(world);
-        let effects = self.inner.as_mut().expect("it acts").core.handle(event, now);
+        let effects = self.inner.as_mut().expect("not a placeholder").core.handle(event, now);
         self.perform_all(effects, world);
-        self.first_looks(world);
+        self.first_release_search(world);
         self.schedule_tick(world);
     }
 
     fn schedule_tick(&mut self, world: &mut World<'_>) {
-        let inner = self.inner.as_mut().expect("it acts");
+        let inner = self.inner.as_mut().expect("not a placeholder");
         let first = inner.first.as_ref().and_then(|first| first.backoff.due());
-        let due = inner.core.next_deadline().min(first.unwrap_or(Duration::MAX)) + inner.born;
+        let due = inner.core.next_deadline().min(first.unwrap_or(Duration::MAX)) + inner.started_at;
         if due < inner.ticks_at {
             inner.ticks_at = due.max(world.now());
-            world.later(due.saturating_sub(world.now()), Arrival::Tick);
+            world.schedule(due.saturating_sub(world.now()), SimEvent::Tick);
         }
     }
 
@@ -342,14 +345,14 @@ impl Node {
             match output {
                 Output::Effect(effect) => self.perform(effect, world),
                 Output::Join(peer) => self.gossip(mesh::Input::Join(vec![peer]), world),
-                // It has no such word, and joins instead.
+                // The first release sends no `Neighbor` requests of its own, and joins instead.
                 Output::RequestNeighbour(peer, crate::core::overlay::Priority::High)
                     if is_first =>
                 {
                     self.gossip(mesh::Input::Join(vec![peer]), world);
                 }
                 Output::RequestNeighbour(..) if is_first => {}
-                Output::Tell(event) => world.note_told(&event),
+                Output::Tell(event) => world.record_event(&event),
                 Output::AskForSecret(_) | Output::ObservedAddrsChanged => {}
                 Output::Disconnect(peer) => {
                     let id = world.id(&peer);
@@ -374,10 +377,10 @@ impl Node {
                 let timeout = self.members().dial_timeout(&addr.id).unwrap_or(DIAL_TIMEOUT);
                 world.probe(world.id(&addr.id), timeout);
             }
-            MemberEffect::SyncFrom(peer) => world.ask_for_table(world.id(&peer)),
+            MemberEffect::SyncFrom(peer) => world.request_table(world.id(&peer)),
             MemberEffect::Forgotten { peer, reason } => {
                 let is_lost = reason != RemovalReason::Left && world.is_alive(&peer);
-                world.counts().lost_alive += u64::from(is_lost);
+                world.counts().false_removals += u64::from(is_lost);
             }
             MemberEffect::Join(_)
             | MemberEffect::Learned { .. }
@@ -386,9 +389,9 @@ impl Node {
         }
     }
 
-    /// Events come last, as the actor receives them after the topic has sent its frames.
+    /// Steps the mesh. Events come last, as the actor receives them after the frames are sent.
     fn gossip(&mut self, input: mesh::Input, world: &mut World<'_>) {
-        let inner = self.inner.as_mut().expect("it acts");
+        let inner = self.inner.as_mut().expect("not a placeholder");
         let is_first = inner.first.is_some();
         let mut outputs = inner.topic.handle(input, world.now());
         outputs.sort_by_key(|it| matches!(it, mesh::Output::Event(_)));
@@ -396,7 +399,9 @@ impl Node {
             match output {
                 mesh::Output::Send(peer, message) => self.send(peer, message, world),
                 mesh::Output::Schedule(_, mesh::Timer::Notices) if is_first => {}
-                mesh::Output::Schedule(delay, timer) => world.later(delay, Arrival::Timer(timer)),
+                mesh::Output::Schedule(delay, timer) => {
+                    world.schedule(delay, SimEvent::Timer(timer))
+                }
                 mesh::Output::Close(peer) => {
                     let peer = world.id(&peer);
                     if let Some(link) = self.links.open.remove(&peer) {
@@ -427,7 +432,7 @@ impl Node {
                 self.step(Event::NeighbourDown(peer), world);
             }
             TopicEvent::Lagged => {}
-            // It knows no suspicions.
+            // The first release ignores suspicions.
             TopicEvent::Received(it)
                 if self.inner().first.is_some() && it.content.first() == Some(&2) => {}
             TopicEvent::Received(it) => {
@@ -445,7 +450,7 @@ impl Node {
         if self.inner().first.is_none()
             && !is_neighbour
             && !self.links.waiting.contains_key(&peer)
-            && wire::is_for_neighbours(&message)
+            && wire::is_plumtree(&message)
         {
             return;
         }
@@ -456,8 +461,8 @@ impl Node {
         }
     }
 
-    /// The first release asks sixteen peers whenever it has fewer than three neighbours…
-    fn first_looks(&mut self, world: &mut World<'_>) {
+    /// Probes 16 peers if a first-release node has fewer than three neighbours.
+    fn first_release_search(&mut self, world: &mut World<'_>) {
         let now = self.clock(world).mono;
         let Some(inner) = self.inner.as_mut() else { return };
         let (members, Some(first)) = (inner.core.membership(), &mut inner.first) else { return };
@@ -472,11 +477,16 @@ impl Node {
         first.wanted.iter().for_each(|peer| world.probe(world.id(peer), DIAL_TIMEOUT));
     }
 
-    /// … and joins those that answer, for as long as it has.
-    fn first_on_probed(&mut self, peer: PublicKey, is_there: bool, world: &mut World<'_>) {
+    /// Joins a probed peer if the first-release node still needs neighbours.
+    fn first_release_on_probed(
+        &mut self,
+        peer: PublicKey,
+        is_reachable: bool,
+        world: &mut World<'_>,
+    ) {
         let Some(inner) = self.inner.as_mut() else { return };
         let is_wanted = inner.first.as_mut().is_some_and(|first| first.wanted.remove(&peer));
-        if is_wanted && is_there && inner.core.membership().wants_neighbours() {
+        if is_wanted && is_reachable && inner.core.membership().wants_neighbours() {
             self.gossip(mesh::Input::Join(vec![peer]), world);
         }
     }

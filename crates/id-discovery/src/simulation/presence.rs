@@ -1,4 +1,4 @@
-//! Who is there and who is gone, in networks of two as of a thousand.
+//! Tests of presence events after crashes and partitions, from 2 to 1,000 nodes.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use crate::core::event::{Peer, PeerEvent};
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// What a node told its program: when, which node, what, and of whom.
-pub(super) type Told = (Duration, Id, &'static str, Id);
+/// An application event: time, observer, kind and subject.
+pub(super) type RecordedEvent = (Duration, Id, &'static str, Id);
 
 impl World<'_> {
-    pub(super) fn note_told(&mut self, event: &PeerEvent) {
-        let (what, peer): (_, &Peer) = match event {
+    pub(super) fn record_event(&mut self, event: &PeerEvent) {
+        let (kind, peer): (_, &Peer) = match event {
             PeerEvent::Up(peer) => ("up", peer),
             PeerEvent::Back(peer) => ("back", peer),
             PeerEvent::Left(peer) => ("left", peer),
@@ -21,122 +21,127 @@ impl World<'_> {
             PeerEvent::Suspect(peer) => ("suspect", peer),
             _ => return,
         };
-        let told = (self.now(), self.me, what, self.id(&peer.id));
-        self.network.told.iter_mut().for_each(|all| all.push(told));
+        let entry = (self.now(), self.me, kind, self.id(&peer.id));
+        self.network.events.iter_mut().for_each(|all| all.push(entry));
     }
 }
 
 impl Network {
-    /// A settled network, which notes from now on what programs are told.
+    /// Returns a converged network that records application events.
     fn settled(seed: u64, n: usize) -> Self {
         let mut network = Self::new(seed);
-        network.start_many(n, Release::Today, Duration::from_millis(50));
-        assert!(network.time_to_agreement(MINUTE).is_some());
+        network.start_many(n, Release::Current, Duration::from_millis(50));
+        assert!(network.time_to_converge(MINUTE).is_some());
         network.run_for(MINUTE);
-        network.told = Some(Vec::new());
+        network.events = Some(Vec::new());
         network
     }
 
-    /// Whom a node was told that of since then, and after which time the last of it.
-    fn told(&self, by: Id, what: &str, since: Duration) -> (Vec<Id>, Duration) {
-        let told =
-            self.told.iter().flatten().filter(|it| it.0 >= since && it.1 == by && it.2 == what);
-        let last = told.clone().map(|it| it.0 - since).max().unwrap_or_default();
-        let mut peers: Vec<_> = told.map(|it| it.3).collect();
+    /// Returns the subjects of a node's events of one kind after `since`, and the delay of the
+    /// last.
+    fn events_of(&self, by: Id, kind: &str, since: Duration) -> (Vec<Id>, Duration) {
+        let events =
+            self.events.iter().flatten().filter(|it| it.0 >= since && it.1 == by && it.2 == kind);
+        let last = events.clone().map(|it| it.0 - since).max().unwrap_or_default();
+        let mut peers: Vec<_> = events.map(|it| it.3).collect();
         peers.sort_unstable();
-        // It may be suspected, and back again.
+        // A peer may be suspected and come back repeatedly.
         peers.dedup();
         (peers, last)
     }
 
-    /// How many peers a node lists as present, and how many as gone.
+    /// Returns a node's numbers of present and departed peers.
     fn counts_of(&mut self, id: Id) -> (usize, usize) {
         self.nodes[id].presence()
     }
 }
 
 #[test]
-fn whoever_is_left_alone_is_told_within_seconds_that_the_others_are_lost() {
+fn sole_survivor_reports_peers_lost_within_seconds() {
     for (seed, n) in [(1, 2), (2, 3), (3, 4)] {
         let mut network = Network::settled(seed, n);
         let killed_at = network.now;
         (1..n).for_each(|id| network.kill(id));
         network.run_for(10 * SECOND);
-        let (lost, took) = network.told(0, "lost", killed_at);
+        let (lost, took) = network.events_of(0, "lost", killed_at);
         assert_eq!(lost, (1..n).collect::<Vec<_>>());
         assert!(took <= 7 * SECOND, "{took:?}");
         assert_eq!(network.counts_of(0), (0, n - 1));
-        assert_eq!(network.table_size(0), n - 1, "it may be cut off itself, and removes nobody");
+        assert_eq!(network.table_size(0), n - 1, "an isolated node keeps its table");
     }
 }
 
 #[test]
-fn whoever_is_cut_off_lists_the_others_as_gone_and_each_is_back_after_the_cut() {
+fn isolated_node_reports_peers_lost_then_back() {
     let mut network = Network::settled(4, 6);
     let cut_at = network.now;
-    network.regroup(|id| usize::from(id == 5));
+    network.partition(|id| usize::from(id == 5));
     network.run_for(MINUTE);
-    assert_eq!(network.told(5, "lost", cut_at).0, [0, 1, 2, 3, 4]);
+    assert_eq!(network.events_of(5, "lost", cut_at).0, [0, 1, 2, 3, 4]);
     assert_eq!((network.counts_of(5), network.counts_of(0)), ((0, 5), (4, 1)));
-    assert_eq!(network.told(0, "lost", cut_at).0, [5]);
+    assert_eq!(network.events_of(0, "lost", cut_at).0, [5]);
     let healed_at = network.now;
-    network.regroup(|_| 0);
+    network.partition(|_| 0);
     network.run_for(MINUTE);
-    assert_eq!(network.told(5, "back", healed_at).0, [0, 1, 2, 3, 4]);
-    assert_eq!(network.told(0, "back", healed_at).0, [5]);
+    assert_eq!(network.events_of(5, "back", healed_at).0, [0, 1, 2, 3, 4]);
+    assert_eq!(network.events_of(0, "back", healed_at).0, [5]);
     assert!((0..6).all(|id| network.counts_of(id) == (5, 0)));
-    assert_eq!(network.told(5, "lost", healed_at).0, [0; 0]);
+    assert_eq!(network.events_of(5, "lost", healed_at).0, [0; 0]);
 }
 
 #[test]
-fn of_those_who_died_during_a_cut_none_is_back_after_it() {
+fn peer_crashed_during_partition_stays_lost() {
     let mut network = Network::settled(5, 4);
-    network.regroup(|id| usize::from(id == 3));
+    network.partition(|id| usize::from(id == 3));
     network.run_for(10 * SECOND);
     network.kill(2);
     network.run_for(20 * SECOND);
     let healed_at = network.now;
-    network.regroup(|_| 0);
+    network.partition(|_| 0);
     network.run_for(MINUTE);
-    assert_eq!(network.told(3, "back", healed_at).0, [0, 1]);
+    assert_eq!(network.events_of(3, "back", healed_at).0, [0, 1]);
     assert_eq!(network.counts_of(3), (2, 1));
 }
 
 #[test]
-fn halves_that_are_cut_for_ten_minutes_lose_nobody_of_their_own_and_forget_nobody() {
-    cut_halves(6, 40);
+fn partition_loses_only_the_other_half() {
+    check_partition(6, 40);
 }
 
-// With this seed, all whom one node has a connection to are in the other half: nobody is left who would notice its silence.
+// With this seed, all neighbours of one node are in the other half, so no peer in its own half
+// monitors it.
 #[test]
 #[ignore = "long"]
-fn halves_that_are_cut_lose_those_whom_nobody_watches() {
-    cut_halves(7, 120);
+fn partition_loses_unmonitored_peers() {
+    check_partition(7, 120);
 }
 
 #[test]
-#[ignore = "takes minutes; N says how many nodes, SEED is one of many"]
+#[ignore = "takes minutes; N is the number of nodes, SEED the seed"]
 fn halves_of_any_number_by_hand() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-    cut_halves(number("SEED", 6), number("N", 1000) as usize);
+    check_partition(number("SEED", 6), number("N", 1000) as usize);
 }
 
-/// Of a thousand nodes, one or two find their half minutes later, and keep some of the dead until the next comparison of tables.
-fn cut_halves(seed: u64, n: usize) {
+/// Partitions a network into halves for ten minutes.
+///
+/// Known weakness: of 1,000 nodes, one or two reconnect to their half minutes late, and list some
+/// unreachable peers until the next anti-entropy round.
+fn check_partition(seed: u64, n: usize) {
     let mut network = Network::settled(seed, n);
     let (cut_at, half) = (network.now, n / 2);
-    network.regroup(|id| id / half);
+    network.partition(|id| id / half);
     network.run_for(10 * MINUTE);
     let counts = (0..n).map(|id| (id, network.counts_of(id)));
     let late: Vec<_> = counts.filter(|(_, counts)| *counts != (half - 1, half)).collect();
     assert!(late.len() <= n / 500, "{late:?}");
     for (id, (here, gone)) in &late {
-        assert_eq!(here + gone, n - 1, "{id} forgot somebody");
-        let lost = network.told(*id, "lost", cut_at).0;
-        assert!(lost.iter().all(|other| other / half != id / half), "{id} lost one of its own");
+        assert_eq!(here + gone, n - 1, "{id} forgot a peer");
+        let lost = network.events_of(*id, "lost", cut_at).0;
+        assert!(lost.iter().all(|other| other / half != id / half), "{id} lost a peer of its half");
     }
     for id in [0, 1, half, n - 1] {
         let others: Vec<_> = (0..n).filter(|other| other / half != id / half).collect();
-        assert_eq!(network.told(id, "lost", cut_at).0, others, "by {id}");
+        assert_eq!(network.events_of(id, "lost", cut_at).0, others, "by {id}");
     }
 }

@@ -1,13 +1,14 @@
 //! Networks in which not every node can dial every other.
 //!
-//! The invariant: if the graph of possible connections is connected, tables converge, neighbours stop
-//! changing, and a crash is detected. Addresses and hole punching aren't modelled; the lab covers them.
+//! The invariant: if the graph of possible connections is connected, tables converge, neighbours
+//! stop changing, and a crash is detected. Addresses and hole punching aren't modelled; the lab
+//! covers them.
 
 use std::{ops::RangeInclusive, time::Duration};
 
 use id_harness::topology::Topology;
 
-use super::{Id, Network, Release, tests::say};
+use super::{Id, Network, Release, tests::report};
 use crate::core::overlay::{Input, Source};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -15,19 +16,19 @@ const MINUTE: Duration = Duration::from_secs(60);
 const CRASH_KNOWN: Duration = Duration::from_secs(8);
 
 impl Network {
-    /// Starts the hosts in order, `gap` apart. Each finds a bootstrap peer as soon as that runs.
+    /// Starts the hosts in order, `gap` apart. Each learns of a bootstrap peer once that runs.
     fn start_topology(&mut self, topology: &Topology, gap: Duration) {
         let n = topology.hosts.len();
         let pairs = (0..n).flat_map(|from| (0..n).map(move |to| (from, to)));
         self.undialable = pairs.filter(|(from, to)| !topology.can_dial(*from, *to)).collect();
-        self.told = Some(Vec::new());
+        self.events = Some(Vec::new());
         for new in 0..n {
-            self.start(Release::Today, 0, &[]);
+            self.start(Release::Current, 0, &[]);
             for (id, host) in topology.hosts[..=new].iter().enumerate() {
                 if id == new || host.bootstrap.contains(&new) {
                     let running = host.bootstrap.iter().filter_map(|seed| self.nodes.get(*seed));
                     let seeds: Vec<_> = running.map(|node| node.key).collect();
-                    self.with(id, |node, world| node.name(&seeds, world));
+                    self.with(id, |node, world| node.set_seeds(&seeds, world));
                 }
             }
             self.run_for(gap);
@@ -35,13 +36,13 @@ impl Network {
     }
 
     /// Counts the events of one kind about live nodes.
-    fn n_false(&self, what: &str) -> usize {
-        self.told.iter().flatten().filter(|it| it.2 == what && self.nodes[it.3].is_alive).count()
+    fn n_false(&self, kind: &str) -> usize {
+        self.events.iter().flatten().filter(|it| it.2 == kind && self.nodes[it.3].is_alive).count()
     }
 
     /// Checks the invariant. Returns how long convergence and the detection of the crash took.
     fn check_invariant(&mut self, victim: Id, rest: Duration) -> Result<[Duration; 2], String> {
-        let converged = self.time_to_agreement(MINUTE).ok_or("tables don't converge")?;
+        let converged = self.time_to_converge(MINUTE).ok_or("tables don't converge")?;
         self.run_for(MINUTE);
         let changes = |it: &Self| it.counts.neighbours_up + it.counts.neighbours_down;
         let before = changes(self);
@@ -52,7 +53,7 @@ impl Network {
         }
         let n_lost_before = self.n_false("lost");
         self.kill(victim);
-        let detected = self.time_to_agreement(MINUTE).ok_or("the crash isn't detected")?;
+        let detected = self.time_to_converge(MINUTE).ok_or("the crash isn't detected")?;
         self.run_for(3 * MINUTE);
         match (n_lost_before, self.n_false("lost"), self.n_wrong()) {
             (0, 0, 0) => Ok([converged, detected]),
@@ -68,20 +69,20 @@ fn check_generated(seeds: RangeInclusive<u64>) {
     for seed in seeds {
         let (topology, mut network) = (Topology::generate(seed, 24), Network::new(seed));
         network.start_topology(&topology, Duration::from_millis([0, 50, 2000][seed as usize % 3]));
-        // Long enough for a shuffle and a comparison of tables.
+        // Long enough for a shuffle and an anti-entropy round.
         match network.check_invariant(topology.victim, 6 * MINUTE) {
             Ok(took) => times.push(took),
             Err(error) => failures.push(format!("seed {seed}, {topology}: {error}")),
         }
     }
-    for (index, what) in ["converged", "crash known"].into_iter().enumerate() {
+    for (index, kind) in ["converged", "crash known"].into_iter().enumerate() {
         times.sort_by_key(|took| took[index]);
         let at = |percent: usize| {
             times.get(times.len().saturating_sub(1) * percent / 100).map(|it| it[index])
         };
         let [median, most, worst] = [50, 95, 100].map(|percent| at(percent).unwrap_or_default());
-        say(&format!(
-            "{} topologies, {what}: median {median:?}, 95 % {most:?}, worst {worst:?}",
+        report(&format!(
+            "{} topologies, {kind}: median {median:?}, 95 % {most:?}, worst {worst:?}",
             times.len()
         ));
     }
@@ -100,7 +101,7 @@ fn more_generated_topologies_hold_the_invariant() {
 }
 
 #[test]
-#[ignore = "takes minutes; N says how many topologies, SEED is the first seed"]
+#[ignore = "takes minutes; N is the number of topologies, SEED the first seed"]
 fn topologies_by_hand() {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
     check_generated(number("SEED", 1)..=number("SEED", 1) + number("N", 500) - 1);
@@ -112,7 +113,7 @@ fn check_hubs(n_spokes: usize) {
         let mut network = Network::new(1);
         network.start_topology(&Topology::hubs(n_hubs, n_spokes), Duration::from_millis(50));
         let [_, detected] = network.check_invariant(victim, 10 * MINUTE).unwrap();
-        say(&format!("{n_hubs} hubs, {n_spokes} spokes: crash known after {detected:?}"));
+        report(&format!("{n_hubs} hubs, {n_spokes} spokes: crash known after {detected:?}"));
         assert!(detected <= CRASH_KNOWN);
     }
 }
@@ -134,7 +135,7 @@ fn crash_of_several_spokes_raises_no_false_suspicion() {
     network.start_topology(&Topology::hubs(1, 20), Duration::from_millis(50));
     network.run_for(MINUTE);
     (1..=5).for_each(|spoke| network.kill(spoke));
-    assert!(network.time_to_agreement(CRASH_KNOWN).is_some());
+    assert!(network.time_to_converge(CRASH_KNOWN).is_some());
     network.run_for(MINUTE);
     assert_eq!((network.n_false("suspect"), network.n_false("lost")), (0, 0));
 }
@@ -145,29 +146,29 @@ fn spoke_past_the_limit_backs_off_and_both_ends_report_it() {
     network.max_retained = Some(3);
     network.start_topology(&Topology::hubs(1, 9), SECOND);
     network.run_for(2 * MINUTE);
-    let rest = network.watch(2 * MINUTE);
+    let rest = network.measure(2 * MINUTE);
     assert!(rest.neighbours_up == 0.0 && rest.connections < 3.0, "{rest:?}");
     let reports = |it: &mut Network| [0, 1, 9].map(|id| it.nodes[id].neighbour_limit().is_some());
     assert_eq!(reports(&mut network), [true, false, true]);
     network.leave(2);
     network.run_for(3 * MINUTE);
-    assert!(network.is_agreed());
+    assert!(network.is_converged());
     assert_eq!(reports(&mut network), [false; 3]);
 }
 
 #[test]
-fn simultaneous_starters_have_not_joined_until_they_know_the_running_network() {
+fn simultaneous_starters_join_only_with_full_table() {
     for seed in 1..=20 {
         let mut network = Network::new(seed);
-        network.start_many(4, Release::Today, SECOND);
+        network.start_many(4, Release::Current, SECOND);
         network.run_for(MINUTE);
         let find = |network: &mut Network, id: Id, peer: Id| {
             let found = Input::Found { peer: network.nodes[peer].key.into(), source: Source::Mdns };
             network.with(id, |node, world| node.step(found, world));
         };
-        let new = [(); 2].map(|()| network.start(Release::Today, 0, &[]));
+        let new = [(); 2].map(|()| network.start(Release::Current, 0, &[]));
         find(&mut network, new[0], new[1]);
-        network.told = Some(Vec::new());
+        network.events = Some(Vec::new());
         for millis in (0..1000).step_by(10) {
             for id in new {
                 if millis == 240 {
@@ -177,8 +178,8 @@ fn simultaneous_starters_have_not_joined_until_they_know_the_running_network() {
             }
             network.run_for(Duration::from_millis(10));
         }
-        assert!(network.is_agreed(), "{seed}: {:?}", network.told);
-        // Further tables may be under way, with round trips of up to 80 ms.
+        assert!(network.is_converged(), "{seed}: {:?}", network.events);
+        // More tables may be in flight, with round trips of up to 80 ms.
         network.run_for(SECOND / 2);
         assert!(new.iter().all(|id| network.nodes[*id].has_joined()), "{seed}");
     }

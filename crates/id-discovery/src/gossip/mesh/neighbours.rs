@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{ACTIVE_VIEW, FEW};
+use super::{ACTIVE_VIEW, MIN_NEIGHBOURS};
 use crate::gossip::notice::{Degree, MAX_REFERRALS, Notice};
 
 #[derive(Debug, Default)]
@@ -81,19 +81,20 @@ impl Neighbours {
         self.0.get_mut(peer).is_some_and(|it| it.degree.replace(degree) != Some(degree))
     }
 
-    /// Returns the retained neighbours whose link neither end needs for its number of neighbours.
+    /// Returns the retained neighbours whose link neither end needs for its degree.
     ///
-    /// Dependents lead nowhere else, so they don't count towards the neighbours that this node needs.
+    /// Dependents lead nowhere else, so they don't count towards the neighbours that this node
+    /// needs.
     pub(super) fn spare(&self) -> impl Iterator<Item = PublicKey> {
         let independent = self.0.iter().filter(|(_, it)| !it.is_dependent());
-        let has_surplus = self.len() > ACTIVE_VIEW && independent.clone().count() > FEW;
+        let has_surplus = self.len() > ACTIVE_VIEW && independent.clone().count() > MIN_NEIGHBOURS;
         independent.filter(move |(_, it)| has_surplus && it.is_retained).map(|(peer, _)| *peer)
     }
 
     /// Returns the notices that bring each neighbour up to date, and records them as sent.
     pub(super) fn take_notices(&mut self) -> Vec<(PublicKey, Notice)> {
         let degree = match self.len() {
-            n if n <= FEW => Degree::Few,
+            n if n <= MIN_NEIGHBOURS => Degree::Few,
             n if n <= ACTIVE_VIEW => Degree::Enough,
             _ => Degree::Hub,
         };

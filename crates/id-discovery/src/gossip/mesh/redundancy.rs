@@ -1,8 +1,9 @@
 //! Proves that a link is redundant before it is closed.
 //!
-//! In a trial, one broadcast is withheld from the links in question. A neighbour that offers us that
-//! broadcast has received it over another path, so closing its link can't partition the overlay. The
-//! other neighbours get the broadcast when the trial ends. Any Plumtree peer can be tested this way.
+//! In a trial, one broadcast is withheld from the links under test. A neighbour that offers us that
+//! broadcast has received it over another path, so closing its link can't partition the overlay.
+//! The other neighbours get the broadcast when the trial ends. Any Plumtree peer can be tested this
+//! way.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,15 +12,16 @@ use std::{
 
 use id_proto::iroh_base::PublicKey;
 
-use crate::gossip::wire::ContentId;
+use crate::gossip::wire::MessageId;
 
 /// How long a broadcast is withheld. Origin: several hops between continents, and less than the
 /// 1.5 s in which a refutation must arrive.
 pub(super) const TRIAL_TIME: Duration = Duration::from_millis(750);
-/// Trials after each change. Origin: a guess; one can fail because other nodes withhold the same broadcast.
+/// Trials after each change. Origin: a guess; one can fail because other nodes withhold the same
+/// broadcast.
 const MAX_TRIALS: u32 = 4;
-/// How long after a change trials may start, so that no link closes at rest. Origin: seven broadcasts
-/// of a quiet network.
+/// How long after a change trials may start, so that no link closes in an idle network. Origin:
+/// seven broadcasts of a quiet network.
 const WINDOW: Duration = Duration::from_secs(15);
 /// How many offers are remembered, since one may precede its broadcast. Origin: a guess.
 const MAX_OFFERS: usize = 64;
@@ -28,13 +30,13 @@ const MAX_OFFERS: usize = 64;
 pub(super) struct Redundancy {
     n_left: u32,
     until: Duration,
-    offers: VecDeque<(PublicKey, ContentId)>,
+    offers: VecDeque<(PublicKey, MessageId)>,
     trial: Option<Trial>,
 }
 
 #[derive(Debug)]
 struct Trial {
-    content: ContentId,
+    content: MessageId,
     /// The neighbours under test, and the frame that each is owed.
     withheld: BTreeMap<PublicKey, Option<Vec<u8>>>,
 }
@@ -50,7 +52,7 @@ impl Redundancy {
     }
 
     /// Starts a trial of `peers` with a new broadcast that none of them delivered.
-    pub(super) fn start(&mut self, content: ContentId, peers: Vec<PublicKey>) {
+    pub(super) fn start(&mut self, content: MessageId, peers: Vec<PublicKey>) {
         self.n_left -= 1;
         let withheld = peers.into_iter().map(|peer| (peer, None)).collect();
         self.trial = Some(Trial { content, withheld });
@@ -60,7 +62,7 @@ impl Redundancy {
     pub(super) fn filter(&mut self, peer: &PublicKey, frame: Vec<u8>) -> Option<Vec<u8>> {
         if let Some(trial) = &mut self.trial
             && let Some(owed) = trial.withheld.get_mut(peer)
-            && crate::gossip::wire::content_of(&frame) == Some(trial.content)
+            && crate::gossip::wire::message_id(&frame) == Some(trial.content)
         {
             *owed = Some(frame);
             return None;
@@ -69,7 +71,7 @@ impl Redundancy {
     }
 
     /// Records that `peer` has a broadcast.
-    pub(super) fn on_offer(&mut self, peer: PublicKey, content: ContentId) {
+    pub(super) fn on_offer(&mut self, peer: PublicKey, content: MessageId) {
         self.offers.truncate(MAX_OFFERS - 1);
         self.offers.push_front((peer, content));
     }

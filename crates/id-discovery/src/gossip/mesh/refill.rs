@@ -1,11 +1,11 @@
-//! Ends HyParView's search for one more neighbour.
+//! Bounds HyParView's attempts to refill the active view.
 //!
-//! A peer that refuses a request names other peers, and iroh-gossip's state tries the next one at
-//! once. Where all are full or unreachable that never ends, and each request takes a connection.
+//! A peer that refuses a request names other peers, and iroh-gossip tries the next one at once. If
+//! all are full or unreachable that never ends, and each request takes a connection.
 
 use std::time::Duration;
 
-use super::FEW;
+use super::MIN_NEIGHBOURS;
 
 /// Refusals in a row after which a node with enough neighbours gives up. Origin: a guess; three in
 /// four nodes of a large network have a free slot.
@@ -25,10 +25,10 @@ impl Refill {
         self.n_refused = self.n_refused.saturating_add(1);
     }
 
-    /// Returns whether the state may ask another peer.
-    pub(super) fn goes_on(&self, n_neighbours: usize, now: Duration) -> bool {
+    /// Returns whether another request may be sent.
+    pub(super) fn may_continue(&self, n_neighbours: usize, now: Duration) -> bool {
         let is_recent = n_neighbours == 0 || now < self.since + SEARCH_TIME;
-        is_recent && (n_neighbours < FEW || self.n_refused < MAX_REFUSED)
+        is_recent && (n_neighbours < MIN_NEIGHBOURS || self.n_refused < MAX_REFUSED)
     }
 
     /// Restarts the search because a neighbour came or went.
@@ -48,7 +48,7 @@ mod tests {
             (0..100)
                 .filter(|_| {
                     it.count_refusal();
-                    it.goes_on(n, now)
+                    it.may_continue(n, now)
                 })
                 .count()
         };

@@ -4,7 +4,7 @@ use id_proto::iroh_base::SecretKey;
 use rand::SeedableRng;
 
 use super::*;
-use crate::gossip::{notice::Degree, wire::Rules};
+use crate::gossip::{notice::Degree, wire::FrameRules};
 
 const TOPIC: TopicId = TopicId::from_bytes([7; 32]);
 const JOIN: &[u8] = &[0, 0, 0];
@@ -31,7 +31,7 @@ impl Mesh {
     }
 
     fn frame(&mut self, from: PublicKey, frame: &[u8]) -> Vec<Output> {
-        let (frame, _) = wire::judge(Rules { topic: TOPIC, max_len: 100 }, frame).unwrap();
+        let (frame, _) = wire::decode(FrameRules { topic: TOPIC, max_len: 100 }, frame).unwrap();
         self.input(Input::Frame(from, frame))
     }
 
@@ -49,11 +49,11 @@ fn receivers(outputs: &[Output], is_meant: impl Fn(&[u8]) -> bool) -> BTreeSet<P
 }
 
 fn is_content(frame: &[u8]) -> bool {
-    wire::content_of(frame).is_some()
+    wire::message_id(frame).is_some()
 }
 
 #[test]
-fn dependents_get_broadcasts_at_once_and_are_never_dismissed() {
+fn dependents_are_eager_and_never_dismissed() {
     let mut hub = hub(20);
     (1..=20).for_each(|n| drop(hub.frame(peer(n), &Notice::Degree(Degree::Few).to_frame())));
     assert_eq!(receivers(&hub.input(Input::Broadcast(CONTENT.into())), is_content).len(), 20);
@@ -92,9 +92,9 @@ fn request_past_the_limit_is_refused_until_a_neighbour_leaves() {
 }
 
 #[test]
-fn after_an_offence_newcomers_replace_the_newest_neighbour() {
+fn newcomers_replace_newest_neighbour_after_ban() {
     let mut hub = hub(5);
-    hub.input(Input::Offence);
+    hub.input(Input::PeerBanned);
     for n in 6..60 {
         hub.frame(peer(n), JOIN);
         let neighbours: BTreeSet<_> = hub.neighbours.iter().collect();
@@ -103,7 +103,7 @@ fn after_an_offence_newcomers_replace_the_newest_neighbour() {
 }
 
 #[test]
-fn quit_flushes_the_trial_and_says_goodbye_to_all() {
+fn quit_flushes_trial_and_disconnects_all() {
     let mut hub = hub(9);
     hub.input(Input::Broadcast(CONTENT.into()));
     let outputs = hub.input(Input::Quit);
@@ -127,7 +127,7 @@ fn leave_is_pushed_to_lazy_neighbours_too() {
 }
 
 #[test]
-fn node_at_rest_requests_no_link_after_a_shuffle() {
+fn idle_node_requests_no_link_after_shuffle() {
     let (mut node, reply) = (hub(3), [&[0, 3, 1][..], peer(8).as_bytes(), &[0]].concat());
     node.now += SHUFFLE_INTERVAL;
     for outputs in [node.frame(peer(9), &reply), node.input(Input::Forget(peer(9)))] {

@@ -7,9 +7,9 @@ use super::*;
 use crate::gossip::MAX_MESSAGE_LEN;
 
 const TOPIC: TopicId = TopicId::from_bytes([7; 32]);
-const RULES: Rules = Rules { topic: TOPIC, max_len: MAX_GOSSIP_LEN };
-/// The longest that a member may say of its place, if it wants harm.
-const BOAST: &[u8] = &[b'x'; MAX_FRAME];
+const RULES: FrameRules = FrameRules { topic: TOPIC, max_len: MAX_GOSSIP_LEN };
+/// Address data as long as a hostile peer can send.
+const LONG_ADDRS: &[u8] = &[b'x'; MAX_FRAME];
 
 fn key(n: u8) -> [u8; 32] {
     *SecretKey::from_bytes(&[n; 32]).public().as_bytes()
@@ -23,8 +23,8 @@ fn bytes(wire: &Wire<'_>) -> Vec<u8> {
     postcard::to_stdvec(wire).unwrap()
 }
 
-fn nodes(n: u8, places: &[u8]) -> Vec<Node<'_>> {
-    (100..100 + n).map(|n| Node { id: key(n), places: Some(places) }).collect()
+fn nodes(n: u8, addrs: &[u8]) -> Vec<Node<'_>> {
+    (100..100 + n).map(|n| Node { id: key(n), addrs: Some(addrs) }).collect()
 }
 
 fn gossip(content: &[u8], round: u16) -> Vec<u8> {
@@ -33,12 +33,12 @@ fn gossip(content: &[u8], round: u16) -> Vec<u8> {
 }
 
 fn message(frame: &[u8]) -> Box<Message> {
-    match judge(RULES, frame) {
+    match decode(RULES, frame) {
         Ok((
             InboundFrame::Message(message)
-            | InboundFrame::Introduction(message)
+            | InboundFrame::ShuffleReply(message)
             | InboundFrame::Request(message)
-            | InboundFrame::Goodbye(message)
+            | InboundFrame::Disconnect(message)
             | InboundFrame::Statement { message, .. },
             _,
         )) => message,
@@ -46,18 +46,18 @@ fn message(frame: &[u8]) -> Box<Message> {
     }
 }
 
-/// Whatever a frame of iroh-gossip can be.
-fn ordinary() -> Vec<Vec<u8>> {
-    let place = &b"somewhere"[..];
-    let [node] = <[Node<'_>; 1]>::try_from(nodes(1, place)).unwrap();
+/// Returns a valid frame of each kind.
+fn valid_frames() -> Vec<Vec<u8>> {
+    let addrs_data = &b"somewhere"[..];
+    let [node] = <[Node<'_>; 1]>::try_from(nodes(1, addrs_data)).unwrap();
     let swarm = [
         Swarm::Join(None),
-        Swarm::Join(Some(place)),
+        Swarm::Join(Some(addrs_data)),
         Swarm::ForwardJoin { node, ttl: 6 },
-        Swarm::Shuffle { origin: key(1), nodes: nodes(8, place), ttl: 300 },
-        Swarm::ShuffleReply(nodes(7, &BOAST[..MAX_PLACES])),
-        Swarm::Neighbor { priority: WirePriority::High, places: Some(place) },
-        Swarm::Neighbor { priority: WirePriority::Low, places: None },
+        Swarm::Shuffle { origin: key(1), nodes: nodes(8, addrs_data), ttl: 300 },
+        Swarm::ShuffleReply(nodes(7, &LONG_ADDRS[..MAX_PEER_DATA])),
+        Swarm::Neighbor { priority: WirePriority::High, addrs: Some(addrs_data) },
+        Swarm::Neighbor { priority: WirePriority::Low, addrs: None },
         Swarm::Disconnect { alive: true, respond: false },
     ];
     let id = [9; 32];
@@ -74,97 +74,97 @@ fn ordinary() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn every_ordinary_frame_is_the_real_crates_and_passes_as_it_is() {
-    for frame in ordinary() {
+fn valid_frames_round_trip_through_iroh_gossip() {
+    for frame in valid_frames() {
         assert_eq!(write(&message(&frame)), Some(frame));
     }
 }
 
 #[test]
-fn a_part_of_a_frame_is_malformed() {
-    for frame in ordinary() {
+fn truncated_frame_or_invalid_key_is_malformed() {
+    for frame in valid_frames() {
         for len in 0..frame.len() {
-            assert!(judge(RULES, &frame[..len]).is_err(), "{len} of {frame:?}");
+            assert!(decode(RULES, &frame[..len]).is_err(), "{len} of {frame:?}");
         }
     }
     let is_invalid = |id: &[u8; 32]| PublicKey::from_bytes(id).is_err();
     let id = (0..=u8::MAX).map(|n| [n; 32]).find(is_invalid).unwrap();
-    let invalid = Node { id, places: None };
+    let invalid = Node { id, addrs: None };
     let invalid = bytes(&Wire::Swarm(Swarm::ForwardJoin { node: invalid, ttl: 1 }));
-    assert!(judge(RULES, &invalid).is_err());
+    assert!(decode(RULES, &invalid).is_err());
 }
 
 #[test]
-fn a_disconnect_is_the_last_frame_and_nothing_else_is() {
-    let last: Vec<_> = ordinary().into_iter().filter(|frame| is_last(frame)).collect();
+fn only_disconnect_ends_a_stream() {
+    let last: Vec<_> = valid_frames().into_iter().filter(|frame| is_last(frame)).collect();
     assert_eq!(last, [bytes(&Wire::Swarm(Swarm::Disconnect { alive: true, respond: false }))]);
 }
 
 #[test]
-fn what_can_not_be_denied_is_told_apart() {
+fn join_and_high_priority_neighbor_are_requests() {
     let is_request =
-        |frame: &Vec<u8>| matches!(judge(RULES, frame), Ok((InboundFrame::Request(_), _)));
-    let n_requests = ordinary().iter().filter(|frame| is_request(frame)).count();
-    assert_eq!(n_requests, 3, "two to join, and one of high priority");
-    assert_eq!(write(&read(TOPIC, &GOODBYE).unwrap()), Some(GOODBYE.to_vec()));
-    assert!(is_last(&GOODBYE));
+        |frame: &Vec<u8>| matches!(decode(RULES, frame), Ok((InboundFrame::Request(_), _)));
+    let n_requests = valid_frames().iter().filter(|frame| is_request(frame)).count();
+    assert_eq!(n_requests, 3, "two joins and one high-priority request");
+    assert_eq!(write(&read(TOPIC, &DISCONNECT).unwrap()), Some(DISCONNECT.to_vec()));
+    assert!(is_last(&DISCONNECT));
 }
 
 #[test]
-fn a_content_that_is_none_of_ours_is_not_sent_on() {
+fn oversized_payload_is_not_forwarded() {
     let content = [1; MAX_GOSSIP_LEN + 1];
-    let (heard, _) = judge(RULES, &gossip(&content, 0)).unwrap();
-    assert!(matches!(heard, InboundFrame::TooLong(heard) if heard == content));
+    let (inbound, _) = decode(RULES, &gossip(&content, 0)).unwrap();
+    assert!(matches!(inbound, InboundFrame::TooLong(inbound) if inbound == content));
 }
 
-/// iroh-gossip would count one further, and fail or begin anew.
+/// iroh-gossip's hop count would panic or wrap.
 #[test]
-fn what_has_made_the_last_hop_goes_no_further() {
-    let (heard, _) = judge(RULES, &gossip(b"hello", LAST_ROUND)).unwrap();
-    assert!(matches!(heard, InboundFrame::Nothing));
+fn broadcast_at_hop_limit_is_dropped() {
+    let (inbound, _) = decode(RULES, &gossip(b"hello", LAST_ROUND)).unwrap();
+    assert!(matches!(inbound, InboundFrame::HopLimit));
 }
 
 #[test]
-fn what_a_frame_costs_grows_with_what_it_names() {
-    let cost = |wire: Wire<'_>| judge(RULES, &bytes(&wire)).unwrap().1;
+fn cost_counts_ids_and_peers() {
+    let cost = |wire: Wire<'_>| decode(RULES, &bytes(&wire)).unwrap().1;
     assert_eq!(cost(Wire::Gossip(Broadcast::IHave(vec![([9; 32], 3); 100]))), 100);
     assert_eq!(cost(Wire::Swarm(Swarm::ShuffleReply(nodes(60, b"x")))), 60);
     assert_eq!(cost(Wire::Gossip(Broadcast::IHave(Vec::new()))), 1);
 }
 
-/// iroh-gossip's state with five neighbours.
-struct World {
+/// iroh-gossip's state machine with five neighbours.
+struct Harness {
     state: State<PublicKey, StdRng>,
     now: Instant,
     n_too_long: usize,
     n_written: usize,
 }
 
-impl World {
+impl Harness {
     fn new() -> Self {
         let state = State::new(
             peer(0),
-            PeerData::new(BOAST[..MAX_PLACES].to_vec()),
+            PeerData::new(LONG_ADDRS[..MAX_PEER_DATA].to_vec()),
             Config::default(),
             StdRng::seed_from_u64(1),
         );
-        let mut world = Self { state, now: Instant::now(), n_too_long: 0, n_written: 0 };
-        world.step(InEvent::Command(TOPIC, Command::Join(Vec::new())));
+        let mut harness = Self { state, now: Instant::now(), n_too_long: 0, n_written: 0 };
+        harness.step(InEvent::Command(TOPIC, Command::Join(Vec::new())));
         for n in 1..=5 {
-            world.hear(n, &message(&bytes(&Wire::Swarm(Swarm::Join(None)))));
+            harness.receive(n, &message(&bytes(&Wire::Swarm(Swarm::Join(None)))));
         }
-        world
+        harness
     }
 
-    fn hear(&mut self, from: u8, message: &Message) {
+    fn receive(&mut self, from: u8, message: &Message) {
         self.step(InEvent::RecvMessage(peer(from), message.clone()));
     }
 
-    /// Lets all timers expire at once, and notes whether what is sent can be written.
+    /// Steps the state machine, and counts the outgoing messages that fit a frame and that don't.
     fn step(&mut self, event: InEvent<PublicKey>) {
-        let wanted: Vec<_> = self.state.handle(event, self.now, None).collect();
-        for wanted in wanted {
-            match wanted {
+        let outputs: Vec<_> = self.state.handle(event, self.now, None).collect();
+        for output in outputs {
+            match output {
                 OutEvent::SendMessage(_, message) if write(&message).is_some() => {
                     self.n_written += 1;
                 }
@@ -174,68 +174,71 @@ impl World {
         }
     }
 
-    /// Hears each frame from somebody, and is left by everybody, who are told whom it knows.
+    /// Receives the frames, and then provokes every kind of outgoing message.
     fn after(frames: &[Vec<u8>], read: impl Fn(&[u8]) -> Box<Message>) -> Self {
-        let mut world = Self::new();
+        let mut harness = Self::new();
         for frame in frames {
-            world.hear(1, &read(frame));
-            world.hear(2, &message(&bytes(&Wire::Swarm(Swarm::Join(None)))));
+            harness.receive(1, &read(frame));
+            harness.receive(2, &message(&bytes(&Wire::Swarm(Swarm::Join(None)))));
         }
-        // Asks for those it knows, and is told to go further, each way that there is.
-        let asked = Swarm::Shuffle { origin: key(1), nodes: nodes(8, b""), ttl: 0 };
-        world.hear(1, &message(&bytes(&Wire::Swarm(asked))));
-        world.step(InEvent::Command(
+        // A shuffle, a broadcast and quitting all pass on stored data.
+        let shuffle = Swarm::Shuffle { origin: key(1), nodes: nodes(8, b""), ttl: 0 };
+        harness.receive(1, &message(&bytes(&Wire::Swarm(shuffle))));
+        harness.step(InEvent::Command(
             TOPIC,
             Command::Broadcast(vec![1; MAX_GOSSIP_LEN].into(), Reach::Swarm),
         ));
-        world.step(InEvent::Command(TOPIC, Command::Quit));
-        world
+        harness.step(InEvent::Command(TOPIC, Command::Quit));
+        harness
     }
 }
 
-/// Frames that iroh-gossip reads, and of which it makes what it can't write.
-fn poisons() -> Vec<(&'static str, Vec<Vec<u8>>)> {
-    let boast = |spare: usize| Some(&BOAST[..MAX_FRAME - spare]);
-    let newcomer = Swarm::Join(boast(5));
+/// Returns frames that iroh-gossip accepts, and from which it derives oversized ones.
+fn hostile_frames() -> Vec<(&'static str, Vec<Vec<u8>>)> {
+    let long_addrs = |spare: usize| Some(&LONG_ADDRS[..MAX_FRAME - spare]);
+    let newcomer = Swarm::Join(long_addrs(5));
     let two: Vec<_> = [80, 81]
-        .map(|n| Node { id: key(n), places: boast(50) })
+        .map(|n| Node { id: key(n), addrs: long_addrs(50) })
         .map(|node| bytes(&Wire::Swarm(Swarm::ShuffleReply(vec![node]))))
         .into();
     let crowd: Vec<_> = (60..80)
-        .map(|n| Node { id: key(n), places: Some(&BOAST[..1000]) })
+        .map(|n| Node { id: key(n), addrs: Some(&LONG_ADDRS[..1000]) })
         .map(|node| bytes(&Wire::Swarm(Swarm::ShuffleReply(vec![node]))))
         .collect();
     vec![
-        ("a newcomer whose introduction is longer", vec![bytes(&Wire::Swarm(newcomer))]),
+        ("a Join whose ForwardJoin is longer", vec![bytes(&Wire::Swarm(newcomer))]),
         ("two peers that fill a frame each", two),
-        ("many peers of a middling length", crowd),
-        ("a hop that takes a byte more", vec![gossip(&[0; MAX_FRAME - 38], 127)]),
-        ("a frame of the greatest length that is read", vec![gossip(&[0; MAX_FRAME - 37], 0)]),
+        ("many peers with 1 kB of addresses", crowd),
+        ("a hop count that grows by a byte", vec![gossip(&[0; MAX_FRAME - 38], 127)]),
+        ("the longest frame that iroh-gossip reads", vec![gossip(&[0; MAX_FRAME - 37], 0)]),
     ]
 }
 
 #[test]
-fn of_what_passes_nothing_is_made_that_can_not_be_written() {
-    for (max_len, (what, frames)) in [MAX_GOSSIP_LEN, MAX_MESSAGE_LEN]
+fn accepted_frames_never_cause_oversized_output() {
+    for (max_len, (case, frames)) in [MAX_GOSSIP_LEN, MAX_MESSAGE_LEN]
         .into_iter()
-        .flat_map(|max| poisons().into_iter().map(move |p| (max, p)))
+        .flat_map(|max| hostile_frames().into_iter().map(move |p| (max, p)))
     {
-        let rules = Rules { max_len, ..RULES };
-        assert!(frames.iter().all(|frame| frame.len() <= MAX_FRAME + 1), "{what}: is read");
-        let unjudged = World::after(&frames, |frame| read(TOPIC, frame).unwrap());
-        assert!(unjudged.n_too_long > 0, "{what}: is no poison");
-        let judged = |frame: &[u8]| match judge(rules, frame).unwrap().0 {
+        let rules = FrameRules { max_len, ..RULES };
+        assert!(
+            frames.iter().all(|frame| frame.len() <= MAX_FRAME + 1),
+            "{case}: too long to be read"
+        );
+        let unvalidated = Harness::after(&frames, |frame| read(TOPIC, frame).unwrap());
+        assert!(unvalidated.n_too_long > 0, "{case}: harmless without validation");
+        let validated = |frame: &[u8]| match decode(rules, frame).unwrap().0 {
             InboundFrame::Message(message)
-            | InboundFrame::Introduction(message)
+            | InboundFrame::ShuffleReply(message)
             | InboundFrame::Request(message)
-            | InboundFrame::Goodbye(message)
+            | InboundFrame::Disconnect(message)
             | InboundFrame::Statement { message, .. } => message,
-            InboundFrame::TooLong(_) | InboundFrame::Notice(_) | InboundFrame::Nothing => {
-                read(TOPIC, &SHUFFLE_REPLY_OF_NOBODY).unwrap()
+            InboundFrame::TooLong(_) | InboundFrame::Notice(_) | InboundFrame::HopLimit => {
+                read(TOPIC, &EMPTY_SHUFFLE_REPLY).unwrap()
             }
         };
-        let world = World::after(&frames, judged);
-        assert_eq!(world.n_too_long, 0, "{what}");
-        assert!(world.n_written > 20, "{what}: {}", world.n_written);
+        let harness = Harness::after(&frames, validated);
+        assert_eq!(harness.n_too_long, 0, "{case}");
+        assert!(harness.n_written > 20, "{case}: {}", harness.n_written);
     }
 }

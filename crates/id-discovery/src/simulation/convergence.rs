@@ -1,4 +1,4 @@
-//! What live nodes list: who is missing, and who is a ghost.
+//! Compares peer tables with the set of live nodes.
 
 use std::collections::HashSet;
 
@@ -7,14 +7,14 @@ use id_proto::iroh_base::PublicKey;
 use super::{Id, Network, Node, short};
 
 impl Network {
-    /// How many wrong entries live tables have: peers that are missing, and ghosts.
+    /// Returns the number of missing and stale entries in the tables of live nodes.
     pub(super) fn n_wrong(&self) -> usize {
         let n_known: usize = self.alive().map(|(_, node)| node.members().table_size()).sum();
-        let n_ghosts = n_known - self.n_known_alive();
-        self.n_missing() + n_ghosts
+        let n_stale = n_known - self.n_known_alive();
+        self.n_missing() + n_stale
     }
 
-    /// What a node that lacks a live peer knows of that peer; of the first few that do.
+    /// Explains a missing peer for each of the first five nodes that lack one.
     pub(super) fn why_missing(&mut self) -> Vec<String> {
         let alive: Vec<_> = self.alive().map(|(id, node)| (id, node.key)).collect();
         let lacks = |(id, _): &(Id, PublicKey)| {
@@ -31,13 +31,13 @@ impl Network {
         lacking.into_iter().map(explain).collect()
     }
 
-    /// Whether all tables are right.
-    pub(super) fn is_agreed(&self) -> bool {
+    /// Returns whether all tables are correct.
+    pub(super) fn is_converged(&self) -> bool {
         let n_others = self.n_alive().saturating_sub(1);
         self.alive().all(|(_, node)| node.members().table_size() == n_others) && self.n_wrong() == 0
     }
 
-    /// How many live peers live tables lack.
+    /// Returns the number of live peers missing from the tables of live nodes.
     pub(super) fn n_missing(&self) -> usize {
         let n_alive = self.n_alive();
         n_alive * n_alive.saturating_sub(1) - self.n_known_alive()

@@ -1,4 +1,4 @@
-//! Gossip topics of programs, over links like those of the network's own topic.
+//! Application topics. They use the same transport as the membership topic.
 
 use std::{
     collections::BTreeSet,
@@ -16,49 +16,68 @@ use tokio::{
 };
 
 use super::{
-    MAX_ARRIVALS, MAX_COMMANDS, MAX_EVENTS, SHUTDOWN_TIMEOUT,
+    MAX_COMMANDS, MAX_EVENTS, MAX_INCOMING, SHUTDOWN_TIMEOUT,
     shared_connection::Topics,
     swarm::{Channels, Swarm, TopicCommand, TopicKind},
-    wire::Rules,
+    wire::FrameRules,
 };
 use crate::{
     core::{backoff::Backoff, counters::Counts, event::Peer, membership::View},
     net::{address_book::Routes, context::Context},
 };
 
-/// Longest message of a program, in bytes. Origin: a frame of iroh-gossip has 4095, and up to 40 go around it.
+/// Maximum length of a message in an application topic, in bytes.
+///
+/// Origin: an iroh-gossip frame holds 4095 bytes, of which up to 40 are overhead.
 pub const MAX_MESSAGE_LEN: usize = 4000;
 
-/// Why a topic can't be joined, or a message not be sent.
+/// An error from joining a topic or sending to it.
+///
+/// Topics are best effort, so a message that is lost after it was queued causes no error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GossipError {
-    /// The topic is joined already, or is the network's own.
-    #[error("the topic is joined already")]
+    /// The topic is already joined, or is the network's membership topic.
+    #[error("topic is already joined")]
     Joined,
-    /// The node doesn't speak gossip.
-    #[error("the node runs without gossip")]
+    /// Gossip is disabled on this node.
+    #[error("gossip is disabled on this node")]
     NoGossip,
-    /// The message is longer than [`MAX_MESSAGE_LEN`].
-    #[error("the message has {0} bytes; at most {MAX_MESSAGE_LEN} are possible")]
+    /// The message exceeds [`MAX_MESSAGE_LEN`]. The field is its length in bytes.
+    #[error("message of {0} bytes exceeds the limit of {MAX_MESSAGE_LEN} bytes")]
     TooLong(usize),
-    /// The topic was left.
-    #[error("the topic was left")]
+    /// The node has left the topic, for example because it has shut down.
+    #[error("node has left the topic")]
     Left,
 }
 
-/// A gossip topic of a program's. It is left when all its handles are dropped.
+/// A subscription to an application gossip topic, from
+/// [`Discovery::join_topic`](crate::Discovery::join_topic).
+///
+/// Delivery is best effort: messages may be lost or reordered, and are not acknowledged. Losses are
+/// likeliest during a burst, a partition or a change of neighbours. An application that needs every
+/// message must detect gaps and repair them itself.
+///
+/// Dropping this value leaves the topic. After [`split`](Self::split), the topic is left when the
+/// last [`GossipSender`] is dropped.
 #[derive(Debug)]
 pub struct GossipTopic {
     sender: GossipSender,
     receiver: GossipReceiver,
 }
 
-/// Sends to a topic. Cheap to clone.
+/// The sending half of a [`GossipTopic`]. Delivery is best effort.
+///
+/// Cloning is cheap. Dropping the last clone leaves the topic, which also ends the
+/// [`GossipReceiver`].
 #[derive(Debug, Clone)]
 pub struct GossipSender(mpsc::Sender<TopicCommand>);
 
-/// Receives what is sent to a topic, and who its neighbours are.
+/// The receiving half of a [`GossipTopic`]. It yields messages and changes of neighbours.
+///
+/// Delivery is best effort. A receiver that falls too far behind gets
+/// [`Lagged`](GossipEvent::Lagged) in place of the dropped messages. Messages lost in the network
+/// are not reported.
 #[derive(Debug)]
 pub struct GossipReceiver {
     events: mpsc::Receiver<super::Event>,
@@ -66,39 +85,45 @@ pub struct GossipReceiver {
 }
 
 impl GossipTopic {
-    /// Both ends.
+    /// Splits the topic into its sending and receiving halves.
+    ///
+    /// Keep the sender even if you only receive: dropping it leaves the topic.
     pub fn split(self) -> (GossipSender, GossipReceiver) {
         (self.sender, self.receiver)
     }
 
-    /// As [`GossipSender::broadcast`].
+    /// Broadcasts a message, best effort. See [`GossipSender::broadcast`].
     ///
     /// # Errors
     ///
-    /// As there.
+    /// Fails if the message exceeds [`MAX_MESSAGE_LEN`], or the node has left the topic.
     pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), GossipError> {
         self.sender.broadcast(message).await
     }
 
-    /// As [`GossipReceiver::joined`].
+    /// Waits for the first neighbour. See [`GossipReceiver::joined`].
     pub async fn joined(&mut self) -> bool {
         self.receiver.joined().await
     }
 
-    /// As [`GossipReceiver::next`].
+    /// Returns the next event. See [`GossipReceiver::next`].
     pub async fn next(&mut self) -> Option<GossipEvent> {
         self.receiver.next().await
     }
 }
 
 impl GossipSender {
-    /// Sends a message to everyone in the topic. Waits while neighbours are behind, but not for one that takes
-    /// nothing. For ten seconds the message is kept for those who were behind, or join meanwhile. Cancel safe: the
-    /// message is sent or not.
+    /// Broadcasts a message to the other members of the topic, best effort.
+    ///
+    /// `Ok` means that the message was queued, not that a peer received it. Slow neighbours apply
+    /// backpressure to this call; stalled ones do not. The message is cached for ten seconds, for
+    /// neighbours that fell behind or connect in that time.
+    ///
+    /// Cancel safe: the message is either queued whole or not at all.
     ///
     /// # Errors
     ///
-    /// If it is too long, or the topic was left.
+    /// Fails if the message exceeds [`MAX_MESSAGE_LEN`], or the node has left the topic.
     pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), GossipError> {
         let message = message.into();
         if message.len() > MAX_MESSAGE_LEN {
@@ -107,21 +132,21 @@ impl GossipSender {
         self.0.send(TopicCommand::Broadcast(message)).await.map_err(|_| GossipError::Left)
     }
 
-    /// Joins the topic through more peers. Cancel safe: they are joined or not.
+    /// Sends join requests to additional peers, without waiting for their responses. Cancel safe.
     ///
     /// # Errors
     ///
-    /// If the topic was left.
+    /// Fails if the node has left the topic.
     pub async fn join_peers(&self, peers: Vec<PublicKey>) -> Result<(), GossipError> {
         self.0.send(TopicCommand::Join(peers)).await.map_err(|_| GossipError::Left)
     }
 }
 
 impl GossipReceiver {
-    /// What happens next; `None` once the topic was left. Cancel safe.
+    /// Returns the next event, or `None` once the node has left the topic. Cancel safe.
     pub async fn next(&mut self) -> Option<GossipEvent> {
         loop {
-            // Silent neighbours are of interest to the network's own topic only.
+            // Only the membership topic uses the other events.
             let super::Event::Gossip(event) = self.events.recv().await? else { continue };
             match &event {
                 GossipEvent::NeighborUp(peer) => drop(self.neighbours.insert(*peer)),
@@ -132,7 +157,8 @@ impl GossipReceiver {
         }
     }
 
-    /// Waits until there is a neighbour, and skips what happens before; `false` if the topic was left. Cancel safe.
+    /// Waits until the topic has a neighbour, and discards the events up to then. Returns `false`
+    /// if the node leaves the topic first. Cancel safe.
     pub async fn joined(&mut self) -> bool {
         while self.neighbours.is_empty() {
             if self.next().await.is_none() {
@@ -142,19 +168,19 @@ impl GossipReceiver {
         true
     }
 
-    /// The neighbours, by the events that were taken.
+    /// Returns the direct neighbours, as of the last event that this receiver consumed.
     pub fn neighbours(&self) -> impl Iterator<Item = PublicKey> {
         self.neighbours.iter().copied()
     }
 }
 
-/// The topics of programs.
+/// The application topics of a node.
 #[derive(Debug)]
 pub(crate) struct ProgramTopics {
     context: Context,
-    /// `None`: no gossip at all.
+    /// `None` if gossip is disabled.
     topics: Option<Topics>,
-    /// What leads to topics that are joined, or were.
+    /// The command channels of joined topics. Some may have been left since.
     joined: Mutex<Vec<mpsc::WeakSender<TopicCommand>>>,
 }
 
@@ -163,7 +189,7 @@ impl ProgramTopics {
         Self { context, topics: topics.cloned(), joined: Mutex::default() }
     }
 
-    /// Joins a topic through peers of the table that `is_member` is true of.
+    /// Joins a topic through the known peers that match `is_member`.
     pub(crate) fn join(
         &self,
         topic: TopicId,
@@ -171,21 +197,21 @@ impl ProgramTopics {
     ) -> Result<GossipTopic, GossipError> {
         let topics = self.topics.clone().ok_or(GossipError::NoGossip)?;
         let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
-        let (arrivals, arrived) = mpsc::channel(MAX_ARRIVALS);
+        let (incoming, incoming_queue) = mpsc::channel(MAX_INCOMING);
         let (event_sender, events) = mpsc::channel(MAX_EVENTS);
-        if !topics.add(topic, arrivals, &commands) {
+        if !topics.add_app(topic, incoming, &commands) {
             return Err(GossipError::Joined);
         }
-        let joiner = Joiner::new(self.context.view.clone(), Box::new(is_member));
-        // Status tells of the network's own topic.
+        let selector = JoinSelector::new(self.context.view.clone(), Box::new(is_member));
+        // Counters and routes in the status describe only the membership topic.
         let (gossip, routes) = (Counts::default(), Routes::default());
         let context = Context { gossip, routes, ..self.context.clone() };
-        let rules = Rules { topic, max_len: MAX_MESSAGE_LEN };
-        let (swarm, heard) = Swarm::new(context, rules, TopicKind::Program(joiner), topics);
+        let rules = FrameRules { topic, max_len: MAX_MESSAGE_LEN };
+        let (swarm, link_events) = Swarm::new(context, rules, TopicKind::App(selector), topics);
         let channels =
-            Channels { commands: command_queue, arrivals: arrived, events: event_sender };
-        // It ends once nobody can ask anything any more.
-        tokio::spawn(swarm.run(heard, channels));
+            Channels { commands: command_queue, incoming: incoming_queue, events: event_sender };
+        // The task ends when the last sender is dropped.
+        tokio::spawn(swarm.run(link_events, channels));
         let mut joined = self.joined.lock().unwrap_or_else(PoisonError::into_inner);
         joined.retain(|topic| topic.strong_count() > 0);
         joined.push(commands.downgrade());
@@ -193,7 +219,7 @@ impl ProgramTopics {
         Ok(GossipTopic { sender: GossipSender(commands), receiver })
     }
 
-    /// Leaves all of them, within the time-out.
+    /// Leaves all topics, within [`SHUTDOWN_TIMEOUT`].
     pub(crate) async fn leave(&self) {
         let joined =
             std::mem::take(&mut *self.joined.lock().unwrap_or_else(PoisonError::into_inner));
@@ -207,19 +233,17 @@ impl ProgramTopics {
     }
 }
 
-// Through whom a program's topic is joined.
-
-/// With fewer neighbours, others are joined. Origin: that of the network's own topic.
+/// Number of neighbours below which more peers are joined. Origin: as in the membership topic.
 const FEW_NEIGHBOURS: usize = 3;
-/// How many are joined at a time. Origin: [`FEW_NEIGHBOURS`].
+/// Maximum number of peers per join attempt. Origin: [`FEW_NEIGHBOURS`].
 const MAX_JOINED: usize = 3;
 
-/// Says through whom a program's topic is joined.
+/// Selector of the peers through which an application topic is joined.
 #[derive(Debug)]
-pub(super) struct Joiner {
+pub(super) struct JoinSelector {
     view: watch::Receiver<Arc<View>>,
     is_member: IsMember,
-    /// How many peers might be in the topic when that was looked at.
+    /// The number of matching peers at the last check.
     n_members: usize,
     backoff: Backoff,
 }
@@ -232,8 +256,8 @@ impl fmt::Debug for IsMember {
     }
 }
 
-impl Joiner {
-    /// Joins those of `view` whom `is_member` holds for members of the topic.
+impl JoinSelector {
+    /// Creates a selector of the peers in `view` that match `is_member`.
     pub(super) fn new(
         view: watch::Receiver<Arc<View>>,
         is_member: Box<dyn Fn(&Peer) -> bool + Send + Sync>,
@@ -242,8 +266,9 @@ impl Joiner {
         Self { view, is_member, n_members: 0, backoff: Backoff::default() }
     }
 
-    /// Some members, if there are few neighbours and it is time to try again.
-    pub(super) fn whom_to_join(
+    /// Returns peers to join if neighbours are few, and the backoff has expired or more peers
+    /// match.
+    pub(super) fn select(
         &mut self,
         neighbours: &super::mesh::Neighbours,
         now: Duration,
@@ -257,9 +282,9 @@ impl Joiner {
         let peers = view.entries.iter().cloned().map(Peer::new);
         let members: Vec<_> =
             peers.filter(|peer| (self.is_member.0)(peer)).map(|it| it.id).collect();
-        let are_more = members.len() > std::mem::replace(&mut self.n_members, members.len());
+        let has_new_members = members.len() > std::mem::replace(&mut self.n_members, members.len());
         let others = members.iter().filter(|peer| !neighbours.contains(peer)).copied();
-        if !are_more && self.backoff.due().is_none_or(|due| now < due) {
+        if !has_new_members && self.backoff.due().is_none_or(|due| now < due) {
             return Vec::new();
         }
         self.backoff.attempted(now, rand::random());
