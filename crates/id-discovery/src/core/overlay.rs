@@ -1,18 +1,17 @@
-//! The overlay: whom to join, when, and how. The one place that decides it.
+//! Overlay maintenance: which peers to join, when, and how.
 //!
-//! Sans-IO, as [`crate::core::membership`] is, which it asks who is there. Sources name peers ([`Input::Found`]): flags,
-//! tickets, the DNS, the DHT, the local network, the last run. What is to be done comes out as
-//! [`Output`]s. Time is an argument, and so is the seed of what is random.
+//! Sans-IO, like the [`Membership`] that it wraps. Bootstrap sources name peers by
+//! [`Input::Found`], and actions come out as [`Output`]s. The time and the random seed are
+//! arguments.
 //!
-//! - A node without neighbours joins whomever it was told of, a few at a time, and asks those in its table
-//!   whether they are there ([`Candidates`], [`Backoff`]).
-//! - A node with few neighbours asks for more ([`NeighbourSearch`]). It never joins anew: each join makes up
-//!   to ten others change their neighbours.
-//! - Whoever isn't heard is looked for at all relays of ours, not only at the one where it was last: a relay may be
-//!   gone for good. A node that has moved to another relay itself gives up connections that are silent, and begins anew.
-//! - A node with neighbours asks those that it was told of and doesn't hear, in turn. Who answers belongs
-//!   to another part of the network, and one link makes the two parts one. Peers that fell silent are
-//!   asked by [`crate::core::reconnect::PartitionHealer`].
+//! - An isolated node joins its [`Candidates`], a few at a time, and dials peers from its table
+//!   with a [`Backoff`].
+//! - A node with few neighbours requests more ([`NeighbourSearch`]). It does not rejoin, because
+//!   each HyParView join changes the neighbours of up to ten other nodes.
+//! - An unheard peer is dialled at all local relays, since its last relay may be gone. After a
+//!   change of its own relay, a node closes silent connections and starts over.
+//! - A connected node dials the candidates that it does not hear. One that answers is in another
+//!   partition, and a single link merges the two. The membership redials lost peers itself.
 
 mod observed;
 mod search;
@@ -27,7 +26,7 @@ use std::{
 
 use id_client::FailKind;
 use id_proto::{
-    PeerState, SignedAnnouncement, Tags, UnverifiedAnnouncement,
+    PeerState, SignedAnnouncement, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -36,71 +35,59 @@ use self::{
     observed::{ObservedAddrs, Report},
     search::NeighbourSearch,
 };
+pub(crate) use super::reconnect::Source;
 use crate::core::{
     backoff::{Backoff, FIRST},
     event::PeerEvent,
-    membership::{DialReason, Effect, Event, Membership, Now, RemovalReason, Stats, View},
+    membership::{
+        DialReason, Effect, Event, Membership, Now, ProbeResult, RemovalReason, Stats, View,
+    },
     rate_limit::{Bucket, Rate},
-    reconnect::Candidates,
+    reconnect::{Candidates, Connectivity},
 };
 
 /// The size of HyParView's active view. Origin: iroh-gossip's, from the HyParView paper, p. 9.
 pub(crate) const ACTIVE_VIEW: usize = 5;
-/// Most peers of the table that an isolated node asks at once whether they are there. Origin: one in two
-/// may be dead, and one that lives is enough.
-const MAX_ASKED: usize = 16;
-/// How many peers that answered an isolated node joins. Origin: one is enough and may go at once; each
-/// join costs up to ten others a neighbour.
+/// Maximum number of known peers that an isolated node dials at once. Origin: half may be dead, and
+/// one live peer is enough.
+const MAX_DIALLED: usize = 16;
+/// The rate at which an isolated node joins peers that answered. Origin: one is enough but may
+/// vanish; each join costs up to ten nodes a neighbour.
 const JOINS: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
 
-/// For how long after this node has moved to another relay its connections may be such as lead through the old one.
-/// Origin: QUIC gives them up after 30 s of silence.
+/// How long after a relay change connections may still lead through the old relay. Origin: QUIC
+/// closes them after 30 s of silence.
 const MOVED_FOR: Duration = Duration::from_secs(30);
 
-/// How a peer came to be known, besides by the topic itself.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Source {
-    /// Our operator names it: by a flag, a ticket or the configuration.
-    Configured,
-    /// A name in the DNS that our operator names.
-    Dns,
-    /// The last run knew it.
-    Remembered,
-    /// It is on the local network.
-    Mdns,
-    /// A record in the DHT names it; whether it is in our part of the network was judged by the record.
-    Dht,
-}
-
-/// What happens to a node. Programs know a part of it, as [`Event`].
+/// An input to [`Core::handle`]; a superset of the public [`Event`].
 #[derive(Debug)]
 pub(crate) enum Input<'a> {
-    /// What the membership takes in.
+    /// An event for the membership.
     Event(Event<'a>),
-    /// The connection to a neighbour has been silent for too long, or isn't any more.
+    /// The connection to a neighbour has fallen silent or recovered.
     Silence { peer: PublicKey, is_silent: bool },
     /// A source names a peer.
     Found { peer: EndpointAddr, source: Source },
-    /// It names the peer no more.
+    /// A source no longer names a peer.
     Gone { peer: PublicKey, source: Source },
-    /// These are the peers that our operator names, instead of those before.
+    /// Replaces the configured bootstrap peers.
     Configured(BTreeMap<PublicKey, EndpointAddr>),
-    /// The node has these tags from now on.
+    /// Replaces this node's tags.
     Tags(Tags),
-    /// The node has this version of the network's keyring from now on, and whether it is the first one.
+    /// Sets this node's keyring version, and whether it is the first node to have it.
     Keyring(Option<u64>, bool),
-    /// Whom the network knew whose secret was replaced, their states, and how long ago each went; and what
-    /// was counted there.
+    /// The peers of the network whose secret was replaced, with their states and the time since
+    /// each went; and that network's counters.
     Inherited(Vec<(SignedAnnouncement, PeerState, Duration)>, Box<Stats>),
-    /// Peers that are gone are remembered for so long.
+    /// Sets how long gone peers are remembered.
     RememberGone(Duration),
-    /// The operator doesn't want to see this one any more.
+    /// The operator drops a gone peer.
     Forget(PublicKey),
-    /// Our own endpoint may use these relays.
+    /// The relays that the local endpoint may use.
     Relays(Vec<RelayUrl>),
-    /// It uses another relay than before.
+    /// The endpoint has changed its home relay.
     RelayChanged,
-    /// It has an address that it hadn't: the line may be back.
+    /// The endpoint has a new address, so connectivity may be back.
     AddressGained,
     /// The endpoint's direct addresses.
     OwnAddrs(BTreeSet<SocketAddr>),
@@ -118,58 +105,50 @@ impl<'a> From<Event<'a>> for Input<'a> {
     }
 }
 
-/// How a request for a place among a peer's neighbours is treated, as HyParView has it.
+/// The priority of a HyParView neighbour request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// It can't be refused; a neighbour has to go for it if there are five.
+    /// The request cannot be refused; a full active view drops a neighbour for it.
     High,
-    /// It is refused if there is no free place.
+    /// The request is refused if the active view is full.
     Low,
 }
 
-/// Whether a node has neighbours.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Connectivity {
-    /// It has none, and nothing to lose by trying everyone.
-    Isolated,
-    /// It has some, and joins only those who are in another part of the network.
-    Connected,
-}
-
-/// What is to be done.
+/// An action for the driver to perform.
 #[derive(Debug)]
 pub(crate) enum Output {
-    /// What the membership wants, but for joining.
+    /// An effect of the membership, other than [`Effect::Join`].
     Effect(Effect),
-    /// Enter the topic through this peer.
+    /// Join the topic through this peer.
     Join(PublicKey),
-    /// Ask this peer for a place among its neighbours.
+    /// Send this peer a neighbour request.
     RequestNeighbour(PublicKey, Priority),
-    /// Give up the connection to this neighbour: it is dead, or the connection is.
+    /// Close the connection to this neighbour: the peer or the link is dead.
     Disconnect(PublicKey),
-    /// Tell programs of it.
+    /// Deliver the event to applications.
     Tell(PeerEvent),
-    /// This peer answers from another network: it may know a secret that has replaced ours.
+    /// Request the keyring of this peer. It answers from another network, so the secret may have
+    /// been rotated.
     AskForSecret(EndpointAddr),
     /// Announce [`Core::observed_addrs`] anew.
     ObservedAddrsChanged,
 }
 
-/// All that one node decides about others in one network: the membership, and the overlay that it lives on.
+/// The state machine of one node in one network: its membership and its overlay.
 #[derive(Debug)]
 pub(crate) struct Core {
     membership: Membership,
     rng: StdRng,
     candidates: Candidates,
-    /// While there is no neighbour.
+    /// Paces the dials of known peers while the node is isolated.
     isolated: Backoff,
-    /// While there are few.
-    few: NeighbourSearch,
+    /// Finds more neighbours while there are few.
+    search: NeighbourSearch,
     observed: ObservedAddrs,
     joins: Bucket,
-    /// Until when a silent connection may be one through the relay that we had before.
+    /// Until when a silent connection may lead through the previous relay.
     moved_until: Duration,
-    /// What is to be done for the input that is being taken in.
+    /// The outputs of the current input.
     outputs: Vec<Output>,
 }
 
@@ -180,7 +159,7 @@ impl Core {
             rng: StdRng::seed_from_u64(seed),
             candidates: Candidates::default(),
             isolated: Backoff::new(now),
-            few: NeighbourSearch::default(),
+            search: NeighbourSearch::default(),
             observed: ObservedAddrs::default(),
             joins: Bucket::default(),
             moved_until: Duration::ZERO,
@@ -201,12 +180,12 @@ impl Core {
         self.membership.view()
     }
 
-    /// Takes in what happens. The outputs are to be performed in their order.
+    /// Handles one input. The caller must perform the outputs in order.
     pub(crate) fn handle<'a>(&mut self, input: impl Into<Input<'a>>, now: Now) -> Vec<Output> {
         match input.into() {
             Input::Event(Event::Probed { peer, answer }) => self.on_probed(peer, answer, now),
             Input::Event(event @ Event::NeighbourDown(peer)) => {
-                self.few.on_neighbour_down(peer, now.mono);
+                self.search.on_neighbour_down(peer, now.mono);
                 self.membership.take_in(event, now);
             }
             Input::Event(event) => self.membership.take_in(event, now),
@@ -225,15 +204,17 @@ impl Core {
             Input::Forget(peer) => self.membership.forget(&peer, now),
             Input::Relays(relays) => self.membership.set_relays(relays),
             Input::RelayChanged => self.moved_until = now.mono + MOVED_FOR,
-            Input::AddressGained if self.membership.is_cut_off() => self.begin_anew(now.mono),
+            Input::AddressGained if self.membership.is_cut_off() => self.restart(now.mono),
             Input::AddressGained => {}
             Input::OwnAddrs(addrs) => self.observed.set_own(addrs),
             Input::Observed { by, addr, was_dialled } => self.on_observed(by, addr, was_dialled),
-            Input::Referral(peers) => peers.into_iter().for_each(|it| self.few.hint(it, now.mono)),
+            Input::Referral(peers) => {
+                peers.into_iter().for_each(|it| self.search.hint(it, now.mono))
+            }
             Input::LimitReached(by) => self.membership.note_neighbour_limit(by, now.mono),
         }
         self.perform_effects(now.mono);
-        self.do_what_is_due(now.mono);
+        self.run_due(now.mono);
         self.perform_effects(now.mono);
         let dead = self.membership.take_dead_links().into_iter().map(Output::Disconnect);
         self.outputs.extend(dead);
@@ -244,19 +225,19 @@ impl Core {
         std::mem::take(&mut self.outputs)
     }
 
-    /// When [`Event::Tick`] is due, if nothing happens before.
+    /// Returns when [`Event::Tick`] is due, unless another input comes first.
     pub(crate) fn next_deadline(&self) -> Duration {
         let is_in_use = self.membership.is_in_topic();
-        let due = [self.candidates.due(), self.isolated.due(), self.few.due()];
+        let due = [self.candidates.due(), self.isolated.due(), self.search.due()];
         let due = due.into_iter().flatten().filter(|_| is_in_use);
         due.fold(self.membership.next_deadline(), Duration::min)
     }
 
-    /// What the membership wants, with what the overlay makes of it.
+    /// Turns the membership's effects into outputs.
     fn perform_effects(&mut self, now: Duration) {
         for effect in self.membership.take_effects() {
             match effect {
-                // A peer that we had lost answered, or anybody while we are isolated.
+                // A lost peer answered, or any peer during isolation.
                 Effect::Join(peer) => self.connect(peer, now),
                 Effect::Forgotten { peer, reason: RemovalReason::ProbeFailed }
                     if self.membership.neighbours().contains(&peer) =>
@@ -275,7 +256,7 @@ impl Core {
 
     fn on_observed(&mut self, by: PublicKey, addr: SocketAddr, was_dialled: bool) {
         let is_trusted = self.membership.is_private() || self.membership.is_configured(&by);
-        // A relay reports the outer address, so there is no need for the word of strangers.
+        // A relay reports the outer address, so reports by strangers are not needed.
         if !is_trusted && self.membership.announces_relay() {
             return;
         }
@@ -287,7 +268,7 @@ impl Core {
     }
 
     fn on_found(&mut self, peer: EndpointAddr, source: Source, now: Duration) {
-        // The record that names it was compared with what we hear.
+        // The DHT search has already found that the peer is in another partition.
         if source == Source::Dht && !self.membership.is_isolated() {
             self.outputs.push(Output::RequestNeighbour(peer.id, Priority::High));
         } else {
@@ -295,13 +276,9 @@ impl Core {
         }
     }
 
-    /// A candidate that answers and isn't heard is in another part of the network: one link makes it ours.
-    fn on_probed(
-        &mut self,
-        peer: PublicKey,
-        answer: Result<UnverifiedAnnouncement, FailKind>,
-        now: Now,
-    ) {
+    /// Handles a dial result. A candidate that answers but is not heard is in another partition,
+    /// and one link merges the two.
+    fn on_probed(&mut self, peer: PublicKey, answer: ProbeResult, now: Now) {
         let members = &mut self.membership;
         let is_elsewhere =
             members.is_dialled_for(&peer, DialReason::Named) && !members.hears(&peer, now.mono);
@@ -315,7 +292,7 @@ impl Core {
                 members.note_other_part(peer, now);
                 Priority::High
             }
-            // It is there and speaks nothing but gossip, so nobody can say in which part it is.
+            // The peer speaks only gossip, so its partition is unknown.
             Some(FailKind::Refused | FailKind::Unsupported) => Priority::Low,
             _ => return,
         };
@@ -323,7 +300,7 @@ impl Core {
         self.outputs.push(Output::RequestNeighbour(peer, priority));
     }
 
-    fn do_what_is_due(&mut self, now: Duration) {
+    fn run_due(&mut self, now: Duration) {
         let members = &self.membership;
         if !members.is_in_topic() {
             return;
@@ -334,22 +311,23 @@ impl Core {
         self.candidates.observe(connectivity, now);
         self.isolated.observe(is_isolated, now, Duration::ZERO);
         if is_isolated && now < self.moved_until {
-            self.begin_anew(now);
+            self.restart(now);
         }
         self.check_for_island(now);
         self.try_candidates(connectivity, now);
         if self.isolated.due().is_some_and(|due| now >= due) {
             self.isolated.attempted(now, self.rng.random());
-            self.ask_the_table(now);
+            self.dial_known_peers(now);
         }
-        self.membership.set_confined(self.few.is_exhausted());
-        let requests = self.few.poll(&self.membership, &mut self.rng, now).into_iter();
+        self.membership.set_confined(self.search.is_exhausted());
+        let requests = self.search.poll(&self.membership, &mut self.rng, now).into_iter();
         self.outputs
             .extend(requests.map(|(peer, priority)| Output::RequestNeighbour(peer, priority)));
     }
 
-    /// Nodes that start together may have met only each other. Once the first table has arrived, the
-    /// candidates that it lacks are tried at once, and the join isn't complete until they are listed.
+    /// Nodes that start together may have met only each other. Once the first table has arrived,
+    /// the candidates that it lacks are tried at once, and the join is pending until they are
+    /// listed.
     fn check_for_island(&mut self, now: Duration) {
         let members = &mut self.membership;
         let n_nodes = members.has_synced().then(|| members.table_size() + 1);
@@ -359,54 +337,55 @@ impl Core {
         members.set_join_pending(is_pending);
     }
 
-    /// Looks for everybody from the new relay or address. iroh sends a new dial only where an old connection leads, so
-    /// those go first.
-    fn begin_anew(&mut self, now: Duration) {
+    /// Restarts all dials after a change of relay or address. Old connections are closed first,
+    /// because iroh sends new dials along their paths.
+    fn restart(&mut self, now: Duration) {
         self.moved_until = Duration::ZERO;
         let neighbours = self.membership.neighbours().iter();
         self.outputs.extend(neighbours.map(|peer| Output::Disconnect(*peer)));
         self.membership.forget_dials();
         self.isolated = Backoff::default();
         self.isolated.observe(true, now, Duration::ZERO);
-        self.candidates.begin_anew(now);
+        self.candidates.restart(now);
     }
 
     fn try_candidates(&mut self, connectivity: Connectivity, now: Duration) {
         let is_heard = |peer: &PublicKey| self.membership.hears(peer, now);
         for peer in self.candidates.take_due(now, is_heard, || self.rng.random()) {
-            let (id, n_said) = (peer.id, peer.addrs.len());
+            let (id, n_named) = (peer.id, peer.addrs.len());
             let addr = self.membership.search_addr(peer);
             if connectivity == Connectivity::Connected {
                 self.membership.dial(addr, DialReason::Named, now);
                 continue;
             }
-            // Unasked, for it may speak nothing but gossip.
+            // Join without a probe, since the peer may speak only gossip.
             self.outputs.push(Output::Join(id));
-            // If nothing comes of that, it may be in another network, or at another relay.
-            let may_be_elsewhere = self.membership.is_configured(&id) || addr.addrs.len() > n_said;
+            // If the join fails, the peer may be in another network or at another relay.
+            let may_be_elsewhere = self.membership.is_configured(&id) || addr.addrs.len() > n_named;
             if self.isolated.n_attempts() > 1 && may_be_elsewhere {
                 self.membership.dial(addr, DialReason::Isolated, now);
             }
         }
     }
 
-    /// Most may be gone, and who answers is known to be there.
-    fn ask_the_table(&mut self, now: Duration) {
+    /// Dials a sample of the table. Most peers may be gone, so only the ones that answer are
+    /// joined.
+    fn dial_known_peers(&mut self, now: Duration) {
         // Behind NAT, only the few that have answered before may be reachable.
         let verified = self.membership.entries().filter(|entry| entry.verified.is_some());
-        let mut asked = verified.sample(&mut self.rng, MAX_ASKED / 2);
+        let mut sample = verified.sample(&mut self.rng, MAX_DIALLED / 2);
         let others = self
             .membership
             .entries()
-            .filter(|entry| asked.iter().all(|it| it.node_id() != entry.node_id()));
-        asked.extend(others.sample(&mut self.rng, MAX_ASKED - asked.len()));
-        let addrs = asked.into_iter().map(|entry| self.membership.dialable(&entry.announcement));
+            .filter(|entry| sample.iter().all(|it| it.node_id() != entry.node_id()));
+        sample.extend(others.sample(&mut self.rng, MAX_DIALLED - sample.len()));
+        let addrs = sample.into_iter().map(|entry| self.membership.dialable(&entry.announcement));
         for addr in addrs.map(|addr| self.membership.search_addr(addr)).collect::<Vec<_>>() {
             self.membership.dial(addr, DialReason::Isolated, now);
         }
     }
 
-    /// Makes a neighbour of a peer that is known to be in reach and in no part of ours.
+    /// Links to a peer that is reachable and outside this partition.
     fn connect(&mut self, peer: PublicKey, now: Duration) {
         if !self.membership.is_isolated() {
             self.outputs.push(Output::RequestNeighbour(peer, Priority::High));

@@ -1,10 +1,12 @@
-//! Anti-entropy: what gossip didn't bring, a neighbour's table shows.
+//! Anti-entropy: comparing the table with a neighbour's repairs what gossip has missed.
 //!
-//! A node asks a neighbour for its whole table some seconds after it has joined, or after several peers died at once, and
-//! now and then. That brings whom it lacks. Whomever the neighbour doesn't list it dials, and removes if there is no
-//! answer: they may have died while it was joining, or cut off.
+//! A node fetches a neighbour's whole table some seconds after joining, after several peers have
+//! died at once, and periodically. It adds the peers that it lacks. It dials the peers that the
+//! neighbour lacks, and removes them unless they respond: they may have died while this node was
+//! joining or cut off.
 //!
-//! That costs as much as the network is large, so a budget bounds it where somebody dies all the time.
+//! A comparison's cost is proportional to the network's size, so a budget limits them under
+//! constant churn.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -12,89 +14,83 @@ use id_proto::iroh_base::PublicKey;
 
 use crate::core::rate_limit::{Bucket, Rate};
 
-/// Why a table may be wrong, and when to compare it then: so long after that, and after each comparison. The neighbour
-/// may have been cut off, too, or be as young.
+/// The reason for a series of early comparisons. One is not enough, since the neighbour may have
+/// been cut off too, or be just as new.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// The node has just come. Origin: a death that began before is decided after six seconds; in simulations, two
-    /// comparisons left one entry in a million wrong where a hundred nodes joined each second.
+    /// The node has just joined. Origin: an earlier failure is decided within six seconds; in
+    /// simulations with a hundred joins per second, two comparisons left one entry in a million
+    /// wrong.
     Joined,
-    /// Several have died, or all neighbours at once. Origin: most deaths are decided four seconds after they were noticed.
+    /// Several peers, or all neighbours, have died at once. Origin: most failures are decided four
+    /// seconds after they were noticed.
     Deaths,
 }
 
 impl Cause {
-    fn waits(self) -> &'static [Duration] {
-        const JOINED: [Duration; 3] = secs([6, 12, 60]);
-        const DEATHS: [Duration; 4] = secs([4, 4, 12, 60]);
+    /// Returns the seconds until the first comparison, and between the following ones.
+    fn waits(self) -> &'static [u64] {
         match self {
-            Self::Joined => &JOINED,
-            Self::Deaths => &DEATHS,
+            Self::Joined => &[6, 12, 60],
+            Self::Deaths => &[4, 4, 12, 60],
         }
     }
 }
 
-const fn secs<const N: usize>(secs: [u64; N]) -> [Duration; N] {
-    let (mut waits, mut n) = ([Duration::ZERO; N], 0);
-    while n < N {
-        waits[n] = Duration::from_secs(secs[n]);
-        n += 1;
-    }
-    waits
-}
-
-/// How often a node compares at least…
+/// The minimum period of regular comparisons.
 const PERIOD: Duration = Duration::from_secs(300);
-/// … and how much more rarely for each node of the network. Origin: an entry takes 330 bytes, so this costs 0.1 kB/s.
+/// The period per node of the network, if that gives a longer one. Origin: an entry takes 330
+/// bytes, so this costs 0.1 kB/s.
 const PERIOD_PER_NODE: Duration = Duration::from_secs(3);
-/// How many comparisons may come early. Origin: twice those after deaths.
+/// The burst of early comparisons. Origin: twice the series after deaths.
 const MAX_EARLY: u32 = 8;
-/// Larger tables aren't compared: what is in them in vain goes when it is stale. Origin: a megabyte.
+/// Larger tables are not compared; their dead entries are removed once stale. Origin: a megabyte.
 const MAX_COMPARED: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct AntiEntropy {
     due: Option<Duration>,
     is_wanted: bool,
-    /// How long after each of the next comparisons another one follows.
-    waits: &'static [Duration],
+    /// The remaining delays of the current series, in seconds.
+    waits: &'static [u64],
     budget: Bucket,
-    /// With whom, and whom it hasn't told of yet.
-    under_way: Option<(PublicKey, BTreeSet<PublicKey>)>,
+    /// The neighbour being compared with, and the local peers that it has not listed yet.
+    in_flight: Option<(PublicKey, BTreeSet<PublicKey>)>,
 }
 
-/// How often a node of a network of `n_nodes` compares in the long run.
+/// Returns the long-term rate of comparisons in a network of `n_nodes`.
 fn rate(n_nodes: usize) -> Rate {
     Rate { burst: MAX_EARLY, gap: PERIOD.max(PERIOD_PER_NODE * n_nodes as u32) }
 }
 
 impl AntiEntropy {
-    /// The node was alone until now, and may have missed anything.
+    /// Starts a series with a fresh budget, after a period of isolation.
     pub(super) fn begin(&mut self, cause: Cause, now: Duration) {
         self.budget = Bucket::default();
         self.want(cause, 1, now);
     }
 
-    /// The table may be wrong, in a network of `n_nodes`.
+    /// Starts a series of early comparisons, in a network of `n_nodes`.
     pub(super) fn want(&mut self, cause: Cause, n_nodes: usize, now: Duration) {
         let [first, then @ ..] = cause.waits() else { return };
-        let soon = now + self.budget.next_in(rate(n_nodes), now).max(*first);
+        let soon = now + self.budget.next_in(rate(n_nodes), now).max(Duration::from_secs(*first));
         self.due = Some(self.due.filter(|due| (now..soon).contains(due)).unwrap_or(soon));
         self.waits = then;
     }
 
-    /// When to ask for a table, unless we wait for one already.
+    /// Returns when the next comparison is due, unless one is already waiting to start.
     pub(super) fn due(&self) -> Option<Duration> {
         self.due.filter(|_| !self.is_wanted)
     }
 
-    /// Whether a table is to be asked for, as soon as may be.
+    /// Returns whether a comparison should start as soon as possible.
     pub(super) fn is_wanted(&mut self, now: Duration) -> bool {
         self.is_wanted |= self.due.is_some_and(|due| now >= due);
         self.is_wanted
     }
 
-    /// One has been asked for. `spread` within 0..1 keeps nodes that started together out of step.
+    /// Starts a comparison and schedules the next. `spread` in 0..1 keeps nodes that started
+    /// together out of step.
     pub(super) fn start(
         &mut self,
         with: PublicKey,
@@ -109,36 +105,33 @@ impl AntiEntropy {
             [] => rate.gap.mul_f64(0.75 + spread / 2.0),
             [next, later @ ..] => {
                 self.waits = later;
-                self.budget.next_in(rate, now).max(*next)
+                self.budget.next_in(rate, now).max(Duration::from_secs(*next))
             }
         };
         self.due = Some(now + next);
         self.is_wanted = false;
-        self.under_way = (listed.len() <= MAX_COMPARED).then_some((with, listed));
+        self.in_flight = (listed.len() <= MAX_COMPARED).then_some((with, listed));
     }
 
-    /// Whether all that `by` tells is to be read.
+    /// Returns whether `by`'s response is being compared, and must be read in full.
     pub(super) fn is_with(&self, by: &PublicKey) -> bool {
-        self.under_way.as_ref().is_some_and(|(with, _)| with == by)
+        self.in_flight.as_ref().is_some_and(|(with, _)| with == by)
     }
 
-    pub(super) fn told(&mut self, by: &PublicKey, peer: &PublicKey) {
-        if let Some((with, unlisted)) = &mut self.under_way
+    pub(super) fn on_entry(&mut self, by: &PublicKey, peer: &PublicKey) {
+        if let Some((with, unlisted)) = &mut self.in_flight
             && with == by
         {
             unlisted.remove(peer);
         }
     }
 
-    /// `with` has told all, or else another neighbour is to be asked. Returns whom it doesn't list.
-    pub(super) fn ended(
-        &mut self,
-        with: &PublicKey,
-        is_whole: bool,
-    ) -> Option<BTreeSet<PublicKey>> {
-        let ended = self.under_way.take_if(|(peer, _)| peer == with).map(|(_, unlisted)| unlisted);
-        self.is_wanted |= ended.is_some() && !is_whole;
-        ended.filter(|_| is_whole)
+    /// Ends the comparison, and returns the peers that `with` did not list. An incomplete one is
+    /// retried with another neighbour.
+    pub(super) fn ended(&mut self, with: &PublicKey, is_full: bool) -> Option<BTreeSet<PublicKey>> {
+        let ended = self.in_flight.take_if(|(peer, _)| peer == with).map(|(_, unlisted)| unlisted);
+        self.is_wanted |= ended.is_some() && !is_full;
+        ended.filter(|_| is_full)
     }
 }
 
@@ -146,7 +139,8 @@ impl AntiEntropy {
 mod tests {
     use super::*;
 
-    /// How often a node of a network of `n_nodes` compares in a day on which somebody dies each second.
+    /// Returns the number of comparisons in one day with a death every second, in a network of
+    /// `n_nodes`.
     fn n_compared(n_nodes: usize) -> u64 {
         let keys = (0..n_nodes as u64).map(|n| {
             let mut bytes = [7; 32];
@@ -166,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn deaths_all_the_time_cost_no_more_in_a_larger_network() {
+    fn comparison_cost_under_churn_is_independent_of_size() {
         assert!((280..=300).contains(&n_compared(10)), "{}", n_compared(10));
         assert!((30..=40).contains(&n_compared(1000)), "{}", n_compared(1000));
     }

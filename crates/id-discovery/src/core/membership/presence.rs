@@ -1,10 +1,10 @@
-//! Who is there, and since when the others are gone: what programs and people are told of each peer.
+//! The peer states that applications and operators see, and the time since each gone peer went.
 //!
-//! A node that hears nobody removes nobody, because its own silence says nothing about others. It can't reach them
-//! either, so after a while they are out of reach, until there is a sign of life of each: a message, an answer, or a
-//! neighbour that lists them.
+//! An isolated node removes no peers, because its own silence says nothing about them. It cannot
+//! reach them either, so it marks them as out of reach until each shows a sign of life: a message,
+//! a response, or an entry in a neighbour's table.
 //!
-//! Peers that were removed are remembered, by name and for as long as the operator wants. Nothing is decided by that.
+//! Removed peers are remembered for a configurable time, for display only.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,30 +14,32 @@ use std::{
 
 use id_proto::{PeerState, SignedAnnouncement, Source, StatedPeer, iroh_base::PublicKey};
 
-use super::{
-    CHECK_TIMEOUT, Entry, Membership, Moment, Now, Removal, Stats, View, anti_entropy::Cause,
-};
+use super::{Entry, Moment, Now, Outbox, Removal, Table, View, dials::CHECK_TIMEOUT};
 use crate::core::{
     event::{Peer, PeerEvent},
     rate_limit::make_room,
 };
 
-/// How long a node hears nobody before its peers are out of reach. Origin: it dials them at once, and this is how long the
-/// dial of a silent peer may take.
-const PATIENCE: Duration = CHECK_TIMEOUT;
-/// How often such a node looks which peers fell silent since.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
-/// How long an answer counts for it. Origin: it dials them every 30 s at least.
-const ANSWER_COUNTS: Duration = Duration::from_secs(60);
-/// Most peers that are remembered. Origin: a guess; 1 MiB.
+/// How long a node is isolated before its peers are out of reach. Origin: it dials them at once,
+/// and this is the timeout for dialling a silent peer.
+const ISOLATION_GRACE: Duration = CHECK_TIMEOUT;
+/// How often an isolated node checks for further silent peers.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a response keeps a peer reachable for an isolated node. Origin: it dials its peers at
+/// least every 30 s.
+const RESPONSE_VALID_FOR: Duration = Duration::from_secs(60);
+/// Maximum number of remembered peers. Origin: a guess; 1 MiB.
 const MAX_GONE: usize = 1024;
-/// For how long, unless the operator says otherwise. Origin: a long weekend.
+/// How long gone peers are remembered by default. Origin: a long weekend.
 pub(crate) const REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
-
-/// How long a refusal at the neighbour limit is shown. Origin: a refused node retries every 30 s at least.
+/// How long a refusal at the neighbour limit is shown. Origin: a refused node retries at least
+/// every 30 s.
 const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 
-/// A peer that is gone.
+/// A peer of an earlier run or network: its announcement, its state, and the time since it went.
+pub(super) type KnownPeer = (SignedAnnouncement, PeerState, Duration);
+
+/// A peer that has left, was lost, or is out of reach.
 #[derive(Debug, Clone)]
 pub(crate) struct GonePeer {
     pub(crate) entry: Arc<Entry>,
@@ -45,27 +47,39 @@ pub(crate) struct GonePeer {
     pub(crate) since: Moment,
 }
 
-/// Peers by their ids.
-pub(super) type GonePeers = BTreeMap<PublicKey, GonePeer>;
+impl GonePeer {
+    fn from_known((announcement, state, age): KnownPeer, now: Duration) -> Self {
+        let (id, since) = (announcement.node_id, Moment::before(now, age));
+        Self { entry: Arc::new(Entry::new(announcement, Source::Gossip, id, since)), state, since }
+    }
 
-#[derive(Debug)]
+    /// Returns the peer as applications see it.
+    pub(crate) fn shown(&self, now: Now) -> Peer {
+        let since = now.unix.saturating_sub(self.since.age(now.mono));
+        Peer::new(self.entry.clone()).in_state(self.state, Some(since))
+    }
+}
+
+type GonePeers = BTreeMap<PublicKey, GonePeer>;
+
+#[derive(Debug, Default)]
 pub(super) struct Presence {
-    /// Since when nobody is heard, and when to look who is out of reach.
+    /// While isolated: since when, and when to check for unreachable peers next.
     isolated: Option<(Duration, Duration)>,
-    /// Those of the table who are.
+    /// The peers in the table that are out of reach, and since when.
     out_of_reach: BTreeMap<PublicKey, Moment>,
-    /// Suspects of before, whom nobody could confirm or acquit since.
-    doubted: BTreeSet<PublicKey>,
-    /// Those who aren't in the table any more. Shared with views; a change copies it if one is held.
+    /// Suspects that could be neither confirmed nor cleared during isolation.
+    unresolved: BTreeSet<PublicKey>,
+    /// Removed peers. Shared with views, and copied on write.
     gone: Arc<GonePeers>,
-    /// Whom an earlier run knew, until it is clear whether they are there.
+    /// Peers of an earlier run whose state is not yet known.
     earlier: GonePeers,
     remember_for: Duration,
-    /// Whether those are remembered who never answered a dial of ours: not where strangers could make them up.
+    /// Whether unverified peers are remembered. False where strangers could invent them.
     trusts_claims: bool,
-    /// Whether a neighbour's table was read since anybody is heard.
+    /// Whether a neighbour's table was read since the last isolation.
     has_synced: bool,
-    /// Whether that table may be an island's.
+    /// Whether that table may cover only one partition.
     is_join_pending: bool,
     /// The node that last refused a request at its neighbour limit, and when.
     neighbour_limit: Option<(PublicKey, Duration)>,
@@ -73,26 +87,15 @@ pub(super) struct Presence {
 
 impl Presence {
     pub(super) fn new() -> Self {
-        Self {
-            isolated: None,
-            out_of_reach: BTreeMap::new(),
-            doubted: BTreeSet::new(),
-            gone: Arc::default(),
-            earlier: GonePeers::new(),
-            remember_for: REMEMBER_GONE,
-            trusts_claims: false,
-            has_synced: false,
-            is_join_pending: false,
-            neighbour_limit: None,
-        }
+        Self { remember_for: REMEMBER_GONE, ..Self::default() }
     }
 
-    /// When to look next who is out of reach.
+    /// Returns when [`Self::on_isolated`] next has work to do.
     pub(super) fn due(&self) -> Option<Duration> {
-        self.isolated.map(|(_, look_at)| look_at)
+        self.isolated.map(|(_, check_at)| check_at)
     }
 
-    pub(super) fn is_anybody_out_of_reach(&self) -> bool {
+    pub(super) fn has_out_of_reach(&self) -> bool {
         !self.out_of_reach.is_empty()
     }
 
@@ -100,16 +103,163 @@ impl Presence {
         self.out_of_reach.contains_key(peer)
     }
 
+    pub(super) fn is_gone(&self, peer: &PublicKey) -> bool {
+        self.is_out_of_reach(peer) || self.gone.contains_key(peer)
+    }
+
+    pub(super) fn has_synced(&self) -> bool {
+        self.has_synced
+    }
+
+    pub(super) fn trusts_claims(&self) -> bool {
+        self.trusts_claims
+    }
+
+    /// Returns the node that recently refused a request at its neighbour limit.
+    pub(super) fn neighbour_limit(&self) -> Option<PublicKey> {
+        self.neighbour_limit.map(|(node, _)| node)
+    }
+
+    /// Records a refusal at `node`'s neighbour limit. Returns whether none was shown before.
+    pub(super) fn note_neighbour_limit(&mut self, node: PublicKey, now: Duration) -> bool {
+        self.neighbour_limit.replace((node, now)).is_none()
+    }
+
+    /// Records whether the join is pending. Returns whether that is a change.
+    pub(super) fn set_join_pending(&mut self, is_pending: bool) -> bool {
+        std::mem::replace(&mut self.is_join_pending, is_pending) != is_pending
+    }
+
+    /// Sets how long gone peers are remembered.
+    pub(super) fn set_retention(&mut self, time: Duration, now: Duration) {
+        self.remember_for = time;
+        self.expire(now);
+    }
+
+    /// Returns the entries that are not out of reach.
+    pub(super) fn reachable<'a>(&self, table: &'a Table) -> impl Iterator<Item = &'a Arc<Entry>> {
+        table.iter().filter(|entry| !self.is_out_of_reach(&entry.node_id()))
+    }
+
+    /// Returns how many of the reachable entries are unverified.
+    pub(super) fn n_unverified(&self, table: &Table) -> usize {
+        match self.has_out_of_reach() {
+            true => self.reachable(table).filter(|entry| entry.verified.is_none()).count(),
+            false => table.n_unverified(),
+        }
+    }
+
+    /// Records that the node is isolated, and marks silent peers as out of reach when that is due.
+    pub(super) fn on_isolated(&mut self, table: &Table, now: Now, out: &mut Outbox) {
+        let Some((since, check_at)) = self.isolated else {
+            self.isolated = Some((now.mono, now.mono + ISOLATION_GRACE));
+            return;
+        };
+        if now.mono < check_at {
+            return;
+        }
+        self.isolated = Some((since, now.mono + RECHECK_INTERVAL));
+        self.has_synced = false;
+        out.changed |= !self.earlier.is_empty();
+        self.note_missing(PeerState::OutOfReach);
+        let may_be_silent_for = RESPONSE_VALID_FOR.min(now.mono - since);
+        for entry in table.iter() {
+            let (peer, silent_for) = (entry.node_id(), entry.heard.age(now.mono));
+            if silent_for >= may_be_silent_for && !self.is_out_of_reach(&peer) {
+                let since = Moment::before(now.mono, may_be_silent_for);
+                self.out_of_reach.insert(peer, since);
+                self.unresolved.remove(&peer);
+                let gone = GonePeer { entry: entry.clone(), state: PeerState::OutOfReach, since };
+                out.events.push(PeerEvent::Lost(gone.shown(now)));
+                out.changed = true;
+            }
+        }
+    }
+
+    /// Ends the isolation, if any. Returns whether it has left peers out of reach.
+    pub(super) fn end_isolation(&mut self) -> bool {
+        self.isolated.take().is_some() && self.has_out_of_reach()
+    }
+
+    /// Takes the suspects that were left unresolved during isolation.
+    pub(super) fn take_unresolved(&mut self) -> BTreeSet<PublicKey> {
+        std::mem::take(&mut self.unresolved)
+    }
+
+    /// Records an accepted announcement. Returns whether its author was out of reach.
+    pub(super) fn on_accepted(&mut self, peer: &PublicKey) -> bool {
+        self.forget(peer);
+        self.out_of_reach.remove(peer).is_some()
+    }
+
+    /// Records a sign of life, and reports the peer as back if it was out of reach.
+    pub(super) fn on_alive(&mut self, peer: &PublicKey, table: &Table, out: &mut Outbox) {
+        if self.out_of_reach.remove(peer).is_some() {
+            self.report(peer, PeerEvent::Back, table, out);
+        }
+    }
+
+    /// Reports the first suspicion of a peer.
+    pub(super) fn on_suspected(&self, peer: &PublicKey, table: &Table, out: &mut Outbox) {
+        let event = |it: Peer| PeerEvent::Suspect(it.in_state(PeerState::Suspected, None));
+        self.report(peer, event, table, out);
+    }
+
+    /// Reports a suspect as back.
+    pub(super) fn on_acquitted(&self, peer: &PublicKey, table: &Table, out: &mut Outbox) {
+        self.report(peer, PeerEvent::Back, table, out);
+    }
+
+    /// Keeps showing a peer as suspected, because an isolated node cannot decide.
+    pub(super) fn on_unresolved(&mut self, peer: PublicKey, out: &mut Outbox) {
+        self.unresolved.insert(peer);
+        out.changed = true;
+    }
+
+    /// Marks the view as changed, and emits an event unless the peer is out of reach.
+    fn report(&self, id: &PublicKey, emit: fn(Peer) -> PeerEvent, table: &Table, out: &mut Outbox) {
+        out.changed = true;
+        let entry = table.get(id).filter(|_| !self.is_out_of_reach(id));
+        out.events.extend(entry.cloned().map(Peer::new).map(emit));
+    }
+
+    /// Reports and remembers a peer that was removed from the table.
+    pub(super) fn on_gone(&mut self, entry: &Arc<Entry>, why: Removal, now: Now, out: &mut Outbox) {
+        self.unresolved.remove(&entry.node_id());
+        let out_of_reach = self.out_of_reach.remove(&entry.node_id());
+        let since = out_of_reach.unwrap_or(Moment::before(now.mono, Duration::ZERO));
+        let has_left = matches!(why, Removal::Left { .. });
+        let state = if has_left { PeerState::Left } else { PeerState::Lost };
+        let gone = GonePeer { entry: entry.clone(), state, since };
+        match state {
+            PeerState::Left => out.events.push(PeerEvent::Left(gone.shown(now))),
+            _ if out_of_reach.is_none() => out.events.push(PeerEvent::Lost(gone.shown(now))),
+            _ => {}
+        }
+        if (has_left || why.is_silence()) && (self.trusts_claims || entry.verified.is_some()) {
+            self.remember(gone);
+        }
+    }
+
+    /// Records that a neighbour's table was read. Returns whether it is the first since isolation.
+    pub(super) fn on_synced(&mut self) -> bool {
+        let is_first = !std::mem::replace(&mut self.has_synced, true);
+        if is_first {
+            self.note_missing(PeerState::Lost);
+        }
+        is_first
+    }
+
     fn remember(&mut self, peer: GonePeer) {
         if !self.remember_for.is_zero() {
             let (id, gone) = (peer.entry.node_id(), Arc::make_mut(&mut self.gone));
-            // A goodbye surprises nobody, so it is forgotten first.
+            // A peer that left in order is the least interesting, so it is dropped first.
             make_room(gone, MAX_GONE, &id, |it| (it.state != PeerState::Left, it.since));
             gone.insert(id, peer);
         }
     }
 
-    /// Forgets those who are gone for too long. Returns whether there were any.
+    /// Expires gone peers and the neighbour-limit notice. Returns whether anything expired.
     pub(super) fn expire(&mut self, now: Duration) -> bool {
         let is_kept = |it: &GonePeer| it.since.age(now) < self.remember_for;
         let is_any_old = !self.gone.values().all(is_kept);
@@ -119,13 +269,14 @@ impl Presence {
         is_any_old | self.neighbour_limit.take_if(|(_, at)| now >= *at + LIMIT_SHOWN_FOR).is_some()
     }
 
-    /// Forgets a peer that is there, or that nobody wants to see any more. Returns whether it was remembered.
-    fn forget(&mut self, peer: &PublicKey) -> bool {
+    /// Forgets a gone peer. Returns whether it was remembered.
+    pub(super) fn forget(&mut self, peer: &PublicKey) -> bool {
         self.earlier.remove(peer);
         self.gone.contains_key(peer) && Arc::make_mut(&mut self.gone).remove(peer).is_some()
     }
 
-    /// Whom an earlier run knew, and who didn't come, is gone: out of reach, or lost if somebody is there who would know.
+    /// Marks the peers of an earlier run that have not appeared: out of reach during isolation,
+    /// lost once a neighbour's table lacks them.
     fn note_missing(&mut self, state: PeerState) {
         if self.gone.values().any(|it| it.state == PeerState::OutOfReach) {
             Arc::make_mut(&mut self.gone)
@@ -138,269 +289,101 @@ impl Presence {
         }
     }
 
-    /// Forgets whom `admits` doesn't.
+    /// Forgets the peers that `admits` rejects.
     pub(super) fn keep(&mut self, admits: impl Fn(&PublicKey) -> bool) {
         self.earlier.retain(|peer, _| admits(peer));
         if !self.gone.keys().all(&admits) {
             Arc::make_mut(&mut self.gone).retain(|peer, _| admits(peer));
         }
     }
-}
 
-impl Membership {
-    /// Notes whether anybody is heard, and who is out of reach if nobody is.
-    pub(super) fn observe_presence(&mut self, now: Now) {
-        if !self.is_isolated() || self.leaving {
-            let doubted = std::mem::take(&mut self.presence.doubted);
-            doubted.iter().for_each(|peer| self.acquit(peer));
-            if self.presence.isolated.take().is_some() && self.presence.is_anybody_out_of_reach() {
-                self.syncs.begin(Cause::Deaths, now.mono);
-                self.syncs.read_all();
-            }
-            return;
-        }
-        let Some((since, look_at)) = self.presence.isolated else {
-            self.presence.isolated = Some((now.mono, now.mono + PATIENCE));
-            return;
-        };
-        if now.mono < look_at {
-            return;
-        }
-        self.presence.isolated = Some((since, now.mono + LOOK_AGAIN));
-        self.presence.has_synced = false;
-        self.changed |= !self.presence.earlier.is_empty();
-        self.presence.note_missing(PeerState::OutOfReach);
-        let may_be_silent_for = ANSWER_COUNTS.min(now.mono - since);
-        for entry in self.table.iter() {
-            let (peer, silent_for) = (entry.node_id(), entry.heard.age(now.mono));
-            if silent_for >= may_be_silent_for && !self.presence.is_out_of_reach(&peer) {
-                let since = Moment::before(now.mono, may_be_silent_for);
-                self.presence.out_of_reach.insert(peer, since);
-                self.presence.doubted.remove(&peer);
-                let gone = GonePeer { entry: entry.clone(), state: PeerState::OutOfReach, since };
-                self.events.push(PeerEvent::Lost(gone.shown(now)));
-                self.changed = true;
+    /// Restores the peers of an earlier run.
+    pub(super) fn restore(&mut self, known: Vec<KnownPeer>, trusts_claims: bool, now: Duration) {
+        self.trusts_claims = trusts_claims;
+        for peer in known.into_iter().map(|it| GonePeer::from_known(it, now)) {
+            match peer.state {
+                PeerState::Lost | PeerState::Left => self.remember(peer),
+                _ => drop(self.earlier.insert(peer.entry.node_id(), peer)),
             }
         }
     }
 
-    /// Whether there are peers out of reach, since this node hears nobody.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.is_isolated() && self.presence.is_anybody_out_of_reach()
-    }
-
-    /// Notes a sign of life of a peer. Returns whether it was out of reach.
-    pub(super) fn note_alive(&mut self, peer: &PublicKey) -> bool {
-        let was_out_of_reach = self.presence.out_of_reach.remove(peer).is_some();
-        self.changed |= was_out_of_reach;
-        was_out_of_reach
-    }
-
-    /// The same, and tells programs of it.
-    pub(super) fn welcome_back(&mut self, peer: &PublicKey) {
-        if self.note_alive(peer) {
-            self.events.extend(self.table.get(peer).cloned().map(Peer::new).map(PeerEvent::Back));
-        }
-    }
-
-    /// Nobody confirms that the peer is dead.
-    pub(super) fn acquit(&mut self, peer: &PublicKey) {
-        self.suspicions.clear(peer);
-        self.changed = true;
-        if self.is_isolated() {
-            self.presence.doubted.insert(*peer);
-        } else if !self.presence.is_out_of_reach(peer) {
-            self.events.extend(self.table.get(peer).cloned().map(Peer::new).map(PeerEvent::Back));
-        }
-    }
-
-    /// Remembers a peer that was just removed, and tells programs of it.
-    pub(super) fn note_removed(&mut self, entry: &Arc<Entry>, why: Removal, now: Now) {
-        self.presence.doubted.remove(&entry.node_id());
-        let out_of_reach = self.presence.out_of_reach.remove(&entry.node_id());
-        let since = out_of_reach.unwrap_or(Moment::before(now.mono, Duration::ZERO));
-        let state = match why {
-            Removal::Left { .. } => PeerState::Left,
-            _ => PeerState::Lost,
-        };
-        let gone = GonePeer { entry: entry.clone(), state, since };
-        match state {
-            PeerState::Left => self.events.push(PeerEvent::Left(gone.shown(now))),
-            _ if out_of_reach.is_none() => self.events.push(PeerEvent::Lost(gone.shown(now))),
-            _ => {}
-        }
-        let has_gone = why.is_silence() || state == PeerState::Left;
-        if has_gone && (self.presence.trusts_claims || entry.verified.is_some()) {
-            self.presence.remember(gone);
-        }
-    }
-
-    /// Notes that a peer is in the table.
-    pub(super) fn note_present(&mut self, peer: &PublicKey) {
-        self.changed |= self.presence.forget(peer);
-    }
-
-    /// Notes that a neighbour's table was read to its end.
-    pub(super) fn note_synced(&mut self) {
-        if !std::mem::replace(&mut self.presence.has_synced, true) {
-            self.presence.note_missing(PeerState::Lost);
-            self.changed = true;
-        }
-    }
-
-    /// Returns whether a neighbour is heard, and a table has arrived.
-    pub(crate) fn has_synced(&self) -> bool {
-        self.presence.has_synced && !self.is_isolated()
-    }
-
-    /// Records whether the join still waits for peers that a source has named.
-    pub(crate) fn set_join_pending(&mut self, is_pending: bool) {
-        self.changed |=
-            std::mem::replace(&mut self.presence.is_join_pending, is_pending) != is_pending;
-        if is_pending {
-            self.syncs.hurry();
-        }
-    }
-
-    /// Returns whether the network has a secret.
-    pub(crate) fn is_private(&self) -> bool {
-        self.presence.trusts_claims
-    }
-
-    /// Records that this node has refused a neighbour at its limit, or is alone and was refused by `node`.
-    pub(crate) fn note_neighbour_limit(&mut self, node: PublicKey, now: Duration) {
-        if node == self.me || self.is_isolated() {
-            self.changed |= self.presence.neighbour_limit.replace((node, now)).is_none();
-        }
-    }
-
-    /// Returns whether `peer` has recently refused this node at its neighbour limit.
-    pub(crate) fn was_refused_by(&self, peer: &PublicKey) -> bool {
-        self.presence.neighbour_limit.is_some_and(|(node, _)| node == *peer)
-    }
-
-    /// Whether the peer is gone and remembered.
-    pub(crate) fn is_gone(&self, peer: &PublicKey) -> bool {
-        self.presence.is_out_of_reach(peer) || self.presence.gone.contains_key(peer)
-    }
-
-    /// Forgets a peer that is gone, and looks for it no more.
-    pub(crate) fn forget(&mut self, peer: &PublicKey, now: Now) {
-        if self.presence.is_out_of_reach(peer) {
-            self.remove(*peer, Removal::Denied, now);
-        }
-        if self.presence.forget(peer) {
-            self.healer.found(peer);
-            self.changed = true;
-        }
-    }
-
-    /// Remembers peers that are gone for so long.
-    pub(crate) fn remember_gone(&mut self, time: Duration, now: Now) {
-        self.presence.remember_for = time;
-        self.presence.expire(now.mono);
-        self.changed = true;
-    }
-
-    /// Takes in whom an earlier run knew, and how long ago each went. Nobody expires yet: the operator may want another time.
-    pub(crate) fn begin_with_known(
-        &mut self,
-        known: Vec<(SignedAnnouncement, PeerState, Duration)>,
-        trusts_claims: bool,
-        now: Now,
-    ) {
-        self.presence.trusts_claims = trusts_claims;
-        for (announcement, state, age) in known {
-            let (id, since) = (announcement.node_id, Moment::before(now.mono, age));
-            if id != self.me && self.access.admits(&id) {
-                let entry = Arc::new(Entry::new(announcement, Source::Gossip, id, since));
-                let peer = GonePeer { entry, state, since };
-                match state {
-                    PeerState::Lost | PeerState::Left => self.presence.remember(peer),
-                    _ => drop(self.presence.earlier.insert(id, peer)),
-                }
+    /// Remembers as gone the peers of a replaced network that are unknown here. Returns whether
+    /// there were any.
+    pub(super) fn inherit(&mut self, known: Vec<KnownPeer>, table: &Table, now: Duration) -> bool {
+        let mut has_changed = false;
+        for peer in known.into_iter().map(|it| GonePeer::from_known(it, now)) {
+            let id = peer.entry.node_id();
+            if !table.contains(&id) && !self.gone.contains_key(&id) {
+                let state = if peer.state.is_present() { PeerState::Lost } else { peer.state };
+                self.remember(GonePeer { state, ..peer });
+                has_changed = true;
             }
         }
+        has_changed
     }
 
-    /// Takes in whom the network knew whose secret was replaced: those who haven't come here are gone.
-    pub(crate) fn inherit(
-        &mut self,
-        known: Vec<(SignedAnnouncement, PeerState, Duration)>,
-        counted: &Stats,
-        now: Now,
-    ) {
-        self.stats = std::mem::take(&mut self.stats).plus(counted);
-        for (announcement, state, age) in known {
-            let id = announcement.node_id;
-            let is_known = self.table.get(&id).is_some() || self.presence.gone.contains_key(&id);
-            if id != self.me && !is_known && self.access.admits(&id) {
-                let since = Moment::before(now.mono, age);
-                let entry = Arc::new(Entry::new(announcement, Source::Gossip, id, since));
-                let state = if state.is_present() { PeerState::Lost } else { state };
-                self.presence.remember(GonePeer { entry, state, since });
-                self.changed = true;
-            }
-        }
-    }
-
-    /// Whom a later run shall know, their states, and how long they are gone.
-    pub(crate) fn known(
-        &self,
+    /// Returns the peers to persist for the next run, with their states and the time since each
+    /// went.
+    pub(super) fn known<'a>(
+        &'a self,
+        table: &'a Table,
         now: Duration,
-    ) -> impl Iterator<Item = (&SignedAnnouncement, PeerState, Duration)> {
-        let gone = self.presence.gone.values().chain(self.presence.earlier.values());
+    ) -> impl Iterator<Item = (&'a SignedAnnouncement, PeerState, Duration)> {
+        let gone = self.gone.values().chain(self.earlier.values());
         let gone = gone.map(move |it| (&it.entry.announcement, it.state, it.since.age(now)));
-        let is_known =
-            |entry: &&Arc<Entry>| self.presence.trusts_claims || entry.verified.is_some();
-        let here = self.table.iter().filter(is_known).map(move |entry| {
-            let out_of_reach = self.presence.out_of_reach.get(&entry.node_id());
+        let is_known = |entry: &&Arc<Entry>| self.trusts_claims || entry.verified.is_some();
+        let here = table.iter().filter(is_known).map(move |entry| {
+            let out_of_reach = self.out_of_reach.get(&entry.node_id());
             let state = out_of_reach.map_or(PeerState::Here, |_| PeerState::OutOfReach);
             (&entry.announcement, state, out_of_reach.map_or(Duration::ZERO, |at| at.age(now)))
         });
         gone.chain(here)
     }
 
-    /// What views show of all this.
-    pub(super) fn shown_presence(&self) -> ShownPresence {
-        let out_of_reach = self.presence.out_of_reach.iter().filter_map(|(peer, since)| {
-            let entry = self.table.get(peer)?.clone();
+    /// Returns the state that views show.
+    pub(super) fn snapshot<'a>(
+        &'a self,
+        table: &Table,
+        suspects: impl Iterator<Item = &'a PublicKey>,
+    ) -> PresenceSnapshot {
+        let out_of_reach = self.out_of_reach.iter().filter_map(|(peer, since)| {
+            let entry = table.get(peer)?.clone();
             Some((*peer, GonePeer { entry, state: PeerState::OutOfReach, since: *since }))
         });
-        ShownPresence {
-            suspects: self.suspicions.suspects().chain(&self.presence.doubted).copied().collect(),
+        PresenceSnapshot {
+            suspects: suspects.chain(&self.unresolved).copied().collect(),
             out_of_reach: out_of_reach.collect(),
-            gone: self.presence.gone.clone(),
-            has_synced: self.presence.has_synced && !self.presence.is_join_pending,
-            neighbour_limit: self.presence.neighbour_limit.map(|(node, _)| node),
+            gone: self.gone.clone(),
+            has_synced: self.has_synced && !self.is_join_pending,
+            neighbour_limit: self.neighbour_limit(),
         }
     }
 }
 
-/// Who is gone or may be, as a view has it.
+/// The suspected and gone peers of a view.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ShownPresence {
+pub(crate) struct PresenceSnapshot {
     suspects: BTreeSet<PublicKey>,
-    /// In the membership's table, and not in the view's.
+    /// Peers that are in the membership's table, but not in the view's.
     out_of_reach: GonePeers,
     gone: Arc<GonePeers>,
     has_synced: bool,
     neighbour_limit: Option<PublicKey>,
 }
 
-impl ShownPresence {
-    /// What several networks know of peers that aren't among `entries`; and which of these are suspected.
+impl PresenceSnapshot {
+    /// Merges the state of several networks. Peers in `entries` are not gone, and stay suspects
+    /// only if `is_suspected`.
     pub(super) fn united(
         all: &[&Self],
         entries: &[Arc<Entry>],
         is_suspected: impl Fn(&PublicKey) -> bool,
     ) -> Self {
-        let is_gone =
-            |peer: &PublicKey| entries.binary_search_by_key(peer, |it| it.node_id()).is_err();
         let suspects = all.iter().flat_map(|it| &it.suspects);
         let mut gone = GonePeers::new();
         for (peer, it) in all.iter().flat_map(|it| it.out_of_reach.iter().chain(&*it.gone)) {
-            if is_gone(peer) {
+            if entries.binary_search_by_key(peer, |it| it.node_id()).is_err() {
                 gone.entry(*peer).or_insert_with(|| it.clone());
             }
         }
@@ -414,14 +397,14 @@ impl ShownPresence {
     }
 }
 
-/// The peers of a view that are suspected or gone, as others are told of them at `now`. For [`crate::daemon`].
+/// Returns the suspected and gone peers of a view in wire form, with their ages at `now`.
 #[doc(hidden)]
 pub fn stated(view: &View, now: Duration) -> impl Iterator<Item = StatedPeer<SignedAnnouncement>> {
     view.stated(now)
 }
 
 impl View {
-    /// The peers that are gone, by node id.
+    /// Returns the gone peers, sorted by node id.
     pub(crate) fn gone(&self) -> Vec<GonePeer> {
         let presence = &self.knowledge.presence;
         let gone = presence.gone.values().chain(presence.out_of_reach.values());
@@ -430,7 +413,7 @@ impl View {
         all
     }
 
-    /// The peers that are suspected or gone, as others are told of them at `now`.
+    /// Returns the suspected and gone peers in wire form, with their ages at `now`.
     pub(crate) fn stated(
         &self,
         now: Duration,
@@ -449,13 +432,13 @@ impl View {
         suspects.chain(gone)
     }
 
-    /// A peer that is there, as programs see it.
+    /// Returns a present peer as applications see it.
     pub(crate) fn peer(&self, entry: &Arc<Entry>) -> Peer {
         let peer = Peer::new(entry.clone());
         if self.is_suspected(&peer.id) { peer.in_state(PeerState::Suspected, None) } else { peer }
     }
 
-    /// Whether the node hears others, and has read whom they know.
+    /// Returns whether the node has a responsive neighbour and has completed its first sync.
     pub(crate) fn has_joined(&self) -> bool {
         self.knowledge.presence.has_synced && !self.isolated
     }
@@ -470,29 +453,21 @@ impl View {
         }
     }
 
-    /// What is known of a peer that is gone.
+    /// Returns the last entry of a gone peer.
     pub(crate) fn gone_entry(&self, peer: &PublicKey) -> Option<&Arc<Entry>> {
         let presence = &self.knowledge.presence;
         let gone = presence.out_of_reach.get(peer).or_else(|| presence.gone.get(peer));
         gone.map(|it| &it.entry)
     }
 
-    /// Whether the peer has said goodbye, and wasn't heard since.
+    /// Returns whether the peer has sent a leave and was not heard since.
     pub(crate) fn has_left(&self, peer: &PublicKey) -> bool {
         let gone = self.knowledge.presence.gone.get(peer);
         gone.is_some_and(|gone| gone.state == PeerState::Left)
     }
 
-    /// Whether a peer that is there is suspected to be gone.
+    /// Returns whether a present peer is suspected.
     pub(crate) fn is_suspected(&self, peer: &PublicKey) -> bool {
         self.knowledge.presence.suspects.contains(peer)
-    }
-}
-
-impl GonePeer {
-    /// As programs see it.
-    pub(crate) fn shown(&self, now: Now) -> Peer {
-        let since = now.unix.saturating_sub(self.since.age(now.mono));
-        Peer::new(self.entry.clone()).in_state(self.state, Some(since))
     }
 }

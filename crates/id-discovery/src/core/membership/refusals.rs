@@ -1,8 +1,7 @@
-//! Why the last statement under somebody's name wasn't believed, for whoever asks.
+//! The reasons for refusing statements, and the last refusal per author, for explanations.
 //!
-//! Names are free, and most statements are refused before their signature is checked. So the memory
-//! is small, whoever was refused the longest ago goes first, and names that nobody knows push out
-//! only each other.
+//! Keys are free, and most statements are refused before their signature is checked. So the record
+//! is small, the oldest refusal is dropped first, and unknown authors displace only each other.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,15 +12,15 @@ use crate::core::{
     rate_limit::make_room,
 };
 
-/// Most refused names of peers that are known, and as many of others. Origin: a guess; 64 kB in all,
-/// and an operator asks about a handful.
+/// Maximum number of known authors with a recorded refusal, and of unknown ones. Origin: a guess;
+/// 64 kB in all, and an operator asks about a handful.
 pub(super) const MAX_REFUSED: usize = 256;
 
-/// A refusal.
+/// A recorded refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Refused {
     pub(super) reason: Refusal,
-    /// Who brought the statement, if it wasn't its author, dialled.
+    /// The peer that delivered the statement; `None` if it answered a dial.
     pub(super) by: Option<PublicKey>,
     pub(super) at: Duration,
 }
@@ -33,70 +32,71 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    /// `is_known` if the author is in the table, was there, or was named by the operator.
+    /// Records a refusal. An author `is_known` if it is in the table, has a tombstone, or is
+    /// configured.
     pub(super) fn note(&mut self, author: PublicKey, is_known: bool, refused: Refused) {
         let recent = if is_known { &mut self.known } else { &mut self.unknown };
         make_room(recent, MAX_REFUSED, &author, |refused| refused.at);
         recent.insert(author, refused);
     }
 
-    /// The last one under this name.
+    /// Returns the author's last refusal.
     pub(super) fn last(&self, author: &PublicKey) -> Option<Refused> {
         let both = [&self.known, &self.unknown].into_iter();
         both.filter_map(|recent| recent.get(author)).max_by_key(|it| it.at).copied()
     }
 
-    /// What must hold after every event.
+    /// Asserts the invariants that hold after every event.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
         assert!(self.known.len().max(self.unknown.len()) <= MAX_REFUSED);
     }
 }
 
-// Why statements are refused.
-
 named! {
-    /// Why a statement is not believed. Counted by reason; nothing else happens.
+    /// The reason for refusing a statement. Refusals are counted, and have no other consequence.
     pub enum Refusal {
-        /// Longer than the limit.
+        /// It exceeds the size limit.
         TooLong = "refused_too_long",
-        /// No message, or a field out of its bounds.
+        /// It cannot be decoded, or a field is out of range.
         Malformed = "refused_malformed",
-        /// Of a later version.
+        /// It has a later wire version.
         UnknownVersion = "refused_unknown_version",
-        /// For another network.
+        /// It belongs to another network.
         OtherNetwork = "refused_other_network",
-        /// Its timestamp is more than [`id_proto::limits::MAX_CLOCK_SKEW`] ahead of our clock.
+        /// Its timestamp is more than [`id_proto::limits::MAX_CLOCK_SKEW`] ahead of the local
+        /// clock.
         FutureDated = "refused_future_dated",
-        /// Its timestamp is older than a live peer's can be, or whoever told it hasn't heard its author
-        /// for so long that it would be stale at once.
+        /// Its timestamp is too old for a live peer, or its reported age would make it stale at
+        /// once.
         Expired = "refused_expired",
-        /// It says of us what only we can say.
+        /// It carries this node's own id.
         OwnId = "refused_own_id",
-        /// Our operator's lists don't admit its author, or whoever brought it.
+        /// The access lists deny its author or the peer that delivered it.
         Denied = "refused_denied",
-        /// Not newer than what we hold. Also the ordinary case of hearing the same twice.
+        /// It is not newer than the stored one. This includes ordinary duplicates.
         NotNewer = "refused_not_newer",
-        /// Not newer than the author's leave, or than what it said before it vanished.
+        /// It is not newer than the author's leave, or than its last announcement before it was
+        /// removed.
         Departed = "refused_departed",
-        /// Not signed by its author.
+        /// Its signature is invalid.
         BadSignature = "refused_bad_signature",
-        /// The table is full of peers that are more certain.
+        /// The table is full, and no entry may be evicted for it.
         TableFull = "refused_table_full",
-        /// Its author has announced itself too often.
+        /// Its author has exceeded the rate limit.
         AuthorBudget = "refused_author_budget",
-        /// Of a peer that the table lacks, by an introducer that has brought too many.
+        /// It announces a new peer, and its introducer has exceeded its budget.
         IntroducerBudget = "refused_introducer_budget",
-        /// Its signature wasn't checked, because whoever delivered it has delivered too many bad ones.
+        /// Its signature was not checked, because its sender has delivered too many bad ones.
         SignatureBudget = "refused_signature_budget",
     }
 }
 
 impl Refusal {
-    /// Every reason.
+    /// All reasons.
     pub const ALL: &[Self] = <Self as Named>::ALL;
 
-    /// The counter's name in `status`.
+    /// Returns the counter's name in `status`.
     pub fn as_str(self) -> &'static str {
         self.name()
     }

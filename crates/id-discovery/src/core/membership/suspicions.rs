@@ -1,4 +1,5 @@
-//! The open suspicions, and when they suffice to remove a peer. See [`super::detection`].
+//! The open suspicions and their timers. As in Lifeguard, independent confirmations shorten the
+//! timeout. See [`super::liveness`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,37 +8,37 @@ use std::{
 
 use id_proto::iroh_base::PublicKey;
 
-use super::CHECK_TIMEOUT;
+use super::dials::CHECK_TIMEOUT;
 
-/// How many independent accusers make a peer's death certain. Origin: as many of five neighbours don't lose
-/// their connections to one live peer by chance.
+/// How many independent accusers make a failure certain. Origin: three of five neighbours do not
+/// lose their connections to a live peer by chance.
 const CERTAIN: usize = 3;
-/// How long a peer has to refute what so many say. Origin: the suspicion has to reach it and its answer to reach
-/// all, each within half a second among thousands; as much again for a busy machine…
+/// The base time to refute a certain suspicion. Origin: among thousands of nodes, suspicion and
+/// refutation each spread within half a second; the rest is margin for a busy machine.
 const REFUTED_WITHIN: Duration = Duration::from_millis(1500);
-/// … and so much more for each time that the network is ten times as large. Origin: a few more hops.
+/// The extra time for each tenfold growth of the network. Origin: a few more hops.
 const PER_DECADE: Duration = Duration::from_millis(500);
-/// How long one suspicion is remembered that nobody confirms. Origin: its lifetime.
+/// How long an unconfirmed suspicion is kept. Origin: its lifetime.
 const REMEMBERED: Duration = Duration::from_secs(60);
-/// Most suspects at the same time; more are found by their staleness. Origin: half of a network of thousands may be
-/// cut off at once.
+/// Maximum number of concurrent suspects; further failures are found by staleness. Origin: half of
+/// a network of thousands may be cut off at once.
 const MAX_SUSPECTS: usize = 4096;
 
-/// What to do about a suspect.
+/// The action for a suspect whose timer has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// One node alone suspects it: somebody else should look.
+    /// It has only one accuser: other nodes should dial it.
     Check,
-    /// It has had the time to refute what several say.
+    /// It has not refuted a confirmed suspicion in time.
     Remove,
-    /// Nobody has confirmed what one said.
+    /// The single suspicion was never confirmed.
     Acquit,
 }
 
 #[derive(Debug)]
 struct Suspect {
     since: Duration,
-    /// When the last of those said so.
+    /// When the last accuser was added.
     confirmed_at: Duration,
     by: BTreeSet<PublicKey>,
     is_checked: bool,
@@ -45,18 +46,17 @@ struct Suspect {
     is_unreachable: bool,
 }
 
-/// What was said of peers that fell silent.
+/// Counters of suspicions.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Counts {
-    /// Times that we told the network that a peer is silent.
+pub(crate) struct SuspicionCounts {
+    /// Suspicions that this node has broadcast.
     pub(crate) raised: u64,
-    /// Times that others said so of us, and were answered.
+    /// Suspicions of this node that it has refuted.
     pub(crate) refuted: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Suspicions {
-    pub(super) counts: Counts,
     suspects: BTreeMap<PublicKey, Suspect>,
 }
 
@@ -73,7 +73,7 @@ impl Suspicions {
         self.suspects.len()
     }
 
-    /// Whether `by` suspects the peer.
+    /// Returns whether `by` suspects the peer.
     pub(super) fn is_by(&self, by: &PublicKey, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.by.contains(by))
     }
@@ -89,7 +89,7 @@ impl Suspicions {
         }
     }
 
-    /// Notes a suspicion. Returns whether it is the first one of this peer.
+    /// Records a suspicion. Returns whether it is the first for this peer.
     pub(super) fn note(&mut self, peer: PublicKey, by: PublicKey, now: Duration) -> bool {
         let is_first = !self.is_suspect(&peer);
         if is_first && self.suspects.len() >= MAX_SUSPECTS {
@@ -109,7 +109,7 @@ impl Suspicions {
         is_first
     }
 
-    /// There is news of the peer, of this moment. Returns whether it refutes what was said before.
+    /// Records that the peer was heard at `at`. Returns whether that refutes a suspicion.
     pub(super) fn heard(&mut self, peer: &PublicKey, at: Duration) -> bool {
         let is_refuted = self.suspects.get(peer).is_some_and(|suspect| at >= suspect.since);
         if is_refuted {
@@ -118,17 +118,17 @@ impl Suspicions {
         is_refuted
     }
 
-    /// The peer is there, or gone.
+    /// Drops the suspicions of a peer that is alive or was removed.
     pub(super) fn clear(&mut self, peer: &PublicKey) {
         self.suspects.remove(peer);
     }
 
-    /// When something is to be decided, in a network of `n_nodes`.
+    /// Returns when the next timer expires, in a network of `n_nodes`.
     pub(super) fn due(&self, n_nodes: usize) -> Option<Duration> {
         self.suspects.values().map(|suspect| suspect.due(n_nodes)).min()
     }
 
-    /// What is to be done now. Each decision comes once.
+    /// Returns the decisions that are due. Each is returned once.
     pub(super) fn decide(&mut self, n_nodes: usize, now: Duration) -> Vec<(PublicKey, Decision)> {
         let mut decisions = Vec::new();
         self.suspects.retain(|peer, suspect| {
@@ -150,7 +150,7 @@ impl Suspicions {
         decisions
     }
 
-    /// What must hold after every event.
+    /// Asserts the invariants that hold after every event.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
         assert!(self.suspects.len() <= MAX_SUSPECTS);
@@ -161,9 +161,9 @@ impl Suspicions {
 impl Suspect {
     fn due(&self, n_nodes: usize) -> Duration {
         let within = refuted_within(n_nodes);
-        // Of several that come one by one, each has to be refuted by itself.
+        // Each further suspicion gets its own time to be refuted.
         let last = self.confirmed_at + within / 2;
-        // Of three nodes, only two can say it.
+        // In a network of three nodes there are only two accusers.
         let is_certain = self.by.len() >= CERTAIN.min((n_nodes - 1).max(2));
         match self.by.len() {
             _ if is_certain => last.max(self.since + within),
@@ -175,7 +175,7 @@ impl Suspect {
     }
 }
 
-/// How long a suspect has to refute a death that is certain otherwise.
+/// Returns the time to refute a certain suspicion.
 fn refuted_within(n_nodes: usize) -> Duration {
     REFUTED_WITHIN + PER_DECADE.mul_f64((n_nodes.max(1) as f64).log10())
 }

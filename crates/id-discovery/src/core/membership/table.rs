@@ -1,6 +1,6 @@
-//! The peers, one entry each, bounded; and who goes when there is no room.
+//! The bounded peer table and its eviction policy.
 //!
-//! Everything here takes logarithmic time, except what says that it reads all.
+//! Operations take logarithmic time unless documented otherwise.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,27 +10,43 @@ use std::{
 };
 
 use id_client::FailKind;
-use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, iroh_base::PublicKey};
+use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, iroh_base::PublicKey, limits};
 
 use super::{
-    accounts::{self, Space},
+    budgets::{self, Space},
     event::Moment,
 };
 use crate::core::rate_limit::Bucket;
 
-/// How a dial of ours ended.
+/// How many unverified peers count toward the network's size, besides [`TRUST_FACTOR`] per verified
+/// peer. Origin: this many give an announcement interval of half an hour; neighbours detect
+/// failures.
+const TRUSTED_CLAIMS: usize = 1024;
+/// Origin: a guess; a node that has verified a quarter of a network knows its size well enough.
+const TRUST_FACTOR: usize = 4;
+
+/// The result of a dial by this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DialEnd {
+pub(super) enum DialEnd {
     /// The peer answered.
     Answered,
-    /// It answered as a member of another network, or as somebody else.
+    /// The peer answered as a member of another network, or with another id.
     OtherNetwork,
-    /// It didn't answer well.
+    /// The dial or the request failed.
     Failed(FailKind),
 }
 
 impl DialEnd {
-    /// The stable lower-case name.
+    /// Returns the result as applications see it.
+    pub(super) fn result(self) -> Result<(), FailKind> {
+        match self {
+            Self::Answered => Ok(()),
+            Self::OtherNetwork => Err(FailKind::NotMember),
+            Self::Failed(kind) => Err(kind),
+        }
+    }
+
+    /// Returns the stable lower-case name.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Answered => "answered",
@@ -40,39 +56,40 @@ impl DialEnd {
     }
 }
 
-/// The end of a dial, and when that was.
+/// The result of a dial, and its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Dialled {
+pub(super) struct Dialled {
     pub(super) at: Duration,
     pub(super) end: DialEnd,
 }
 
-/// One peer as this node knows it. Immutable: news replaces the entry, readers keep the old one.
+/// This node's record of one peer. It is immutable: an update replaces it, and readers keep the old
+/// one.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// The newest announcement, signed.
+    /// The newest signed announcement.
     pub announcement: SignedAnnouncement,
-    /// How the first announcement came.
+    /// How the first announcement arrived.
     pub source: Source,
-    /// Who brought it: the neighbour that delivered its first announcement, the peer that told of
-    /// it, or itself, if it was a neighbour, was configured or had been dialled by then.
+    /// The neighbour that delivered the first announcement, or the peer whose table listed it. A
+    /// peer that was then a neighbour, configured or dialled is its own introducer.
     pub introducer: PublicKey,
-    /// When it was last heard by us, or by the one who told us of it.
+    /// When the peer was last heard, by this node or by the peer whose table listed it.
     pub heard: Moment,
-    /// The same without our own dials: when the topic brought news of it last.
+    /// Like `heard`, but excluding this node's own dials.
     pub(super) relayed: Option<Moment>,
-    /// When it last answered our own dial, if ever, on the clock of [`super::Now::mono`].
+    /// When the peer last answered a dial by this node, on the clock of [`super::Now::mono`].
     pub verified: Option<Duration>,
-    /// When it may be dialled to verify it, if nobody has.
+    /// The earliest time to verify the peer, if it is unverified.
     pub(super) verify_at: Duration,
-    /// How our last dial of it ended, since it is in the table.
+    /// The result of the last dial since the peer entered the table.
     pub(super) last_dial: Option<Dialled>,
-    /// What its author may still announce.
+    /// The rate limit on the peer's announcements.
     pub(super) author: Bucket,
 }
 
 impl Entry {
-    /// An entry of somebody who never answered our own dial.
+    /// Creates the entry of an unverified peer.
     pub fn new(
         announcement: SignedAnnouncement,
         source: Source,
@@ -92,20 +109,20 @@ impl Entry {
         }
     }
 
-    /// An entry of a peer whose last dial has ended so.
+    /// Returns the entry with this result of its last dial.
     #[cfg(feature = "test-util")]
     pub(crate) fn dialled(self, end: Result<(), FailKind>) -> Self {
         let end = end.map_or_else(DialEnd::Failed, |()| DialEnd::Answered);
         Self { last_dial: Some(Dialled { at: Duration::ZERO, end }), ..self }
     }
 
-    /// The entry with what `old` knows besides its announcement.
+    /// Returns the entry with the local state of `old`, which it replaces.
     pub(super) fn after(self, old: &Self) -> Self {
         Self {
             announcement: self.announcement,
             heard: self.heard.max(old.heard),
             relayed: self.relayed.max(old.relayed),
-            // One by one: a copy of the whole would copy an announcement that nobody needs.
+            // Listed singly, because `..old.clone()` would copy the old announcement.
             source: old.source,
             introducer: old.introducer,
             verified: old.verified,
@@ -115,51 +132,48 @@ impl Entry {
         }
     }
 
-    /// Whose entry it is.
+    /// Returns the peer's id.
     pub fn node_id(&self) -> PublicKey {
         self.announcement.node_id
     }
 
-    /// Whether all that we have of the peer is what it said itself, to us: nobody whom we know may know it.
-    pub(super) fn is_its_own_word_only(&self) -> bool {
+    /// Returns whether the peer is unverified and introduced itself, so that other known peers may
+    /// not know it.
+    pub(super) fn is_self_introduced(&self) -> bool {
         let is_heard = self.source == Source::Gossip && self.introducer == self.node_id();
         is_heard && self.verified.is_none()
     }
 
-    /// Whether the peer should have been heard by now, though one message may have got lost.
+    /// Returns whether the peer's next announcement is late. A single lost message can cause that.
     pub fn is_overdue(&self, now: Duration) -> bool {
-        self.heard.age(now) > self.patience()
+        self.heard.age(now) > self.overdue_after()
     }
 
-    /// When the peer is overdue; `now`, if it is already.
+    /// Returns when the peer becomes overdue, or `now` if it already is.
     pub fn overdue_at(&self, now: Duration) -> Duration {
-        now + self.patience().saturating_sub(self.heard.age(now))
+        now + self.overdue_after().saturating_sub(self.heard.age(now))
     }
 
-    /// Whether the topic brings news of it as often as it promises, whatever our own dials say.
+    /// Returns whether gossip delivers the peer's announcements on schedule, regardless of dials.
     pub(super) fn is_relayed(&self, now: Duration) -> bool {
-        self.relayed.is_some_and(|relayed| relayed.age(now) <= self.patience())
+        self.relayed.is_some_and(|relayed| relayed.age(now) <= self.overdue_after())
     }
 
-    fn patience(&self) -> Duration {
+    fn overdue_after(&self) -> Duration {
         Duration::from_secs(self.announcement.interval_secs.into()) * 3 / 2
     }
 
-    /// Whether nothing was heard for longer than the peer's own interval explains.
+    /// Returns whether the peer has been silent for longer than its announcement's lifetime.
     pub fn is_stale(&self, now: Duration) -> bool {
         self.heard.age(now) > self.announcement.lifetime()
     }
 
-    /// How our last dial of it has ended, since it is in the table; `None` if there was none.
+    /// Returns the result of the last dial since the peer entered the table, if there was one.
     pub fn last_dial(&self) -> Option<Result<(), FailKind>> {
-        self.last_dial.map(|dialled| match dialled.end {
-            DialEnd::Answered => Ok(()),
-            DialEnd::OtherNetwork => Err(FailKind::NotMember),
-            DialEnd::Failed(kind) => Err(kind),
-        })
+        self.last_dial.map(|dialled| dialled.end.result())
     }
 
-    /// The entry as it is told to others.
+    /// Returns the entry in wire form, with its ages at `now`.
     pub fn to_wire(&self, now: Duration) -> PeerEntry<SignedAnnouncement> {
         PeerEntry {
             announcement: self.announcement.clone(),
@@ -170,78 +184,67 @@ impl Entry {
     }
 }
 
-/// The table has no room for an entry that is less certain than all it holds.
+/// The table is full, and no entry may be evicted for the new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TableFull;
 
-/// Whether a newcomer has to be content with the places of others like it.
+/// A new peer's claim to a slot in a full table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EvictionPriority {
-    /// Somebody says that it is there.
+    /// Only another peer vouches for it.
     Claimed,
-    /// It is a neighbour, was configured, or answered our own dial.
+    /// It is a neighbour, is configured, or answered a dial.
     Certain,
 }
 
-/// How much of the table came by one introducer.
+/// One introducer's share of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
-    /// Who brought them.
+    /// The introducer.
     pub introducer: PublicKey,
-    /// How many entries it brought.
+    /// The number of entries that it introduced.
     pub n_entries: usize,
-    /// How many of them never answered our own dial.
+    /// How many of them never answered a dial by this node.
     pub n_unverified: usize,
 }
 
-/// The entries that came by one introducer.
+/// The entries of one introducer.
 #[derive(Debug, Default)]
 struct Group {
     n_entries: usize,
-    /// Those that may have to go, oldest first: unverified, and not protected.
+    /// The unverified, unprotected entries, oldest first.
     evictable: BTreeSet<(Moment, PublicKey)>,
-    /// Those that were never verified, by when they may be dialled for it.
+    /// The unverified entries, by their earliest time of verification.
     unverified: BTreeSet<(Duration, PublicKey)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Table {
     max_entries: usize,
     entries: BTreeMap<PublicKey, Arc<Entry>>,
     n_unverified: usize,
-    /// By introducer; holds no empty group.
+    /// The entries by introducer. No group is empty.
     groups: BTreeMap<PublicKey, Group>,
-    /// The groups that have somebody to give up, by how many.
-    crowds: BTreeSet<(usize, PublicKey)>,
-    /// Who is never evicted, in the table or not: neighbours and configured peers.
+    /// The introducers that have evictable entries, by the number of these.
+    by_size: BTreeSet<(usize, PublicKey)>,
+    /// Neighbours and configured peers, which are never evicted. They need not be in the table.
     protected: BTreeSet<PublicKey>,
 }
 
 impl Table {
     pub(super) fn new(max_entries: usize) -> Self {
-        Self {
-            max_entries,
-            entries: BTreeMap::new(),
-            n_unverified: 0,
-            groups: BTreeMap::new(),
-            crowds: BTreeSet::new(),
-            protected: BTreeSet::new(),
-        }
+        Self { max_entries, ..Self::default() }
     }
 
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    fn is_full(&self) -> bool {
-        self.len() >= self.max_entries
-    }
-
     pub(super) fn space(&self) -> Space {
-        if self.is_full() { Space::Full } else { Space::Free }
+        if self.len() >= self.max_entries { Space::Full } else { Space::Free }
     }
 
-    /// How many peers that `introducer` brought might have to go.
+    /// Returns how many of the introducer's entries are evictable.
     pub(super) fn n_claimed(&self, introducer: &PublicKey) -> usize {
         self.groups.get(introducer).map_or(0, |group| group.evictable.len())
     }
@@ -250,18 +253,29 @@ impl Table {
         self.n_unverified
     }
 
+    /// Returns the largest network size that the verified entries make credible.
+    pub(super) fn n_credible(&self) -> usize {
+        TRUST_FACTOR * (self.len() - self.n_unverified) + TRUSTED_CLAIMS
+    }
+
+    /// Returns whether verification is urgent: the table is over half full, so that Sybil
+    /// identities could soon displace real peers, or it holds more peers than is credible.
+    pub(super) fn needs_verification(&self) -> bool {
+        2 * self.len() > self.max_entries || self.len() > self.n_credible()
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Entry>> {
         self.entries.values()
     }
 
-    /// All peers in the order of their ids, as in a ring, from the one after this.
+    /// Returns all ids in ring order, starting after `peer`.
     pub(super) fn after(&self, peer: &PublicKey) -> impl Iterator<Item = &PublicKey> {
         let later = self.entries.range::<PublicKey, _>((Excluded(peer), Unbounded));
         let others = self.entries.range::<PublicKey, _>((Unbounded, Included(peer)));
         later.chain(others).map(|(id, _)| id)
     }
 
-    /// The same for an id that may be none.
+    /// Looks up an id that has not been validated as a key.
     pub(super) fn get_by_bytes(&self, peer: &[u8; 32]) -> Option<&Arc<Entry>> {
         self.entries.get(peer)
     }
@@ -278,49 +292,49 @@ impl Table {
         self.protected.contains(peer)
     }
 
-    /// Never evicts `peer` from now on.
+    /// Exempts `peer` from eviction.
     pub(super) fn protect(&mut self, peer: PublicKey) {
         let entry = self.remove(&peer);
         self.protected.insert(peer);
         entry.into_iter().for_each(|entry| self.put(entry));
     }
 
-    /// Takes [`Table::protect`] back.
+    /// Undoes [`Table::protect`].
     pub(super) fn unprotect(&mut self, peer: &PublicKey) {
         let entry = self.remove(peer);
         self.protected.remove(peer);
         entry.into_iter().for_each(|entry| self.put(entry));
     }
 
-    /// Whether there is room for a newcomer of `introducer`'s that was heard at `heard`, and who has
-    /// to go for it.
+    /// Returns the peer to evict, if any, for a new peer from `introducer` that was heard at
+    /// `heard`.
     ///
-    /// A verified or protected peer never goes. Of the others, whoever brought the most loses the
-    /// one that was heard the longest ago. An introducer with a whole quota of its own, or with as
-    /// many as anybody, loses its own, and only to one that was heard since.
-    pub(super) fn place_for(
+    /// Verified and protected peers are never evicted. The introducer with the most evictable
+    /// entries loses its oldest. An introducer that has filled its quota, or has as many as any
+    /// other, can only replace its own oldest entry, and only by a more recent one.
+    pub(super) fn eviction_for(
         &self,
         introducer: &PublicKey,
         heard: Moment,
-        standing: EvictionPriority,
+        priority: EvictionPriority,
     ) -> Result<Option<PublicKey>, TableFull> {
-        if !self.is_full() {
+        if self.space() == Space::Free {
             return Ok(None);
         }
-        let (most, largest) = *self.crowds.last().ok_or(TableFull)?;
+        let (most, largest) = *self.by_size.last().ok_or(TableFull)?;
         let own = self.n_claimed(introducer);
-        let quota = accounts::quota(self.max_entries) as usize;
-        if standing == EvictionPriority::Certain || (own < most && own < quota) {
+        let quota = budgets::quota(self.max_entries) as usize;
+        if priority == EvictionPriority::Certain || (own < most && own < quota) {
             return Ok(self.oldest_of(&largest).map(|(_, peer)| peer));
         }
         let oldest = self.oldest_of(introducer).filter(|(oldest, _)| *oldest < heard);
         oldest.map(|(_, peer)| Some(peer)).ok_or(TableFull)
     }
 
-    /// Inserts or replaces an entry. There must be room, as [`Table::place_for`] says.
+    /// Inserts or replaces an entry. The caller must have made room; see [`Table::eviction_for`].
     pub(super) fn insert(&mut self, entry: Arc<Entry>) {
         self.remove(&entry.node_id());
-        debug_assert!(!self.is_full(), "there is no place");
+        debug_assert_eq!(self.space(), Space::Free);
         self.put(entry);
     }
 
@@ -335,7 +349,7 @@ impl Table {
         Some(entry)
     }
 
-    /// Notes that the peer answered our own dial. Returns the entry as it was, if it is in the table.
+    /// Records that the peer answered a dial. Returns its previous entry, if it is in the table.
     pub(super) fn mark_verified(&mut self, peer: &PublicKey, now: Duration) -> Option<Arc<Entry>> {
         let old = self.remove(peer)?;
         let heard = Moment::before(now, Duration::ZERO);
@@ -344,7 +358,7 @@ impl Table {
         Some(old)
     }
 
-    /// Nobody is held to the peer any more, nor said to have told of it.
+    /// Makes the peer its own introducer, and forgets which table listed it.
     pub(super) fn clear_introducer(&mut self, peer: &PublicKey) {
         if let Some(old) = self.remove(peer) {
             let (introducer, source) = (*peer, Source::Gossip);
@@ -352,42 +366,42 @@ impl Table {
         }
     }
 
-    /// Notes how a dial of the peer ended, if it is in the table.
+    /// Records the result of a dial, if the peer is in the table.
     pub(super) fn note_dial(&mut self, peer: &PublicKey, dialled: Dialled) {
         if let Some(old) = self.remove(peer) {
             self.put(Arc::new(Entry { last_dial: Some(dialled), ..(*old).clone() }));
         }
     }
 
-    /// Doesn't let the peer be verified before `at`.
+    /// Postpones the peer's verification until `at`.
     pub(super) fn verify_later(&mut self, peer: &PublicKey, at: Duration) {
         if let Some(old) = self.remove(peer) {
             self.put(Arc::new(Entry { verify_at: at, ..(*old).clone() }));
         }
     }
 
-    /// Who may be verified now: of the next introducer behind `last` that passes `may_dial`, the one
-    /// that has waited the longest. Reads every introducer at worst.
+    /// Returns the peer to verify: the longest-waiting one of the next introducer after `last` that
+    /// passes `may_dial`. Linear in the number of introducers.
     pub(super) fn to_verify(
         &self,
         last: Option<PublicKey>,
         now: Duration,
         may_dial: impl Fn(&PublicKey) -> bool,
     ) -> Option<&Arc<Entry>> {
-        let behind = last.map(|last| self.groups.range((Excluded(last), Unbounded)));
-        let mut turns = behind.into_iter().flatten().chain(&self.groups);
+        let later = last.map(|last| self.groups.range((Excluded(last), Unbounded)));
+        let mut turns = later.into_iter().flatten().chain(&self.groups);
         let due = |group: &Group| group.unverified.first().filter(|(at, _)| *at <= now).copied();
         let next = turns.find_map(|(id, group)| due(group).filter(|_| may_dial(id)));
         next.and_then(|(_, peer)| self.entries.get(&peer))
     }
 
-    /// How many introducers the entries have.
+    /// Returns the number of introducers.
     pub(super) fn n_introducers(&self) -> usize {
         self.groups.len()
     }
 
-    /// What each introducer brought, the largest share first. Reads every introducer.
-    pub(super) fn shares(&self, max: usize) -> Vec<Share> {
+    /// Returns the largest shares, in descending order. Reads every introducer.
+    pub(super) fn shares(&self) -> Vec<Share> {
         let share = |(introducer, group): (&PublicKey, &Group)| Share {
             introducer: *introducer,
             n_entries: group.n_entries,
@@ -395,7 +409,7 @@ impl Table {
         };
         let mut shares: Vec<_> = self.groups.iter().map(share).collect();
         shares.sort_by_key(|share| std::cmp::Reverse((share.n_entries, share.introducer)));
-        shares.truncate(max);
+        shares.truncate(limits::MAX_INTRODUCERS);
         shares
     }
 
@@ -415,7 +429,7 @@ impl Table {
         self.entries.insert(peer, entry);
     }
 
-    /// Changes a group, and its place among the crowds.
+    /// Changes a group, and updates the index by size.
     fn regroup(&mut self, introducer: PublicKey, change: impl FnOnce(&mut Group)) {
         let group = self.groups.entry(introducer).or_default();
         let before = group.evictable.len();
@@ -425,9 +439,9 @@ impl Table {
             self.groups.remove(&introducer);
         }
         if before != after {
-            self.crowds.remove(&(before, introducer));
+            self.by_size.remove(&(before, introducer));
             if after > 0 {
-                self.crowds.insert((after, introducer));
+                self.by_size.insert((after, introducer));
             }
         }
     }
@@ -436,7 +450,7 @@ impl Table {
         self.groups.get(introducer)?.evictable.first().copied()
     }
 
-    /// What must hold after every event.
+    /// Asserts the invariants that hold after every event.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
         assert!(self.entries.len() <= self.max_entries);
@@ -456,6 +470,6 @@ impl Table {
             assert_eq!(group.evictable, by_age.collect());
         }
         let sizes = self.groups.iter().map(|(id, group)| (group.evictable.len(), *id));
-        assert_eq!(self.crowds, sizes.filter(|(size, _)| *size > 0).collect());
+        assert_eq!(self.by_size, sizes.filter(|(size, _)| *size > 0).collect());
     }
 }

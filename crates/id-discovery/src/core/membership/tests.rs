@@ -1,16 +1,17 @@
-//! The membership core by sentences: no I/O, and time is an argument.
+//! Tests of the membership state machine, in virtual time and without I/O.
 
 mod access;
+mod admission;
 mod budget;
+mod components;
 mod detection;
 mod duplicate;
 mod events;
 mod expiry;
-mod explaining;
+mod explanation;
 mod fixture;
 mod forgeries;
-mod gate;
-mod handed;
+mod import;
 mod leave;
 mod partition_healer;
 mod random;
@@ -19,24 +20,65 @@ mod seq;
 mod sybil;
 mod sync;
 mod table;
-mod verifying;
+mod verification;
 
-use super::{Membership, accounts};
+use std::time::Duration;
+
+use id_proto::{PeerEntry, SignedAnnouncement, Source, iroh_base::PublicKey};
+
+use super::{Membership, budgets};
 
 impl Membership {
-    /// What must hold after every event that came at `now`.
+    /// Returns all counters by name, including those of suspicions.
+    pub(crate) fn counters(&self) -> Vec<(String, u64)> {
+        let counts = self.out.suspicions;
+        let extra = [("suspicions", counts.raised), ("refutations", counts.refuted)];
+        self.out
+            .stats
+            .counters()
+            .into_iter()
+            .chain(extra.map(|(it, n)| (it.to_owned(), n)))
+            .collect()
+    }
+
+    pub(crate) fn own_announcement(&self) -> &SignedAnnouncement {
+        self.announcer.own()
+    }
+
+    /// Returns the entries of a sync response, without building a view.
+    pub(crate) fn to_wire(
+        &self,
+        now: Duration,
+    ) -> impl Iterator<Item = PeerEntry<SignedAnnouncement>> + '_ {
+        let announcement = self.announcer.own().clone();
+        let own = PeerEntry {
+            announcement,
+            age: Duration::ZERO,
+            source: Source::Own,
+            verified_age: None,
+        };
+        let peers = self.presence.reachable(&self.table).map(move |entry| entry.to_wire(now));
+        std::iter::once(own).chain(peers)
+    }
+
+    /// Returns the keyring version that a peer announces.
+    pub(crate) fn keyring_of(&self, peer: &PublicKey) -> Option<u64> {
+        self.table.get(peer)?.announcement.keyring()
+    }
+
+    /// Asserts the invariants that hold after every event.
     fn check_invariants(&self, now: super::Now) {
         self.table.check_invariants();
         self.tombstones.check_invariants();
-        self.accounts.check_invariants(now.mono);
-        let may_dial = |by: &_| self.accounts.has(by, accounts::Budget::Dial, now.mono);
+        self.budgets.check_invariants(now.mono);
+        let may_dial = |by: &_| self.budgets.has(by, budgets::Budget::Dial, now.mono);
         self.dials.check_invariants(may_dial);
         self.healer.check_invariants();
         self.suspicions.check_invariants();
-        assert!(self.silent.is_subset(&self.neighbours));
+        assert!(self.neighbours.silent().is_subset(self.neighbours()));
         self.check_access();
-        self.refusals.check_invariants();
-        assert!(self.next_deadline() > now.mono, "what is due was not done");
-        assert!(!self.table.contains(&self.me), "a node is no peer of its own");
+        self.out.refusals.check_invariants();
+        assert!(self.next_deadline() > now.mono, "a due timer did not run");
+        assert!(!self.table.contains(&self.me), "the table lists the node itself");
     }
 }

@@ -1,4 +1,4 @@
-//! The sequence numbers of those who went, so that an old announcement can't bring them back.
+//! The last sequence numbers of removed peers, so that replayed announcements cannot restore them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,32 +15,33 @@ use super::{
 };
 use crate::core::rate_limit::Bucket;
 
-/// Most departed peers that are remembered. Origin: an eighth of the table; 2 MiB. A network of 20,000
-/// whose peers stay for an hour on average has 4,000 goodbyes in the twelve minutes of a memory.
+/// Maximum number of tombstones. Origin: an eighth of the table; 2 MiB. A network of 20,000 peers
+/// with a mean stay of an hour has 4,000 leaves in a tombstone's twelve minutes.
 pub(super) const MAX_DEPARTED: usize = 8192;
 
-/// How much longer than an announcement's lifetime its author is remembered, because the clocks of
-/// its author and of whoever replays it may be wrong, either way.
+/// How much longer a tombstone lasts than an announcement's lifetime. The clocks of the author and
+/// of the replaying peer may each be off in either direction.
 const SKEW: Duration = Duration::from_secs(2 * limits::MAX_CLOCK_SKEW.as_secs());
 
-/// Up to so many, readers are shown every change at once. Origin: a copy takes ten microseconds.
+/// Up to this many tombstones, views snapshot every change at once. Origin: a copy takes ten
+/// microseconds.
 const SMALL: usize = 256;
-/// How often they are shown more. Origin: a guess; a copy of 16,384 took half a millisecond, and one of
-/// [`MAX_SHOWN`] looks each of them up.
+/// The gap between snapshots of more tombstones. Origin: a guess; copying 16,384 took half a
+/// millisecond, and a snapshot looks up each of [`MAX_SHOWN`].
 const SHOW_GAP: Duration = Duration::from_secs(1);
-/// Most that are shown: the best known, and of these the last. Origin: half of those who are remembered;
-/// while a reader holds a copy and the next is made, there are two.
+/// Maximum number of tombstones in a snapshot: the highest ranks, newest first. Origin: half of the
+/// total, since two snapshots exist while a reader holds the old one.
 pub(super) const MAX_SHOWN: usize = MAX_DEPARTED / 2;
 
-/// How well a peer was known when it went. Keys are free: whoever makes them up and says goodbye
-/// with each mustn't push out those who were really there.
+/// How well a peer was known when it was removed. Keys are free, so leaves of Sybil identities must
+/// not displace the tombstones of real peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TombstoneRank {
-    /// We only ever heard its leave.
+    /// Only its leave was received.
     Stranger,
-    /// It was in the table, and never answered our own dial.
+    /// It was in the table, but unverified.
     Claimed,
-    /// It had answered.
+    /// It had answered a dial.
     Verified,
 }
 
@@ -53,7 +54,7 @@ impl From<&Entry> for TombstoneRank {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Tombstone {
     pub(super) seq: u64,
-    /// What its author might still have announced.
+    /// The remaining rate limit on the peer's announcements.
     pub(super) author: Bucket,
     rank: TombstoneRank,
     pub(super) reason: Removal,
@@ -62,33 +63,26 @@ pub(super) struct Tombstone {
     pub(super) until: Duration,
 }
 
-/// The departed as readers see them.
-pub(super) type ShownTombstones = Arc<BTreeMap<PublicKey, Tombstone>>;
+/// A snapshot of the tombstones, for views.
+pub(super) type TombstoneSnapshot = Arc<BTreeMap<PublicKey, Tombstone>>;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Tombstones {
     max: usize,
     gone: BTreeMap<PublicKey, Tombstone>,
-    /// Who is forgotten first when room is needed: the least known, of them the oldest.
+    /// The eviction order: lowest rank first, then oldest.
     order: BTreeSet<(TombstoneRank, Duration, PublicKey)>,
-    shown: ShownTombstones,
+    shown: TombstoneSnapshot,
     shown_at: Duration,
     changed: bool,
 }
 
 impl Tombstones {
     pub(super) fn new(max: usize) -> Self {
-        Self {
-            max,
-            gone: BTreeMap::new(),
-            order: BTreeSet::new(),
-            shown: Arc::default(),
-            shown_at: Duration::ZERO,
-            changed: false,
-        }
+        Self { max, ..Self::default() }
     }
 
-    /// The highest sequence number that `peer` is known to have used before it went.
+    /// Returns the last known sequence number of a removed peer.
     pub(super) fn seq(&self, peer: &PublicKey) -> Option<u64> {
         self.gone.get(peer).map(|gone| gone.seq)
     }
@@ -97,13 +91,13 @@ impl Tombstones {
         self.gone.contains_key(peer)
     }
 
-    /// Whether the peer went without a goodbye.
+    /// Returns whether the peer was removed for silence.
     pub(super) fn fell_silent(&self, peer: &PublicKey) -> bool {
         self.gone.get(peer).is_some_and(|gone| gone.reason.is_silence())
     }
 
-    /// A copy for readers. If there are many, it may be a second old.
-    pub(super) fn show(&mut self, now: Duration) -> ShownTombstones {
+    /// Returns a snapshot. If there are many tombstones, it may be a second old.
+    pub(super) fn snapshot(&mut self, now: Duration) -> TombstoneSnapshot {
         let is_due = self.gone.len() <= SMALL || now >= self.shown_at + SHOW_GAP;
         if self.changed && is_due {
             let last = self.order.iter().rev().take(MAX_SHOWN);
@@ -114,13 +108,14 @@ impl Tombstones {
         self.shown.clone()
     }
 
-    /// What an author who went may announce when it comes back.
+    /// Returns the rate limit that applies to the peer's announcements if it returns.
     pub(super) fn author(&self, peer: &PublicKey) -> Bucket {
         self.gone.get(peer).map_or_else(Bucket::default, |gone| gone.author)
     }
 
-    /// Remembers one who was in the table, until all that it said, valid for as long as the last of
-    /// it, is refused for its age; of one who never answered and was given up, the last of it.
+    /// Adds a tombstone for a removed entry. It lasts until all of the peer's announcements have
+    /// expired, assuming the lifetime of the last one. For an unverified peer that did not leave,
+    /// it lasts only until that last one expires.
     pub(super) fn remember(&mut self, entry: &Entry, seq: u64, reason: Removal, now: Now) {
         let is_given_up = entry.verified.is_none() && !matches!(reason, Removal::Left { .. });
         let memory = if is_given_up {
@@ -140,8 +135,8 @@ impl Tombstones {
         self.insert(entry.node_id(), gone);
     }
 
-    /// Remembers one who wasn't in the table. Its announcements' lifetime isn't known; a default
-    /// node's is assumed.
+    /// Adds a tombstone for a peer that was not in the table. Its announcements' lifetime is
+    /// unknown, so the default is assumed.
     pub(super) fn remember_stranger(&mut self, peer: PublicKey, seq: u64, now: Now) {
         let gone = Tombstone {
             seq,
@@ -189,7 +184,7 @@ impl Tombstones {
         Some(gone)
     }
 
-    /// What must hold after every event.
+    /// Asserts the invariants that hold after every event.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
         let order = self.gone.iter().map(|(peer, gone)| (gone.rank, gone.at, *peer));

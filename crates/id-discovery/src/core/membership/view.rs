@@ -1,4 +1,4 @@
-//! What readers see: an immutable copy of the membership.
+//! Immutable snapshots of a membership, and the explanations that are derived from them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,59 +6,59 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    accounts::{Accounts, Budget},
-    admission::author_rate,
-    duplicate::Duplicate,
-    event::{Removal, RemovalReason},
-    presence::ShownPresence,
-    refusals::{Refusal, Refusals, Refused},
-    suspicions::Counts,
-    table::{Dialled, Entry, Share},
-    tombstones::{ShownTombstones, Tombstone},
-};
-use crate::core::reconnect::{LOST_FOR, Missing};
 use id_client::AddressPolicy;
 use id_proto::{
     AuthorBudget, Departed, Explanation, IntroducersReport, LastDial, LastRefusal, Lost, NextDial,
     PeerEntry, SignedAnnouncement, Source, Statement, Word, iroh_base::PublicKey,
 };
 
-/// The membership at one moment. Readers hold it as long as they like and never block the writer.
+use super::{
+    ConfiguredPeers, Entry, Share, Stats,
+    budgets::{Budget, Budgets, author_rate},
+    duplicate::Duplicate,
+    healer::{LOST_FOR, LostPeer},
+    presence::PresenceSnapshot,
+    refusals::{Refusals, Refused},
+    suspicions::SuspicionCounts,
+    table::Dialled,
+    tombstones::{Tombstone, TombstoneSnapshot},
+};
+
+/// A snapshot of a membership. Readers may hold it for any time without blocking the writer.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// The node's own newest announcement.
+    /// This node's newest announcement.
     pub own: SignedAnnouncement,
-    /// The peers, by node id.
+    /// The peers, sorted by node id.
     pub entries: Vec<Arc<Entry>>,
     /// The neighbours in the gossip topic.
     pub neighbours: Vec<PublicKey>,
-    /// Whether there is a topic, but no neighbour in it.
+    /// Whether gossip is on, but no neighbour is responsive.
     pub isolated: bool,
-    /// How many of the peers never answered our own dial.
+    /// The number of peers that never answered a dial by this node.
     pub n_unverified: usize,
-    /// Those who brought the most peers, the largest share first.
+    /// The introducers with the most entries, in descending order.
     pub introducers: Vec<Introducer>,
-    /// What was counted so far.
+    /// The counters since the start.
     pub stats: Stats,
-    /// What explanations are made of.
+    /// The internal state that explanations need.
     pub(crate) knowledge: Knowledge,
 }
 
-/// An introducer's share of the table, and what it may still bring.
+/// An introducer's share of the table, and its remaining budgets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Introducer {
-    /// Its share.
+    /// Its share of the table.
     pub share: Share,
-    /// How many peers that nobody verified it may add while the table has room.
+    /// How many more unverified peers it may add while the table has room.
     pub room: u32,
-    /// How many it may add when the table has none, or it has filled its part.
+    /// How many more it may add once the table or its quota is full.
     pub squeeze: u32,
-    /// How many more dials on its word may fail.
+    /// How many more dials of its unverified peers may fail.
     pub dials: u32,
 }
 
-/// How many peers our operator names to join through.
+/// The numbers of configured bootstrap peers that are heard and unheard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BootstrapPeers {
     pub heard: u64,
@@ -66,39 +66,34 @@ pub struct BootstrapPeers {
 }
 
 impl View {
-    /// The node's own entry first, then the peers', as they are told to others at `now`.
-    pub fn to_wire(
-        &self,
-        now: Duration,
-    ) -> impl Iterator<Item = PeerEntry<SignedAnnouncement>> + '_ {
+    /// Returns this node's entry and then the peers' in wire form, with their ages at `now`.
+    pub fn to_wire(&self, now: Duration) -> impl Iterator<Item = PeerEntry<SignedAnnouncement>> {
         let entries = self.entries.iter().map(move |entry| entry.to_wire(now));
         std::iter::once(self.own_entry()).chain(entries)
     }
 
-    /// How often this node told the network that a peer is silent, and how often others said so of it.
+    /// Returns how many suspicions this node has raised, and how many of itself it has refuted.
     #[doc(hidden)]
     pub fn suspicions(&self) -> (u64, u64) {
         let counts = self.knowledge.suspicions;
         (counts.raised, counts.refuted)
     }
 
-    /// Whether the peer is in our part of the network, as far as this view tells: a neighbour, or somebody of
-    /// whom the topic brings news as often as it promised.
+    /// Returns whether the peer is in this partition: it is a neighbour, or gossip delivers its
+    /// announcements on schedule.
     pub(crate) fn hears(&self, peer: &PublicKey, now: Duration) -> bool {
         self.neighbours.binary_search(peer).is_ok()
             || self.entry(peer).is_some_and(|entry| entry.is_relayed(now))
     }
 
-    /// How many peers the node could reach now, as far as it knows: none, if it hears no neighbour; else those that
-    /// didn't fail to answer its last dial.
+    /// Returns the number of peers whose last dial did not fail, or zero if the node is isolated.
     #[doc(hidden)]
     pub fn n_reachable(&self) -> usize {
         let may_answer = |entry: &&Arc<Entry>| entry.last_dial().is_none_or(|end| end.is_ok());
         if self.isolated { 0 } else { self.entries.iter().filter(may_answer).count() }
     }
 
-    /// Of the peers that our operator names to join through, those that are in our part of the network, and those
-    /// that aren't, or aren't there.
+    /// Returns how many configured bootstrap peers are inside and outside this node's partition.
     #[doc(hidden)]
     pub fn bootstrap_peers(&self, now: Duration) -> BootstrapPeers {
         let mut peers = BootstrapPeers::default();
@@ -108,12 +103,12 @@ impl View {
         peers
     }
 
-    /// Those whom our operator names to join through, and who answer from another network.
+    /// Returns the configured peers that answer from another network.
     pub(crate) fn elsewhere(&self) -> &BTreeSet<PublicKey> {
-        &self.knowledge.elsewhere
+        self.knowledge.configured.elsewhere()
     }
 
-    /// Another node that has this one's identity, if one was heard within the hour.
+    /// Returns another node with this node's key, if one was heard recently.
     #[doc(hidden)]
     pub fn duplicate(&self) -> Option<&Duplicate> {
         self.knowledge.duplicate.as_ref()
@@ -129,149 +124,38 @@ impl View {
     }
 }
 
-// What a view knows besides its entries, for those who ask why a peer is listed or isn't.
-
-/// What a view knows besides its entries. Its parts are small, or shared with other views.
+/// The internal state in a view. Its parts are small, or shared with other views.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Knowledge {
-    /// Those whom our operator names, and who answer from another network.
-    pub(super) elsewhere: BTreeSet<PublicKey>,
-    pub(super) configured: Arc<BTreeSet<PublicKey>>,
-    pub(super) accounts: Accounts,
+    pub(super) configured: ConfiguredPeers,
+    pub(super) budgets: Budgets,
     pub(super) n_introducers: usize,
-    pub(super) tombstones: ShownTombstones,
-    pub(super) missing: BTreeMap<PublicKey, Missing>,
+    pub(super) tombstones: TombstoneSnapshot,
+    pub(super) missing: BTreeMap<PublicKey, LostPeer>,
     pub(super) refusals: Arc<Refusals>,
     pub(super) dials: DialTimes,
-    pub(crate) suspicions: Counts,
-    pub(crate) presence: ShownPresence,
-    /// Another node with this one's identity.
+    pub(crate) suspicions: SuspicionCounts,
+    pub(crate) presence: PresenceSnapshot,
+    /// Another node with this node's key.
     pub(crate) duplicate: Option<Duplicate>,
 }
 
-/// Which dials are under way, and when the next ones come.
+/// The dials in flight, and the schedule of the next ones.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DialTimes {
-    pub(super) under_way: BTreeSet<PublicKey>,
+    pub(super) in_flight: BTreeSet<PublicKey>,
     pub(super) next_sweep: Duration,
     pub(super) sweep_interval: Duration,
-    /// When somebody may be verified next; `None` if nobody ever is.
+    /// The earliest time of the next verification; `None` if verification is disabled.
     pub(super) next_verification: Option<Duration>,
     pub(super) policy: Option<Arc<AddressPolicy>>,
 }
 
-// What was counted since the start.
-
-/// Counters of a membership; they only grow.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Stats {
-    /// Announcements of ours.
-    pub announced: u64,
-    /// Announcements of others that were believed.
-    pub believed: u64,
-    /// Tables that were asked for.
-    pub syncs: u64,
-    /// Times that gossip told us it had lost messages.
-    pub lagged: u64,
-    /// Probes that were answered.
-    pub probes_answered: u64,
-    /// Probes that were not.
-    pub probes_failed: u64,
-    /// Dials to find out whether a peer that we were only told of is there.
-    pub verifications: u64,
-    refused: [u64; Refusal::ALL.len()],
-    removed: [u64; 5],
-    removed_suspected: u64,
-}
-
-impl Stats {
-    /// How many statements were refused for `reason`.
-    pub fn refused(&self, reason: Refusal) -> u64 {
-        self.refused[reason as usize]
-    }
-
-    /// How many peers were removed because they didn't refute that they are silent: several nodes had said so, or our own
-    /// dial had confirmed it.
-    pub fn removed_suspected(&self) -> u64 {
-        self.removed_suspected
-    }
-
-    /// How many entries were removed for `reason`.
-    pub fn removed(&self, reason: RemovalReason) -> u64 {
-        self.removed[reason as usize]
-    }
-
-    /// Every counter by its stable name.
-    pub fn counters(&self) -> Vec<(String, u64)> {
-        let mut counters: Vec<_> = [
-            ("announced", self.announced),
-            ("believed", self.believed),
-            ("syncs", self.syncs),
-            ("lagged", self.lagged),
-            ("probes_answered", self.probes_answered),
-            ("probes_failed", self.probes_failed),
-            ("verifications", self.verifications),
-            ("removed_left", self.removed(RemovalReason::Left)),
-            ("removed_probe_failed", self.removed(RemovalReason::ProbeFailed)),
-            ("removed_suspected", self.removed_suspected),
-            ("removed_evicted", self.removed(RemovalReason::Evicted)),
-            ("removed_unasked", self.removed(RemovalReason::Unasked)),
-            ("removed_denied", self.removed(RemovalReason::Denied)),
-        ]
-        .map(|(name, count)| (name.to_owned(), count))
-        .into();
-        let refused = Refusal::ALL.iter().map(|r| (r.as_str().to_owned(), self.refused(*r)));
-        counters.extend(refused);
-        counters
-    }
-
-    /// What both have counted.
-    pub(crate) fn plus(mut self, other: &Self) -> Self {
-        let own = [
-            &mut self.announced,
-            &mut self.believed,
-            &mut self.syncs,
-            &mut self.lagged,
-            &mut self.probes_answered,
-            &mut self.probes_failed,
-            &mut self.verifications,
-            &mut self.removed_suspected,
-        ];
-        let others = [
-            other.announced,
-            other.believed,
-            other.syncs,
-            other.lagged,
-            other.probes_answered,
-            other.probes_failed,
-            other.verifications,
-            other.removed_suspected,
-        ];
-        own.into_iter().zip(others).for_each(|(own, other)| *own += other);
-        self.refused.iter_mut().zip(other.refused).for_each(|(own, other)| *own += other);
-        self.removed.iter_mut().zip(other.removed).for_each(|(own, other)| *own += other);
-        self
-    }
-
-    pub(super) fn count_refusal(&mut self, reason: Refusal) {
-        self.refused[reason as usize] += 1;
-    }
-
-    pub(super) fn count_removal(&mut self, why: Removal) {
-        match why {
-            Removal::Suspected => self.removed_suspected += 1,
-            why => self.removed[RemovalReason::from(why) as usize] += 1,
-        }
-    }
-}
-
-// Why a peer is in the table, or isn't: what a view can say of any one.
-
-/// At which interval an author is taken to announce who isn't in the table. Origin: the default.
+/// The interval that is assumed for an author that is not in the table. Origin: the default.
 const USUAL_INTERVAL_SECS: u32 = 30;
 
 impl View {
-    /// Who brought the peers, as others are told it at `now`.
+    /// Returns the report on introducers, with their budgets at `now`.
     pub fn introducers_report(&self, now: Duration) -> IntroducersReport {
         let listed = self.introducers.iter().map(|it| self.introducer(it.share, now));
         IntroducersReport {
@@ -281,7 +165,7 @@ impl View {
         }
     }
 
-    /// What is known of `peer`, and why it is in the table or isn't, as others are told it at `now`.
+    /// Explains why `peer` is or is not listed, with ages at `now`.
     pub fn explain(&self, peer: &PublicKey, now: Duration) -> Explanation<SignedAnnouncement> {
         let known = &self.knowledge;
         let entry = self.entry(peer);
@@ -291,18 +175,25 @@ impl View {
         });
         let gone = known.tombstones.get(peer).filter(|gone| now < gone.until);
         let refused = known.refusals.last(peer);
+        let is_me = *peer == self.own.node_id;
+        let held = entry.or(missing.map(|it| &it.entry)).or_else(|| self.gone_entry(peer));
+        // Without an entry, the sender of the last refused statement stands in for the introducer.
+        let by = entry.map(|it| it.introducer).or_else(|| refused?.by).filter(|by| by != peer);
+        let of_lost = missing.and_then(|it| it.last_dial.or(it.entry.last_dial));
+        let dials = [of_lost, entry.and_then(|it| it.last_dial), gone.and_then(|it| it.last_dial)];
+        let last_dial = dials.into_iter().flatten().max_by_key(|it| it.at);
         Explanation {
             node_id: *peer,
-            is_listed: entry.is_some() || *peer == self.own.node_id,
-            entry: self.held(peer, entry, missing, now),
+            is_listed: entry.is_some() || is_me,
+            entry: if is_me { Some(self.own_entry()) } else { held.map(|it| it.to_wire(now)) },
             is_neighbour: self.neighbours.contains(peer),
             is_configured: known.configured.contains(peer),
-            introducer: self.introducer_of(peer, entry, refused, now),
+            introducer: by.map(|by| self.introducer(self.share_of(&by), now)),
             author_budget: author_budget(entry, gone, now),
-            last_dial: last_dial(entry, missing, gone).map(|dialled| told_dial(dialled, now)),
+            last_dial: last_dial.map(|dialled| dial_to_wire(dialled, now)),
             next_dial: self.next_dial(peer, entry, missing, now),
-            last_refusal: refused.map(|refused| told_refusal(refused, now)),
-            departed: gone.map(|gone| told_departed(gone, now)),
+            last_refusal: refused.map(|refused| refusal_to_wire(refused, now)),
+            departed: gone.map(|gone| tombstone_to_wire(gone, now)),
             lost: missing.map(|missing| Lost {
                 age: now.saturating_sub(missing.since),
                 given_up_in: (missing.since + LOST_FOR).saturating_sub(now),
@@ -310,51 +201,18 @@ impl View {
         }
     }
 
-    /// The peer's entry.
+    /// Returns the peer's entry.
     pub fn entry(&self, peer: &PublicKey) -> Option<&Arc<Entry>> {
         let index = self.entries.binary_search_by_key(peer, |entry| entry.node_id());
         index.ok().and_then(|index| self.entries.get(index))
     }
 
-    fn held(
-        &self,
-        peer: &PublicKey,
-        entry: Option<&Arc<Entry>>,
-        missing: Option<&Missing>,
-        now: Duration,
-    ) -> Option<PeerEntry<SignedAnnouncement>> {
-        if *peer == self.own.node_id {
-            return Some(self.own_entry());
-        }
-        let held = entry.or_else(|| missing.map(|missing| &missing.entry));
-        let held = held.or_else(|| self.gone_entry(peer));
-        held.map(|entry| entry.to_wire(now))
-    }
-
-    /// Who brought the peer, or else what was refused of it; nobody, if it vouches for itself.
-    fn introducer_of(
-        &self,
-        peer: &PublicKey,
-        entry: Option<&Arc<Entry>>,
-        refused: Option<Refused>,
-        now: Duration,
-    ) -> Option<id_proto::Introducer> {
-        let brought = entry.map(|entry| entry.introducer);
-        let by = match entry {
-            Some(_) => brought,
-            None => refused.and_then(|refused| refused.by),
-        };
-        let by = by.filter(|by| by != peer)?;
-        Some(self.introducer(self.share_of(&by), now))
-    }
-
-    /// Reads every entry, if it isn't one of the largest.
+    /// Returns an introducer's share. Reads every entry, unless the share is among the largest.
     fn share_of(&self, introducer: &PublicKey) -> Share {
         let large = self.introducers.iter().find(|it| it.share.introducer == *introducer);
-        large.map_or_else(|| self.counted_share_of(introducer), |it| it.share)
-    }
-
-    fn counted_share_of(&self, introducer: &PublicKey) -> Share {
+        if let Some(large) = large {
+            return large.share;
+        }
         let brought = self.entries.iter().filter(|entry| entry.introducer == *introducer);
         Share {
             introducer: *introducer,
@@ -364,35 +222,36 @@ impl View {
     }
 
     fn introducer(&self, share: Share, now: Duration) -> id_proto::Introducer {
-        let accounts = &self.knowledge.accounts;
-        let left = |budget| accounts.left(&share.introducer, budget, now);
+        let budgets = &self.knowledge.budgets;
+        let left = |budget| budgets.left(&share.introducer, budget, now);
         id_proto::Introducer {
             node_id: share.introducer,
             is_neighbour: self.neighbours.contains(&share.introducer),
             n_entries: share.n_entries as u64,
             n_unverified: share.n_unverified as u64,
-            quota: accounts.quota().into(),
+            quota: budgets.quota().into(),
             room: left(Budget::Insert),
             squeeze: left(Budget::Evict),
             dials: left(Budget::Dial),
         }
     }
 
-    /// Who is isolated looks for the lost, and neither probes nor verifies anybody.
+    /// Predicts the next dial of the peer. An isolated node redials lost peers, but neither probes
+    /// nor verifies.
     fn next_dial(
         &self,
         peer: &PublicKey,
         entry: Option<&Arc<Entry>>,
-        missing: Option<&Missing>,
+        missing: Option<&LostPeer>,
         now: Duration,
     ) -> Option<NextDial> {
         let dials = &self.knowledge.dials;
-        if dials.under_way.contains(peer) {
+        if dials.in_flight.contains(peer) {
             return Some(NextDial { after: Duration::ZERO, why: word("under_way") });
         }
         let in_table = entry.filter(|_| !self.isolated);
         let candidates = [
-            missing.map(|missing| (missing.ask_at, "lost")),
+            missing.map(|missing| (missing.dial_at, "lost")),
             in_table.map(|entry| (dials.probe_at(entry, now), "silent")),
             in_table.and_then(|entry| Some((dials.verification_at(entry)?, "verify"))),
         ];
@@ -402,13 +261,13 @@ impl View {
 }
 
 impl DialTimes {
-    /// When the peer is probed at the earliest if it stays silent: at the first look for stale peers
-    /// behind its staleness.
+    /// Returns the earliest probe of a peer that stays silent: the first sweep after it becomes
+    /// stale.
     fn probe_at(&self, entry: &Entry, now: Duration) -> Duration {
         let stale_at = (now + entry.announcement.lifetime()).saturating_sub(entry.heard.age(now));
         let last_sweep = self.next_sweep.saturating_sub(self.sweep_interval);
         if stale_at < last_sweep {
-            // It waits for a slot, or for its introducer's word to be good again.
+            // The peer is waiting for a slot or for its introducer's budget.
             return now;
         }
         let interval = self.sweep_interval.as_nanos().max(1);
@@ -416,7 +275,8 @@ impl DialTimes {
         last_sweep + self.sweep_interval * u32::try_from(n_sweeps).unwrap_or(u32::MAX)
     }
 
-    /// When it may be dialled to verify it, if that is still to be done and can be.
+    /// Returns the earliest time to verify the peer, if it is unverified and has a dialable
+    /// address.
     fn verification_at(&self, entry: &Entry) -> Option<Duration> {
         let next = self.next_verification.filter(|_| entry.verified.is_none())?;
         let policy = self.policy.as_ref()?;
@@ -437,27 +297,16 @@ fn author_budget(
     Some(AuthorBudget { left: bucket.left(rate, now), next_in: bucket.next_in(rate, now) })
 }
 
-fn last_dial(
-    entry: Option<&Arc<Entry>>,
-    missing: Option<&Missing>,
-    gone: Option<&Tombstone>,
-) -> Option<Dialled> {
-    let of_missing = missing.and_then(|missing| missing.last_dial.or(missing.entry.last_dial));
-    let of_entry = entry.and_then(|entry| entry.last_dial);
-    let of_gone = gone.and_then(|gone| gone.last_dial);
-    [of_missing, of_entry, of_gone].into_iter().flatten().max_by_key(|dialled| dialled.at)
-}
-
-fn told_dial(dialled: Dialled, now: Duration) -> LastDial {
+fn dial_to_wire(dialled: Dialled, now: Duration) -> LastDial {
     LastDial { age: now.saturating_sub(dialled.at), end: word(dialled.end.as_str()) }
 }
 
-fn told_refusal(refused: Refused, now: Duration) -> LastRefusal {
+fn refusal_to_wire(refused: Refused, now: Duration) -> LastRefusal {
     let age = now.saturating_sub(refused.at);
     LastRefusal { age, reason: word(refused.reason.as_str()), by: refused.by }
 }
 
-fn told_departed(gone: &Tombstone, now: Duration) -> Departed {
+fn tombstone_to_wire(gone: &Tombstone, now: Duration) -> Departed {
     Departed {
         age: now.saturating_sub(gone.at),
         reason: word(gone.reason.as_str()),
@@ -467,5 +316,5 @@ fn told_departed(gone: &Tombstone, now: Duration) -> Departed {
 }
 
 fn word(text: &'static str) -> Word {
-    Word::new(text).expect("our own words are words")
+    Word::new(text).expect("built-in names are valid words")
 }

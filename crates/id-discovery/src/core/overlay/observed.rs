@@ -30,7 +30,8 @@ pub(crate) struct ObservedAddrs {
 }
 
 impl ObservedAddrs {
-    /// Records the addresses that the endpoint knows. Losing all IPv4 or all IPv6 ones means another
+    /// Records the addresses that the endpoint knows. Losing all IPv4 or all IPv6 ones means
+    /// another
     /// network, and voids the reports for that IP version.
     pub(crate) fn set_own(&mut self, own: BTreeSet<SocketAddr>) {
         let kept: Vec<_> = self.own.intersection(&own).map(SocketAddr::is_ipv4).collect();
@@ -60,7 +61,8 @@ impl ObservedAddrs {
         }
     }
 
-    /// Returns the addresses to announce: the newest one, and the newest of the others, dialled ones first.
+    /// Returns the addresses to announce: the newest one, and the newest of the others, dialled
+    /// ones first.
     pub(crate) fn select(&self) -> BTreeSet<SocketAddr> {
         let n_reports = |addr| self.reports.iter().filter(|it| it.addr == addr).count();
         let valid = self.reports.iter().rev().filter(|it| it.is_trusted || n_reports(it.addr) > 1);

@@ -1,10 +1,12 @@
 //! Chooses the peers that a node with few neighbours asks for another link.
 //!
 //! The node first asks random peers for a free slot, which suffices where all can dial all. Then it
-//! insists: with peers that are likely to be reachable, and with a growing random sample. In a private
+//! insists: with peers that are likely to be reachable, and with a growing random sample. In a
+//! private
 //! network each peer is tried once, so that a node behind NAT comes to rest.
 //!
-//! A joiner sends the first requests even if it has enough neighbours. HyParView links nodes that join
+//! A joiner sends the first requests even if it has enough neighbours. HyParView links nodes that
+//! join
 //! together mostly to each other, and the crash of their bootstrap peer would cut them off.
 
 use std::{
@@ -18,18 +20,23 @@ use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use super::{ACTIVE_VIEW, Backoff, FIRST, Priority};
 use crate::core::membership::{Entry, Membership};
 
-/// How many requests of low priority come first. Origin: a guess; three in four nodes have a free slot.
+/// The number of low-priority requests that come first. Origin: a guess; three in four nodes have a
+/// free slot.
 const LOW_PRIORITY_REQUESTS: u32 = 3;
-/// The size of the random sample after each round of high priority. Origin: a hub is then missed by all
+/// The size of the random sample after each round of high priority. Origin: a hub is then missed by
+/// all
 /// of its spokes with a probability of e⁻¹⁶.
 const SAMPLES: [usize; 3] = [1, 6, 16];
 /// Maximum number of peers that are tried, likely ones included. Origin: four samples.
 const MAX_TRIED: usize = 64;
-/// Maximum number of hints. Origin: three referrals from each of two neighbours, and the two themselves.
+/// Maximum number of hints. Origin: three referrals from each of two neighbours, and the two
+/// themselves.
 const MAX_HINTS: usize = 8;
-/// How many likely peers are tried in one round. Origin: a connected node lacks two neighbours at most.
+/// How many likely peers are tried in one round. Origin: a connected node lacks two neighbours at
+/// most.
 const LIKELY_PER_ROUND: usize = 2;
-/// The longest time between rounds in a private network, where the search ends by itself. Origin: a reachable
+/// The longest time between rounds in a private network, where the search ends by itself. Origin: a
+/// reachable
 /// peer has responded by then.
 const ROUND: Duration = Duration::from_secs(3);
 /// When a peer is tried again, since a firewall may have opened. Origin: a guess.

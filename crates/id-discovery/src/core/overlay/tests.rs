@@ -1,4 +1,4 @@
-//! Where one node looks for others, and when.
+//! The relays at which a node dials its peers.
 
 use id_proto::{
     GossipMessage, Network, PeerAnnouncement, SignedAnnouncement,
@@ -29,7 +29,7 @@ fn core() -> Core {
     core
 }
 
-/// A neighbour that says that it is at relay a, or has no relay.
+/// Adds a neighbour that announces relay a, or no relay.
 fn neighbour(core: &mut Core, has_relay: bool, now: Duration) -> PublicKey {
     let key = SecretKey::from_bytes(&[2; 32]);
     let addr = match has_relay {
@@ -54,7 +54,7 @@ fn neighbour(core: &mut Core, has_relay: bool, now: Duration) -> PublicKey {
     from
 }
 
-/// At which relays the peer is asked.
+/// Returns the relays at which the peer is dialled.
 fn asked_at(effects: &[Output], peer: PublicKey) -> Vec<RelayUrl> {
     let asked = effects.iter().filter_map(|effect| match effect {
         Output::Effect(Effect::Probe(addr)) if addr.id == peer => Some(addr),
@@ -64,7 +64,7 @@ fn asked_at(effects: &[Output], peer: PublicKey) -> Vec<RelayUrl> {
 }
 
 #[test]
-fn the_last_neighbour_is_looked_for_at_all_our_relays_as_soon_as_it_is_silent() {
+fn silent_last_neighbour_is_dialled_at_all_relays() {
     let mut core = core();
     let peer = neighbour(&mut core, true, SECOND);
     let effects = core.handle(Input::Silence { peer, is_silent: true }, at(2 * SECOND));
@@ -72,7 +72,7 @@ fn the_last_neighbour_is_looked_for_at_all_our_relays_as_soon_as_it_is_silent() 
 }
 
 #[test]
-fn peer_without_a_relay_is_looked_for_at_none() {
+fn peer_without_a_relay_is_not_dialled_at_relays() {
     let mut core = core();
     let peer = neighbour(&mut core, false, SECOND);
     let effects = core.handle(Input::Silence { peer, is_silent: true }, at(2 * SECOND));
@@ -82,11 +82,11 @@ fn peer_without_a_relay_is_looked_for_at_none() {
 }
 
 #[test]
-fn node_that_moved_to_another_relay_gives_up_silent_connections_and_begins_anew() {
+fn relay_change_closes_silent_links_and_redials() {
     let mut core = core();
     let peer = neighbour(&mut core, true, SECOND);
     let is_disconnect = |effect: &Output| matches!(effect, Output::Disconnect(it) if *it == peer);
-    // A neighbour that is heard is reached in another way.
+    // A neighbour that is still heard uses another path.
     assert!(!core.handle(Input::RelayChanged, at(2 * SECOND)).iter().any(is_disconnect));
     let effects = core.handle(Input::Silence { peer, is_silent: true }, at(3 * SECOND));
     assert!(effects.iter().any(is_disconnect));
@@ -96,7 +96,7 @@ fn node_that_moved_to_another_relay_gives_up_silent_connections_and_begins_anew(
 }
 
 #[test]
-fn peer_that_is_named_by_its_id_only_is_looked_for_at_our_relays() {
+fn bare_id_is_dialled_at_local_relays() {
     let mut core = core();
     let peer = SecretKey::from_bytes(&[3; 32]).public();
     core.handle(Input::Configured([(peer, peer.into())].into()), at(SECOND));

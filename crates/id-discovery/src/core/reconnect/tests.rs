@@ -12,7 +12,7 @@ fn peer(seed: u8) -> EndpointAddr {
         .with_ip_addr(([192, 0, 2, seed], 1).into())
 }
 
-/// Quicker to make than a key pair; nearly half of all strings are keys.
+/// Returns a peer without generating a key pair: nearly half of all byte strings are valid keys.
 fn stranger(seed: u64) -> EndpointAddr {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
@@ -42,7 +42,7 @@ fn configured(seeds: impl IntoIterator<Item = u8>) -> BTreeMap<PublicKey, Endpoi
 }
 
 #[test]
-fn isolated_node_joins_whom_it_finds_at_once_heard_or_not() {
+fn isolated_node_joins_candidates_at_once() {
     let mut candidates = Candidates::default();
     assert_eq!(candidates.due(), None);
     find(&mut candidates, 1..=3, T);
@@ -52,7 +52,7 @@ fn isolated_node_joins_whom_it_finds_at_once_heard_or_not() {
 }
 
 #[test]
-fn who_said_goodbye_is_not_looked_for_unless_an_operator_names_it() {
+fn peer_that_left_is_retried_only_if_configured() {
     let mut candidates = Candidates::default();
     find(&mut candidates, [1], T);
     candidates.set_configured(&configured([2]), T);
@@ -69,7 +69,7 @@ fn who_said_goodbye_is_not_looked_for_unless_an_operator_names_it() {
 }
 
 #[test]
-fn isolated_node_tries_again_ever_more_rarely_and_never_gives_up() {
+fn isolated_node_backs_off_but_never_stops() {
     let mut candidates = Candidates::default();
     find(&mut candidates, [1], T);
     let mut waits = Vec::new();
@@ -82,18 +82,22 @@ fn isolated_node_tries_again_ever_more_rarely_and_never_gives_up() {
 }
 
 #[test]
-fn node_with_neighbours_lets_the_topic_tell_it_first_and_then_asks_only_those_it_does_not_hear() {
+fn connected_node_waits_for_gossip_then_dials_unheard_peers() {
     let mut candidates = connected();
     find(&mut candidates, [1, 2], T);
     assert_eq!(candidates.due(), Some(T + PATIENCE));
     let heard = peer(1).id;
     assert_eq!(candidates.take_due(T + PATIENCE, |id| *id == heard, || 0.5), [peer(2)]);
     assert_eq!(candidates.due(), Some(T + PATIENCE + TURN));
-    assert_eq!(taken(&mut candidates, T + PATIENCE + TURN), 2, "whoever isn't heard any more, too");
+    assert_eq!(
+        taken(&mut candidates, T + PATIENCE + TURN),
+        2,
+        "a peer that is no longer heard is dialled too"
+    );
 }
 
 #[test]
-fn a_peer_that_an_operator_names_is_asked_for_as_long_as_it_is_named() {
+fn configured_peer_is_retried_until_removed() {
     let mut candidates = connected();
     candidates.set_configured(&configured([1]), T);
     assert_eq!(candidates.due(), Some(T), "at once");
@@ -111,7 +115,7 @@ fn a_peer_that_an_operator_names_is_asked_for_as_long_as_it_is_named() {
 }
 
 #[test]
-fn naming_the_same_peer_again_does_not_hurry_and_a_new_address_does() {
+fn only_a_new_address_resets_the_backoff() {
     let mut candidates = connected();
     candidates.set_configured(&configured([1]), T);
     assert_eq!(taken(&mut candidates, T), 1);
@@ -123,7 +127,7 @@ fn naming_the_same_peer_again_does_not_hurry_and_a_new_address_does() {
 }
 
 #[test]
-fn a_peer_whose_record_in_the_dns_changes_is_tried_at_once_and_one_on_the_local_network_is_not() {
+fn address_change_resets_backoff_for_dns_but_not_mdns() {
     let mut candidates = connected();
     for source in [Source::Dns, Source::Mdns] {
         let peer = peer(source as u8);
@@ -137,7 +141,7 @@ fn a_peer_whose_record_in_the_dns_changes_is_tried_at_once_and_one_on_the_local_
 }
 
 #[test]
-fn those_of_the_last_run_are_tried_only_while_there_is_no_neighbour() {
+fn remembered_peers_are_tried_only_while_isolated() {
     let mut candidates = Candidates::default();
     candidates.add(peer(1), Source::Remembered, T, 0.5);
     assert_eq!(taken(&mut candidates, T), 1);
@@ -148,7 +152,7 @@ fn those_of_the_last_run_are_tried_only_while_there_is_no_neighbour() {
 }
 
 #[test]
-fn nobody_joins_a_crowd_at_once() {
+fn joins_are_rate_limited() {
     let mut candidates = Candidates::default();
     find(&mut candidates, 0..=59, T);
     assert_eq!(taken(&mut candidates, T) as u32, ISOLATED.burst);
@@ -158,7 +162,7 @@ fn nobody_joins_a_crowd_at_once() {
 }
 
 #[test]
-fn nobody_is_tried_twice_before_everybody_was_tried_once() {
+fn untried_candidates_come_first() {
     let mut candidates = connected();
     find(&mut candidates, 0..=59, T);
     let mut tried = BTreeSet::new();
@@ -170,11 +174,11 @@ fn nobody_is_tried_twice_before_everybody_was_tried_once() {
 }
 
 #[test]
-fn whoever_makes_up_peers_does_not_keep_an_operators_from_being_asked() {
+fn sybil_candidates_do_not_starve_configured_ones() {
     let mut candidates = connected();
     candidates.set_configured(&configured([1]), T);
     candidates.add(peer(2), Source::Dns, T, 0.0);
-    let (mut n_asked, mut n_strangers) = ([0, 0], 0);
+    let (mut n_dials, mut n_strangers) = ([0, 0], 0);
     for second in 0..600 {
         let now = T + Duration::from_secs(second);
         (0..100).for_each(|n| {
@@ -182,17 +186,17 @@ fn whoever_makes_up_peers_does_not_keep_an_operators_from_being_asked() {
         });
         for asked in candidates.take_due(now, |_| false, || 0.5) {
             match [peer(1).id, peer(2).id].iter().position(|id| *id == asked.id) {
-                Some(which) => n_asked[which] += 1,
+                Some(which) => n_dials[which] += 1,
                 None => n_strangers += 1,
             }
         }
     }
-    assert!(n_asked.iter().all(|n| *n >= 20), "{n_asked:?}");
+    assert!(n_dials.iter().all(|n| *n >= 20), "{n_dials:?}");
     assert!((90..=110).contains(&n_strangers), "{n_strangers}");
 }
 
 #[test]
-fn last_neighbour_that_goes_makes_everybody_worth_a_try() {
+fn isolation_resets_all_backoffs() {
     let mut candidates = connected();
     find(&mut candidates, [1, 2, 3], T);
     candidates.take_due(T + PATIENCE, |_| true, || 0.5);
@@ -201,7 +205,7 @@ fn last_neighbour_that_goes_makes_everybody_worth_a_try() {
 }
 
 #[test]
-fn flood_is_bounded_and_the_newest_is_kept() {
+fn candidates_are_bounded_and_the_newest_is_kept() {
     let mut candidates = Candidates::default();
     for seed in 0..=255 {
         find(&mut candidates, [seed], T);
@@ -211,7 +215,7 @@ fn flood_is_bounded_and_the_newest_is_kept() {
 }
 
 #[test]
-fn whoever_is_not_found_any_more_is_forgotten_unless_another_source_names_it() {
+fn candidate_is_removed_only_by_its_source() {
     let mut candidates = Candidates::default();
     find(&mut candidates, [1, 2], T);
     candidates.set_configured(&configured([2]), T);
@@ -221,7 +225,7 @@ fn whoever_is_not_found_any_more_is_forgotten_unless_another_source_names_it() {
 }
 
 #[test]
-fn node_that_is_joined_at_its_start_waits_for_mdns_responses() {
+fn early_join_waits_for_mdns_responses() {
     let (mut candidates, now) = (Candidates::default(), MDNS_ANSWERED / 2);
     candidates.observe(Connectivity::Connected, now);
     candidates.observe_table(Some(2), now, || 0.5);

@@ -1,4 +1,4 @@
-//! Whom our operator denies doesn't exist for us.
+//! Allow and deny lists.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::core::{
 };
 
 impl Membership {
-    /// Nobody who isn't admitted is in anything that we tell, or dial.
+    /// Asserts that no denied peer is listed or dialled.
     pub(super) fn check_access(&self) {
         let admits = |peer: &PublicKey| *peer == self.me || self.access.admits(peer);
         for entry in self.table.iter() {
@@ -20,7 +20,7 @@ impl Membership {
                 assert!(admits(&by), "{entry:?}");
             }
         }
-        assert!(self.neighbours.iter().all(admits));
+        assert!(self.neighbours().iter().all(admits));
         assert!(self.healer.iter().all(|entry| admits(&entry.node_id())));
     }
 }
@@ -38,7 +38,7 @@ impl World {
         self.handle(Event::AccessChanged(Arc::new(list)))
     }
 
-    /// `by` tells of a peer.
+    /// Delivers the peer's announcement in a sync response from `by`.
     fn told_by(&mut self, by: PublicKey, peer: &mut Peer) -> Vec<Effect> {
         let announcement = peer.announce(self.now);
         let (age, source) = (millis(0), Source::Gossip);
@@ -48,7 +48,7 @@ impl World {
 }
 
 #[test]
-fn a_denied_nodes_statements_are_refused_and_counted_whatever_the_way() {
+fn denied_author_is_refused_on_every_path() {
     let mut peer = Peer::new(1);
     let mut world = World::settled_with(|config| config.access = deny(&[peer.id()]));
     let announcement = peer.announce(world.now);
@@ -60,18 +60,18 @@ fn a_denied_nodes_statements_are_refused_and_counted_whatever_the_way() {
     assert!(!world.has(&peer));
     assert_eq!(world.refused(Refusal::Denied), 3);
     assert_eq!(world.n_refused(), 3);
-    // Its own dial was no answer: nobody had asked.
-    assert_eq!(world.node.stats.probes_answered, 0);
+    // The response was unsolicited, so it does not count as an answered probe.
+    assert_eq!(world.node.out.stats.probes_answered, 0);
 }
 
 #[test]
-fn nothing_that_a_denied_node_brings_is_believed() {
+fn denied_sender_is_ignored() {
     let (mut peer, bad) = (Peer::new(1), Peer::new(2).id());
     let mut world = World::settled_with(|config| config.access = deny(&[bad]));
     let announcement = peer.announce(world.now);
     world.handle(Event::Gossip { message: &GossipMessage::announce(&announcement), from: bad });
     world.told_by(bad, &mut peer);
-    // Not even looked at.
+    // The message was not even decoded.
     world.handle(Event::Gossip { message: b"no message", from: bad });
     assert!(!world.has(&peer));
     assert_eq!((world.refused(Refusal::Denied), world.n_refused()), (3, 3));
@@ -80,7 +80,7 @@ fn nothing_that_a_denied_node_brings_is_believed() {
 }
 
 #[test]
-fn with_an_allow_list_only_those_on_it_are_believed() {
+fn allow_list_admits_only_listed_peers() {
     let (mut friend, mut stranger) = (Peer::new(1), Peer::new(2));
     let mut world = World::settled();
     let neighbour = world.neighbour();
@@ -93,14 +93,14 @@ fn with_an_allow_list_only_those_on_it_are_believed() {
 }
 
 #[test]
-fn a_node_goes_from_the_table_when_it_is_denied_and_the_others_stay() {
+fn denying_a_peer_removes_only_that_peer() {
     let (mut bad, mut good) = (Peer::new(1), Peer::new(2));
     let mut world = World::settled();
     world.meet(&mut bad);
     world.meet(&mut good);
     let effects = world.access(deny(&[bad.id()]));
     assert_eq!(forgotten(&effects), [(bad.id(), RemovalReason::Denied)]);
-    assert_eq!(world.node.stats.removed(RemovalReason::Denied), 1);
+    assert_eq!(world.node.out.stats.removed(RemovalReason::Denied), 1);
     assert!(!world.has(&bad) && world.has(&good));
     let view = world.node.view();
     assert!(view.entries.iter().all(|entry| entry.node_id() == good.id()));
@@ -108,7 +108,7 @@ fn a_node_goes_from_the_table_when_it_is_denied_and_the_others_stay() {
 }
 
 #[test]
-fn verified_configured_and_neighbours_are_no_exception() {
+fn deny_list_overrides_eviction_protection() {
     let (mut verified, mut configured, mut near) = (Peer::new(1), Peer::new(2), Peer::new(3));
     let (id, me) = (configured.id(), near.id());
     let mut world = World::settled_with(|config| {
@@ -126,7 +126,7 @@ fn verified_configured_and_neighbours_are_no_exception() {
 }
 
 #[test]
-fn a_denied_neighbour_is_none_and_the_last_one_leaves_us_isolated() {
+fn denying_the_last_neighbour_isolates_the_node() {
     let mut world = World::settled();
     let neighbour = world.neighbour();
     assert!(!world.node.is_isolated());
@@ -141,7 +141,7 @@ fn a_denied_neighbour_is_none_and_the_last_one_leaves_us_isolated() {
 }
 
 #[test]
-fn a_neighbour_that_is_denied_loses_its_protection_and_a_configured_peer_does_not() {
+fn denied_neighbour_loses_protection_unless_configured() {
     let (configured, other) = (Peer::new(1).id(), Peer::new(2).id());
     let mut world = World::settled_with(|config| config.configured = [configured].into());
     world.handle(Event::NeighbourUp(configured));
@@ -153,7 +153,7 @@ fn a_neighbour_that_is_denied_loses_its_protection_and_a_configured_peer_does_no
 }
 
 #[test]
-fn what_only_a_denied_node_says_goes_with_it_and_others_are_asked() {
+fn denying_an_introducer_removes_its_peers_and_resyncs() {
     let (mut made_up, mut real, liar) = (Peer::new(1), Peer::new(2), Peer::new(3).id());
     let mut world = World::settled();
     world.handle(Event::NeighbourUp(liar));
@@ -173,7 +173,7 @@ fn what_only_a_denied_node_says_goes_with_it_and_others_are_asked() {
 }
 
 #[test]
-fn who_is_on_the_allow_list_stays_whoever_told_of_it() {
+fn allowed_peer_outlives_its_denied_introducer() {
     let (mut friend, mut stranger, liar) = (Peer::new(1), Peer::new(2), Peer::new(3).id());
     let mut world = World::settled();
     world.told_by(liar, &mut friend);
@@ -185,7 +185,7 @@ fn who_is_on_the_allow_list_stays_whoever_told_of_it() {
 }
 
 #[test]
-fn a_stale_peer_that_is_denied_is_not_dialled_and_its_answer_counts_for_nothing() {
+fn denied_peer_is_not_probed_and_its_answer_is_ignored() {
     let mut peer = Peer::new(1);
     let mut world = World::settled();
     world.meet(&mut peer);
@@ -201,7 +201,7 @@ fn a_stale_peer_that_is_denied_is_not_dialled_and_its_answer_counts_for_nothing(
 }
 
 #[test]
-fn a_lost_neighbour_that_is_denied_is_not_looked_for() {
+fn denied_lost_neighbour_is_not_redialled() {
     let looked_for = |is_denied: bool| {
         let mut peer = Peer::new(1);
         let mut world = World::settled();
@@ -219,7 +219,7 @@ fn a_lost_neighbour_that_is_denied_is_not_looked_for() {
 }
 
 #[test]
-fn who_is_admitted_again_is_believed_again_at_once() {
+fn readmitted_peer_is_accepted_at_once() {
     let mut peer = Peer::new(1);
     let mut world = World::settled();
     let announcement = world.meet(&mut peer);

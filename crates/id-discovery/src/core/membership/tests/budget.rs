@@ -1,4 +1,4 @@
-//! What one author, and what one introducer, may do to a table.
+//! Rate limits per author and per introducer.
 
 use std::time::Duration;
 
@@ -9,25 +9,24 @@ use super::fixture::{
 };
 use crate::core::{
     membership::{
-        Effect, Event, OwnFacts, Refusal, SyncEnd,
-        accounts::{Accounts, Budget, MAX_ACCOUNTS, Space},
-        admission::AUTHOR_BURST,
+        Effect, Event, MembershipConfig, OwnFacts, Refusal, SyncEnd,
+        budgets::{AUTHOR_BURST, Budget, Budgets, MAX_BUDGETED_PEERS, Space},
     },
     rate_limit::{Bucket, Rate},
 };
 
-/// Entries of a table whose introducers have a quota of 128.
+/// A table size that gives introducers a quota of 128.
 const SMALL: usize = 2048;
 const QUOTA: u16 = 128;
 const BURST: u16 = 64;
 
 fn announcements(world: &World, seeds: std::ops::Range<u16>) -> Vec<SignedAnnouncement> {
-    // So rarely that nobody is stale within a test.
+    // A long interval keeps all peers fresh during a test.
     let peers = seeds.map(|seed| Peer { interval_secs: 86_400, ..Peer::new(seed) });
     peers.map(|mut peer| peer.announce(world.now)).collect()
 }
 
-/// The neighbour delivers new peers at once. Returns how many entered.
+/// Has the neighbour deliver new peers at once. Returns how many were accepted.
 fn deliver(world: &mut World, seeds: std::ops::Range<u16>) -> usize {
     let from = world.neighbour();
     deliver_from(world, from, seeds)
@@ -39,8 +38,8 @@ fn deliver_from(world: &mut World, from: PublicKey, seeds: std::ops::Range<u16>)
     new.iter().filter(|it| world.hear_from(from, it).iter().any(is_new)).count()
 }
 
-/// A settled node whose joining is over, with a small table.
-fn settled(configure: impl FnOnce(&mut crate::core::membership::MembershipConfig)) -> World {
+/// Returns a settled node with a small table, after its join window.
+fn settled(configure: impl FnOnce(&mut MembershipConfig)) -> World {
     let mut world = World::settled_with(|config| {
         config.max_entries = SMALL;
         configure(config);
@@ -56,7 +55,7 @@ fn share(world: &mut World, introducer: PublicKey) -> usize {
 }
 
 #[test]
-fn a_bucket_gives_its_burst_at_once_and_one_more_after_each_gap() {
+fn bucket_allows_a_burst_then_refills() {
     let rate = Rate { burst: 3, gap: secs(5) };
     let mut bucket = Bucket::default();
     for left in [3, 2, 1, 0, 0] {
@@ -73,7 +72,7 @@ fn a_bucket_gives_its_burst_at_once_and_one_more_after_each_gap() {
 }
 
 #[test]
-fn an_author_is_heard_five_times_at_once_and_then_every_five_seconds() {
+fn author_limit_is_five_at_once_then_one_per_five_seconds() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     for _ in 0..AUTHOR_BURST {
@@ -95,7 +94,7 @@ fn an_author_is_heard_five_times_at_once_and_then_every_five_seconds() {
 }
 
 #[test]
-fn an_author_over_its_budget_is_refused_before_its_signature_is_checked() {
+fn author_budget_is_checked_before_the_signature() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     (0..AUTHOR_BURST).for_each(|_| drop(world.meet(&mut peer)));
@@ -106,7 +105,7 @@ fn an_author_over_its_budget_is_refused_before_its_signature_is_checked() {
 }
 
 #[test]
-fn a_forger_uses_up_nobodys_budget() {
+fn forgery_is_not_charged_to_author_or_introducer() {
     let mut world = settled(|_| {});
     let mut peer = Peer::new(1);
     for _ in 0..500 {
@@ -121,7 +120,7 @@ fn a_forger_uses_up_nobodys_budget() {
 }
 
 #[test]
-fn a_goodbye_refills_no_budget() {
+fn leave_does_not_refill_the_author_budget() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     for _ in 0..AUTHOR_BURST {
@@ -136,10 +135,10 @@ fn a_goodbye_refills_no_budget() {
 }
 
 #[test]
-fn a_node_that_leaves_and_returns_within_seconds_is_heard() {
+fn quick_restart_fits_the_author_budget() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
-    // The start, a second neighbour, the goodbye, and the same again.
+    // Start, second neighbour, leave; then the same again.
     world.meet(&mut peer);
     world.advance(secs(1));
     world.meet(&mut peer);
@@ -153,10 +152,10 @@ fn a_node_that_leaves_and_returns_within_seconds_is_heard() {
 }
 
 #[test]
-fn a_restart_right_after_a_busy_moment_is_heard() {
+fn restart_after_a_burst_fits_the_author_budget() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
-    // It joins, gets a second neighbour, changes, and answers one that didn't hear it.
+    // The peer joins, gets a second neighbour, changes, and refutes a suspicion.
     for wait in [1, 5, 1, 1] {
         world.meet(&mut peer);
         world.advance(secs(wait));
@@ -167,7 +166,7 @@ fn a_restart_right_after_a_busy_moment_is_heard() {
 }
 
 #[test]
-fn an_author_who_says_that_it_announces_every_second_may() {
+fn short_interval_raises_the_author_rate() {
     let mut world = World::settled();
     let mut peer = Peer { interval_secs: 1, ..Peer::new(1) };
     for _ in 0..300 {
@@ -178,7 +177,7 @@ fn an_author_who_says_that_it_announces_every_second_may() {
 }
 
 #[test]
-fn what_a_node_says_of_itself_never_exceeds_what_others_accept() {
+fn own_announcements_stay_within_the_author_budget() {
     let mut mine = World::settled();
     let mut other = World::settled();
     other.run_until(mine.now.mono);
@@ -194,18 +193,19 @@ fn what_a_node_says_of_itself_never_exceeds_what_others_accept() {
         effects.extend(mine.run_for(millis(97)).into_iter().map(|(_, effect)| effect));
         other.run_until(mine.now.mono);
         if !announced(&effects).is_empty() {
-            // The other node isn't the one that announces, though both have the same key here.
-            let mut as_peer = Peer { interval_secs: mine.node.own.interval_secs, ..Peer::new(1) };
+            // The receiver is a different node, although the fixture gives both the same key.
+            let mut as_peer =
+                Peer { interval_secs: mine.node.announcer.own().interval_secs, ..Peer::new(1) };
             as_peer.seq = u64::from(step);
             other.hear(&as_peer.announce(other.now));
         }
     }
-    assert!(other.node.stats.believed > 60, "{}", other.node.stats.believed);
+    assert!(other.node.out.stats.believed > 60, "{}", other.node.out.stats.believed);
     assert_eq!(other.n_refused(), 0);
 }
 
 #[test]
-fn answers_to_our_own_questions_are_not_counted() {
+fn responses_are_exempt_from_the_author_budget() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     for _ in 0..10 {
@@ -220,7 +220,7 @@ fn answers_to_our_own_questions_are_not_counted() {
 }
 
 #[test]
-fn an_introducer_fills_its_part_of_the_room_and_then_adds_64_and_one_a_second() {
+fn introducer_gets_its_quota_then_the_evict_rate() {
     let mut world = settled(|_| {});
     assert_eq!(deliver(&mut world, 1..500), usize::from(QUOTA + BURST));
     assert_eq!(world.refused(Refusal::IntroducerBudget), u64::from(499 - QUOTA - BURST));
@@ -229,7 +229,7 @@ fn an_introducer_fills_its_part_of_the_room_and_then_adds_64_and_one_a_second() 
 }
 
 #[test]
-fn an_introducer_over_its_budget_is_refused_before_a_signature_is_checked() {
+fn introducer_budget_is_checked_before_the_signature() {
     let mut world = settled(|_| {});
     deliver(&mut world, 1..500);
     let forged = forge::<PeerAnnouncement>(Peer::new(600).announce(world.now).bytes());
@@ -240,7 +240,7 @@ fn an_introducer_over_its_budget_is_refused_before_a_signature_is_checked() {
 }
 
 #[test]
-fn a_flood_through_one_neighbour_costs_another_nothing() {
+fn introducer_budgets_are_independent() {
     let mut world = settled(|_| {});
     deliver(&mut world, 1..500);
     let other = secret(1001).public();
@@ -248,7 +248,7 @@ fn a_flood_through_one_neighbour_costs_another_nothing() {
 }
 
 #[test]
-fn news_of_peers_in_the_table_costs_whoever_relays_it_nothing() {
+fn updates_of_known_peers_are_free() {
     let mut world = settled(|_| {});
     let mut peer = Peer::new(1000 - 1);
     world.meet(&mut peer);
@@ -260,7 +260,7 @@ fn news_of_peers_in_the_table_costs_whoever_relays_it_nothing() {
 }
 
 #[test]
-fn a_peer_that_answers_our_dial_frees_its_introducers_room() {
+fn verification_refunds_the_insert_budget() {
     let mut world = settled(|_| {});
     deliver(&mut world, 1..1 + QUOTA);
     for seed in 1..=10 {
@@ -272,7 +272,7 @@ fn a_peer_that_answers_our_dial_frees_its_introducers_room() {
 }
 
 #[test]
-fn whoever_has_its_part_of_the_room_pays_for_more_as_in_a_full_table() {
+fn introducer_over_quota_pays_from_the_evict_budget() {
     let mut world = settled(|_| {});
     let from = world.neighbour();
     deliver(&mut world, 1..QUOTA + 1);
@@ -289,26 +289,26 @@ fn whoever_has_its_part_of_the_room_pays_for_more_as_in_a_full_table() {
 }
 
 #[test]
-fn an_introducer_that_owes_nothing_any_more_is_forgotten() {
+fn refilled_budgets_are_dropped() {
     let mut world = settled(|config| config.verify_gap = None);
     deliver(&mut world, 1..11);
-    assert_eq!(world.node.accounts.len(), 1);
+    assert_eq!(world.node.budgets.len(), 1);
     world.run_for(secs(120));
-    assert_eq!(world.node.accounts.len(), 0);
+    assert_eq!(world.node.budgets.len(), 0);
 }
 
 #[test]
-fn only_so_many_introducers_are_remembered() {
-    let mut accounts = Accounts::new(SMALL);
+fn number_of_budgets_is_bounded() {
+    let mut budgets = Budgets::new(SMALL);
     for seed in 0..1100 {
-        accounts.charge(secret(seed).public(), Budget::Evict, secs(100));
-        accounts.check_invariants(secs(100));
+        budgets.charge(secret(seed).public(), Budget::Evict, secs(100));
+        budgets.check_invariants(secs(100));
     }
-    assert_eq!(accounts.len(), MAX_ACCOUNTS);
+    assert_eq!(budgets.len(), MAX_BUDGETED_PEERS);
 }
 
 #[test]
-fn a_goodbye_frees_no_room() {
+fn leave_does_not_refund_the_insert_budget() {
     let mut world = settled(|_| {});
     let mut n_entered = 0;
     for seed in 1..500 {
@@ -321,7 +321,7 @@ fn a_goodbye_frees_no_room() {
 }
 
 #[test]
-fn whoever_has_just_joined_takes_a_whole_table_from_one_neighbour() {
+fn joiner_accepts_a_whole_table() {
     let mut world = World::settled_with(|config| config.max_entries = SMALL);
     for announcement in announcements(&world, 1..2001) {
         world.told(&announcement, secs(1));
@@ -331,7 +331,7 @@ fn whoever_has_just_joined_takes_a_whole_table_from_one_neighbour() {
 }
 
 #[test]
-fn whoever_has_just_joined_takes_no_more_from_one_neighbour_than_a_liar_may_cost() {
+fn joiner_accepts_at_most_max_joining_per_neighbour() {
     let mut world = World::settled_with(|config| {
         config.max_entries = SMALL;
         config.max_joining = 1000;
@@ -355,7 +355,7 @@ fn whoever_has_just_joined_takes_no_more_from_one_neighbour_than_a_liar_may_cost
 }
 
 #[test]
-fn whoever_has_three_tables_takes_of_the_fourth_a_neighbours_part_of_the_room_only() {
+fn join_allowance_ends_after_three_tables() {
     let mut world = World::settled_with(|config| config.max_entries = SMALL);
     for _ in 0..3 {
         let mut done = world.handle(Event::Lagged);
@@ -374,7 +374,7 @@ fn whoever_has_three_tables_takes_of_the_fourth_a_neighbours_part_of_the_room_on
 }
 
 #[test]
-fn whoever_joined_a_minute_ago_takes_a_neighbours_part_of_the_room_only() {
+fn join_allowance_ends_after_a_minute() {
     let mut world = settled(|_| {});
     for announcement in announcements(&world, 1..500) {
         world.told(&announcement, secs(1));
@@ -383,7 +383,7 @@ fn whoever_joined_a_minute_ago_takes_a_neighbours_part_of_the_room_only() {
 }
 
 #[test]
-fn a_neighbour_enters_whoever_floods_the_table() {
+fn neighbour_is_admitted_despite_a_flood() {
     let mut world = settled(|_| {});
     deliver(&mut world, 1..500);
     let mut peer = Peer::new(600);
@@ -394,7 +394,7 @@ fn a_neighbour_enters_whoever_floods_the_table() {
     assert_eq!(world.entry(&peer).introducer, peer.id(), "it stands for itself");
 }
 
-/// A table that is full: 3/4 by the neighbour while the node joined, 1/4 by another one.
+/// Returns a full table: 3/4 from the neighbour during the join, 1/4 from another one.
 fn full() -> (World, PublicKey) {
     let mut world = World::settled_with(|config| config.max_entries = SMALL);
     let other = secret(1001).public();
@@ -416,7 +416,7 @@ fn full() -> (World, PublicKey) {
 }
 
 #[test]
-fn in_a_full_table_whoever_brought_the_most_loses_first() {
+fn full_table_evicts_from_the_largest_introducer() {
     let (mut world, other) = full();
     let (most, third) = (world.neighbour(), secret(1002).public());
     assert_eq!((share(&mut world, most), share(&mut world, other)), (1536, 512));
@@ -426,7 +426,7 @@ fn in_a_full_table_whoever_brought_the_most_loses_first() {
 }
 
 #[test]
-fn in_a_full_table_an_introducer_never_gets_beyond_its_quota() {
+fn full_table_holds_introducers_to_their_quota() {
     let (mut world, _) = full();
     let third = secret(1002).public();
     for round in 0..20 {
@@ -452,14 +452,14 @@ fn neighbours_and_configured_peers_are_never_evicted() {
         world.meet(&mut Peer::new(seed));
         assert!(protected.iter().all(|peer| world.has(peer)));
     }
-    // A neighbour is one only while it is one.
+    // Protection ends when the peer stops being a neighbour.
     world.handle(Event::NeighbourDown(protected[1].id()));
     assert!(!world.node.table.is_protected(&protected[1].id()));
     assert!(world.node.table.is_protected(&protected[0].id()));
 }
 
 #[test]
-fn whom_the_operator_names_is_protected_for_as_long_as_he_does() {
+fn peer_is_protected_only_while_configured() {
     let [named, neighbour, other] = [1, 2, 3].map(Peer::new);
     let mut world = World::settled_with(|config| {
         config.configured.extend([named.id(), neighbour.id()]);
@@ -478,7 +478,7 @@ fn whom_the_operator_names_is_protected_for_as_long_as_he_does() {
 }
 
 #[test]
-fn made_up_peers_dont_make_a_node_announce_more_rarely() {
+fn sybil_peers_do_not_stretch_the_interval() {
     let mut world = World::settled_with(|config| {
         config.max_received_per_sec = 10.try_into().unwrap();
     });
@@ -486,8 +486,8 @@ fn made_up_peers_dont_make_a_node_announce_more_rarely() {
         world.told(&announcement, secs(1));
     }
     world.run_for(secs(60));
-    assert_eq!(world.node.own.interval_secs, 205, "1024 claims, a half of 10 a second");
-    assert_eq!(world.node.own.author(), secret(0).public());
+    assert_eq!(world.node.announcer.own().interval_secs, 205, "1024 claims, a half of 10 a second");
+    assert_eq!(world.node.announcer.own().author(), secret(0).public());
 }
 
 #[test]

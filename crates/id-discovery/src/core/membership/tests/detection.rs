@@ -1,4 +1,4 @@
-//! Who is taken for dead, on whose word, and when.
+//! Suspicion, refutation and removal.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use id_proto::{
 use super::fixture::{Peer, World, announced, effects_of, forgotten, millis, probed, secs};
 use crate::core::membership::{Effect, Event, MembershipConfig, Refusal, RemovalReason};
 
-/// Longer than a suspect in a small network has to refute what three say.
+/// Longer than the time to refute three accusers in a small network.
 const SOON: Duration = Duration::from_millis(2200);
 
 impl Peer {
-    /// Says that it doesn't hear `suspect`, whose last announcement it knows.
+    /// Returns this peer's suspicion of `suspect`, for its latest announcement.
     pub(super) fn suspect(&mut self, world: &World, suspect: &Peer) -> Vec<u8> {
         self.suspect_id(world, suspect.id(), suspect.seq)
     }
@@ -37,7 +37,7 @@ impl Peer {
     }
 }
 
-/// A node in a network of `n` others, of which it has met all.
+/// Returns a node that knows all `n` other peers of its network.
 pub(super) fn network(n: u16) -> (World, Vec<Peer>) {
     network_with(n, |_| {})
 }
@@ -62,7 +62,7 @@ fn suspected(effects: &[Effect]) -> Vec<PublicKey> {
 }
 
 #[test]
-fn a_silent_neighbour_is_suspected_by_whoever_hears_another() {
+fn silent_neighbour_is_suspected_unless_isolated() {
     let (mut world, peers) = network(2);
     let silent = peers[0].id();
     assert!(world.silence(silent, true).is_empty(), "it is no neighbour");
@@ -77,7 +77,7 @@ fn a_silent_neighbour_is_suspected_by_whoever_hears_another() {
 }
 
 #[test]
-fn whoever_was_alone_says_whom_it_does_not_hear_once_somebody_hears_it() {
+fn withheld_suspicions_are_sent_when_isolation_ends() {
     let (mut world, peers) = network(2);
     let (silent, other) = (peers[0].id(), world.neighbour());
     world.handle(Event::NeighbourUp(silent));
@@ -87,7 +87,7 @@ fn whoever_was_alone_says_whom_it_does_not_hear_once_somebody_hears_it() {
 }
 
 #[test]
-fn three_that_suspect_a_peer_remove_it_soon_two_later_and_one_never() {
+fn more_accusers_shorten_the_suspicion_timeout() {
     for (n, within) in [(3, SOON), (2, SOON * 2), (1, Duration::MAX)] {
         let (mut world, mut peers) = network(9);
         let dead = peers.pop().unwrap();
@@ -106,7 +106,7 @@ fn three_that_suspect_a_peer_remove_it_soon_two_later_and_one_never() {
 }
 
 #[test]
-fn of_three_nodes_two_are_all_who_can_say_that_the_third_is_dead() {
+fn two_accusers_suffice_among_three_nodes() {
     let (mut world, mut peers) = network(2);
     assert_eq!(world.node.table.len(), 2);
     let dead = peers.pop().unwrap();
@@ -120,7 +120,7 @@ fn of_three_nodes_two_are_all_who_can_say_that_the_third_is_dead() {
 }
 
 #[test]
-fn a_suspect_that_announces_itself_stays_and_one_that_did_before_does_not() {
+fn only_a_later_announcement_refutes_a_suspicion() {
     let (mut world, mut peers) = network(9);
     let mut suspect = peers.pop().unwrap();
     let suspicions: Vec<_> = peers.iter_mut().map(|peer| peer.suspect(&world, &suspect)).collect();
@@ -138,7 +138,7 @@ fn a_suspect_that_announces_itself_stays_and_one_that_did_before_does_not() {
 }
 
 #[test]
-fn strangers_and_forgers_accuse_in_vain() {
+fn unknown_and_forged_accusers_are_ignored() {
     let (mut world, mut peers) = network(9);
     let suspect = peers.pop().unwrap();
     for stranger in 20..30 {
@@ -156,7 +156,7 @@ fn strangers_and_forgers_accuse_in_vain() {
 }
 
 #[test]
-fn whoever_knows_no_suspicions_is_not_removed_for_them() {
+fn peer_that_cannot_refute_is_not_removed() {
     let (mut world, mut peers) = network(9);
     let mut old = Peer::new(50);
     let draft = old.draft(world.now);
@@ -167,7 +167,7 @@ fn whoever_knows_no_suspicions_is_not_removed_for_them() {
 }
 
 #[test]
-fn nobody_removes_a_neighbour_that_it_hears() {
+fn responsive_neighbour_is_never_removed() {
     let (mut world, mut peers) = network(9);
     let suspect = peers.pop().unwrap();
     world.handle(Event::NeighbourUp(suspect.id()));
@@ -177,7 +177,7 @@ fn nobody_removes_a_neighbour_that_it_hears() {
 }
 
 #[test]
-fn a_node_answers_those_who_suspect_it_all_at_once() {
+fn one_refutation_answers_many_suspicions() {
     let (mut world, mut peers) = network(9);
     world.run_for(secs(20));
     let me = world.node.me;
@@ -191,7 +191,7 @@ fn a_node_answers_those_who_suspect_it_all_at_once() {
 }
 
 #[test]
-fn whoever_alone_suspects_a_peer_dials_it_and_removes_it_if_there_is_no_answer() {
+fn sole_accuser_removes_after_a_failed_dial() {
     let (mut world, peers) = network(9);
     let (dead, alive) = (&peers[0], &peers[1]);
     for peer in [dead, alive] {
@@ -210,7 +210,7 @@ fn whoever_alone_suspects_a_peer_dials_it_and_removes_it_if_there_is_no_answer()
 }
 
 #[test]
-fn whoever_is_heard_while_it_is_dialled_in_vain_stays() {
+fn refutation_outweighs_a_failed_dial() {
     let (mut world, mut peers) = network(9);
     let mut alive = peers.remove(0);
     world.handle(Event::NeighbourUp(alive.id()));
@@ -224,7 +224,7 @@ fn whoever_is_heard_while_it_is_dialled_in_vain_stays() {
 }
 
 #[test]
-fn a_node_compares_its_table_with_a_neighbours_and_dials_whom_that_one_lacks() {
+fn anti_entropy_dials_unlisted_peers() {
     let verify_gap = Some(Duration::from_secs(3600));
     let (mut world, mut peers) = network_with(5, |config| config.verify_gap = verify_gap);
     world.meet(&mut peers[0]);
@@ -253,9 +253,9 @@ fn a_node_compares_its_table_with_a_neighbours_and_dials_whom_that_one_lacks() {
     assert_eq!(forgotten(&effects_of(world.run_for(secs(3)))).len(), 1);
 }
 
-/// Others suspect the peer by what it said to all, which is older, and remove it.
+/// The accusers hold an older announcement than the one that the peer sent only to this node.
 #[test]
-fn a_peer_that_said_its_last_words_to_us_alone_is_dialled_when_others_suspect_it() {
+fn outdated_suspicion_triggers_a_check() {
     let (mut world, mut peers) = network(9);
     let mut dead = peers.remove(0);
     let suspicions: Vec<_> = peers.iter_mut().map(|peer| peer.suspect(&world, &dead)).collect();

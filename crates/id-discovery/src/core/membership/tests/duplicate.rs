@@ -1,4 +1,4 @@
-//! Two nodes with one identity: one speaks, the other stands aside, and both know.
+//! Two nodes with one key: one yields, and both report the duplicate.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use super::fixture::{
     UNIX_START, World, announced, config, facts, forge, gossip_message, millis, secret, secs,
 };
 use crate::core::membership::{
-    Effect, Event, Membership, Now, OwnFacts, own::floor_without_record,
+    Effect, Event, Membership, Now, OwnFacts, announcer::floor_without_record,
 };
 
-/// Nodes with the same identity, in a network that brings each what the other says.
-struct Twins {
+/// Nodes with the same key, in a network that delivers each one's messages to the other.
+struct Clones {
     nodes: Vec<Membership>,
     now: Duration,
-    /// Who said what that others believed, and when.
+    /// The announcements that peers would accept, with sender and time.
     said: Vec<(usize, Duration, PeerAnnouncement)>,
 }
 
@@ -34,7 +34,7 @@ fn port(port: u16) -> OwnFacts {
     OwnFacts { addrs: vec![TransportAddr::Ip(([192, 0, 2, 1], port).into())], ..facts() }
 }
 
-impl Twins {
+impl Clones {
     fn new() -> Self {
         Self { nodes: Vec::new(), now: Duration::ZERO, said: Vec::new() }
     }
@@ -92,8 +92,8 @@ impl Twins {
 }
 
 #[test]
-fn the_one_that_starts_last_gives_way_and_both_know() {
-    let mut twins = Twins::new();
+fn later_duplicate_yields_and_both_report_it() {
+    let mut twins = Clones::new();
     twins.start(port(1));
     twins.run_for(secs(100));
     assert_eq!(twins.sees_other(0), None);
@@ -109,8 +109,8 @@ fn the_one_that_starts_last_gives_way_and_both_know() {
 }
 
 #[test]
-fn alarm_ends_soon_after_the_other_has_gone() {
-    let mut twins = Twins::new();
+fn duplicate_report_expires() {
+    let mut twins = Clones::new();
     twins.start(port(1));
     twins.run_for(secs(100));
     twins.start(port(2));
@@ -122,9 +122,9 @@ fn alarm_ends_soon_after_the_other_has_gone() {
 }
 
 #[test]
-fn of_two_that_have_just_started_one_speaks_and_the_other_knows() {
+fn one_of_two_simultaneous_duplicates_yields() {
     for (ports, gap) in [([1, 0], 5000), ([0, 1], 5000), ([0, 1], 1), ([1, 0], 1), ([1, 0], 900)] {
-        let mut twins = Twins::new();
+        let mut twins = Clones::new();
         twins.start(port(ports[0]));
         twins.run_for(millis(gap));
         twins.start(port(ports[1]));
@@ -138,12 +138,12 @@ fn of_two_that_have_just_started_one_speaks_and_the_other_knows() {
 }
 
 #[test]
-fn of_two_that_have_run_for_long_one_gives_way() {
+fn one_of_two_long_running_duplicates_yields() {
     for ports in [[1, 2], [2, 1]] {
-        let mut twins = Twins::new();
+        let mut twins = Clones::new();
         twins.start(port(ports[0]));
-        // In another part of the network.
-        let mut other = Twins::new();
+        // It runs in another partition.
+        let mut other = Clones::new();
         other.start(port(ports[1]));
         twins.run_for(secs(100));
         other.run_for(secs(100));
@@ -157,9 +157,9 @@ fn of_two_that_have_run_for_long_one_gives_way() {
 }
 
 #[test]
-fn who_stands_aside_speaks_once_the_other_has_gone() {
+fn yielding_node_resumes_when_the_other_is_gone() {
     for says_goodbye in [true, false] {
-        let mut twins = Twins::new();
+        let mut twins = Clones::new();
         twins.start(port(1));
         twins.run_for(secs(100));
         twins.start(port(2));
@@ -176,8 +176,8 @@ fn who_stands_aside_speaks_once_the_other_has_gone() {
 }
 
 #[test]
-fn who_stands_aside_goes_without_a_word() {
-    let mut twins = Twins::new();
+fn yielding_node_sends_no_leave() {
+    let mut twins = Clones::new();
     twins.start(port(1));
     twins.run_for(secs(100));
     twins.start(port(2));
@@ -186,9 +186,9 @@ fn who_stands_aside_goes_without_a_word() {
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Broadcast(_))), "{effects:?}");
 }
 
-/// The clock was set back, and the record of the numbers is lost.
+/// The clock was set back, and the stored reservation is lost.
 #[test]
-fn what_was_said_in_an_earlier_life_is_answered_once_and_is_nobody() {
+fn announcement_of_an_earlier_run_is_overridden_once() {
     let mut earlier = World::settled();
     earlier.now.unix += secs(200);
     earlier.run_for(secs(40));
@@ -206,7 +206,7 @@ fn what_was_said_in_an_earlier_life_is_answered_once_and_is_nobody() {
 }
 
 #[test]
-fn a_forged_announcement_in_our_name_is_nothing() {
+fn forged_own_announcement_is_ignored() {
     let mut world = World::settled();
     world.run_for(secs(10));
     let mut claims = (**world.node.own_announcement()).clone();

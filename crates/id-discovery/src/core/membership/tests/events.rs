@@ -1,4 +1,4 @@
-//! What programs are told of peers.
+//! The peer events that applications receive.
 
 use super::{
     detection::network,
@@ -6,7 +6,7 @@ use super::{
 };
 use crate::core::{event::PeerEvent, membership::Event};
 
-/// What the last event led to, and about whom.
+/// Returns the events of the last input, each with the peer's seed.
 fn told(world: &mut World) -> Vec<(&'static str, u16)> {
     let who = |peer: &crate::Peer| (1..20).find(|seed| Peer::new(*seed).id() == peer.id).unwrap();
     let name = |event| match event {
@@ -22,7 +22,7 @@ fn told(world: &mut World) -> Vec<(&'static str, u16)> {
 }
 
 #[test]
-fn a_peer_comes_changes_and_leaves() {
+fn join_change_and_leave_are_reported() {
     let (mut world, mut peers) = network(1);
     let peer = &mut peers[0];
     world.run_for(secs(20));
@@ -42,7 +42,7 @@ fn a_peer_comes_changes_and_leaves() {
 }
 
 #[test]
-fn a_suspect_is_back_or_lost_and_a_lost_one_may_come_back() {
+fn suspect_lost_and_back_are_reported() {
     let (mut world, mut peers) = network(9);
     let mut dead = peers.pop().unwrap();
     let suspicions: Vec<_> =
@@ -67,7 +67,7 @@ fn a_suspect_is_back_or_lost_and_a_lost_one_may_come_back() {
 }
 
 #[test]
-fn what_nobody_confirms_is_taken_back() {
+fn unconfirmed_suspect_is_reported_back() {
     let (mut world, mut peers) = network(3);
     let suspicion = {
         let (accuser, suspect) = peers.split_at_mut(1);
@@ -85,7 +85,7 @@ fn what_nobody_confirms_is_taken_back() {
 }
 
 #[test]
-fn whoever_goes_on_the_operators_word_is_lost_to_programs() {
+fn denied_peer_is_reported_lost() {
     let (mut world, peers) = network(1);
     let list = crate::core::access::AccessList {
         deny: [peers[0].id()].into(),

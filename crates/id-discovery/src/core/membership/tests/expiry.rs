@@ -1,4 +1,4 @@
-//! Who goes for being silent: nobody unasked, and nobody because we hear nothing.
+//! Removal of stale peers: only after a probe, and never during isolation.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use id_proto::{Network, PeerState};
 use super::fixture::{Peer, World, effects_of, forgotten, millis, probed, secret, secs};
 use crate::core::membership::{Event, Refusal, RemovalReason};
 
-/// A stale peer of a settled node, with its probe under way.
+/// Returns a settled node and a stale peer whose probe is in flight.
 fn probing() -> (World, Peer) {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
@@ -19,7 +19,7 @@ fn probing() -> (World, Peer) {
 }
 
 #[test]
-fn a_peer_is_stale_after_four_of_its_own_intervals_and_not_before() {
+fn peer_is_stale_after_four_intervals() {
     let mut world = World::settled();
     for (seed, interval_secs) in [(1, 1), (2, 30), (3, 600)] {
         let mut peer = Peer { interval_secs, ..Peer::new(seed) };
@@ -31,7 +31,7 @@ fn a_peer_is_stale_after_four_of_its_own_intervals_and_not_before() {
 }
 
 #[test]
-fn a_silent_peer_is_probed_before_it_is_removed() {
+fn stale_peer_is_probed_before_removal() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -48,7 +48,7 @@ fn a_silent_peer_is_probed_before_it_is_removed() {
 }
 
 #[test]
-fn a_failed_probe_removes_and_remembers() {
+fn failed_probe_removes_and_leaves_a_tombstone() {
     let (mut world, mut peer) = probing();
     let last = world.entry(&peer).announcement.clone();
     let effects = world.probe_fails(&peer);
@@ -59,7 +59,7 @@ fn a_failed_probe_removes_and_remembers() {
 }
 
 #[test]
-fn an_answer_keeps_the_peer_even_if_it_says_nothing_new() {
+fn unchanged_answer_keeps_the_peer() {
     let (mut world, peer) = probing();
     let unchanged = world.entry(&peer).announcement.clone();
     world.probe_answers(&peer, &unchanged);
@@ -70,7 +70,7 @@ fn an_answer_keeps_the_peer_even_if_it_says_nothing_new() {
 }
 
 #[test]
-fn an_answer_with_news_is_taken_in() {
+fn newer_answer_updates_the_entry() {
     let (mut world, mut peer) = probing();
     let news = peer.announce(world.now);
     world.probe_answers(&peer, &news);
@@ -79,7 +79,7 @@ fn an_answer_with_news_is_taken_in() {
 }
 
 #[test]
-fn an_answer_with_a_wrong_clock_still_proves_life() {
+fn answer_with_a_wrong_clock_proves_liveness() {
     let (mut world, mut peer) = probing();
     let mut draft = peer.draft(world.now);
     draft.timestamp_secs += 100_000;
@@ -89,7 +89,7 @@ fn an_answer_with_a_wrong_clock_still_proves_life() {
 }
 
 #[test]
-fn a_peer_that_answers_from_another_network_goes() {
+fn answer_from_another_network_removes_the_peer() {
     let (mut world, mut peer) = probing();
     peer.network = Network::derive("another", "secret").unwrap();
     let elsewhere = peer.announce(world.now);
@@ -98,7 +98,7 @@ fn a_peer_that_answers_from_another_network_goes() {
 }
 
 #[test]
-fn an_answer_in_somebody_elses_name_is_none() {
+fn answer_with_another_id_is_a_failure() {
     let (mut world, peer) = probing();
     let other = Peer::new(2).announce(world.now);
     let effects = world.probe_answers(&peer, &other);
@@ -107,7 +107,7 @@ fn an_answer_in_somebody_elses_name_is_none() {
 }
 
 #[test]
-fn a_peer_that_announces_while_its_probe_fails_stays() {
+fn announcement_during_a_failing_probe_keeps_the_peer() {
     let (mut world, mut peer) = probing();
     world.meet(&mut peer);
     world.advance(secs(3));
@@ -120,7 +120,7 @@ fn a_peer_that_announces_while_its_probe_fails_stays() {
 }
 
 #[test]
-fn a_peer_that_left_and_returned_while_its_probe_fails_stays() {
+fn restart_during_a_failing_probe_keeps_the_peer() {
     let (mut world, mut peer) = probing();
     world.hear_leave(&peer.leave(world.now));
     world.meet(&mut peer);
@@ -129,18 +129,18 @@ fn a_peer_that_left_and_returned_while_its_probe_fails_stays() {
 }
 
 #[test]
-fn a_failure_that_nobody_asked_for_removes_nobody() {
+fn unsolicited_probe_failure_is_ignored() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
     world.advance(secs(121));
     world.probe_fails(&peer);
     assert!(world.has(&peer));
-    assert_eq!(world.node.stats.probes_failed, 0);
+    assert_eq!(world.node.out.stats.probes_failed, 0);
 }
 
 #[test]
-fn an_isolated_node_expires_nobody() {
+fn isolated_node_expires_no_peers() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -151,7 +151,7 @@ fn an_isolated_node_expires_nobody() {
 }
 
 #[test]
-fn expiry_resumes_when_a_neighbour_comes() {
+fn expiry_resumes_after_isolation() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -162,7 +162,7 @@ fn expiry_resumes_when_a_neighbour_comes() {
 }
 
 #[test]
-fn a_probe_that_fails_because_we_lost_our_last_neighbour_removes_nobody() {
+fn probe_failure_during_isolation_is_ignored() {
     let (mut world, peer) = probing();
     world.handle(Event::NeighbourDown(world.neighbour()));
     world.probe_fails(&peer);
@@ -170,7 +170,7 @@ fn a_probe_that_fails_because_we_lost_our_last_neighbour_removes_nobody() {
 }
 
 #[test]
-fn a_node_without_gossip_is_not_isolated_and_probes() {
+fn node_without_gossip_still_probes() {
     let mut world = World::with(|config| config.gossip = false);
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -179,8 +179,8 @@ fn a_node_without_gossip_is_not_isolated_and_probes() {
 }
 
 #[test]
-fn what_wasnt_heard_for_100_s_by_whoever_told_is_stale_20_s_later() {
-    // Right after the start, too: then it was heard before the node's clock began.
+fn synced_age_counts_toward_staleness() {
+    // Also right after the start, when the peer was last heard before the clock's zero.
     for uptime in [Duration::ZERO, secs(1), secs(5000)] {
         let mut world = World::new();
         world.advance(uptime);
@@ -194,7 +194,7 @@ fn what_wasnt_heard_for_100_s_by_whoever_told_is_stale_20_s_later() {
 }
 
 #[test]
-fn what_would_be_stale_at_once_is_not_taken_in() {
+fn already_stale_entry_is_refused() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = peer.announce(world.now);
@@ -208,23 +208,23 @@ fn what_would_be_stale_at_once_is_not_taken_in() {
 }
 
 #[test]
-fn a_waiting_peer_is_probed_as_soon_as_another_probe_ends() {
+fn queued_probe_starts_when_a_slot_frees() {
     let mut world = World::settled_with(|config| config.max_probes = 2);
     let mut peers: Vec<_> = (1..=5).map(Peer::new).collect();
     peers.iter_mut().for_each(|peer| {
         world.meet(peer);
     });
-    let mut under_way = probed(&effects_of(world.run_for(secs(181))));
-    assert_eq!(under_way.len(), 2);
+    let mut in_flight = probed(&effects_of(world.run_for(secs(181))));
+    assert_eq!(in_flight.len(), 2);
     for _ in 0..5 {
-        let event = Event::Probed { peer: under_way.remove(0), answer: Err(FailKind::Timeout) };
-        under_way.extend(probed(&world.handle(event)));
+        let event = Event::Probed { peer: in_flight.remove(0), answer: Err(FailKind::Timeout) };
+        in_flight.extend(probed(&world.handle(event)));
     }
     assert_eq!(world.node.table_size(), 0, "all within one sweep");
 }
 
 #[test]
-fn whoever_is_heard_while_it_waits_is_not_probed() {
+fn peer_heard_while_queued_is_not_probed() {
     let mut world = World::settled_with(|config| config.max_probes = 1);
     let mut peers = [Peer::new(1), Peer::new(2)];
     peers.iter_mut().for_each(|peer| {
@@ -238,7 +238,7 @@ fn whoever_is_heard_while_it_waits_is_not_probed() {
 }
 
 #[test]
-fn a_lost_report_of_a_probe_costs_a_slot_for_a_while_only() {
+fn lost_probe_result_frees_its_slot_eventually() {
     let mut world = World::settled_with(|config| config.max_probes = 1);
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -249,14 +249,14 @@ fn a_lost_report_of_a_probe_costs_a_slot_for_a_while_only() {
 }
 
 #[test]
-fn a_waiting_peer_gets_the_slot_of_a_lost_report_at_once() {
+fn abandoned_slot_is_reused_at_once() {
     let mut world = World::settled_with(|config| config.max_probes = 1);
     let mut peers = [Peer::new(1), Peer::new(2), Peer::new(3)];
     peers.iter_mut().for_each(|peer| {
         world.meet(peer);
     });
     let first = probed(&effects_of(world.run_for(secs(181))))[0];
-    // So that the next probe is given up between two sweeps.
+    // This makes the next probe time out between two sweeps.
     world.run_for(secs(30));
     let effects = world.handle(Event::Probed { peer: first, answer: Err(FailKind::Timeout) });
     let second = probed(&effects)[0];
@@ -268,7 +268,7 @@ fn a_waiting_peer_gets_the_slot_of_a_lost_report_at_once() {
 }
 
 #[test]
-fn peers_that_announce_often_go_soon_from_a_node_that_announces_rarely() {
+fn staleness_follows_the_peers_own_interval() {
     let mut world = World::settled_with(|config| config.announce_interval = secs(3600));
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -276,7 +276,7 @@ fn peers_that_announce_often_go_soon_from_a_node_that_announces_rarely() {
 }
 
 #[test]
-fn a_clock_that_jumps_expires_nobody() {
+fn wall_clock_jump_expires_no_peers() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -289,7 +289,7 @@ fn a_clock_that_jumps_expires_nobody() {
 }
 
 #[test]
-fn who_is_gone_is_remembered_for_as_long_as_the_operator_wants_also_after_a_restart() {
+fn gone_peer_retention_survives_a_restart() {
     const HOUR: Duration = secs(3600);
     let (mut world, mut peer) = (World::settled(), Peer::new(1));
     let known = vec![(peer.announce(world.now), PeerState::Lost, 100 * HOUR)];

@@ -1,4 +1,4 @@
-//! One node under test, its clock, and peers that say what they are told to say.
+//! One node under test, its clock, and scripted peers.
 
 use std::time::Duration;
 
@@ -25,12 +25,12 @@ pub(super) const fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// The defaults, but that nobody is dialled only to verify it: what a test sees is what it caused.
+/// Returns the defaults without verification, so that a test sees only the dials that it causes.
 pub(super) fn config() -> MembershipConfig {
     MembershipConfig { verify_gap: None, ..MembershipConfig::new(&Network::public()) }
 }
 
-/// With this, a peer a second is verified while nothing depends on it.
+/// The gap that gives one verification per second while verification is not urgent.
 pub(super) const VERIFY_GAP: Duration = Duration::from_micros(1_000_020 / 60);
 
 pub(super) fn facts() -> OwnFacts {
@@ -43,7 +43,7 @@ pub(super) fn secret(seed: u16) -> SecretKey {
     SecretKey::from_bytes(&bytes)
 }
 
-/// A peer: its key, and how it announces.
+/// A scripted peer.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
     pub(super) key: SecretKey,
@@ -53,7 +53,7 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// Each seed another peer; 0 is the node under test.
+    /// Creates the peer for `seed`. Seed 0 is the node under test.
     pub(super) fn new(seed: u16) -> Self {
         assert_ne!(seed, 0);
         Self { key: secret(seed), interval_secs: 30, network: Network::public(), seq: 100 }
@@ -63,7 +63,7 @@ impl Peer {
         self.key.public()
     }
 
-    /// What it says next, unsigned.
+    /// Returns its next announcement, unsigned.
     pub(super) fn draft(&mut self, now: Now) -> PeerAnnouncement {
         self.seq += 1;
         PeerAnnouncement {
@@ -100,14 +100,14 @@ impl Peer {
     }
 }
 
-/// The same statement under a signature by somebody else than its author.
+/// Returns the same statement, signed with another key.
 pub(super) fn forge<T: Statement>(signed: &[u8]) -> Vec<u8> {
     let body = &signed[64..];
     let signature = secret(9999).sign(&[T::DOMAIN, body].concat());
     [&signature.to_bytes(), body].concat()
 }
 
-/// A gossip message of any variant around any bytes.
+/// Wraps arbitrary bytes in a gossip message of any variant.
 pub(super) fn gossip_message(variant: u8, signed: &[u8]) -> Vec<u8> {
     let len = u16::try_from(signed.len()).unwrap();
     // The length is a varint: seven bits in each byte, the lowest first.
@@ -122,7 +122,8 @@ pub(super) fn unverified(signed: &SignedAnnouncement) -> UnverifiedAnnouncement 
     UnverifiedAnnouncement::decode(signed.bytes()).unwrap()
 }
 
-/// A table of more entries has its invariants checked after one event in as many, for that reads all of it.
+/// A larger table has its invariants checked only once in this many events, since the check reads
+/// all entries.
 const LARGE: usize = 256;
 
 /// The node under test and its clock. Checks the invariants after every event.
@@ -135,7 +136,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// A node with the default configuration and no neighbour, which has just started.
+    /// Creates a node that has just started, with the default configuration and no neighbour.
     pub(super) fn new() -> Self {
         Self::with(|_| {})
     }
@@ -148,7 +149,7 @@ impl World {
         Self { node, now, first, n_events: 0 }
     }
 
-    /// A node with one neighbour, whose start is over: it has announced itself and synced.
+    /// Creates a node with one neighbour that has announced itself and synced.
     pub(super) fn settled() -> Self {
         Self::settled_with(|_| {})
     }
@@ -162,12 +163,12 @@ impl World {
         world
     }
 
-    /// The neighbour of a settled node; not in its table.
+    /// Returns the neighbour of a settled node. It is not in the table.
     pub(super) fn neighbour(&self) -> PublicKey {
         secret(1000).public()
     }
 
-    /// Moves the clock, with nothing happening.
+    /// Advances the clock without running timers.
     pub(super) fn advance(&mut self, by: Duration) {
         self.now.mono += by;
         self.now.unix += by;
@@ -182,7 +183,7 @@ impl World {
         effects
     }
 
-    /// A neighbour falls silent, or is heard again.
+    /// Reports that a neighbour has fallen silent or recovered.
     pub(super) fn silence(&mut self, peer: PublicKey, is_silent: bool) -> Vec<Effect> {
         self.node.on_silence(peer, is_silent, self.now);
         self.node.take_effects()
@@ -192,7 +193,7 @@ impl World {
         self.handle(Event::Tick)
     }
 
-    /// Lets time pass until `mono`, with a tick at every deadline. Returns what was done, and when.
+    /// Advances to `mono`, with a tick at every deadline. Returns the effects and their times.
     pub(super) fn run_until(&mut self, mono: Duration) -> Vec<(Duration, Effect)> {
         let mut done = Vec::new();
         while self.node.next_deadline() <= mono {
@@ -208,13 +209,13 @@ impl World {
         self.run_until(self.now.mono + time)
     }
 
-    /// The neighbour delivers a gossip message.
+    /// Delivers a gossip message from the neighbour.
     pub(super) fn gossip(&mut self, message: &[u8]) -> Vec<Effect> {
         let from = self.neighbour();
         self.handle(Event::Gossip { message, from })
     }
 
-    /// A neighbour of the caller's choice delivers an announcement.
+    /// Delivers an announcement from the neighbour `from`.
     pub(super) fn hear_from(
         &mut self,
         from: PublicKey,
@@ -231,7 +232,7 @@ impl World {
         self.gossip(&GossipMessage::leave(leave))
     }
 
-    /// The neighbour tells of an announcement that it heard `age` ago.
+    /// Delivers a sync entry that the neighbour last heard `age` ago.
     pub(super) fn told(&mut self, announcement: &SignedAnnouncement, age: Duration) -> Vec<Effect> {
         let announcement = announcement.clone();
         let entry = PeerEntry { announcement, age, source: Source::Gossip, verified_age: None };
@@ -239,7 +240,7 @@ impl World {
         self.handle(Event::Told { item: &entry.encode(), by })
     }
 
-    /// The peer announces itself now, and is heard.
+    /// Delivers a fresh announcement of the peer, and asserts that it is accepted.
     pub(super) fn meet(&mut self, peer: &mut Peer) -> SignedAnnouncement {
         let announcement = peer.announce(self.now);
         self.hear(&announcement);
@@ -268,7 +269,7 @@ impl World {
     }
 
     pub(super) fn refused(&self, reason: Refusal) -> u64 {
-        self.node.stats.refused(reason)
+        self.node.out.stats.refused(reason)
     }
 
     pub(super) fn n_refused(&self) -> u64 {
@@ -300,7 +301,7 @@ pub(super) fn forgotten(effects: &[Effect]) -> Vec<(PublicKey, RemovalReason)> {
     effects.iter().filter_map(forgotten).collect()
 }
 
-/// The announcements among what is broadcast.
+/// Returns the broadcast announcements.
 pub(super) fn announced(effects: &[Effect]) -> Vec<PeerAnnouncement> {
     let announcement = |effect: &Effect| match effect {
         Effect::Broadcast(bytes) => match GossipMessage::decode(bytes).unwrap() {

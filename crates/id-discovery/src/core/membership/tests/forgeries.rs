@@ -1,18 +1,18 @@
-//! What it costs to deliver bad signatures, and what it doesn't cost.
+//! Budgets for bad signatures.
 
 use id_proto::{
     PeerAnnouncement, PeerEntry, SignedAnnouncement, SignedLeave, Source, iroh_base::PublicKey,
 };
 
 use super::fixture::{Peer, World, forge, gossip_message, millis, secret, secs};
-use crate::core::membership::{Effect, Event, Refusal, accounts::MAX_ACCOUNTS};
+use crate::core::membership::{Effect, Event, Refusal, budgets::MAX_BUDGETED_PEERS};
 
-/// Bad signatures in the names of strangers that a neighbour may deliver at once, …
+/// The burst of forgeries in unknown names per neighbour.
 const STRANGERS: u64 = 64;
-/// … in the names of peers that are known, …
+/// The burst in known names.
 const KNOWN: u64 = 512;
-/// … and in answers.
-const TOLD: u64 = 16;
+/// The burst in sync responses.
+const SYNCED: u64 = 16;
 
 /// The variants of a gossip message.
 const ANNOUNCE: u8 = 0;
@@ -22,7 +22,7 @@ fn forged(announcement: &SignedAnnouncement) -> Vec<u8> {
     gossip_message(ANNOUNCE, &forge::<PeerAnnouncement>(announcement.bytes()))
 }
 
-/// Forgeries in the name of `peer`, each of which would be news.
+/// Delivers `n` forged announcements of `peer`, each newer than the last.
 fn flood(world: &mut World, from: PublicKey, peer: &mut Peer, n: u64) {
     for _ in 0..n {
         let message = forged(&peer.announce(world.now));
@@ -30,7 +30,7 @@ fn flood(world: &mut World, from: PublicKey, peer: &mut Peer, n: u64) {
     }
 }
 
-/// How many signatures were checked of what was refused, and how many were not.
+/// Returns how many refused statements had their signature checked, and how many did not.
 fn counted(world: &World) -> (u64, u64) {
     (world.refused(Refusal::BadSignature), world.refused(Refusal::SignatureBudget))
 }
@@ -39,7 +39,7 @@ fn is_learned(effects: &[Effect]) -> bool {
     effects.iter().any(|effect| matches!(effect, Effect::Learned { .. }))
 }
 
-/// The entry as an answer holds it, under somebody else's signature.
+/// Returns a sync entry that is signed with another key.
 fn forged_entry(announcement: SignedAnnouncement) -> Vec<u8> {
     let (good, bad) =
         (announcement.bytes().to_vec(), forge::<PeerAnnouncement>(announcement.bytes()));
@@ -52,7 +52,7 @@ fn forged_entry(announcement: SignedAnnouncement) -> Vec<u8> {
 }
 
 #[test]
-fn forgeries_in_the_names_of_strangers_are_checked_64_times_and_then_every_20_ms() {
+fn stranger_forgeries_are_checked_64_times_then_every_20_ms() {
     let mut world = World::settled();
     let (from, mut peer) = (world.neighbour(), Peer::new(1));
     flood(&mut world, from, &mut peer, 1000);
@@ -69,7 +69,7 @@ fn forgeries_in_the_names_of_strangers_are_checked_64_times_and_then_every_20_ms
 }
 
 #[test]
-fn forgeries_in_the_names_of_the_known_are_checked_512_times_and_then_every_2_ms() {
+fn known_peer_forgeries_are_checked_512_times_then_every_2_ms() {
     let mut world = World::settled();
     let (from, mut peer) = (world.neighbour(), Peer::new(1));
     world.meet(&mut peer);
@@ -84,7 +84,7 @@ fn forgeries_in_the_names_of_the_known_are_checked_512_times_and_then_every_2_ms
 }
 
 #[test]
-fn a_good_signature_costs_its_deliverer_nothing() {
+fn valid_signatures_are_free() {
     let mut world = World::settled();
     let from = world.neighbour();
     for seed in 1..900 {
@@ -95,7 +95,7 @@ fn a_good_signature_costs_its_deliverer_nothing() {
 }
 
 #[test]
-fn while_a_flood_comes_through_a_neighbour_its_news_of_known_peers_is_believed() {
+fn known_peers_are_accepted_during_a_flood() {
     let mut world = World::settled();
     let (from, mut known, mut neighbour) = (world.neighbour(), Peer::new(1), Peer::new(2));
     world.meet(&mut known);
@@ -109,7 +109,7 @@ fn while_a_flood_comes_through_a_neighbour_its_news_of_known_peers_is_believed()
 }
 
 #[test]
-fn while_a_flood_comes_through_a_neighbour_its_strangers_wait() {
+fn new_peers_wait_during_a_flood() {
     let mut world = World::settled();
     let (from, mut newcomer) = (world.neighbour(), Peer::new(1));
     flood(&mut world, from, &mut Peer::new(3), 2_000);
@@ -119,7 +119,7 @@ fn while_a_flood_comes_through_a_neighbour_its_strangers_wait() {
 }
 
 #[test]
-fn a_flood_through_one_neighbour_takes_nothing_from_another() {
+fn forgery_budgets_are_per_neighbour() {
     let mut world = World::settled();
     let (from, other, mut peer) = (world.neighbour(), secret(1001).public(), Peer::new(1));
     flood(&mut world, from, &mut peer, 1000);
@@ -131,7 +131,7 @@ fn a_flood_through_one_neighbour_takes_nothing_from_another() {
 }
 
 #[test]
-fn a_neighbour_through_whom_a_flood_comes_can_still_tell_its_table() {
+fn gossip_flood_does_not_block_syncs() {
     let mut world = World::settled();
     let (from, mut known) = (world.neighbour(), Peer::new(1));
     world.meet(&mut known);
@@ -142,7 +142,7 @@ fn a_neighbour_through_whom_a_flood_comes_can_still_tell_its_table() {
 }
 
 #[test]
-fn whoever_tells_forgeries_is_believed_16_of_them_later_about_nobody() {
+fn sixteen_forged_entries_block_a_responder() {
     let mut world = World::settled();
     let (by, mut known) = (world.neighbour(), Peer::new(1));
     world.meet(&mut known);
@@ -150,18 +150,18 @@ fn whoever_tells_forgeries_is_believed_16_of_them_later_about_nobody() {
         let item = forged_entry(Peer::new(seed).announce(world.now));
         assert!(world.handle(Event::Told { item: &item, by }).is_empty());
     }
-    assert_eq!(counted(&world), (TOLD, 100 - TOLD));
+    assert_eq!(counted(&world), (SYNCED, 100 - SYNCED));
     let news = known.announce(world.now);
     assert!(world.told(&news, secs(0)).is_empty());
-    assert_eq!(counted(&world), (TOLD, 101 - TOLD));
-    // What it relays is another matter.
+    assert_eq!(counted(&world), (SYNCED, 101 - SYNCED));
+    // Its gossip has a separate budget.
     assert!(is_learned(&world.hear(&news)));
     world.advance(secs(10));
     assert!(is_learned(&world.told(&Peer::new(2).announce(world.now), secs(0))));
 }
 
 #[test]
-fn forged_goodbyes_are_counted_like_forged_announcements() {
+fn forged_leaves_count_like_forged_announcements() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -182,7 +182,7 @@ fn forged_goodbyes_are_counted_like_forged_announcements() {
 }
 
 #[test]
-fn the_answer_to_our_own_dial_is_always_checked() {
+fn dial_responses_are_always_checked() {
     let mut world = World::settled();
     let (from, mut peer) = (world.neighbour(), Peer::new(1));
     world.meet(&mut peer);
@@ -192,7 +192,7 @@ fn the_answer_to_our_own_dial_is_always_checked() {
 }
 
 #[test]
-fn whoever_a_flood_silences_is_asked_before_it_goes() {
+fn peer_silenced_by_a_flood_is_probed() {
     let mut world = World::settled();
     let (from, mut peer) = (world.neighbour(), Peer::new(1));
     world.meet(&mut peer);
@@ -213,7 +213,7 @@ fn whoever_a_flood_silences_is_asked_before_it_goes() {
 }
 
 #[test]
-fn only_so_many_deliverers_are_remembered() {
+fn number_of_forgery_budgets_is_bounded() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let forger = world.neighbour();
@@ -222,24 +222,24 @@ fn only_so_many_deliverers_are_remembered() {
     for seed in 2000..3100 {
         flood(&mut world, secret(seed).public(), &mut peer, 1);
     }
-    assert_eq!(world.node.accounts.len(), MAX_ACCOUNTS);
+    assert_eq!(world.node.budgets.len(), MAX_BUDGETED_PEERS);
     let refused = counted(&world).1;
     flood(&mut world, forger, &mut peer, 1);
     assert_eq!(counted(&world).1, refused + 1, "the emptiest bucket is remembered");
 }
 
 #[test]
-fn a_look_forgets_who_owes_nothing_any_more_and_nobody_else() {
+fn sweep_drops_only_refilled_budgets() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     flood(&mut world, secret(2000).public(), &mut peer, STRANGERS);
-    let just_before = world.node.next_sweep - millis(1);
+    let just_before = world.node.dials.next_sweep() - millis(1);
     world.run_until(just_before);
     let forger = world.neighbour();
     flood(&mut world, forger, &mut peer, STRANGERS);
-    assert_eq!(world.node.accounts.len(), 2);
+    assert_eq!(world.node.budgets.len(), 2);
     world.run_for(millis(1));
-    assert_eq!(world.node.accounts.len(), 1);
+    assert_eq!(world.node.budgets.len(), 1);
     let refused = counted(&world).1;
     flood(&mut world, forger, &mut peer, 1);
     assert_eq!(counted(&world).1, refused + 1, "its bucket is remembered");

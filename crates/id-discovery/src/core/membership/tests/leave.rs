@@ -1,4 +1,4 @@
-//! Goodbyes, and what is remembered of those who went.
+//! Leaves and tombstones.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,25 +15,25 @@ use crate::core::membership::{
     tombstones::{MAX_DEPARTED, Tombstones},
 };
 
-/// How many departed peers are remembered in these tests.
+/// The maximum number of tombstones in these tests.
 const MAX: u16 = 50;
 
 /// The variant of a leave in a gossip message.
 const LEAVE: u8 = 1;
 
 #[test]
-fn a_leave_removes_at_once() {
+fn leave_removes_at_once() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
     let effects = world.hear_leave(&peer.leave(world.now));
     assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::Left)]);
     assert!(!world.has(&peer));
-    assert_eq!(world.node.stats.removed(RemovalReason::Left), 1);
+    assert_eq!(world.node.out.stats.removed(RemovalReason::Left), 1);
 }
 
 #[test]
-fn a_forged_leave_does_nothing() {
+fn forged_leave_is_ignored() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -48,7 +48,7 @@ fn a_forged_leave_does_nothing() {
 }
 
 #[test]
-fn an_announcement_cant_be_passed_off_as_a_leave() {
+fn announcement_is_not_valid_as_a_leave() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -58,7 +58,7 @@ fn an_announcement_cant_be_passed_off_as_a_leave() {
 }
 
 #[test]
-fn a_leave_for_another_network_does_nothing() {
+fn other_networks_leave_is_ignored() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -69,7 +69,7 @@ fn a_leave_for_another_network_does_nothing() {
 }
 
 #[test]
-fn a_leave_from_before_the_restart_does_nothing() {
+fn leave_from_before_a_restart_is_ignored() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -81,7 +81,7 @@ fn a_leave_from_before_the_restart_does_nothing() {
 }
 
 #[test]
-fn what_was_said_before_the_leave_is_refused_as_departed() {
+fn announcement_before_the_leave_is_refused() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let first = world.meet(&mut peer);
@@ -96,7 +96,7 @@ fn what_was_said_before_the_leave_is_refused_as_departed() {
 }
 
 #[test]
-fn whoever_left_comes_back_with_a_higher_number() {
+fn higher_seq_rejoins_after_a_leave() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -106,7 +106,7 @@ fn whoever_left_comes_back_with_a_higher_number() {
 }
 
 #[test]
-fn a_leave_that_overtakes_the_announcement_is_remembered() {
+fn leave_that_overtakes_the_announcement_is_remembered() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = peer.announce(world.now);
@@ -117,12 +117,12 @@ fn a_leave_that_overtakes_the_announcement_is_remembered() {
 }
 
 #[test]
-fn an_announcement_from_before_the_leave_never_comes_back_whatever_its_interval() {
+fn tombstone_outlasts_replays_at_any_interval() {
     for interval_secs in [1, 30, 600, 86_400] {
         let mut world = World::settled();
         let mut peer = Peer { interval_secs, ..Peer::new(1) };
         let mut draft = peer.draft(world.now);
-        // By its author's clock, which is as far ahead as it may be.
+        // The author's clock is ahead by the maximum skew.
         draft.timestamp_secs += 300;
         let announcement = peer.sign(draft);
         world.hear(&announcement);
@@ -140,7 +140,7 @@ fn an_announcement_from_before_the_leave_never_comes_back_whatever_its_interval(
 }
 
 #[test]
-fn a_node_that_leaves_says_so_and_then_announces_nothing() {
+fn leaving_node_sends_a_leave_and_stops_announcing() {
     let mut world = World::settled();
     let effects = world.handle(Event::Leaving);
     let said = effects.iter().find_map(|effect| match effect {
@@ -150,7 +150,7 @@ fn a_node_that_leaves_says_so_and_then_announces_nothing() {
     let Some(GossipMessage::Leave(leave)) = said else { panic!("{effects:?}") };
     let leave = leave.verify().unwrap();
     assert_eq!(leave.node_id, secret(0).public());
-    assert!(leave.seq > world.node.own.seq);
+    assert!(leave.seq > world.node.announcer.own().seq);
 
     world.handle(Event::NeighbourUp(secret(5).public()));
     let later: Vec<_> = world.run_for(secs(3600)).into_iter().map(|(_, effect)| effect).collect();
@@ -158,7 +158,7 @@ fn a_node_that_leaves_says_so_and_then_announces_nothing() {
 }
 
 #[test]
-fn a_leave_while_the_probe_is_under_way_removes_for_good() {
+fn leave_during_a_probe_is_final() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = world.meet(&mut peer);
@@ -169,7 +169,7 @@ fn a_leave_while_the_probe_is_under_way_removes_for_good() {
     assert!(!world.has(&peer));
 }
 
-/// What the table knew of the peer that has this seed.
+/// Returns a table entry for the peer with this seed.
 fn entry(seed: u16, verified: Option<Duration>) -> Entry {
     let mut world = World::settled();
     let mut peer = Peer::new(seed);
@@ -178,7 +178,7 @@ fn entry(seed: u16, verified: Option<Duration>) -> Entry {
 }
 
 #[test]
-fn only_so_many_departed_are_remembered_and_the_least_known_are_forgotten_first() {
+fn tombstones_are_bounded_and_evicted_by_rank() {
     let now = World::new().now;
     let mut departed = Tombstones::new(MAX.into());
     let id = |n: u16| secret(10 + n).public();
@@ -201,7 +201,7 @@ fn only_so_many_departed_are_remembered_and_the_least_known_are_forgotten_first(
 }
 
 #[test]
-fn the_highest_number_of_a_departed_peer_counts() {
+fn tombstone_keeps_the_highest_seq() {
     let now = World::new().now;
     let mut departed = Tombstones::new(MAX.into());
     let known = entry(1, None);
@@ -215,7 +215,7 @@ fn the_highest_number_of_a_departed_peer_counts() {
 }
 
 #[test]
-fn whoever_never_answered_and_was_given_up_is_remembered_until_its_last_word_is_too_old() {
+fn unverified_tombstone_expires_with_the_last_announcement() {
     let mut now = World::new().now;
     let mut departed = Tombstones::new(MAX.into());
     let (verified, claimed) = (entry(1, Some(secs(1))), entry(2, None));
@@ -231,13 +231,13 @@ fn whoever_never_answered_and_was_given_up_is_remembered_until_its_last_word_is_
         };
         (0..1000).map(secs).find(|after| !is_known(departed, *after))
     };
-    // It was announced 240 s ago, is valid for 120 s, and for as long as a clock may be wrong.
+    // It was announced 240 s ago, and is valid for 120 s plus the maximum clock skew.
     assert_eq!(forgotten_after(&mut departed, &claimed), Some(secs(120 + 300 + 1 - 240)));
     assert_eq!(forgotten_after(&mut departed, &verified), Some(secs(120 + 600)));
 }
 
 #[test]
-fn of_a_crowd_that_went_the_best_known_and_the_last_are_shown() {
+fn snapshot_prefers_high_ranks_and_recent_tombstones() {
     let now = World::new().now;
     let mut departed = Tombstones::new(MAX_DEPARTED);
     let verified = entry(1, Some(secs(1)));
@@ -254,7 +254,7 @@ fn of_a_crowd_that_went_the_best_known_and_the_last_are_shown() {
     assert!(departed.seq(&id(0)).is_some(), "but remembered");
 }
 
-/// The id of a made-up peer, of as many as one likes.
+/// Returns the id of the `n`th invented peer.
 fn id(n: usize) -> PublicKey {
     let mut seed = [7; 32];
     seed[..8].copy_from_slice(&n.to_le_bytes());
@@ -262,7 +262,7 @@ fn id(n: usize) -> PublicKey {
 }
 
 #[test]
-fn the_first_few_departed_are_shown_at_once_and_more_once_a_second() {
+fn large_snapshots_are_refreshed_once_a_second() {
     let now = World::new().now;
     let mut departed = Tombstones::new(MAX_DEPARTED);
     for n in 0..256 {

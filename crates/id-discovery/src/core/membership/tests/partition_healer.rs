@@ -1,4 +1,4 @@
-//! Whom a node lost without a goodbye is looked for, politely, and joined again.
+//! Redialling and rejoining lost peers.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use id_client::FailKind;
 use id_proto::iroh_base::PublicKey;
 
 use super::fixture::{Peer, World, announced, asked_for_table, effects_of, probed, secs};
-use crate::core::{
-    membership::{Effect, Event, SyncEnd},
-    reconnect::{GAP, LOST_FOR, MAX_LOST},
+use crate::core::membership::{
+    Effect, Event, SyncEnd,
+    healer::{GAP, LOST_FOR, MAX_LOST},
 };
 
 fn joined(effects: &[Effect]) -> Vec<PublicKey> {
@@ -19,8 +19,8 @@ fn joined(effects: &[Effect]) -> Vec<PublicKey> {
     effects.iter().filter_map(join).collect()
 }
 
-/// A settled node whose other neighbour fell silent and went.
-fn bereft() -> (World, Peer) {
+/// Returns a settled node and its second neighbour, which has fallen silent and disconnected.
+fn with_lost_neighbour() -> (World, Peer) {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -29,8 +29,8 @@ fn bereft() -> (World, Peer) {
     (world, peer)
 }
 
-/// Runs until the lost peer is asked.
-fn until_asked(world: &mut World, peer: &Peer) -> Duration {
+/// Runs until the lost peer is dialled.
+fn until_dialled(world: &mut World, peer: &Peer) -> Duration {
     let start = world.now.mono;
     while world.now.mono < start + secs(300) {
         if probed(&effects_of(world.run_for(secs(1)))) == [peer.id()] {
@@ -41,16 +41,16 @@ fn until_asked(world: &mut World, peer: &Peer) -> Duration {
 }
 
 #[test]
-fn a_neighbour_that_went_without_a_goodbye_is_asked_once_it_is_overdue() {
-    let (mut world, peer) = bereft();
+fn lost_neighbour_is_dialled_once_overdue() {
+    let (mut world, peer) = with_lost_neighbour();
     assert!(probed(&effects_of(world.run_for(secs(45)))).is_empty());
-    let waited = until_asked(&mut world, &peer);
+    let waited = until_dialled(&mut world, &peer);
     assert!(waited <= secs(60), "{waited:?}");
 }
 
 #[test]
-fn a_neighbour_that_only_has_others_now_is_not_asked() {
-    let (mut world, mut peer) = bereft();
+fn former_neighbour_that_is_heard_is_not_dialled() {
+    let (mut world, mut peer) = with_lost_neighbour();
     for _ in 0..60 {
         assert!(probed(&effects_of(world.run_for(secs(30)))).is_empty());
         world.meet(&mut peer);
@@ -58,16 +58,16 @@ fn a_neighbour_that_only_has_others_now_is_not_asked() {
 }
 
 #[test]
-fn a_neighbour_that_said_goodbye_is_not_asked() {
-    let (mut world, mut peer) = bereft();
+fn neighbour_that_left_is_not_dialled() {
+    let (mut world, mut peer) = with_lost_neighbour();
     world.hear_leave(&peer.leave(world.now));
     assert!(probed(&effects_of(world.run_for(secs(3600)))).is_empty());
 }
 
 #[test]
-fn a_lost_peer_that_answers_is_joined_and_asked_for_its_table() {
-    let (mut world, mut peer) = bereft();
-    until_asked(&mut world, &peer);
+fn answering_lost_peer_is_joined_and_synced() {
+    let (mut world, mut peer) = with_lost_neighbour();
+    until_dialled(&mut world, &peer);
     let answer = peer.announce(world.now);
     assert_eq!(joined(&world.probe_answers(&peer, &answer)), [peer.id()]);
     let effects = world.handle(Event::NeighbourUp(peer.id()));
@@ -75,14 +75,14 @@ fn a_lost_peer_that_answers_is_joined_and_asked_for_its_table() {
 }
 
 #[test]
-fn a_lost_peer_that_comes_by_itself_is_asked_for_its_table() {
-    let (mut world, peer) = bereft();
+fn returning_lost_peer_is_synced() {
+    let (mut world, peer) = with_lost_neighbour();
     world.advance(secs(60));
     assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(peer.id()))), [peer.id()]);
 }
 
 #[test]
-fn a_peer_that_was_dropped_as_dead_is_looked_for_too() {
+fn peer_removed_as_dead_is_redialled() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = world.meet(&mut peer);
@@ -90,14 +90,14 @@ fn a_peer_that_was_dropped_as_dead_is_looked_for_too() {
     assert_eq!(probed(&effects_of(world.run_for(secs(181)))), [peer.id()]);
     world.probe_fails(&peer);
     assert!(!world.has(&peer));
-    until_asked(&mut world, &peer);
+    until_dialled(&mut world, &peer);
     let answer = peer.announce(world.now);
     assert_eq!(joined(&world.probe_answers(&peer, &answer)), [peer.id()]);
     assert!(world.has(&peer));
 }
 
 #[test]
-fn who_never_answered_and_was_dropped_as_dead_is_not_looked_for() {
+fn unverified_dead_peer_is_not_redialled() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -107,18 +107,18 @@ fn who_never_answered_and_was_dropped_as_dead_is_not_looked_for() {
 }
 
 #[test]
-fn what_a_returned_peer_tells_is_passed_on_to_our_part() {
-    let (mut world, mut peer) = bereft();
-    until_asked(&mut world, &peer);
+fn returned_peers_table_is_rebroadcast() {
+    let (mut world, mut peer) = with_lost_neighbour();
+    until_dialled(&mut world, &peer);
     let answer = peer.announce(world.now);
     world.probe_answers(&peer, &answer);
     world.handle(Event::NeighbourUp(peer.id()));
     let mut newcomer = Peer::new(2);
     let news = newcomer.announce(world.now);
-    let tell = |world: &mut World, news| effects_of_telling(world, &peer, news);
+    let tell = |world: &mut World, news| effects_of_sync_entry(world, &peer, news);
     let passed_on = announced(&tell(&mut world, &news));
     assert_eq!(passed_on.iter().map(|it| it.node_id).collect::<Vec<_>>(), [newcomer.id()]);
-    // Whoever is heard anyway isn't passed on, nor is anybody once the table has come.
+    // Peers that are heard anyway are not rebroadcast, nor are any after the sync has ended.
     let again = newcomer.announce(world.now);
     assert!(announced(&tell(&mut world, &again)).is_empty());
     world.handle(Event::Synced { peer: peer.id(), end: SyncEnd::Complete });
@@ -126,7 +126,7 @@ fn what_a_returned_peer_tells_is_passed_on_to_our_part() {
     assert!(announced(&tell(&mut world, &another)).is_empty());
 }
 
-fn effects_of_telling(
+fn effects_of_sync_entry(
     world: &mut World,
     by: &Peer,
     announcement: &id_proto::SignedAnnouncement,
@@ -141,14 +141,14 @@ fn effects_of_telling(
 }
 
 #[test]
-fn what_others_tell_is_not_passed_on() {
+fn ordinary_syncs_are_not_rebroadcast() {
     let mut world = World::settled();
     let announcement = Peer::new(2).announce(world.now);
     assert!(announced(&world.told(&announcement, secs(1))).is_empty());
 }
 
 #[test]
-fn however_many_are_lost_one_is_asked_at_a_time_and_each_in_its_turn() {
+fn lost_peers_are_dialled_one_at_a_time_in_turn() {
     let mut world = World::settled();
     let n = MAX_LOST as u16 + 20;
     for seed in 1..=n {
@@ -178,11 +178,11 @@ fn however_many_are_lost_one_is_asked_at_a_time_and_each_in_its_turn() {
 
 #[test]
 #[ignore = "long"]
-fn a_lost_peer_is_forgotten_after_a_while() {
-    let (mut world, _) = bereft();
+fn lost_peer_is_eventually_abandoned() {
+    let (mut world, _) = with_lost_neighbour();
     let mut dials = Vec::new();
     while world.now.mono < LOST_FOR + secs(3600) {
-        // No more than one at a time: each is answered before the next one.
+        // One dial at a time: each ends before the next starts.
         let next = world.node.next_deadline();
         for peer in probed(&effects_of(world.run_until(next))) {
             dials.push(world.now.mono);
@@ -202,21 +202,21 @@ fn a_lost_peer_is_forgotten_after_a_while() {
 }
 
 #[test]
-fn an_isolated_node_joins_whoever_answers() {
+fn isolated_node_joins_any_peer_that_answers() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
     world.handle(Event::NeighbourDown(world.neighbour()));
     let answer = peer.announce(world.now);
     assert_eq!(joined(&world.probe_answers(&peer, &answer)), [peer.id()]);
-    // With a neighbour, an answer is only an answer.
+    // A node with a neighbour does not join a peer that answers.
     world.handle(Event::NeighbourUp(world.neighbour()));
     let answer = peer.announce(world.now);
     assert!(joined(&world.probe_answers(&peer, &answer)).is_empty());
 }
 
 #[test]
-fn without_gossip_nobody_is_looked_for() {
+fn healer_is_off_without_gossip() {
     let mut world = World::with(|config| config.gossip = false);
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -226,13 +226,13 @@ fn without_gossip_nobody_is_looked_for() {
 }
 
 #[test]
-fn a_node_wants_neighbours_while_it_has_few_and_knows_of_others() {
+fn few_neighbours_and_known_peers_prompt_a_search() {
     let mut world = World::settled();
     let strangers: Vec<_> = (11..13).map(|seed| Peer::new(seed).id()).collect();
     assert!(!world.node.wants_neighbours(), "there is nobody else");
     world.meet(&mut Peer::new(1));
     assert!(world.node.wants_neighbours());
-    // Who never said who they are may be neighbours that keep silent.
+    // Neighbours that never announced themselves count too.
     world.handle(Event::NeighbourUp(strangers[0]));
     world.handle(Event::NeighbourUp(strangers[1]));
     assert!(!world.node.wants_neighbours(), "three are enough");

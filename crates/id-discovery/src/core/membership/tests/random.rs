@@ -1,4 +1,4 @@
-//! Whatever happens in whatever order: what must always hold, holds.
+//! Property tests: the invariants hold for any sequence of events.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -68,7 +68,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Who is denied, who is allowed if there is a list, and whether the neighbour is on it.
+/// Generates the denied peers, an optional allow list, and whether the neighbour is on it.
 type Access = (BTreeSet<usize>, Option<(BTreeSet<usize>, bool)>);
 
 fn access() -> impl Strategy<Value = Access> {
@@ -80,7 +80,7 @@ fn sync_end() -> impl Strategy<Value = SyncEnd> {
     prop_oneof![Just(SyncEnd::Complete), Just(SyncEnd::Failed), Just(SyncEnd::NoSource)]
 }
 
-/// A node with little room, and peers that do as the actions say.
+/// A node with a small table, and peers that follow the actions.
 struct Play {
     world: World,
     peers: Vec<Peer>,
@@ -107,7 +107,7 @@ impl Play {
         announcement
     }
 
-    /// The world checks the invariants after each event; among them, that nothing stays due.
+    /// Applies an action. [`World`] then checks the invariants, including that no timer stays due.
     fn act(&mut self, action: &Action) -> Vec<Effect> {
         match action {
             Action::Wait { millis: n } => self.world.advance(millis(*n)),
@@ -196,7 +196,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(48) })]
 
     #[test]
-    fn the_same_events_give_the_same_effects(
+    fn same_events_give_same_effects(
         actions in prop::collection::vec(action(), 1..80),
     ) {
         let (mut one, mut other) = (Play::new(), Play::new());
@@ -207,7 +207,7 @@ proptest! {
     }
 
     #[test]
-    fn every_tick_moves_the_deadline_and_effects_account_for_the_table(
+    fn deadline_advances_and_effects_match_the_table(
         actions in prop::collection::vec(action(), 1..200),
     ) {
         let mut play = Play::new();

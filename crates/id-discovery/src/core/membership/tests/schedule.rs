@@ -1,4 +1,4 @@
-//! When a node announces itself.
+//! The schedule of announcements.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use id_proto::{
 use super::fixture::{Peer, World, announced, config, facts, millis, secret, secs};
 use crate::core::membership::{Effect, Event, Membership, OwnFacts, Refusal};
 
-/// When announcements were made, and what they said.
+/// Returns the announcements with their times.
 fn announcements(done: &[(Duration, Effect)]) -> Vec<(Duration, PeerAnnouncement)> {
     let one = |(at, effect): &(Duration, Effect)| {
         announced(std::slice::from_ref(effect)).pop().map(|announcement| (*at, announcement))
@@ -22,7 +22,7 @@ fn times(done: &[(Duration, Effect)]) -> Vec<Duration> {
     announcements(done).into_iter().map(|(at, _)| at).collect()
 }
 
-/// A node with another key than [`World::new`]'s, which has just started.
+/// Returns a node that has just started, with a different key than [`World::new`].
 fn other() -> World {
     let mut other = World::new();
     (other.node, other.first) = Membership::new(secret(77), config(), facts(), 0, other.now);
@@ -34,14 +34,14 @@ fn changed(blob_count: u64) -> Event<'static> {
 }
 
 #[test]
-fn a_node_announces_itself_at_the_start() {
+fn node_announces_at_start() {
     let mut world = World::new();
     assert_eq!(world.node.next_deadline(), world.now.mono);
     assert_eq!(announced(&world.tick()).len(), 1);
 }
 
 #[test]
-fn announcements_come_at_every_interval_at_most_an_eighth_earlier_never_later() {
+fn jitter_is_at_most_an_eighth_early_and_never_late() {
     let mut world = World::settled();
     let at = times(&world.run_for(secs(3600)));
     let gaps: Vec<_> = at.windows(2).map(|pair| pair[1] - pair[0]).collect();
@@ -52,7 +52,7 @@ fn announcements_come_at_every_interval_at_most_an_eighth_earlier_never_later() 
 }
 
 #[test]
-fn two_nodes_that_start_together_dont_stay_in_step() {
+fn jitter_separates_nodes_that_start_together() {
     let mut others = other();
     let mut mine = World::new();
     let (a, b) = (times(&mine.run_until(secs(300))), times(&others.run_until(secs(300))));
@@ -60,7 +60,7 @@ fn two_nodes_that_start_together_dont_stay_in_step() {
 }
 
 #[test]
-fn the_first_neighbour_hears_us_at_once() {
+fn first_neighbour_triggers_an_announcement() {
     let mut world = World::new();
     world.tick();
     world.advance(millis(100));
@@ -69,7 +69,7 @@ fn the_first_neighbour_hears_us_at_once() {
 }
 
 #[test]
-fn five_neighbours_at_once_cause_two_announcements() {
+fn five_neighbours_trigger_two_announcements() {
     let mut world = World::new();
     world.tick();
     let mut effects = Vec::new();
@@ -83,7 +83,7 @@ fn five_neighbours_at_once_cause_two_announcements() {
 }
 
 #[test]
-fn a_newcomer_next_to_a_settled_node_causes_no_announcement_of_that_node() {
+fn settled_node_does_not_announce_for_a_new_neighbour() {
     let mut world = World::settled();
     world.run_for(secs(5));
     assert!(announced(&world.handle(Event::NeighbourUp(secret(1).public()))).is_empty());
@@ -91,7 +91,7 @@ fn a_newcomer_next_to_a_settled_node_causes_no_announcement_of_that_node() {
 }
 
 #[test]
-fn changes_within_a_moment_cause_one_announcement_with_the_last_state() {
+fn changes_are_debounced() {
     let mut world = World::settled();
     world.run_for(secs(10));
     let before = world.now.mono;
@@ -106,14 +106,14 @@ fn changes_within_a_moment_cause_one_announcement_with_the_last_state() {
 }
 
 #[test]
-fn a_change_to_the_same_is_none() {
+fn unchanged_facts_trigger_no_announcement() {
     let mut world = World::settled();
     world.handle(Event::OwnChanged(facts()));
     assert!(world.run_for(secs(10)).is_empty());
 }
 
 #[test]
-fn a_node_that_changes_all_the_time_stays_within_what_others_accept_of_one_author() {
+fn constant_changes_stay_within_the_author_limit() {
     let mut world = World::settled();
     world.run_for(secs(20));
     let start = world.now.mono;
@@ -133,9 +133,9 @@ fn a_node_that_changes_all_the_time_stays_within_what_others_accept_of_one_autho
     assert!(at.len() >= 50 && at[0] - start <= millis(250), "and is heard: {}", at.len());
 }
 
-/// Nodes of a7b9fe7 accept three announcements at once: one is left for a run that follows at once.
+/// Release a7b9fe7 accepts a burst of three, of which one is kept for an immediate restart.
 #[test]
-fn who_starts_and_changes_a_lot_leaves_one_announcement_for_a_restart() {
+fn burst_reserves_one_announcement_for_a_restart() {
     let mut world = World::new();
     let mut n_said = 0;
     for n in 1..=40 {
@@ -147,7 +147,7 @@ fn who_starts_and_changes_a_lot_leaves_one_announcement_for_a_restart() {
 }
 
 #[test]
-fn whoever_asks_is_told_of_a_change_at_once_also_when_gossip_must_wait() {
+fn queries_see_a_change_before_gossip_does() {
     let mut world = World::settled();
     world.run_for(secs(20));
     for blob_count in 1..=20 {
@@ -159,7 +159,7 @@ fn whoever_asks_is_told_of_a_change_at_once_also_when_gossip_must_wait() {
         assert!(!waits || blob_count > 2, "the first two are announced");
         assert!(world.now.unix.as_secs() - own.timestamp_secs <= 1, "signed anew");
     }
-    let asked = world.node.own.clone();
+    let asked = world.node.announcer.own().clone();
     let heard = announcements(&world.run_for(secs(10)));
     let (_, last) = heard.last().expect("gossip carries it later");
     assert_eq!(last.blob_count, 20);
@@ -169,9 +169,9 @@ fn whoever_asks_is_told_of_a_change_at_once_also_when_gossip_must_wait() {
     );
 }
 
-/// Others count from when they hear us, and what they refuse is said again an interval later.
+/// Peers measure the gap on arrival, and a refused announcement is repeated only an interval later.
 #[test]
-fn what_is_faster_on_its_way_than_the_words_before_is_accepted_all_the_same() {
+fn jitter_does_not_trip_author_rate_limit() {
     let (mut author, mut other) = (World::settled(), other());
     author.run_for(secs(20));
     let mut said = Vec::new();
@@ -187,12 +187,12 @@ fn what_is_faster_on_its_way_than_the_words_before_is_accepted_all_the_same() {
         other.gossip(message);
     }
     assert!(said.len() > 15, "{}", said.len());
-    assert_eq!(other.node.stats.believed, said.len() as u64);
+    assert_eq!(other.node.out.stats.believed, said.len() as u64);
     assert_eq!(other.refused(Refusal::AuthorBudget), 0);
 }
 
 #[test]
-fn the_announced_interval_grows_with_the_table() {
+fn interval_grows_with_the_table() {
     let mut world = World::settled_with(|config| {
         config.max_received_per_sec = 2.try_into().unwrap();
     });
@@ -200,9 +200,9 @@ fn the_announced_interval_grows_with_the_table() {
     peers.iter_mut().for_each(|peer| {
         world.meet(peer);
     });
-    let last = world.node.own.interval_secs;
+    let last = world.node.announcer.own().interval_secs;
     assert_eq!(last, 30);
-    // What was announced is kept first: others expect us after 30 s, not after 90 s.
+    // The announced interval is honoured first: peers expect the next one after 30 s, not 90 s.
     let done = announcements(&world.run_for(secs(31)));
     assert_eq!(done.len(), 1);
     assert_eq!(done[0].1.interval_secs, 90);
@@ -212,33 +212,33 @@ fn the_announced_interval_grows_with_the_table() {
 }
 
 #[test]
-fn the_interval_stays_within_what_may_be_announced() {
+fn interval_stays_within_protocol_limits() {
     for (interval, announced_secs) in
         [(millis(1), 1), (millis(1500), 2), (secs(86_400), 86_400), (secs(1_000_000), 86_400)]
     {
         let mut world = World::with(|config| config.announce_interval = interval);
-        assert_eq!(world.node.own.interval_secs, announced_secs);
+        assert_eq!(world.node.announcer.own().interval_secs, announced_secs);
         world.tick();
-        assert_eq!(world.node.own.interval_secs, announced_secs);
-        let next = world.node.schedule.next_due();
+        assert_eq!(world.node.announcer.own().interval_secs, announced_secs);
+        let next = world.node.announcer.next_due();
         assert!(next <= secs(announced_secs.into()), "never later than announced");
     }
 }
 
 #[test]
-fn the_own_entry_never_looks_stale_to_others_isolated_or_not() {
+fn own_entry_never_goes_stale() {
     for mut world in [World::new(), World::settled()] {
         world.tick();
         for _ in 0..1000 {
             world.run_for(secs(7));
-            let age = world.now.unix.as_secs() - world.node.own.timestamp_secs;
+            let age = world.now.unix.as_secs() - world.node.announcer.own().timestamp_secs;
             assert!(age <= 30, "{age} s");
         }
     }
 }
 
 #[test]
-fn what_is_announced_is_signed_dated_and_numbered() {
+fn announcement_is_signed_dated_and_numbered() {
     let mut world = World::settled();
     world.handle(changed(42));
     let done = announcements(&world.run_for(secs(1)));
@@ -250,7 +250,7 @@ fn what_is_announced_is_signed_dated_and_numbered() {
 }
 
 #[test]
-fn an_address_that_doesnt_fit_is_left_out_and_the_others_stay() {
+fn only_oversized_addresses_are_omitted() {
     let relay = |len: usize| {
         let url: RelayUrl = format!("https://{}.example/", "r".repeat(len)).parse().unwrap();
         TransportAddr::Relay(url)
@@ -263,6 +263,6 @@ fn an_address_that_doesnt_fit_is_left_out_and_the_others_stay() {
     world.run_for(secs(1));
     let mut expected = vec![relay(20), relay(60)];
     expected.extend((1..=5).map(socket));
-    assert_eq!(world.node.own.addrs, expected);
-    assert_eq!(world.node.own.author(), secret(0).public());
+    assert_eq!(world.node.announcer.own().addrs, expected);
+    assert_eq!(world.node.announcer.own().author(), secret(0).public());
 }

@@ -1,4 +1,4 @@
-//! Sequence numbers: they only grow, whatever the clock and the process do.
+//! Sequence numbers increase across clock steps and restarts.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::fixture::{World, announced, config, facts, secret, secs};
 use crate::core::membership::{
     Effect, Event, Membership, Now,
-    own::{Seq, floor_without_record},
+    announcer::{Seq, floor_without_record},
 };
 
 fn at(unix_millis: u64) -> Now {
@@ -16,13 +16,13 @@ fn at(unix_millis: u64) -> Now {
 }
 
 #[test]
-fn numbers_are_unix_milliseconds() {
+fn seq_is_unix_milliseconds() {
     let mut seq = Seq::new(0);
     assert_eq!(seq.next(at(1_700_000_000_123), &mut Vec::new()), 1_700_000_000_123);
 }
 
 #[test]
-fn a_minute_of_announcements_costs_one_reservation() {
+fn one_reservation_covers_a_minute() {
     let mut seq = Seq::new(0);
     let mut effects = Vec::new();
     for second in 0..=60 {
@@ -34,7 +34,7 @@ fn a_minute_of_announcements_costs_one_reservation() {
 }
 
 #[test]
-fn a_restart_with_the_clock_stepped_back_continues_above_the_floor() {
+fn restart_after_a_clock_step_continues_above_the_floor() {
     let now = World::new().now;
     let (before, effects) = Membership::new(secret(0), config(), facts(), 0, now);
     let [Effect::ReserveSeq(floor)] = effects[..] else { panic!("{effects:?}") };
@@ -44,9 +44,10 @@ fn a_restart_with_the_clock_stepped_back_continues_above_the_floor() {
     assert!(matches!(effects[..], [Effect::ReserveSeq(next)] if next >= after.own.seq));
 }
 
-/// Started anew every other second, each run above what the one before it reserved, as if that had been killed.
+/// The node restarts every other second, each time above the previous reservation, as after a
+/// crash.
 #[test]
-fn a_restart_without_its_record_or_with_an_old_one_continues_above_all_that_was_used() {
+fn restart_with_a_lost_reservation_continues_above_used_numbers() {
     let (mut record, mut last) = (0, 0);
     for run in 0..100 {
         let now = at(1_700_000_000_000 + 2000 * run);
@@ -60,7 +61,7 @@ fn a_restart_without_its_record_or_with_an_old_one_continues_above_all_that_was_
 }
 
 #[test]
-fn a_number_is_reserved_before_it_is_used() {
+fn seq_is_reserved_before_use() {
     let mut world = World::new();
     let first = std::mem::take(&mut world.first);
     let mut reserved = 0;
@@ -91,7 +92,7 @@ fn a_number_is_reserved_before_it_is_used() {
 
 proptest! {
     #[test]
-    fn numbers_strictly_grow_over_clock_steps_and_restarts(
+    fn seq_increases_across_clock_steps_and_restarts(
         steps in prop::collection::vec((any::<bool>(), -100_000_i64..100_000), 1..200),
     ) {
         let mut unix = 1_700_000_000_000_u64;

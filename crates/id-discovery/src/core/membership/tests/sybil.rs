@@ -1,6 +1,6 @@
-//! Somebody with any number of keys and one of our five neighbours, against a table that is full.
+//! A Sybil attack on a full table, by an attacker with unlimited keys and one of five neighbours.
 //!
-//! What is printed is what docs/security.md says.
+//! The printed figures appear in docs/benchmarks.md.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,7 +18,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::fixture::{facts, secret, secs};
 use crate::core::membership::{
-    Effect, Event, Membership, MembershipConfig, Now, RemovalReason, accounts::quota,
+    Effect, Event, Membership, MembershipConfig, Now, RemovalReason, budgets::quota,
 };
 
 /// Neighbours; the last one is the attacker's.
@@ -34,7 +34,7 @@ struct Attack {
     ids: Vec<PublicKey>,
     interval_secs: u32,
     n_keys: u64,
-    /// When probes of those who aren't there fail.
+    /// When the probes of absent peers fail.
     failing: VecDeque<(Duration, PublicKey)>,
     outcome: Outcome,
 }
@@ -46,18 +46,18 @@ struct Outcome {
     dials_to_sybils: usize,
     most_sybils: usize,
     evicted_verified: usize,
-    /// Of honest peers, for another reason than room.
+    /// Honest peers that were removed other than by eviction.
     lost: usize,
     verified: BTreeSet<PublicKey>,
     n_sybils: usize,
 }
 
 impl Attack {
-    /// A node that has joined an honest network as large as its table.
+    /// Creates a node that has joined an honest network as large as its table.
     fn new(max_entries: usize) -> Self {
         let mut config = MembershipConfig::new(&Network::public());
         config.max_entries = max_entries;
-        // It has; through whom doesn't matter here.
+        // The join is complete; the introducers do not matter here.
         config.max_joining = max_entries;
         let interval_secs = (max_entries as u32).div_ceil(100).max(30);
         let now = Now { mono: secs(0), unix: secs(1_800_000_000) };
@@ -172,8 +172,8 @@ impl Attack {
         self.outcome.evicted_verified += usize::from(is_eviction && was_verified);
     }
 
-    /// Honest peers announce themselves at their intervals, through honest neighbours; one in five
-    /// seconds is new. The attacker floods, by gossip and in answers to syncs.
+    /// Runs one second. Honest peers announce at their intervals through honest neighbours, and a
+    /// new one joins every five seconds. The attacker floods by gossip and in sync responses.
     fn second(&mut self) {
         self.now += secs(1);
         while self.failing.front().is_some_and(|(at, _)| *at <= self.now) {
@@ -231,7 +231,7 @@ impl Attack {
         writeln!(std::io::stderr(), "{line}").unwrap();
         assert!(most_sybils <= quota as usize, "{line}");
         assert!(dial_share <= 0.1, "{line}");
-        assert!(dials_to_sybils > 0 && most_sybils > 0, "or else the test tests nothing: {line}");
+        assert!(dials_to_sybils > 0 && most_sybils > 0, "the attack had no effect: {line}");
         assert_eq!(self.outcome.evicted_verified, 0, "{line}");
         assert_eq!(self.outcome.lost, 0, "{line}");
     }
@@ -247,12 +247,12 @@ fn attacker() -> PublicKey {
 
 #[test]
 #[ignore = "long"]
-fn one_neighbour_with_any_number_of_keys_gets_its_quota_of_a_small_table_that_is_full() {
+fn sybil_flood_gets_only_its_quota_of_a_small_table() {
     Attack::new(2048).run(600, 2048);
 }
 
 #[test]
 #[ignore = "long"]
-fn one_neighbour_with_any_number_of_keys_gets_its_quota_of_a_default_table_that_is_full() {
+fn sybil_flood_gets_only_its_quota_of_a_default_table() {
     Attack::new(65_536).run(300, 65_536);
 }

@@ -1,4 +1,4 @@
-//! When a node asks a neighbour for its table, and which one.
+//! The timing and the sources of syncs.
 
 use id_proto::{PeerEntry, Source, iroh_base::PublicKey};
 
@@ -9,14 +9,14 @@ fn id(seed: u16) -> PublicKey {
     secret(seed).public()
 }
 
-/// The ids of some seeds, in the order of the ids.
+/// Returns the ids of the seeds, sorted.
 fn ids(seeds: std::ops::Range<u16>) -> Vec<PublicKey> {
     let mut ids: Vec<_> = seeds.map(id).collect();
     ids.sort();
     ids
 }
 
-/// A node with these neighbours, all of them known, whose first sync is over.
+/// Returns a node with these known neighbours, after its first sync.
 fn with_neighbours(seeds: std::ops::Range<u16>) -> World {
     let mut world = World::new();
     world.tick();
@@ -30,14 +30,14 @@ fn with_neighbours(seeds: std::ops::Range<u16>) -> World {
 }
 
 #[test]
-fn the_first_neighbour_is_asked_at_once() {
+fn first_neighbour_is_synced_at_once() {
     let mut world = World::new();
     world.tick();
     assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(1)))), [id(1)]);
 }
 
-/// A joiner that has synced from the first of two neighbours, and in whose table are `n` peers, all
-/// of whom the first one told, and of whom it had heard before or not.
+/// Returns a joiner that has synced `n` peers from the first of two neighbours. If `was_heard`, it
+/// knew them before.
 fn joiner_with_table_of(n: u16, was_heard: bool) -> (World, Vec<PublicKey>) {
     let mut world = World::new();
     world.tick();
@@ -57,32 +57,32 @@ fn joiner_with_table_of(n: u16, was_heard: bool) -> (World, Vec<PublicKey>) {
 }
 
 #[test]
-fn a_joiner_asks_another_neighbour_because_the_first_may_be_as_young() {
+fn joiner_syncs_from_a_second_neighbour() {
     let (world, asked) = joiner_with_table_of(5, true);
     assert_eq!(asked, [world.neighbour(), id(1)]);
 }
 
 #[test]
-fn a_table_that_lacks_nothing_of_ours_ends_the_questions() {
+fn complete_table_without_news_ends_the_syncs() {
     let (world, asked) = joiner_with_table_of(100, true);
     assert_eq!(asked, [world.neighbour()]);
 }
 
 #[test]
-fn a_table_from_which_something_was_new_does_not_end_the_questions() {
+fn table_with_news_does_not_end_the_syncs() {
     let (world, asked) = joiner_with_table_of(100, false);
     assert_eq!(asked, [world.neighbour(), id(1)]);
 }
 
 #[test]
-fn a_neighbour_from_an_unknown_part_of_the_network_is_asked_itself() {
+fn unknown_neighbour_is_synced() {
     let mut world = with_neighbours(1..4);
     assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(9)))), [id(9)]);
-    assert_eq!(world.node.stats.syncs, 2);
+    assert_eq!(world.node.out.stats.syncs, 2);
 }
 
 #[test]
-fn a_stranger_that_is_heard_before_it_is_a_neighbour_is_asked_all_the_same() {
+fn self_introduced_neighbour_is_synced() {
     let mut world = with_neighbours(1..4);
     let mut stranger = Peer::new(9);
     world.hear_from(stranger.id(), &stranger.announce(world.now));
@@ -90,14 +90,14 @@ fn a_stranger_that_is_heard_before_it_is_a_neighbour_is_asked_all_the_same() {
 }
 
 #[test]
-fn a_known_neighbour_is_not_asked_again() {
+fn known_neighbour_is_not_synced() {
     let mut world = with_neighbours(1..3);
     world.meet(&mut Peer::new(3));
     assert!(asked_for_table(&world.handle(Event::NeighbourUp(id(3)))).is_empty());
 }
 
 #[test]
-fn after_isolation_the_first_neighbour_is_asked_even_if_it_is_known() {
+fn first_neighbour_after_isolation_is_always_synced() {
     let mut world = with_neighbours(1..2);
     world.handle(Event::NeighbourDown(id(1)));
     assert!(asked_for_table(&effects_of(world.run_for(secs(10)))).is_empty());
@@ -105,14 +105,14 @@ fn after_isolation_the_first_neighbour_is_asked_even_if_it_is_known() {
 }
 
 #[test]
-fn lost_messages_cause_a_sync() {
+fn gossip_lag_triggers_a_sync() {
     let mut world = with_neighbours(1..2);
     assert_eq!(asked_for_table(&world.handle(Event::Lagged)), [id(1)]);
-    assert_eq!(world.node.stats.lagged, 1);
+    assert_eq!(world.node.out.stats.lagged, 1);
 }
 
 #[test]
-fn there_is_one_sync_at_a_time_and_a_gap_between_two() {
+fn syncs_are_serial_with_a_gap() {
     let mut world = with_neighbours(1..3);
     let first = asked_for_table(&world.handle(Event::Lagged))[0];
     world.advance(millis(300));
@@ -129,7 +129,7 @@ fn there_is_one_sync_at_a_time_and_a_gap_between_two() {
 }
 
 #[test]
-fn after_a_failure_the_next_neighbour_is_asked() {
+fn failure_moves_on_to_the_next_neighbour() {
     let neighbours = ids(1..4);
     let mut world = with_neighbours(1..4);
     let mut asked = asked_for_table(&world.handle(Event::Lagged));
@@ -144,7 +144,7 @@ fn after_a_failure_the_next_neighbour_is_asked() {
 }
 
 #[test]
-fn a_neighbour_that_always_fails_is_asked_ever_more_rarely() {
+fn repeated_failures_back_off() {
     let mut world = World::new();
     world.tick();
     let mut asked = asked_for_table(&world.handle(Event::NeighbourUp(id(1)))).len();
@@ -156,11 +156,11 @@ fn a_neighbour_that_always_fails_is_asked_ever_more_rarely() {
     // A new neighbour gets its chance as soon as the shortest gap is over.
     world.handle(Event::NeighbourUp(id(2)));
     assert!(asked_for_table(&effects_of(world.run_for(secs(2)))).len() <= 1);
-    assert_eq!(world.node.syncs.due(&world.node.neighbours, &world.node.table), None);
+    assert_eq!(world.node.syncs.due(world.node.neighbours(), &world.node.table), None);
 }
 
 #[test]
-fn a_report_of_somebody_who_wasnt_asked_is_ignored() {
+fn unsolicited_sync_result_is_ignored() {
     let mut world = with_neighbours(1..3);
     let asked = asked_for_table(&world.handle(Event::Lagged))[0];
     let other = if asked == id(1) { id(2) } else { id(1) };
@@ -170,7 +170,7 @@ fn a_report_of_somebody_who_wasnt_asked_is_ignored() {
 }
 
 #[test]
-fn a_neighbour_that_vanishes_without_a_report_doesnt_block_others_for_ever() {
+fn lost_sync_result_times_out() {
     let mut world = with_neighbours(1..3);
     let asked = asked_for_table(&world.handle(Event::Lagged))[0];
     world.handle(Event::NeighbourDown(asked));
@@ -184,7 +184,7 @@ fn a_neighbour_that_vanishes_without_a_report_doesnt_block_others_for_ever() {
 }
 
 #[test]
-fn a_neighbour_that_goes_while_it_is_asked_is_waited_for_no_longer() {
+fn neighbour_down_abandons_its_sync() {
     let mut world = with_neighbours(1..3);
     let asked = asked_for_table(&world.handle(Event::Lagged))[0];
     let other = if asked == id(1) { id(2) } else { id(1) };
@@ -194,7 +194,7 @@ fn a_neighbour_that_goes_while_it_is_asked_is_waited_for_no_longer() {
 }
 
 #[test]
-fn a_stranger_that_went_before_its_turn_is_not_asked() {
+fn neighbour_down_cancels_its_pending_sync() {
     let mut world = with_neighbours(1..2);
     world.handle(Event::Lagged);
     world.handle(Event::NeighbourUp(id(9)));
@@ -204,7 +204,7 @@ fn a_stranger_that_went_before_its_turn_is_not_asked() {
 }
 
 #[test]
-fn an_isolated_node_waits_for_a_neighbour_without_turning() {
+fn isolated_node_does_not_busy_poll() {
     let mut world = World::new();
     world.handle(Event::Lagged);
     let done = world.run_for(secs(600));
@@ -212,7 +212,7 @@ fn an_isolated_node_waits_for_a_neighbour_without_turning() {
     assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(1)))), [id(1)]);
 }
 
-/// A node whose only neighbour, which it has asked, has no table.
+/// Returns a node whose only neighbour has turned out to have no table.
 fn beside_a_stock_peer() -> World {
     let mut world = World::new();
     world.tick();
@@ -224,7 +224,7 @@ fn beside_a_stock_peer() -> World {
 }
 
 #[test]
-fn a_neighbour_without_a_table_is_not_asked_again_for_a_good_while() {
+fn neighbour_without_a_table_is_skipped() {
     let mut world = beside_a_stock_peer();
     let neighbour = world.neighbour();
     world.handle(Event::Lagged);
@@ -235,7 +235,7 @@ fn a_neighbour_without_a_table_is_not_asked_again_for_a_good_while() {
 }
 
 #[test]
-fn after_a_neighbour_without_a_table_the_next_one_is_asked_at_once() {
+fn missing_table_costs_no_gap() {
     let mut world = World::new();
     world.tick();
     let stock = world.neighbour();
@@ -244,18 +244,18 @@ fn after_a_neighbour_without_a_table_the_next_one_is_asked_at_once() {
     world.advance(millis(1));
     let effects = world.handle(Event::Synced { peer: stock, end: SyncEnd::NoSource });
     assert_eq!(asked_for_table(&effects), [id(1)]);
-    // The failure of the next one is the first, and costs a gap like the first.
+    // The next neighbour's failure counts as the first, with the shortest gap.
     world.handle(Event::Synced { peer: id(1), end: SyncEnd::Failed });
     assert_eq!(asked_for_table(&effects_of(world.run_for(secs(2)))), [id(1)]);
 }
 
 #[test]
-fn if_no_neighbour_has_a_table_the_author_of_what_is_heard_is_asked() {
+fn known_peer_is_synced_if_no_neighbour_has_a_table() {
     let mut world = beside_a_stock_peer();
     world.advance(millis(1));
     let announcement = Peer::new(1).announce(world.now);
     assert_eq!(asked_for_table(&world.hear(&announcement)), [id(1)]);
-    // One that can't be reached isn't the only one that is tried.
+    // An unreachable peer is not tried twice in a row.
     let announcement = Peer::new(2).announce(world.now);
     world.hear(&announcement);
     world.handle(Event::Synced { peer: id(1), end: SyncEnd::Failed });
@@ -265,7 +265,7 @@ fn if_no_neighbour_has_a_table_the_author_of_what_is_heard_is_asked() {
 }
 
 #[test]
-fn a_neighbour_that_announces_itself_has_a_table_after_all() {
+fn announcing_neighbour_becomes_a_source() {
     let mut world = World::new();
     world.tick();
     let mut peer = Peer::new(1);
@@ -277,7 +277,7 @@ fn a_neighbour_that_announces_itself_has_a_table_after_all() {
 }
 
 #[test]
-fn strangers_without_tables_are_remembered_within_bounds() {
+fn number_of_skipped_sources_is_bounded() {
     let mut world = with_neighbours(1..2);
     for seed in 100..200 {
         world.handle(Event::NeighbourUp(id(seed)));
@@ -288,9 +288,9 @@ fn strangers_without_tables_are_remembered_within_bounds() {
     assert!(world.node.syncs.n_no_sources() <= 32);
 }
 
-/// Whoever makes up identities has as many to tell as it is asked for.
+/// An attacker can invent entries without end.
 #[test]
-fn an_answer_that_its_teller_has_no_budget_for_is_not_read_to_its_end() {
+fn over_budget_response_is_abandoned() {
     let mut world = World::settled_with(|config| config.max_entries = 2048);
     world.run_for(secs(61));
     let teller = id(10_000);
@@ -313,9 +313,9 @@ fn an_answer_that_its_teller_has_no_budget_for_is_not_read_to_its_end() {
     assert!(!world.node.wants_more_of(&teller));
 }
 
-/// A table is told in the order of its ids, and one neighbour's budget pays for the first of them only.
+/// Tables are sent in id order, and one neighbour's budget covers only the first part.
 #[test]
-fn what_the_first_neighbour_had_no_budget_for_comes_from_the_second() {
+fn second_neighbour_supplies_the_over_budget_rest() {
     let mut world = World::settled_with(|config| {
         (config.max_entries, config.max_joining) = (4096, 1000);
     });

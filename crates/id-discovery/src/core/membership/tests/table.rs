@@ -1,4 +1,4 @@
-//! The table is bounded, and certainty decides who goes.
+//! The table's bound and its eviction policy.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use crate::core::membership::{
     table::{EvictionPriority, Table, TableFull},
 };
 
-/// A settled node with room for three, and three peers in it, heard a second apart.
+/// Returns a settled node whose table is full with three peers, heard a second apart.
 fn full() -> (World, Vec<Peer>) {
     let mut world = World::settled_with(|config| config.max_entries = 3);
     let mut peers: Vec<_> = (1..=3).map(Peer::new).collect();
@@ -28,9 +28,9 @@ fn verify(world: &mut World, peer: &mut Peer) {
 }
 
 #[test]
-fn the_oldest_goes_when_the_table_is_full() {
+fn full_table_evicts_the_oldest() {
     let (mut world, mut peers) = full();
-    // Whoever was heard again isn't the oldest any more.
+    // A peer that was heard again is no longer the oldest.
     world.meet(&mut peers[0]);
     let mut newcomer = Peer::new(4);
     let announcement = newcomer.announce(world.now);
@@ -41,7 +41,7 @@ fn the_oldest_goes_when_the_table_is_full() {
 }
 
 #[test]
-fn news_of_a_peer_in_the_table_evicts_nobody() {
+fn update_causes_no_eviction() {
     let (mut world, mut peers) = full();
     let news = peers[2].announce(world.now);
     assert!(forgotten(&world.hear(&news)).is_empty());
@@ -49,7 +49,7 @@ fn news_of_a_peer_in_the_table_evicts_nobody() {
 }
 
 #[test]
-fn a_verified_peer_stays_however_old_it_is() {
+fn verified_peer_is_never_evicted() {
     let (mut world, mut peers) = full();
     verify(&mut world, &mut peers[0]);
     world.advance(secs(100));
@@ -61,19 +61,19 @@ fn a_verified_peer_stays_however_old_it_is() {
 }
 
 #[test]
-fn a_table_of_verified_peers_refuses_others() {
+fn table_of_verified_peers_refuses_new_ones() {
     let (mut world, mut peers) = full();
     peers.iter_mut().for_each(|peer| verify(&mut world, peer));
     let announcement = Peer::new(4).announce(world.now);
     assert!(world.hear(&announcement).is_empty());
     assert_eq!(world.refused(Refusal::TableFull), 1);
-    // News of those in it is still taken in, and they stay verified.
+    // Updates of its peers are still accepted, and they stay verified.
     world.meet(&mut peers[1]);
     assert!(world.entry(&peers[1]).verified.is_some());
 }
 
 #[test]
-fn whoever_was_heard_longer_ago_than_all_in_a_full_table_evicts_nobody() {
+fn older_entry_cannot_evict_newer_ones() {
     let (mut world, _) = full();
     let announcement = Peer::new(4).announce(world.now);
     assert!(world.told(&announcement, secs(50)).is_empty());
@@ -82,7 +82,7 @@ fn whoever_was_heard_longer_ago_than_all_in_a_full_table_evicts_nobody() {
 }
 
 #[test]
-fn an_evicted_peer_may_return() {
+fn evicted_peer_may_return() {
     let (mut world, peers) = full();
     let last = world.entry(&peers[0]).announcement.clone();
     world.meet(&mut Peer::new(4));
@@ -93,7 +93,7 @@ fn an_evicted_peer_may_return() {
 }
 
 #[test]
-fn an_answer_of_a_peer_that_was_evicted_meanwhile_is_one_of_a_newcomer() {
+fn answer_after_eviction_is_admitted_as_new() {
     let (mut world, mut peers) = full();
     world.meet(&mut Peer::new(4));
     world.advance(secs(1));
@@ -104,7 +104,7 @@ fn an_answer_of_a_peer_that_was_evicted_meanwhile_is_one_of_a_newcomer() {
 }
 
 #[test]
-fn a_view_is_a_copy_that_doesnt_change() {
+fn view_is_an_immutable_copy() {
     let (mut world, peers) = full();
     let view = world.node.view();
     assert_eq!(world.node.news(), News::Nothing);
@@ -117,7 +117,7 @@ fn a_view_is_a_copy_that_doesnt_change() {
     assert_eq!(view.to_wire(world.now.mono).count(), 4, "the node itself comes first");
 }
 
-/// A full table in which each introducer has brought so many, a second apart; and who they are.
+/// Returns a full table with this many peers per introducer, heard a second apart, and their ids.
 fn brought(n_by: &[(PublicKey, u16)]) -> (Table, Vec<PublicKey>) {
     let n: u16 = n_by.iter().map(|(_, n)| n).sum();
     let mut table = Table::new(n.into());
@@ -137,7 +137,7 @@ fn heard_at(seconds: u64) -> Moment {
     Moment::before(secs(seconds), Duration::ZERO)
 }
 
-/// Three introducers, in the order of their ids.
+/// Returns three introducers, sorted by id.
 fn introducers() -> [PublicKey; 3] {
     let mut ids = [2001, 2002, 2003].map(|seed| secret(seed).public());
     ids.sort();
@@ -145,10 +145,10 @@ fn introducers() -> [PublicKey; 3] {
 }
 
 #[test]
-fn in_a_full_table_whoever_brought_the_most_loses_its_oldest() {
+fn largest_introducer_loses_its_oldest() {
     let [a, b, nobody] = introducers();
     let (table, peers) = brought(&[(a, 4), (b, 2)]);
-    let place = |by, at| table.place_for(&by, heard_at(at), EvictionPriority::Claimed);
+    let place = |by, at| table.eviction_for(&by, heard_at(at), EvictionPriority::Claimed);
     assert_eq!(place(b, 9), Ok(Some(peers[0])));
     assert_eq!(place(nobody, 9), Ok(Some(peers[0])));
     assert_eq!(place(a, 9), Ok(Some(peers[0])), "its own");
@@ -157,28 +157,28 @@ fn in_a_full_table_whoever_brought_the_most_loses_its_oldest() {
 }
 
 #[test]
-fn whoever_brought_as_many_as_anybody_loses_its_own() {
+fn tied_introducer_evicts_its_own() {
     let [a, b, _] = introducers();
     let (table, peers) = brought(&[(a, 3), (b, 3)]);
-    let place = |by| table.place_for(&by, heard_at(9), EvictionPriority::Claimed);
+    let place = |by| table.eviction_for(&by, heard_at(9), EvictionPriority::Claimed);
     assert_eq!((place(a), place(b)), (Ok(Some(peers[0])), Ok(Some(peers[3]))));
 }
 
 /// The quota of a table of two hundred is 64.
 #[test]
-fn whoever_has_its_whole_quota_loses_its_own_even_to_fewer_than_others_brought() {
+fn introducer_at_quota_evicts_its_own() {
     let [a, b, _] = introducers();
     for (n, of_whom) in [(63, 0), (64, 136), (65, 135)] {
         let (table, peers) = brought(&[(a, 200 - n), (b, n)]);
-        let place = table.place_for(&b, heard_at(999), EvictionPriority::Claimed);
+        let place = table.eviction_for(&b, heard_at(999), EvictionPriority::Claimed);
         assert_eq!(place, Ok(Some(peers[of_whom])), "{n}");
-        let place = table.place_for(&b, heard_at(999), EvictionPriority::Certain);
-        assert_eq!(place, Ok(Some(peers[0])), "who is certain takes the largest crowd's");
+        let place = table.eviction_for(&b, heard_at(999), EvictionPriority::Certain);
+        assert_eq!(place, Ok(Some(peers[0])), "a certain peer evicts from the largest introducer");
     }
 }
 
 #[test]
-fn a_peer_is_overdue_after_one_and_a_half_of_its_intervals_and_stale_after_its_lifetime() {
+fn overdue_after_one_and_a_half_intervals_stale_after_lifetime() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);

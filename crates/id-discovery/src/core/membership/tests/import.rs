@@ -1,4 +1,4 @@
-//! What an operator hands over is believed no more than what a stranger says.
+//! Imports by an operator, which pass the same checks as gossip.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn settled_with(configure: impl FnOnce(&mut MembershipConfig)) -> World {
 }
 
 impl World {
-    fn handed_by(&mut self, by: PublicKey, signed: &[u8]) -> (Verdict, Vec<Effect>) {
+    fn import_by(&mut self, by: PublicKey, signed: &[u8]) -> (Verdict, Vec<Effect>) {
         let effects = self.handle(Event::Handed { signed, by });
         let judged = effects.iter().filter_map(|effect| match effect {
             Effect::Judged(verdict) => Some(*verdict),
@@ -48,13 +48,13 @@ impl World {
         (verdict, effects)
     }
 
-    fn handed(&mut self, announcement: &SignedAnnouncement) -> Verdict {
-        self.handed_by(operator(), announcement.bytes()).0
+    fn import(&mut self, announcement: &SignedAnnouncement) -> Verdict {
+        self.import_by(operator(), announcement.bytes()).0
     }
 
-    fn hand_new(&mut self, seeds: std::ops::Range<u16>) -> Vec<Verdict> {
+    fn import_new(&mut self, seeds: std::ops::Range<u16>) -> Vec<Verdict> {
         let peers = seeds.map(|seed| Peer { interval_secs: 86_400, ..Peer::new(seed) });
-        peers.map(|mut peer| self.handed(&peer.announce(self.now))).collect()
+        peers.map(|mut peer| self.import(&peer.announce(self.now))).collect()
     }
 }
 
@@ -63,10 +63,10 @@ fn n(verdicts: &[Verdict], which: Verdict) -> usize {
 }
 
 #[test]
-fn what_an_operator_hands_over_is_believed_and_told_as_its_word() {
+fn import_is_accepted_with_the_operator_as_source() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let announcement = peer.announce(world.now);
-    let (verdict, effects) = world.handed_by(operator(), announcement.bytes());
+    let (verdict, effects) = world.import_by(operator(), announcement.bytes());
     assert_eq!(verdict, New);
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Learned { is_new: true, .. })));
     let entry = world.entry(&peer);
@@ -77,27 +77,27 @@ fn what_an_operator_hands_over_is_believed_and_told_as_its_word() {
         !effects.iter().any(|effect| matches!(effect, Effect::Broadcast(_))),
         "nor is it spread"
     );
-    assert_eq!((world.node.stats.believed, world.n_refused()), (1, 0));
+    assert_eq!((world.node.out.stats.believed, world.n_refused()), (1, 0));
 }
 
 #[test]
-fn what_is_newer_replaces_what_is_held_and_what_is_not_changes_nothing() {
+fn import_replaces_only_older_entries() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let old = peer.announce(world.now);
     let held = world.meet(&mut peer);
-    assert_eq!(world.handed(&held), Refused(Refusal::NotNewer));
-    assert_eq!(world.handed(&old), Refused(Refusal::NotNewer));
+    assert_eq!(world.import(&held), Refused(Refusal::NotNewer));
+    assert_eq!(world.import(&old), Refused(Refusal::NotNewer));
     assert_eq!(world.entry(&peer).announcement, held);
     assert_eq!(world.entry(&peer).source, Source::Gossip);
     let newer = peer.announce(world.now);
-    assert_eq!(world.handed(&newer), Newer);
+    assert_eq!(world.import(&newer), Newer);
     let entry = world.entry(&peer);
     assert_eq!(entry.announcement, newer);
     assert_eq!(entry.introducer, world.neighbour(), "news of the known is on nobody's account");
 }
 
 #[test]
-fn what_nobody_may_say_an_operator_may_not_either() {
+fn import_passes_the_usual_checks() {
     let mut world = settled();
     let (mut peer, now) = (Peer::new(1), world.now);
     let skew = MAX_CLOCK_SKEW.as_secs();
@@ -127,66 +127,66 @@ fn what_nobody_may_say_an_operator_may_not_either() {
     ];
     for (what, signed, refusal) in &cases {
         let before = world.refused(*refusal);
-        let (verdict, effects) = world.handed_by(operator(), signed);
+        let (verdict, effects) = world.import_by(operator(), signed);
         assert_eq!((verdict, effects.len()), (Refused(*refusal), 1), "{what}");
         assert_eq!(world.refused(*refusal), before + 1, "{what}");
     }
     assert_eq!(world.n_refused() as usize, cases.len());
     assert!(world.node.view().entries.is_empty());
-    assert_eq!(world.handed_by(operator(), &honest).0, New, "but for these it is believed");
+    assert_eq!(world.import_by(operator(), &honest).0, New, "but for these it is believed");
 }
 
 #[test]
-fn what_is_handed_over_is_as_old_as_its_authors_clock_says() {
+fn import_age_follows_its_timestamp() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let announcement = peer.announce(world.now);
     world.advance(secs(120));
-    assert_eq!(world.handed(&announcement), New);
+    assert_eq!(world.import(&announcement), New);
     assert_eq!(world.entry(&peer).heard.age(world.now.mono), secs(120));
     world.advance(secs(1));
     let mut late = Peer::new(2);
     let draft = late.draft(world.now);
     let long_ago = PeerAnnouncement { timestamp_secs: draft.timestamp_secs - 121, ..draft };
     let long_ago = late.sign(long_ago);
-    assert_eq!(world.handed(&long_ago), Refused(Refusal::Expired));
+    assert_eq!(world.import(&long_ago), Refused(Refusal::Expired));
     world.hear(&long_ago);
     assert!(world.has(&late), "heard now, its clock may only be slow");
 }
 
-/// Its author's clock is fast, or ours is slow: it is as young as can be, and no younger.
+/// The author's clock is fast, or the local one is slow.
 #[test]
-fn what_is_ahead_of_our_clock_is_as_if_heard_now() {
+fn future_timestamp_gives_age_zero() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let draft = peer.draft(world.now);
     let ahead = draft.timestamp_secs + MAX_CLOCK_SKEW.as_secs();
     let ahead = peer.sign(PeerAnnouncement { timestamp_secs: ahead, ..draft });
-    assert_eq!(world.handed(&ahead), New);
+    assert_eq!(world.import(&ahead), New);
     assert_eq!(world.entry(&peer).heard.age(world.now.mono), secs(0));
 }
 
 #[test]
-fn only_an_operator_may_hand_over_and_only_one_that_is_admitted() {
+fn only_admitted_operators_may_import() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let announcement = peer.announce(world.now);
     let refused = Refused(Refusal::Denied);
-    // A neighbour may tell the same by gossip.
+    // The same announcement is accepted from a neighbour by gossip.
     let neighbour = world.neighbour();
-    assert_eq!(world.handed_by(neighbour, announcement.bytes()).0, refused);
-    assert_eq!(world.handed_by(neighbour, b"not even looked at").0, refused);
+    assert_eq!(world.import_by(neighbour, announcement.bytes()).0, refused);
+    assert_eq!(world.import_by(neighbour, b"not even looked at").0, refused);
     let denied = AccessList { deny: [operator()].into(), ..operators() };
     world.handle(Event::AccessChanged(Arc::new(denied)));
-    assert_eq!(world.handed(&announcement), refused);
+    assert_eq!(world.import(&announcement), refused);
     assert!(!world.has(&peer));
     assert_eq!((world.refused(Refusal::Denied), world.n_refused()), (3, 3));
     world.handle(Event::AccessChanged(Arc::new(operators())));
-    assert_eq!(world.handed(&announcement), New);
+    assert_eq!(world.import(&announcement), New);
 }
 
 #[test]
-fn what_an_operator_alone_said_goes_when_it_is_denied_and_stays_when_it_is_operator_no_more() {
+fn imports_are_removed_on_denial_but_not_on_demotion() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let announcement = peer.announce(world.now);
-    world.handed(&announcement);
+    world.import(&announcement);
     world.handle(Event::AccessChanged(Arc::new(AccessList::default())));
     assert!(world.has(&peer));
     let denied = AccessList { deny: [operator()].into(), ..AccessList::default() };
@@ -194,59 +194,59 @@ fn what_an_operator_alone_said_goes_when_it_is_denied_and_stays_when_it_is_opera
     assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::Denied)]);
 }
 
-/// Of a table of 2,048 a sixteenth, and 64 once more; nothing extra for who has just joined.
+/// The quota is a sixteenth of 2,048, plus a burst of 64. The join allowance does not apply.
 #[test]
-fn an_operator_has_the_quota_of_any_introducer_also_while_the_node_joins() {
+fn operator_has_the_usual_quota_even_while_joining() {
     let mut world = settled_with(|config| config.max_entries = 2048);
     assert!(world.node.is_joining(world.now));
-    let verdicts = world.hand_new(1..401);
+    let verdicts = world.import_new(1..401);
     assert_eq!(n(&verdicts, New), 128 + 64);
     assert_eq!(n(&verdicts, Refused(Refusal::IntroducerBudget)), 400 - 128 - 64);
     world.advance(secs(10));
-    assert_eq!(n(&world.hand_new(500..600), New), 10, "and then one a second");
+    assert_eq!(n(&world.import_new(500..600), New), 10, "and then one a second");
     let introducers = world.node.view().introducers;
     assert_eq!(introducers[0].share.introducer, operator());
     assert_eq!(introducers[0].share.n_unverified, 128 + 64 + 10);
 }
 
 #[test]
-fn who_hands_over_forgeries_has_ever_fewer_of_them_checked() {
+fn forged_imports_are_rate_limited() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let forged = forge::<PeerAnnouncement>(peer.announce(world.now).bytes());
-    let verdicts: Vec<_> = (0..100).map(|_| world.handed_by(operator(), &forged).0).collect();
+    let verdicts: Vec<_> = (0..100).map(|_| world.import_by(operator(), &forged).0).collect();
     assert_eq!(n(&verdicts, Refused(Refusal::BadSignature)), 16);
     assert_eq!(n(&verdicts, Refused(Refusal::SignatureBudget)), 84);
     let honest = Peer::new(2).announce(world.now);
-    assert_eq!(world.handed(&honest), Refused(Refusal::SignatureBudget));
+    assert_eq!(world.import(&honest), Refused(Refusal::SignatureBudget));
     world.hear(&honest);
-    assert_eq!(world.node.stats.believed, 1, "others may still bring it");
+    assert_eq!(world.node.out.stats.believed, 1, "others may still bring it");
 }
 
 #[test]
-fn an_author_is_heard_no_more_often_through_an_operator() {
+fn import_is_subject_to_the_author_budget() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
-    let verdicts: Vec<_> = (0..6).map(|_| world.handed(&peer.announce(world.now))).collect();
+    let verdicts: Vec<_> = (0..6).map(|_| world.import(&peer.announce(world.now))).collect();
     assert_eq!(verdicts, [New, Newer, Newer, Newer, Newer, Refused(Refusal::AuthorBudget)]);
 }
 
 #[test]
-fn who_said_goodbye_is_not_brought_back() {
+fn import_does_not_undo_a_leave() {
     let (mut world, mut peer) = (settled(), Peer::new(1));
     let said = world.meet(&mut peer);
     world.hear_leave(&peer.leave(world.now));
-    assert_eq!(world.handed(&said), Refused(Refusal::Departed));
+    assert_eq!(world.import(&said), Refused(Refusal::Departed));
     assert!(!world.has(&peer));
 }
 
 #[test]
-fn who_was_handed_over_is_asked_whether_it_is_there() {
+fn imported_peer_is_verified() {
     let mut world = settled_with(|config| config.verify_gap = Some(VERIFY_GAP));
     let mut peer = Peer::new(1);
     let mut draft = peer.draft(world.now);
     draft.addrs = ["1.1.1.1:1", "192.168.0.1:1"]
         .map(|addr| TransportAddr::Ip(addr.parse().unwrap()))
         .to_vec();
-    assert_eq!(world.handed(&peer.sign(draft)), New);
+    assert_eq!(world.import(&peer.sign(draft)), New);
     let effects = effects_of(world.run_for(secs(60)));
     assert!(probed(&effects).contains(&peer.id()));
     let dials = effects.iter().filter_map(|effect| match effect {
@@ -258,13 +258,13 @@ fn who_was_handed_over_is_asked_whether_it_is_there() {
     assert!(world.entry(&peer).verified.is_some());
 }
 
-/// Somebody's place in a full table is another's loss, and whoever brought the most loses its own.
+/// In a full table each new peer evicts another, and the largest introducer loses its own.
 #[test]
-fn an_operator_that_brought_the_most_takes_nobodys_place_in_a_full_table() {
+fn largest_importer_evicts_only_its_own_entries() {
     let mut world = settled_with(|config| config.max_entries = 64);
     let mut others: Vec<_> = (1..11).map(Peer::new).collect();
     others.iter_mut().for_each(|peer| drop(world.meet(peer)));
-    let verdicts = world.hand_new(100..300);
+    let verdicts = world.import_new(100..300);
     assert_eq!(world.node.table_size(), 64);
     assert_eq!(n(&verdicts, New), 64 - others.len());
     assert_eq!(n(&verdicts, Refused(Refusal::TableFull)), 200 - 54);

@@ -1,4 +1,4 @@
-//! A view can say of any peer why it is in the table, or isn't.
+//! Explanations of why a peer is or is not listed.
 
 use std::time::Duration;
 
@@ -11,11 +11,9 @@ use id_proto::{
 use super::fixture::{
     Peer, VERIFY_GAP, World, effects_of, forge, gossip_message, probed, secret, secs,
 };
-use crate::core::{
-    membership::{
-        Event, Refusal, admission::AUTHOR_BURST, refusals::MAX_REFUSED, tombstones::MAX_DEPARTED,
-    },
-    reconnect::LOST_FOR,
+use crate::core::membership::{
+    Event, Refusal, budgets::AUTHOR_BURST, healer::LOST_FOR, refusals::MAX_REFUSED,
+    tombstones::MAX_DEPARTED,
 };
 
 fn explained(world: &mut World, peer: PublicKey) -> Explanation<SignedAnnouncement> {
@@ -23,7 +21,7 @@ fn explained(world: &mut World, peer: PublicKey) -> Explanation<SignedAnnounceme
     world.node.view().explain(&peer, now)
 }
 
-/// A settled node that verifies peers, and a peer that announces an address of the internet.
+/// Returns a settled node that verifies peers, and a peer with a public address.
 fn verifying() -> (World, Peer, SignedAnnouncement) {
     let mut world = World::settled_with(|config| {
         config.verify_gap = Some(VERIFY_GAP);
@@ -53,7 +51,7 @@ fn last_refusal(world: &mut World, peer: PublicKey) -> Option<(Duration, String)
 }
 
 #[test]
-fn a_peer_that_was_heard_is_shown_with_who_brought_it_and_what_that_costs() {
+fn listed_peer_shows_introducer_and_budgets() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = world.meet(&mut peer);
@@ -66,7 +64,7 @@ fn a_peer_that_was_heard_is_shown_with_who_brought_it_and_what_that_costs() {
     let by = shown.introducer.unwrap();
     assert_eq!((by.node_id, by.is_neighbour), (world.neighbour(), true));
     assert_eq!((by.n_entries, by.n_unverified, by.quota), (1, 1, 4096));
-    // One was taken, and a second earned it back.
+    // One token was taken, and has refilled after a second.
     assert_eq!((by.room, by.squeeze, by.dials), (4096, 64, 16));
     assert_eq!(shown.author_budget, Some(AuthorBudget { left: 4, next_in: Duration::ZERO }));
     assert_eq!((shown.last_dial, shown.last_refusal), (None, None));
@@ -74,7 +72,7 @@ fn a_peer_that_was_heard_is_shown_with_who_brought_it_and_what_that_costs() {
 }
 
 #[test]
-fn a_peer_that_nobody_had_to_vouch_for_has_no_introducer() {
+fn self_introduced_peer_has_no_introducer() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.handle(Event::NeighbourUp(peer.id()));
@@ -85,7 +83,7 @@ fn a_peer_that_nobody_had_to_vouch_for_has_no_introducer() {
 }
 
 #[test]
-fn a_configured_peer_that_was_never_heard_is_said_to_be_configured_and_not_listed() {
+fn unheard_configured_peer_is_not_listed() {
     let peer = Peer::new(1);
     let mut world = World::settled_with(|config| config.configured = [peer.id()].into());
     let shown = explained(&mut world, peer.id());
@@ -94,7 +92,7 @@ fn a_configured_peer_that_was_never_heard_is_said_to_be_configured_and_not_liste
 }
 
 #[test]
-fn a_node_explains_itself_by_its_own_announcement() {
+fn own_id_shows_the_own_announcement() {
     let mut world = World::settled();
     let own = world.node.view().own;
     let shown = explained(&mut world, own.node_id);
@@ -106,7 +104,7 @@ fn a_node_explains_itself_by_its_own_announcement() {
 }
 
 #[test]
-fn of_a_stranger_nothing_is_known() {
+fn unknown_peer_has_an_empty_explanation() {
     let mut world = World::settled();
     let shown = explained(&mut world, Peer::new(1).id());
     let nothing = Explanation::<SignedAnnouncement> {
@@ -127,7 +125,7 @@ fn of_a_stranger_nothing_is_known() {
 }
 
 #[test]
-fn an_author_who_used_up_its_budget_is_told_when_it_is_heard_again() {
+fn exhausted_author_budget_shows_its_refill_time() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     for _ in 0..=AUTHOR_BURST {
@@ -143,18 +141,18 @@ fn an_author_who_used_up_its_budget_is_told_when_it_is_heard_again() {
 }
 
 #[test]
-fn the_dial_that_verifies_is_announced_under_way_and_reported() {
+fn verification_is_shown_before_during_and_after() {
     let (mut world, peer, announcement) = verifying();
     let (after, why) = next_dial(&mut world, peer.id()).unwrap();
     assert_eq!((after, &*why), (60 * VERIFY_GAP, "verify"));
     assert_eq!(probed(&effects_of(world.run_for(after))), [peer.id()]);
-    let under_way = Some((Duration::ZERO, "under_way".to_owned()));
-    assert_eq!(next_dial(&mut world, peer.id()), under_way);
+    let in_flight = Some((Duration::ZERO, "under_way".to_owned()));
+    assert_eq!(next_dial(&mut world, peer.id()), in_flight);
     world.advance(secs(10));
     world.probe_fails(&peer);
     let failed = Some((Duration::ZERO, "timeout".to_owned()));
     assert_eq!(last_dial(&mut world, peer.id()), failed);
-    // It is tried again ten minutes after it was tried, unless it is silent by then.
+    // The retry comes after ten minutes, unless the peer is stale by then.
     let (after, why) = next_dial(&mut world, peer.id()).unwrap();
     assert!(why == "silent" && after <= secs(180), "{after:?} {why}");
 
@@ -166,7 +164,7 @@ fn the_dial_that_verifies_is_announced_under_way_and_reported() {
 }
 
 #[test]
-fn a_peer_without_an_address_that_may_be_dialled_is_not_going_to_be_verified() {
+fn undialable_peer_has_no_verification_scheduled() {
     let mut world = World::settled_with(|config| config.verify_gap = Some(VERIFY_GAP));
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -175,7 +173,7 @@ fn a_peer_without_an_address_that_may_be_dialled_is_not_going_to_be_verified() {
 }
 
 #[test]
-fn the_probe_of_a_silent_peer_comes_when_it_was_said_to() {
+fn probe_starts_at_the_predicted_time() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.advance(secs(7));
@@ -189,7 +187,7 @@ fn the_probe_of_a_silent_peer_comes_when_it_was_said_to() {
 }
 
 #[test]
-fn an_isolated_node_says_that_it_dials_nobody() {
+fn isolated_node_predicts_no_dials() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -199,7 +197,7 @@ fn an_isolated_node_says_that_it_dials_nobody() {
 }
 
 #[test]
-fn a_member_of_another_network_behind_the_address_is_named_as_such() {
+fn answer_from_another_network_is_shown() {
     let (mut world, peer, _) = verifying();
     effects_of(world.run_for(secs(1)));
     let mut elsewhere = peer.clone();
@@ -210,7 +208,7 @@ fn a_member_of_another_network_behind_the_address_is_named_as_such() {
 }
 
 #[test]
-fn a_peer_that_said_goodbye_is_departed_and_what_it_said_before_is_refused() {
+fn leave_shows_tombstone_and_refused_replay() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let before = peer.announce(world.now);
@@ -230,7 +228,7 @@ fn a_peer_that_said_goodbye_is_departed_and_what_it_said_before_is_refused() {
 }
 
 #[test]
-fn a_peer_that_vanished_is_shown_as_lost_with_its_last_announcement_until_it_is_given_up() {
+fn lost_peer_is_shown_until_abandoned() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = world.meet(&mut peer);
@@ -262,7 +260,7 @@ fn a_peer_that_vanished_is_shown_as_lost_with_its_last_announcement_until_it_is_
 }
 
 #[test]
-fn a_neighbour_that_went_and_is_still_heard_is_not_called_lost() {
+fn former_neighbour_is_not_lost_while_heard() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -274,7 +272,7 @@ fn a_neighbour_that_went_and_is_still_heard_is_not_called_lost() {
 }
 
 #[test]
-fn every_refusal_but_the_ordinary_is_remembered_with_who_brought_it() {
+fn unusual_refusals_are_recorded_with_their_sender() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let older = peer.announce(world.now);
@@ -302,9 +300,9 @@ fn every_refusal_but_the_ordinary_is_remembered_with_who_brought_it() {
     assert_eq!(last_refusal(&mut world, stranger.id()), shown);
 }
 
-/// Gossip brings a node's own words back, and its neighbours tell it of itself.
+/// Gossip echoes a node's own announcements, and its neighbours' tables list it.
 #[test]
-fn what_is_said_in_our_own_name_is_refused_and_not_remembered() {
+fn own_id_refusals_are_not_recorded() {
     let mut world = World::settled();
     let own = world.node.view().own;
     world.advance(secs(1));
@@ -314,7 +312,7 @@ fn what_is_said_in_our_own_name_is_refused_and_not_remembered() {
 }
 
 #[test]
-fn names_that_nobody_knows_push_out_only_each_other_and_the_oldest_first() {
+fn unknown_authors_displace_only_each_others_refusals() {
     let mut world = World::settled();
     let mut known = Peer::new(1);
     let old = known.announce(world.now);
@@ -338,7 +336,7 @@ fn names_that_nobody_knows_push_out_only_each_other_and_the_oldest_first() {
 }
 
 #[test]
-fn many_departed_are_shown_within_a_second() {
+fn many_tombstones_are_shown_within_a_second() {
     let mut world = World::settled();
     let mut peers: Vec<Peer> = (1..=300).map(Peer::new).collect();
     assert!(peers.len() < MAX_DEPARTED);
@@ -353,7 +351,7 @@ fn many_departed_are_shown_within_a_second() {
 }
 
 #[test]
-fn whoever_brought_a_peer_is_counted_even_beyond_those_that_a_view_lists() {
+fn unlisted_introducers_share_is_counted() {
     let mut world = World::settled();
     for by in 0..70 {
         let from = secret(2000 + by).public();
@@ -373,7 +371,7 @@ fn whoever_brought_a_peer_is_counted_even_beyond_those_that_a_view_lists() {
 }
 
 #[test]
-fn a_view_that_is_held_does_not_change() {
+fn held_view_does_not_change() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let view = world.node.view();

@@ -1,4 +1,4 @@
-//! Who is dialled on whose word, and what comes of an answer.
+//! Verification dials and the dial budget.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,10 +16,10 @@ use crate::core::membership::{
     dials::{DialReason, Dials},
 };
 
-/// Dials on an introducer's word that may fail at once.
+/// The burst of failed dials per introducer.
 const DIALS: usize = 16;
 
-/// What a peer says that can be dialled at `addrs`.
+/// Returns an announcement of the peer with these addresses.
 fn announce_at(world: &World, peer: &mut Peer, addrs: &[&str]) -> SignedAnnouncement {
     let mut draft = peer.draft(world.now);
     let ip = |addr: &&str| TransportAddr::Ip(addr.parse().unwrap());
@@ -27,12 +27,12 @@ fn announce_at(world: &World, peer: &mut Peer, addrs: &[&str]) -> SignedAnnounce
     peer.sign(draft)
 }
 
-/// A settled node that verifies, one peer a second.
+/// Returns a settled node that verifies one peer per second.
 fn settled() -> World {
     World::settled_with(|config| config.verify_gap = Some(VERIFY_GAP))
 }
 
-/// `n` peers that can be dialled, announced by one neighbour.
+/// Delivers dialable peers from one neighbour.
 fn meet(world: &mut World, from: PublicKey, seeds: std::ops::Range<u16>) -> Vec<Peer> {
     let mut peers: Vec<_> = seeds.map(Peer::new).collect();
     for peer in &mut peers {
@@ -43,7 +43,7 @@ fn meet(world: &mut World, from: PublicKey, seeds: std::ops::Range<u16>) -> Vec<
     peers
 }
 
-/// Runs for `time`, answering or failing each probe at once. Returns who was probed, and when.
+/// Runs for `time`, answering or failing each probe at once. Returns the probes and their times.
 fn run(
     world: &mut World,
     time: Duration,
@@ -70,7 +70,7 @@ fn n_verified(world: &World) -> usize {
 }
 
 #[test]
-fn peers_are_verified_in_the_background_one_a_second() {
+fn peers_are_verified_once_a_second() {
     let mut world = settled();
     let from = world.neighbour();
     let peers = meet(&mut world, from, 1..31);
@@ -79,11 +79,11 @@ fn peers_are_verified_in_the_background_one_a_second() {
     assert_eq!(dials.len(), 30, "each once");
     assert!(dials.windows(2).all(|pair| pair[1].0 - pair[0].0 >= secs(1)));
     assert_eq!(n_verified(&world), 30);
-    assert_eq!(world.node.stats.verifications, 30);
+    assert_eq!(world.node.out.stats.verifications, 30);
 }
 
 #[test]
-fn peers_are_verified_sixty_times_faster_once_it_matters_who_is_real() {
+fn urgent_verification_is_sixty_times_faster() {
     let n_dials = |max_entries, n: u16| {
         let mut world = World::settled_with(|config| {
             (config.verify_gap, config.max_entries) = (Some(secs(1)), max_entries);
@@ -92,13 +92,13 @@ fn peers_are_verified_sixty_times_faster_once_it_matters_who_is_real() {
         meet(&mut world, from, 1..n + 1);
         run(&mut world, secs(600), |_| None).len()
     };
-    // An introducer's 16, and one in 40 s; or one a minute.
+    // The introducer's burst of 16 and then one per 40 s; or one per minute if not urgent.
     assert!((16..=16 + 16).contains(&n_dials(100, 51)));
     assert!((10..=11).contains(&n_dials(103, 51)));
 }
 
 #[test]
-fn a_former_neighbour_that_is_verified_is_not_joined_again() {
+fn verified_former_neighbour_is_not_rejoined() {
     let mut world = settled();
     let peer = meet(&mut world, secret(1000).public(), 1..2).remove(0);
     let announcement = world.entry(&peer).announcement.clone();
@@ -112,7 +112,7 @@ fn a_former_neighbour_that_is_verified_is_not_joined_again() {
 }
 
 #[test]
-fn who_is_being_dialled_is_not_dialled_a_second_time() {
+fn peer_is_not_dialled_twice_at_once() {
     let mut world = settled();
     let mut peer = Peer::new(1);
     let announcement = announce_at(&world, &mut peer, &["1.1.1.1:1"]);
@@ -122,8 +122,8 @@ fn who_is_being_dialled_is_not_dialled_a_second_time() {
 }
 
 #[test]
-fn a_probe_of_which_nothing_is_heard_any_more_costs_its_slot_for_a_minute() {
-    let (mut dials, now) = (Dials::new(1), World::new().now.mono);
+fn lost_probe_result_blocks_its_slot_for_a_minute() {
+    let (mut dials, now) = (Dials::new(1, secs(0)), World::new().now.mono);
     let [lost, next] = [1, 2].map(|seed| Peer::new(seed).id());
     dials.start(lost, DialReason::Silent, now);
     let sweep = |dials: &mut Dials, after| {
@@ -147,7 +147,7 @@ fn introducers_take_turns() {
 }
 
 #[test]
-fn whoever_doesnt_answer_stays_for_as_long_as_it_announces_itself() {
+fn undialable_peer_stays_while_it_announces() {
     let mut world = settled();
     let from = world.neighbour();
     let peers = meet(&mut world, from, 1..2);
@@ -158,7 +158,7 @@ fn whoever_doesnt_answer_stays_for_as_long_as_it_announces_itself() {
 }
 
 #[test]
-fn on_one_introducers_word_so_many_dials_may_fail() {
+fn failed_dials_are_limited_per_introducer() {
     let mut world = settled();
     let from = world.neighbour();
     meet(&mut world, from, 1..500);
@@ -167,22 +167,22 @@ fn on_one_introducers_word_so_many_dials_may_fail() {
 }
 
 #[test]
-fn an_answer_makes_the_introducers_word_good_again() {
+fn answer_refunds_the_dial_budget() {
     let mut world = settled();
     let from = world.neighbour();
     let peers = meet(&mut world, from, 1..200);
     let held: Vec<_> = peers.iter().map(|peer| world.entry(peer).announcement.clone()).collect();
-    let mut n_asked = 0;
+    let mut n_dials = 0;
     // One in ten is dead.
     let dials = run(&mut world, secs(120), |id| {
-        n_asked += 1;
-        held.iter().find(|it| it.node_id == *id && n_asked % 10 != 0).cloned()
+        n_dials += 1;
+        held.iter().find(|it| it.node_id == *id && n_dials % 10 != 0).cloned()
     });
     assert!(dials.len() >= 119, "{}", dials.len());
 }
 
 #[test]
-fn an_answer_from_another_network_makes_nobodys_word_good() {
+fn answer_from_another_network_is_not_refunded() {
     let mut world = settled();
     let from = world.neighbour();
     meet(&mut world, from, 1..500);
@@ -197,19 +197,19 @@ fn an_answer_from_another_network_makes_nobodys_word_good() {
 }
 
 #[test]
-fn a_node_that_is_isolated_verifies_nobody() {
+fn isolated_node_does_not_verify() {
     let mut world = settled();
     let from = world.neighbour();
     meet(&mut world, from, 1..10);
     let neighbour = world.neighbour();
     world.handle(Event::NeighbourDown(neighbour));
-    let before = world.node.stats.verifications;
+    let before = world.node.out.stats.verifications;
     run(&mut world, secs(600), |_| None);
-    assert_eq!(world.node.stats.verifications, before);
+    assert_eq!(world.node.out.stats.verifications, before);
 }
 
 #[test]
-fn a_completed_sync_verifies_the_neighbour() {
+fn completed_sync_verifies_the_neighbour() {
     for end in [SyncEnd::Complete, SyncEnd::Failed, SyncEnd::NoSource] {
         let mut world = World::settled();
         let mut peer = Peer::new(1);
@@ -220,7 +220,7 @@ fn a_completed_sync_verifies_the_neighbour() {
 }
 
 #[test]
-fn the_dead_of_whom_we_were_only_told_go_unasked_when_too_many_of_them_are() {
+fn excess_unverified_dead_peers_are_removed_unprobed() {
     let mut world = World::settled();
     let mut peers: Vec<_> = (1..=100).map(Peer::new).collect();
     peers.iter_mut().for_each(|peer| drop(world.meet(peer)));
@@ -242,22 +242,22 @@ fn the_dead_of_whom_we_were_only_told_go_unasked_when_too_many_of_them_are() {
 }
 
 #[test]
-fn whoever_answered_once_is_asked_before_it_goes_however_many_are_dead() {
+fn verified_peers_are_always_probed_before_removal() {
     let mut world = World::settled();
     let mut peers: Vec<_> = (1..=100).map(Peer::new).collect();
     for peer in &mut peers {
         let announcement = world.meet(peer);
         world.probe_answers(peer, &announcement);
     }
-    // Those that went are looked for again, now and then.
+    // Removed peers are redialled periodically.
     let dials = run(&mut world, secs(200), |_| None);
     let dialled: BTreeSet<_> = dials.into_iter().map(|(_, peer)| peer).collect();
     assert_eq!(dialled.len(), 100);
-    assert_eq!(world.node.stats.removed(RemovalReason::ProbeFailed), 100);
+    assert_eq!(world.node.out.stats.removed(RemovalReason::ProbeFailed), 100);
 }
 
 #[test]
-fn what_a_stranger_announces_of_our_own_machine_or_site_is_not_dialled() {
+fn strangers_local_addresses_are_not_dialled() {
     let mut world = settled();
     let mut peer = Peer::new(1);
     let local = ["127.0.0.1:1", "10.0.0.1:1", "192.168.1.1:1", "169.254.169.254:80"];
@@ -279,7 +279,7 @@ fn what_a_stranger_announces_of_our_own_machine_or_site_is_not_dialled() {
 }
 
 #[test]
-fn when_we_come_to_a_new_place_peers_are_learned_anew() {
+fn policy_change_reports_all_peers_again() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = announce_at(&world, &mut peer, &["10.0.0.1:1"]);

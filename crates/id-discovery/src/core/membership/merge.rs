@@ -1,21 +1,21 @@
-//! Several networks seen as one: those that a node is in while the secret of its network is being changed.
+//! Merges the views of the networks that a node is in during a secret rotation.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Entry, Stats, View, presence::ShownPresence, view::Knowledge};
+use super::{Entry, Stats, View, presence::PresenceSnapshot, view::Knowledge};
 
 impl View {
-    /// What is known in this network and in `others`, which have the same members, or will have. Of a peer that is in several,
-    /// this network's word counts, then that of the first other one.
+    /// Merges this view with `others`, whose networks have or will have the same members. For a
+    /// peer in several views, this view's entry wins, then that of the first other view.
     pub(crate) fn united(self: &Arc<Self>, others: &[Arc<Self>]) -> Arc<Self> {
         if others.is_empty() {
             return self.clone();
         }
         let all = || std::iter::once(self).chain(others);
         let mut entries: Vec<Arc<Entry>> = all().flat_map(|it| &it.entries).cloned().collect();
-        // Both keep the order of those who are equal, and the sorted parts make it fast.
+        // Both steps are stable, and sorting is fast on presorted runs.
         entries.sort_by_key(|entry| entry.node_id());
         entries.dedup_by_key(|entry| entry.node_id());
         let neighbours: BTreeSet<_> = all().flat_map(|it| &it.neighbours).copied().collect();
@@ -31,14 +31,14 @@ impl View {
             introducers: self.introducers.clone(),
             stats: all().fold(Stats::default(), |sum, it| sum.plus(&it.stats)),
             knowledge: Knowledge {
-                presence: ShownPresence::united(&presences, &entries, is_suspected),
+                presence: PresenceSnapshot::united(&presences, &entries, is_suspected),
                 ..self.knowledge.clone()
             },
             entries,
         })
     }
 
-    /// Whether the peer is there, and nobody doubts it.
+    /// Returns whether the peer is present and not suspected.
     pub(crate) fn has_unsuspected(&self, peer: &PublicKey) -> bool {
         self.entry(peer).is_some() && !self.is_suspected(peer)
     }

@@ -1,4 +1,4 @@
-//! What is believed, and what is refused for which reason.
+//! Acceptance of announcements, and the reasons for refusal.
 
 use id_proto::{
     GossipMessage, Network, PeerAnnouncement, SignedAnnouncement, Source, UnverifiedAnnouncement,
@@ -11,7 +11,7 @@ use crate::core::membership::{Effect, Event, News, Refusal};
 /// The variant of an announcement in a gossip message.
 const ANNOUNCE: u8 = 0;
 
-/// Hears `message`; it must enter no table and be counted under `reason` alone.
+/// Delivers `message`, and asserts that it is refused for `reason` alone.
 #[track_caller]
 fn assert_refused(world: &mut World, message: &[u8], reason: Refusal) {
     let (size, refused, total) =
@@ -24,11 +24,15 @@ fn assert_refused(world: &mut World, message: &[u8], reason: Refusal) {
 }
 
 #[track_caller]
-fn assert_hears_not(world: &mut World, announcement: &SignedAnnouncement, reason: Refusal) {
+fn assert_announcement_refused(
+    world: &mut World,
+    announcement: &SignedAnnouncement,
+    reason: Refusal,
+) {
     assert_refused(world, &GossipMessage::announce(announcement), reason);
 }
 
-/// An announcement of a new peer with one thing changed before it is signed.
+/// Returns a new peer's announcement, modified before signing.
 fn signed_with(
     world: &World,
     seed: u16,
@@ -41,7 +45,7 @@ fn signed_with(
 }
 
 #[test]
-fn a_signed_announcement_enters_the_table() {
+fn signed_announcement_enters_the_table() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = peer.announce(world.now);
@@ -53,7 +57,7 @@ fn a_signed_announcement_enters_the_table() {
 }
 
 #[test]
-fn a_newer_announcement_replaces_the_older_one() {
+fn newer_announcement_replaces_older() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -66,7 +70,7 @@ fn a_newer_announcement_replaces_the_older_one() {
 }
 
 #[test]
-fn a_forged_announcement_is_refused() {
+fn forged_announcement_is_refused() {
     let mut world = World::settled();
     let announcement = Peer::new(1).announce(world.now);
     let forged = forge::<PeerAnnouncement>(announcement.bytes());
@@ -74,13 +78,13 @@ fn a_forged_announcement_is_refused() {
 }
 
 #[test]
-fn no_bit_of_a_message_can_be_flipped() {
+fn every_bit_flip_is_refused() {
     let mut world = World::settled();
     let message = GossipMessage::announce(&Peer::new(1).announce(world.now));
     for bit in 0..message.len() * 8 {
         let mut altered = message.clone();
         altered[bit / 8] ^= 1 << (bit % 8);
-        // Each by another, or else most signatures would not even be checked.
+        // Each comes from a different sender, or the forgery budget would skip most checks.
         let from = secret(2000 + bit as u16).public();
         world.handle(Event::Gossip { message: &altered, from });
         assert_eq!(world.node.table_size(), 0, "bit {bit}");
@@ -92,44 +96,44 @@ fn no_bit_of_a_message_can_be_flipped() {
 }
 
 #[test]
-fn the_same_twice_and_an_older_one_are_refused_as_not_newer() {
+fn duplicate_and_older_announcements_are_not_newer() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let older = peer.announce(world.now);
     let newer = peer.announce(world.now);
     world.hear(&newer);
-    assert_hears_not(&mut world, &newer, Refusal::NotNewer);
-    assert_hears_not(&mut world, &older, Refusal::NotNewer);
+    assert_announcement_refused(&mut world, &newer, Refusal::NotNewer);
+    assert_announcement_refused(&mut world, &older, Refusal::NotNewer);
     assert_eq!(world.entry(&peer).announcement, newer);
 }
 
 #[test]
-fn a_replay_makes_nobody_younger() {
+fn replay_does_not_refresh_an_entry() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = world.meet(&mut peer);
     world.advance(secs(20));
-    assert_hears_not(&mut world, &announcement, Refusal::NotNewer);
+    assert_announcement_refused(&mut world, &announcement, Refusal::NotNewer);
     world.told(&announcement, secs(0));
     assert_eq!(world.entry(&peer).heard.age(world.now.mono), secs(20));
 }
 
 #[test]
-fn what_is_longer_than_a_gossip_message_is_refused_undecoded() {
+fn oversized_gossip_message_is_refused_undecoded() {
     let mut world = World::settled();
     assert_refused(&mut world, &[0; limits::MAX_GOSSIP_LEN + 1], Refusal::TooLong);
     assert_refused(&mut world, &[0; limits::MAX_GOSSIP_LEN], Refusal::Malformed);
 }
 
 #[test]
-fn what_is_longer_than_a_statement_is_refused() {
+fn oversized_statement_is_refused() {
     let mut world = World::settled();
     let message = gossip_message(ANNOUNCE, &[0; limits::MAX_SIGNED_LEN + 1]);
     assert_refused(&mut world, &message, Refusal::TooLong);
 }
 
 #[test]
-fn nonsense_is_malformed() {
+fn garbage_is_malformed() {
     let mut world = World::settled();
     for nonsense in [&[][..], &[ANNOUNCE], &[ANNOUNCE, 3, 1, 2, 3], &[0xff; 20]] {
         assert_refused(&mut world, nonsense, Refusal::Malformed);
@@ -137,7 +141,7 @@ fn nonsense_is_malformed() {
 }
 
 #[test]
-fn a_message_of_a_later_release_is_counted_as_such() {
+fn later_wire_version_is_counted() {
     let mut world = World::settled();
     let signed = Peer::new(1).announce(world.now).bytes().to_vec();
     assert_refused(&mut world, &gossip_message(3, &signed), Refusal::UnknownVersion);
@@ -148,36 +152,36 @@ fn a_message_of_a_later_release_is_counted_as_such() {
 }
 
 #[test]
-fn five_minutes_ahead_is_accepted_and_one_second_more_is_refused() {
+fn clock_skew_limit_is_five_minutes() {
     let mut world = World::settled();
     let now = world.now.unix.as_secs();
     let just = signed_with(&world, 1, |draft| draft.timestamp_secs = now + 300);
     let over = signed_with(&world, 2, |draft| draft.timestamp_secs = now + 301);
     world.hear(&just);
     assert_eq!(world.node.table_size(), 1);
-    assert_hears_not(&mut world, &over, Refusal::FutureDated);
+    assert_announcement_refused(&mut world, &over, Refusal::FutureDated);
 }
 
 #[test]
-fn a_timestamp_at_the_end_of_time_is_only_future_dated() {
+fn maximum_timestamp_is_future_dated() {
     let mut world = World::settled();
     let end = signed_with(&world, 1, |draft| draft.timestamp_secs = u64::MAX);
-    assert_hears_not(&mut world, &end, Refusal::FutureDated);
+    assert_announcement_refused(&mut world, &end, Refusal::FutureDated);
 }
 
 #[test]
-fn an_announcement_expires_one_second_after_its_lifetime_and_the_skew() {
+fn announcement_expires_after_lifetime_plus_skew() {
     let mut world = World::settled();
     let now = world.now.unix.as_secs();
     let just = signed_with(&world, 1, |draft| draft.timestamp_secs = now - 120 - 300);
     let over = signed_with(&world, 2, |draft| draft.timestamp_secs = now - 120 - 301);
     world.hear(&just);
     assert_eq!(world.node.table_size(), 1);
-    assert_hears_not(&mut world, &over, Refusal::Expired);
+    assert_announcement_refused(&mut world, &over, Refusal::Expired);
 }
 
 #[test]
-fn whoever_announces_rarely_is_believed_for_longer() {
+fn longer_interval_extends_validity() {
     let mut world = World::settled();
     let now = world.now.unix.as_secs();
     let rarely = signed_with(&world, 1, |draft| {
@@ -189,26 +193,26 @@ fn whoever_announces_rarely_is_believed_for_longer() {
 }
 
 #[test]
-fn an_announcement_for_another_network_is_refused() {
+fn other_networks_announcement_is_refused() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     peer.network = Network::derive("another", "secret").unwrap();
     let announcement = peer.announce(world.now);
-    assert_hears_not(&mut world, &announcement, Refusal::OtherNetwork);
+    assert_announcement_refused(&mut world, &announcement, Refusal::OtherNetwork);
 }
 
 #[test]
-fn nobody_tells_a_node_about_itself() {
+fn own_id_is_refused() {
     let mut world = World::settled();
     let me = Peer { key: secret(0), ..Peer::new(1) };
     let announcement = me.clone().announce(world.now);
-    assert_hears_not(&mut world, &announcement, Refusal::OwnId);
+    assert_announcement_refused(&mut world, &announcement, Refusal::OwnId);
     let leave = GossipMessage::leave(&me.clone().leave(world.now));
     assert_refused(&mut world, &leave, Refusal::OwnId);
 }
 
 #[test]
-fn the_cheapest_check_comes_first() {
+fn cheapest_check_runs_first() {
     let mut world = World::settled();
     let mut known = Peer::new(1);
     world.meet(&mut known);
@@ -238,7 +242,7 @@ fn the_cheapest_check_comes_first() {
 }
 
 #[test]
-fn what_is_told_passes_the_same_gate() {
+fn synced_entries_pass_the_same_checks() {
     let mut world = World::settled();
     let now = world.now.unix.as_secs();
     let tag = Network::derive("another", "secret").unwrap().tag();
@@ -257,7 +261,7 @@ fn what_is_told_passes_the_same_gate() {
 }
 
 #[test]
-fn what_is_told_is_known_to_be_told() {
+fn synced_entry_records_its_source() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     let announcement = peer.announce(world.now);
@@ -271,7 +275,7 @@ fn what_is_told_is_known_to_be_told() {
 }
 
 #[test]
-fn a_told_announcement_doesnt_make_a_peer_older_than_it_was_heard() {
+fn synced_entry_never_increases_a_peers_age() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     world.meet(&mut peer);
@@ -284,7 +288,7 @@ fn a_told_announcement_doesnt_make_a_peer_older_than_it_was_heard() {
 }
 
 #[test]
-fn the_list_of_refusals_is_complete_and_in_order() {
+fn refusal_list_is_complete_and_ordered() {
     for (index, reason) in Refusal::ALL.iter().enumerate() {
         assert_eq!(*reason as usize, index);
     }
@@ -294,7 +298,7 @@ fn the_list_of_refusals_is_complete_and_in_order() {
 }
 
 #[test]
-fn a_refusal_changes_nothing_that_readers_would_have_to_see() {
+fn refusal_changes_only_counters() {
     let mut world = World::settled();
     world.node.view();
     let announcement = Peer::new(1).announce(world.now);

@@ -1,0 +1,341 @@
+//! Signs this node's announcements, suspicions and leave, and assigns their sequence numbers.
+
+use std::{num::NonZeroU64, time::Duration};
+
+use id_proto::{
+    GossipMessage, Leave, NetworkTag, PeerAnnouncement, SignedAnnouncement, SignedLeave,
+    SignedSuspicion, Statement, Suspicion, Tags,
+    iroh_base::{SecretKey, TransportAddr},
+    limits,
+};
+
+use super::{
+    Effect, MembershipConfig, Now, Outbox, Table,
+    duplicate::{Duplicate, Duplicates, Response},
+    jitter,
+    schedule::AnnounceSchedule,
+};
+
+/// One in this many announcements is periodic; the others report a change. Origin: a guess.
+const HEARTBEATS: u64 = 2;
+
+/// The announced properties of a node that may change while it runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnFacts {
+    /// The node's name. More than [`limits::MAX_NAME_LEN`] bytes cause a panic.
+    pub name: Option<String>,
+    /// The number of blobs that the node holds.
+    pub blob_count: u64,
+    /// The node's addresses, most useful first. Addresses that do not fit are omitted.
+    pub addrs: Vec<TransportAddr>,
+}
+
+/// The source of all statements that this node signs.
+#[derive(Debug)]
+pub(super) struct Announcer {
+    signer: Signer,
+    min_interval: Duration,
+    max_received_per_sec: NonZeroU64,
+    /// The current announcement.
+    own: SignedAnnouncement,
+    seq: Seq,
+    schedule: AnnounceSchedule,
+    duplicates: Duplicates,
+    is_leaving: bool,
+}
+
+impl Announcer {
+    pub(super) fn new(
+        key: SecretKey,
+        config: &MembershipConfig,
+        facts: OwnFacts,
+        seq_floor: u64,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Self {
+        let (network_tag, agent, tags) =
+            (config.network_tag, config.agent.clone(), Tags::default());
+        let signer = Signer { key, network_tag, agent, facts, tags, keyring: None };
+        let mut seq = Seq::new(seq_floor);
+        Self {
+            own: signer.sign(config.announce_interval, seq.next(now, &mut out.effects), now),
+            signer,
+            min_interval: config.announce_interval,
+            max_received_per_sec: config.max_received_per_sec,
+            seq,
+            schedule: AnnounceSchedule::new(now),
+            duplicates: Duplicates::new(now.mono),
+            is_leaving: false,
+        }
+    }
+
+    pub(super) fn own(&self) -> &SignedAnnouncement {
+        &self.own
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_leaving
+    }
+
+    pub(super) fn announces_relay(&self) -> bool {
+        self.signer.facts.addrs.iter().any(TransportAddr::is_relay)
+    }
+
+    pub(super) fn set_facts(&mut self, facts: OwnFacts, now: Now) {
+        if std::mem::replace(&mut self.signer.facts, facts) != self.signer.facts {
+            self.schedule.on_change(now);
+        }
+    }
+
+    pub(super) fn set_tags(&mut self, tags: Tags, now: Now) {
+        if std::mem::replace(&mut self.signer.tags, tags) != self.signer.tags {
+            self.schedule.on_change(now);
+        }
+    }
+
+    /// Sets the tags before the first broadcast, without scheduling another one.
+    pub(super) fn init_tags(&mut self, tags: Tags, table: &Table, now: Now, out: &mut Outbox) {
+        if !tags.is_empty() {
+            self.signer.tags = tags;
+            self.renew(table, now, out);
+        }
+    }
+
+    /// Sets the keyring version. Unless `is_news`, it waits for the next announcement.
+    pub(super) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
+        if std::mem::replace(&mut self.signer.keyring, version) != version && is_news {
+            self.schedule.on_change(now);
+        }
+    }
+
+    pub(super) fn on_neighbour_up(&mut self, is_first: bool, now: Now) {
+        self.schedule.on_neighbour_up(is_first, now);
+    }
+
+    /// Schedules an announcement that refutes a suspicion.
+    pub(super) fn refute(&mut self, now: Now) {
+        self.schedule.refute(now);
+    }
+
+    /// Returns when [`Self::poll`] next has work to do.
+    pub(super) fn next_due(&self) -> Duration {
+        self.schedule.next_due()
+    }
+
+    /// Broadcasts an announcement if one is due. A change that must wait for the rate limit of
+    /// gossip is signed anyway, so that queries see it.
+    pub(super) fn poll(&mut self, table: &Table, has_neighbours: bool, now: Now, out: &mut Outbox) {
+        if self.schedule.is_due(now) {
+            self.renew(table, now, out);
+            let seed = jitter::bits(&self.own.node_id) ^ self.own.seq;
+            self.schedule.announced(self.interval(table), seed, has_neighbours, now);
+            out.stats.announced += 1;
+            out.effects.push(Effect::Broadcast(GossipMessage::announce(&self.own)));
+        } else if self.schedule.is_renewal_due(now) {
+            self.renew(table, now, out);
+        }
+    }
+
+    /// Signs a new announcement without broadcasting it.
+    fn renew(&mut self, table: &Table, now: Now, out: &mut Outbox) {
+        let seq = self.seq.next(now, &mut out.effects);
+        self.own = self.signer.sign(self.interval(table), seq, now);
+        self.schedule.renewed();
+        out.changed = true;
+    }
+
+    /// Returns the announcement interval. It grows with the table, which bounds the rate at which
+    /// each node receives announcements. Unverified peers count only up to a limit, or thousands of
+    /// Sybil identities could silence the network.
+    fn interval(&self, table: &Table) -> Duration {
+        let n_peers = table.len().min(table.n_credible()) as u64;
+        let by_budget = (HEARTBEATS * n_peers).div_ceil(self.max_received_per_sec.get());
+        clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)))
+    }
+
+    /// Broadcasts a suspicion of the author of `suspect`.
+    pub(super) fn suspect(&mut self, suspect: &PeerAnnouncement, now: Now, out: &mut Outbox) {
+        let suspicion = Suspicion {
+            node_id: self.own.node_id,
+            timestamp_secs: now.unix.as_secs(),
+            suspect: suspect.node_id,
+            suspect_seq: suspect.seq,
+            seq: self.seq.next(now, &mut out.effects),
+            network_tag: self.signer.network_tag,
+        };
+        let signed = SignedSuspicion::sign(suspicion, &self.signer.key).expect("always in bounds");
+        out.effects.push(Effect::Broadcast(GossipMessage::suspect(&signed)));
+        out.suspicions.raised += 1;
+    }
+
+    /// Broadcasts a leave.
+    pub(super) fn leave(&mut self, now: Now, out: &mut Outbox) {
+        self.is_leaving = true;
+        // Peers would remove the duplicate, which is still running.
+        if self.yields_to_duplicate(now.mono) {
+            return;
+        }
+        let leave = Leave {
+            node_id: self.own.node_id,
+            timestamp_secs: now.unix.as_secs(),
+            seq: self.seq.next(now, &mut out.effects),
+            network_tag: self.signer.network_tag,
+        };
+        let signed = SignedLeave::sign(leave, &self.signer.key).expect("always in bounds");
+        out.effects.push(Effect::Broadcast(GossipMessage::leave(&signed)));
+    }
+
+    /// Returns whether `seq` is at most the last sequence number that this node used.
+    pub(super) fn has_used(&self, seq: u64) -> bool {
+        seq <= self.seq.last
+    }
+
+    /// Returns whether this node stays silent in favour of another node with the same key.
+    pub(super) fn yields_to_duplicate(&self, now: Duration) -> bool {
+        self.duplicates.yields_to_duplicate(now)
+    }
+
+    /// Returns the other node with this key, if it was heard recently.
+    pub(super) fn duplicate(&self, now: Duration) -> Option<&Duplicate> {
+        self.duplicates.shown(now)
+    }
+
+    /// Returns whether the duplicate has expired since the last call.
+    pub(super) fn expire_duplicate(&mut self, now: Duration) -> bool {
+        self.duplicates.expire(now)
+    }
+
+    /// Handles a newer, verified announcement with this node's key that was received `age` ago.
+    pub(super) fn on_duplicate(
+        &mut self,
+        theirs: &PeerAnnouncement,
+        age: Duration,
+        table: &Table,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        self.seq.last = self.seq.last.max(theirs.seq);
+        out.changed = true;
+        let sent_at = self.schedule.last_sent();
+        match self.duplicates.on_announcement(theirs, &self.own, age, sent_at, now.mono) {
+            Response::Answer => self.schedule.retry_announcement(now),
+            Response::Yield(until) => {
+                self.schedule.hold(until);
+                let beacon =
+                    self.signer.sign(self.interval(table), theirs.seq.saturating_sub(1), now);
+                out.effects.push(Effect::Broadcast(GossipMessage::announce(&beacon)));
+            }
+            Response::Ignore => {}
+        }
+    }
+
+    /// Returns whether an outdated announcement comes from the known duplicate, judged by its
+    /// addresses.
+    pub(super) fn is_duplicate_beacon(&self, theirs: &PeerAnnouncement, age: Duration) -> bool {
+        self.duplicates.is_at(&theirs.addrs)
+            && theirs.addrs != self.own.addrs
+            && age < theirs.lifetime()
+    }
+
+    /// Handles a verified beacon, which shows that the duplicate is still running.
+    pub(super) fn on_duplicate_beacon(&mut self, theirs: &PeerAnnouncement, now: Duration) {
+        self.duplicates.show_until(now + theirs.lifetime());
+    }
+
+    /// Stops yielding, and refutes the duplicate's leave.
+    pub(super) fn on_duplicate_leave(&mut self, seq: u64, now: Now) {
+        self.seq.last = self.seq.last.max(seq);
+        self.duplicates.stop_yielding();
+        self.schedule.hold(Duration::ZERO);
+        self.schedule.refute(now);
+    }
+}
+
+/// Clamps an interval to the range that the protocol allows.
+fn clamp_interval(interval: Duration) -> Duration {
+    let (min, max) = limits::INTERVAL_SECS.into_inner();
+    interval.clamp(Duration::from_secs(min.into()), Duration::from_secs(max.into()))
+}
+
+/// The key, and the contents of the next announcement.
+#[derive(Debug)]
+struct Signer {
+    key: SecretKey,
+    network_tag: NetworkTag,
+    agent: String,
+    facts: OwnFacts,
+    tags: Tags,
+    /// The version of the network's keyring that this node holds.
+    keyring: Option<u64>,
+}
+
+impl Signer {
+    /// Signs an announcement. Omits addresses that do not fit or that the protocol cannot encode.
+    fn sign(&self, interval: Duration, seq: u64, now: Now) -> SignedAnnouncement {
+        let interval = clamp_interval(interval);
+        let sign =
+            |it| SignedAnnouncement::sign_with_keyring(it, &self.tags, self.keyring, &self.key);
+        let mut announcement = PeerAnnouncement {
+            node_id: self.key.public(),
+            name: self.facts.name.clone(),
+            blob_count: self.facts.blob_count,
+            timestamp_secs: now.unix.as_secs(),
+            seq,
+            network_tag: self.network_tag,
+            // Rounded up, so that peers do not expect the next announcement too early.
+            interval_secs: interval.as_secs() as u32 + u32::from(interval.subsec_nanos() > 0),
+            addrs: Vec::new(),
+            agent: self.agent.clone(),
+        };
+        for addr in &self.facts.addrs {
+            announcement.addrs.push(addr.clone());
+            if sign(announcement.clone()).is_err() {
+                announcement.addrs.pop();
+            }
+        }
+        sign(announcement).expect("name, agent and tags were checked before")
+    }
+}
+
+/// How far ahead of the clock sequence numbers are reserved on disk. Origin: one small write a
+/// minute.
+const RESERVE: Duration = Duration::from_secs(60);
+/// Minimum reservation while the last number is ahead of the clock. Origin: a guess; more than a
+/// minute uses, yet small, since each restart within that minute skips this many.
+const SPARE: u64 = 1000;
+
+/// Returns the sequence floor to use if the stored reservation is missing or was restored from a
+/// backup. It is as far ahead of the clock as an earlier reservation can be, so peers accept the
+/// first announcement.
+pub(crate) fn floor_without_record(unix: Duration) -> u64 {
+    millis(unix.saturating_add(RESERVE))
+}
+
+/// A sequence number that keeps increasing across restarts and clock steps.
+#[derive(Debug)]
+pub(super) struct Seq {
+    last: u64,
+    reserved: u64,
+}
+
+impl Seq {
+    /// Continues above `floor`, the highest number that an earlier run may have used.
+    pub(super) fn new(floor: u64) -> Self {
+        Self { last: floor, reserved: floor }
+    }
+
+    /// Returns the next number: Unix milliseconds, or the last number plus one if that is higher.
+    pub(super) fn next(&mut self, now: Now, effects: &mut Vec<Effect>) -> u64 {
+        self.last = millis(now.unix).max(self.last.saturating_add(1));
+        if self.last > self.reserved {
+            let soon = millis(now.unix.saturating_add(RESERVE));
+            self.reserved = soon.max(self.last.saturating_add(SPARE));
+            effects.push(Effect::ReserveSeq(self.reserved));
+        }
+        self.last
+    }
+}
+
+fn millis(unix: Duration) -> u64 {
+    u64::try_from(unix.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,111 @@
+//! Chooses the peers that this node dials to confirm a failure.
+//!
+//! A peer with one accuser is dialled by the nodes that follow it in id order. After correlated
+//! failures, nodes also dial possible orphans: peers whose neighbours may all be dead, so that no
+//! node would suspect them.
+
+use std::time::Duration;
+
+use id_proto::iroh_base::PublicKey;
+
+use super::{DialReason, Suspicions, Table};
+use crate::core::rate_limit::{Bucket, Rate};
+
+/// Two deaths within this time may have one cause, which may also have killed all neighbours of a
+/// third peer.
+const CORRELATION_WINDOW: Duration = Duration::from_secs(10);
+/// The rate of checks that no valid suspicion has caused. Origin: each costs 20 kB.
+const ORPHAN_CHECKS: Rate = Rate { burst: 8, gap: Duration::from_secs(10) };
+/// This many concurrent suspects may have one cause too.
+const MASS_FAILURE: usize = 3;
+/// Maximum number of peers scanned for a possible orphan. Origin: more than a run of neighbours and
+/// suspects.
+const MAX_SCANNED: usize = 32;
+/// How many nodes dial a peer that has one accuser. Origin: one confirmation suffices, and one node
+/// in three may be busy or wrong.
+const CHECKERS: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct Checks {
+    me: PublicKey,
+    last_death: Option<Duration>,
+    budget: Bucket,
+    /// The position of the orphan scan in the ring of ids.
+    last_orphan: PublicKey,
+    /// Whether most dials of live peers fail, as behind NAT.
+    is_confined: bool,
+}
+
+impl Checks {
+    pub(super) fn new(me: PublicKey) -> Self {
+        let budget = Bucket::default();
+        Self { me, last_death: None, budget, last_orphan: me, is_confined: false }
+    }
+
+    pub(super) fn set_confined(&mut self, is_confined: bool) {
+        self.is_confined = is_confined;
+    }
+
+    pub(super) fn had_death_within(&self, time: Duration, now: Duration) -> bool {
+        self.last_death.is_some_and(|last| now < last + time)
+    }
+
+    /// Records a death. Returns whether it may share its cause with the previous one.
+    pub(super) fn on_death(&mut self, now: Duration) -> bool {
+        let is_correlated = self.had_death_within(CORRELATION_WINDOW, now);
+        if !is_correlated {
+            self.last_orphan = self.me;
+        }
+        self.last_death = Some(now);
+        is_correlated
+    }
+
+    pub(super) fn has_budget(&self, now: Duration) -> bool {
+        self.budget.has(ORPHAN_CHECKS, now)
+    }
+
+    pub(super) fn charge(&mut self, now: Duration) {
+        self.budget.take(ORPHAN_CHECKS, now);
+    }
+
+    /// Returns the next possible orphan. Each node starts after its own id, so together they cover
+    /// all peers.
+    pub(super) fn next_orphan(
+        &self,
+        table: &Table,
+        is_watched: impl Fn(&PublicKey) -> bool,
+        now: Duration,
+    ) -> Option<PublicKey> {
+        // The spokes of a hub cannot dial each other, and would all raise suspicions.
+        if self.is_confined || !self.has_budget(now) {
+            return None;
+        }
+        table.after(&self.last_orphan).take(MAX_SCANNED).find(|it| !is_watched(it)).copied()
+    }
+
+    pub(super) fn on_orphan_dialled(&mut self, peer: PublicKey, now: Duration) {
+        self.last_orphan = peer;
+        self.charge(now);
+    }
+
+    /// Returns why this node must dial a suspect: as its accuser, or as one of the few nodes that
+    /// follow it in id order.
+    pub(super) fn duty(
+        &self,
+        peer: &PublicKey,
+        table: &Table,
+        suspicions: &Suspicions,
+        now: Duration,
+    ) -> Option<DialReason> {
+        if suspicions.is_by(&self.me, peer) {
+            return Some(DialReason::Final);
+        }
+        // When several peers fail at once, the checkers may be among them.
+        let is_mass = self.had_death_within(CORRELATION_WINDOW, now)
+            || suspicions.n_suspects() >= MASS_FAILURE;
+        let n_checkers = if is_mass { 3 * CHECKERS } else { CHECKERS };
+        let position = |id: &PublicKey| (id <= peer, *id);
+        let last = table.after(peer).filter(|it| !suspicions.is_by(it, peer)).nth(n_checkers - 1);
+        last.is_none_or(|last| position(&self.me) < position(last)).then_some(DialReason::Check)
+    }
+}

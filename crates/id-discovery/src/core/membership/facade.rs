@@ -1,0 +1,280 @@
+//! The queries and commands that the overlay and the runtime call on a [`Membership`].
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use id_proto::{
+    PeerAnnouncement, PeerState, SignedAnnouncement, Source, Statement, Tags,
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl},
+};
+
+use super::{
+    DialReason, Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
+    neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
+};
+use crate::core::{at_relays, event::PeerEvent};
+
+/// Maximum number of relays at which a peer is dialled. Origin: twice the configurable number.
+const MAX_RELAYS: usize = 8;
+
+impl Membership {
+    /// Takes the neighbours whose connections lead to a former address and must be closed.
+    pub(crate) fn take_dead_links(&mut self) -> Vec<PublicKey> {
+        std::mem::take(&mut self.out.dead_links)
+    }
+
+    /// Takes the peers that answered from another network. The secret may have been rotated.
+    pub(crate) fn take_found_elsewhere(&mut self) -> Vec<EndpointAddr> {
+        std::mem::take(&mut self.out.found_elsewhere)
+    }
+
+    /// Takes the peer events that the last input caused.
+    pub(crate) fn take_events(&mut self) -> Vec<PeerEvent> {
+        std::mem::take(&mut self.out.events)
+    }
+
+    /// Returns the number of peers in the table.
+    pub fn table_size(&self) -> usize {
+        self.table.len()
+    }
+
+    pub(crate) fn entry(&self, peer: &PublicKey) -> Option<&Entry> {
+        self.table.get(peer).map(|entry| &**entry)
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.table.iter()
+    }
+
+    /// Returns the peers that vanished without a leave and may return.
+    pub fn lost(&self) -> impl Iterator<Item = &SignedAnnouncement> {
+        self.healer.missing().values().map(|lost| &lost.entry.announcement)
+    }
+
+    /// Returns the neighbours in the gossip topic.
+    pub(crate) fn neighbours(&self) -> &BTreeSet<PublicKey> {
+        self.neighbours.all()
+    }
+
+    /// Returns the number of neighbours whose connections are not silent.
+    pub(crate) fn n_heard(&self) -> usize {
+        self.neighbours.n_heard()
+    }
+
+    /// Returns whether gossip is on and the node is not leaving.
+    pub(crate) fn is_in_topic(&self) -> bool {
+        self.config.gossip && !self.announcer.is_leaving()
+    }
+
+    /// Returns whether gossip is on, but no neighbour is responsive.
+    pub fn is_isolated(&self) -> bool {
+        self.config.gossip && !self.neighbours.hears_any()
+    }
+
+    /// Returns whether the node has too few neighbours and could have more.
+    pub fn wants_neighbours(&self) -> bool {
+        if !self.config.gossip || self.n_heard() >= FEW_NEIGHBOURS {
+            return false;
+        }
+        let n_known = self.neighbours().iter().filter(|peer| self.table.contains(peer)).count();
+        self.is_isolated() || self.table.len() > n_known
+    }
+
+    /// Returns whether the peer is in this partition: it is a neighbour, or gossip delivers its
+    /// announcements on schedule.
+    pub(crate) fn hears(&self, peer: &PublicKey, now: Duration) -> bool {
+        *peer == self.me
+            || self.neighbours.contains(peer)
+            || self.table.get(peer).is_some_and(|entry| entry.is_relayed(now))
+    }
+
+    /// Returns whether the peer is in the table and in this partition, with no sync from it
+    /// pending.
+    pub(crate) fn is_listed(&self, peer: &PublicKey, now: Duration) -> bool {
+        let is_known = self.table.contains(peer) && self.hears(peer, now);
+        *peer == self.me || is_known && !self.syncs.is_pending(peer)
+    }
+
+    /// Returns whether the peer is a configured bootstrap peer.
+    pub(crate) fn is_configured(&self, peer: &PublicKey) -> bool {
+        self.configured.contains(peer)
+    }
+
+    /// Returns whether the peer answered a dial at `now`, as a member of this network.
+    pub(crate) fn was_answered(&self, peer: &PublicKey, now: Duration) -> bool {
+        self.table.get(peer).is_some_and(|entry| entry.verified == Some(now))
+    }
+
+    /// Returns whether the rest of `by`'s sync response is worth reading. It is not if `by` has
+    /// exhausted its budget, or if the sync was abandoned.
+    pub fn wants_more_of(&self, by: &PublicKey) -> bool {
+        self.syncs.is_wanted(by)
+    }
+
+    /// Returns the announced addresses that the address policy allows to dial.
+    pub fn dialable(&self, announcement: &PeerAnnouncement) -> EndpointAddr {
+        self.policy.select(announcement.endpoint_addr())
+    }
+
+    /// Sets the relays that the local endpoint may use.
+    pub(crate) fn set_relays(&mut self, relays: Vec<RelayUrl>) {
+        self.relays = relays.into_iter().take(MAX_RELAYS).collect();
+    }
+
+    /// Returns where to dial an unheard peer whose last known address is `addr`.
+    pub(crate) fn search_addr(&self, addr: EndpointAddr) -> EndpointAddr {
+        at_relays(addr, &self.relays)
+    }
+
+    /// Dials a peer. If a dial is in flight, its result serves this reason too; an urgent reason
+    /// does not wait for a slower dial.
+    pub(crate) fn dial(&mut self, addr: EndpointAddr, reason: DialReason, now: Duration) {
+        if self.dials.start(addr.id, reason, now) {
+            self.out.effects.push(Effect::Probe(addr));
+        }
+    }
+
+    pub(crate) fn is_dialled_for(&self, peer: &PublicKey, reason: DialReason) -> bool {
+        self.dials.is_for(peer, |it| *it == reason)
+    }
+
+    /// Returns the timeout of a dial that decides whether the peer is dead.
+    pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
+        self.dials.timeout(peer)
+    }
+
+    /// Abandons the dials in flight after a change of path, so that peers can be dialled anew.
+    pub(crate) fn forget_dials(&mut self) {
+        self.dials.abandon_all();
+    }
+
+    /// Records whether this node fails to dial most live peers.
+    pub(crate) fn set_confined(&mut self, is_confined: bool) {
+        self.checks.set_confined(is_confined);
+    }
+
+    /// Records that the peer is in another partition that is about to merge with this one, so its
+    /// table is rebroadcast here.
+    pub(crate) fn note_other_part(&mut self, peer: PublicKey, now: Now) {
+        self.healer.returned(peer, now.mono);
+        self.rebroadcast(peer, peer, now);
+    }
+
+    /// Has the healer redial the peers of an earlier run.
+    pub(crate) fn remember(&mut self, peers: Vec<SignedAnnouncement>, now: Now) {
+        for peer in peers {
+            let (id, heard) = (peer.node_id, Moment::before(now.mono, peer.lifetime()));
+            if id != self.me && self.access.admits(&id) {
+                let entry = Arc::new(Entry::new(peer, Source::Gossip, id, heard));
+                self.lose(&entry, RetryPriority::Answered, now.mono, now);
+            }
+        }
+    }
+
+    pub(crate) fn announces_relay(&self) -> bool {
+        self.announcer.announces_relay()
+    }
+
+    /// Replaces the announced tags.
+    pub(crate) fn set_tags(&mut self, tags: Tags, now: Now) {
+        self.announcer.set_tags(tags, now);
+        self.take_in(Event::Tick, now);
+    }
+
+    /// Sets the tags before the first announcement.
+    pub(crate) fn begin_with_tags(&mut self, tags: Tags, now: Now) -> Vec<Effect> {
+        self.announcer.init_tags(tags, &self.table, now, &mut self.out);
+        self.take_effects()
+    }
+
+    /// Sets the announced keyring version. It is broadcast at once only if `is_news`, because peers
+    /// rate-limit each author.
+    pub(crate) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
+        self.announcer.set_keyring(version, is_news, now);
+        self.take_in(Event::Tick, now);
+    }
+
+    /// Returns whether the node is isolated and has marked peers as out of reach.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_isolated() && self.presence.has_out_of_reach()
+    }
+
+    /// Returns whether a neighbour is responsive and a table has arrived.
+    pub(crate) fn has_synced(&self) -> bool {
+        self.presence.has_synced() && !self.is_isolated()
+    }
+
+    /// Records whether the join still waits for candidates that a source has named.
+    pub(crate) fn set_join_pending(&mut self, is_pending: bool) {
+        self.out.changed |= self.presence.set_join_pending(is_pending);
+        if is_pending {
+            self.syncs.hurry();
+        }
+    }
+
+    /// Returns whether the network has a secret.
+    pub(crate) fn is_private(&self) -> bool {
+        self.presence.trusts_claims()
+    }
+
+    /// Records that this node has refused a neighbour at its limit, or is isolated and was refused
+    /// by `node`.
+    pub(crate) fn note_neighbour_limit(&mut self, node: PublicKey, now: Duration) {
+        if node == self.me || self.is_isolated() {
+            self.out.changed |= self.presence.note_neighbour_limit(node, now);
+        }
+    }
+
+    /// Returns whether `peer` has recently refused this node at its neighbour limit.
+    pub(crate) fn was_refused_by(&self, peer: &PublicKey) -> bool {
+        self.presence.neighbour_limit() == Some(*peer)
+    }
+
+    /// Returns whether the peer is gone and still remembered.
+    pub(crate) fn is_gone(&self, peer: &PublicKey) -> bool {
+        self.presence.is_gone(peer)
+    }
+
+    /// Forgets a peer that is gone, and stops redialling it.
+    pub(crate) fn forget(&mut self, peer: &PublicKey, now: Now) {
+        if self.presence.is_out_of_reach(peer) {
+            self.remove(*peer, Removal::Denied, now);
+        }
+        if self.presence.forget(peer) {
+            self.healer.found(peer);
+            self.out.changed = true;
+        }
+    }
+
+    /// Sets how long gone peers are remembered.
+    pub(crate) fn remember_gone(&mut self, time: Duration, now: Now) {
+        self.presence.set_retention(time, now.mono);
+        self.out.changed = true;
+    }
+
+    /// Restores the peers of an earlier run. None expires yet, because the retention may still be
+    /// changed.
+    pub(crate) fn begin_with_known(&mut self, known: Vec<KnownPeer>, is_private: bool, now: Now) {
+        self.presence.restore(self.admitted(known), is_private, now.mono);
+    }
+
+    /// Takes over the peers and counters of the network whose secret was replaced. Peers that have
+    /// not followed count as gone.
+    pub(crate) fn inherit(&mut self, known: Vec<KnownPeer>, counted: &Stats, now: Now) {
+        self.out.stats = std::mem::take(&mut self.out.stats).plus(counted);
+        self.out.changed |= self.presence.inherit(self.admitted(known), &self.table, now.mono);
+    }
+
+    fn admitted(&self, mut known: Vec<KnownPeer>) -> Vec<KnownPeer> {
+        known.retain(|(it, ..)| it.node_id != self.me && self.access.admits(&it.node_id));
+        known
+    }
+
+    /// Returns the peers to persist for the next run, with their states and the time since each
+    /// went.
+    pub(crate) fn known(
+        &self,
+        now: Duration,
+    ) -> impl Iterator<Item = (&SignedAnnouncement, PeerState, Duration)> {
+        self.presence.known(&self.table, now)
+    }
+}

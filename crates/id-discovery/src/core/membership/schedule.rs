@@ -1,0 +1,153 @@
+//! Decides when to announce: at every interval, and soon after an event.
+//!
+//! A broadcast may have to wait for the rate limit that peers apply. Query responses do not.
+
+use std::time::Duration;
+
+use super::{Now, jitter};
+
+/// Minimum gap between announcements that new neighbours trigger. Origin: a guess; a joining node
+/// gets up to five neighbours within a second.
+const NEIGHBOUR_GAP: Duration = Duration::from_secs(1);
+/// How long after the first neighbour further ones trigger an announcement. Origin: twice that
+/// second. Later the network knows this node, and a new neighbour fetches a table anyway.
+const JOINING: Duration = Duration::from_secs(2);
+/// Minimum gap between refutations. Origin: half the time that peers wait for one.
+const REFUTATION_GAP: Duration = Duration::from_millis(500);
+/// How long a change is held back to batch it with further ones. Origin: a guess; too short for
+/// people to notice.
+const CHANGE_DEBOUNCE: Duration = Duration::from_millis(200);
+/// The average gap at which peers accept announcements of one author. Origin: security.md.
+const AUTHOR_GAP: Duration = Duration::from_secs(5);
+/// The burst that peers accept from one author. Origin: release a7b9fe7 accepts no more.
+const AUTHOR_BURST: u32 = 3;
+/// The part of the burst that stays unused, so that peers accept the first announcement after an
+/// immediate restart.
+const KEPT_FOR_RESTART: u32 = 1;
+/// Margin on the gap. An announcement that travels faster than its predecessor would otherwise
+/// exceed the limit and be dropped. Origin: a guess; gossip paths differ by less.
+const TRAVEL_SLACK: Duration = Duration::from_secs(1);
+/// The time that one announcement is charged against the rate limit.
+const CHARGE: Duration = AUTHOR_GAP.saturating_add(TRAVEL_SLACK);
+
+#[derive(Debug, Default)]
+pub(super) struct AnnounceSchedule {
+    /// When the next periodic announcement is due.
+    regular_at: Duration,
+    /// When an announcement that an event triggered is due.
+    wanted_at: Option<Duration>,
+    /// When to sign a change for queries, unless it is broadcast by then.
+    renewal_at: Option<Duration>,
+    /// When to refute a suspicion.
+    refutation_at: Option<Duration>,
+    /// When to repeat an announcement that some peers may have dropped.
+    confirmation_at: Option<Duration>,
+    /// Until when all announcements are suppressed.
+    held_until: Duration,
+    /// When an announcement was last sent to at least one neighbour.
+    last_sent: Option<Duration>,
+    /// Until when new neighbours trigger announcements.
+    joining_until: Duration,
+    /// When the rate limit is fully replenished, at one announcement per [`CHARGE`].
+    charged_until: Duration,
+}
+
+impl AnnounceSchedule {
+    pub(super) fn new(now: Now) -> Self {
+        Self { regular_at: now.mono, ..Self::default() }
+    }
+
+    /// Announces to the first neighbour at once. The following neighbours share one more
+    /// announcement, in case the first was isolated too.
+    pub(super) fn on_neighbour_up(&mut self, is_first: bool, now: Now) {
+        if is_first {
+            self.joining_until = now.mono + JOINING;
+        }
+        if now.mono >= self.joining_until {
+            return;
+        }
+        let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + NEIGHBOUR_GAP);
+        self.want(now.mono.max(after_gap));
+    }
+
+    /// Schedules a debounced announcement of a change.
+    pub(super) fn on_change(&mut self, now: Now) {
+        self.want(now.mono + CHANGE_DEBOUNCE);
+        self.renewal_at.get_or_insert(now.mono + CHANGE_DEBOUNCE);
+    }
+
+    /// Schedules a refutation. One announcement refutes all earlier suspicions, and peers that
+    /// received them exempt it from the rate limit.
+    pub(super) fn refute(&mut self, now: Now) {
+        let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + REFUTATION_GAP);
+        let at = now.mono.max(after_gap);
+        self.refutation_at = Some(self.refutation_at.map_or(at, |wanted| wanted.min(at)));
+    }
+
+    /// Overrides a duplicate's announcement now, and again when the peers' rate limit for this key
+    /// has recovered.
+    pub(super) fn retry_announcement(&mut self, now: Now) {
+        self.refute(now);
+        self.confirmation_at = Some(now.mono + CHARGE * AUTHOR_BURST);
+    }
+
+    /// Returns when an announcement was last sent to at least one neighbour.
+    pub(super) fn last_sent(&self) -> Option<Duration> {
+        self.last_sent
+    }
+
+    /// Suppresses announcements until the given time.
+    pub(super) fn hold(&mut self, until: Duration) {
+        self.confirmation_at = None;
+        self.held_until = until;
+    }
+
+    fn want(&mut self, at: Duration) {
+        self.wanted_at = Some(self.wanted_at.map_or(at, |wanted| wanted.min(at)));
+    }
+
+    /// Returns when the next announcement or renewal is due.
+    pub(super) fn next_due(&self) -> Duration {
+        let renewal = self.renewal_at.map(|at| at.max(self.held_until));
+        renewal.map_or(self.announcement_at(), |at| at.min(self.announcement_at()))
+    }
+
+    fn announcement_at(&self) -> Duration {
+        let at_once = AUTHOR_BURST - KEPT_FOR_RESTART;
+        let within_budget = self.charged_until.saturating_sub(CHARGE * (at_once - 1));
+        let caused = self.wanted_at.map(|at| at.max(within_budget));
+        let others = [caused, self.refutation_at, self.confirmation_at].into_iter().flatten();
+        others.fold(self.regular_at, Duration::min).max(self.held_until)
+    }
+
+    /// Returns whether an announcement is due.
+    pub(super) fn is_due(&self, now: Now) -> bool {
+        now.mono >= self.announcement_at()
+    }
+
+    /// Returns whether a change must be signed for queries before it can be broadcast.
+    pub(super) fn is_renewal_due(&self, now: Now) -> bool {
+        self.renewal_at.is_some_and(|at| now.mono >= at.max(self.held_until))
+    }
+
+    /// Records that pending changes were signed.
+    pub(super) fn renewed(&mut self) {
+        self.renewal_at = None;
+    }
+
+    /// Records a broadcast that promised the next one within `interval`. It `was_sent` if the node
+    /// has a neighbour. The jitter comes from `seed`, and keeps nodes that start together out of
+    /// step.
+    pub(super) fn announced(&mut self, interval: Duration, seed: u64, was_sent: bool, now: Now) {
+        let mixed = jitter::spread(seed);
+        // Up to an eighth earlier, never later: peers expect it within the announced interval.
+        self.regular_at = now.mono + interval - interval * (mixed >> 57) as u32 / 1024;
+        self.wanted_at = None;
+        self.refutation_at = None;
+        self.confirmation_at = self.confirmation_at.filter(|at| *at > now.mono);
+        if was_sent {
+            self.last_sent = Some(now.mono);
+            self.charged_until = self.charged_until.max(now.mono) + CHARGE;
+        }
+    }
+}

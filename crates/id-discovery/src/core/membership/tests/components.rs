@@ -1,0 +1,123 @@
+//! Unit tests of the small components, without a [`super::Membership`].
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use id_proto::{
+    Source,
+    iroh_base::{PublicKey, TransportAddr},
+};
+
+use super::fixture::{Peer, UNIX_START, secs};
+use crate::core::membership::{
+    Checks, ConfiguredPeers, DialReason, Dials, Entry, Moment, Neighbours, Now, Suspicions, Table,
+    Verifier, neighbours::Silence,
+};
+
+/// Returns the entry of a self-introduced peer that listens on `ports`.
+fn entry(seed: u16, ports: &[u16]) -> Entry {
+    let mut peer = Peer::new(seed);
+    let mut draft = peer.draft(Now { mono: secs(0), unix: UNIX_START });
+    draft.addrs =
+        ports.iter().map(|port| TransportAddr::Ip(([8, 8, 8, 8], *port).into())).collect();
+    Entry::new(peer.sign(draft), Source::Gossip, peer.id(), Moment::before(secs(0), secs(0)))
+}
+
+/// Returns the sorted ids of `n` nodes, and the table of the node at index `me`.
+fn ring(n: u16, me: usize) -> (Vec<PublicKey>, Table) {
+    let mut entries: Vec<_> = (1..=n).map(|seed| entry(seed, &[])).collect();
+    entries.sort_by_key(Entry::node_id);
+    let ids = entries.iter().map(Entry::node_id).collect();
+    entries.remove(me);
+    let mut table = Table::new(100);
+    entries.into_iter().for_each(|entry| table.insert(Arc::new(entry)));
+    (ids, table)
+}
+
+fn one_neighbour() -> (Neighbours, PublicKey) {
+    let (mut neighbours, peer) = (Neighbours::default(), Peer::new(1).id());
+    neighbours.insert(peer);
+    (neighbours, peer)
+}
+
+#[test]
+fn repeated_silence_of_a_heard_peer_is_a_dead_link() {
+    let (mut neighbours, peer) = one_neighbour();
+    assert_eq!(neighbours.on_silent(peer, secs(1), secs(10)), Silence::Suspect);
+    assert!(!neighbours.hears_any());
+    assert_eq!(neighbours.on_silent(peer, secs(11), secs(20)), Silence::Suspect);
+    assert_eq!(neighbours.on_silent(peer, secs(1), secs(30)), Silence::DeadLink);
+}
+
+#[test]
+fn silence_soon_after_a_move_is_a_dead_link() {
+    let (mut neighbours, peer) = one_neighbour();
+    assert!(!neighbours.on_announced(&entry(1, &[1]), &entry(1, &[2]), secs(10)));
+    assert_eq!(neighbours.on_silent(peer, secs(4), secs(14)), Silence::DeadLink);
+    assert_eq!(neighbours.on_silent(peer, secs(5), secs(15)), Silence::Suspect);
+}
+
+#[test]
+fn only_entirely_new_addresses_are_a_move() {
+    let (mut neighbours, peer) = one_neighbour();
+    neighbours.on_silent(peer, secs(3), secs(10));
+    let mut is_dead_link =
+        |old, new| neighbours.on_announced(&entry(1, old), &entry(1, new), secs(11));
+    assert!(!is_dead_link(&[], &[1]));
+    assert!(!is_dead_link(&[1, 2], &[2, 3]));
+    assert!(is_dead_link(&[1, 2], &[3]));
+}
+
+#[test]
+fn accuser_and_next_three_nodes_check_a_suspect() {
+    let duty = |me: usize| {
+        let ((ids, table), mut suspicions) = (ring(8, me), Suspicions::default());
+        suspicions.note(ids[5], ids[6], secs(0));
+        Checks::new(ids[me]).duty(&ids[5], &table, &suspicions, secs(1))
+    };
+    assert_eq!(duty(6), Some(DialReason::Final));
+    assert_eq!([7, 0, 1].map(duty), [Some(DialReason::Check); 3]);
+    assert_eq!([2, 3, 4].map(duty), [None; 3]);
+}
+
+#[test]
+fn orphan_scan_restarts_after_an_unrelated_death() {
+    let (ids, table) = ring(5, 0);
+    let mut checks = Checks::new(ids[0]);
+    let next = |checks: &Checks| checks.next_orphan(&table, |id| *id == ids[1], secs(100));
+    assert!(!checks.on_death(secs(0)));
+    checks.on_orphan_dialled(ids[2], secs(0));
+    assert!(checks.on_death(secs(9)));
+    assert_eq!(next(&checks), Some(ids[3]));
+    assert!(!checks.on_death(secs(19)));
+    assert_eq!(next(&checks), Some(ids[2]));
+    checks.set_confined(true);
+    assert_eq!(next(&checks), None);
+}
+
+#[test]
+fn verifier_paces_dials_and_needs_a_free_slot() {
+    let (_, mut table) = ring(4, 0);
+    let mut verifier = Verifier::new(Some(secs(1)), secs(0));
+    let mut poll = |n_slots, now| {
+        let dials = Dials::new(n_slots, secs(0));
+        verifier.poll(&mut table, &dials, |_| true, secs(now)).map(|entry| entry.node_id())
+    };
+    let first = poll(1, 0).unwrap();
+    assert_eq!(poll(1, 59), None);
+    assert_eq!(poll(0, 60), None);
+    assert_ne!(poll(1, 120).unwrap(), first);
+}
+
+#[test]
+fn configured_peer_is_elsewhere_until_it_answers_or_is_dropped() {
+    let [a, b] = [1, 2].map(|seed| Peer::new(seed).id());
+    let mut configured = ConfiguredPeers::new([a].into());
+    assert!(!configured.on_dial(b, true, false), "not configured");
+    assert!(configured.on_dial(a, true, false));
+    assert!(!configured.on_dial(a, false, false), "a timeout says nothing");
+    assert!(configured.on_dial(a, false, true));
+    assert!(configured.on_dial(a, true, false));
+    assert_eq!(configured.replace([a].into()), None);
+    assert_eq!(configured.replace([b].into()), Some(BTreeSet::from([a])));
+    assert!(configured.elsewhere().is_empty());
+}
