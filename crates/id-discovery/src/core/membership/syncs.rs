@@ -301,7 +301,6 @@ impl Syncs {
         &mut self,
         neighbours: &BTreeSet<PublicKey>,
         table: &Table,
-
         now: Now,
     ) -> Option<PublicKey> {
         let compares = self.anti_entropy.as_mut().is_some_and(|it| it.is_wanted(now.mono));

@@ -23,7 +23,7 @@ pub(super) const MAX_DEPARTED: usize = 8192;
 /// of the replaying peer may each be off in either direction.
 const SKEW: Duration = Duration::from_secs(2 * limits::MAX_CLOCK_SKEW.as_secs());
 
-/// Up to this many tombstones, views snapshot every change at once. Origin: a copy takes ten
+/// Up to this many tombstones, views show every change at once. Origin: a copy takes ten
 /// microseconds.
 const SMALL: usize = 256;
 /// The gap between snapshots of more tombstones. Origin: a guess; copying 16,384 took half a

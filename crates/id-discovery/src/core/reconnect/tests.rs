@@ -61,9 +61,9 @@ fn peer_that_left_is_retried_only_if_configured() {
     candidates.observe(Connectivity::Isolated, T);
     find(&mut candidates, [1], T);
     assert_eq!(taken(&mut candidates, T), 0, "the news is old");
-    let tried = candidates.take_due(T + PATIENCE_AFTER_GOODBYE, |_| false, || 0.5);
+    let tried = candidates.take_due(T + WAIT_AFTER_LEAVE, |_| false, || 0.5);
     assert_eq!(tried, [peer(2)]);
-    let later = T + PATIENCE_AFTER_GOODBYE;
+    let later = T + WAIT_AFTER_LEAVE;
     find(&mut candidates, [1], later);
     assert_eq!(taken(&mut candidates, later), 1, "it is back");
 }
@@ -85,12 +85,12 @@ fn isolated_node_backs_off_but_never_stops() {
 fn connected_node_waits_for_gossip_then_dials_unheard_peers() {
     let mut candidates = connected();
     find(&mut candidates, [1, 2], T);
-    assert_eq!(candidates.due(), Some(T + PATIENCE));
+    assert_eq!(candidates.due(), Some(T + GOSSIP_WAIT));
     let heard = peer(1).id;
-    assert_eq!(candidates.take_due(T + PATIENCE, |id| *id == heard, || 0.5), [peer(2)]);
-    assert_eq!(candidates.due(), Some(T + PATIENCE + TURN));
+    assert_eq!(candidates.take_due(T + GOSSIP_WAIT, |id| *id == heard, || 0.5), [peer(2)]);
+    assert_eq!(candidates.due(), Some(T + GOSSIP_WAIT + RETRY_INTERVAL));
     assert_eq!(
-        taken(&mut candidates, T + PATIENCE + TURN),
+        taken(&mut candidates, T + GOSSIP_WAIT + RETRY_INTERVAL),
         2,
         "a peer that is no longer heard is dialled too"
     );
@@ -104,7 +104,7 @@ fn configured_peer_is_retried_until_removed() {
     let mut last = T;
     while last < T + 24 * HOUR {
         let now = candidates.due().unwrap();
-        assert!(now - last <= TURN, "{:?}", now - last);
+        assert!(now - last <= RETRY_INTERVAL, "{:?}", now - last);
         assert_eq!(taken(&mut candidates, now), 1);
         last = now;
     }
@@ -132,10 +132,10 @@ fn address_change_resets_backoff_for_dns_but_not_mdns() {
     for source in [Source::Dns, Source::Mdns] {
         let peer = peer(source as u8);
         candidates.add(peer.clone(), source, T, 0.0);
-        candidates.take_due(T + PATIENCE, |_| false, || 0.5);
+        candidates.take_due(T + GOSSIP_WAIT, |_| false, || 0.5);
         let moved = peer.with_ip_addr(([192, 0, 2, 1], 2).into());
-        candidates.add(moved, source, T + PATIENCE, 0.0);
-        let n_tried = taken(&mut candidates, T + PATIENCE);
+        candidates.add(moved, source, T + GOSSIP_WAIT, 0.0);
+        let n_tried = taken(&mut candidates, T + GOSSIP_WAIT);
         assert_eq!(n_tried, usize::from(source == Source::Dns), "{source:?}");
     }
 }
@@ -199,9 +199,9 @@ fn sybil_candidates_do_not_starve_configured_ones() {
 fn isolation_resets_all_backoffs() {
     let mut candidates = connected();
     find(&mut candidates, [1, 2, 3], T);
-    candidates.take_due(T + PATIENCE, |_| true, || 0.5);
-    candidates.observe(Connectivity::Isolated, T + PATIENCE);
-    assert_eq!(taken(&mut candidates, T + PATIENCE), 3);
+    candidates.take_due(T + GOSSIP_WAIT, |_| true, || 0.5);
+    candidates.observe(Connectivity::Isolated, T + GOSSIP_WAIT);
+    assert_eq!(taken(&mut candidates, T + GOSSIP_WAIT), 3);
 }
 
 #[test]

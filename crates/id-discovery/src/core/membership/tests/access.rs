@@ -21,7 +21,7 @@ impl Membership {
             }
         }
         assert!(self.neighbours().iter().all(admits));
-        assert!(self.healer.iter().all(|entry| admits(&entry.node_id())));
+        assert!(self.lost().all(|lost| admits(&lost.node_id)));
     }
 }
 

@@ -60,8 +60,9 @@ fn silence_soon_after_a_move_is_a_dead_link() {
 fn only_entirely_new_addresses_are_a_move() {
     let (mut neighbours, peer) = one_neighbour();
     neighbours.on_silent(peer, secs(3), secs(10));
-    let mut is_dead_link =
-        |old, new| neighbours.on_announced(&entry(1, old), &entry(1, new), secs(11));
+    let mut is_dead_link = |old: &[u16], new: &[u16]| {
+        neighbours.on_announced(&entry(1, old), &entry(1, new), secs(11))
+    };
     assert!(!is_dead_link(&[], &[1]));
     assert!(!is_dead_link(&[1, 2], &[2, 3]));
     assert!(is_dead_link(&[1, 2], &[3]));

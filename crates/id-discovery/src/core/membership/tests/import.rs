@@ -198,7 +198,7 @@ fn imports_are_removed_on_denial_but_not_on_demotion() {
 #[test]
 fn operator_has_the_usual_quota_even_while_joining() {
     let mut world = settled_with(|config| config.max_entries = 2048);
-    assert!(world.node.is_joining(world.now));
+    assert!(world.node.neighbours.is_joining(world.now.mono));
     let verdicts = world.import_new(1..401);
     assert_eq!(n(&verdicts, New), 128 + 64);
     assert_eq!(n(&verdicts, Refused(Refusal::IntroducerBudget)), 400 - 128 - 64);

@@ -247,7 +247,7 @@ fn snapshot_prefers_high_ranks_and_recent_tombstones() {
         let later = Duration::from_millis(1 + n as u64);
         departed.remember_stranger(id(n), 1, Now { mono: now.mono + later, ..now });
     }
-    let shown = departed.show(now.mono + secs(10));
+    let shown = departed.snapshot(now.mono + secs(10));
     assert_eq!(shown.len(), MAX_DEPARTED / 2);
     assert!(shown.contains_key(&verified.node_id()));
     assert!(shown.contains_key(&id(last)) && !shown.contains_key(&id(0)));
@@ -267,12 +267,12 @@ fn large_snapshots_are_refreshed_once_a_second() {
     let mut departed = Tombstones::new(MAX_DEPARTED);
     for n in 0..256 {
         departed.remember_stranger(id(n), 1, now);
-        assert_eq!(departed.show(now.mono).len(), n + 1);
+        assert_eq!(departed.snapshot(now.mono).len(), n + 1);
     }
     departed.remember_stranger(id(256), 1, now);
-    assert_eq!(departed.show(now.mono + millis(999)).len(), 256);
-    let shown = departed.show(now.mono + secs(1));
+    assert_eq!(departed.snapshot(now.mono + millis(999)).len(), 256);
+    let shown = departed.snapshot(now.mono + secs(1));
     assert_eq!(shown.len(), 257);
-    let again = departed.show(now.mono + secs(100));
+    let again = departed.snapshot(now.mono + secs(100));
     assert!(Arc::ptr_eq(&shown, &again), "nobody went since");
 }

@@ -40,8 +40,10 @@ fn restart_after_a_clock_step_continues_above_the_floor() {
     let [Effect::ReserveSeq(floor)] = effects[..] else { panic!("{effects:?}") };
     let stepped_back = Now { unix: now.unix - secs(86_400), ..now };
     let (after, effects) = Membership::new(secret(0), config(), facts(), floor, stepped_back);
-    assert!(after.own.seq > floor && floor >= before.own.seq);
-    assert!(matches!(effects[..], [Effect::ReserveSeq(next)] if next >= after.own.seq));
+    assert!(after.own_announcement().seq > floor && floor >= before.own_announcement().seq);
+    assert!(
+        matches!(effects[..], [Effect::ReserveSeq(next)] if next >= after.own_announcement().seq)
+    );
 }
 
 /// The node restarts every other second, each time above the previous reservation, as after a
