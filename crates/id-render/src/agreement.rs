@@ -1,52 +1,52 @@
-//! What came of comparing views, as [`super::model::Document`] says it.
+//! The result of comparing the peers' views of the network.
 
 use id_client::CrawlReport;
 use serde::Serialize;
 
-/// What came of comparing views.
+/// The outcome of the view comparison.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Check {
-    /// Nobody asked.
+    /// No comparison was requested.
     #[default]
     NotWanted,
-    /// It can't be said.
+    /// The crawl's edges are missing or incomplete, so the views cannot be compared.
     Unknown,
-    /// This came of it.
+    /// The views were compared.
     Known(Agreement),
 }
 
-/// What those who answered know of each other.
+/// Statistics of the graph of which responders list each other.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Agreement {
-    /// Whether there are several islands.
+    /// Whether the graph has several islands, which indicates a partition.
     pub split: bool,
-    /// Sizes, the largest first.
+    /// The sizes of the weakly connected components, largest first.
     pub islands: Vec<usize>,
-    /// Sizes of the parts in which everybody reaches everybody; the same order.
+    /// The sizes of the strongly connected components, largest first.
     pub strong_islands: Vec<usize>,
-    /// Cases of somebody who knows somebody who doesn't know it.
+    /// The number of edges without a reverse edge.
     pub one_way_edges: usize,
-    /// How long ago each had heard of the others whom it named.
+    /// The median age of the entries that the responders listed.
     pub median_edge_age_secs: Option<u32>,
-    /// The oldest of them.
+    /// The maximum age of those entries.
     pub oldest_edge_age_secs: Option<u32>,
-    /// By node id.
+    /// Each responder's view, sorted by node id.
     pub views: Vec<View>,
 }
 
-/// What one of them knows of the others.
+/// One responder's view of the other responders.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct View {
-    /// Whose view it is.
+    /// The responder's node id.
     pub node_id: String,
-    /// How many of the others it doesn't know.
+    /// The number of other responders that it does not list.
     pub missing: usize,
-    /// The same as a share of the others.
+    /// `missing` as a fraction of the other responders.
     pub missing_share: f64,
-    /// Positions in the lists of sizes.
+    /// Its component, as an index into [`Agreement::islands`].
     pub island: usize,
-    /// The same among the strong islands.
+    /// Its component, as an index into [`Agreement::strong_islands`].
     pub strong_island: usize,
 }
 
@@ -72,13 +72,13 @@ impl Check {
         })
     }
 
-    /// Whether anybody asked.
+    /// Returns whether a comparison was requested.
     pub fn is_wanted(&self) -> bool {
         *self != Self::NotWanted
     }
 }
 
-/// Rounded to three decimals: what is behind them is noise.
+/// Rounds to three decimals.
 pub fn thousandths(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }

@@ -8,12 +8,12 @@ use crate::{
     sanitize, text,
 };
 
-/// Writes all of `document`.
+/// Writes `document` as a DOT graph.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
     render_with(document, &Extras::default(), out)
 }
 
-/// The same with what is known besides.
+/// Writes `document` as a DOT graph, with the tags from `extras`.
 pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "digraph {} {{", quoted(&document.header.network.topic))?;
     writeln!(out, "  node [shape=ellipse fontname=\"sans-serif\"];")?;
@@ -56,10 +56,11 @@ fn node(peer: &Peer, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     )
 }
 
-/// A string of the language. In it a backslash begins an escape, of which labels know many.
+/// Returns `text` as a quoted DOT string. Backslashes are doubled, because labels have many
+/// escapes.
 fn quoted(text: &str) -> String {
     let escaped = sanitize::text(text).replace('\\', "\\\\").replace('"', "\\\"");
-    // Readers replace `&name;` by a character.
+    // Graphviz expands HTML entities.
     format!("\"{}\"", escaped.replace('&', "&amp;"))
 }
 
@@ -69,13 +70,13 @@ mod tests {
     use crate::{dot, samples};
 
     #[test]
-    fn peers_are_nodes_and_who_named_whom_are_edges() {
+    fn graph_matches_golden_file() {
         let shown = samples::rendered(dot::render, &samples::partial_with_edges());
         snapbox::assert_data_eq!(shown, snapbox::file!["golden/partial.dot": Text].raw());
     }
 
     #[test]
-    fn no_name_ends_its_string_or_means_anything() {
+    fn names_are_escaped() {
         assert_eq!(quoted(r#"a" b="c"#), r#""a\" b=\"c""#);
         assert_eq!(quoted(r"\N\"), r#""\\N\\""#);
         assert_eq!(quoted(r#"\""#), r#""\\\"""#);

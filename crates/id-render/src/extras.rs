@@ -1,4 +1,5 @@
-//! What is known besides the fields of a document, which programs may name one by one.
+//! Data that accompanies a document. Its structs are exhaustive and public, so they cannot gain
+//! fields.
 
 use std::collections::BTreeMap;
 
@@ -13,26 +14,26 @@ use crate::{
     model::{Peer, Reach},
 };
 
-/// What is known besides a document.
+/// Optional data that is rendered along with a [`Document`](crate::Document).
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Extras {
-    /// How many peers can be reached, if somebody knows better than the document.
+    /// Overrides the reachability computed from the document.
     pub reach: Option<Reach>,
-    /// What peers say of themselves in words of their own, if that was looked at.
+    /// The peers' tags, if they were collected.
     pub tags: Option<TagTable>,
-    /// Who is gone or suspected, if a node was asked that.
+    /// Suspected and gone peers, if a node was queried for them.
     pub absence: Option<Absence>,
 }
 
 impl Extras {
-    /// Of a crawl.
+    /// Collects the tags from a crawl.
     pub fn of_crawl(report: &CrawlReport) -> Self {
         let announcements = report.peers.iter().filter_map(|peer| peer.announcement.as_ref());
         Self::of_announcements(announcements)
     }
 
-    /// Of peers that announced themselves.
+    /// Collects the tags from announcements.
     pub fn of_announcements<'a>(
         announcements: impl IntoIterator<Item = &'a SignedAnnouncement>,
     ) -> Self {
@@ -41,29 +42,30 @@ impl Extras {
         Self { tags: Some(tags), ..Self::default() }
     }
 
-    /// The tags of a peer, in the order of their keys.
+    /// Returns a peer's tags, sorted by key.
     pub fn tags_of(&self, peer: &Peer) -> Option<&BTreeMap<String, String>> {
         self.tags.as_ref()?.0.get(&peer.node_id)
     }
 
-    /// The same as people write them, if it has any.
+    /// Returns a peer's tags as `key=value,…`, without [`PORT_TAG`]; `None` if no tag remains.
     pub fn tags_text(&self, peer: &Peer) -> Option<String> {
         tags_text(self.tags_of(peer)?)
     }
 
-    /// Whether the peer's tags are such as all of `filters` want. Those of a peer that announced nothing aren't known.
+    /// Returns whether the peer's tags match all `filters`. A peer without a verified announcement
+    /// matches no filter.
     pub fn matches(&self, peer: &Peer, filters: &[TagFilter]) -> bool {
         let tags = self.tags_of(peer);
         let value = |key: &str| tags.and_then(|tags| tags.get(key)).map(String::as_str);
         filters.is_empty() || peer.verified && filters.iter().all(|filter| filter.matches(value))
     }
 
-    /// Whether any peer has a tag that people see.
+    /// Returns whether any peer has a tag other than [`PORT_TAG`].
     pub fn has_tags(&self) -> bool {
         self.tags.as_ref().is_some_and(|tags| tags.0.values().any(|tags| tags_text(tags).is_some()))
     }
 
-    /// A peer as JSON has it.
+    /// Attaches the peer's tags for serialization.
     pub(crate) fn with<'a>(&'a self, peer: &'a Peer) -> Tagged<'a> {
         let tags =
             self.tags.as_ref().map(|tags| match (tags.0.get(&peer.node_id), peer.verified) {
@@ -74,17 +76,18 @@ impl Extras {
         Tagged { peer, tags, state: None }
     }
 
-    /// The same with its state, which isn't known before the end of a crawl.
+    /// Attaches the peer's tags and its state, which is only known at the end of a crawl.
     pub(crate) fn with_state<'a>(&'a self, peer: &'a Peer) -> Tagged<'a> {
         let state = self.absence.as_ref().map(|absence| absence.state_of(peer));
         Tagged { state, ..self.with(peer) }
     }
 }
 
-/// The tag by which a node tells the Prometheus of its network where it serves metrics. It isn't its operator's.
+/// The tag in which a node announces its HTTP port, for Prometheus service discovery. The node sets
+/// it automatically.
 pub const PORT_TAG: &str = "http-port";
 
-/// Tags as people write them, if there are any but [`PORT_TAG`].
+/// Formats the tags other than [`PORT_TAG`] as `key=value,…`, if there are any.
 pub(crate) fn tags_text(tags: &BTreeMap<String, String>) -> Option<String> {
     let tags = tags.iter().filter(|(key, _)| *key != PORT_TAG);
     let tags = tags.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>();
@@ -93,12 +96,12 @@ pub(crate) fn tags_text(tags: &BTreeMap<String, String>) -> Option<String> {
 
 static NONE: BTreeMap<String, String> = BTreeMap::new();
 
-/// The tags of those who have some, by node id.
+/// Tags by node id. Peers without tags are absent.
 #[derive(Debug, Clone, Default)]
 pub struct TagTable(BTreeMap<String, BTreeMap<String, String>>);
 
 impl TagTable {
-    /// Notes the tags of the author of an announcement.
+    /// Records the tags in an announcement.
     pub fn add(&mut self, announcement: &SignedAnnouncement) {
         let tags = announcement.tags();
         if !tags.is_empty() {
@@ -108,15 +111,15 @@ impl TagTable {
     }
 }
 
-/// A peer, with what its type has no field for.
+/// A peer with its extras, for serialization.
 #[derive(Debug, Serialize)]
 pub(crate) struct Tagged<'a> {
     #[serde(flatten)]
     peer: &'a Peer,
-    /// `null`, if nothing signed was seen of it.
+    /// `null` without a verified announcement.
     #[serde(skip_serializing_if = "Option::is_none")]
     tags: Option<Option<&'a BTreeMap<String, String>>>,
-    /// `null`, if nobody heard it.
+    /// `null` if no node has received an announcement from the peer.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<Option<&'static str>>,
 }

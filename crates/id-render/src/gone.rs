@@ -1,4 +1,4 @@
-//! Peers that are gone, and those that may be, as a node that was asked says.
+//! Suspected and gone peers, as reported by a node.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,39 +10,39 @@ use serde::Serialize;
 
 use crate::model::{Document, Peer, Status, addr_text, generated_at, thousandths};
 
-/// What a node says of the peers that it suspects or misses.
+/// One node's suspected and gone peers.
 #[derive(Debug, Clone, Default)]
 pub struct Absence {
-    /// Those that are gone, by node id.
+    /// The gone peers, sorted by node id.
     pub gone: Vec<GonePeer>,
     suspected: BTreeSet<String>,
-    /// Those who are gone, and whom a document lists all the same.
+    /// The states of gone peers that the document lists anyway.
     listed: BTreeMap<String, &'static str>,
 }
 
-/// A peer that is gone.
+/// A peer that left, was lost or is out of reach.
 #[derive(Debug, Clone, Serialize)]
 pub struct GonePeer {
-    /// 64 hex digits.
+    /// The node id, as 64 hex digits.
     pub node_id: String,
-    /// What it called itself.
+    /// The last announced name.
     pub name: Option<String>,
     /// `out_of_reach`, `lost` or `left`.
     pub state: &'static str,
-    /// Since when, RFC 3339, UTC.
+    /// The time at which it went, in RFC 3339, UTC.
     pub since: String,
-    /// How long ago that is.
+    /// Seconds since then.
     pub gone_secs: f64,
-    /// Where it said that it was.
+    /// The last announced addresses.
     pub addrs: Vec<String>,
-    /// The program it said it ran.
+    /// The last announced agent string.
     pub agent: String,
-    /// What it said of itself in words of its own.
+    /// The last announced tags.
     pub tags: BTreeMap<String, String>,
 }
 
 impl Absence {
-    /// Notes a peer that isn't simply there, `gone_for` so long at `now`.
+    /// Records a suspected peer, or one that went `gone_for` before `now`.
     pub fn add(
         &mut self,
         announcement: &SignedAnnouncement,
@@ -67,7 +67,8 @@ impl Absence {
         });
     }
 
-    /// The same without those whom the document lists: somebody else may know better.
+    /// Removes the peers that `document` lists from [`Absence::gone`], because another node may
+    /// have newer information.
     pub fn beside(mut self, document: &Document) -> Self {
         let is_listed = |peer: &GonePeer| {
             let listed = document.peers.binary_search_by(|it| it.node_id.cmp(&peer.node_id));
@@ -78,12 +79,13 @@ impl Absence {
         Self { gone, ..self }
     }
 
-    /// How a peer went, if it is gone.
+    /// Returns the state of a gone peer, or `None` if it is not gone.
     pub fn how_gone(&self, node_id: &str) -> Option<&'static str> {
         self.gone.iter().find(|peer| peer.node_id == node_id).map(|peer| peer.state)
     }
 
-    /// Where a peer is that a document lists; `None` if nobody heard it.
+    /// Returns the state of a listed peer, or `None` if it has neither responded nor announced
+    /// itself.
     pub(crate) fn state_of(&self, peer: &Peer) -> Option<&'static str> {
         let gone = self.listed.get(&peer.node_id).filter(|_| peer.status != Status::Answered);
         if let Some(state) = gone {

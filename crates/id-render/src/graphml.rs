@@ -1,6 +1,6 @@
-//! GraphML, for programs that analyse and lay out graphs: Gephi, yEd, networkx, igraph.
+//! GraphML, for graph tools such as Gephi, yEd, networkx and igraph.
 //!
-//! What is unknown of a peer is left out.
+//! Unknown attributes are omitted.
 
 use std::io::{self, Write};
 
@@ -10,7 +10,7 @@ use crate::{
     xml::escape,
 };
 
-/// Attributes of a node: name and type, in the order in which they are written.
+/// The name and type of each node attribute, in output order.
 const KEYS: [(&str, &str); 10] = [
     ("name", "string"),
     ("status", "string"),
@@ -24,15 +24,15 @@ const KEYS: [(&str, &str); 10] = [
     ("tags", "string"),
 ];
 
-/// The attribute of an edge; a node's has its name already.
+/// The key of the edge attribute; `age_secs` is taken by the node attribute.
 const EDGE_AGE: &str = "edge_age_secs";
 
-/// Writes all of `document`.
+/// Writes `document` as GraphML.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
     render_with(document, &Extras::default(), out)
 }
 
-/// The same with what is known besides.
+/// Writes `document` as GraphML, with the tags from `extras`.
 pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, r#"<?xml version="1.0" encoding="UTF-8"?>"#)?;
     writeln!(out, r#"<graphml xmlns="http://graphml.graphdrawing.org/xmlns">"#)?;
@@ -75,7 +75,7 @@ fn values(peer: &Peer, extras: &Extras) -> [Option<String>; 10] {
         Some(peer.status.as_str().to_owned()),
         peer.error.map(str::to_owned),
         peer.depth.map(|depth| depth.to_string()),
-        // The type `long` has no more.
+        // GraphML's `long` is signed.
         peer.blob_count.filter(|n| i64::try_from(*n).is_ok()).map(|n| n.to_string()),
         peer.timestamp_secs.filter(|n| i64::try_from(*n).is_ok()).map(|n| n.to_string()),
         peer.age_secs.map(|secs| secs.to_string()),
@@ -90,13 +90,13 @@ mod tests {
     use crate::{graphml, samples};
 
     #[test]
-    fn peers_are_nodes_and_who_named_whom_are_edges() {
+    fn graph_matches_golden_file() {
         let shown = samples::rendered(graphml::render, &samples::partial_with_edges());
         snapbox::assert_data_eq!(shown, snapbox::file!["golden/partial.graphml": Text].raw());
     }
 
     #[test]
-    fn every_value_has_a_declared_key_and_unknown_ones_are_left_out() {
+    fn keys_are_declared_and_unknown_values_omitted() {
         let shown = samples::rendered(graphml::render, &samples::partial_with_edges());
         let parsed = roxmltree::Document::parse(&shown).unwrap();
         let with_name = |name| parsed.descendants().filter(move |node| node.has_tag_name(name));

@@ -1,45 +1,45 @@
-//! What `peers` says of peers that it handed to a node.
+//! The result of importing crawled peers into a node (`id-cli peers --discover-to`).
 
 use std::collections::BTreeMap;
 
 use id_client::id_proto::DiscoverReport;
 use serde::Serialize;
 
-/// Whether the peers were handed to a node.
+/// The outcome of importing the peers into a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum HandedOver {
-    /// Nobody asked for it.
+    /// No import was requested.
     #[default]
     NotWanted,
-    /// None was.
+    /// An import was requested, but no peer was sent.
     Nothing,
-    /// They were, and this came of it.
+    /// Peers were sent, with this result.
     Done(Handed),
 }
 
-/// `handed = new + known + the refused`.
+/// The counts of an import: `handed = new + known + refused`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Handed {
-    /// How many were.
+    /// The number of peers sent.
     pub handed: u64,
-    /// Peers that the node's table lacked.
+    /// Peers that were not in the node's table.
     pub new: u64,
-    /// Peers that it held, whether there was news of them or not.
+    /// Peers that were already in the table, updated or not.
     pub known: u64,
-    /// Announcements that the node doesn't believe, by reason, as it says.
+    /// Announcements that the node rejected, by its reason.
     pub refused: BTreeMap<String, u64>,
 }
 
 impl HandedOver {
-    /// Whether anybody asked for it.
+    /// Returns whether an import was requested.
     pub fn is_wanted(&self) -> bool {
         *self != Self::NotWanted
     }
 }
 
 impl Handed {
-    /// Adds what came of a part. The client has seen that its counts add up.
+    /// Adds the report of one batch. The client has already checked that its counts add up.
     pub fn add(&mut self, report: &DiscoverReport) {
         self.handed += report.total().unwrap_or_default();
         self.new += report.n_new;

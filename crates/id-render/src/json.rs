@@ -13,12 +13,12 @@ use crate::{
     sanitize,
 };
 
-/// Writes all of `document`, over several lines.
+/// Writes `document` as pretty-printed JSON.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
     render_with(document, &Extras::default(), out)
 }
 
-/// The same with what is known besides.
+/// Writes `document` and `extras` as pretty-printed JSON.
 pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     let edges = document.edges_json();
     let is_wanted = edges.is_some();
@@ -38,7 +38,7 @@ pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -
     pretty(&whole, out)
 }
 
-/// The peers, with what their type has no field for.
+/// Serializes the peers with their extras.
 struct Peers<'a> {
     peers: &'a [Peer],
     extras: &'a Extras,
@@ -50,7 +50,7 @@ impl Serialize for Peers<'_> {
     }
 }
 
-/// The document, with what isn't there unless it is asked for.
+/// The document with its optional sections.
 #[derive(Serialize)]
 struct Whole<'a> {
     #[serde(flatten)]
@@ -62,7 +62,7 @@ struct Whole<'a> {
     gone: Option<&'a [GonePeer]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     edges: Option<Edges<'a>>,
-    /// `null` if they aren't known.
+    /// `null` if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     edge_ages_secs: Option<Option<&'a [u32]>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,28 +73,28 @@ struct Whole<'a> {
     discover: Option<&'a HandedOver>,
 }
 
-/// What came of comparing views, if that was asked for; `null` if it can't be said.
+/// Returns the view comparison, if requested. It serializes as `null` if unknown.
 pub(crate) fn agreement(document: &Document) -> Option<&Check> {
     document.check.is_wanted().then_some(&document.check)
 }
 
-/// What came of handing the peers to a node, if that was asked for; `null` if none was.
+/// Returns the import result, if requested. It serializes as `null` if no peer was sent.
 pub(crate) fn discover(document: &Document) -> Option<&HandedOver> {
     document.discover.is_wanted().then_some(&document.discover)
 }
 
-/// Writes `value` over several lines.
+/// Writes `value` as pretty-printed JSON that is safe to print to a terminal.
 pub fn pretty(value: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
-    serde_json::to_writer_pretty(Harmless(&mut *out), value)?;
+    serde_json::to_writer_pretty(Sanitizer(&mut *out), value)?;
     writeln!(out)
 }
 
-/// Takes encoded JSON in pieces, so that a document of a million edges isn't held as a whole.
-struct Harmless<W>(W);
+/// A writer that sanitizes JSON as it streams, so that a million edges need no buffer.
+struct Sanitizer<W>(W);
 
-impl<W: Write> Write for Harmless<W> {
+impl<W: Write> Write for Sanitizer<W> {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        // The encoder cuts strings only where it escapes an ASCII character.
+        // The encoder splits strings only at ASCII escapes, so each piece is valid UTF-8.
         let text = std::str::from_utf8(piece).map_err(io::Error::other)?;
         self.0.write_all(sanitize::json(text).as_bytes())?;
         Ok(piece.len())
@@ -105,7 +105,7 @@ impl<W: Write> Write for Harmless<W> {
     }
 }
 
-/// Writes `value` on one line.
+/// Writes `value` as one line of JSON that is safe to print to a terminal.
 pub fn line(value: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
     let encoded = serde_json::to_string(value)?;
     writeln!(out, "{}", sanitize::json(&encoded))
@@ -135,7 +135,7 @@ mod tests {
         faults.map(|fault| format!("{}: {fault}", fault.instance_path())).collect()
     }
 
-    /// The schema, allowing nothing that it doesn't name: new fields have to be documented.
+    /// Forbids additional properties throughout the schema, so that undocumented fields fail.
     fn closed(mut schema: Value) -> Value {
         close(&mut schema);
         schema
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn every_document_is_as_the_schema_says() {
+    fn documents_match_the_schema() {
         for (name, document) in documents() {
             assert_eq!(faults(&schema(), &document), [""; 0], "{name}");
         }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn schema_refuses_what_is_not_promised() {
+    fn schema_rejects_invalid_documents() {
         let (_, document) = documents().remove(0);
         let changes = [
             ("/format_version", "2.0".into()),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_the_schema_are_those_of_the_client() {
+    fn schema_lists_all_error_kinds() {
         let schema = schema();
         let documented = schema.pointer("/$defs/error/examples").unwrap().as_array().unwrap();
         let ours = id_client::FailKind::ALL.iter().map(|kind| Value::from(kind.as_str()));
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn every_edge_has_an_age_unless_nothing_said_so() {
+    fn edge_ages_are_listed_or_null() {
         let with_edges: Value =
             serde_json::from_str(&samples::rendered(json::render, &samples::partial_with_edges()))
                 .unwrap();
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn who_failed_is_not_reachable() {
+    fn failed_peers_are_not_reachable() {
         let reach = |document: &Document| {
             let shown: Value =
                 serde_json::from_str(&samples::rendered(with_tags, document)).unwrap();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_name_is_whole_for_programs_and_harmless_for_terminals() {
+    fn hostile_name_is_escaped_losslessly() {
         let shown = samples::rendered(json::render, &samples::hostile());
         assert!(!shown.contains(['\x1b', '\u{202e}', '\u{9b}']), "{shown}");
         let document: Value = serde_json::from_str(&shown).unwrap();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn document_in_pieces_is_what_the_whole_would_be() {
+    fn streaming_sanitizer_matches_buffered_one() {
         let name = "é\"日\u{202e}\\x\u{9b}\n🦀\u{7f}";
         let value = serde_json::json!({"name": name, "list": [name, 1, null, [name, name]]});
         let mut pieces = Vec::new();
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn document_of_a_partial_crawl() {
+    fn partial_crawl_matches_golden_file() {
         let shown = samples::rendered(json::render, &samples::partial());
         snapbox::assert_data_eq!(shown, snapbox::file!["golden/partial.json": Text]);
     }

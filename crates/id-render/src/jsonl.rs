@@ -1,8 +1,8 @@
-//! JSON lines: a `version`, then each `peer` once, as soon as its fate is known, then each that is `gone`, then each `edge`
-//! if those are asked for, then a `summary`.
+//! JSON Lines: a `version` line, one `peer` line per peer as soon as its status is final, the
+//! `gone` lines, the `edge` lines if requested, and a `summary`.
 //!
-//! Who reads them has every peer without waiting for the end, and knows by the last line that there
-//! was one. The lines hold what the document of [`super::json`] holds.
+//! Readers get peers while the crawl runs, and can detect truncation by a missing summary. The
+//! content is that of [`super::json`].
 
 use std::{
     collections::HashSet,
@@ -45,8 +45,7 @@ enum Line<'a> {
     },
 }
 
-/// Lines that are written while the crawl runs. Each is flushed, but for those of edges, which all come
-/// at the end.
+/// A writer for streaming lines during a crawl. It flushes after each peer.
 #[derive(Debug)]
 pub struct Lines<W> {
     out: W,
@@ -54,7 +53,7 @@ pub struct Lines<W> {
 }
 
 impl<W: Write> Lines<W> {
-    /// Writes the first line.
+    /// Writes the `version` line.
     pub fn start(out: W, header: &Header) -> io::Result<Self> {
         let mut lines = Self { out, written: HashSet::new() };
         lines.write(&Line::Version(header))?;
@@ -66,7 +65,7 @@ impl<W: Write> Lines<W> {
         self.peer_with(peer, &Extras::default())
     }
 
-    /// The same with what is known besides.
+    /// Writes a peer with its tags, unless it was written before.
     pub fn peer_with(&mut self, peer: &Peer, extras: &Extras) -> io::Result<()> {
         match self.written.insert(peer.node_id.clone()) {
             true => self.write(&Line::Peer(extras.with(peer))),
@@ -74,12 +73,12 @@ impl<W: Write> Lines<W> {
         }
     }
 
-    /// Writes the peers that are still missing, by node id, and the last line.
+    /// Writes the remaining peers in order of node id, the edges and the summary.
     pub fn finish(self, document: &Document) -> io::Result<()> {
         self.finish_with(document, &Extras::default())
     }
 
-    /// The same with what is known besides.
+    /// Finishes like [`Lines::finish`], adding the tags and gone peers from `extras`.
     pub fn finish_with(mut self, document: &Document, extras: &Extras) -> io::Result<()> {
         document.peers.iter().try_for_each(|peer| self.peer_with(peer, extras))?;
         for peer in extras.absence.iter().flat_map(|absence| &absence.gone) {
@@ -101,12 +100,12 @@ impl<W: Write> Lines<W> {
     }
 }
 
-/// Writes all lines of a crawl that is over.
+/// Writes all lines of a finished crawl.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
     render_with(document, &Extras::default(), out)
 }
 
-/// The same with what is known besides.
+/// Writes all lines of a finished crawl, including `extras`.
 pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     Lines::start(out, &document.header)?.finish_with(document, extras)
 }
@@ -122,7 +121,7 @@ mod tests {
         shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// What the lines say, as one document.
+    /// Reassembles the lines into one document.
     fn document(mut lines: Vec<Value>) -> Value {
         let summary = lines.pop().unwrap();
         let mut document = lines.remove(0);
@@ -162,14 +161,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_say_what_the_document_says() {
+    fn lines_match_the_json_document() {
         let extras = samples::extras();
         for (name, sample) in samples::all() {
             let lines =
                 lines(&samples::rendered(|d, out| jsonl::render_with(d, &extras, out), &sample));
             let json = samples::rendered(|d, out| json::render_with(d, &extras, out), &sample);
             let mut json: Value = serde_json::from_str(&json).unwrap();
-            // It isn't known when a line is written.
+            // The state is not yet known when a peer's line is written.
             for peer in json["peers"].as_array_mut().unwrap() {
                 assert!(peer.as_object_mut().unwrap().remove("state").is_some());
             }
@@ -186,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_is_as_the_schema_says() {
+    fn lines_match_the_schema() {
         let schema = include_str!("../docs/peers.schema.json");
         let mut schema: Value = serde_json::from_str(schema).unwrap();
         // The same definitions, with a line in place of a document.
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_that_was_written_early_isnt_written_again() {
+    fn streamed_peer_is_written_once() {
         let sample = samples::complete();
         let mut out = Vec::new();
         let mut early = Lines::start(&mut out, &sample.header).unwrap();

@@ -1,13 +1,12 @@
-//! What is known of the peers of a network, as one [`Document`], and its renderings: siblings that say
-//! the same of the same peers in the same order.
+//! Renders the peers of an `id` network as JSON, JSON Lines, TSV, DOT, GraphML or SVG.
 //!
-//! [`model`] is the document, and at the same time the JSON, field by field; [`json`], [`jsonl`], [`tsv`],
-//! [`dot`], [`graphml`] and [`svg`] write it, each with one function `render`. What peers say of themselves is
-//! hostile where it is shown: [`sanitize`] and [`xml`] make it harmless, and [`text`] says how values look to
-//! people.
+//! All formats are written from one [`Document`], defined in [`model`], and list the same peers in
+//! the same order. [`json`], [`jsonl`], [`tsv`], [`dot`], [`graphml`] and [`svg`] each have a
+//! `render` function. Text from peers is untrusted: [`sanitize`] and [`xml`] escape it, and
+//! [`text`] formats values for display.
 //!
-//! This crate prints nothing, and opens nothing: it writes into an [`std::io::Write`] of the caller's. It reads
-//! no clock: when a document was made is said by whoever makes it.
+//! The crate does no I/O of its own and reads no clock: the caller supplies the [`std::io::Write`]
+//! and the time.
 #![forbid(unsafe_code)]
 
 pub mod json;

@@ -1,7 +1,7 @@
-//! What is known of peers, whatever the format: the structs are the JSON, field by field.
+//! The document model. Its structs mirror the JSON format field by field.
 //!
-//! They are this crate's own, so that the crates below may change their types and the output
-//! stays. `docs/peers.schema.json` describes them, and a test compares the two. Unknown is `None`.
+//! They are separate from the client's types, so that those can change without changing the output.
+//! A test checks them against `docs/peers.schema.json`. Unknown values are `None`.
 
 use std::{
     collections::BTreeMap,
@@ -20,136 +20,136 @@ use serde::{Serialize, Serializer};
 pub use crate::agreement::thousandths;
 use crate::{agreement::Check, handed::HandedOver};
 
-/// A minor number grows when a field is added; a major one when a reader must change.
+/// Version of the JSON format. Minor versions add fields; major versions break readers.
 pub const FORMAT_VERSION: &str = "1.3";
 
-/// How a document says that a crawl had no limit of depth; the same number as on the command line.
+/// The depth of an unlimited crawl, as on the command line.
 const UNLIMITED_DEPTH: i64 = -1;
 
-/// Everything that one look at a network found.
+/// A snapshot of a network's peers.
 #[derive(Debug, Clone, Serialize)]
 pub struct Document {
-    /// What is known before the first peer.
+    /// The format version, time, tool and network.
     #[serde(flatten)]
     pub header: Header,
-    /// How the peers were found.
+    /// The method and limits by which the peers were found.
     pub crawl: Crawl,
-    /// How many of them there are, by what came of them.
+    /// Peer counts by status.
     pub summary: Summary,
-    /// By node id.
+    /// The peers, sorted by node id.
     pub peers: Vec<Peer>,
-    /// Who named whom, by position in `peers`, if that was asked for.
+    /// Edges from each responder to the peers it listed, as indices into `peers`, if requested.
     #[serde(skip)]
     pub graph: Option<Graph>,
-    /// Whether those who answered see one network, if that was asked for.
+    /// The comparison of the responders' views, if requested.
     #[serde(skip)]
     pub check: Check,
-    /// What came of handing the peers to a node, if that was asked for.
+    /// The result of importing the peers into a node, if requested.
     #[serde(skip)]
     pub discover: HandedOver,
 }
 
-/// Who named whom, as JSON: `[["from", "to"], …]`.
+/// The edges, serialized as `[["from", "to"], …]`.
 pub struct Edges<'a>(&'a Document);
 
-/// What is known before the first peer.
+/// The fields of a document that are known before the crawl starts.
 #[derive(Debug, Clone, Serialize)]
 pub struct Header {
-    /// The major and minor number: [`FORMAT_VERSION`].
+    /// The format version: [`FORMAT_VERSION`].
     pub format_version: &'static str,
-    /// RFC 3339, UTC.
+    /// The creation time, in RFC 3339, UTC.
     pub generated_at: String,
-    /// Who writes the document.
+    /// The program that wrote the document.
     pub tool: Tool,
-    /// The network that was looked at.
+    /// The network that the peers belong to.
     pub network: NetworkInfo,
 }
 
 /// The program that wrote the document.
 #[derive(Debug, Clone, Serialize)]
 pub struct Tool {
-    /// Its name.
+    /// The program's name.
     pub name: &'static str,
-    /// Its release.
+    /// The program's version.
     pub version: &'static str,
 }
 
-/// The network that was looked at.
+/// The identity of a network.
 #[derive(Debug, Clone, Serialize)]
 pub struct NetworkInfo {
     /// The topic's name.
     pub topic: String,
-    /// 32 hex digits.
+    /// The network tag, as 32 hex digits.
     pub tag: String,
-    /// Whether a secret keeps outsiders out.
+    /// Whether joining requires a secret.
     pub private: bool,
 }
 
-/// How the peers were found.
+/// The method, limits and duration of a crawl.
 #[derive(Debug, Clone, Serialize)]
 pub struct Crawl {
-    /// Where the peers came from.
+    /// The source of the peers.
     pub source: SourceKind,
-    /// `-1`: unlimited. `None`: nobody was asked.
+    /// The depth limit: `-1` if unlimited, `None` for gossip.
     pub depth: Option<i64>,
-    /// Whether it ended by itself.
+    /// Whether the crawl finished without being stopped early.
     pub complete: bool,
-    /// What ended it early; `None` if it is complete.
+    /// The reason for stopping early; `None` if complete.
     pub stopped_by: Option<&'static str>,
-    /// How long it took.
+    /// The duration, in milliseconds.
     pub duration_ms: u64,
-    /// The limits that held.
+    /// The limits that applied.
     pub limits: LimitsInfo,
 }
 
-/// Where the peers came from.
+/// The source of a document's peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SourceKind {
-    /// Nodes were asked, one after the other.
+    /// A crawl by RPC.
     Rpc,
-    /// Announcements were listened to.
+    /// Announcements on the gossip topic.
     Gossip,
 }
 
-/// The limits that held.
+/// The limits of a crawl.
 #[derive(Debug, Clone, Serialize)]
 pub struct LimitsInfo {
-    /// Most peers.
+    /// Maximum number of peers.
     pub max_peers: usize,
-    /// For the whole crawl.
+    /// Timeout of the whole crawl, in seconds.
     pub timeout_secs: f64,
-    /// Most peers that are asked at the same time.
+    /// Maximum number of concurrent queries.
     pub concurrency: usize,
 }
 
-/// `known = asked + not_asked`, `asked = answered + failed`.
+/// Peer counts by status: `known = asked + not_asked`, `asked = answered + failed`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
-    /// Every peer.
+    /// All peers.
     pub known: usize,
-    /// Whose turn it was.
+    /// Peers that were queried.
     pub asked: usize,
-    /// Who answered.
+    /// Peers that responded.
     pub answered: usize,
-    /// Who was asked and didn't.
+    /// Peers whose query failed.
     pub failed: usize,
-    /// Whose turn it never was.
+    /// Peers that were not queried.
     pub not_asked: usize,
-    /// Entries of answers that were not believed, by reason.
+    /// Entries in responses that failed validation, by reason.
     pub rejected: BTreeMap<&'static str, u64>,
 }
 
-/// How many peers could be reached, as far as the document tells.
+/// The reachability of a document's peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Reach {
-    /// All but those that were asked and failed, whoever wrote the document among them if it is a node.
+    /// The number of peers that did not fail, including the writer if it is a node.
     pub reachable: usize,
-    /// Whether others are known, and none of them is reachable.
+    /// Whether other peers are known, but none is reachable.
     pub isolated: bool,
 }
 
-/// The summary as JSON has it.
+/// A [`Summary`] and a [`Reach`], serialized as the JSON `summary` object.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Counts<'a> {
     #[serde(flatten)]
@@ -158,112 +158,113 @@ pub struct Counts<'a> {
     pub(crate) reach: Reach,
 }
 
-/// What came of a peer.
+/// The outcome of querying a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// It was asked, and answered.
+    /// The peer responded.
     Answered,
-    /// It was asked, and didn't answer well.
+    /// The connection or the query failed.
     Failed,
-    /// Nobody asked it.
+    /// The peer was not queried.
     NotAsked,
 }
 
-/// One peer.
+/// A peer, and the outcome of querying it.
 #[derive(Debug, Clone, Serialize)]
 pub struct Peer {
-    /// 64 hex digits.
+    /// The node id, as 64 hex digits.
     pub node_id: String,
-    /// What it calls itself.
+    /// The announced name.
     pub name: Option<String>,
-    /// How many blobs it says it holds.
+    /// The announced number of blobs.
     pub blob_count: Option<u64>,
-    /// The announcement's, by its author's clock, in unix seconds.
+    /// The announcement's timestamp by its author's clock, in Unix seconds.
     pub timestamp_secs: Option<u64>,
-    /// How long ago whoever knows best had heard of it.
+    /// Seconds since any responder last received news of the peer.
     pub age_secs: Option<f64>,
-    /// What came of asking it.
+    /// The outcome of the query.
     pub status: Status,
-    /// One of the documented list, if it failed.
+    /// The error kind from `docs/errors.md`, if the query failed.
     pub error: Option<&'static str>,
-    /// The same for people.
+    /// A human-readable error message.
     pub error_message: Option<String>,
-    /// Whether it was reached before it failed, `connect` or `query`.
+    /// The stage that failed: `connect` or `query`.
     pub error_stage: Option<&'static str>,
-    /// Where it was dialled the last time.
+    /// The addresses dialled in the last attempt.
     pub dialled: Vec<Dialled>,
-    /// How often it was its turn to be asked.
+    /// The number of query attempts.
     pub attempts: u8,
-    /// Hops from the nodes that the crawl started from.
+    /// Hops from the crawl's start nodes.
     pub depth: Option<u32>,
-    /// Who named it.
+    /// The ids of the nodes that listed this peer.
     pub via: Vec<String>,
-    /// Whether a signed announcement was seen and its signature holds. Nothing about a dial.
+    /// Whether an announcement with a valid signature was seen. Implies nothing about reachability.
     pub verified: bool,
-    /// How long ago a responder's own dial of it was answered, as responders say.
+    /// Seconds since the peer last answered a responder's dial, as reported by the responders.
     pub answered_dial_age_secs: Option<f64>,
-    /// `ip:port` or a relay's URL.
+    /// The announced addresses: `ip:port` or relay URLs.
     pub addrs: Option<Vec<String>>,
-    /// Over which way it was reached, `direct` or `relay`.
+    /// The path of the connection: `direct` or `relay`.
     pub path: Option<&'static str>,
-    /// The round trip over that way.
+    /// The round-trip time on that path, in milliseconds.
     pub rtt_ms: Option<f64>,
-    /// The program it says it runs.
+    /// The announced agent string.
     pub agent: Option<String>,
-    /// Entries of its answer that were not believed, by reason.
+    /// Entries in this peer's response that failed validation, by reason.
     pub rejected: BTreeMap<&'static str, u64>,
-    /// Whom it named, if it gave anything.
+    /// Statistics of the peers that it listed, if it returned any.
     pub told: Option<Told>,
 }
 
-/// An address of a peer, and what became of it.
+/// A dialled address and its outcome.
 #[derive(Debug, Clone, Serialize)]
 pub struct Dialled {
-    /// Where that is.
+    /// The address: `ip:port` or a relay URL.
     pub addr: String,
-    /// `carried`, `unknown`, or an error.
+    /// `carried`, `unknown`, or an error kind.
     pub outcome: &'static str,
 }
 
-/// Whom a peer named.
+/// Statistics of the peers that a responder listed.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Told {
-    /// How many.
+    /// The number of peers listed.
     pub peers: u64,
-    /// Those whom nobody else named; `None` while somebody may yet.
+    /// The peers that no other responder listed; `None` while the crawl is running.
     pub alone: Option<Alone>,
 }
 
-/// What came of peers that one peer alone named.
+/// Counts of the peers that only one responder listed.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Alone {
-    /// How many there are.
+    /// The number of such peers.
     pub known: usize,
-    /// How many of them were asked.
+    /// The number that were queried.
     pub asked: usize,
-    /// How many of those failed.
+    /// The number whose query failed.
     pub failed: usize,
-    /// Whether nearly all failed, of enough to say so: a warning names the peer.
+    /// Whether nearly all of a sufficient sample failed, which warrants a warning about the
+    /// responder.
     #[serde(skip)]
     pub is_barren: bool,
 }
 
-/// What came of listening in the topic.
+/// The result of listening on the gossip topic.
 #[derive(Debug)]
 pub struct Heard<'a> {
-    /// Whoever announced itself.
+    /// The announcements received.
     pub entries: Vec<PeerEntry<SignedAnnouncement>>,
-    /// What ended it early, if anything did.
+    /// The reason for stopping early, if any.
     pub stopped_by: Option<StopReason>,
-    /// How long it took.
+    /// The time spent listening.
     pub duration: Duration,
-    /// The limits that held.
+    /// The limits that applied.
     pub limits: &'a Limits,
 }
 
 impl Header {
-    /// What is known before the first peer, by `tool`, at `now`.
+    /// Creates the header of a document that `tool` writes at `now`.
     pub fn new(tool: Tool, network: &Network, now: SystemTime) -> Self {
         Self {
             format_version: FORMAT_VERSION,
@@ -279,7 +280,7 @@ impl Header {
 }
 
 impl Document {
-    /// The document of a crawl by RPC.
+    /// Builds a document from an RPC crawl.
     pub fn of_crawl(header: Header, report: &CrawlReport) -> Self {
         let crawl = Crawl {
             source: SourceKind::Rpc,
@@ -293,7 +294,7 @@ impl Document {
         Self::new(header, crawl, report.peers.iter().map(Peer::crawled).collect(), graph)
     }
 
-    /// The document of what was heard in the topic.
+    /// Builds a document from announcements received by gossip.
     pub fn of_gossip(header: Header, heard: &Heard<'_>) -> Self {
         let crawl = Crawl {
             source: SourceKind::Gossip,
@@ -309,7 +310,8 @@ impl Document {
         Self::new(header, crawl, peers, graph)
     }
 
-    /// The document of `peers`, which are in the order of their node ids; `graph` is by position among them.
+    /// Builds a document from `peers`, which must be sorted by node id. `graph` refers to them by
+    /// index.
     pub fn new(header: Header, crawl: Crawl, peers: Vec<Peer>, graph: Option<Graph>) -> Self {
         debug_assert!(peers.is_sorted_by(|a, b| a.node_id < b.node_id), "edges are by position");
         Self {
@@ -323,7 +325,7 @@ impl Document {
         }
     }
 
-    /// How many of the peers could be reached.
+    /// Returns the number of reachable peers, and whether the start nodes are isolated.
     pub fn reach(&self) -> Reach {
         let reachable = self.summary.known - self.summary.failed;
         let is_other = |peer: &&Peer| peer.depth != Some(0);
@@ -335,12 +337,13 @@ impl Document {
         }
     }
 
-    /// The summary as JSON has it.
+    /// Returns the JSON `summary` object.
     pub fn counts(&self) -> Counts<'_> {
         Counts { summary: &self.summary, reach: self.reach() }
     }
 
-    /// How many could be reached, of a node's own document, for the node itself knows whether it hears any neighbour.
+    /// Returns the reachability for a node's own document. `isolated` is whether the node has no
+    /// live neighbour.
     pub fn reach_of_node(&self, isolated: bool) -> Reach {
         match isolated {
             true => Reach { reachable: self.summary.known.min(1), isolated },
@@ -348,37 +351,37 @@ impl Document {
         }
     }
 
-    /// `other`, with these peers instead of its own.
+    /// Returns `other` with its peers and graph replaced.
     #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn sample(other: Self, peers: Vec<Peer>, graph: Graph) -> Self {
         Self::new(other.header, other.crawl, peers, Some(graph))
     }
 
-    /// From whom to whom, by node id.
+    /// Returns the edges as pairs of node ids.
     pub fn edges(&self) -> impl Iterator<Item = (&str, &str)> {
         let id = |position: u32| self.peers[position as usize].node_id.as_str();
         let edges = self.graph.iter().flat_map(Graph::edges);
         edges.map(move |(from, to)| (id(*from), id(*to)))
     }
 
-    /// The same, and how many seconds ago whoever named had heard of whom it named, if it is known.
+    /// Returns the edges, each with the age in seconds of the responder's entry, if known.
     pub fn aged_edges(&self) -> impl Iterator<Item = (&str, &str, Option<u32>)> {
         let ages = self.edge_ages_secs().map_or(&[][..], |ages| ages).iter().copied().map(Some);
         let ages = ages.chain(std::iter::repeat(None));
         self.edges().zip(ages).map(|((from, to), age)| (from, to, age))
     }
 
-    /// How old each edge is, in the order of the edges; `None` if it isn't known.
+    /// Returns the ages of the edges in the same order, if known.
     pub fn edge_ages_secs(&self) -> Option<&[u32]> {
         self.graph.as_ref()?.ages_secs()
     }
 
-    /// From whom to whom as JSON, if it was asked for.
+    /// Returns the edges for serialization, if they were requested.
     pub fn edges_json(&self) -> Option<Edges<'_>> {
         self.graph.as_ref().map(|_| Edges(self))
     }
 
-    /// How many edges there was no room for.
+    /// Returns the number of edges dropped because of the edge limit.
     pub fn n_edges_left_out(&self) -> u64 {
         self.graph.as_ref().map_or(0, Graph::n_left_out)
     }
@@ -390,7 +393,7 @@ impl Serialize for Edges<'_> {
     }
 }
 
-/// Who told a listener of whom, as far as both announced themselves.
+/// Returns an edge from each introducer to the peer it introduced, if both are in `peers`.
 fn told(peers: &[Peer]) -> Graph {
     let positions: BTreeMap<&str, u32> =
         peers.iter().map(|peer| peer.node_id.as_str()).zip(0..).collect();
@@ -430,7 +433,7 @@ impl Summary {
 }
 
 impl Status {
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Answered => "answered",
@@ -441,7 +444,7 @@ impl Status {
 }
 
 impl Peer {
-    /// A peer of a crawl.
+    /// Converts a peer from a crawl report.
     pub fn crawled(peer: &CrawledPeer) -> Self {
         let (status, error, error_message) = match &peer.status {
             PeerStatus::Answered => (Status::Answered, None, None),
@@ -471,7 +474,7 @@ impl Peer {
         .routed(peer.route)
     }
 
-    /// The same peer, reached this way, if it is known.
+    /// Sets the path and round-trip time from `route`.
     pub fn routed(self, route: Option<Route>) -> Self {
         Self {
             path: route.map(|route| route.path.as_str()),
@@ -480,7 +483,7 @@ impl Peer {
         }
     }
 
-    /// A peer that announced itself.
+    /// Converts an entry received by gossip.
     fn heard(entry: &PeerEntry<SignedAnnouncement>) -> Self {
         Self {
             age_secs: Some(thousandths(entry.age.as_secs_f64())),
@@ -493,7 +496,7 @@ impl Peer {
         }
     }
 
-    /// What a verified announcement says of its author; nobody has asked it.
+    /// Creates an unqueried peer from a verified announcement.
     pub fn announced(announcement: &SignedAnnouncement) -> Self {
         Self {
             name: announcement.name.clone(),
@@ -551,7 +554,7 @@ impl Told {
     }
 }
 
-/// A moment as documents say it: RFC 3339 in UTC, to the second.
+/// Formats a time as RFC 3339 in UTC, to the second.
 pub fn generated_at(now: SystemTime) -> String {
     humantime::format_rfc3339_seconds(now).to_string()
 }
@@ -563,7 +566,7 @@ fn depth_number(depth: Depth) -> i64 {
     }
 }
 
-/// `ip:port`, or the URL of a relay.
+/// Formats an address as `ip:port` or a relay URL.
 pub fn addr_text(addr: &TransportAddr) -> String {
     match addr {
         TransportAddr::Relay(url) => url.to_string(),
@@ -572,7 +575,7 @@ pub fn addr_text(addr: &TransportAddr) -> String {
     }
 }
 
-/// Whole milliseconds.
+/// Converts a duration to whole milliseconds, saturating.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! A peer as people see it: whether it is there, where, and what it runs.
+//! A peer's status, address and version, as tables display them.
 
 use std::{borrow::Cow, fmt, net::SocketAddr};
 
@@ -10,26 +10,26 @@ use crate::{
     model::{Document, Peer, Status},
 };
 
-/// How many machines are there and how many aren't, in the words in which people are told.
+/// Peer counts by displayed status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PresenceCounts {
-    /// Peers of which [`Peer::is_up`].
+    /// Peers for which [`Peer::is_up`] holds.
     pub up: usize,
-    /// The others of the document.
+    /// The document's other peers.
     pub not_reached: usize,
-    /// Peers that are gone, which no document lists.
+    /// Gone peers, which the document does not list.
     pub gone: usize,
 }
 
 impl PresenceCounts {
-    /// Each number that says something, with its word.
+    /// Returns each count with its label. Zero counts are omitted, except for `up`.
     pub fn parts(self) -> impl Iterator<Item = (usize, &'static str)> {
         let others = [(self.not_reached, "not reached"), (self.gone, "gone")];
         [(self.up, "up")].into_iter().chain(others.into_iter().filter(|(n, _)| *n > 0))
     }
 }
 
-/// `4 up, 2 gone`.
+/// Formats as `4 up, 2 gone`.
 impl fmt::Display for PresenceCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts: Vec<_> = self.parts().map(|(n, word)| format!("{n} {word}")).collect();
@@ -38,7 +38,7 @@ impl fmt::Display for PresenceCounts {
 }
 
 impl Document {
-    /// How many of the machines are there.
+    /// Counts the peers by displayed status.
     pub fn presence_counts(&self, extras: &Extras) -> PresenceCounts {
         let up = self.peers.iter().filter(|peer| peer.is_up(extras)).count();
         let gone = extras.absence.as_ref().map_or(0, |absence| absence.gone.len());
@@ -47,13 +47,14 @@ impl Document {
 }
 
 impl Peer {
-    /// Whether it is there. Who is behind a firewall can't be dialled by everybody, and is heard by its neighbours.
+    /// Returns whether the peer responded or is a live member. A peer behind a firewall may be
+    /// undialable, yet still announce itself through its neighbours.
     pub fn is_up(&self, extras: &Extras) -> bool {
         let state = extras.absence.as_ref().and_then(|absence| absence.state_of(self));
         self.status == Status::Answered || self.verified && state == Some(PeerState::Here.as_str())
     }
 
-    /// `up`, or what is in the way.
+    /// Returns the displayed status: `up`, or else the peer's state or error.
     pub fn presence(&self, extras: &Extras) -> Cow<'static, str> {
         let state = extras.absence.as_ref().and_then(|absence| absence.state_of(self));
         match (state, self.status, self.error) {
@@ -67,36 +68,36 @@ impl Peer {
         }
     }
 
-    /// The address by which it was reached, or the first that it announces and that leads to it from elsewhere; without the port.
-    /// A peer that only its own machine reaches has a loopback address.
+    /// Returns the address to display, without the port: the one that carried the connection, else
+    /// the first announced non-loopback IP, else `by relay`, else a loopback IP.
     pub fn shown_address(&self) -> Option<String> {
         let carried = self.dialled.iter().filter(|it| it.outcome == "carried");
         address(carried.map(|it| &it.addr).chain(self.addrs.iter().flatten()))
     }
 
-    /// What it says it runs; of our own program only the release.
+    /// Returns the agent string to display, without an `id-node/` prefix.
     pub fn shown_version(&self) -> Option<&str> {
         self.agent.as_deref().map(version)
     }
 }
 
 impl GonePeer {
-    /// How it went: `lost`, `left` or `out of reach`.
+    /// Returns the displayed status: `lost`, `left` or `out of reach`.
     pub fn presence(&self) -> String {
         self.state.replace('_', " ")
     }
 
-    /// Where it was, as [`Peer::shown_address`].
+    /// Returns the last address, like [`Peer::shown_address`].
     pub fn shown_address(&self) -> Option<String> {
         address(self.addrs.iter())
     }
 
-    /// What it said it ran, as [`Peer::shown_version`].
+    /// Returns the last agent string, like [`Peer::shown_version`].
     pub fn shown_version(&self) -> Option<&str> {
         Some(version(&self.agent))
     }
 
-    /// Its tags as people write them, if it had any.
+    /// Returns the last tags, like [`Extras::tags_text`].
     pub fn tags_text(&self) -> Option<String> {
         tags_text(&self.tags)
     }
@@ -119,19 +120,23 @@ mod tests {
     use crate::{gone::Absence, samples};
 
     #[test]
-    fn peer_that_only_its_neighbours_reach_is_up() {
+    fn undialable_live_peer_is_up() {
         let document = samples::complete();
         let known = Extras { absence: Some(Absence::default()), ..Extras::default() };
         let failed =
             Peer { status: Status::Failed, error: Some("timeout"), ..document.peers[0].clone() };
         assert_eq!(failed.presence(&known), "up");
-        assert_eq!(failed.presence(&Extras::default()), "failed: timeout", "nobody says so");
+        assert_eq!(
+            failed.presence(&Extras::default()),
+            "failed: timeout",
+            "no node reports it as live"
+        );
         let unheard = Peer { age_secs: None, verified: false, ..failed };
         assert_eq!(unheard.presence(&known), "failed: timeout");
     }
 
     #[test]
-    fn address_is_one_that_others_can_use() {
+    fn shown_address_prefers_non_loopback() {
         let of = |addrs: &[&str]| {
             let addrs = Some(addrs.iter().map(|addr| (*addr).to_owned()).collect());
             Peer { addrs, dialled: Vec::new(), ..samples::complete().peers[0].clone() }
@@ -145,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_name_only_what_there_is_besides_those_that_are_up() {
+    fn zero_counts_are_omitted_except_up() {
         let counts = |up, not_reached, gone| PresenceCounts { up, not_reached, gone }.to_string();
         assert_eq!(counts(4, 0, 2), "4 up, 2 gone");
         assert_eq!(counts(0, 1, 0), "0 up, 1 not reached");

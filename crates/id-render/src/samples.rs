@@ -1,4 +1,4 @@
-//! Reports to render in tests: made of the same types that a crawl returns.
+//! Sample documents for tests, built from the types that a crawl returns.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,7 +24,7 @@ use crate::{
     model::{Document, Header, Peer, Status, Tool},
 };
 
-/// Its sixteenth repetition is as long as a name may be.
+/// A string that, repeated 16 times, is a name of the maximum length.
 pub const LONG_NAME: &str = "long";
 
 /// 2025-11-20T10:00:04Z, four seconds after the announcements.
@@ -32,7 +32,7 @@ const NOW: Duration = Duration::from_secs(ANNOUNCED_AT + 4);
 const TOOL: Tool = Tool { name: "id-cli", version: "0.1.0" };
 const ANNOUNCED_AT: u64 = 1_763_632_800;
 
-/// What `render` writes.
+/// Returns the output of `render` as a string.
 pub fn rendered(
     render: impl FnOnce(&Document, &mut Vec<u8>) -> io::Result<()>,
     document: &Document,
@@ -42,7 +42,7 @@ pub fn rendered(
     String::from_utf8(out).unwrap()
 }
 
-/// Every document, with a name for messages.
+/// Returns every sample, with a name for assertion messages.
 pub fn all() -> Vec<(&'static str, Document)> {
     vec![
         ("complete", complete()),
@@ -59,7 +59,7 @@ pub fn all() -> Vec<(&'static str, Document)> {
     ]
 }
 
-/// Two peers that answered, one that wasn't asked, nothing special.
+/// Returns a complete crawl: two peers that responded and one that was not queried.
 pub fn complete() -> Document {
     document(vec![
         answered(1, Some("oak"), 0, &[2]),
@@ -74,17 +74,17 @@ pub fn complete() -> Document {
     ])
 }
 
-/// No peer at all.
+/// Returns a document without peers.
 pub fn empty() -> Document {
     document(Vec::new())
 }
 
-/// A single seed of which nothing is known.
+/// Returns a crawl of a single unreachable seed.
 pub fn failed_seed() -> Document {
     document(vec![unreachable(1)])
 }
 
-/// A crawl that stopped early: one peer of each status, all that may be unknown unknown.
+/// Returns a crawl that stopped early, with peers of each status and with unknown fields.
 pub fn partial() -> Document {
     let forger = CrawledPeer {
         told: Some(Told { n_peers: 18, alone: Some(Alone { known: 17, asked: 16, failed: 16 }) }),
@@ -120,7 +120,7 @@ pub fn partial() -> Document {
     )
 }
 
-/// The same, with who named whom, and a name that edges have to be safe from.
+/// Returns [`partial`] with edges, and with a name that needs escaping.
 pub fn partial_with_edges() -> Document {
     let mut document = partial();
     document.peers[3].name = Some("<b>\"x\\\" & \u{202e}y".to_owned());
@@ -130,23 +130,23 @@ pub fn partial_with_edges() -> Document {
     document
 }
 
-/// A crawl after which the peers were handed over, or were to be.
+/// Returns a crawl with this import result.
 pub fn handed_over(discover: HandedOver) -> Document {
     Document { discover, ..complete() }
 }
 
-/// What came of handing three peers to a node.
+/// Returns the counts of an import of three peers.
 pub fn handed() -> Handed {
     let refused = BTreeMap::from([("expired".to_owned(), 1)]);
     Handed { handed: 3, new: 1, known: 1, refused }
 }
 
-/// A crawl whose views were compared.
+/// Returns a crawl with this view comparison.
 pub fn checked(check: Check) -> Document {
     Document { check, ..complete() }
 }
 
-/// Three who know each other, and two who know only each other.
+/// Returns the comparison of a network partitioned into three and two peers.
 pub fn split() -> Agreement {
     let view = |i: usize| View {
         node_id: id(i),
@@ -166,8 +166,8 @@ pub fn split() -> Agreement {
     }
 }
 
-/// Peers by number, with who knows whom, as a crawl from `starts` would show them; peers of which
-/// `fails` says so didn't answer. Their ids are far from each other, and always the same.
+/// Returns a crawl from `starts` over numbered peers with the edges `knows`. Peers for which
+/// `fails` holds do not respond. Node ids come from [`id`].
 pub fn crawled(
     n_peers: usize,
     knows: &[(usize, usize)],
@@ -206,7 +206,7 @@ pub fn crawled(
     Document::sample(complete(), peers.collect(), graph)
 }
 
-/// A node id made of a number: no key, but as evenly spread as keys are.
+/// Returns a deterministic, uniformly distributed node id. It need not be a valid key.
 pub fn id(i: usize) -> String {
     let mut state = (i as u64).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut word = || {
@@ -217,7 +217,7 @@ pub fn id(i: usize) -> String {
     [word(), word(), word(), word()].concat()
 }
 
-/// A peer whose name and error message are an attack on terminals.
+/// Returns a peer whose name and error message contain terminal escapes.
 pub fn hostile() -> Document {
     let name = "\x1b]0;owned\x07\u{202e}gpj\n\tnew\u{9b}31m";
     let message = "\x1b[2Jgone\r\n".to_owned();
@@ -226,7 +226,7 @@ pub fn hostile() -> Document {
     document(vec![CrawledPeer { status, stage, ..answered(1, Some(name), 0, &[]) }])
 }
 
-/// A peer with the longest name.
+/// Returns a peer with a name of the maximum length.
 pub fn long_name() -> Document {
     document(vec![answered(1, Some(&LONG_NAME.repeat(16)), 0, &[])])
 }
@@ -283,7 +283,7 @@ fn unreachable(seed: u8) -> CrawledPeer {
     }
 }
 
-/// What became of the addresses that are announced.
+/// Pairs the announced addresses with dial outcomes.
 fn dialled(seed: u8, outcomes: [DialOutcome; 2]) -> Box<[Dialled]> {
     let addrs = addrs(seed).into_iter().zip(outcomes);
     addrs.map(|(addr, outcome)| Dialled { addr, outcome }).collect()
@@ -296,7 +296,7 @@ fn addrs(seed: u8) -> Vec<TransportAddr> {
     ]
 }
 
-/// Tags of the first two peers; the second is suspected, and another one was lost an hour ago.
+/// Returns tags for the first two peers, the second as suspected, and a peer lost an hour ago.
 pub fn extras() -> Extras {
     let tagged = |seed, tags: &[(&str, &str)]| {
         let announcement = announcement(seed, None).statement().clone();
@@ -315,7 +315,7 @@ pub fn extras() -> Extras {
     Extras { absence: Some(absence), ..extras }
 }
 
-/// What the peer with this number announces.
+/// Returns the signed announcement of the peer with this seed.
 pub fn announcement(seed: u8, name: Option<&str>) -> SignedAnnouncement {
     let announcement = PeerAnnouncement {
         node_id: key(seed).public(),

@@ -1,15 +1,14 @@
-//! What peers say of themselves is hostile in a terminal: it may move the cursor, recolour the
-//! screen, start a new line of a table or turn the reading direction.
+//! Makes untrusted text safe for terminals, where it could move the cursor, change colours, forge a
+//! table row or reverse the text direction.
 //!
-//! Text output and everything on stderr replace such characters. JSON keeps them, because it is for
-//! programs and loses nothing, but writes each as `\uXXXX`, so that `cat` of a file is harmless too.
+//! Text output replaces such characters. JSON must be lossless, so it escapes them as `\uXXXX`.
 
 use std::borrow::Cow;
 
-/// Stands for each character that was taken out.
+/// The substitute for each unsafe character.
 const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;
 
-/// `text` on one line and without effect on a terminal: safe in a table, in TSV and on stderr.
+/// Replaces control characters, line separators and bidirectional controls with U+FFFD.
 pub fn text(text: &str) -> Cow<'_, str> {
     if !text.contains(is_hostile) {
         return Cow::Borrowed(text);
@@ -17,9 +16,9 @@ pub fn text(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(|c| if is_hostile(c) { REPLACEMENT } else { c }).collect())
 }
 
-/// Writes what is hostile in encoded JSON as `\uXXXX`, which means the same.
+/// Escapes unsafe characters in encoded JSON as `\uXXXX`, which preserves its meaning.
 ///
-/// The encoder has already escaped C0 controls in strings; the line breaks between its tokens stay.
+/// The encoder has already escaped C0 controls in strings; whitespace between tokens is kept.
 pub fn json(encoded: &str) -> Cow<'_, str> {
     let is_raw = |c: char| is_hostile(c) && !matches!(c, '\n' | '\r' | '\t');
     if !encoded.contains(is_raw) {
@@ -28,7 +27,7 @@ pub fn json(encoded: &str) -> Cow<'_, str> {
     let mut escaped = String::with_capacity(encoded.len() + 16);
     for c in encoded.chars() {
         match is_raw(c) {
-            // All of them are in the basic plane, so one escape is enough.
+            // All are in the Basic Multilingual Plane, so no surrogate pair is needed.
             true => escaped.push_str(&format!("\\u{:04x}", u32::from(c))),
             false => escaped.push(c),
         }
@@ -36,7 +35,8 @@ pub fn json(encoded: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Control characters (C0, DEL, C1), line and paragraph separators, and what turns the direction.
+/// Returns whether `c` is a control character (C0, DEL, C1), a line or paragraph separator, or a
+/// bidirectional control.
 fn is_hostile(c: char) -> bool {
     c.is_control()
         || matches!(
@@ -69,17 +69,17 @@ mod tests {
     }
 
     #[test]
-    fn nothing_turns_the_reading_direction() {
-        let turners = ('\u{202a}'..='\u{202e}')
+    fn bidi_controls_are_replaced() {
+        let controls = ('\u{202a}'..='\u{202e}')
             .chain('\u{2066}'..='\u{2069}')
             .chain(['\u{200e}', '\u{200f}', '\u{061c}', '\u{2028}', '\u{2029}']);
-        for turner in turners {
-            assert_eq!(text(&format!("a{turner}b")), "a\u{fffd}b", "{turner:?}");
+        for control in controls {
+            assert_eq!(text(&format!("a{control}b")), "a\u{fffd}b", "{control:?}");
         }
     }
 
     #[test]
-    fn escaped_json_is_ascii_where_it_was_hostile_and_means_the_same() {
+    fn json_escaping_is_lossless() {
         let name = "\u{202e}txt\u{9b}\u{7f}\n\u{2028}é";
         let encoded = serde_json::to_string(name).unwrap();
         let escaped = json(&encoded);

@@ -1,4 +1,4 @@
-//! How values look in a line of text. Unknown is `-`.
+//! Formats values for display. Unknown values are `-`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -6,41 +6,41 @@ use crate::sanitize;
 
 const UNKNOWN: &str = "-";
 
-/// The last second of the year 9999, behind which RFC 3339 has no words.
+/// The last second of the year 9999, the limit of RFC 3339.
 const LAST_SECOND: u64 = 253_402_300_799;
 
-/// What a peer calls itself, harmless.
+/// Formats untrusted text, sanitized.
 pub fn string(text: Option<&str>) -> String {
     text.map_or(UNKNOWN.into(), sanitize::text).into_owned()
 }
 
-/// A number.
+/// Formats a number.
 pub fn number(number: Option<impl ToString>) -> String {
     or_unknown(number.map(|number| number.to_string()))
 }
 
-/// A moment in RFC 3339, UTC.
+/// Formats a Unix time as RFC 3339 in UTC.
 pub fn moment(unix_secs: Option<u64>) -> String {
     or_unknown(unix_secs.filter(|secs| *secs <= LAST_SECOND).and_then(rfc3339))
 }
 
-/// How long ago it was, in the two largest units.
+/// Formats an age in its two largest units.
 pub fn age(secs: Option<f64>) -> String {
-    // A float becomes an integer by saturating; an age is never negative.
+    // The cast saturates, and an age is never negative.
     or_unknown(secs.map(|secs| short_duration(secs as u64)))
 }
 
-/// Milliseconds, with one decimal.
+/// Formats milliseconds with one decimal.
 pub fn millis(ms: Option<f64>) -> String {
     or_unknown(ms.map(|ms| format!("{ms:.1} ms")))
 }
 
-/// The first ten digits of a node id: enough for eyes.
+/// Returns the first ten digits of a node id.
 pub fn short_id(node_id: &str) -> &str {
     node_id.get(..10).unwrap_or(node_id)
 }
 
-/// Seconds in their two largest units.
+/// Formats seconds in their two largest units, such as `1h02m`.
 pub fn short_duration(secs: u64) -> String {
     let (minutes, hours, days) = (secs / 60, secs / 3_600, secs / 86_400);
     match secs {

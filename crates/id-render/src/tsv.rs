@@ -1,6 +1,7 @@
-//! Tab-separated values: `<node_id>\t<name>\t<blob_count>\t<last_seen>`, one line a peer, no header.
+//! Tab-separated values: `<node_id>\t<name>\t<blob_count>\t<last_seen>`, one line per peer, without
+//! a header.
 //!
-//! `last_seen` is the moment of the peer's newest announcement, by its own clock.
+//! `last_seen` is the timestamp of the peer's newest announcement, by its own clock.
 
 use std::io::{self, Write};
 
@@ -9,7 +10,7 @@ use crate::{
     text,
 };
 
-/// Writes all of `document`.
+/// Writes `document` as TSV.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
     document.peers.iter().try_for_each(|peer| line(peer, out))
 }
@@ -26,7 +27,7 @@ mod tests {
     use crate::{samples, tsv};
 
     #[test]
-    fn one_line_a_peer_and_unknown_is_a_dash() {
+    fn one_line_per_peer_with_dashes_for_unknown() {
         let shown = samples::rendered(tsv::render, &samples::partial());
         snapbox::assert_data_eq!(
             shown,
@@ -41,7 +42,7 @@ ed4928c628d1c2c6eae90338905995612959273a5c63f93636c14614ac8737d1	-	21	2025-11-20
     }
 
     #[test]
-    fn hostile_name_makes_neither_a_line_nor_a_column() {
+    fn hostile_name_adds_no_line_or_column() {
         let shown = samples::rendered(tsv::render, &samples::hostile());
         assert_eq!(shown.lines().count(), 1);
         assert_eq!(shown.matches('\t').count(), 3);
@@ -49,7 +50,7 @@ ed4928c628d1c2c6eae90338905995612959273a5c63f93636c14614ac8737d1	-	21	2025-11-20
     }
 
     #[test]
-    fn no_peers_are_no_lines() {
+    fn empty_document_has_no_lines() {
         assert_eq!(samples::rendered(tsv::render, &samples::empty()), "");
     }
 }

@@ -1,10 +1,10 @@
-//! XML that no name can break: what isn't ours is escaped, and hostile characters are replaced.
+//! XML escaping for untrusted text.
 
 use std::fmt::Write;
 
 use crate::sanitize;
 
-/// `text` between tags or in quotes.
+/// Sanitizes and escapes `text` for use as element content or as a quoted attribute value.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in sanitize::text(text).chars() {
@@ -14,7 +14,7 @@ pub fn escape(text: &str) -> String {
             '>' => escaped.push_str("&gt;"),
             '"' => escaped.push_str("&quot;"),
             '\'' => escaped.push_str("&apos;"),
-            // XML has no way to write these.
+            // XML cannot represent these.
             '\u{fffe}' | '\u{ffff}' => escaped.push(char::REPLACEMENT_CHARACTER),
             other => escaped.push(other),
         }
@@ -22,14 +22,14 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
-/// Adds formatted text to a string, which can't fail.
+/// Infallible formatted appending to a string.
 pub(crate) trait Append {
     fn append(&mut self, text: std::fmt::Arguments<'_>);
 }
 
 impl Append for String {
     fn append(&mut self, text: std::fmt::Arguments<'_>) {
-        self.write_fmt(text).expect("a string takes everything");
+        self.write_fmt(text).expect("writing to a String cannot fail");
     }
 }
 
@@ -55,13 +55,13 @@ mod tests {
     }
 
     #[test]
-    fn what_xml_cant_hold_or_a_reader_shouldnt_see_is_replaced() {
+    fn unsafe_characters_are_replaced() {
         assert_eq!(read_back("a\0b\x1bc\u{202e}d\u{fffe}e\u{ffff}\nf"), "a�b�c�d�e��f");
     }
 
     proptest! {
         #[test]
-        fn any_text_is_read_back_as_a_terminal_would_show_it(text in "\\PC*|(?s).*") {
+        fn escaped_text_parses_to_sanitized_text(text in "\\PC*|(?s).*") {
             let shown = sanitize::text(&text).replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}");
             prop_assert_eq!(read_back(&text), shown);
         }

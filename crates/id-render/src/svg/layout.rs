@@ -1,8 +1,8 @@
-//! Where everything is: the start in the centre, a ring for each hop, an angle for each node id.
+//! Radial layout: the start node in the centre, a ring per hop, and an angle per node id.
 //!
-//! A peer keeps near the angle that its id gives it, so that two pictures of one network look alike.
-//! Parts of the network between which nobody named anybody have a sector each. A ring that is too full
-//! for a dot a peer has a bubble for each slice instead. So no crawl makes a picture too large to open.
+//! Each peer stays near the angle derived from its id, so that successive pictures look alike. Each
+//! connected component gets a sector. A crowded ring aggregates its peers into one bubble per
+//! slice, which bounds the size of the picture.
 
 use std::{
     collections::BTreeMap,
@@ -14,52 +14,51 @@ use id_client::Graph;
 use super::MAX_LABELLED;
 use crate::model::{Document, Peer};
 
-/// Between rings. Origin: looks; edges of a ring have room to be told apart.
+/// Distance between rings. Origin: by eye; keeps edges distinguishable.
 const RING_STEP: f64 = 64.0;
-/// Between rings of which there are many.
+/// Distance between rings if there are at least [`MANY_RINGS`].
 const NARROW_STEP: f64 = 40.0;
-/// From so many on.
 const MANY_RINGS: usize = 9;
-/// Between the centres of dots, at least.
+/// Minimum distance between the centres of dots.
 const DOT_GAP: f64 = 13.0;
-/// The same where each has its name beside it.
+/// Minimum distance between the centres of labelled dots.
 const LABELLED_GAP: f64 = 44.0;
-/// How far away the last ring is at least, where each has its name beside it: a small network uses its room.
+/// Minimum radius of the outer ring with labels, so that a small network fills the picture.
 const LABELLED_RADIUS: f64 = 180.0;
-/// Between the centres of bubbles, at least: no bubble is wider.
+/// Minimum distance between the centres of bubbles, and their maximum width.
 const BUBBLE_GAP: f64 = 34.0;
-/// Most dots on a ring. Origin: with them a ring is 4,100 px long, and fits a large screen.
+/// Maximum dots on a ring. Origin: such a ring is 4,100 px long, and fits a large screen.
 const MAX_DOTS: usize = 320;
-/// Slices of a ring with bubbles.
+/// Number of slices of a ring with bubbles.
 const MAX_BUBBLES: usize = 96;
-/// Most rings; the last holds everybody who is farther away.
+/// Maximum number of rings; the last also holds all more distant peers.
 const MAX_RINGS: usize = 24;
-/// Most parts of the network that have a sector of their own.
+/// Maximum number of components with their own sector.
 const MAX_SECTORS: usize = 6;
-/// Between two sectors.
+/// Angle between two sectors.
 const SECTOR_GAP: f64 = PI / 14.0;
-/// A sector of a tiny part is as if the part had this share of all.
+/// Minimum share of the circle for a sector.
 const MIN_SHARE: f64 = 0.08;
 
-/// A picture, without any drawing.
+/// The positions of all elements.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) spots: Vec<Spot>,
-    /// The centre, where peers are only if there is a single start.
+    /// The occupant of the centre.
     pub(super) centre: Centre,
     pub(super) rings: Vec<Ring>,
-    /// Where each peer is: an index into the spots.
+    /// The index into `spots` of each peer.
     pub(super) spot_of: Vec<usize>,
-    /// Parts that have a sector of their own, if there are several: their size, and the middle angle.
+    /// The size and middle angle of each component with its own sector, if there are several.
     pub(super) islands: Vec<(usize, f64)>,
 }
 
-/// What is in the centre.
+/// The occupant of the centre.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Centre {
-    /// The only peer that the crawl started from.
+    /// The crawl's only start node.
     Start,
-    /// Whoever crawled, or listened.
+    /// The crawler or gossip observer.
     Onlooker,
 }
 
@@ -68,7 +67,7 @@ pub(super) enum Centre {
 pub(super) struct Ring {
     pub(super) radius: f64,
     pub(super) hops: u32,
-    /// Whether those who are farther away are on it as well.
+    /// Whether the ring also holds more distant peers.
     pub(super) is_last_of_many: bool,
 }
 
@@ -76,11 +75,11 @@ pub(super) struct Ring {
 #[derive(Debug)]
 pub(super) struct Spot {
     pub(super) at: Polar,
-    /// Positions in the document.
+    /// Indices into the document's peers.
     pub(super) peers: Vec<usize>,
 }
 
-/// A place; the angle is clockwise, from the top.
+/// A position; the angle is clockwise from the top.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Polar {
     pub(super) radius: f64,
@@ -88,7 +87,7 @@ pub(super) struct Polar {
 }
 
 impl Spot {
-    /// How large it is drawn.
+    /// Returns the radius.
     pub(super) fn size(&self) -> f64 {
         match self.peers.len() {
             1 => 4.5,
@@ -122,13 +121,12 @@ impl Layout {
         layout
     }
 
-    /// The circle around everything.
+    /// Returns the radius of the outer ring.
     pub(super) fn radius(&self) -> f64 {
         self.rings.last().map_or(0.0, |ring| ring.radius)
     }
 
-    /// How far to turn on the way from one place to another: by the shorter way around the circle, or
-    /// within the sector that both are in.
+    /// Returns the angle between two positions: the shorter way around, or within their sector.
     pub(super) fn turn(&self, from: Polar, to: Polar) -> f64 {
         let turn = to.angle - from.angle;
         match self.islands.is_empty() {
@@ -200,27 +198,27 @@ impl Layout {
     }
 }
 
-/// On which ring a peer is. Who listens is in the centre, and whom it hears around it.
+/// Returns a peer's ring. If the observer is in the centre, the peers start at ring 1.
 fn ring_of(peer: &Peer, centre: Centre) -> usize {
     let hops = peer.depth.map_or(0, |depth| depth as usize);
     let ring = if centre == Centre::Start { hops } else { hops + 1 };
     ring.min(MAX_RINGS)
 }
 
-/// The share of the circle, clockwise from the top, at which an id wants its peer to be.
+/// Returns a peer's preferred position as a fraction of the circle, derived from its id.
 fn fraction(peer: &Peer) -> f64 {
     let digits = peer.node_id.get(..8).and_then(|digits| u32::from_str_radix(digits, 16).ok());
     f64::from(digits.unwrap_or(0)) / (f64::from(u32::MAX) + 1.0)
 }
 
-/// Peers that are drawn as one.
+/// Peers that are drawn as one spot.
 #[derive(Debug)]
 struct Crowd {
     fraction: f64,
     peers: Vec<usize>,
 }
 
-/// Those of one ring and sector: each alone, or by slices.
+/// Groups the peers of one ring and sector: individually, or by slice.
 fn crowds(mut members: Vec<(f64, usize)>, n_slices: Option<usize>) -> Vec<Crowd> {
     members.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
     let Some(n_slices) = n_slices else {
@@ -249,20 +247,19 @@ impl Sector {
         self.width >= TAU
     }
 
-    /// Its share of so many slices of the whole circle.
+    /// Returns this sector's share of the circle's `of` slices.
     fn slices(self, of: usize) -> usize {
         ((of as f64 * self.width / TAU) as usize).max(1)
     }
 
-    /// Angles near the wanted fractions, which are ascending, and at least `gap` from each other if
-    /// there is room for that.
+    /// Returns angles near the ascending fractions `wanted`, at least `gap` apart if there is room.
     fn spread(self, wanted: &[f64], gap: f64) -> Vec<f64> {
         if !self.is_circle() {
             let wanted: Vec<f64> = wanted.iter().map(|fraction| fraction * self.width).collect();
             let angles = spread(&wanted, gap, self.width);
             return angles.into_iter().map(|angle| self.start + angle).collect();
         }
-        // A circle is cut where nobody is.
+        // Cut the circle at its widest gap.
         let cut = widest_gap(wanted);
         let mut turned: Vec<f64> = wanted.iter().map(|f| (f - cut).rem_euclid(1.0) * TAU).collect();
         let n_turned = rotation(&turned);
@@ -273,12 +270,12 @@ impl Sector {
     }
 }
 
-/// Where in a turned ascending list the smallest is.
+/// Returns the index of the minimum in a rotated ascending list.
 fn rotation(turned: &[f64]) -> usize {
     turned.windows(2).position(|pair| pair[1] < pair[0]).map_or(0, |before| before + 1)
 }
 
-/// The middle of the widest gap between fractions of a circle, which are ascending.
+/// Returns the middle of the widest gap between ascending fractions of a circle.
 fn widest_gap(fractions: &[f64]) -> f64 {
     let (Some(first), Some(last)) = (fractions.first(), fractions.last()) else { return 0.0 };
     let around = (*last, first + 1.0);
@@ -288,11 +285,11 @@ fn widest_gap(fractions: &[f64]) -> f64 {
     ((from + to) / 2.0).rem_euclid(1.0)
 }
 
-/// Moves ascending places apart as little as possible (least squares), within `0..=width`.
+/// Separates ascending positions by `gap` with the least squared displacement, within `0..=width`.
 fn spread(wanted: &[f64], gap: f64, width: f64) -> Vec<f64> {
     let Some(n_gaps) = wanted.len().checked_sub(1) else { return Vec::new() };
     let gap = gap.min(width / n_gaps.max(1) as f64);
-    // With the gaps taken out it is an isotonic regression: neighbours in the wrong order are pooled.
+    // Without the gaps this is isotonic regression, solved by pooling adjacent violators.
     let mut pools: Vec<(f64, usize)> = Vec::new();
     for (index, place) in wanted.iter().enumerate() {
         let mut pool = (place - index as f64 * gap, 1);
@@ -307,7 +304,7 @@ fn spread(wanted: &[f64], gap: f64, width: f64) -> Vec<f64> {
     places.enumerate().map(|(i, place)| place.clamp(0.0, room) + i as f64 * gap).collect()
 }
 
-/// The sectors, and in which each peer is.
+/// The sectors, and each peer's sector.
 #[derive(Debug)]
 struct Sectors {
     all: Vec<Sector>,
@@ -316,8 +313,8 @@ struct Sectors {
 }
 
 impl Sectors {
-    /// One sector unless there are several parts of more than one peer each. Who is in no such part, and
-    /// who is in one too many, shares the last.
+    /// Uses one sector unless several components have more than one peer. Single peers and
+    /// components beyond [`MAX_SECTORS`] share the last sector.
     fn of(links: &Graph) -> Self {
         let islands = links.islands();
         let n_large = islands.iter().take_while(|island| island.len() > 1).count();
@@ -345,7 +342,7 @@ impl Sectors {
     }
 }
 
-/// Sectors by size, with a gap behind each.
+/// Divides the circle in proportion to `sizes`, with a gap after each sector.
 fn share_out(sizes: &[usize]) -> Vec<Sector> {
     let n_peers: usize = sizes.iter().sum();
     let shares = sizes.iter().map(|n| (*n as f64 / n_peers as f64).max(MIN_SHARE));
@@ -370,19 +367,19 @@ mod tests {
     const NEARLY: f64 = 1e-9;
 
     #[test]
-    fn places_with_room_stay_where_they_are() {
+    fn sparse_positions_are_unchanged() {
         assert_eq!(spread(&[0.5, 1.0, 2.0], 0.1, 3.0), [0.5, 1.0, 2.0]);
         assert_eq!(spread(&[], 0.1, 3.0), [0.0; 0]);
     }
 
     #[test]
-    fn crowded_places_move_apart_around_their_middle() {
+    fn crowded_positions_spread_symmetrically() {
         let spread = spread(&[1.0, 1.0, 1.0, 5.0], 0.5, 6.0);
         assert_eq!(spread, [0.5, 1.0, 1.5, 5.0]);
     }
 
     #[test]
-    fn who_is_alone_on_a_ring_is_exactly_where_its_id_wants_it() {
+    fn single_peer_gets_its_preferred_angle() {
         for wanted in [0.0, 0.3, 0.999] {
             let angle = Sector::CIRCLE.spread(&[wanted], 0.1)[0];
             assert!((angle - wanted * TAU).abs() < NEARLY, "{angle}");
@@ -398,7 +395,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nobody_is_on_anothers_place(
+        fn spread_keeps_the_minimum_gap(
             mut wanted in vec(0.0..1.0f64, 1..200),
             share in 0.01..1.0f64,
         ) {

@@ -1,7 +1,7 @@
-//! A picture: the start in the centre, whom it knows around it, a ring for each hop.
+//! A radial SVG picture: the start node in the centre, and a ring for each hop.
 //!
-//! It holds no script and loads nothing. Its colours follow the reader's light or dark scheme; a status is
-//! told by the shape as well.
+//! It contains no script and loads no resources. Colours follow the viewer's light or dark scheme,
+//! and shapes show the status too.
 
 mod layout;
 
@@ -20,20 +20,20 @@ use crate::{
     xml::{Append, escape},
 };
 
-/// Most lines besides those by which peers were found. Origin: with more, a ring of 300 is a grey disc.
+/// Maximum edges besides the discovery tree. Origin: with more, a ring of 300 is a grey disc.
 const MAX_LINES: usize = 3000;
-/// With more ways than these all lines are faint. Origin: looks.
-const MANY_WAYS: usize = 100;
-/// With so many peers each has its name beside it. Origin: looks.
+/// Number of tree edges above which all edges are drawn faint. Origin: by eye.
+const MANY_TREE_EDGES: usize = 100;
+/// Maximum number of peers for which labels are drawn. Origin: by eye.
 const MAX_LABELLED: usize = 40;
-/// Longest name beside a peer, in characters; whoever points at it sees all of it.
+/// Maximum length of a label, in characters. The tooltip has the full name.
 const MAX_LABEL: usize = 20;
-/// Around the outermost ring: room for names.
+/// Space for labels around the outer ring.
 const MARGIN: f64 = 130.0;
-/// Above and below, for what the picture says of itself.
+/// Heights of the title and the legend.
 const HEADER: f64 = 64.0;
 const FOOTER: f64 = 48.0;
-/// So that what it says has room.
+/// Minimum width, which fits the title and the legend.
 const MIN_WIDTH: f64 = 640.0;
 
 const STYLE: &str = "\
@@ -60,23 +60,24 @@ stroke-linejoin: round; paint-order: stroke; }
     .n { font-size: 9px; fill: var(--paper); stroke: none; text-anchor: middle; }
     .n.failed, .n.not_asked { fill: var(--ink); stroke: none; }";
 
-/// What is in the one `<style>` of each picture, for whoever has to allow it.
+/// Returns the content of the picture's `<style>` element, for hashing in a content security
+/// policy.
 pub fn style() -> String {
     format!("\n{STYLE}\n  ")
 }
 
-/// Draws `document`.
+/// Writes `document` as SVG.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
     let links = Links::of(document);
     let layout = Layout::of(document, &links.all);
     out.write_all(Picture::new(document, &layout, &links).drawn().as_bytes())
 }
 
-/// What lines are made of.
+/// The edges to draw.
 struct Links {
-    /// Who named whom, those by whom peers were found included.
+    /// All edges, including those of the discovery tree.
     all: Graph,
-    /// By whom each peer was found, if by anybody: the other end of its way to the start.
+    /// Each peer's parent in the discovery tree.
     found_by: Vec<Option<usize>>,
 }
 
@@ -94,7 +95,7 @@ impl Links {
     }
 }
 
-/// Whoever named it first, of those who are a hop nearer to the start, if any is.
+/// Returns the first node that listed `peer`, preferring one that is a hop nearer to the start.
 fn found_by(peer: &Peer, peers: &[Peer], positions: &BTreeMap<&str, usize>) -> Option<usize> {
     if peer.depth == Some(0) {
         return None;
@@ -111,7 +112,7 @@ struct Picture<'a> {
     links: &'a Links,
     width: f64,
     height: f64,
-    /// Cases of who named whom for which there is no line.
+    /// The number of edges that are not drawn.
     n_hidden: u64,
     text: String,
 }
@@ -174,7 +175,7 @@ impl<'a> Picture<'a> {
                 break;
             }
         }
-        let class = if ways.len() > MANY_WAYS { "many" } else { "few" };
+        let class = if ways.len() > MANY_TREE_EDGES { "many" } else { "few" };
         self.text.append(format_args!("  <g class=\"{class}\">\n"));
         lines.iter().for_each(|line| self.line("line", *line));
         ways.iter().for_each(|way| self.line("way", *way));
@@ -182,7 +183,7 @@ impl<'a> Picture<'a> {
         self.hops();
     }
 
-    /// How far each ring is away, at its top.
+    /// Labels each ring with its hop count.
     fn hops(&mut self) {
         for ring in &self.layout.rings {
             let (x, y) = self.place(Polar { radius: ring.radius, angle: 0.0 });
@@ -204,7 +205,7 @@ impl<'a> Picture<'a> {
         self.text.append(format_args!("  <path class=\"{class}\" d=\"{path}\"/>\n"));
     }
 
-    /// From one place to another between the rings, so that it crosses no ring on its way.
+    /// Returns an SVG path that runs between the rings without crossing one.
     fn path(&self, from: Polar, to: Polar) -> String {
         let way = Link::new(from, to, self.layout.turn(from, to));
         let mut path = String::new();
@@ -231,8 +232,8 @@ impl<'a> Picture<'a> {
         if self.layout.centre == Centre::Onlooker {
             let (x, y) = self.centre();
             let who = match self.document.crawl.source {
-                SourceKind::Rpc => "whoever crawled",
-                SourceKind::Gossip => "whoever listened",
+                SourceKind::Rpc => "the crawler",
+                SourceKind::Gossip => "the observer",
             };
             self.text.append(format_args!(
                 "  <rect class=\"onlooker\" x=\"{:.1}\" y=\"{:.1}\" width=\"9\" height=\"9\"><title>{who}\
@@ -249,7 +250,7 @@ impl<'a> Picture<'a> {
     fn spot(&mut self, spot: &Spot) {
         let (x, y) = self.place(spot.at);
         let peers: Vec<&Peer> = spot.peers.iter().map(|peer| &self.document.peers[*peer]).collect();
-        let (size, class) = (spot.size(), most(&peers).as_str());
+        let (size, class) = (spot.size(), majority_status(&peers).as_str());
         if peers.iter().any(|peer| peer.depth == Some(0)) {
             let around = size + 3.5;
             self.text.append(format_args!(
@@ -257,14 +258,14 @@ impl<'a> Picture<'a> {
             ));
         }
         let answered = answered(self.document.crawl.source);
-        let said = match peers[..] {
+        let tooltip = match peers[..] {
             [peer] => about(peer, answered),
             _ => about_many(&peers, answered),
         };
         self.text.append(format_args!(
             "  <circle class=\"{class}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"{size:.1}\"><title>{}</title>\
              </circle>\n",
-            escape(&said)
+            escape(&tooltip)
         ));
         if peers.len() > 1 {
             self.text.append(format_args!(
@@ -346,7 +347,7 @@ impl<'a> Picture<'a> {
         }
         let says = match self.n_hidden {
             0 => String::new(),
-            n => format!(" · how it was found; {n} more cases of who named whom are not drawn"),
+            n => format!(" · discovery tree; {n} more edges are not drawn"),
         };
         self.text.append(format_args!(
             "  <text class=\"dim\" x=\"{x:.0}\" y=\"{y:.0}\">a ring for each hop from the start{says}</text>\n"
@@ -363,20 +364,20 @@ impl<'a> Picture<'a> {
     }
 }
 
-/// A line between two places. Its distance from the centre goes evenly from one to the other; between
-/// places of one ring it keeps inside of it.
+/// A curve between two positions. Its radius changes linearly; between positions on one ring it
+/// dips inwards.
 struct Link {
     from: Polar,
     radial: f64,
     turn: f64,
-    /// How far it keeps inside.
+    /// The depth of the dip.
     dip: f64,
     n_pieces: usize,
 }
 
 impl Link {
     fn new(from: Polar, to: Polar, turn: f64) -> Self {
-        // The centre has every angle.
+        // The centre has no angle of its own.
         let (start, turn) = match (from.radius, to.radius) {
             (0.0, _) => (to.angle, 0.0),
             (_, 0.0) => (from.angle, 0.0),
@@ -397,7 +398,7 @@ impl Link {
         self.from.radius + self.radial * t - self.dip * (PI * t).sin()
     }
 
-    /// How the place on the screen changes with `t`.
+    /// Returns the derivative of the screen position with respect to `t`.
     fn speed(&self, t: f64) -> (f64, f64) {
         let Polar { radius, angle } = self.at(t);
         let outward = self.radial - self.dip * PI * (PI * t).cos();
@@ -415,14 +416,14 @@ fn anchor(angle: f64) -> &'static str {
     }
 }
 
-/// The status of the most; of equally many, the worse.
-fn most(peers: &[&Peer]) -> Status {
+/// Returns the majority_status common status; ties go to the worse one.
+fn majority_status(peers: &[&Peer]) -> Status {
     let count = |status| peers.iter().filter(|peer| peer.status == status).count();
     let statuses = [Status::NotAsked, Status::Answered, Status::Failed];
     statuses.into_iter().max_by_key(|status| count(*status)).expect("there are three")
 }
 
-/// What the best status is called. Where nobody was asked, peers are up because they are heard.
+/// Returns the label of [`Status::Answered`]. With gossip, peers are up without being queried.
 fn answered(source: SourceKind) -> &'static str {
     match source {
         SourceKind::Rpc => "answered",
@@ -463,7 +464,7 @@ fn about_many(peers: &[&Peer], answered: &str) -> String {
     )
 }
 
-/// A number that fits into a bubble.
+/// Abbreviates a number to fit into a bubble.
 fn short_count(n: usize) -> String {
     match n {
         0..1_000 => n.to_string(),

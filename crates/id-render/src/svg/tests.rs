@@ -16,7 +16,8 @@ fn ring(n: usize) -> Edges {
     (0..n).flat_map(|i| [(i, (i + 1) % n), ((i + 1) % n, i)]).collect()
 }
 
-/// Each knows so many of the `n` peers from `first` on, the next one among them.
+/// Returns `degree` edges from each of the `n` peers starting at `first`, including one to its
+/// successor.
 fn random(first: usize, n: usize, degree: usize) -> Edges {
     let mut state = 0x2545_f491_4f6c_dd1d_u64;
     let mut below = |n: usize| {
@@ -32,7 +33,7 @@ fn shown(document: &Document) -> String {
     samples::rendered(svg::render, document)
 }
 
-/// How many elements there are of each name and class.
+/// Counts the elements by name and class.
 fn classes(svg: &str) -> BTreeMap<(String, String), usize> {
     let mut counts = BTreeMap::new();
     for node in Xml::parse(svg).unwrap().descendants().filter(|node| node.is_element()) {
@@ -46,7 +47,7 @@ fn count(svg: &str, name: &str, class: &str) -> usize {
     classes(svg).get(&(name.to_owned(), class.to_owned())).copied().unwrap_or_default()
 }
 
-/// Nothing runs, nothing is loaded, nothing is linked to.
+/// Asserts that the SVG has no scripts, external resources or links.
 fn assert_harmless(svg: &str) {
     let parsed = Xml::parse(svg).unwrap();
     let names = ["svg", "title", "style", "rect", "g", "circle", "path", "text"];
@@ -61,9 +62,9 @@ fn assert_harmless(svg: &str) {
     assert!(!styles.is_empty() && !STYLE.contains("url") && !STYLE.contains("@import"));
 }
 
-/// The pictures of docs/pictures. SNAPSHOTS=overwrite draws them anew.
+/// Checks the pictures in docs/pictures. `SNAPSHOTS=overwrite` regenerates them.
 #[test]
-fn pictures_of_the_documentation_are_what_is_drawn() {
+fn documentation_pictures_are_current() {
     let islands = [random(0, 40, 3), random(40, 15, 3)].concat();
     let some = |i: usize| i % 11 == 5;
     let nobody = |_: usize| false;
@@ -83,9 +84,9 @@ fn pictures_of_the_documentation_are_what_is_drawn() {
 }
 
 #[test]
-fn every_peer_of_a_small_crawl_is_a_dot_and_has_its_name_beside_it() {
+fn small_crawl_has_labelled_dots() {
     let svg = shown(&samples::crawled(10, &line(10), &[0], |_| false));
-    // One more explains the shape.
+    // The legend has one more.
     assert_eq!(count(&svg, "circle", "answered"), 10 + 1);
     assert_eq!((count(&svg, "circle", "ring"), count(&svg, "path", "way")), (9, 9));
     for i in 0..10 {
@@ -94,7 +95,7 @@ fn every_peer_of_a_small_crawl_is_a_dot_and_has_its_name_beside_it() {
 }
 
 #[test]
-fn ring_of_300_has_a_dot_for_each_and_one_of_10_000_has_bubbles() {
+fn crowded_ring_switches_to_bubbles() {
     let star = |n: usize| (1..=n).map(|i| (0, i)).collect::<Edges>();
     let svg = shown(&samples::crawled(301, &star(300), &[0], |_| false));
     assert_eq!(count(&svg, "circle", "answered"), 301 + 1);
@@ -104,7 +105,7 @@ fn ring_of_300_has_a_dot_for_each_and_one_of_10_000_has_bubbles() {
     assert!(svg.len() < 100_000, "{}", svg.len());
 }
 
-/// A start that knows `n` others.
+/// Returns a start node that lists `n` other peers.
 fn many(n: usize) -> Document {
     let sample = samples::crawled(2, &[(0, 1)], &[0], |_| false);
     let (start, other) = match &sample.peers[..] {
@@ -119,22 +120,22 @@ fn many(n: usize) -> Document {
 }
 
 #[test]
-fn line_of_a_thousand_has_a_last_ring_for_the_rest() {
+fn last_ring_holds_distant_peers() {
     let svg = shown(&samples::crawled(1000, &line(1000), &[0], |_| false));
     assert_eq!(count(&svg, "circle", "ring"), 24);
     assert!(svg.contains("24 hops and more"));
 }
 
 #[test]
-fn too_many_lines_are_left_out_and_that_is_said() {
+fn omitted_edges_are_reported() {
     let mesh: Edges = (0..100).flat_map(|i| (0..100).map(move |j| (i, j))).collect();
     let svg = shown(&samples::crawled(100, &mesh, &[0], |_| false));
     assert_eq!((count(&svg, "path", "way"), count(&svg, "path", "line")), (99, 0));
-    assert!(svg.contains("more cases of who named whom are not drawn"));
+    assert!(svg.contains("more edges are not drawn"));
 }
 
 #[test]
-fn islands_have_a_sector_each_and_their_size_is_said() {
+fn islands_get_labelled_sectors() {
     let islands = [random(0, 40, 3), random(40, 15, 3)].concat();
     let svg = shown(&samples::crawled(55, &islands, &[0, 40], |_| false));
     assert!(svg.contains(">40 peers</text>") && svg.contains(">15 peers</text>"), "{svg}");
@@ -142,7 +143,7 @@ fn islands_have_a_sector_each_and_their_size_is_said() {
 }
 
 #[test]
-fn peer_stays_where_it_is_when_others_come() {
+fn positions_are_stable_when_peers_join() {
     let place = |svg: &str, i: usize| {
         let parsed = Xml::parse(svg).unwrap();
         let titled = |node: &roxmltree::Node<'_, '_>| {
