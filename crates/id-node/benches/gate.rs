@@ -1,5 +1,5 @@
-//! What an announcement costs a node. `cargo xtask bench micro` runs it; `cargo xtask bench verify` compares it with
-//! its signature.
+//! The cost of processing one announcement. `cargo xtask bench micro` runs it; `cargo xtask bench
+//! verify` compares it with signature verification.
 
 use std::time::Duration;
 
@@ -12,29 +12,30 @@ use id_proto::{
 
 const START: Duration = Duration::from_secs(1_800_000_000);
 const INTERVAL: Duration = Duration::from_secs(30);
-/// After which time the peer has news: sooner than the node itself has, whose signature isn't to be measured.
+/// Time between the peer's announcements: below the node's own interval, so that no signing is
+/// measured.
 const GAP: Duration = Duration::from_secs(10);
 
 fn gate(c: &mut Criterion) {
     let from = secret(1).public();
     let messages = [0, 1].map(|nth| GossipMessage::announce(&announcement(nth)));
-    let believe = |(mut node, nth): (Membership, usize)| {
+    let deliver = |(mut node, nth): (Membership, usize)| {
         let event = Event::Gossip { message: &messages[nth], from };
         (node.handle(event, at(nth as u32)).len(), node)
     };
-    let knows = || believe((node(from), 0)).1;
+    let knows = || deliver((node(from), 0)).1;
     c.bench_function("gate, a newcomer's announcement", |b| {
-        b.iter_batched(|| (node(from), 0), believe, BatchSize::SmallInput);
+        b.iter_batched(|| (node(from), 0), deliver, BatchSize::SmallInput);
     });
     c.bench_function("gate, news of a known peer", |b| {
-        b.iter_batched(|| (knows(), 1), believe, BatchSize::SmallInput);
+        b.iter_batched(|| (knows(), 1), deliver, BatchSize::SmallInput);
     });
     c.bench_function("gate, what is held already", |b| {
-        b.iter_batched(|| (knows(), 0), believe, BatchSize::SmallInput);
+        b.iter_batched(|| (knows(), 0), deliver, BatchSize::SmallInput);
     });
 }
 
-/// When the peer announces itself for the `nth` time.
+/// Returns the time of the peer's `nth` announcement.
 fn at(nth: u32) -> Now {
     Now { mono: GAP * nth, unix: START + GAP * nth }
 }
@@ -59,7 +60,7 @@ fn announcement(nth: u32) -> SignedAnnouncement {
     SignedAnnouncement::sign(announcement, &key).expect("in bounds")
 }
 
-/// A node with one neighbour, that dials nobody.
+/// Returns a node with one neighbour and no verification dials.
 fn node(neighbour: PublicKey) -> Membership {
     let config = MembershipConfig { verify_gap: None, ..MembershipConfig::new(&Network::public()) };
     let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };

@@ -1,4 +1,4 @@
-//! How long a node takes to tell by HTTP of N peers: `document_speed [N]`.
+//! Measures the HTTP response times for a table of N peers: `document_speed [N]`.
 
 use std::{
     error::Error,

@@ -1,6 +1,6 @@
 //! A program that embeds a node: `cargo run -p id-node --example embed -- [TICKET]…`
 //!
-//! It says who comes, changes and goes, until Ctrl-C.
+//! It prints membership events until Ctrl-C.
 
 use id_node::{
     Node, NodeConfig, PeerEvent, PeerEvents,
@@ -30,7 +30,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Says what happens to peers.
+/// Prints membership events.
 async fn report(mut events: PeerEvents) {
     while let Some(event) = events.next().await {
         let (what, peer) = match &event {

@@ -1,8 +1,8 @@
-//! How many announcements a second one core takes through the whole gate, compared with nothing but
-//! their signatures. `cargo xtask bench verify` builds it, runs it and prints what it found.
+//! Measures announcements validated per second on one core, against signature verification alone.
+//! `cargo xtask bench verify` runs it.
 //!
-//! Announcement by announcement the ways take turns, so that whatever else the machine does meanwhile
-//! is spread over all of them; the median round counts.
+//! The variants alternate per announcement, so that background load affects them equally. The
+//! median round is reported.
 
 use std::{
     hint::black_box,
@@ -24,24 +24,24 @@ use id_proto::{
 };
 use sha2::{Digest, Sha512};
 
-/// Peers, each with two announcements. Few enough for one neighbour's part of the table.
+/// Peers, each with two announcements. Fits within one introducer's share of the table.
 const N_PEERS: u32 = 500;
 /// Odd, so that there is a median.
 const N_ROUNDS: usize = 11;
-/// Signatures in a batch. Origin: what curve25519-dalek's multiplication gains little beyond.
+/// Signatures per batch. Origin: curve25519-dalek's multiscalar multiplication gains little beyond.
 const BATCH: usize = 64;
-/// How long after the first announcement of a peer its second comes.
+/// Time between a peer's two announcements.
 const INTERVAL: Duration = Duration::from_secs(30);
 const START: Duration = Duration::from_secs(1_800_000_000);
 
-/// What every peer says at one time, ready to be delivered and to be verified alone.
-struct Sayings {
+/// One announcement from every peer, as gossip messages and as bare signatures.
+struct Round {
     nth: u32,
     messages: Vec<Vec<u8>>,
     bare: Vec<Bare>,
 }
 
-/// A key, a signature and what is signed.
+/// A key, a signature and the signed message.
 struct Bare {
     key: [u8; 32],
     signature: [u8; 64],
@@ -49,7 +49,7 @@ struct Bare {
 }
 
 fn main() {
-    let (first, second) = (Sayings::new(0), Sayings::new(1));
+    let (first, second) = (Round::new(0), Round::new(1));
     let from = secret(u32::MAX).public();
     let mut rounds = Vec::new();
     for _ in 0..N_ROUNDS {
@@ -72,22 +72,22 @@ fn main() {
             "newcomers": rates(0),
             "news": rates(1),
             "batch": rates(2),
-            "strict": median(rounds.iter().flatten().map(|turns| rate(turns.strict))),
+            "strict": median(rounds.iter().flatten().map(|timings| rate(timings.strict))),
         },
         "ratio": { "newcomers": ratio(0), "news": ratio(1), "batch": ratio(2) },
     });
     println!("{report}");
 }
 
-/// What one way took, and what strict verification of the same announcements took in between.
+/// The time of one variant, and of strict verification of the same announcements.
 #[derive(Debug, Clone, Copy, Default)]
-struct Turns {
+struct Timings {
     this: Duration,
     strict: Duration,
 }
 
-impl Turns {
-    /// One turn each. Who is first finds the caches cold, so both are, in turns.
+impl Timings {
+    /// Times both, alternating the order, because the first finds the caches cold.
     fn take(&mut self, nth: usize, this: impl FnOnce(), strict: impl FnOnce()) {
         if nth.is_multiple_of(2) {
             self.this += timed(this);
@@ -103,7 +103,7 @@ impl Turns {
     }
 }
 
-impl Sayings {
+impl Round {
     fn new(nth: u32) -> Self {
         let signed: Vec<_> = (0..N_PEERS).map(|peer| announcement(peer, nth)).collect();
         Self {
@@ -113,25 +113,25 @@ impl Sayings {
         }
     }
 
-    /// Bytes, decoding, every check, the signature, the table, and what it wants done.
-    fn through_gate(&self, node: &mut Membership, from: PublicKey) -> Turns {
-        let mut turns = Turns::default();
+    /// Times the whole path: decoding, validation, signature, table update and effects.
+    fn through_gate(&self, node: &mut Membership, from: PublicKey) -> Timings {
+        let mut timings = Timings::default();
         for (nth, (message, bare)) in self.messages.iter().zip(&self.bare).enumerate() {
             let deliver = || {
                 let event = Event::Gossip { message, from };
                 drop(black_box(node.handle(event, at(self.nth, nth as u32))));
             };
-            turns.take(nth, deliver, || bare.verify());
+            timings.take(nth, deliver, || bare.verify());
         }
-        turns
+        timings
     }
 
-    fn in_batches(&self) -> Turns {
-        let mut turns = Turns::default();
+    fn in_batches(&self) -> Timings {
+        let mut timings = Timings::default();
         for (nth, batch) in self.bare.chunks(BATCH).enumerate() {
-            turns.take(nth, || verify_batch(batch), || batch.iter().for_each(Bare::verify));
+            timings.take(nth, || verify_batch(batch), || batch.iter().for_each(Bare::verify));
         }
-        turns
+        timings
     }
 }
 
@@ -162,10 +162,9 @@ impl Bare {
     }
 }
 
-/// What ed25519-dalek's `verify_batch` computes, whose feature would have everything above it
-/// compiled anew: that the sum of what all signatures miss by, each times a number that their makers
-/// couldn't foresee, is nothing. Here to know what it would save; docs/protocol.md says why it
-/// decides nowhere.
+/// Computes ed25519-dalek's `verify_batch` (a random linear combination of the verification
+/// equations) without enabling its feature, which would rebuild all dependents. Only for
+/// comparison; docs/protocol.md explains why nodes don't use it.
 fn verify_batch(batch: &[Bare]) {
     let seed = batch.iter().fold(Sha512::new(), |hash, bare| hash.chain_update(bare.signature));
     let seed = seed.finalize();
@@ -199,13 +198,13 @@ fn secret(n: u32) -> SecretKey {
     SecretKey::from_bytes(&bytes)
 }
 
-/// When a peer announces itself for the `nth` time; peers do so one after the other.
+/// Returns the time of a peer's `nth` announcement; peers are spread over the interval.
 fn at(nth: u32, peer: u32) -> Now {
     let mono = INTERVAL * nth + INTERVAL / N_PEERS * peer;
     Now { mono, unix: START + mono }
 }
 
-/// What a peer says the `nth` time: a name, a relay and two addresses.
+/// Returns a peer's `nth` announcement, with a name, a relay and two addresses.
 fn announcement(peer: u32, nth: u32) -> SignedAnnouncement {
     let (key, unix) = (secret(peer + 1), at(nth, peer).unix);
     let relay = "https://relay.example.org./".parse().expect("a URL");
@@ -224,7 +223,8 @@ fn announcement(peer: u32, nth: u32) -> SignedAnnouncement {
     SignedAnnouncement::sign(announcement, &key).expect("in bounds")
 }
 
-/// A node with one neighbour. It dials nobody, so that there is nothing to measure but the gate.
+/// Returns a node with one neighbour and no verification dials, so that only validation is
+/// measured.
 fn node(neighbour: PublicKey) -> Membership {
     let config = MembershipConfig { verify_gap: None, ..MembershipConfig::new(&Network::public()) };
     let facts = OwnFacts { name: None, blob_count: 0, addrs: Vec::new() };

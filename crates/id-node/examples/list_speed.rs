@@ -1,7 +1,8 @@
-//! How fast a table of 100,000 entries is listed, compared with a raw stream of the same bytes. `cargo xtask bench list`
-//! builds it, runs it and prints what it found.
+//! Measures listing a table of 100,000 entries, against a raw stream of the same size. `cargo xtask
+//! bench list` runs it.
 //!
-//! Server and caller are two endpoints of this process, and the ways take turns; the median round counts.
+//! Server and client are endpoints in this process. The variants alternate, and the median round is
+//! reported.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -19,12 +20,12 @@ use iroh::{
 };
 
 const N_ENTRIES: u32 = 100_000;
-/// Odd, so that there is a median; and no more than a caller may list at once.
+/// Odd, so that there is a median, and within a caller's burst limit.
 const N_ROUNDS: usize = 5;
-/// How much a raw stream is written and read at a time: a longest page.
+/// Chunk size of the raw stream: that of the largest page.
 const CHUNK: usize = 64 * 1024;
 const RAW_ALPN: &[u8] = b"raw";
-/// For whatever a busy machine does.
+/// Generous enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
@@ -40,7 +41,7 @@ async fn main() {
     let raw = caller.connect(addr.clone(), RAW_ALPN).await.expect("the server is here");
     let mut rounds = Vec::new();
     for nth in 0..N_ROUNDS {
-        // Who is first finds the caches cold, so both are, in turns.
+        // Alternates the order, because the first finds the caches cold.
         let early = if nth % 2 == 0 { Some(timed(read_raw(&raw, n_bytes)).await) } else { None };
         let list = timed(list(&session)).await;
         let raw = match early {
@@ -69,7 +70,7 @@ async fn timed(work: impl Future<Output = ()>) -> f64 {
     started.elapsed().as_secs_f64()
 }
 
-/// The whole table, as a crawl reads it before it checks anything.
+/// Reads the whole table without validating it.
 async fn list(session: &Session) {
     let n_entries = pages(session).try_fold(0, async |n, page| Ok(n + page.items().count())).await;
     assert_eq!(n_entries.expect("an honest answer"), N_ENTRIES as usize + 1);
@@ -79,7 +80,7 @@ fn pages(session: &Session) -> impl Stream<Item = Result<PeersPage, AskError>> +
     session.list_peers(MAX_ENTRIES)
 }
 
-/// As many bytes, with nothing in them.
+/// Reads `n_bytes` from a raw stream.
 async fn read_raw(connection: &Connection, n_bytes: u64) {
     let (mut send, mut recv) = connection.open_bi().await.expect("the server is here");
     send.write_all(&n_bytes.to_le_bytes()).await.expect("the server reads");
@@ -90,7 +91,7 @@ async fn read_raw(connection: &Connection, n_bytes: u64) {
     assert_eq!(n_read, n_bytes);
 }
 
-/// How long the answer is on the wire, asked by somebody else, for each may list only so often.
+/// Returns the size of the response on the wire. Uses another key, because of the rate limit.
 async fn n_bytes(server: EndpointAddr) -> u64 {
     let caller = bind(secret(u32::MAX - 1)).await;
     let session = Client::new(caller.clone()).connect(server).await.expect("the server is here");
@@ -100,7 +101,7 @@ async fn n_bytes(server: EndpointAddr) -> u64 {
     n_bytes.expect("an honest answer")
 }
 
-/// How many seconds a listing takes whose signatures are checked, on all cores.
+/// Returns the seconds for a listing with signature verification on all cores.
 async fn check(server: EndpointAddr) -> f64 {
     let caller = bind(secret(u32::MAX - 2)).await;
     let client = Client::new(caller.clone()).with_timeout(TIMEOUT);
@@ -113,7 +114,7 @@ async fn check(server: EndpointAddr) -> f64 {
     secs
 }
 
-/// Sends as many bytes as it is asked for.
+/// A protocol that sends the requested number of bytes.
 #[derive(Debug)]
 struct Raw;
 
@@ -157,7 +158,7 @@ fn secret(n: u32) -> SecretKey {
     SecretKey::from_bytes(&bytes)
 }
 
-/// What a peer says: a name, a relay and two addresses.
+/// Returns an announcement with a name, a relay and two addresses.
 fn announcement(key: &SecretKey) -> SignedAnnouncement {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
     let relay = "https://relay.example.org./".parse().expect("a URL");

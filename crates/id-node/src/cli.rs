@@ -1,4 +1,4 @@
-//! What the binary adds to the library: flags, settings, logs and signals.
+//! Support code for the binary: logging, signals, reloads and error hints.
 
 #[cfg(feature = "dht")]
 pub(crate) mod dht_server;
@@ -35,18 +35,18 @@ use tokio::{
 };
 use tracing::warn;
 
-/// Something failed.
+/// Exit code for a runtime failure.
 pub(crate) const EXIT_FAILURE: u8 = 1;
-/// The flags or the configuration make no sense.
+/// Exit code for invalid flags or configuration.
 pub(crate) const EXIT_USAGE: u8 = 2;
 
-/// Where a node keeps its blobs that has this data directory, or none.
+/// Returns a blob store in the data directory, or in memory if there is none.
 #[cfg(feature = "blobs")]
 pub(crate) fn blob_store(data_dir: Option<&DataDir>) -> BlobStore {
     data_dir.map_or(BlobStore::Memory, |dir| BlobStore::Disk(dir.path().join("blobs")))
 }
 
-/// How programs on this machine reach sockets that are bound so.
+/// Returns the addresses at which local processes reach these bound sockets.
 pub(crate) fn local_addrs(bound: &[SocketAddr]) -> Vec<SocketAddr> {
     bound.iter().copied().map(local_addr).collect()
 }
@@ -59,55 +59,46 @@ pub(crate) fn local_addr(bound: SocketAddr) -> SocketAddr {
     }
 }
 
-// What to try next, after an error that doesn't say so itself.
-
-/// The same error, on one line with what to try.
-pub(crate) fn advised(error: Error) -> Error {
-    match after(&error) {
+/// Appends a hint to errors for which one is known.
+pub(crate) fn with_hint(error: Error) -> Error {
+    match hint(&error) {
         Some(advice) => anyhow!("{error:#}; {advice}"),
         None => error,
     }
 }
 
-fn after(error: &Error) -> Option<String> {
+fn hint(error: &Error) -> Option<String> {
     match error.downcast_ref() {
         Some(DataDirError::Io { .. }) => {
-            return Some(
-                "give a --data-dir that this user can write to, or --ephemeral to keep nothing"
-                    .to_owned(),
-            );
+            return Some("use a --data-dir that this user can write to, or --ephemeral".to_owned());
         }
         Some(DataDirError::NoLocks { .. }) => {
-            return Some(
-                "give a --data-dir on a local disk, or --ephemeral to keep nothing".to_owned(),
-            );
+            return Some("use a --data-dir on a local disk, or --ephemeral".to_owned());
         }
         _ => {}
     }
-    // An error about a setting begins with its flag.
+    // An error about a setting starts with its flag.
     let flag = error.chain().find_map(|error| {
         let text = error.to_string();
         text.starts_with("--").then(|| text.split(':').next().unwrap_or_default().to_owned())
     });
-    error.chain().find_map(|error| of_system(error, flag.as_deref().unwrap_or("--bind")))
+    error.chain().find_map(|error| bind_hint(error, flag.as_deref().unwrap_or("--bind")))
 }
 
-/// `flag` says where to listen.
-fn of_system(error: &(dyn std::error::Error + 'static), flag: &str) -> Option<String> {
+/// Returns the hint for a bind error. `flag` is the one that set the address.
+fn bind_hint(error: &(dyn std::error::Error + 'static), flag: &str) -> Option<String> {
     match error.downcast_ref::<io::Error>()?.kind() {
         ErrorKind::AddrInUse => Some(format!(
-            "another program has that port: give {flag} another one, or 0 for any that is free"
+            "the port is in use: set {flag} to another port, or to port 0 for a free one"
         )),
         ErrorKind::AddrNotAvailable => Some(format!(
-            "this machine has no such address: {flag} takes one of its own, or 0.0.0.0 for all"
+            "this machine has no such address: set {flag} to a local address, or to 0.0.0.0 for all"
         )),
         _ => None,
     }
 }
 
-// What is said of the network that the node joins: who can join it, too.
-
-/// The startup line's words.
+/// Describes the network for the `network:` startup line, which scripts parse.
 pub(crate) fn describe_network(network: &Network) -> &'static str {
     match network.is_private() {
         true => "private (who has the secret can join)",
@@ -116,18 +107,18 @@ pub(crate) fn describe_network(network: &Network) -> &'static str {
     }
 }
 
-/// Says who can join, where that may not be what is meant.
+/// Warns if a custom topic has no secret.
 pub(crate) fn warn_if_open(network: &Network) {
     if !network.is_private() && network.topic() != DEFAULT_TOPIC {
         warn!(
             event = "open_topic",
             topic = network.topic(),
-            "the topic has no secret: whoever knows its name can join"
+            "the topic has no secret: anyone who knows its name can join"
         );
     }
 }
 
-/// Says which tags are called as settings are: in the file they stand below `[tag]`, and set nothing.
+/// Warns of tags named like settings, which usually are keys misplaced below `[tag]`.
 pub(crate) fn warn_of_misplaced(tags: &Tags) {
     let misplaced = named_like_settings(tags.iter().map(|(key, _)| key));
     if !misplaced.is_empty() {
@@ -135,26 +126,26 @@ pub(crate) fn warn_of_misplaced(tags: &Tags) {
         warn!(
             event = "setting_as_tag",
             tags,
-            "tags named like settings: all peers read them, and they set nothing; settings stand above [tag]"
+            "tags named like settings are announced to all peers and configure nothing; move settings above [tag]"
         );
     }
 }
 
-/// Says that the node was elsewhere the last time.
+/// Warns that the network differs from that of the previous run.
 pub(crate) fn warn_of_change(last: &Invitation, network: &Network) {
     let was_private = last.network().is_ok_and(|last| last.is_private());
-    let says = |is_private| if is_private { "private" } else { "public" };
+    let kind = |is_private| if is_private { "private" } else { "public" };
     warn!(
         event = "network_changed",
         last_topic = last.topic,
-        last = says(was_private),
+        last = kind(was_private),
         topic = network.topic(),
-        now = says(network.is_private()),
-        "this node joins another network than the last time"
+        now = kind(network.is_private()),
+        "joining a different network than in the previous run"
     );
 }
 
-/// Says that the settings name a secret of before.
+/// Warns that the settings still contain a secret that was rotated out.
 pub(crate) fn warn_of_replaced_secret(settings: &Settings) {
     let Some(what_to_do) = settings.how_to_replace_secret() else { return };
     warn!(
@@ -163,7 +154,8 @@ pub(crate) fn warn_of_replaced_secret(settings: &Settings) {
     );
 }
 
-/// The node's tags; and where it serves metrics to other machines of a private network, if it does, for their Prometheus.
+/// Returns the configured tags, plus the HTTP port for `/targets` if the network is private and the
+/// server is not on loopback.
 pub(crate) fn tags(settings: &Settings, http: Option<SocketAddr>) -> Tags {
     let tags = settings.tags();
     let served = http.filter(|addr| settings.network.is_private() && !addr.ip().is_loopback());
@@ -171,37 +163,35 @@ pub(crate) fn tags(settings: &Settings, http: Option<SocketAddr>) -> Tags {
     let port = (PORT_TAG.to_owned(), addr.port().to_string());
     let own = tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
     Tags::new(own.chain([port])).unwrap_or_else(|error| {
-        warn!(%error, "Prometheus won't find this node by /targets: there is no room for the port");
+        warn!(%error, "no room for the http-port tag: /targets will not list this node");
         tags
     })
 }
 
-/// Says to other users of this machine where the node runs, in the directory that a service manager made for that.
-pub(crate) fn tell_other_users(runtime: &RuntimeFile) {
+/// Publishes the node's address to other local users, in the service manager's runtime directory.
+pub(crate) fn publish_runtime_file(runtime: &RuntimeFile) {
     let Some(dirs) = std::env::var_os("RUNTIME_DIRECTORY").filter(|dirs| !dirs.is_empty()) else {
         return;
     };
-    let told = std::env::split_paths(&dirs).next().map(|dir| runtime.publish(&dir));
-    if let Some(Err(error)) = told {
-        warn!(%error, "other users of this machine aren't told where this node runs");
+    let published = std::env::split_paths(&dirs).next().map(|dir| runtime.publish(&dir));
+    if let Some(Err(error)) = published {
+        warn!(%error, "can't publish the node's address to other local users");
     }
 }
 
-// What a package holds besides the program: scripts for shells' completion, and manual pages.
-
-/// Prints a script that completes the arguments of `program` in `shell`.
+/// Prints the completion script of `program` for `shell`.
 pub(crate) fn completions(mut program: clap::Command, shell: Shell) -> Result<()> {
     let name = program.get_name().to_owned();
-    // Into memory first: the generator panics if nobody reads its output.
+    // Buffered, because the generator panics if stdout is closed.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, name, &mut script);
-    let script = consistent(&String::from_utf8(script)?);
+    let script = fix_bash_names(&String::from_utf8(script)?);
     stdout().write_all(script.as_bytes()).context("can't print the script")
 }
 
-/// clap_complete 4.6 spells a hyphen of the program's name in two ways in its script for bash, which then
-/// completes nothing behind a command (clap's issue 6421). Where it doesn't, this changes nothing.
-fn consistent(script: &str) -> String {
+/// Works around clap issue 6421: clap_complete 4.6 escapes a hyphen in the program's name in two
+/// ways, so that its bash script completes nothing after a subcommand.
+fn fix_bash_names(script: &str) -> String {
     script.replace("id__subcmd__node", "id__node")
 }
 
@@ -211,14 +201,11 @@ pub(crate) fn man(program: clap::Command, dir: &Path) -> Result<()> {
     written.with_context(|| format!("can't write to {}", dir.display()))
 }
 
-// Where the HTTP server listens.
-//
-// Unless it is told where, on loopback and on a port that it keeps: the first time a free one, later the one of
-// the last run, as with the UDP port. A port that is the same for all nodes would belong to whichever of them
-// starts first, and a bookmark or a scraper would show another node after a restart, in silence. Whoever
-// needs to know the port gives it, and is told if it is taken.
-
-/// `None` if there is to be no server.
+/// Binds the HTTP listener. Returns `None` if HTTP is off.
+///
+/// The default is loopback, on the port of the previous run or else a free one. With a fixed
+/// default port, whichever local node starts first would get it, and a bookmark or a scraper could
+/// silently reach another node after a restart.
 pub(crate) async fn listen_http(
     wanted: Option<Listen>,
     dir: Option<&DataDir>,
@@ -229,21 +216,22 @@ pub(crate) async fn listen_http(
             if !addr.ip().is_loopback() {
                 warn!(
                     %addr,
-                    "HTTP isn't on loopback: whoever reaches it can read this node's id, topic and metrics, \
-                     and names, ids and addresses of all peers; nobody is asked for a password"
+                    "HTTP isn't on loopback and has no authentication: any client can read this node's id, \
+                     topic and metrics, and the names, ids and addresses of all peers"
                 );
             }
             let listener = TcpListener::bind(addr).await;
             listener.map(Some).with_context(|| format!("--http: can't listen on {addr}"))
         }
-        None => {
-            kept(dir).await.map(Some).context("can't listen on loopback for HTTP: try --http off")
-        }
+        None => bind_loopback(dir)
+            .await
+            .map(Some)
+            .context("can't listen on loopback for HTTP: try --http off"),
     }
 }
 
-/// On loopback, where it was the last time, if that is free.
-async fn kept(dir: Option<&DataDir>) -> Result<TcpListener> {
+/// Binds on loopback, preferring the port of the previous run.
+async fn bind_loopback(dir: Option<&DataDir>) -> Result<TcpListener> {
     let at = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let last = dir.and_then(DataDir::last_http_port);
     if let Some(port) = last
@@ -254,66 +242,63 @@ async fn kept(dir: Option<&DataDir>) -> Result<TcpListener> {
     let listener = TcpListener::bind(at(0)).await?;
     let port = listener.local_addr()?.port();
     if let Some(Err(error)) = dir.map(|dir| dir.save_http_port(port)) {
-        warn!(%error, "can't save the port of HTTP: after a restart it will be another");
+        warn!(%error, "can't save the HTTP port: it will change at the next start");
     }
     Ok(listener)
 }
 
-// Gives memory back to the system when a crowd has gone.
-//
-// glibc gives back what is freed at the end of a heap. One small thing that is still used there, and a
-// crowd of strangers that has gone leaves a node twice as large for ever.
+/// Origin: a guess; short enough for an operator to see the effect. The cost was not measured.
+const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How often. Origin: a guess; an operator who looks twice sees it. What it costs was not measured.
-const GAP: Duration = Duration::from_secs(30);
-
-/// Gives back what can be, time and again. Never ends; cancel safe.
-pub(crate) async fn give_back_memory() {
-    let mut turns = interval_at(Instant::now() + GAP, GAP);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+/// Returns freed memory to the system. Never completes; cancel safe.
+///
+/// glibc only releases the top of a heap, so after a burst of peers one small live allocation can
+/// keep the process at twice its size.
+pub(crate) async fn trim_heap_periodically() {
+    let mut ticks = interval_at(Instant::now() + TRIM_INTERVAL, TRIM_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        turns.tick().await;
-        // It waits for others who allocate, and they for it.
+        ticks.tick().await;
+        // Contends for the allocator's locks.
         let _ = tokio::task::spawn_blocking(trim).await;
     }
 }
 
-/// The one thing in all our code that the compiler can't check: there is no safe way to say it.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(
     unsafe_code,
     reason = "the C library's function takes no pointer and locks what it changes"
 )]
 fn trim() {
-    // SAFETY: malloc_trim(3) is MT-safe, and the number is how many bytes to leave at the end.
+    // SAFETY: malloc_trim(3) is MT-safe, and its argument is only the padding to keep.
     unsafe { libc::malloc_trim(0) };
 }
 
-/// Other allocators give back by themselves.
+/// Other allocators release memory by themselves.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 fn trim() {}
 
 #[cfg(test)]
-mod advice_tests {
+mod tests {
     use anyhow::Context;
 
     use super::*;
 
     #[test]
-    fn whoever_cant_bind_or_write_is_told_what_to_try() {
+    fn bind_and_data_dir_errors_get_hints() {
         let failed = |kind| Err::<(), _>(io::Error::from(kind)).context("can't bind").unwrap_err();
-        assert!(after(&failed(ErrorKind::AddrInUse)).unwrap().contains("give --bind another"));
+        assert!(hint(&failed(ErrorKind::AddrInUse)).unwrap().contains("set --bind to another"));
         let http = failed(ErrorKind::AddrInUse).context("--http: can't listen on 127.0.0.1:80");
-        assert!(after(&http).unwrap().contains("give --http another"));
-        assert!(after(&failed(ErrorKind::AddrNotAvailable)).unwrap().contains("no such address"));
-        assert_eq!(after(&failed(ErrorKind::OutOfMemory)), None);
+        assert!(hint(&http).unwrap().contains("set --http to another"));
+        assert!(hint(&failed(ErrorKind::AddrNotAvailable)).unwrap().contains("no such address"));
+        assert_eq!(hint(&failed(ErrorKind::OutOfMemory)), None);
         let why = io::Error::from(ErrorKind::PermissionDenied);
         let dir: Error = DataDirError::Io { path: "/var".into(), why }.into();
-        assert!(after(&dir).unwrap().contains("--data-dir"));
+        assert!(hint(&dir).unwrap().contains("--data-dir"));
         let why = io::Error::from(ErrorKind::Unsupported);
         let remote: Error = DataDirError::NoLocks { path: "/mnt".into(), why }.into();
-        assert!(after(&remote).unwrap().contains("local disk"));
+        assert!(hint(&remote).unwrap().contains("local disk"));
         let in_use: Error = DataDirError::InUse("/var".into()).into();
-        assert_eq!(after(&in_use), None, "it says so itself");
+        assert_eq!(hint(&in_use), None, "the error contains its own hint");
     }
 }

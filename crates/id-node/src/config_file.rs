@@ -1,21 +1,21 @@
-//! The configuration file of the binary: a TOML table whose keys are the flags' names.
+//! The configuration file: a TOML table whose keys are named like the flags.
 //!
-//! What comes out is what is written, each value on its own; what the settings amount to together is
-//! decided by the binary, which has flags and variables besides.
+//! Values are parsed individually here; [`Settings`](crate::settings::Settings) merges them with
+//! flags and variables and validates the result.
 
 use std::{collections::BTreeMap, fmt, io, ops::Range, path::Path, str::FromStr};
 
 use serde::Deserialize;
 
-/// The settings that a file gives; `None` for those that it doesn't.
+/// The settings in a file. Absent keys are `None`.
 pub use crate::settings::Options as ConfigFile;
 use crate::{settings::Added, text};
 
-/// Longest configuration file, in bytes. Origin: a thousand peers in a list, with long comments; and whatever is in it, the
-/// parser takes less than 128 MiB.
+/// Maximum size of a configuration file, in bytes. Origin: fits 1,000 listed peers with long
+/// comments, and keeps the parser below 128 MiB for any input.
 pub const MAX_CONFIG_LEN: usize = 128 * 1024;
 
-/// How logs look.
+/// The log format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogFormat {
     /// Text, coloured on a terminal.
@@ -23,12 +23,12 @@ pub enum LogFormat {
     Auto,
     /// Text without colours.
     Text,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 impl LogFormat {
-    /// Every name.
+    /// The names accepted by `--log-format`.
     pub const NAMES: [&str; 3] = ["auto", "text", "json"];
 }
 
@@ -40,7 +40,7 @@ impl FromStr for LogFormat {
             "auto" => Ok(Self::Auto),
             "text" => Ok(Self::Text),
             "json" => Ok(Self::Json),
-            other => Err(format!("`{other}`: auto, text or json is expected")),
+            other => Err(format!("invalid log format {other:?}: expected auto, text or json")),
         }
     }
 }
@@ -51,27 +51,27 @@ impl fmt::Display for LogFormat {
     }
 }
 
-/// How much is logged.
+/// The log level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// What an operator should look at.
+    /// Problems that need an operator's attention.
     #[default]
     Warn,
-    /// What happens to the table, too.
+    /// Also membership changes.
     Info,
-    /// Why, too.
+    /// Also the reasons for them.
     Debug,
-    /// What the network stack does, too.
+    /// Also the network stack's debug output.
     All,
 }
 
 impl LogLevel {
-    /// Every name, in the order of the levels.
+    /// The names accepted by `--log-level`, from least to most verbose.
     pub const NAMES: [&str; 4] = ["warn", "info", "debug", "all"];
 
     const ALL: [Self; 4] = [Self::Warn, Self::Info, Self::Debug, Self::All];
 
-    /// What `-v` means that is given so often.
+    /// Returns the level for `n` occurrences of `-v`.
     pub fn of_verbosity(n: u8) -> Self {
         Self::ALL[usize::from(n).min(Self::ALL.len() - 1)]
     }
@@ -82,7 +82,7 @@ impl FromStr for LogLevel {
 
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         let named = Self::ALL.into_iter().find(|level| level.to_string() == s);
-        named.ok_or_else(|| format!("`{s}`: warn, info, debug or all is expected"))
+        named.ok_or_else(|| format!("invalid log level {s:?}: expected warn, info, debug or all"))
     }
 }
 
@@ -92,28 +92,28 @@ impl fmt::Display for LogLevel {
     }
 }
 
-/// On which line of a file each of its keys is, counted from 1. Those of a table are named as `tag.role`.
+/// The 1-based line number of each key in a file. Nested keys are dotted: `tag.role`.
 pub type KeyLines = BTreeMap<String, usize>;
 
-/// What is wrong with a configuration file. Nothing of it is used.
+/// An error in a configuration file. None of the file's settings is applied.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigFileError {
-    /// It can't be read, or isn't UTF-8.
+    /// The file is unreadable or not valid text.
     #[error(transparent)]
     Read(#[from] io::Error),
-    /// It is longer than [`MAX_CONFIG_LEN`]; nothing of it was parsed.
-    #[error("more than {MAX_CONFIG_LEN} bytes")]
+    /// The file exceeds [`MAX_CONFIG_LEN`] and was not parsed.
+    #[error("file too long: more than {MAX_CONFIG_LEN} bytes")]
     TooLong,
-    /// It is no TOML, or sets something that doesn't exist, or sets it to what it can't be. Quotes
-    /// no line of the file, for one of them may hold the secret.
+    /// Invalid TOML, an unknown key or an invalid value. The line is not quoted, because it may
+    /// contain the secret.
     #[error("line {line}: {}{message}", Key(.key))]
     Wrong {
-        /// The line, counted from 1.
+        /// The 1-based line number.
         line: usize,
-        /// The key, where it is the value that is wrong.
+        /// The key, if the error is in its value.
         key: Option<String>,
-        /// What is wrong.
+        /// A description of the error.
         message: String,
     },
 }
@@ -127,34 +127,34 @@ impl fmt::Display for Key<'_> {
 }
 
 impl ConfigFile {
-    /// Reads a file.
+    /// Reads and parses a file.
     ///
     /// # Errors
     ///
-    /// If it can't be read, is too long, or is wrong.
+    /// Fails if the file is unreadable, too long or invalid.
     pub fn read(path: &Path) -> Result<Self, ConfigFileError> {
         Self::read_with_lines(path).map(|(file, _)| file)
     }
 
-    /// Reads a file, and notes where its keys are.
+    /// Reads and parses a file, and also returns the line of each key.
     ///
     /// # Errors
     ///
-    /// As [`ConfigFile::read`].
+    /// See [`ConfigFile::read`].
     pub fn read_with_lines(path: &Path) -> Result<(Self, KeyLines), ConfigFileError> {
         Self::read_all(path).map(|(file, _, lines)| (file, lines))
     }
 
-    /// Reads the text of a file, of at most [`MAX_CONFIG_LEN`] bytes.
+    /// Parses the text of a file.
     ///
     /// # Errors
     ///
-    /// If it is too long or wrong.
+    /// Fails if the text is invalid or exceeds [`MAX_CONFIG_LEN`].
     pub fn parse(text: &str) -> Result<Self, ConfigFileError> {
         Self::parse_all(text).map(|(file, _)| file)
     }
 
-    /// The same with what was added to the settings since.
+    /// Parses the text of a file, including the [`Added`] options.
     fn parse_all(text: &str) -> Result<(Self, Added), ConfigFileError> {
         if text.len() > MAX_CONFIG_LEN {
             return Err(ConfigFileError::TooLong);
@@ -167,7 +167,7 @@ impl ConfigFile {
         parse().map_err(|error| wrong(text, &error))
     }
 
-    /// All that a file sets, and where its keys are.
+    /// Returns all options in a file, and the line of each key.
     pub(crate) fn read_all(path: &Path) -> Result<(Self, Added, KeyLines), ConfigFileError> {
         let text = text::read(path, MAX_CONFIG_LEN as u64)?.ok_or(ConfigFileError::TooLong)?;
         let (file, added) = Self::parse_all(&text)?;
@@ -198,14 +198,14 @@ fn key_lines(text: &str) -> KeyLines {
     keys.into_iter().map(|(key, name, _)| (name, line_at(text, key.start))).collect()
 }
 
-/// The key whose value is at this place, the innermost.
+/// Returns the innermost key whose value spans the byte offset `at`.
 fn key_at(text: &str, at: usize) -> Option<String> {
     let table = toml::de::DeTable::parse(text).ok()?;
     let keys = all_keys(table.get_ref()).into_iter();
     keys.rev().find_map(|(_, name, value)| value.contains(&at).then_some(name))
 }
 
-/// Every key with its place, its name and the place of its value; those of a table behind the table's own, as `tag.role`.
+/// Returns the span, dotted name and value span of every key. Nested keys follow their table.
 fn all_keys(table: &toml::de::DeTable<'_>) -> Vec<(Range<usize>, String, Range<usize>)> {
     let of_key = |(key, value): (&toml::Spanned<_>, &toml::Spanned<toml::de::DeValue<'_>>)| {
         let name: &toml::de::DeString<'_> = key.get_ref();
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_as_good_as_commas() {
+    fn array_equals_comma_separated_string() {
         let list = ConfigFile::parse("bootstrap = [\"a\", \"b\"]").unwrap();
         let text = ConfigFile::parse("bootstrap = \"a,b\"").unwrap();
         assert_eq!(list.bootstrap, text.bootstrap);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn log_names_round_trip() {
         for (n, name) in LogLevel::NAMES.into_iter().enumerate() {
             assert_eq!(name.parse(), Ok(LogLevel::of_verbosity(n as u8)));
             assert_eq!(LogLevel::of_verbosity(n as u8).to_string(), name);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_found_on_its_line() {
+    fn keys_map_to_their_lines() {
         let lines = key_lines(
             "# a\nname = \"n\"\n\ndeny = [\n  \"x\",\n]\ntopic = \"t\"\n[tag]\nrole = \"db\"\n",
         );
@@ -257,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_line_and_key() {
+    fn errors_name_line_and_key() {
         assert!(error("name = \"n\"\n\nnmae = 1").starts_with("line 3: unknown field `nmae`"));
         let expected = "line 2: announce-addrs: `most`: auto, all, relay or none is expected";
         assert_eq!(error("name = \"n\"\nannounce-addrs = \"most\""), expected);
         assert!(error("[tag]\nrole = \"db\"\nport = [1]").starts_with("line 3: tag.port: "));
         assert!(error("bind = \"nowhere\"").starts_with("line 1: bind: "), "{}", error("bind = 1"));
-        assert!(error("log-format = \"xml\"").contains("log-format: `xml`"));
+        assert!(error("log-format = \"xml\"").contains("log-format: invalid log format"));
         assert!(
             error("name = \"n\"\ntopic =\u{a0}\"t\"").starts_with("line 2: there is a no-break")
         );
@@ -272,14 +272,14 @@ mod tests {
     #[test]
     fn neither_error_nor_debug_shows_the_secret() {
         for wrong in ["topic-secret = 8675309", "topic-secret = [\"8675309\"]"] {
-            assert_eq!(error(wrong), "line 1: topic-secret: a string is expected");
+            assert_eq!(error(wrong), "line 1: topic-secret: expected a string");
         }
         let config = ConfigFile::parse("topic-secret = \"8675309\"").unwrap();
         assert!(!format!("{config:?}").contains("8675309"));
     }
 
     #[test]
-    fn a_file_that_is_too_long_is_refused_unparsed() {
+    fn oversized_file_is_rejected() {
         let longest = "#".repeat(MAX_CONFIG_LEN);
         assert!(ConfigFile::parse(&longest).is_ok());
         let error = ConfigFile::parse(&(longest + "#")).unwrap_err();

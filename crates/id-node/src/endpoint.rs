@@ -1,4 +1,4 @@
-//! How the binaries make an endpoint. Libraries are given one.
+//! Creates iroh endpoints as the binaries configure them.
 
 #[cfg(feature = "program")]
 mod log_filter;
@@ -34,40 +34,40 @@ pub use self::{
     token::sources::{configured_token, saved_token},
 };
 
-/// Most sessions that can be resumed when a peer is asked again, which saves both ends signatures. Origin: eight for each
-/// of 512 peers; 0.6 kB each.
+/// Maximum number of TLS session tickets; resumption saves both sides their signatures. Origin:
+/// eight for each of 512 peers, at 0.6 kB each.
 const MAX_TICKETS: usize = 8 * 512;
-/// Most relays that can be configured. Origin: one home relay is used; the others are spare.
+/// Maximum number of configured relays. Origin: one is the home relay, the others are spares.
 pub const MAX_RELAYS: usize = 4;
 
-/// What an endpoint is made of.
+/// Options for [`bind`].
 #[derive(Debug, Clone, Default)]
 pub struct EndpointOptions {
-    /// The endpoint's key; a new one if there is none.
+    /// The endpoint's key. `None` generates one.
     pub secret_key: Option<SecretKey>,
-    /// Where to listen: only there. Everywhere, if there is none.
+    /// The only address to listen on. `None` listens on all interfaces.
     pub bind: Option<SocketAddr>,
-    /// On which port to listen everywhere, if it is free; else, and if there is none, on a free one.
+    /// The port to try first if `bind` is `None`. Falls back to a free port.
     pub preferred_port: Option<u16>,
-    /// Which relays to use, and whether third parties are contacted at all.
+    /// The relays, which also determine whether third parties are contacted.
     pub relay: Relay,
 }
 
-/// The relays of an endpoint.
+/// The relay configuration of an endpoint.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum Relay {
-    /// None, and no third party at all: no relay, no lookup service, no port mapping, and no names
-    /// resolved but by the system's own resolver.
+    /// No third party: no relay, lookup service or port mapping, and only the system's name
+    /// servers.
     #[default]
     Disabled,
     /// n0's public relays and lookup services.
     Default,
-    /// These relays, and no lookup service.
+    /// These relays, without a lookup service.
     Custom(Vec<RelayUrl>),
 }
 
 impl Relay {
-    /// Their URLs, n0's if these are in use.
+    /// Returns the relay URLs, including n0's for [`Relay::Default`].
     pub fn urls(&self) -> Vec<RelayUrl> {
         match self {
             Self::Disabled => Vec::new(),
@@ -77,15 +77,15 @@ impl Relay {
     }
 }
 
-/// Why a `--relay` value means nothing.
+/// An invalid `--relay` value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParseRelayError {
-    /// Neither a word that is known nor a URL.
-    #[error("`{0}` is no relay: `disabled`, `default` or a URL is expected")]
+    /// The value is neither a keyword nor a list of HTTP or HTTPS URLs.
+    #[error("invalid relay {0:?}: expected `disabled`, `default` or an http(s) URL")]
     NotARelay(String),
-    /// More than [`MAX_RELAYS`].
-    #[error("{0} relays are too many: at most {MAX_RELAYS}")]
+    /// The list has more than [`MAX_RELAYS`] URLs.
+    #[error("too many relays ({0}): expected at most {MAX_RELAYS}")]
     TooMany(usize),
 }
 
@@ -132,18 +132,18 @@ impl fmt::Debug for Relay {
 
 /// Binds an endpoint, without waiting for its connection to a relay.
 ///
-/// With the feature `program`, `HTTPS_PROXY`, `NO_PROXY` and `ID_RELAY_TOKEN` apply. If a proxy is set, the paths to
-/// [`Relay::Custom`] relays are probed first, for about two seconds at most.
+/// With the feature `program`, `HTTPS_PROXY`, `NO_PROXY` and `ID_RELAY_TOKEN` apply. If a proxy is
+/// set, the paths to [`Relay::Custom`] relays are probed first, for about two seconds at most.
 ///
-/// The certificates of relays may be signed by whomever this machine trusts, besides those whom everybody trusts.
+/// Relay certificates are verified against Mozilla's and the system's root certificates.
 ///
 /// # Errors
 ///
-/// If the address can't be bound; nothing is left behind.
+/// Fails if the address cannot be bound.
 pub async fn bind(options: EndpointOptions) -> Result<Endpoint, BindError> {
     let trust = match options.relay {
         Relay::Disabled => CaTlsConfig::embedded(),
-        Relay::Default | Relay::Custom(_) => trust_of_machine().await,
+        Relay::Default | Relay::Custom(_) => system_roots().await,
     };
     #[cfg(feature = "program")]
     let (proxy, options) = {
@@ -163,33 +163,34 @@ pub async fn bind(options: EndpointOptions) -> Result<Endpoint, BindError> {
         return listen(builder().clear_ip_transports(), addr).bind().await;
     }
     if let Some(port) = options.preferred_port
-        && let Ok(endpoint) = everywhere(builder(), port).bind().await
+        && let Ok(endpoint) = listen_on_all(builder(), port).bind().await
     {
         return Ok(endpoint);
     }
     builder().bind().await
 }
 
-/// Mozilla's certificate authorities, which are compiled in, and those of this machine: its store, or what
-/// `SSL_CERT_FILE` and `SSL_CERT_DIR` name.
-async fn trust_of_machine() -> CaTlsConfig {
+/// Returns the embedded Mozilla roots plus the system's: its store, or `SSL_CERT_FILE` and
+/// `SSL_CERT_DIR`.
+async fn system_roots() -> CaTlsConfig {
     let found = spawn_blocking(rustls_native_certs::load_native_certs).await.unwrap_or_default();
     for error in &found.errors {
-        warn!(%error, "certificate authorities of this machine can't be read: relays may be refused for it");
+        warn!(%error, "can't read the system's root certificates: relay certificates may be rejected");
     }
     CaTlsConfig::embedded().with_extra_roots(found.certs)
 }
 
-/// As the builder does by itself, IPv6 where there is some, but on a port that is given.
-fn everywhere(builder: Builder, port: u16) -> Builder {
+/// Listens on all IPv4 and, if available, IPv6 interfaces, like the builder's default but on
+/// `port`.
+fn listen_on_all(builder: Builder, port: u16) -> Builder {
     let v4 = listen(builder, (Ipv4Addr::UNSPECIFIED, port).into());
     let optional = BindOpts::default().set_is_required(false);
     let v6 = v4.bind_addr_with_opts((Ipv6Addr::UNSPECIFIED, port), optional);
-    v6.expect("an address and a port are one")
+    v6.expect("valid socket address")
 }
 
 fn listen(builder: Builder, addr: SocketAddr) -> Builder {
-    builder.bind_addr(addr).expect("a socket address is one")
+    builder.bind_addr(addr).expect("valid socket address")
 }
 
 fn builder(options: &EndpointOptions) -> Builder {
@@ -207,7 +208,7 @@ fn builder(options: &EndpointOptions) -> Builder {
     };
     let crypto = match &options.relay {
         Relay::Disabled | Relay::Default => id_client::crypto_provider(),
-        // What is in front of an operator's relay may accept P-384 only.
+        // A TLS terminator in front of an operator's relay may accept only P-384.
         Relay::Custom(_) => id_client::compatible_crypto_provider(),
     };
     let builder = builder
@@ -220,28 +221,26 @@ fn builder(options: &EndpointOptions) -> Builder {
     }
 }
 
-// The resolver of endpoints that the programs bind: the one of iroh, which also reaches name servers at link-local
-// addresses.
+// iroh's DNS resolver, extended to link-local name servers.
 //
-// Many home routers announce such an address as the only name server, and it is written to `resolv.conf` with the interface
-// that leads there. iroh's resolver drops the interface, and the system then refuses to send anything.
+// Many home routers announce a link-local address as the only name server, and `resolv.conf` lists
+// it with its interface. iroh's resolver drops the interface, so that sending fails.
 
-/// Where name servers are written down.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 const PORT: u16 = 53;
-/// Longer than anybody waits who asks: those have time-outs of their own.
+/// Longer than any caller's own timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whom to ask where the servers of this machine fail.
+/// The name servers to use if the system's fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fallback {
-    /// Nobody: public servers are third parties.
+    /// None, because public servers are third parties.
     None,
-    /// Public servers, as iroh does it by itself.
+    /// Public servers, as in iroh's default.
     Public,
 }
 
-/// A resolver that asks the servers that this machine is told to ask.
+/// Returns a resolver that uses the system's name servers.
 pub(crate) fn system_resolver(fallback: Fallback) -> DnsResolver {
     DnsResolver::custom(SystemResolver::new(fallback))
 }
@@ -259,7 +258,7 @@ impl SystemResolver {
             builder = builder.disable_fallback();
         }
         let settings = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
-        #[expect(deprecated, reason = "what replaces it has no place for the interface")]
+        #[expect(deprecated, reason = "the replacement cannot take an interface scope")]
         let builder = link_local_servers(&settings, interface_index)
             .into_iter()
             .fold(builder, |builder, server| {
@@ -269,7 +268,7 @@ impl SystemResolver {
     }
 }
 
-/// The servers of a `resolv.conf` whose addresses count on one interface only.
+/// Returns the name servers in a `resolv.conf` that have an interface scope.
 fn link_local_servers(settings: &str, index: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddrV6> {
     let server = |line: &str| {
         let mut words = line.split_whitespace();
@@ -281,26 +280,26 @@ fn link_local_servers(settings: &str, index: impl Fn(&str) -> Option<u32>) -> Ve
     settings.lines().filter_map(server).collect()
 }
 
-type Answer<T> = BoxFuture<'static, Result<BoxIter<T>, DnsError>>;
+type Lookup<T> = BoxFuture<'static, Result<BoxIter<T>, DnsError>>;
 
 fn boxed<T: Send + 'static>(found: impl Iterator<Item = T>) -> BoxIter<T> {
     Box::new(found.collect::<Vec<_>>().into_iter())
 }
 
 impl Resolver for SystemResolver {
-    fn lookup_ipv4(&self, host: String) -> Answer<Ipv4Addr> {
+    fn lookup_ipv4(&self, host: String) -> Lookup<Ipv4Addr> {
         let resolver = self.inner.clone();
         let v4 = |ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None };
         async move { Ok(boxed(resolver.lookup_ipv4(host, TIMEOUT).await?.filter_map(v4))) }.boxed()
     }
 
-    fn lookup_ipv6(&self, host: String) -> Answer<Ipv6Addr> {
+    fn lookup_ipv6(&self, host: String) -> Lookup<Ipv6Addr> {
         let resolver = self.inner.clone();
         let v6 = |ip| if let IpAddr::V6(ip) = ip { Some(ip) } else { None };
         async move { Ok(boxed(resolver.lookup_ipv6(host, TIMEOUT).await?.filter_map(v6))) }.boxed()
     }
 
-    fn lookup_txt(&self, host: String) -> Answer<TxtRecordData> {
+    fn lookup_txt(&self, host: String) -> Lookup<TxtRecordData> {
         let resolver = self.inner.clone();
         async move { Ok(boxed(resolver.lookup_txt(host, TIMEOUT).await?)) }.boxed()
     }
@@ -319,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_and_urls_are_relays_and_nothing_else_is() {
+    fn relay_parses_keywords_and_urls() {
         assert_eq!("disabled".parse(), Ok(Relay::Disabled));
         assert_eq!("default".parse(), Ok(Relay::Default));
         let two: Relay = "https://a.example,https://b.example".parse().unwrap();
@@ -345,7 +344,7 @@ mod system_resolver_tests {
     use super::*;
 
     #[test]
-    fn link_local_server_is_asked_on_its_interface() {
+    fn link_local_server_keeps_its_scope() {
         let settings = "# eth1\nsearch lan\nnameserver 192.0.2.1\nnameserver fe80::1%eth0 # router\n\
                         nameserver fe80::2%3\nnameserver fe80::3%gone\nnameserver fe80::4\nnameserver\n";
         let servers = link_local_servers(settings, |name| (name == "eth0").then_some(7));

@@ -1,8 +1,7 @@
-//! The HTTP server of a node: what people, probes and scrapers on this machine read of it.
+//! The node's read-only HTTP server: peers page, JSON, events, metrics and health checks.
 //!
-//! The way of a request: `connections` bounds what a client can hold, `guard` refuses what no honest one
-//! sends, `router` says what answers it. Everything is made of the node's own view, at the moment of the request;
-//! nothing here changes anything, and only `targets` dials peers.
+//! Responses are rendered from the node's view at the time of the request. Only `/targets` dials
+//! peers.
 
 mod connections;
 mod documents;
@@ -42,16 +41,16 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 pub use self::guard::{HostNames, ParseHostError};
 use self::{events::Journal, guard::guard};
 
-/// How long the actor may take for a turn until it isn't taken for alive any more. Origin: it takes them within
-/// milliseconds; this is longer than a machine that swaps makes it wait.
-const TURN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for the membership actor to respond before the node counts as stuck. Origin: it normally
+/// takes milliseconds; this allows for a swapping machine.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether and where to listen.
+/// The listen address of the HTTP server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listen {
-    /// Nowhere.
+    /// No server.
     Off,
-    /// There only.
+    /// This address only.
     At(SocketAddr),
 }
 
@@ -63,7 +62,7 @@ impl FromStr for Listen {
             "off" => Ok(Self::Off),
             addr => addr.parse().map(Self::At).map_err(|_| {
                 format!(
-                    "`{addr}`: an address with a port, such as 127.0.0.1:8080, or off is expected"
+                    "invalid address {addr:?}: expected IP:PORT, such as 127.0.0.1:8080, or off"
                 )
             }),
         }
@@ -79,7 +78,7 @@ impl fmt::Display for Listen {
     }
 }
 
-/// A server that runs until it is shut down or dropped.
+/// A running HTTP server. It stops when shut down or dropped.
 #[derive(Debug)]
 pub struct HttpServer {
     addr: SocketAddr,
@@ -91,7 +90,7 @@ impl HttpServer {
     pub(crate) fn start(
         listener: TcpListener,
         names: HostNames,
-        node: Arc<Served>,
+        node: Arc<ServerState>,
     ) -> io::Result<Self> {
         let addr = listener.local_addr()?;
         let stop = CancellationToken::new();
@@ -100,74 +99,72 @@ impl HttpServer {
         Ok(Self { addr, stop, task: AbortOnDropHandle::new(tokio::spawn(serving)) })
     }
 
-    /// Where it listens.
+    /// Returns the local address.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Takes no more connections, and lets those that are open finish what they have begun, for a moment.
-    /// Not cancel safe: what is open is then closed at once.
+    /// Stops accepting connections, and gives requests in flight a moment to finish. If cancelled,
+    /// open connections are closed at once.
     pub async fn shutdown(self) {
         self.stop.cancel();
-        // It ends by itself, and has panicked if it doesn't.
+        // The only possible error is a panic of the task.
         let _ = self.task.await;
     }
 }
 
-/// What answers are made of.
+/// State shared by the request handlers.
 #[derive(Debug)]
-pub(crate) struct Served {
+pub(crate) struct ServerState {
     reader: Reader,
     endpoint: Endpoint,
-    /// For so many more documents.
-    room: Arc<Semaphore>,
-    /// Who was dialled to see where it is, and when.
+    /// Limits the number of documents being rendered or sent.
+    documents: Arc<Semaphore>,
+    /// The time at which `/targets` last dialled each peer.
     dialled: Mutex<BTreeMap<PublicKey, Instant>>,
     journal: Arc<Journal>,
-    /// What fills it.
-    _following: Option<AbortOnDropHandle<()>>,
+    /// The task that fills the journal.
+    _journal_task: Option<AbortOnDropHandle<()>>,
 }
 
-impl Served {
+impl ServerState {
     pub(crate) fn of(node: &Rotation) -> Self {
         let served = Self::new(node.reader(), node.endpoint().clone());
         let following = Some(served.journal.follow(node.events()));
-        Self { _following: following, ..served }
+        Self { _journal_task: following, ..served }
     }
 
     pub(crate) fn new(reader: Reader, endpoint: Endpoint) -> Self {
         Self {
             reader,
             endpoint,
-            room: Arc::new(Semaphore::new(documents::MAX_DOCUMENTS)),
+            documents: Arc::new(Semaphore::new(documents::MAX_DOCUMENTS)),
             dialled: Mutex::default(),
             journal: Arc::default(),
-            _following: None,
+            _journal_task: None,
         }
     }
 
-    /// What answers are made of now.
+    /// Returns the state of the current network.
     fn answerer(&self) -> Arc<Answerer> {
         self.reader.answerer()
     }
 
-    /// Whether the tasks that decide everything still take turns.
+    /// Returns whether the membership actors respond.
     async fn is_alive(&self) -> bool {
-        timeout(TURN_TIMEOUT, self.reader.turn()).await.unwrap_or(false)
+        timeout(LIVENESS_TIMEOUT, self.reader.turn()).await.unwrap_or(false)
     }
 }
 
-// What is served, and by whom.
-
-fn router(node: Arc<Served>, names: HostNames) -> Router {
+fn router(node: Arc<ServerState>, names: HostNames) -> Router {
     Router::new()
         .route("/", get(async || Redirect::temporary(page::PATH)))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics::metrics))
-        .route(page::PATH, get(page::answers::whole))
-        .route(page::PART_PATH, get(page::answers::part))
-        .route(page::ASSETS_ROUTE, get(page::answers::asset))
+        .route(page::PATH, get(page::handlers::whole))
+        .route(page::PART_PATH, get(page::handlers::part))
+        .route(page::ASSETS_ROUTE, get(page::handlers::asset))
         .route("/peers.json", get(documents::json))
         .route("/peers.svg", get(documents::svg))
         .route("/events", get(events::events))
@@ -178,28 +175,26 @@ fn router(node: Arc<Served>, names: HostNames) -> Router {
 }
 
 async fn not_found() -> Response {
-    let there_is = "there is /peers, /peers.json, /peers.svg, /events, /metrics, /targets, /livez and /readyz\n";
-    (StatusCode::NOT_FOUND, there_is).into_response()
+    let routes = "not found; try /peers, /peers.json, /peers.svg, /events, /metrics, /targets, /livez or /readyz\n";
+    (StatusCode::NOT_FOUND, routes).into_response()
 }
 
-// Whether the node lives, and whether it is ready: for whoever restarts it or sends it work.
-
-/// Whether the node takes turns. Never says anything of peers: a node that is alone needs no restart.
-async fn livez(State(node): State<Arc<Served>>) -> Response {
+/// Liveness check. Ignores peers, because an isolated node needs no restart.
+async fn livez(State(node): State<Arc<ServerState>>) -> Response {
     match node.is_alive().await {
         true => "live\n".into_response(),
-        false => unavailable("the node takes no turns\n".to_owned()),
+        false => unavailable("the node is unresponsive\n".to_owned()),
     }
 }
 
-/// Whether the node takes turns, and could reach `?min_peers=N` peers besides itself: none, if it isn't given.
-async fn readyz(State(node): State<Arc<Served>>, uri: Uri) -> Response {
+/// Readiness check: the node is live and can reach `?min_peers=N` other peers (default 0).
+async fn readyz(State(node): State<Arc<ServerState>>, uri: Uri) -> Response {
     let min_peers = match min_peers(uri.query()) {
         Ok(min_peers) => min_peers,
         Err(why) => return (StatusCode::BAD_REQUEST, why).into_response(),
     };
     if !node.is_alive().await {
-        return unavailable("the node takes no turns\n".to_owned());
+        return unavailable("the node is unresponsive\n".to_owned());
     }
     let view = node.answerer().view.borrow().clone();
     match (view.entries.len(), view.n_reachable()) {
@@ -224,9 +219,9 @@ fn min_peers(query: Option<&str>) -> Result<usize, String> {
     for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         min_peers = match pair.split_once('=') {
             Some(("min_peers", n)) => {
-                n.parse().map_err(|_| "min_peers is a number\n".to_owned())?
+                n.parse().map_err(|_| "invalid min_peers: expected a number\n".to_owned())?
             }
-            _ => return Err("only min_peers=N can be asked for\n".to_owned()),
+            _ => return Err("unknown parameter: expected min_peers=N\n".to_owned()),
         };
     }
     Ok(min_peers)
@@ -237,7 +232,7 @@ mod health_tests {
     use super::*;
 
     #[test]
-    fn as_many_peers_are_wanted_as_the_query_says() {
+    fn min_peers_query_is_parsed() {
         assert_eq!(min_peers(None), Ok(0));
         assert_eq!(min_peers(Some("")), Ok(0));
         assert_eq!(min_peers(Some("min_peers=3")), Ok(3));

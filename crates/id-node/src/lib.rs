@@ -1,12 +1,12 @@
-//! An id node as a library: discovery ([`id_discovery`]) on an endpoint of its own, with what the program `id-node` adds to
-//! it.
+//! An id node as a library: [`id_discovery`] on a dedicated iroh endpoint, plus the HTTP server and
+//! the settings of the `id-node` binary.
 //!
-//! [`Node::spawn`] starts one on an endpoint of the caller's. What it knows is a [`membership::View`],
-//! an immutable copy that readers can hold; every entry is the signed original. `http` serves it, and `settings` and
-//! `config_file` are what operators write.
+//! [`Node::spawn`] starts a node on the caller's endpoint; [`endpoint::bind`] creates a suitable
+//! one. [`Node::events`] reports membership changes, and [`Node::view`] returns an immutable
+//! snapshot of the peer table with each peer's signed announcement.
 //!
-//! This crate doesn't install a logger, doesn't handle signals and doesn't choose ports; its binary
-//! does, with the help of [`endpoint`], [`data_dir`] and [`config_file`].
+//! The `http` feature adds the module `http`, and the `program` feature adds `settings` and
+//! `config_file`. The library installs no logger and no signal handlers.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "program")]
@@ -33,37 +33,38 @@ pub use id_discovery::{
 };
 pub use node::Node;
 
-/// For [`Node::spawn_in`], which only the program needs.
+/// Argument of [`Node::spawn_in`], which only the binary uses.
 #[doc(hidden)]
 pub use id_discovery::daemon::SecretSettings;
 
-/// For `id-cli`, which resolves host names as a node does.
+/// Shared with `id-cli`, which resolves host names as a node does.
 #[doc(hidden)]
 pub use id_discovery::daemon::{HostConfig, VERSION, check_names, resolve_seed};
 
 pub use crate::node::Observer;
 
-/// What programs write to a terminal besides text, and to their logs.
+/// Terminal detection and log filters, shared by the binaries.
 #[cfg(feature = "program")]
 pub mod terminal {
     use std::{env, io::IsTerminal};
 
-    /// Whether `stream` is a terminal that moves its cursor and has colours.
+    /// Returns whether `stream` is a terminal that supports escape sequences.
     pub fn takes_escapes(stream: &impl IsTerminal) -> bool {
         stream.is_terminal() && env::var_os("TERM").is_none_or(|terminal| terminal != "dumb")
     }
 
-    /// Whether what goes to `stream` is coloured. With a `NO_COLOR` that isn't empty it never is, as <https://no-color.org> says.
+    /// Returns whether output to `stream` should be coloured. Honours
+    /// [`NO_COLOR`](https://no-color.org).
     pub fn is_coloured(stream: &impl IsTerminal) -> bool {
         takes_escapes(stream) && env::var_os("NO_COLOR").is_none_or(|wish| wish.is_empty())
     }
 
-    /// A filter of logs, in which what is said of `id_node` holds for `id_discovery` too: both were one library until the
-    /// release after a7b9fe7.
+    /// Extends the `id_node` directives of a log filter to `id_discovery`, so that filters written
+    /// before the crates were split keep working.
     pub fn log_filter(filter: &str) -> String {
         let of_node = filter.split(',').filter(|it| it.trim().starts_with("id_node"));
         let of_discovery = of_node.map(|it| it.replacen("id_node", "id_discovery", 1));
-        // The last of two that are equally exact counts.
+        // Of two equally specific directives, the last one wins.
         of_discovery.chain([filter.to_owned()]).collect::<Vec<_>>().join(",")
     }
 }

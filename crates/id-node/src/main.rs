@@ -1,4 +1,4 @@
-//! `id-node`: runs a node until it is told to stop.
+//! The `id-node` binary: runs a node until a signal stops it.
 
 mod cli;
 
@@ -21,11 +21,11 @@ use crate::cli::{
     logging::{self, Logger},
     reload::Reloader,
     service_manager,
-    show::Shown,
-    signals::{Asked, Signals},
+    show::Report,
+    signals::{Request, Signals},
 };
 
-/// How long the endpoint may still take to close at the very end. Origin: as long as nobody notices.
+/// Timeout for the final close of the endpoint. Origin: too short to notice.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 
 fn main() -> ExitCode {
@@ -36,9 +36,11 @@ fn main() -> ExitCode {
             with_settings(&given, |settings| show(settings, how.json))
         }
         Some(Command::Completions { shell }) => {
-            ended(LogFormat::Text, cli::completions(Args::command_line(), *shell))
+            exit_code(LogFormat::Text, cli::completions(Args::command_line(), *shell))
         }
-        Some(Command::Man { dir }) => ended(LogFormat::Text, cli::man(Args::command_line(), dir)),
+        Some(Command::Man { dir }) => {
+            exit_code(LogFormat::Text, cli::man(Args::command_line(), dir))
+        }
     }
 }
 
@@ -46,26 +48,26 @@ fn with_settings(given: &Given, work: impl FnOnce(&Settings) -> Result<()>) -> E
     let settings = match Settings::new(given) {
         Ok(settings) => settings,
         Err(error) => {
-            // What the file says isn't known.
-            logging::say_error(given.args.options.log_format.unwrap_or_default(), &error);
+            // The log format in the configuration file is unknown.
+            logging::print_error(given.args.options.log_format.unwrap_or_default(), &error);
             return ExitCode::from(cli::EXIT_USAGE);
         }
     };
-    ended(settings.log_format, work(&settings))
+    exit_code(settings.log_format, work(&settings))
 }
 
-fn ended(log_format: LogFormat, outcome: Result<()>) -> ExitCode {
+fn exit_code(log_format: LogFormat, outcome: Result<()>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            logging::say_error(log_format, &error);
+            logging::print_error(log_format, &error);
             ExitCode::from(cli::EXIT_FAILURE)
         }
     }
 }
 
 fn show(settings: &Settings, json: bool) -> Result<()> {
-    let shown = Shown::running(settings).unwrap_or_else(|| Shown::new(settings));
+    let shown = Report::running(settings).unwrap_or_else(|| Report::new(settings));
     let text = if json { shown.to_json() } else { shown.to_toml() };
     std::io::stdout().write_all(text.as_bytes()).context("can't print the settings")
 }
@@ -73,14 +75,14 @@ fn show(settings: &Settings, json: bool) -> Result<()> {
 fn run(settings: &Settings) -> Result<()> {
     let logger = Logger::install(settings.log_format, settings.live.log_level);
     let runtime = tokio::runtime::Runtime::new().context("can't start the runtime")?;
-    let outcome = runtime.block_on(run_node(settings, &logger)).map_err(cli::advised);
-    // A name lookup of the system's can't be cancelled, and may take half a minute.
+    let outcome = runtime.block_on(run_node(settings, &logger)).map_err(cli::with_hint);
+    // A system DNS lookup cannot be cancelled, and may take 30 s.
     runtime.shutdown_background();
     outcome
 }
 
 async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
-    // Before anything else, so that no moment is left in which a signal ends us without a goodbye.
+    // Installed first, so that no signal can end the process without a goodbye.
     let signals = Signals::listen()?;
     let data_dir = settings.data_dir.as_deref().map(DataDir::open).transpose()?.map(Arc::new);
     let secret_key = data_dir.as_ref().map(|dir| dir.identity()).transpose()?;
@@ -100,7 +102,7 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     let options = EndpointOptions {
         secret_key,
         bind: settings.bind,
-        // Peers will look for us where we were.
+        // Peers will dial the previous port.
         preferred_port: data_dir.as_ref().and_then(|dir| dir.last_port()),
         relay: settings.relay.clone(),
     };
@@ -111,18 +113,18 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
 
     let stopped =
         serve(endpoint.clone(), listener, (settings, secrets), logger, data_dir, signals).await;
-    // A node that stopped has waited for its peers already, and whoever asks twice doesn't want to.
+    // A graceful shutdown has already waited for peers, and a forced one must not wait.
     let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
     if !endpoint.is_closed() {
-        // The process ends. Dropped before it is closed, the endpoint would log an error about that.
+        // The process is exiting, and dropping an open endpoint would log an error.
         std::mem::forget(endpoint);
     }
     stopped.map(|_| ())
 }
 
-/// How a node was ended.
+/// The way a node was stopped.
 enum Stopped {
-    /// With a goodbye to its peers.
+    /// After a goodbye to its peers.
     Gracefully,
     /// By a second signal.
     AtOnce,
@@ -162,13 +164,13 @@ async fn serve(
     };
     let runtime = runtime_file(&node, http.as_ref());
     let noted = dir
-        .write_settings(&Shown::with_whole_paths(settings).to_json())
+        .write_settings(&Report::with_whole_paths(settings).to_json())
         .and_then(|()| dir.write_runtime_file(&runtime));
     if let Err(error) = noted {
         node.shutdown().await;
         return Err(error.into());
     }
-    cli::tell_other_users(&runtime);
+    cli::publish_runtime_file(&runtime);
     save_port(&node, &dir);
     let stopped = serve_until_stopped(node, http, settings, logger, Some(&dir), signals).await;
     dir.remove_runtime_file()?;
@@ -187,8 +189,9 @@ async fn serve_until_stopped(
         node.shutdown().await;
         return Err(error);
     }
+    tracing::info!(event = "started", version = id_node::VERSION, "node started");
     service_manager::ready();
-    let memory = tokio::spawn(cli::give_back_memory());
+    let memory = tokio::spawn(cli::trim_heap_periodically());
     let http_addr = http.as_ref().map(HttpServer::addr);
     let follow_networks = async {
         let mut changes = node.watch_networks();
@@ -201,13 +204,13 @@ async fn serve_until_stopped(
                 cli::warn_of_replaced_secret(settings);
             }
             if let Some(dir) = dir {
-                note_network(&node, http.as_ref(), dir);
+                update_runtime_file(&node, http.as_ref(), dir);
             }
         }
     };
     tokio::select! {
         () = follow_networks => {}
-        () = heed(&mut signals, Reloader::new(&node, dir, logger, http_addr, settings.clone())) => {}
+        () = handle_signals(&mut signals, Reloader::new(&node, dir, logger, http_addr, settings.clone())) => {}
         never = service_manager::watch(&node) => match never {},
     }
     service_manager::stopping();
@@ -223,15 +226,15 @@ async fn serve_until_stopped(
     tokio::select! {
         () = shutdown => Ok(Stopped::Gracefully),
         () = signals.stop() => {
-            tracing::warn!("told twice to stop, leaving without a goodbye");
+            tracing::warn!("second stop signal: exiting without a goodbye");
             Ok(Stopped::AtOnce)
         }
     }
 }
 
-/// Does what signals ask for, until one asks to stop.
-async fn heed(signals: &mut Signals, mut reloader: Reloader<'_>) {
-    while signals.next().await == Asked::Reload {
+/// Reloads on each SIGHUP, and returns on a stop signal.
+async fn handle_signals(signals: &mut Signals, mut reloader: Reloader<'_>) {
+    while signals.next().await == Request::Reload {
         service_manager::reloading();
         tokio::select! {
             () = reloader.reload() => service_manager::ready(),
@@ -240,20 +243,20 @@ async fn heed(signals: &mut Signals, mut reloader: Reloader<'_>) {
     }
 }
 
-/// Tells programs on this machine that the secret has changed.
-fn note_network(node: &Node, http: Option<&HttpServer>, dir: &DataDir) {
+/// Updates the runtime file after a secret rotation.
+fn update_runtime_file(node: &Node, http: Option<&HttpServer>, dir: &DataDir) {
     let runtime = runtime_file(node, http);
     if let Err(error) = dir.write_runtime_file(&runtime) {
-        tracing::warn!(%error, "programs on this machine are told the network of before");
+        tracing::warn!(%error, "can't update node.json: local clients still see the previous network");
     }
-    cli::tell_other_users(&runtime);
+    cli::publish_runtime_file(&runtime);
 }
 
 fn save_port(node: &Node, dir: &DataDir) {
     let bound = node.endpoint().bound_sockets();
     let saved = bound.first().map(|addr| dir.save_port(addr.port()));
     if let Some(Err(error)) = saved {
-        tracing::warn!(%error, "can't save the port: after a restart, peers will look elsewhere");
+        tracing::warn!(%error, "can't save the UDP port: it will change at the next start");
     }
 }
 
@@ -268,7 +271,7 @@ fn print_startup(node: &Node, http: Option<&HttpServer>, settings: &Settings) ->
     };
     let (id, ticket) = (node.id(), node.ticket());
     let network = cli::describe_network(node.network());
-    // In one piece: whoever has read what they wanted may close the pipe behind any line.
+    // A single write, because the reader may close the pipe after any line.
     let lines = format!(
         "node id: {id}\npeers: {peers}\nticket: {ticket}\nhttp: {http}\nnetwork: {network}\n"
     );

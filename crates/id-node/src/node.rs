@@ -1,4 +1,4 @@
-//! A running node: discovery on an endpoint of its own.
+//! A running node: discovery on a dedicated endpoint.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,47 +12,50 @@ use tokio::{sync::watch, time::timeout};
 use tracing::debug;
 
 #[cfg(feature = "http")]
-use crate::http::{HostNames, HttpServer, Served};
+use crate::http::{HostNames, HttpServer, ServerState};
 use crate::{
     AccessList, NobodyMet, NodeConfig, NodeError, Peer, PeerEvents, ReloadEnd, Role,
     membership::View,
 };
 
-/// How long the endpoint may take to close. Origin: peers that are there acknowledge within a round trip; iroh would
+/// Timeout for closing the endpoint. Origin: live peers acknowledge within a round trip; iroh would
 /// wait 3 s for the others.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A node that runs until it is shut down or dropped, on an endpoint that serves nothing else. For an endpoint that has
-/// other protocols too there is [`Discovery`](crate::Discovery).
+/// A running node on a dedicated endpoint. To share an endpoint with other protocols, use
+/// [`Discovery`](crate::Discovery).
 ///
-/// [`Node::shutdown`] says goodbye to the network; dropping doesn't, and leaves the endpoint open.
+/// [`Node::shutdown`] announces the departure to peers. Dropping the node stops it without an
+/// announcement, and leaves the endpoint open.
 #[derive(Debug)]
 pub struct Node {
     discovery: Rotation,
     acceptor: Acceptor,
     #[cfg(feature = "http")]
-    served: Arc<Served>,
+    served: Arc<ServerState>,
 }
 
 impl Node {
-    /// Starts a node on `endpoint`, which must not accept connections elsewhere.
+    /// Starts a node on `endpoint`. No other code may accept connections on that endpoint.
     ///
-    /// Returns once the node serves; joining its network goes on in the background.
+    /// Returns once the node serves requests; it joins the network in the background.
     ///
     /// # Errors
     ///
-    /// If the configuration makes no node. Not if no peer can be reached: a node runs alone.
+    /// Fails if the configuration is invalid. Unreachable peers are not an error.
     pub async fn spawn(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
         let secrets = SecretSettings::of(config.network.clone());
         Self::start(endpoint, config, Tags::default(), secrets, HostConfig::default(), true).await
     }
 
-    /// The same with tags, which others see from the first announcement on, and on an endpoint that has no hooks: none would be
-    /// asked about connections for a question, which take half the packets here.
+    /// Starts a node like [`Node::spawn`], with `tags` in its first announcement.
+    ///
+    /// The endpoint must have no hooks: request connections take a path that needs half the packets
+    /// and bypasses hooks.
     ///
     /// # Errors
     ///
-    /// As [`Node::spawn`].
+    /// See [`Node::spawn`].
     pub async fn spawn_without_hooks(
         endpoint: Endpoint,
         config: NodeConfig,
@@ -62,11 +65,12 @@ impl Node {
         Self::start(endpoint, config, tags, secrets, HostConfig::default(), false).await
     }
 
-    /// The same in the networks of `secrets`, whatever `config` says.
+    /// Starts a node like [`Node::spawn_without_hooks`], in the networks of `secrets` instead of
+    /// that of `config`.
     ///
     /// # Errors
     ///
-    /// As [`Node::spawn`].
+    /// See [`Node::spawn`].
     #[doc(hidden)]
     pub async fn spawn_in(
         endpoint: Endpoint,
@@ -81,7 +85,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// As [`Node::spawn`].
+    /// See [`Node::spawn`].
     #[doc(hidden)]
     pub async fn spawn_with_hosts(
         endpoint: Endpoint,
@@ -105,157 +109,173 @@ impl Node {
         let acceptor = discovery.serve_alone(has_hooks).expect("nothing serves it yet");
         Ok(Self {
             #[cfg(feature = "http")]
-            served: Arc::new(Served::of(&discovery)),
+            served: Arc::new(ServerState::of(&discovery)),
             discovery,
             acceptor,
         })
     }
 
-    /// The node's id.
+    /// Returns the node's id.
     pub fn id(&self) -> PublicKey {
         self.endpoint().id()
     }
 
-    /// Its endpoint.
+    /// Returns the node's endpoint.
     pub fn endpoint(&self) -> &Endpoint {
         self.discovery.endpoint()
     }
 
-    /// The network in which it was started. The secret may have been changed since: see [`Node::networks`].
+    /// Returns the network that the node started in. After a secret rotation, see
+    /// [`Node::networks`].
     pub fn network(&self) -> &Network {
         self.discovery.first_network()
     }
 
-    /// The networks that it is in now: one, or several while the secret is being changed. The first is the one whose secret is handed
-    /// on.
+    /// Returns the current networks: one, or several during a secret rotation. The first is the
+    /// primary, whose secret goes into invitations.
     pub fn networks(&self) -> Vec<Network> {
         self.discovery.networks()
     }
 
-    /// Tells when they change.
+    /// Subscribes to changes of [`Node::networks`].
     #[doc(hidden)]
     pub fn watch_networks(&self) -> NetworkChanges {
         self.discovery.watch_networks()
     }
 
-    /// Takes over what the settings say of the secrets.
+    /// Replaces the configured secrets.
     #[doc(hidden)]
     pub async fn set_secrets(&self, secrets: SecretSettings) {
         self.discovery.set_secrets(secrets).await;
     }
 
-    /// Whether the secret of this network is one of ours, or was.
+    /// Returns whether the secret of `network` is a current or former secret of this node.
     #[doc(hidden)]
     pub fn knows_secret_of(&self, network: &Network) -> bool {
         self.discovery.knows(network)
     }
 
-    /// Whether the settings name a secret that was replaced.
+    /// Returns whether the configured secret has been rotated out.
     #[doc(hidden)]
     pub fn is_secret_replaced(&self) -> bool {
         self.discovery.is_configured_replaced()
     }
 
-    /// What it knows now.
+    /// Returns a snapshot of the membership state.
     pub fn view(&self) -> Arc<View> {
         self.discovery.view()
     }
 
-    /// What it knows, as it changes. Values in between may be skipped, never the last.
+    /// Subscribes to snapshots. A slow receiver may skip some, but always sees the latest.
     pub fn watch(&self) -> watch::Receiver<Arc<View>> {
         self.discovery.watch()
     }
 
-    /// As [`Discovery::events`](crate::Discovery::events).
+    /// Subscribes to membership events. See [`Discovery::events`](crate::Discovery::events).
     pub fn events(&self) -> PeerEvents {
         self.discovery.events()
     }
 
-    /// The entries of its table as it would tell them to others, its own first.
+    /// Returns the peer table as it is served to other nodes, with this node's entry first.
     pub fn entries(&self) -> Vec<PeerEntry<SignedAnnouncement>> {
         self.discovery.entries()
     }
 
-    /// As [`Discovery::gone`](crate::Discovery::gone).
+    /// Returns the remembered peers that left or were lost. See
+    /// [`Discovery::gone`](crate::Discovery::gone).
     pub fn gone(&self) -> impl Iterator<Item = Peer> + use<> {
         self.discovery.gone()
     }
 
-    /// As [`Discovery::forget`](crate::Discovery::forget). Cancel safe.
+    /// Forgets a gone peer. See [`Discovery::forget`](crate::Discovery::forget). Cancel safe.
     pub async fn forget(&self, peer: PublicKey) -> bool {
         self.discovery.forget(peer).await
     }
 
-    /// As [`Discovery::remember_gone`](crate::Discovery::remember_gone). Cancel safe.
+    /// Sets how long gone peers are remembered. See
+    /// [`Discovery::remember_gone`](crate::Discovery::remember_gone). Cancel safe.
     pub async fn remember_gone(&self, time: Duration) {
         self.discovery.remember_gone(time).await;
     }
 
-    /// As [`Discovery::joined`](crate::Discovery::joined). Cancel safe.
+    /// Waits until the node has joined. See [`Discovery::joined`](crate::Discovery::joined). Cancel
+    /// safe.
     ///
     /// # Errors
     ///
-    /// If nobody was met within this time.
+    /// Fails if no peer was found before the timeout.
     pub async fn joined(&self, within: Duration) -> Result<(), NobodyMet> {
         self.discovery.joined(within).await
     }
 
-    /// What to hand to somebody who shall find this network: this node's id and addresses.
+    /// Returns a bootstrap ticket with this node's id and addresses.
     pub fn ticket(&self) -> Ticket {
         self.discovery.ticket()
     }
 
-    /// As [`Discovery::set_name`](crate::Discovery::set_name).
+    /// Changes the announced name. See [`Discovery::set_name`](crate::Discovery::set_name). Cancel
+    /// safe.
     ///
     /// # Errors
     ///
-    /// If it is no name; the old one stays. Cancel safe.
+    /// Fails if the name is invalid; the old name is kept.
     pub async fn set_name(&self, name: Option<String>) -> Result<(), NodeError> {
         self.discovery.set_name(name).await
     }
 
-    /// As [`Discovery::set_tags`](crate::Discovery::set_tags). Cancel safe.
+    /// Replaces the announced tags. See [`Discovery::set_tags`](crate::Discovery::set_tags). Cancel
+    /// safe.
     pub async fn set_tags(&self, tags: Tags) {
         self.discovery.set_tags(tags).await;
     }
 
-    /// As [`Discovery::set_blob_count`](crate::Discovery::set_blob_count). Cancel safe.
+    /// Sets the announced number of blobs. Cancel safe.
     pub async fn set_blob_count(&self, count: u64) {
         self.discovery.set_blob_count(count).await;
     }
 
-    /// As [`Discovery::set_access`](crate::Discovery::set_access). Cancel safe: the change may be made or not.
+    /// Replaces the allow and deny lists. See
+    /// [`Discovery::set_access`](crate::Discovery::set_access). If cancelled, the change may or may
+    /// not be applied.
     pub async fn set_access(&self, list: AccessList) {
         self.discovery.set_access(list).await;
     }
 
-    /// As [`Discovery::set_bootstrap`](crate::Discovery::set_bootstrap). Cancel safe: the change may be made or not.
+    /// Replaces the bootstrap peers. See
+    /// [`Discovery::set_bootstrap`](crate::Discovery::set_bootstrap). If cancelled, the change may
+    /// or may not be applied.
     pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
         self.discovery.set_bootstrap(peers).await;
     }
 
-    /// As [`Discovery::set_seeds`](crate::Discovery::set_seeds). Cancel safe.
+    /// Replaces the bootstrap hosts. See [`Discovery::set_seeds`](crate::Discovery::set_seeds).
+    /// Cancel safe.
     pub async fn set_seeds(&self, seeds: Vec<Seed>) {
         self.discovery.set_seeds(seeds).await;
     }
 
-    /// As [`Discovery::set_relays`](crate::Discovery::set_relays). Cancel safe.
+    /// Informs the node of its endpoint's relays. See
+    /// [`Discovery::set_relays`](crate::Discovery::set_relays). Cancel safe.
     pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
         self.discovery.set_relays(relays).await;
     }
 
-    /// As [`Discovery::turn`](crate::Discovery::turn). Cancel safe.
+    /// Waits for a response from the membership actor, as a liveness check. Returns `false` if the
+    /// actor has stopped. Cancel safe.
     pub async fn turn(&self) -> bool {
         self.discovery.turn().await
     }
 
     #[cfg(feature = "http")]
-    /// Serves what the node knows by HTTP, to whoever reaches `listener` and calls it by an address, `localhost`
-    /// or one of `names`. Stop it before the node.
+    /// Serves the peers page, JSON, metrics and health checks on `listener`, without
+    /// authentication.
+    ///
+    /// The `Host` header must be an IP address, `localhost` or one of `names`. Shut the server down
+    /// before the node.
     ///
     /// # Errors
     ///
-    /// If the listener has no address any more.
+    /// Fails if the listener's local address is unavailable.
     pub fn serve_http(
         &self,
         listener: tokio::net::TcpListener,
@@ -264,41 +284,42 @@ impl Node {
         HttpServer::start(listener, names, self.served.clone())
     }
 
-    /// Notes how an attempt to read settings again has ended, for `status` to show.
+    /// Records the outcome of a settings reload, for `id-cli status`.
     pub fn note_reload(&self, end: ReloadEnd) {
         self.discovery.note_reload(end);
     }
 
-    /// Says goodbye to the network, and closes the endpoint. Takes at most a few seconds, also if
-    /// peers or gossip hang. Not cancel safe: the endpoint may stay open.
+    /// Announces the node's departure and closes the endpoint.
+    ///
+    /// Takes at most a few seconds, even if peers or gossip hang. Not cancel safe: the endpoint may
+    /// stay open.
     pub async fn shutdown(self) {
         self.discovery.say_goodbye().await;
         if timeout(CLOSE_TIMEOUT, self.acceptor.shutdown()).await.is_err() {
-            debug!("not every peer has acknowledged in time that the endpoint closes");
+            debug!("timed out closing the endpoint");
         }
         self.discovery.close().await;
     }
 }
 
-// Watching a network in silence: who is there, by gossip alone.
+/// Time without a new peer after which the table counts as settled. Origin: longer than a sync, and
+/// than a broadcast through 1,000 nodes.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// How long nothing may change before a table counts as settled. Origin: a sync takes less, and so
-/// does an announcement through a network of a thousand nodes.
-const QUIET: Duration = Duration::from_secs(1);
-
-/// Joins a topic, announces nothing and answers nothing; what it hears passes a node's own gate.
+/// A passive member of the gossip topic. It validates announcements as a node does, but neither
+/// announces itself nor serves requests.
 #[derive(Debug)]
 pub struct Observer {
     node: Node,
 }
 
 impl Observer {
-    /// Starts to join the topic of the network that `config` names, by the ways that it names, such as
-    /// [`NodeConfig::observer`] with peers to join through. It observes, whatever the role there.
+    /// Starts joining the network of `config`, typically [`NodeConfig::observer`] with bootstrap
+    /// peers. The role in `config` is ignored.
     ///
     /// # Errors
     ///
-    /// As [`Node::spawn`]; not if nobody can be reached.
+    /// See [`Node::spawn`].
     pub async fn join(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
         Self::join_with_hosts(endpoint, config, HostConfig::default()).await
     }
@@ -307,7 +328,7 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// As [`Node::spawn`].
+    /// See [`Node::spawn`].
     #[doc(hidden)]
     pub async fn join_with_hosts(
         endpoint: Endpoint,
@@ -322,35 +343,35 @@ impl Observer {
         })
     }
 
-    /// Waits until somebody is known and nobody new has come for a second. For ever, if nobody is
-    /// there: the deadline is the caller's. Cancel safe.
+    /// Waits until at least one peer is known and no new one has appeared for a second. Never
+    /// completes on an empty network, so callers need a timeout. Cancel safe.
     pub async fn settled(&self) {
         let mut views = self.node.watch();
         let mut n_known = 0;
         loop {
             let more = views.wait_for(|view| view.entries.len() > n_known);
-            match timeout(QUIET, more).await {
+            match timeout(SETTLE_TIME, more).await {
                 Ok(Ok(view)) => n_known = view.entries.len(),
                 Err(_) if n_known > 0 => return,
                 Err(_) => {}
-                // The node is gone: there will be no more news.
+                // The node has stopped.
                 Ok(Err(_)) => return,
             }
         }
     }
 
-    /// Who is known by now, each by the signed original.
+    /// Returns the signed announcements of the peers known so far.
     pub fn entries(&self) -> Vec<PeerEntry<SignedAnnouncement>> {
         let entries = self.node.entries().into_iter();
         entries.filter(|entry| entry.source != Source::Own).collect()
     }
 
-    /// How many neighbours it has in the topic.
+    /// Returns the number of gossip neighbours.
     pub fn n_neighbours(&self) -> usize {
         self.node.view().neighbours.len()
     }
 
-    /// Leaves the topic and closes the endpoint. Not cancel safe, as [`Node::shutdown`].
+    /// Leaves the topic and closes the endpoint. Not cancel safe; see [`Node::shutdown`].
     pub async fn leave(self) {
         self.node.shutdown().await;
     }

@@ -1,6 +1,6 @@
-//! The settings of a node: what flags, variables and the configuration file amount to.
+//! Node settings, merged from flags, environment variables and the configuration file.
 //!
-//! For the binaries: `id-node` runs by them, and `id-cli doctor` looks at what they lead to.
+//! `id-node` runs with them, and `id-cli doctor` checks them.
 #![expect(
     missing_docs,
     reason = "an option's meaning is its help, and a setting's is its option's"
@@ -8,10 +8,10 @@
 
 mod added;
 mod args;
-mod given;
-mod in_force;
+mod layers;
 pub mod live;
 mod network;
+mod resolved;
 mod tags;
 
 use std::path::{Path, PathBuf};
@@ -25,29 +25,27 @@ pub(crate) use self::added::Added;
 pub use self::{
     added::{ACCEPT_SECRET_FILE, REMEMBER_GONE, SECRET_OPERATOR, TAG},
     args::{Args, Command, Config, Options, Show, heed_no_empty_variable},
-    given::{Given, Layers, Origin, Values},
-    in_force::Settings,
+    layers::{Given, Layers, Origin, Values},
+    resolved::Settings,
     tags::named_like_settings,
 };
 use crate::{AccessList, config_file::ConfigFile, data_dir::running_settings};
 
-/// Settings that make no sense together, or name what can't be read; one line for people, without a secret.
+/// Invalid or conflicting settings, or an unreadable file. Displays as one line without secrets.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
 pub struct SettingsError(anyhow::Error);
 
 impl Settings {
-    /// Those that flags and variables make, with the configuration file as it is now.
+    /// Resolves `options` on top of the current contents of the configuration file.
     ///
     /// # Errors
     ///
-    /// If they make no sense.
+    /// Fails if a setting is invalid or a file is unreadable.
     pub fn of_options(config: Option<PathBuf>, options: Options) -> Result<Self, SettingsError> {
         Self::new(&Given::of_options(config, options)).map_err(SettingsError)
     }
 }
-
-// Whom a node joins through: parsed, of its network, and admitted.
 
 fn parse_bootstrap(list: Option<&str>) -> Result<Vec<PeerRef>> {
     Ok(bootstrap_list(list)?.peers)
@@ -59,7 +57,7 @@ fn bootstrap_list(list: Option<&str>) -> Result<BootstrapList> {
     Ok(list)
 }
 
-/// Whoever is to be joined through can't be one to have nothing to do with.
+/// Rejects bootstrap peers that the access lists exclude.
 fn check_admitted(bootstrap: &BootstrapList, access: &AccessList) -> Result<()> {
     let peers = bootstrap.peers.iter().flat_map(PeerRef::addrs).map(|peer| peer.id);
     let mut peers = peers.chain(bootstrap.seeds.iter().filter_map(|seed| seed.id));
@@ -72,10 +70,8 @@ fn check_admitted(bootstrap: &BootstrapList, access: &AccessList) -> Result<()> 
     }
 }
 
-// Paths that can't be meant as they are written.
-
-/// A shell makes a path of `~/id` and `$HOME/id`. A file, a variable and a service manager don't.
-fn check(options: &Options) -> Result<()> {
+/// Rejects paths such as `~/id` and `$HOME/id`, which only a shell expands, unless they exist.
+fn check_paths(options: &Options) -> Result<()> {
     let paths = [
         ("--data-dir", &options.data_dir),
         ("--topic-secret-file", &options.topic_secret_file),
@@ -86,27 +82,25 @@ fn check(options: &Options) -> Result<()> {
     {
         let (shown, is_there) = (path.display(), path.exists());
         ensure!(
-            is_there || !awaits_shell(path),
-            "{flag}: `{shown}` isn't expanded: write the whole path"
+            is_there || !needs_expansion(path),
+            "{flag}: `{shown}` is only expanded by a shell: use an absolute path"
         );
     }
     Ok(())
 }
 
-fn awaits_shell(path: &Path) -> bool {
+fn needs_expansion(path: &Path) -> bool {
     let first = path.components().next().map(|first| first.as_os_str().to_string_lossy());
     first.is_some_and(|first| {
         first.starts_with('~') || first.starts_with('$') || first.starts_with('%')
     })
 }
 
-// The settings of a node that runs, as it has noted them.
-
-/// The options that amount to what the node on a data directory runs with; `None` if none has noted them there. Its network is
-/// noted apart from them.
+/// Returns the options that the node running in `data_dir` has recorded there, if any. Topic and
+/// secret are stored separately and are not included.
 pub fn running(data_dir: &Path) -> Option<Options> {
-    let noted: Value = serde_json::from_str(&running_settings(data_dir)?).ok()?;
-    let settings = noted.get("settings")?.as_object()?;
+    let recorded: Value = serde_json::from_str(&running_settings(data_dir)?).ok()?;
+    let settings = recorded.get("settings")?.as_object()?;
     let options = Options::default().values();
     let is_of_network = |key: &str| key == "topic" || key.starts_with("topic-secret");
     let counts = |key: &str| options.contains_key(key) && !is_of_network(key);
@@ -119,10 +113,10 @@ pub fn running(data_dir: &Path) -> Option<Options> {
     Some(Options { data_dir: Some(data_dir.to_owned()), ..file })
 }
 
-/// The file with another secret that the node on a data directory accepts, as it has noted it.
+/// Returns the `accept-secret-file` of the node running in `data_dir`.
 pub fn running_accepted_secret(data_dir: &Path) -> Option<PathBuf> {
-    let noted: Value = serde_json::from_str(&running_settings(data_dir)?).ok()?;
-    let file = noted.get("settings")?.get(added::ACCEPT_SECRET_FILE)?.get("value")?;
+    let recorded: Value = serde_json::from_str(&running_settings(data_dir)?).ok()?;
+    let file = recorded.get("settings")?.get(added::ACCEPT_SECRET_FILE)?.get("value")?;
     Some(file.as_str()?.into())
 }
 
@@ -131,11 +125,11 @@ mod running_tests {
     use super::*;
 
     #[test]
-    fn settings_that_were_added_since_hide_none_of_the_others() {
+    fn running_options_ignore_newer_keys() {
         let dir = tempfile::tempdir().unwrap();
-        let noted = r#"{"settings": {"bootstrap": {"value": "a"}, "tag": {"value": "role=db"},
+        let recorded = r#"{"settings": {"bootstrap": {"value": "a"}, "tag": {"value": "role=db"},
             "remember-gone": {"value": 72}, "of-a-later-release": {"value": true}}}"#;
-        std::fs::write(dir.path().join("settings.json"), noted).unwrap();
+        std::fs::write(dir.path().join("settings.json"), recorded).unwrap();
         assert_eq!(running(dir.path()).unwrap().bootstrap.as_deref(), Some("a"));
     }
 }
@@ -145,8 +139,10 @@ mod paths_tests {
     use super::*;
 
     #[test]
-    fn path_that_only_a_shell_understands_is_refused_unless_it_is_there() {
-        let of = |path: &str| check(&Options { data_dir: Some(path.into()), ..Options::default() });
+    fn unexpanded_paths_are_rejected() {
+        let of = |path: &str| {
+            check_paths(&Options { data_dir: Some(path.into()), ..Options::default() })
+        };
         for path in ["~/id", "~", "$HOME/id", "${HOME}/id", "%h/id", "~otto/id"] {
             assert!(of(path).unwrap_err().to_string().contains(path), "{path}");
         }

@@ -1,4 +1,4 @@
-//! Ways in for tests that feed arbitrary bytes, and for tables that nobody filled.
+//! Entry points for fuzzers and benchmarks: raw input and synthetic peer tables.
 
 use std::{io, sync::Arc};
 
@@ -8,19 +8,20 @@ use id_proto::SignedAnnouncement;
 use iroh::Endpoint;
 use tokio::net::TcpListener;
 
-use crate::http::{HostNames, HttpServer, Served};
+use crate::http::{HostNames, HttpServer, ServerState};
 
-/// Serves HTTP on `listener`, as a node of the public network would that knows `peers` and announces `own`.
+/// Serves HTTP on `listener` like a node of the public network that announces `own` and knows
+/// `peers`.
 ///
 /// # Errors
 ///
-/// If the listener has no address any more.
+/// Fails if the listener's local address is unavailable.
 pub fn serve_http(
     listener: TcpListener,
     endpoint: Endpoint,
     own: SignedAnnouncement,
     peers: Vec<MadeUp>,
 ) -> io::Result<HttpServer> {
-    let served = Served::new(Reader::of_table(answerer(own, peers)), endpoint);
+    let served = ServerState::new(Reader::of_table(answerer(own, peers)), endpoint);
     HttpServer::start(listener, HostNames::default(), Arc::new(served))
 }

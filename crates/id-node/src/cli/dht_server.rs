@@ -1,4 +1,4 @@
-//! A node of the DHT that serves others, for operators who ask for one. The node itself is only a client.
+//! The optional DHT server (`--dht-server`). The node itself is only a DHT client.
 
 use std::{
     net::{SocketAddr, SocketAddrV4},
@@ -18,27 +18,27 @@ use tracing::{info, warn};
 
 use super::Settings;
 
-/// How long the system's resolver may take for one name. Origin: a resolver's own first time-out.
+/// Timeout for resolving one name. Origin: the system resolver's first timeout.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the names of others are resolved again. Origin: as often as nodes do it.
-const RESOLVED_EVERY: Duration = Duration::from_secs(15);
+/// Interval between lookups of the bootstrap names. Origin: the same as for the DHT client.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A running server. It ends when this is dropped.
+/// A running server, which stops on drop.
 #[derive(Debug)]
 pub(crate) struct DhtServer(
     #[expect(dead_code, reason = "held for its drop")] AbortOnDropHandle<()>,
 );
 
-/// Whom a server enters the DHT by.
+/// The server's bootstrap nodes.
 #[derive(Debug)]
-struct Others {
+struct Bootstrap {
     names: Vec<String>,
     is_private: bool,
     /// The server's own address.
     bind: SocketAddrV4,
 }
 
-/// Starts one where the settings say.
+/// Starts the server, if one is configured.
 pub(crate) async fn start(settings: &Settings) -> Result<Option<DhtServer>> {
     let Some(bind) = settings.layers.dht_server() else {
         return Ok(None);
@@ -47,53 +47,53 @@ pub(crate) async fn start(settings: &Settings) -> Result<Option<DhtServer>> {
         DhtBootstrap::Public => (DEFAULT_BOOTSTRAP_NODES.map(str::to_owned).to_vec(), false),
         DhtBootstrap::Private(names) => (names.clone(), true),
     };
-    let others = Others { names, is_private, bind };
-    let addrs = others.resolve().await;
+    let bootstrap = Bootstrap { names, is_private, bind };
+    let addrs = bootstrap.resolve().await;
     let dht = serve(bind, &addrs).with_context(|| format!("can't listen at {bind}"))?;
-    let following = tokio::spawn(follow(dht, others, addrs));
-    Ok(Some(DhtServer(AbortOnDropHandle::new(following))))
+    let task = tokio::spawn(restart_on_change(dht, bootstrap, addrs));
+    Ok(Some(DhtServer(AbortOnDropHandle::new(task))))
 }
 
-fn serve(bind: SocketAddrV4, others: &[SocketAddrV4]) -> std::io::Result<Dht> {
+fn serve(bind: SocketAddrV4, bootstrap: &[SocketAddrV4]) -> std::io::Result<Dht> {
     let mut builder = Dht::builder();
-    builder.server_mode().bind_address(*bind.ip()).port(bind.port()).bootstrap(others);
+    builder.server_mode().bind_address(*bind.ip()).port(bind.port()).bootstrap(bootstrap);
     builder.build()
 }
 
-/// Starts the server anew when others are elsewhere: mainline never asks anybody but those whom it was started with, and whom
-/// these name. Nodes leave their records again each minute.
-async fn follow(dht: Dht, others: Others, mut told: Vec<SocketAddrV4>) {
+/// Restarts the server when the bootstrap addresses change: mainline only ever queries its initial
+/// nodes and their referrals. Nodes republish their records every minute.
+async fn restart_on_change(dht: Dht, bootstrap: Bootstrap, mut seeds: Vec<SocketAddrV4>) {
     let mut dht = Some(dht);
     loop {
-        sleep(RESOLVED_EVERY).await;
+        sleep(RESOLVE_INTERVAL).await;
         let known = match &dht {
             Some(dht) => dht.clone().as_async().to_bootstrap().await,
             None => Vec::new(),
         };
-        let found = others.resolve().await;
+        let found = bootstrap.resolve().await;
         let is_known =
-            |addr: &SocketAddrV4| told.contains(addr) || known.contains(&addr.to_string());
-        let has_moved = !found.iter().all(is_known) && (others.is_private || known.is_empty());
+            |addr: &SocketAddrV4| seeds.contains(addr) || known.contains(&addr.to_string());
+        let has_moved = !found.iter().all(is_known) && (bootstrap.is_private || known.is_empty());
         if dht.is_some() && !has_moved {
             continue;
         }
-        told = found;
-        told.extend(known.iter().filter_map(|addr| addr.parse::<SocketAddrV4>().ok()));
-        // Its port is free when its thread has ended.
+        seeds = found;
+        seeds.extend(known.iter().filter_map(|addr| addr.parse::<SocketAddrV4>().ok()));
+        // The port is released when the server's thread exits.
         drop(dht.take());
         sleep(Duration::from_secs(1)).await;
-        match serve(others.bind, &told) {
+        match serve(bootstrap.bind, &seeds) {
             Ok(again) => {
-                info!("the DHT server was started again: others have other addresses");
+                info!("restarted the DHT server: its bootstrap addresses changed");
                 dht = Some(again);
             }
-            Err(error) => warn!(%error, "the DHT server can't be started again, trying on"),
+            Err(error) => warn!(%error, "can't restart the DHT server; retrying"),
         }
     }
 }
 
-impl Others {
-    /// The addresses of all names that resolve. The first node of a DHT may know no other.
+impl Bootstrap {
+    /// Returns the addresses of all names that resolve. May be empty for the first node of a DHT.
     async fn resolve(&self) -> Vec<SocketAddrV4> {
         let lookups = self.names.iter().map(|name| timeout(RESOLVE_TIMEOUT, lookup_host(name)));
         let found = join_all(lookups).await.into_iter().flatten().flatten().flatten();

@@ -1,4 +1,4 @@
-//! Logs: on stderr, never on stdout.
+//! Logging, always to stderr.
 
 use std::{
     io::{Write, stderr},
@@ -21,7 +21,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-/// Whoever wants the logger to log more or less.
+/// A handle for changing the log level.
 #[derive(Debug)]
 pub(crate) struct Logger(Handle<EnvFilter, Registry>);
 
@@ -33,7 +33,7 @@ impl Logger {
         let lines = fmt::layer().with_writer(stderr);
         match format {
             LogFormat::Json => {
-                std::panic::set_hook(Box::new(say_panic));
+                std::panic::set_hook(Box::new(print_panic));
                 logger.with(lines.json()).init();
             }
             LogFormat::Text => logger.with(lines.with_ansi(false)).init(),
@@ -42,13 +42,13 @@ impl Logger {
         Self(handle)
     }
 
-    /// Logs so much from now on, unless `RUST_LOG` says otherwise.
+    /// Changes the level, unless `RUST_LOG` overrides it.
     pub(crate) fn set_level(&self, level: LogLevel) -> Result<()> {
         Ok(self.0.reload(filter(level))?)
     }
 }
 
-/// What beats the level, if it is a filter.
+/// Returns the filter in `RUST_LOG`, if it is set and valid.
 pub(crate) fn filter_by_variable() -> Option<EnvFilter> {
     let filter = std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty())?;
     EnvFilter::try_new(log_filter(&filter)).ok()
@@ -60,9 +60,9 @@ fn filter(level: LogLevel) -> EnvFilter {
 
 fn directives(level: LogLevel) -> &'static str {
     match level {
-        // The stack warns of every peer that goes; that is not the operator's trouble. mainline calls it an error, again and
-        // again, if no DHT answers: the rendezvous says so itself, once. The relay's transport calls
-        // it one when the endpoint closes as it was told to. Whoever sends SIGHUP is told what came of it.
+        // Silenced: iroh warns of every departing peer; mainline logs repeated errors while the DHT
+        // is unreachable, which the rendezvous reports once; the relay transport logs an error on
+        // an orderly close. The outcome of a reload is always logged.
         LogLevel::Warn => {
             "warn,id_node=warn,id_node::cli::reload=info,mainline=off,\
               iroh=error,iroh_gossip=error,noq=error,iroh::socket::transports::relay=off,\
@@ -78,26 +78,25 @@ fn directives(level: LogLevel) -> &'static str {
     }
 }
 
-/// Says why the process ends, as `format` wants it, whatever is logged otherwise.
-pub(crate) fn say_error(format: LogFormat, error: &anyhow::Error) {
+/// Prints a fatal error in `format`, regardless of the log filter.
+pub(crate) fn print_error(format: LogFormat, error: &anyhow::Error) {
     let error = without_tickets(&format!("{error:#}"));
     let line = match format {
         LogFormat::Json => object("failed", &error),
         LogFormat::Auto | LogFormat::Text => format!("error: {error}"),
     };
-    // If nobody listens any more, the exit code still says it.
+    // If stderr is closed, the exit code still reports the failure.
     let _ = writeln!(stderr().lock(), "{line}");
 }
 
-fn say_panic(panic: &PanicHookInfo<'_>) {
+fn print_panic(panic: &PanicHookInfo<'_>) {
     let place = panic.location().map(|at| format!(" at {}:{}", at.file(), at.line()));
     let message = panic.payload_as_str().unwrap_or("no message");
     let line = object("panic", &format!("panicked{}: {message}", place.unwrap_or_default()));
     let _ = writeln!(stderr().lock(), "{line}");
 }
 
-/// A line like those of the logger, made by hand: it must come through whatever the filter is, and
-/// whatever state the logger is in.
+/// Formats a line like the JSON logger's, independently of the logger's filter and state.
 fn object(event: &str, message: &str) -> String {
     let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
     let fields = json!({ "event": event, "message": message });
@@ -112,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filter_for_the_node_holds_for_discovery_unless_that_has_its_own() {
+    fn node_directives_extend_to_discovery() {
         let filter = "warn,id_node::topic=debug,id_node=info,id_discovery=error";
         let both = format!("id_discovery::topic=debug,id_discovery=info,{filter}");
         assert_eq!(log_filter(filter), both);
@@ -121,17 +120,17 @@ mod tests {
 
     const CHILD: &str = "ID_NODE_TEST_PANICS";
 
-    /// In a process of its own: the logger and the hook are the whole process'.
+    /// Runs in a child process, because the logger and the panic hook are global.
     #[test]
-    fn with_json_a_panic_and_the_last_error_are_json_too_whatever_is_filtered() {
+    fn json_format_covers_panics_and_fatal_errors() {
         if std::env::var_os(CHILD).is_some() {
             Logger::install(LogFormat::Json, LogLevel::Warn);
             tracing::error!("an error");
             let panicked = std::thread::spawn(|| panic!("a \"panic\"\nof two lines")).join();
             assert!(panicked.is_err());
-            return say_error(LogFormat::Json, &anyhow::anyhow!("the last").context("why"));
+            return print_error(LogFormat::Json, &anyhow::anyhow!("the last").context("why"));
         }
-        let test = "cli::logging::tests::with_json_a_panic_and_the_last_error_are_json_too_whatever_is_filtered";
+        let test = "cli::logging::tests::json_format_covers_panics_and_fatal_errors";
         for (filter, n) in [("off", 2), ("warn", 3)] {
             let mut child = Command::new(std::env::current_exe().unwrap());
             child.args(["--exact", test, "--nocapture"]).env(CHILD, "1").env("RUST_LOG", filter);

@@ -1,4 +1,4 @@
-//! No service manager of this system is told how the node is doing.
+//! No-op service manager notifications, for platforms without `sd_notify`.
 
 use std::convert::Infallible;
 

@@ -1,4 +1,4 @@
-//! SIGHUP: what may change while a node runs is read again, and taken over as a whole or not at all.
+//! Reloads the settings on SIGHUP. If any of them is invalid, none is applied.
 
 use std::{collections::BTreeSet, net::SocketAddr};
 
@@ -16,21 +16,21 @@ use tracing::{error, info, warn};
 
 use super::{
     logging::{self, Logger},
-    show::Shown,
+    show::Report,
 };
 use crate::cli;
 
-/// What reads settings again, and has a node take them over.
+/// State for reloading the settings of a running node.
 #[derive(Debug)]
 pub(crate) struct Reloader<'a> {
     node: &'a Node,
     dir: Option<&'a DataDir>,
     logger: &'a Logger,
-    /// Where the node serves HTTP.
+    /// The address of the HTTP server.
     http: Option<SocketAddr>,
-    /// What the process was started with, by key.
+    /// The settings at startup, by key.
     started: Values,
-    /// Those of the last time that all was well.
+    /// The last valid settings.
     last: Settings,
 }
 
@@ -46,29 +46,32 @@ impl<'a> Reloader<'a> {
         Self { node, dir, logger, http, started, last: settings }
     }
 
-    /// Reads again what may change, and has the node take it over; what is wrong changes nothing. Cancel
-    /// safe, but some of it may have been taken over.
+    /// Reloads and applies the settings; invalid ones change nothing. If cancelled, they may be
+    /// partly applied.
     pub(crate) async fn reload(&mut self) {
         if !has_files(&self.last) {
-            return info!("SIGHUP: there is no configuration file and no list to read again");
+            return info!("SIGHUP: there is no configuration file or list to reload");
         }
         match self.read().await {
-            Ok((settings, access, next)) => self.take_over(settings, access, next).await,
+            Ok((settings, access, next)) => self.apply(settings, access, next).await,
             Err(error) => {
                 self.node.note_reload(ReloadEnd::Failed);
                 let error = format!("{error:#}");
-                error!(event = "reload_failed", error, "SIGHUP: nothing is changed");
+                error!(
+                    event = "reload_failed",
+                    error, "SIGHUP: reload failed; the old settings stay"
+                );
             }
         }
     }
 
-    /// The settings, their lists, and the network that a restart would join.
+    /// Returns the settings, their access lists, and the network that a restart would join.
     async fn read(&self) -> Result<(Settings, AccessList, Result<Network>)> {
         let (given, network) = (self.last.layers.given().clone(), self.last.network.clone());
-        // A file may be on a disk that is slow to answer, or a pipe; the node goes on meanwhile.
+        // A file may be on a slow disk, or be a pipe, and must not block the node.
         let read = tokio::task::spawn_blocking(move || {
             let settings = Settings::again(&given, network)?;
-            // Another secret that can't be read would leave this node behind when the old one is removed.
+            // An unreadable accepted secret would cut this node off once the old one is removed.
             settings.secrets(settings.network.clone())?;
             let next = settings.next_network();
             anyhow::Ok((settings, next))
@@ -78,7 +81,7 @@ impl<'a> Reloader<'a> {
         Ok((settings, access, next))
     }
 
-    async fn take_over(&mut self, new: Settings, access: AccessList, next: Result<Network>) {
+    async fn apply(&mut self, new: Settings, access: AccessList, next: Result<Network>) {
         let (before, after) = (values(&self.last), values(&new));
         let mut changed = differing(&before, &after, is_live);
         let mut stale = differing(&self.started, &after, |key| !is_live(key));
@@ -90,14 +93,14 @@ impl<'a> Reloader<'a> {
             let settings = stale.join(", ");
             warn!(
                 event = "restart_needed",
-                settings, "SIGHUP: the old values of these settings stay in force until a restart"
+                settings, "SIGHUP: these settings need a restart to take effect"
             );
         }
         for peer in new.live.bootstrap.iter().filter(|peer| !access.admits(&peer.id)) {
-            warn!(peer = %peer.id, "a --bootstrap peer isn't admitted any more; the next start will refuse it");
+            warn!(peer = %peer.id, "the access lists now exclude a --bootstrap peer; the next start will fail");
         }
         let (denied, allowed) = (access.deny.len(), access.allow.as_ref().map(BTreeSet::len));
-        let (n_before, whom) = (self.node.view().entries.len(), access.to_string());
+        let (n_before, summary) = (self.node.view().entries.len(), access.to_string());
         self.node.set_access(access).await;
         let removed = n_before.saturating_sub(self.node.view().entries.len());
         self.change(&new, &changed).await;
@@ -105,17 +108,17 @@ impl<'a> Reloader<'a> {
         let changed = (!changed.is_empty()).then(|| changed.join(", "));
         info!(
             event = "reloaded",
-            denied, allowed, removed, changed, "SIGHUP: reloaded; allowed: {whom}"
+            denied, allowed, removed, changed, "SIGHUP: reloaded; allowed: {summary}"
         );
         if let Some(Err(error)) =
-            self.dir.map(|dir| dir.write_settings(&Shown::with_whole_paths(&new).to_json()))
+            self.dir.map(|dir| dir.write_settings(&Report::with_whole_paths(&new).to_json()))
         {
-            warn!(%error, "SIGHUP: programs on this machine are told the settings of before");
+            warn!(%error, "SIGHUP: can't update settings.json: local clients still see the old settings");
         }
         self.last = new;
     }
 
-    /// Another secret is taken over at once if the node is in its network already, or knows that it was replaced.
+    /// Applies a changed secret if the node already accepts it or knows that it was rotated out.
     async fn change_secrets(&self, new: &Settings, next: Result<Network>, stale: &mut Vec<&str>) {
         let next = next.and_then(|next| new.secrets(next));
         let secrets = match next {
@@ -124,7 +127,7 @@ impl<'a> Reloader<'a> {
                 let error = format!("{error:#}");
                 return warn!(
                     event = "restart_would_fail",
-                    error, "SIGHUP: the node couldn't start again"
+                    error, "SIGHUP: a restart with these settings would fail"
                 );
             }
         };
@@ -141,7 +144,7 @@ impl<'a> Reloader<'a> {
         }
     }
 
-    /// The lists are in force already.
+    /// Applies the changed settings other than the access lists.
     async fn change(&self, new: &Settings, changed: &[&str]) {
         if changed.contains(&"name")
             && let Err(error) = self.node.set_name(new.live.name.clone()).await
@@ -165,7 +168,7 @@ impl<'a> Reloader<'a> {
 
     fn set_log_level(&self, new: &Settings) {
         if logging::filter_by_variable().is_some() {
-            return warn!("SIGHUP: RUST_LOG beats the log level");
+            return warn!("SIGHUP: RUST_LOG overrides the log level");
         }
         if let Err(error) = self.logger.set_level(new.live.log_level) {
             warn!(%error, "SIGHUP: the log level can't be changed");
@@ -173,7 +176,7 @@ impl<'a> Reloader<'a> {
     }
 }
 
-/// Whether a later look may find something else. A configuration file may come to name a list.
+/// Returns whether any setting comes from a file, so that a reload can change it.
 fn has_files(settings: &Settings) -> bool {
     let Args { config, options, .. } = &settings.layers.given().args;
     let files = [&options.deny_file, &options.allow_file, &options.topic_secret_file];
@@ -181,14 +184,15 @@ fn has_files(settings: &Settings) -> bool {
     config.is_some() || accepted.is_some() || files.into_iter().any(Option::is_some)
 }
 
-/// The settings in force; but the topic as it is set, because the network is read at the start only.
+/// Returns the effective settings, but with the topic as configured, because the network is only
+/// selected at startup.
 fn values(settings: &Settings) -> Values {
     let mut values = settings.layers.values(&settings.in_force());
     values.insert("topic".to_owned(), settings.layers.options.values()["topic"].clone());
     values
 }
 
-/// Whether a running node takes it over.
+/// Returns whether a reload applies this key.
 fn is_live(key: &str) -> bool {
     let added = [TAG, REMEMBER_GONE, ACCEPT_SECRET_FILE, SECRET_OPERATOR];
     live::KEYS.contains(&key) || added.contains(&key)
@@ -204,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_differs_is_named_whichever_side_sets_it() {
+    fn differing_finds_keys_set_on_either_side() {
         let values = |values: Value| values.as_object().unwrap().clone();
         let one = values(serde_json::json!({ "a": null, "b": 1, "c": "x" }));
         let other = values(serde_json::json!({ "a": 1, "b": null, "c": "x" }));

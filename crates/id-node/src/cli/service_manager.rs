@@ -1,4 +1,4 @@
-//! What the service manager is told, by systemd's protocol (`sd_notify`), if there is one.
+//! Notifications to the service manager, by systemd's `sd_notify` protocol.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -7,36 +7,36 @@ use sd_notify::NotifyState;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::warn;
 
-/// Shortest time between two lines on how the node is doing. Origin: a guess; a person reads them.
-const STATUS_GAP: Duration = Duration::from_secs(1);
+/// Minimum interval between status lines. Origin: a guess; people read them.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The node serves: systemd starts whatever waits for it.
+/// Reports that the node is serving, so that dependent units start.
 pub(crate) fn ready() {
-    tell(&[NotifyState::Ready]);
+    notify(&[NotifyState::Ready]);
 }
 
-/// The node reads its settings again; it is [`ready`] when it has.
+/// Reports the start of a reload; [`ready`] reports its end.
 pub(crate) fn reloading() {
     match NotifyState::monotonic_usec_now() {
-        Ok(now) => tell(&[NotifyState::Reloading, now]),
-        Err(error) => warn!(%error, "there is no time to tell the service manager"),
+        Ok(now) => notify(&[NotifyState::Reloading, now]),
+        Err(error) => warn!(%error, "can't read the monotonic clock to notify the service manager"),
     }
 }
 
-/// The node is on its way out.
+/// Reports the start of the shutdown.
 pub(crate) fn stopping() {
-    tell(&[NotifyState::Stopping, NotifyState::Status("saying goodbye")]);
+    notify(&[NotifyState::Stopping, NotifyState::Status("saying goodbye")]);
 }
 
-/// Tells how `node` is doing, and that it is alive, for as long as it is. Cancel safe.
+/// Sends status lines and watchdog keep-alives. Cancel safe.
 pub(crate) async fn watch(node: &Node) -> Infallible {
     tokio::select! {
-        never = tell_status(node) => never,
-        never = tell_alive(node) => never,
+        never = report_status(node) => never,
+        never = feed_watchdog(node) => never,
     }
 }
 
-async fn tell_status(node: &Node) -> Infallible {
+async fn report_status(node: &Node) -> Infallible {
     let (mut views, mut last) = (node.watch(), String::new());
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
@@ -44,29 +44,29 @@ async fn tell_status(node: &Node) -> Infallible {
     loop {
         let now = status(&views.borrow_and_update());
         if now != last {
-            tell(&[NotifyState::Status(&now)]);
+            notify(&[NotifyState::Status(&now)]);
             last = now;
         }
-        sleep(STATUS_GAP).await;
+        sleep(STATUS_INTERVAL).await;
         if views.changed().await.is_err() {
             return std::future::pending().await;
         }
     }
 }
 
-/// Whether this task runs says little: who decides everything is the actor, and it is asked each time.
-async fn tell_alive(node: &Node) -> Infallible {
-    let Some(patience) = sd_notify::watchdog_enabled().filter(|patience| !patience.is_zero())
-    else {
+/// Sends a keep-alive only after the membership actor responds, so that a stuck actor trips the
+/// watchdog.
+async fn feed_watchdog(node: &Node) -> Infallible {
+    let Some(timeout) = sd_notify::watchdog_enabled().filter(|timeout| !timeout.is_zero()) else {
         return std::future::pending().await;
     };
     // Origin: sd_watchdog_enabled(3).
-    let mut turns = interval(patience / 2);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(timeout / 2);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        turns.tick().await;
+        ticks.tick().await;
         if node.turn().await {
-            tell(&[NotifyState::Watchdog]);
+            notify(&[NotifyState::Watchdog]);
         }
     }
 }
@@ -84,9 +84,9 @@ fn counted(n: usize, what: &str) -> String {
     format!("{n} {what}{}", if n == 1 { "" } else { "s" })
 }
 
-/// A service manager that doesn't listen is no reason to stop.
-fn tell(states: &[NotifyState<'_>]) {
+/// Sends a notification. A failure is logged and otherwise ignored.
+fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        warn!(%error, "the service manager can't be told");
+        warn!(%error, "can't notify the service manager");
     }
 }

@@ -1,4 +1,4 @@
-//! `config show`: the settings in force, each with where it comes from.
+//! `config show`: the effective settings and their origins.
 
 use std::{
     fmt::Write as _,
@@ -15,24 +15,24 @@ use serde_json::{Map, Value};
 
 use super::logging::filter_by_variable;
 
-/// Of the form of the JSON: a minor change adds, a major one means that readers must change.
+/// Version of the JSON format. Minor versions add fields; major versions break readers.
 const FORMAT_VERSION: &str = "1.2";
-/// The column at which origins begin, unless a value is longer.
+/// The column at which origin comments start, unless the value is longer.
 const COLUMN: usize = 40;
 
-/// The settings as a table of keys, in the order of the flags.
+/// The settings by key, in the order of the flags.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Shown {
+pub(crate) struct Report {
     format_version: String,
     config: Option<String>,
-    /// Nodes with the same tag are in one network.
+    /// Nodes with the same tag are in the same network.
     network_tag: String,
     is_private: bool,
     settings: Map<String, Value>,
-    /// What is probably not meant, a sentence each.
+    /// Probable mistakes, one sentence each.
     #[serde(default)]
     warnings: Vec<String>,
-    /// Whose they are, if they are a running node's.
+    /// The data directory, if these are the settings of a running node.
     #[serde(skip)]
     node: Option<PathBuf>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Shown {
 /// One setting.
 #[derive(Debug, Serialize, Deserialize)]
 struct Line {
-    /// `null` if there is none, or if it is hidden.
+    /// `null` if unset or hidden.
     value: Value,
     hidden: bool,
     origin: String,
@@ -52,12 +52,12 @@ struct Line {
     line: Option<usize>,
 }
 
-impl Shown {
+impl Report {
     pub(crate) fn new(settings: &Settings) -> Self {
         Self::of(settings, without_secrets(settings.in_force()))
     }
 
-    /// For who reads them elsewhere, where a relative path leads to something else.
+    /// Returns a report with absolute paths, for readers in another working directory.
     pub(crate) fn with_whole_paths(settings: &Settings) -> Self {
         let whole =
             |path: Option<PathBuf>| path.map(|path| std::path::absolute(&path).unwrap_or(path));
@@ -97,7 +97,8 @@ impl Shown {
         }
     }
 
-    /// Those of the node that runs on the same data directory, if nothing is set that another one would be started with.
+    /// Returns the settings of the node running in the data directory, unless any other option is
+    /// set.
     pub(crate) fn running(settings: &Settings) -> Option<Self> {
         let options = Options { data_dir: None, ..settings.layers.options.clone() };
         if settings.layers.file().is_some()
@@ -110,9 +111,9 @@ impl Shown {
         let dirs =
             settings.data_dir.iter().map(PathBuf::as_path).chain((!named).then_some(service));
         dirs.into_iter().find_map(|dir| {
-            let noted = running_settings(dir).filter(|_| is_locked(dir))?;
-            let mut shown: Self = serde_json::from_str(&noted).ok()?;
-            // Its secret may have changed since.
+            let recorded = running_settings(dir).filter(|_| is_locked(dir))?;
+            let mut shown: Self = serde_json::from_str(&recorded).ok()?;
+            // The secret may have been rotated since the settings were written.
             if let Some(network) = last_network(dir).ok().flatten().and_then(|it| it.network().ok())
             {
                 shown.network_tag = network.tag().to_string();
@@ -121,12 +122,12 @@ impl Shown {
         })
     }
 
-    /// One object, on several lines.
+    /// Formats the report as pretty-printed JSON.
     pub(crate) fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("it is an object") + "\n"
     }
 
-    /// A configuration file.
+    /// Formats the report as a configuration file.
     pub(crate) fn to_toml(&self) -> String {
         let mut text = match &self.node {
             Some(dir) => format!(
@@ -135,14 +136,14 @@ impl Shown {
             ),
             None => "# The settings in force, and where each comes from.\n".to_owned(),
         };
-        let who = if self.is_private { "private" } else { "public" };
+        let kind = if self.is_private { "private" } else { "public" };
         let _ = writeln!(
             text,
-            "# The network is {who}; nodes of the tag {} are in it.",
+            "# The network is {kind}; nodes of the tag {} are in it.",
             self.network_tag
         );
         if filter_by_variable().is_some() {
-            text += "# RUST_LOG is set, and beats log-level.\n";
+            text += "# RUST_LOG is set, and overrides log-level.\n";
         }
         for warning in &self.warnings {
             let _ = writeln!(text, "# Warning: {warning}");
@@ -190,7 +191,9 @@ fn misplaced(settings: &Settings) -> Vec<String> {
     let tags = settings.tags();
     let keys = named_like_settings(tags.iter().map(|(key, _)| key));
     let warning = |key| {
-        format!("`{key}` is a tag, which all peers read, and no setting: those stand above [tag]")
+        format!(
+            "`{key}` is a tag that all peers can read, not a setting: move settings above [tag]"
+        )
     };
     keys.into_iter().map(warning).collect()
 }
@@ -214,7 +217,7 @@ fn is_secret(key: &str) -> bool {
     key == "topic-secret"
 }
 
-/// A ticket may hold a secret as well.
+/// Removes invitations, which contain the secret, from bootstrap tickets.
 fn without_secrets(options: Options) -> Options {
     let shown = |item: &str| match item.trim().parse() {
         Ok(PeerRef::Ticket(ticket)) => Ticket { invitation: None, ..ticket }.to_string(),

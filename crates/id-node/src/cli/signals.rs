@@ -1,4 +1,4 @@
-//! What asks the process to stop, or to read its settings again.
+//! Signals that stop the process or reload its settings.
 
 #[cfg_attr(unix, path = "signals/unix.rs")]
 #[cfg_attr(windows, path = "signals/windows.rs")]
@@ -6,11 +6,9 @@ mod system;
 
 pub(crate) use self::system::Signals;
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// To stop.
+pub(crate) enum Request {
     Stop,
-    /// To read settings again.
     Reload,
 }

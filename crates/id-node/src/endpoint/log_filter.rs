@@ -7,11 +7,11 @@ use tracing_subscriber::{Layer, layer::Context};
 
 /// Logs the proxy's URL and `Proxy-Authorization` header at debug level.
 const DIALLER: &str = "iroh_relay::client::tls";
-/// Warns of what a relay reports, but also of every orderly shutdown.
+/// Warns of problems that a relay reports, but also of every orderly shutdown.
 const ACTOR: &str = "iroh::socket::transports::relay::actor";
 
-/// A layer that drops events with proxy credentials. Below debug level it also drops the relay actor's events, except for
-/// the warning of a rate limit.
+/// A layer that drops events with proxy credentials. Below debug level it also drops the relay
+/// actor's events, except for the rate limit warning.
 #[derive(Debug)]
 pub struct RelayLogFilter;
 

@@ -1,4 +1,4 @@
-//! Connections, and what each of them may hold.
+//! Accepts connections and bounds the resources that each can hold.
 
 use std::{
     convert::Infallible,
@@ -32,29 +32,29 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-/// Most connections at the same time; others wait to be taken. Origin: a browser opens 6, and there are some
-/// people, a scraper and a probe.
+/// Maximum concurrent connections; further ones wait in the backlog. Origin: a browser opens 6, and
+/// there are a few users, a scraper and a probe.
 const MAX_CONNECTIONS: usize = 64;
-/// Longest head of a request, in bytes. Origin: the least that hyper can be given is 8 KiB, and browsers send 1.
+/// Maximum size of a request head, in bytes. Origin: hyper's minimum is 8 KiB; browsers send 1 KiB.
 const MAX_HEAD_LEN: usize = 16 * 1024;
-/// Most headers of a request. Origin: browsers send 20.
+/// Maximum number of request headers. Origin: browsers send 20.
 const MAX_HEADERS: usize = 64;
-/// How long a head may take, and how long nothing may be asked. Origin: a scraper that comes every 15 s may as
-/// well connect anew.
+/// Timeout for reading a request head, and for idle connections. Origin: a scraper that polls every
+/// 15 s can reconnect.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection lives; what is under way then is finished. Origin: a guess; a client that reads
-/// nothing holds what it asked for.
+/// Age at which a connection is closed gracefully. Origin: a guess; a client that stops reading
+/// holds its response in memory.
 const MAX_AGE: Duration = Duration::from_secs(60);
-/// How long what is under way may take when a connection has come of age. Origin: 5 MB at 1 Mbit/s.
+/// Time to finish a response after [`MAX_AGE`]. Origin: 5 MB at 1 Mbit/s.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(40);
-/// The same when the node stops. Origin: a stop takes 1.5 s at most.
+/// Time to finish responses at shutdown. Origin: a shutdown takes at most 1.5 s.
 const STOP_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long nobody is taken when the system can't, as if there were no more files to open. Origin: a guess.
+/// Pause after an accept error, such as running out of file descriptors. Origin: a guess.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How often that is said at most. Origin: a guess; an operator reads it, and the log is kept.
+/// Minimum interval between warnings about accept errors. Origin: a guess.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// Serves until it is told to stop.
+/// Serves connections until `stop` is cancelled.
 pub(super) async fn serve(listener: TcpListener, router: Router, stop: CancellationToken) {
     let mut open = JoinSet::new();
     let mut warned: Option<Instant> = None;
@@ -69,7 +69,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, stop: Cancellat
                 }
                 Err(error) => {
                     if warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY) {
-                        warn!(%error, "can't take HTTP connections");
+                        warn!(%error, "can't accept HTTP connections");
                         warned = Some(Instant::now());
                     }
                     sleep(ACCEPT_PAUSE).await;
@@ -79,11 +79,11 @@ pub(super) async fn serve(listener: TcpListener, router: Router, stop: Cancellat
     }
     drop(listener);
     let all = async { while open.join_next().await.is_some() {} };
-    // Those that are still open are closed with the set.
+    // Dropping the set closes the remaining connections.
     let _ = timeout(STOP_TIMEOUT, all).await;
 }
 
-/// Whether the answer on a connection has no end, so that it isn't late.
+/// A flag that marks a connection's response as endless, exempting it from [`FINISH_TIMEOUT`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct Streaming(Arc<AtomicBool>);
 
@@ -112,7 +112,7 @@ async fn serve_one(stream: TcpStream, router: Router, stop: CancellationToken) {
         }
     }
     if timeout(FINISH_TIMEOUT, connection).await.is_err() {
-        debug!("an HTTP client took too long to read its answer");
+        debug!("timed out sending an HTTP response");
     }
 }
 
@@ -126,24 +126,22 @@ fn builder() -> http1::Builder {
     builder
 }
 
-// A body that holds its document's place until it is read.
+/// Size of a body frame. Origin: a guess; hyper polls the next once this one is being sent.
+const FRAME_LEN: usize = 64 * 1024;
 
-/// What is handed to the connection at once. Origin: a guess; it takes the next piece when this one is on its way.
-const PIECE_LEN: usize = 64 * 1024;
-
-/// A document that is being read.
-pub(super) struct Held {
+/// A response body that holds a semaphore permit until it is sent.
+pub(super) struct PermitBody {
     rest: Bytes,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Held {
-    pub(super) fn new(whole: Bytes, place: OwnedSemaphorePermit) -> Self {
-        Self { rest: whole, _place: place }
+impl PermitBody {
+    pub(super) fn new(whole: Bytes, permit: OwnedSemaphorePermit) -> Self {
+        Self { rest: whole, _permit: permit }
     }
 }
 
-impl HttpBody for Held {
+impl HttpBody for PermitBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -151,9 +149,9 @@ impl HttpBody for Held {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let len = self.rest.len().min(PIECE_LEN);
-        let piece = (len > 0).then(|| Ok(Frame::data(self.rest.split_to(len))));
-        Poll::Ready(piece)
+        let len = self.rest.len().min(FRAME_LEN);
+        let frame = (len > 0).then(|| Ok(Frame::data(self.rest.split_to(len))));
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {

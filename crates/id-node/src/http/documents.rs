@@ -1,7 +1,7 @@
-//! What the node knows of its peers, as one document, and its renderings.
+//! Builds the peers document from the node's view, and serves its renderings.
 //!
-//! The document is that of `id-cli peers`, made of the node's own view: whom it has dialled has answered or
-//! failed, and nobody else was asked. Signatures were checked when the announcements came.
+//! The format is that of `id-cli peers`. A peer's status is the result of the node's last dial, or
+//! `not_asked` if it was never dialled. Signatures were verified on receipt.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -30,16 +30,16 @@ use id_render::{
 use sha2::{Digest, Sha256};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use super::{Served, connections::Held};
+use super::{ServerState, connections::PermitBody};
 use crate::membership::{Entry, View};
 
-/// Most documents that are made or being read. Origin: that of a full table is 60 MB.
+/// Maximum number of documents being rendered or sent. Origin: that of a full table is 60 MB.
 pub(super) const MAX_DOCUMENTS: usize = 8;
-/// How long a request waits for its turn. Origin: a guess; a browser waits longer.
-const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time that a request waits for a permit. Origin: a guess; shorter than a browser's timeout.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Of the picture, which brings its own style and nothing else.
-static DRAWN: LazyLock<HeaderValue> = LazyLock::new(|| {
+/// The content security policy of the SVG, which allows only its inline style.
+static SVG_POLICY: LazyLock<HeaderValue> = LazyLock::new(|| {
     let style = BASE64.encode(&Sha256::digest(id_render::svg::style()));
     let policy = format!(
         "default-src 'none'; style-src 'sha256-{style}'; frame-ancestors 'none'; base-uri 'none'"
@@ -47,8 +47,11 @@ static DRAWN: LazyLock<HeaderValue> = LazyLock::new(|| {
     HeaderValue::try_from(policy).expect("a policy is ASCII")
 });
 
-/// The document that `docs/peers.schema.json` describes.
-pub(super) async fn json(State(node): State<Arc<Served>>, RawQuery(query): RawQuery) -> Response {
+/// Serves the document described by `docs/peers.schema.json`.
+pub(super) async fn json(
+    State(node): State<Arc<ServerState>>,
+    RawQuery(query): RawQuery,
+) -> Response {
     let filters = match tag_filters(query.as_deref().unwrap_or_default()) {
         Ok(filters) => filters,
         Err(why) => return (StatusCode::BAD_REQUEST, format!("{why}\n")).into_response(),
@@ -62,24 +65,25 @@ pub(super) async fn json(State(node): State<Arc<Served>>, RawQuery(query): RawQu
     .await
 }
 
-/// Those of `?tag=role=db&tag=!old`.
+/// Parses the filters in a query such as `tag=role=db&tag=!old`.
 fn tag_filters(query: &str) -> Result<Vec<TagFilter>, TagError> {
     let pairs = form_urlencoded::parse(query.as_bytes());
     pairs.filter(|(key, _)| key == "tag").map(|(_, filter)| filter.parse()).collect()
 }
 
-/// Who brought whom, as a picture.
-pub(super) async fn svg(State(node): State<Arc<Served>>) -> Response {
+/// Serves the graph of introductions as SVG.
+pub(super) async fn svg(State(node): State<Arc<ServerState>>) -> Response {
     let mut response = respond(&node, "image/svg+xml", |node| {
-        written(|out| id_render::svg::render(&drawn(node), out))
+        written(|out| id_render::svg::render(&svg_document(node), out))
     })
     .await;
-    response.headers_mut().insert(CONTENT_SECURITY_POLICY, DRAWN.clone());
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, SVG_POLICY.clone());
     response
 }
 
-/// What the picture shows. It colours peers by their status, so one that is up gets the status of those, whoever could dial it.
-fn drawn(node: &Served) -> Document {
+/// Returns the document to draw. The SVG colours peers by status, so every peer that is up gets
+/// `Answered`, even if this node could not dial it.
+fn svg_document(node: &ServerState) -> Document {
     let mut document = document_with_edges(node);
     let extras = extras(node, &document);
     let up = document.peers.iter_mut().filter(|peer| peer.is_up(&extras));
@@ -87,22 +91,22 @@ fn drawn(node: &Served) -> Document {
     document
 }
 
-/// Answers with what `render` makes, on a thread where it may take its time, and without another answer's
-/// being held back by it.
+/// Runs `render` on a blocking thread, so that it delays no other request, and responds with the
+/// result.
 pub(super) async fn respond(
-    node: &Arc<Served>,
+    node: &Arc<ServerState>,
     content_type: &'static str,
-    render: impl FnOnce(&Served) -> Vec<u8> + Send + 'static,
+    render: impl FnOnce(&ServerState) -> Vec<u8> + Send + 'static,
 ) -> Response {
-    let place = timeout(TURN_TIMEOUT, node.room.clone().acquire_owned()).await;
-    let Ok(Ok(place)) = place else {
-        let why = "too many documents are being read: try again\n";
+    let permit = timeout(PERMIT_TIMEOUT, node.documents.clone().acquire_owned()).await;
+    let Ok(Ok(permit)) = permit else {
+        let why = "too many concurrent requests: try again\n";
         return (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "2")], why).into_response();
     };
     let node = node.clone();
     match spawn_blocking(move || render(&node)).await {
         Ok(rendered) => {
-            let body = Body::new(Held::new(rendered.into(), place));
+            let body = Body::new(PermitBody::new(rendered.into(), permit));
             ([(CONTENT_TYPE, content_type)], body).into_response()
         }
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
@@ -111,24 +115,22 @@ pub(super) async fn respond(
 
 fn written(render: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Vec<u8> {
     let mut out = Vec::new();
-    render(&mut out).expect("a vector takes everything");
+    render(&mut out).expect("writing to a Vec cannot fail");
     out
 }
 
-// A node's own view as a document.
+const TOOL: Tool = Tool { name: env!("CARGO_PKG_NAME"), version: crate::VERSION };
 
-const TOOL: Tool = Tool { name: env!("CARGO_PKG_NAME"), version: env!("CARGO_PKG_VERSION") };
-
-/// What the node knows now.
-pub(in crate::http) fn document(node: &Served) -> Document {
+/// Returns the node's current view as a document.
+pub(in crate::http) fn document(node: &ServerState) -> Document {
     let view = node.answerer().view.borrow().clone();
     let now = node.answerer().clock.now().mono;
     let header = Header::new(TOOL, &node.answerer().network, SystemTime::now());
-    let ways = Ways::of(&view);
+    let tree = Introductions::of(&view);
     let routes = node.answerer().routes.all();
     let peer = |entry: &Arc<Entry>| {
         let route = routes.get(&entry.node_id());
-        peer(entry, &ways, now).routed(route.copied())
+        peer(entry, &tree, now).routed(route.copied())
     };
     let mut peers: Vec<Peer> = view.entries.iter().map(peer).collect();
     let own = own(&view);
@@ -137,8 +139,8 @@ pub(in crate::http) fn document(node: &Served) -> Document {
     Document::new(header, crawl(node, now), peers, None)
 }
 
-/// What the node knows besides its document: how many peers it could reach now, and their tags.
-pub(in crate::http) fn extras(node: &Served, document: &Document) -> Extras {
+/// Returns the reachability, tags and gone peers that accompany `document`.
+pub(in crate::http) fn extras(node: &ServerState, document: &Document) -> Extras {
     let view = node.answerer().view.borrow().clone();
     let announcements = view.entries.iter().map(|entry| &entry.announcement);
     let mut extras = Extras::of_announcements(announcements.chain([&view.own]));
@@ -147,7 +149,7 @@ pub(in crate::http) fn extras(node: &Served, document: &Document) -> Extras {
     extras
 }
 
-/// Who is suspected or gone.
+/// Collects the suspected and gone peers.
 fn absence(view: &View, now: Duration) -> Absence {
     let (mut absence, at) = (Absence::default(), SystemTime::now());
     for peer in stated(view, now) {
@@ -156,16 +158,16 @@ fn absence(view: &View, now: Duration) -> Absence {
     absence
 }
 
-/// The same, with who brought whom.
-fn document_with_edges(node: &Served) -> Document {
+/// Returns the document with an edge from each peer's introducer.
+fn document_with_edges(node: &ServerState) -> Document {
     let document = document(node);
     let graph = graph(&document.peers);
     Document { graph: Some(graph), ..document }
 }
 
-fn crawl(node: &Served, now: Duration) -> Crawl {
+fn crawl(node: &ServerState, now: Duration) -> Crawl {
     Crawl {
-        // Announcements are listened to; that the node has dialled some besides is in their status.
+        // Peers come from gossip; the node's own dials show in their status.
         source: SourceKind::Gossip,
         depth: None,
         complete: true,
@@ -188,7 +190,7 @@ fn own(view: &View) -> Peer {
     }
 }
 
-fn peer(entry: &Entry, ways: &Ways<'_>, now: Duration) -> Peer {
+fn peer(entry: &Entry, tree: &Introductions<'_>, now: Duration) -> Peer {
     let secs = |duration: Duration| thousandths(duration.as_secs_f64());
     let (status, error) = match entry.last_dial() {
         None => (Status::NotAsked, None),
@@ -200,43 +202,43 @@ fn peer(entry: &Entry, ways: &Ways<'_>, now: Duration) -> Peer {
         status,
         error,
         answered_dial_age_secs: entry.verified.map(|at| secs(now.saturating_sub(at))),
-        depth: Some(ways.depth(entry)),
-        via: vec![ways.by(entry).to_string()],
+        depth: Some(tree.depth(entry)),
+        via: vec![tree.by(entry).to_string()],
         ..Peer::announced(&entry.announcement)
     }
 }
 
-/// By whom the node came to know each peer.
-struct Ways<'a> {
+/// The tree of introductions, rooted at this node.
+struct Introductions<'a> {
     view: &'a View,
-    /// How many peers each was brought by, one after the other.
+    /// The length of each peer's chain of introducers.
     depths: BTreeMap<PublicKey, u32>,
 }
 
-impl<'a> Ways<'a> {
+impl<'a> Introductions<'a> {
     fn of(view: &'a View) -> Self {
-        let mut ways = Self { view, depths: BTreeMap::from([(view.own.node_id, 0)]) };
-        let mut brought: BTreeMap<PublicKey, Vec<PublicKey>> = BTreeMap::new();
+        let mut tree = Self { view, depths: BTreeMap::from([(view.own.node_id, 0)]) };
+        let mut introduced: BTreeMap<PublicKey, Vec<PublicKey>> = BTreeMap::new();
         for entry in &view.entries {
-            brought.entry(ways.by(entry)).or_default().push(entry.node_id());
+            introduced.entry(tree.by(entry)).or_default().push(entry.node_id());
         }
         let mut queue = VecDeque::from([view.own.node_id]);
         while let Some(by) = queue.pop_front() {
-            let depth = ways.depths[&by] + 1;
-            for peer in brought.remove(&by).unwrap_or_default() {
-                ways.depths.entry(peer).or_insert(depth);
+            let depth = tree.depths[&by] + 1;
+            for peer in introduced.remove(&by).unwrap_or_default() {
+                tree.depths.entry(peer).or_insert(depth);
                 queue.push_back(peer);
             }
         }
-        ways
+        tree
     }
 
     fn depth(&self, entry: &Entry) -> u32 {
-        // Whoever brought it is gone, or was itself brought by it.
+        // The introducer is gone, or the chain is a cycle.
         self.depths.get(&entry.node_id()).copied().unwrap_or(1)
     }
 
-    /// Who brought a peer: this node itself, if nobody had to.
+    /// Returns a peer's introducer: this node, if the peer is a neighbour or introduced itself.
     fn by(&self, entry: &Entry) -> PublicKey {
         let is_near =
             entry.introducer == entry.node_id() || self.view.neighbours.contains(&entry.node_id());
@@ -244,7 +246,7 @@ impl<'a> Ways<'a> {
     }
 }
 
-/// From whoever brought a peer to that peer; from this node, if whoever did is gone.
+/// Returns an edge to each peer from its introducer, or from this node if the introducer is gone.
 fn graph(peers: &[Peer]) -> Graph {
     let positions: BTreeMap<&str, u32> =
         peers.iter().map(|peer| peer.node_id.as_str()).zip(0..).collect();

@@ -1,7 +1,7 @@
-//! `/events`: what happens to peers, as the node notices it.
+//! `/events`: a stream of membership events.
 //!
-//! One JSON object a line, or server-sent events for who accepts these. Each has an id, from which a client that was cut off can go on
-//! for as long as the node keeps it.
+//! The format is JSON Lines, or server-sent events if the client accepts them. A client can resume
+//! after any event id that is still in the journal.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -30,28 +30,28 @@ use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{Served, connections::Streaming};
+use super::{ServerState, connections::Streaming};
 
-/// Most streams at the same time. Origin: a few programs and people; three quarters of all connections stay free.
+/// Maximum concurrent streams. Origin: leaves three quarters of the connections free.
 const MAX_STREAMS: usize = 16;
-/// Most events that are kept for who was cut off. Origin: as many as wait for a program; half a megabyte.
+/// Number of events kept for resuming. Origin: the capacity of a subscriber's queue; about 0.5 MB.
 const MAX_KEPT: usize = 1024;
 const FORMAT_VERSION: &str = "1.0";
 
-/// What happened lately, for any number of readers.
+/// A ring buffer of recent events, shared by all streams.
 #[derive(Debug)]
 pub(super) struct Journal {
-    /// Differs from run to run: an id of another one is no place in this.
+    /// Identifies the process run, so that ids from another run are not resumed.
     run: u32,
-    kept: Mutex<Kept>,
-    /// How many events there were.
+    kept: Mutex<Buffer>,
+    /// The number of the newest event.
     newest: watch::Sender<u64>,
     streams: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
-    /// The number of the first that is kept.
+struct Buffer {
+    /// The number of events evicted so far.
     first: u64,
     lines: VecDeque<Arc<str>>,
 }
@@ -64,7 +64,7 @@ struct Line<'a> {
     event: &'static str,
     #[serde(flatten)]
     about: Option<About<'a>>,
-    /// How many are missing here; `null` if that isn't known.
+    /// The number of missed events; `null` if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     missed: Option<Option<u64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,17 +93,17 @@ impl Default for Journal {
 }
 
 impl Journal {
-    /// Notes events until they end or the handle is dropped.
+    /// Records events until they end or the handle is dropped.
     pub(super) fn follow(self: &Arc<Self>, mut events: PeerEvents) -> AbortOnDropHandle<()> {
         let journal = self.clone();
         AbortOnDropHandle::new(tokio::spawn(async move {
             while let Some(event) = events.next().await {
-                journal.note(&event);
+                journal.record(&event);
             }
         }))
     }
 
-    fn note(&self, event: &PeerEvent) {
+    fn record(&self, event: &PeerEvent) {
         let (name, peer, missed) = match event {
             PeerEvent::Up(peer) => ("up", Some(peer), None),
             PeerEvent::Changed(peer) => ("changed", Some(peer), None),
@@ -143,8 +143,8 @@ impl Journal {
         format!("{:08x}-{number}", self.run)
     }
 
-    /// Where to go on after the event of this id; `None` if that isn't known any more.
-    fn place_of(&self, id: &str) -> Option<u64> {
+    /// Returns the number of the event with this id, or `None` if the stream cannot resume there.
+    fn position_of(&self, id: &str) -> Option<u64> {
         let (run, number) = id.split_once('-')?;
         let number: u64 = number.parse().ok()?;
         let kept = self.lock();
@@ -152,12 +152,13 @@ impl Journal {
         (u32::from_str_radix(run, 16) == Ok(self.run) && is_known).then_some(number)
     }
 
-    /// The event behind so many, and how many there are up to it. Of those that nobody keeps any more it says how many are missing.
+    /// Returns the event after `number`, with its own number. If that event was evicted, returns a
+    /// `missed` event instead.
     fn after(&self, number: u64) -> Option<(u64, Arc<str>)> {
         let kept = self.lock();
         match number.checked_sub(kept.first) {
-            Some(place) => {
-                kept.lines.get(usize::try_from(place).ok()?).map(|it| (number + 1, it.clone()))
+            Some(index) => {
+                kept.lines.get(usize::try_from(index).ok()?).map(|it| (number + 1, it.clone()))
             }
             None => {
                 let missed = Some(Some(kept.first - number));
@@ -166,7 +167,7 @@ impl Journal {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, Buffer> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -184,20 +185,20 @@ impl<'a> About<'a> {
     }
 }
 
-/// A client, and how far it has read.
+/// A client's position in the journal.
 struct Reader {
     journal: Arc<Journal>,
     newest: watch::Receiver<u64>,
     number: u64,
-    /// What it is told before anything that happens.
+    /// The `start` or `missed` line that opens the stream.
     first: Option<Arc<str>>,
     is_sse: bool,
     stop: CancellationToken,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Reader {
-    /// The next piece; `None` when the server stops.
+    /// Returns the next chunk, or `None` when the server stops.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
         let line = loop {
             if let Some(first) = self.first.take() {
@@ -213,34 +214,34 @@ impl Reader {
                 changed = self.newest.changed() => changed.ok()?,
             }
         };
-        let piece = match self.is_sse {
+        let chunk = match self.is_sse {
             true => format!("id: {}\ndata: {line}\n\n", self.journal.id(self.number)),
             false => format!("{line}\n"),
         };
-        Some((Ok(piece.into()), self))
+        Some((Ok(chunk.into()), self))
     }
 }
 
 pub(super) async fn events(
-    State(node): State<Arc<Served>>,
+    State(node): State<Arc<ServerState>>,
     Extension(stop): Extension<CancellationToken>,
     Extension(streaming): Extension<Streaming>,
     headers: HeaderMap,
     RawQuery(query): RawQuery,
 ) -> Response {
-    if is_of_another_page(&headers) {
-        return (StatusCode::FORBIDDEN, "pages from elsewhere get no events\n").into_response();
+    if is_cross_origin(&headers) {
+        return (StatusCode::FORBIDDEN, "cross-origin requests are not allowed\n").into_response();
     }
     let journal = node.journal.clone();
-    let Ok(place) = journal.streams.clone().try_acquire_owned() else {
-        let why = format!("{MAX_STREAMS} clients listen already\n");
+    let Ok(permit) = journal.streams.clone().try_acquire_owned() else {
+        let why = format!("too many event streams: at most {MAX_STREAMS}\n");
         return (StatusCode::SERVICE_UNAVAILABLE, why).into_response();
     };
     let newest = journal.newest.subscribe();
     let now = *newest.borrow();
     let (number, first) = match last_seen(&headers, query.as_deref()) {
         None => (now, journal.line(now, "start", None, None)),
-        Some(id) => match journal.place_of(&id) {
+        Some(id) => match journal.position_of(&id) {
             Some(number) => (number, journal.line(number, "start", None, None)),
             None => (now, journal.line(now, "missed", None, Some(None))),
         },
@@ -250,12 +251,12 @@ pub(super) async fn events(
     let content_type = if is_sse { "text/event-stream" } else { "application/x-ndjson" };
     streaming.begin();
     let first = Some(first);
-    let reader = Reader { journal, newest, number, first, is_sse, stop, _place: place };
+    let reader = Reader { journal, newest, number, first, is_sse, stop, _permit: permit };
     let body = Body::from_stream(stream::unfold(reader, Reader::next));
     ([(CONTENT_TYPE, content_type)], body).into_response()
 }
 
-/// What the client has read last: `?after=ID`, or what browsers send when they connect again.
+/// Returns the id to resume after: `?after=ID`, else the `Last-Event-ID` header.
 fn last_seen(headers: &HeaderMap, query: Option<&str>) -> Option<String> {
     let mut pairs = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
     let asked = pairs.find(|(key, _)| key == "after").map(|(_, id)| id.into_owned());
@@ -263,8 +264,9 @@ fn last_seen(headers: &HeaderMap, query: Option<&str>) -> Option<String> {
     asked.or_else(sent).filter(|id| !id.is_empty())
 }
 
-/// Whether a browser asks for a page that isn't ours. It couldn't read the answer, but hold a stream.
-fn is_of_another_page(headers: &HeaderMap) -> bool {
+/// Returns whether a browser sent the request from another origin. Such a page could not read the
+/// response, but could occupy a stream.
+fn is_cross_origin(headers: &HeaderMap) -> bool {
     let text = |value: Option<&axum::http::HeaderValue>| {
         value.and_then(|it| it.to_str().ok()).map(str::to_owned)
     };
@@ -292,23 +294,23 @@ mod tests {
     }
 
     #[test]
-    fn reader_goes_on_where_it_was_or_is_told_how_much_it_missed() {
+    fn reader_resumes_or_gets_missed_count() {
         let journal = Journal::default();
-        (0..MAX_KEPT + 3).for_each(|_| journal.note(&PeerEvent::Missed(1)));
+        (0..MAX_KEPT + 3).for_each(|_| journal.record(&PeerEvent::Missed(1)));
         let n = MAX_KEPT as u64 + 3;
         assert_eq!(*journal.newest.borrow(), n);
         assert_eq!(numbers(&journal, n - 2), [n - 1, n]);
         let (number, line) = journal.after(1).unwrap();
         assert_eq!(number, 3);
         assert!(line.contains(r#""event":"missed","missed":2"#), "{line}");
-        assert_eq!(journal.place_of(&journal.id(n)), Some(n));
+        assert_eq!(journal.position_of(&journal.id(n)), Some(n));
         for unknown in [journal.id(1), journal.id(n + 1), "0-1".to_owned(), "x".to_owned()] {
-            assert_eq!(journal.place_of(&unknown), None, "{unknown}");
+            assert_eq!(journal.position_of(&unknown), None, "{unknown}");
         }
     }
 
     #[test]
-    fn pages_from_elsewhere_are_known_by_what_browsers_say() {
+    fn cross_origin_requests_are_detected() {
         let headers = |pairs: &[(&'static str, &str)]| {
             pairs
                 .iter()
@@ -324,7 +326,7 @@ mod tests {
             (&[("sec-fetch-site", "cross-site")], true),
             (&[("sec-fetch-site", "same-origin")], false),
         ] {
-            assert_eq!(is_of_another_page(&headers(pairs)), is_foreign, "{pairs:?}");
+            assert_eq!(is_cross_origin(&headers(pairs)), is_foreign, "{pairs:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What every request has to pass, and what every answer says besides its content.
+//! Middleware that validates requests and adds security headers to responses.
 
 use std::{collections::BTreeSet, net::Ipv6Addr, str::FromStr, sync::Arc};
 
@@ -16,35 +16,35 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-/// Most names that can be configured. Origin: a guess; a machine has one, and its proxy another.
+/// Maximum number of configured names. Origin: a guess; a machine has one, its proxy another.
 const MAX_HOST_NAMES: usize = 8;
 
 const ALLOWED: &str = "GET, HEAD";
 
-/// Of whatever says nothing else: loads nothing, runs nothing, is shown in nobody's frame.
-const NOTHING: &str =
+/// The default content security policy: no resources, scripts or framing.
+const DEFAULT_POLICY: &str =
     "default-src 'none'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
-/// By which names the server may be called, besides IP addresses and `localhost`.
+/// The host names that the server accepts, besides IP addresses and `localhost`.
 ///
-/// A page from elsewhere can make its own name lead here (DNS rebinding), and a browser then lets it read
-/// everything; but the browser says by which name it came. Whoever comes by an address came by no name.
+/// This prevents DNS rebinding: a foreign page can point its own name at this server, but the
+/// browser then sends that name in the `Host` header.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostNames(BTreeSet<String>);
 
-/// Why a list of host names means nothing.
+/// An invalid list of host names.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParseHostError {
-    /// Not a name without a port.
-    #[error("`{0}` is no host name: letters, digits, `-` and dots are expected")]
+    /// The item is not a valid host name, or has a port.
+    #[error("invalid host name {0:?}: expected letters, digits, `-` and dots")]
     NotAName(String),
-    /// More than 8.
-    #[error("{0} names are too many: at most {MAX_HOST_NAMES}")]
+    /// The list has more than 8 names.
+    #[error("too many host names ({0}): expected at most {MAX_HOST_NAMES}")]
     TooMany(usize),
 }
 
-/// A list separated by commas.
+/// Parses a comma-separated list.
 impl FromStr for HostNames {
     type Err = ParseHostError;
 
@@ -63,8 +63,8 @@ impl FromStr for HostNames {
 }
 
 impl HostNames {
-    /// Whether the server may be called so, whatever the port: that may be a proxy's.
-    fn hold(&self, host: &str) -> bool {
+    /// Returns whether `host` is accepted. The port is not checked, because it may be a proxy's.
+    fn accepts(&self, host: &str) -> bool {
         let address = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         if address.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()) {
             return true;
@@ -89,7 +89,7 @@ fn canonical(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
-/// Refuses what no honest client sends, and adds to every answer what it needs besides its content.
+/// Rejects invalid requests, and adds security headers to every response.
 pub(super) async fn guard(
     State(names): State<Arc<HostNames>>,
     request: Request,
@@ -99,51 +99,51 @@ pub(super) async fn guard(
         Some(refusal) => refusal,
         None => next.run(request).await,
     };
-    complete(response.headers_mut());
+    add_headers(response.headers_mut());
     response
 }
 
 fn refusal(request: &Request, names: &HostNames) -> Option<Response> {
     let method = request.method();
     if !matches!(*method, Method::GET | Method::HEAD) {
-        let why = "only GET and HEAD are answered here\n";
+        let why = "method not allowed: expected GET or HEAD\n";
         return Some((StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, ALLOWED)], why).into_response());
     }
     match host(request) {
         Ok(None) => None,
-        Ok(Some(host)) if names.hold(&host) => None,
+        Ok(Some(host)) if names.accepts(&host) => None,
         Ok(Some(_)) => {
-            let why = "this server isn't called so; --http-host names who is answered by name\n";
+            let why = "unknown host name: add it to --http-host, or use an IP address\n";
             Some((StatusCode::MISDIRECTED_REQUEST, why).into_response())
         }
         Err(why) => Some((StatusCode::BAD_REQUEST, why).into_response()),
     }
 }
 
-/// By which name the client came. `None`: it speaks HTTP/1.0 and doesn't say, which no browser does.
+/// Returns the requested host. `None` for HTTP/1.0 without a `Host` header, which no browser sends.
 fn host(request: &Request) -> Result<Option<String>, &'static str> {
-    // A proxy's form of a request; the header must not be believed then.
+    // An absolute-form target takes precedence over the header.
     if let Some(host) = request.uri().host() {
         return Ok(Some(host.to_owned()));
     }
     let mut hosts = request.headers().get_all(HOST).iter();
     match (hosts.next(), hosts.next()) {
-        (Some(host), None) => authority(host).map(Some).ok_or("the Host header names no host\n"),
+        (Some(host), None) => authority(host).map(Some).ok_or("invalid Host header\n"),
         (None, _) if request.version() < Version::HTTP_11 => Ok(None),
-        _ => Err("one Host header is expected\n"),
+        _ => Err("expected exactly one Host header\n"),
     }
 }
 
 fn authority(host: &HeaderValue) -> Option<String> {
     let authority: Authority = host.to_str().ok()?.parse().ok()?;
-    // Whoever calls us doesn't log in, and what is behind an address is a port or nothing.
+    // Rejects user information, and anything but a port after the host.
     let port = authority.as_str().strip_prefix(authority.host())?;
     let is_port = |text: &str| text.bytes().all(|digit| digit.is_ascii_digit());
     let is_plain = port.is_empty() || port.strip_prefix(':').is_some_and(is_port);
     is_plain.then(|| authority.host().to_owned())
 }
 
-fn complete(headers: &mut HeaderMap) {
+fn add_headers(headers: &mut HeaderMap) {
     const CORP: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
     const COOP: HeaderName = HeaderName::from_static("cross-origin-opener-policy");
     let always = [
@@ -155,7 +155,7 @@ fn complete(headers: &mut HeaderMap) {
     for (name, value) in always {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    // What peers say of themselves is kept by nobody, and is old in a second.
+    // Peer data goes stale within seconds, and must not be cached.
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    headers.entry(CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(NOTHING));
+    headers.entry(CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(DEFAULT_POLICY));
 }

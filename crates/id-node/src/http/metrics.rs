@@ -1,7 +1,7 @@
-//! What was counted, for Prometheus and whoever else reads OpenMetrics: iroh's own metrics, and ours.
+//! `/metrics`: the node's and iroh's metrics in OpenMetrics format.
 //!
-//! Ours are made of the view at the moment of the request. No label says anything of a peer, and each has a few
-//! values that are known beforehand.
+//! The node's are computed from the view on each request. Labels have a small, fixed set of values
+//! and never identify a peer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,13 +14,13 @@ use id_discovery::daemon::{n_tasks, stated};
 use id_proto::PeerState;
 use iroh_metrics::{Counter, EncodeLabelSet, Family, Gauge, MetricsGroup, MetricsSource, Registry};
 
-use super::Served;
+use super::ServerState;
 use crate::membership::{Refusal, RemovalReason, Stats, View};
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Everything that is counted.
-pub(super) async fn metrics(State(node): State<Arc<Served>>) -> Response {
+/// Serves all metrics.
+pub(super) async fn metrics(State(node): State<Arc<ServerState>>) -> Response {
     let mut registry = Registry::default();
     registry.register_all(node.endpoint.metrics());
     registry.register(Arc::new(IdMetrics::of(&node)));
@@ -50,63 +50,63 @@ labels! {
     ByVersion { version }
 }
 
-/// What the node counts.
+/// The node's metrics. The doc comments are their help texts.
 #[derive(Debug, Default, MetricsGroup)]
 #[metrics(name = "id")]
 struct IdMetrics {
-    /// Peers in the table, the node itself not counted, by whether they ever answered a dial of its own
+    /// Peers in the table, excluding this node, by whether they ever answered its dial
     table_peers: Family<ByState, Gauge>,
-    /// Most peers that the table holds
+    /// Maximum number of peers in the table
     table_capacity: Gauge,
-    /// Peers that are gone and remembered, by how they went
+    /// Remembered peers that are gone, by state
     gone_peers: Family<ByState, Gauge>,
-    /// Peers that the node could reach now, as far as it knows
+    /// Peers that the node considers reachable
     reachable_peers: Gauge,
     /// Neighbours in the gossip topic
     neighbours: Gauge,
-    /// Tasks of the program that have not ended
+    /// Running tasks
     tasks: Gauge,
-    /// 1 if the node has joined a topic and hears no neighbour in it, else 0
+    /// 1 if the node has joined a topic and has no live neighbour in it, else 0
     isolated: Gauge,
-    /// 1 if another node has this one's identity, and was heard within the hour, else 0
+    /// 1 if another node used this node's identity within the last hour, else 0
     duplicate_identity: Gauge,
-    /// Peers that the operator names to join through, by whether the node hears them
+    /// Configured bootstrap peers, by whether the node receives their announcements
     bootstrap_peers: Family<ByState, Gauge>,
-    /// Announcements of the node's own
+    /// Announcements sent by this node
     announcements_sent: Counter,
-    /// Announcements of others that were believed
+    /// Announcements received and accepted
     announcements_believed: Counter,
-    /// Announcements of others that were not believed
+    /// Announcements received and rejected, by reason
     announcements_refused: Family<ByReason, Counter>,
-    /// Peers that were removed from the table
+    /// Peers removed from the table, by reason
     peers_removed: Family<ByReason, Counter>,
-    /// Dials to find out whether a peer is still there
+    /// Liveness probes of silent peers, by outcome
     probes: Family<ByOutcome, Counter>,
-    /// Dials to find out whether a peer that others tell of is there at all
+    /// Dials to verify a peer learned from another node
     verifications: Counter,
-    /// What was said of peers that fell silent: by the node, and of it, which it refuted
+    /// Suspicions that this node raised about peers, or refuted about itself
     suspicions: Family<ByWhat, Counter>,
-    /// Tables of others that were asked for
+    /// Anti-entropy requests for a peer's table
     syncs: Counter,
-    /// Times that gossip lost messages, because there were too many
+    /// Times that gossip dropped messages under load
     gossip_lagged: Counter,
-    /// What happened to the neighbours and their messages
+    /// Neighbour and message events of the gossip topic
     gossip_events: Family<ByEvent, Counter>,
-    /// Callers that were not answered, because the operator's lists don't admit them
+    /// Callers rejected by the access lists
     callers_refused: Counter,
-    /// What was turned away because there was too much to do
+    /// Work rejected under load, by kind
     busy: Family<ByWhat, Counter>,
-    /// Dealings with the DHT, by what was done and how it ended
+    /// DHT operations, by kind and outcome
     dht: Family<ByEnd, Counter>,
-    /// Nodes on the operator's lists
+    /// Node ids on each access list
     access_listed: Family<ByList, Gauge>,
-    /// 1 for each way of finding peers that is in use, 0 for the others
+    /// 1 for each enabled discovery channel, else 0
     channel_enabled: Family<ByChannel, Gauge>,
-    /// Always 1; the release is its label
+    /// Always 1; the label is the version and source commit
     build_info: Family<ByVersion, Gauge>,
 }
 
-/// What is known of the process.
+/// The process's metrics.
 #[derive(Debug, Default, MetricsGroup)]
 #[metrics(name = "process")]
 struct ProcessMetrics {
@@ -115,7 +115,7 @@ struct ProcessMetrics {
 }
 
 impl ProcessMetrics {
-    fn of(node: &Served) -> Self {
+    fn of(node: &ServerState) -> Self {
         let now = node.answerer().clock.now();
         let started = now.unix.saturating_sub(now.mono).as_secs();
         let metrics = Self::default();
@@ -125,11 +125,11 @@ impl ProcessMetrics {
 }
 
 impl IdMetrics {
-    fn of(node: &Served) -> Self {
+    fn of(node: &ServerState) -> Self {
         let view = node.answerer().view.borrow().clone();
         let metrics = Self::default();
         metrics.table_capacity.set(signed(node.answerer().max_entries as u64));
-        metrics.note_view(&view);
+        metrics.record_view(&view);
         let bootstrap = view.bootstrap_peers(node.answerer().clock.now().mono);
         for (state, n) in [("heard", bootstrap.heard), ("unheard", bootstrap.unheard)] {
             metrics.bootstrap_peers.get_or_create(&ByState { state }).set(signed(n));
@@ -141,14 +141,14 @@ impl IdMetrics {
             metrics.gone_peers.get_or_create(&state).set(signed(n as u64));
         }
         metrics.tasks.set(signed(n_tasks()));
-        metrics.note_stats(&view.stats);
-        metrics.note_surroundings(node);
-        let version = ByVersion { version: env!("CARGO_PKG_VERSION") };
+        metrics.record_stats(&view.stats);
+        metrics.record_services(node);
+        let version = ByVersion { version: crate::VERSION };
         metrics.build_info.get_or_create(&version).set(1);
         metrics
     }
 
-    fn note_view(&self, view: &View) {
+    fn record_view(&self, view: &View) {
         let n_verified = view.entries.len() - view.n_unverified;
         for (state, n) in [("verified", n_verified), ("unverified", view.n_unverified)] {
             self.table_peers.get_or_create(&ByState { state }).set(signed(n as u64));
@@ -163,7 +163,7 @@ impl IdMetrics {
         self.isolated.set(view.isolated.into());
     }
 
-    fn note_stats(&self, stats: &Stats) {
+    fn record_stats(&self, stats: &Stats) {
         self.announcements_sent.inc_by(stats.announced);
         self.announcements_believed.inc_by(stats.believed);
         self.verifications.inc_by(stats.verifications);
@@ -185,7 +185,7 @@ impl IdMetrics {
         suspected.inc_by(stats.removed_suspected());
     }
 
-    fn note_surroundings(&self, node: &Served) {
+    fn record_services(&self, node: &ServerState) {
         for (event, n) in node.answerer().gossip.all() {
             self.gossip_events.get_or_create(&ByEvent { event }).inc_by(n);
         }

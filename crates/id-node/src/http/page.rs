@@ -1,13 +1,12 @@
-//! The peers page: one more rendering of the [`Document`] that `/peers.json` is, for people.
+//! The peers page: an HTML rendering of the [`Document`] in `/peers.json`.
 //!
-//! It is whole without a script. With one, the part below the heading is fetched again every [`POLL`], as
-//! [`part`] renders it, and takes the place of the old one.
+//! It works without scripts. With them, the [`part`] below the heading is refetched every [`POLL`].
 
-pub(super) mod answers;
-mod wanted;
+pub(super) mod handlers;
+mod query;
 
-mod found;
 mod machine;
+mod matches;
 mod order;
 mod rows;
 mod search;
@@ -18,47 +17,48 @@ mod tests;
 use id_render::{Document, Extras, model::Reach, sanitize};
 use maud::{DOCTYPE, Markup, html};
 
-use self::answers::{HTMX, ICON, SCRIPT, STYLE};
-use found::Found;
-use wanted::Wanted;
+use self::handlers::{HTMX, ICON, SCRIPT, STYLE};
+use matches::Matches;
+use query::Query;
 
-/// Where the page is.
+/// Path of the page.
 pub(super) const PATH: &str = "/peers";
-/// Where what is fetched again is.
+/// Path of the polled fragment.
 pub(super) const PART_PATH: &str = "/peers/part";
-/// Where the files are that it loads.
+/// Path of the static assets.
 const ASSETS_PATH: &str = "/assets";
-/// The same, as the router wants it.
+/// Route pattern of the static assets.
 pub(super) const ASSETS_ROUTE: &str = "/assets/{name}";
 
-/// How often the page asks what is new. Origin: announcements come every 30 s, and people wait 10.
+/// Poll interval. Origin: announcements come every 30 s, and users wait about 10.
 const POLL: &str = "10s";
 
-/// Most peers on one page. Origin: measured; a browser shows 5,000 in 0.3 s, and a table may have 65,536.
+/// Maximum peers per page. Origin: measured; a browser renders 5,000 in 0.3 s, and a table may have
+/// 65,536.
 const MAX_ROWS: usize = 10_000;
 
-/// What htmx must not do, so that the content security policy has nothing to forbid: evaluate text, write
-/// styles, run scripts that it fetched; nor keep pages of megabytes in the browser's storage. Nor may it wait
-/// before it takes over the links of a new table: a click meanwhile would load the whole page.
+/// Disables the htmx features that the content security policy forbids (eval, inline styles,
+/// fetched scripts), and its history cache, which would store megabytes. The settle delay is 0,
+/// because a click during it would load the whole page.
 const HTMX_CONFIG: &str = r#"{"allowEval":false,"allowScriptTags":false,"includeIndicatorStyles":false,"historyCacheSize":0,"refreshOnHistoryMiss":true,"selfRequestsOnly":true,"defaultSettleDelay":0}"#;
 
-/// What is shown, and how.
+/// The input for rendering the page.
 #[derive(Debug, Clone, Copy)]
-struct Shown<'a> {
+struct Context<'a> {
     /// The peers.
     document: &'a Document,
     /// Their tags.
     extras: &'a Extras,
-    /// How many of them the node could reach.
+    /// The number of reachable peers.
     reach: Reach,
-    /// The id of the node that shows them.
+    /// The id of this node.
     own: &'a str,
-    /// Which of them, and in which order.
-    wanted: &'a Wanted,
+    /// The search, sort order and page number.
+    query: &'a Query,
 }
 
-/// The whole page.
-fn full(shown: &Shown<'_>) -> Markup {
+/// Renders the whole page.
+fn full(cx: &Context<'_>) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -67,7 +67,7 @@ fn full(shown: &Shown<'_>) -> Markup {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 meta name="htmx-config" content=(HTMX_CONFIG);
-                (title(shown))
+                (title(cx))
                 link rel="icon" type="image/svg+xml" href=(asset(&ICON));
                 link rel="stylesheet" href=(asset(&STYLE));
                 script src=(asset(&HTMX)) defer {}
@@ -76,11 +76,11 @@ fn full(shown: &Shown<'_>) -> Markup {
             body {
                 a.skip href="#peers" { "skip to the peers" }
                 a.skip href="#topology" { "skip to the picture" }
-                (header(shown))
+                (header(cx))
                 main {
-                    (search::form(&shown.wanted.search))
-                    (peers(shown))
-                    (picture(shown))
+                    (search::form(&cx.query.search))
+                    (peers(cx))
+                    (picture(cx))
                 }
                 p #news role="status" {}
             }
@@ -88,60 +88,60 @@ fn full(shown: &Shown<'_>) -> Markup {
     }
 }
 
-/// What is fetched again and again: the title, the summary and the table.
-fn part(shown: &Shown<'_>) -> Markup {
-    html! { (title(shown)) (peers(shown)) }
+/// Renders the polled fragment: the title, the summary and the tables.
+fn part(cx: &Context<'_>) -> Markup {
+    html! { (title(cx)) (peers(cx)) }
 }
 
-fn peers(shown: &Shown<'_>) -> Markup {
-    let found = Found::of(shown);
+fn peers(cx: &Context<'_>) -> Markup {
+    let found = Matches::of(cx);
     html! {
-        // Whatever is asked for from here, the search box says what is searched for now.
-        section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.wanted.part_url()) hx-include="#q"
+        // Every request from this section includes the current text of the search box.
+        section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url()) hx-include="#q"
             hx-trigger=(format_args!("every {POLL}, refresh")) hx-target="this" hx-swap="outerHTML" hx-sync="this:drop"
-            data-url=(found.wanted.url()) data-picture=(picture_url(shown)) {
-            (summary(shown, &found))
+            data-url=(found.query.url()) data-picture=(picture_url(cx)) {
+            (summary(cx, &found))
             p.when {
-                "as of " (shown.document.header.generated_at)
+                "as of " (cx.document.header.generated_at)
                 button #pause type="button" aria-pressed="false" { "pause" }
             }
             (rows::gone(&found))
-            (rows::present(shown, &found))
-            (hint(shown, &found))
+            (rows::present(cx, &found))
+            (hint(cx, &found))
             (rows::pages(&found))
-            // A search keeps the order.
-            input type="hidden" form="search" name="sort" value=(found.wanted.sort);
+            // Preserves the sort order in a search.
+            input type="hidden" form="search" name="sort" value=(found.query.sort);
         }
     }
 }
 
-/// What to do, if there is nobody to be seen.
-fn hint(shown: &Shown<'_>, found: &Found<'_>) -> Markup {
-    let search = &found.wanted.search;
-    let everybody = Wanted { search: Default::default(), ..found.wanted.clone() };
+/// Renders a hint if there are no peers to show.
+fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
+    let search = &found.query.search;
+    let unfiltered = Query { search: Default::default(), ..found.query.clone() };
     html! {
         @if search.is_on() && found.n_found() == 0 {
-            p.hint { "Nobody is found by “" bdi { (search.as_str()) } "”. " a href=(everybody.url()) { "Show all" } }
-        } @else if !search.is_on() && shown.document.peers.len() <= 1 && found.n_gone() == 0 {
+            p.hint { "No peers match “" bdi { (search.as_str()) } "”. " a href=(unfiltered.url()) { "Show all" } }
+        } @else if !search.is_on() && cx.document.peers.len() <= 1 && found.n_gone() == 0 {
             p.hint {
-                "Nobody else yet. " code { "id-cli ticket" } " prints a ticket, with which another machine joins; "
-                code { "id-cli doctor" } " says what may be in the way."
+                "No other peers yet. " code { "id-cli ticket" } " prints a ticket for another machine to join with; "
+                code { "id-cli doctor" } " diagnoses connection problems."
             }
         }
     }
 }
 
-fn title(shown: &Shown<'_>) -> Markup {
-    let counts = shown.document.presence_counts(shown.extras);
-    html! { title { (counts) " · " (own_name(shown)) } }
+fn title(cx: &Context<'_>) -> Markup {
+    let counts = cx.document.presence_counts(cx.extras);
+    html! { title { (counts) " · " (own_name(cx)) } }
 }
 
-fn header(shown: &Shown<'_>) -> Markup {
-    let network = &shown.document.header.network;
+fn header(cx: &Context<'_>) -> Markup {
+    let network = &cx.document.header.network;
     html! {
         header {
-            h1 #heading { span.prompt aria-hidden="true" { "❯ " } "peers of " bdi { (own_name(shown)) } }
-            nav aria-label="What this node serves" {
+            h1 #heading { span.prompt aria-hidden="true" { "❯ " } "peers of " bdi { (own_name(cx)) } }
+            nav aria-label="Pages of this node" {
                 a href=(PATH) aria-current="page" { "peers" }
                 @for (path, text) in [
                     ("/peers.json", "peers.json"),
@@ -156,7 +156,7 @@ fn header(shown: &Shown<'_>) -> Markup {
             dl {
                 div {
                     dt { "node" }
-                    dd.own { code { (shown.own) } (rows::copy(shown.own)) }
+                    dd.own { code { (cx.own) } (rows::copy(cx.own)) }
                 }
                 div {
                     dt { "topic" }
@@ -170,42 +170,41 @@ fn header(shown: &Shown<'_>) -> Markup {
     }
 }
 
-/// How many there are; said aloud when it changes, so nothing is in it that changes all the time.
-fn summary(shown: &Shown<'_>, found: &Found<'_>) -> Markup {
-    let counts = shown.document.presence_counts(shown.extras);
-    let n_all = shown.document.peers.len() + counts.gone;
+/// Renders the counts. Screen readers announce each change, so it contains no fast-changing values.
+fn summary(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
+    let counts = cx.document.presence_counts(cx.extras);
+    let n_all = cx.document.peers.len() + counts.gone;
     html! {
         p #summary {
             @for (i, (n, word)) in counts.parts().enumerate() {
                 @if i > 0 { ", " }
                 strong.(word.replace(' ', "_")) { (n) " " (word) }
             }
-            @if found.wanted.search.is_on() { "; found " (found.n_found()) " of " (n_all) }
-            @if shown.reach.isolated {
-                ". " strong.gone { "Isolated: this node hears none of its neighbours, and can reach nobody." }
+            @if found.query.search.is_on() { "; found " (found.n_found()) " of " (n_all) }
+            @if cx.reach.isolated {
+                ". " strong.gone { "Isolated: this node has no live neighbour and cannot reach any peer." }
             }
         }
     }
 }
 
-fn picture(shown: &Shown<'_>) -> Markup {
+fn picture(cx: &Context<'_>) -> Markup {
     html! {
         section #topology tabindex="-1" aria-labelledby="topology-heading" {
             h2 #topology-heading { span.prompt aria-hidden="true" { "❯ " } "topology" }
             a href="/peers.svg" {
-                img src=(picture_url(shown)) loading="lazy" decoding="async"
-                    alt="A picture of who told this node of whom. All of it is in the table too.";
+                img src=(picture_url(cx)) loading="lazy" decoding="async"
+                    alt="Graph of the peers, each linked to its introducer. The table has the same data.";
             }
         }
     }
 }
 
-/// Where the picture is that shows this document: another place as soon as it would look different, so that
-/// it is drawn anew only then.
-fn picture_url(shown: &Shown<'_>) -> String {
+/// Returns the SVG's URL with a hash of its content, so that it is refetched only when it changes.
+fn picture_url(cx: &Context<'_>) -> String {
     let mut hasher = blake3::Hasher::new();
-    for peer in &shown.document.peers {
-        let status = if peer.is_up(shown.extras) { "up" } else { peer.status.as_str() };
+    for peer in &cx.document.peers {
+        let status = if peer.is_up(cx.extras) { "up" } else { peer.status.as_str() };
         hasher.update(peer.node_id.as_bytes()).update(status.as_bytes());
         hasher.update(peer.name.as_deref().unwrap_or_default().as_bytes()).update(&[0]);
         peer.via.iter().for_each(|id| _ = hasher.update(id.as_bytes()));
@@ -214,12 +213,12 @@ fn picture_url(shown: &Shown<'_>) -> String {
     format!("/peers.svg?v={}", &hash[..16])
 }
 
-fn own_name(shown: &Shown<'_>) -> String {
-    let own = shown.document.peers.iter().find(|peer| peer.node_id == shown.own);
+fn own_name(cx: &Context<'_>) -> String {
+    let own = cx.document.peers.iter().find(|peer| peer.node_id == cx.own);
     machine::name(own.and_then(|own| own.name.as_deref()))
-        .map_or_else(|| id_render::text::short_id(shown.own).to_owned(), Into::into)
+        .map_or_else(|| id_render::text::short_id(cx.own).to_owned(), Into::into)
 }
 
-fn asset(asset: &answers::Asset) -> String {
+fn asset(asset: &handlers::Asset) -> String {
     format!("{ASSETS_PATH}/{asset}")
 }

@@ -1,7 +1,8 @@
-//! `/targets`: the nodes of a private network for Prometheus, which asks for them by its HTTP service discovery.
+//! `/targets`: Prometheus HTTP service discovery for a private network.
 //!
-//! A node that serves its metrics to other machines says so by a tag. Only addresses are named from which a peer has answered, so that
-//! no announcement sends Prometheus elsewhere.
+//! A node that serves metrics to other machines announces its port in a tag. Only addresses from
+//! which a peer has responded are listed, so that an announcement cannot direct Prometheus to a
+//! third party.
 
 use std::{
     collections::BTreeMap,
@@ -26,25 +27,25 @@ use id_render::PORT_TAG;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::{Served, documents::respond};
+use super::{ServerState, documents::respond};
 
-/// As Prometheus wants it.
+/// A target group in Prometheus' format.
 #[derive(Debug, Serialize)]
 struct Target {
     targets: [SocketAddr; 1],
     labels: BTreeMap<String, String>,
 }
 
-/// How long a dial may take to be waited for. Origin: a local network takes milliseconds, and Prometheus asks again.
+/// Timeout of a dial. Origin: a LAN takes milliseconds, and Prometheus polls again.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most peers that are dialled at the same time. Origin: as many saturate two cores.
+/// Maximum concurrent dials. Origin: this many saturate two cores.
 const MAX_DIALS: usize = 16;
-/// How long a peer isn't dialled again. Origin: how often Prometheus asks by default.
-const DIAL_AGAIN: Duration = Duration::from_secs(60);
+/// Minimum interval between dials of a peer. Origin: Prometheus' default refresh interval.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) async fn targets(State(node): State<Arc<Served>>) -> Response {
+pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
     if !node.answerer().network.is_private() {
-        let why = "only the nodes of a private network are named: anybody can be in this one\n";
+        let why = "/targets requires a private network: anyone can join this one\n";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
     locate(&node).await;
@@ -54,15 +55,15 @@ pub(super) async fn targets(State(node): State<Arc<Served>>) -> Response {
     .await
 }
 
-/// Dials peers that serve their metrics and never answered: a node dials few by itself.
-async fn locate(node: &Served) {
+/// Dials peers that serve metrics but have no confirmed address; a node dials few peers otherwise.
+async fn locate(node: &ServerState) {
     let (view, places) = (node.answerer().view.borrow().clone(), node.answerer().routes.places());
     let is_missing =
         |it: &&SignedAnnouncement| port(it).is_some() && !places.contains_key(&it.node_id);
     let missing = view.entries.iter().map(|entry| &entry.announcement).filter(is_missing);
     let missing: Vec<PublicKey> = {
         let mut dialled = node.dialled.lock().unwrap_or_else(PoisonError::into_inner);
-        dialled.retain(|_, at| at.elapsed() < DIAL_AGAIN);
+        dialled.retain(|_, at| at.elapsed() < REDIAL_INTERVAL);
         let new = missing.map(|it| it.node_id).filter(|peer| !dialled.contains_key(peer));
         let new: Vec<_> = new.take(MAX_DIALS).collect();
         dialled.extend(new.iter().map(|peer| (*peer, Instant::now())));
@@ -83,26 +84,26 @@ async fn locate(node: &Served) {
     join_all(missing.into_iter().map(dial)).await;
 }
 
-/// The node itself, the peers that are there, and those that were lost: Prometheus is to notice that they are down. Who said goodbye isn't
-/// missed.
-fn all(node: &Served) -> Vec<Target> {
+/// Returns this node, the live peers, and the lost ones, which Prometheus should report as down.
+/// Peers that left gracefully are omitted.
+fn all(node: &ServerState) -> Vec<Target> {
     let view = node.answerer().view.borrow().clone();
     let places = node.answerer().routes.places();
     let own = view.own.endpoint_addr();
     let own_ip = own.ip_addrs().map(SocketAddr::ip).find(|ip| !ip.is_loopback());
-    let place = |it: &SignedAnnouncement| match it.node_id == view.own.node_id {
+    let ip_of = |it: &SignedAnnouncement| match it.node_id == view.own.node_id {
         true => own_ip,
         false => places.get(&it.node_id).copied(),
     };
-    let there = view.entries.iter().map(|entry| &entry.announcement).chain([&view.own]);
-    let there = there.map(|it| (it.clone(), PeerState::Here));
+    let live = view.entries.iter().map(|entry| &entry.announcement).chain([&view.own]);
+    let live = live.map(|it| (it.clone(), PeerState::Here));
     let stated = stated(&view, node.answerer().clock.now().mono);
     let missed = stated.filter(|it| matches!(it.state, PeerState::Lost | PeerState::OutOfReach));
     let missed = missed.map(|it| (it.entry.announcement, it.state));
     let target = |(it, state): (SignedAnnouncement, _)| {
-        Some(target(&it, (place(&it)?, port(&it)?).into(), state))
+        Some(target(&it, (ip_of(&it)?, port(&it)?).into(), state))
     };
-    there.chain(missed).filter_map(target).collect()
+    live.chain(missed).filter_map(target).collect()
 }
 
 fn port(announcement: &SignedAnnouncement) -> Option<u16> {
@@ -123,7 +124,7 @@ fn target(announcement: &SignedAnnouncement, addr: SocketAddr, state: PeerState)
     }
 }
 
-/// Prometheus drops the whole list for one name of a label that isn't valid.
+/// Converts a tag key to a label name. One invalid name makes Prometheus drop the whole list.
 fn label(key: &str) -> String {
     key.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_key_of_a_tag_makes_a_valid_label() {
+    fn tag_keys_become_valid_labels() {
         assert_eq!(label("app.kubernetes.io/name"), "app_kubernetes_io_name");
         assert_eq!(label("a:b-c"), "a_b_c");
     }

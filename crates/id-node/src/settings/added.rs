@@ -1,4 +1,4 @@
-//! Options that were added since the release of [`Options`](super::Options), whose fields programs may name one by one.
+//! Newer options. [`Options`](super::Options) is exhaustive and public, so it cannot gain fields.
 
 use std::{
     net::SocketAddrV4,
@@ -12,38 +12,38 @@ use serde::{Deserialize, de::IntoDeserializer};
 use serde_json::{Map, Value};
 use toml::{Spanned, de::DeValue};
 
-/// The key of the tags.
+/// The key of `--tag`.
 pub const TAG: &str = "tag";
-/// The key of where the DHT is served.
 const DHT_SERVER: &str = "dht-server";
-/// The key of how long peers are remembered that are gone.
+/// The key of `--remember-gone`.
 pub const REMEMBER_GONE: &str = "remember-gone";
-/// The key of the file with another secret.
+/// The key of `--accept-secret-file`.
 pub const ACCEPT_SECRET_FILE: &str = "accept-secret-file";
-/// The key of who may change the secret.
+/// The key of `--secret-operator`.
 pub const SECRET_OPERATOR: &str = "secret-operator";
-/// The key of the advertised addresses.
 const ADVERTISE: &str = "advertise";
 
-// No doc comment: clap would show it instead of what the program does.
+// No doc comment: clap would use it as the program's description.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct Added {
-    /// Tag shown to peers, such as role=db; `id-cli peers --tag` filters by it. Repeat the flag for more
+    /// Tag shown to peers, such as role=db; repeatable
+    ///
+    /// `id-cli peers --tag` filters by it.
     #[arg(long, value_name = "KEY=VALUE", env = "ID_NODE_TAG", action = ArgAction::Append)]
     tag: Vec<String>,
-    /// Those of a list or a table in the configuration file, one each: their values may hold commas and equals signs.
+    /// Tags from a TOML array or table, one per item. Their values may contain `,` and `=`.
     #[arg(skip)]
     tag_items: Vec<String>,
-    /// Also run a server node of the DHT at this address [default: off]
+    /// Also run a DHT server node at this address [default: off]
     #[arg(help_heading = "Discovery", long, value_name = "IP:PORT", env = "ID_NODE_DHT_SERVER")]
     dht_server: Option<SocketAddrV4>,
-    /// Hours for which peers that are gone stay listed as such; 0 forgets them at once [default: 72]
+    /// Hours for which gone peers stay listed; 0 forgets them at once [default: 72]
     #[arg(help_heading = "Monitoring", long, value_name = "HOURS", env = "ID_NODE_REMEMBER_GONE")]
     remember_gone: Option<u16>,
-    /// File with another topic secret that is accepted too, while it replaces the old one or is replaced
+    /// Also accept the topic secret in this file, during a secret rotation
     #[arg(help_heading = "Network", long, value_name = "FILE", env = "ID_NODE_ACCEPT_SECRET_FILE")]
     accept_secret_file: Option<PathBuf>,
-    /// Node ids of operators, comma-separated, who may change the topic secret by `id-cli secret`
+    /// Let these node ids rotate the topic secret (id-cli secret)
     #[arg(
         help_heading = "Access control",
         long,
@@ -51,8 +51,9 @@ pub(crate) struct Added {
         env = "ID_NODE_SECRET_OPERATOR"
     )]
     secret_operator: Option<String>,
-    /// Addresses at which peers reach this node, such as a published container port or a cloud's public IP; announced
-    /// first. The port defaults to the bound one
+    /// Addresses at which peers reach this node; announced first
+    ///
+    /// For a published container port or a cloud's public IP. The port defaults to the bound one.
     #[arg(help_heading = "Connections", long, value_name = "HOST[:PORT],…", env = "ID_NODE_ADVERTISE", action = ArgAction::Append)]
     advertise: Vec<String>,
 }
@@ -62,7 +63,7 @@ impl Added {
         Self::from_arg_matches(matches).unwrap_or_default()
     }
 
-    /// What is set here, and where it isn't, what is set in `other`.
+    /// Merges two layers; `self` takes precedence.
     pub(super) fn or(self, other: Self) -> Self {
         let is_set = !self.tag.is_empty() || !self.tag_items.is_empty();
         let (tag, tag_items) =
@@ -78,7 +79,7 @@ impl Added {
         }
     }
 
-    /// Each option by its key; `null` if it isn't set.
+    /// Returns each option by key, with `null` for unset ones.
     pub(super) fn values(&self) -> Map<String, Value> {
         let tag = match (self.tag_items.is_empty(), self.tag.is_empty()) {
             (false, _) => self.tag_items.clone().into(),
@@ -111,28 +112,25 @@ impl Added {
         (!self.advertise.is_empty()).then(|| self.advertise.join(","))
     }
 
-    /// Where to serve the DHT.
     pub(super) fn dht_server(&self) -> Option<SocketAddrV4> {
         self.dht_server
     }
 
-    /// The file with another secret.
     pub(super) fn accept_secret_file(&self) -> Option<&Path> {
         self.accept_secret_file.as_deref()
     }
 
-    /// Who may change the secret.
     pub(super) fn secret_operator(&self) -> Option<&str> {
         self.secret_operator.as_deref()
     }
 
-    /// For how long peers are remembered that are gone.
+    /// Returns how long gone peers are remembered.
     pub(super) fn remember_gone(&self) -> Duration {
         const HOUR: Duration = Duration::from_secs(3600);
         HOUR * self.remember_gone.unwrap_or(72).into()
     }
 
-    /// Takes its own out of a configuration file's table.
+    /// Removes these options from a configuration file's table and parses them.
     pub(crate) fn take_from(table: &mut toml::de::DeTable<'_>) -> Result<Self, toml::de::Error> {
         let (tag, tag_items) = table.remove(TAG).map_or(Ok(Default::default()), tags_of)?;
         let dht_server = table
@@ -157,7 +155,8 @@ impl Added {
     }
 }
 
-/// What a configuration file says of tags: as text with commas, or one each. An error has the place of the one that is wrong.
+/// Parses tags given as a comma-separated string (first result) or as an array or table (second
+/// result). An error has the span of the invalid tag.
 fn tags_of(value: Spanned<DeValue<'_>>) -> Result<(Vec<String>, Vec<String>), toml::de::Error> {
     if !matches!(value.get_ref(), DeValue::Array(_) | DeValue::Table(_)) {
         return Ok((vec![text_of(value)?], Vec::new()));
@@ -185,7 +184,7 @@ fn list_of(value: Spanned<DeValue<'_>>) -> Result<String, toml::de::Error> {
     }
 }
 
-/// A number needs no quotes to be a tag's value.
+/// Returns a scalar as text, so that numbers and booleans need no quotes.
 fn text_of(value: Spanned<DeValue<'_>>) -> Result<String, toml::de::Error> {
     match value.get_ref() {
         DeValue::Integer(number) => Ok(number.to_string()),
@@ -204,11 +203,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_in_a_list_or_a_table_may_hold_commas_and_equals_signs() {
+    fn tag_items_may_contain_separators() {
         let tags = |toml: &str| {
             let mut table = toml::de::DeTable::parse(toml).unwrap().into_inner();
             let added = Added::take_from(&mut table).unwrap();
-            // As it is handed on: in settings that are shown, and noted for other programs.
+            // Round trip through the form that `config show` prints and `settings.json` stores.
             let shown = added.values()[TAG].clone();
             let mut table = toml::Table::new();
             table.insert(TAG.to_owned(), toml::Value::try_from(shown).unwrap());
@@ -227,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn value_may_be_a_number_and_what_is_none_is_wrong_at_its_place() {
+    fn tag_values_must_be_scalars() {
         let of = |toml: &str| {
             let mut table = toml::de::DeTable::parse(toml).unwrap().into_inner();
             Added::take_from(&mut table)

@@ -1,14 +1,14 @@
-//! Flags and environment variables, as they are given. [`super::Settings`] makes sense of them.
+//! Flags and environment variables, before [`super::Settings`] validates them.
 
 use std::{
     fmt,
-    io::{Write, stderr},
+    io::{Write, stderr, stdout},
     net::SocketAddr,
     path::PathBuf,
 };
 
 use clap::{
-    ArgAction, ArgMatches, Args as _, CommandFactory, FromArgMatches, Parser, Subcommand,
+    Arg, ArgAction, ArgMatches, Args as _, CommandFactory, FromArgMatches, Parser, Subcommand,
     builder::{OsStr, PossibleValuesParser, Resettable, TypedValueParser},
 };
 use clap_complete::Shell;
@@ -25,27 +25,41 @@ use crate::{
     text::{without_line_end, without_tickets},
 };
 
-const EXAMPLES: &str = "\
+const AFTER_LONG_HELP: &str = "\
 Examples:
   id-node                                      join the public network
   id-node --bootstrap idticket…                join through a ticket
   id-node --bootstrap seed.example.org:4433    join through a host
   id-node --topic-secret-file secret --topic office
-                                               a private network
+                                               join a private network
   id-node --bind 127.0.0.1:0 --no-dht --no-relay --ephemeral
-                                               try it without contacting anybody
+                                               run on this machine only
   id-node --config /etc/id-node/id-node.toml config show
-                                               show the settings and where they come from
+                                               show settings and their origins
   id-node completions bash >~/.local/share/bash-completion/completions/id-node
 
-A flag takes precedence over its environment variable, and a variable over the configuration file.
-SIGINT, SIGTERM: leave the network and exit; a second one exits at once.
-SIGHUP: reload the configuration file and the lists of nodes. The access lists, name, tags, bootstrap
-peers, log level and another secret of the same network take effect at once. If anything is wrong,
-nothing changes, and the log says why.
-A node whose terminal is closed exits, unless it was started with nohup or setsid.";
+Precedence:
+  A flag overrides its variable, which overrides the configuration file.
+  To turn a switch off again, add =false: --no-dht=false.
 
-/// Under what the help lists options.
+Signals:
+  SIGINT, SIGTERM  Leave the network and exit. A second signal exits at once.
+  SIGHUP           Reload the configuration file, access lists and secrets.
+                   Access lists, name, tags, bootstrap peers, log level and a
+                   rotated secret apply at once. After an error, which is
+                   logged, the old settings stay. Closing the terminal stops
+                   the node, unless it was started with nohup or setsid.";
+
+const AFTER_SHORT_HELP: &str = "`id-node --help` lists all options, with defaults and examples.";
+
+/// The options that `-h` lists.
+const COMMON_OPTIONS: &str = "config data-dir ephemeral name tag verbose topic topic-secret-file \
+    bootstrap no-dht relay bind http";
+
+/// clap's rendering of a switch's optional value, which the help omits.
+const SWITCH_VALUE: &str = "[=<BOOL>]";
+
+/// Help headings.
 const NETWORK: &str = "Network";
 const DISCOVERY: &str = "Discovery";
 const CONNECTIONS: &str = "Connections";
@@ -54,9 +68,11 @@ const MONITORING: &str = "Monitoring";
 
 /// Joins a network of id nodes, and serves the list of its peers.
 #[derive(Debug, Clone, Parser)]
-#[command(version, after_help = EXAMPLES)]
+#[command(version = crate::VERSION, after_help = AFTER_SHORT_HELP, after_long_help = AFTER_LONG_HELP)]
 pub struct Args {
-    /// Read settings from this TOML file; its keys are named like the flags
+    /// Read settings from this TOML file
+    ///
+    /// Its keys are named like the flags.
     #[arg(long, value_name = "FILE", env = "ID_NODE_CONFIG")]
     pub config: Option<PathBuf>,
 
@@ -71,7 +87,7 @@ pub struct Args {
     pub command: Option<Command>,
 }
 
-/// What to do instead of running a node.
+/// A subcommand, run instead of a node.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
     /// Show the settings
@@ -90,16 +106,16 @@ pub enum Command {
     },
 }
 
-/// What to do with the settings.
+/// A subcommand of `config`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Config {
-    /// Show the settings in force and where each comes from, without secrets
+    /// Show the effective settings and their origins, without secrets
     ///
-    /// The output is a configuration file. Takes the flags and variables of a node that is to run.
+    /// The output is a valid configuration file. Takes the same flags and variables as a node.
     Show(Show),
 }
 
-/// How to show the settings.
+/// The arguments of `config show`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Show {
     /// Print JSON
@@ -107,38 +123,50 @@ pub struct Show {
     pub json: bool,
 }
 
-/// What can be set by a flag, a variable or a key of the configuration file.
+/// The options that a flag, a variable or a key of the configuration file can set.
 #[derive(Clone, Default, clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Options {
-    /// Directory for the node's identity and state [default: $STATE_DIRECTORY, else the user's data directory]
+    /// Directory for the node's identity and state
+    ///
+    /// [default: $STATE_DIRECTORY, else the user's data directory]
     #[arg(long, value_name = "DIR", env = "ID_NODE_DATA_DIR")]
     #[serde(serialize_with = "as_path")]
     pub data_dir: Option<PathBuf>,
 
-    /// Store nothing on disk: use a new identity at every start
-    #[arg(long, env = "ID_NODE_EPHEMERAL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Store nothing on disk; use a new identity at every start
+    #[arg(long, env = "ID_NODE_EPHEMERAL", value_name = "BOOL", hide_possible_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub ephemeral: Option<bool>,
 
-    /// Name shown to peers [default: the machine's on a private network, none on the public one]
+    /// Name shown to peers
+    ///
+    /// [default: the host name on a private network, none on the public one]
     #[arg(long, env = "ID_NODE_NAME")]
     pub name: Option<String>,
 
-    /// Topic of the network [default: that of an invitation, else id-peer-discovery-v1]
+    /// Topic of the network
+    ///
+    /// [default: that of an invitation, else id-peer-discovery-v1]
     #[arg(help_heading = NETWORK, long, value_name = "NAME", env = "ID_NODE_TOPIC")]
     pub topic: Option<String>,
 
-    /// Secret of a private network. Other users of this machine can read command lines: prefer the file
+    /// Secret of a private network
+    ///
+    /// Other users of this machine can read command lines: prefer --topic-secret-file.
     #[arg(help_heading = NETWORK, long, value_name = "SECRET", env = "ID_NODE_TOPIC_SECRET", hide_env_values = true)]
     #[serde(deserialize_with = "unquoted")]
     pub topic_secret: Option<String>,
 
-    /// Read the secret from this file [default: $CREDENTIALS_DIRECTORY/topic-secret]
+    /// Read the secret of a private network from this file
+    ///
+    /// [default: $CREDENTIALS_DIRECTORY/topic-secret]
     #[arg(help_heading = NETWORK, long, value_name = "FILE", env = "ID_NODE_TOPIC_SECRET_FILE")]
     #[serde(serialize_with = "as_path")]
     pub topic_secret_file: Option<PathBuf>,
 
-    /// Join through these peers: `[id@]host:port`, `id@ip:port[,ip:port]`, node ids or tickets
+    /// Join through these hosts, node ids or tickets
+    ///
+    /// Each is `[id@]host:port`, `id@ip:port[,ip:port]`, a node id or a ticket.
     #[arg(help_heading = DISCOVERY, long, value_name = "PEER,…", env = "ID_NODE_BOOTSTRAP")]
     #[serde(deserialize_with = "text_or_list")]
     pub bootstrap: Option<String>,
@@ -148,7 +176,7 @@ pub struct Options {
     #[serde(deserialize_with = "text_or_list")]
     pub deny: Option<String>,
 
-    /// Block the node ids in this file: one per line, `#` starts a comment; read again on SIGHUP
+    /// Block the node ids in this file: one per line, `#` starts a comment; reloaded on SIGHUP
     #[arg(help_heading = ACCESS, long, value_name = "FILE", env = "ID_NODE_DENY_FILE")]
     #[serde(serialize_with = "as_path")]
     pub deny_file: Option<PathBuf>,
@@ -163,63 +191,68 @@ pub struct Options {
     #[serde(serialize_with = "as_path")]
     pub allow_file: Option<PathBuf>,
 
-    /// Let these node ids import peers into this node (id-cli peers --discover-to). Users who can read the data
-    /// directory always can
+    /// Let these node ids import peers into this node (id-cli peers --discover-to)
+    ///
+    /// Users who can read the data directory always can.
     #[arg(help_heading = ACCESS, long, value_name = "NODE,…", env = "ID_NODE_OPERATOR")]
     #[serde(deserialize_with = "text_or_list")]
     pub operator: Option<String>,
 
-    /// Let these node ids store blobs here and change blob names (id-cli put, rm, mv, cp). Operators and users
-    /// who can read the data directory always can
+    /// Let these node ids store blobs here and change blob names (id-cli put, rm, mv, cp)
+    ///
+    /// Operators and users who can read the data directory always can.
     #[arg(help_heading = ACCESS, long, value_name = "NODE,…", env = "ID_NODE_ALLOW_WRITE")]
     #[serde(deserialize_with = "text_or_list")]
     pub allow_write: Option<String>,
 
     /// Don't store or serve blobs; those on disk stay there
-    #[arg(long, env = "ID_NODE_NO_BLOBS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, env = "ID_NODE_NO_BLOBS", value_name = "BOOL", hide_possible_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_blobs: Option<bool>,
 
     /// Don't join the gossip topic
-    #[arg(help_heading = DISCOVERY, long, env = "ID_NODE_NO_GOSSIP", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = DISCOVERY, long, env = "ID_NODE_NO_GOSSIP", value_name = "BOOL", hide_possible_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_gossip: Option<bool>,
 
-    /// Don't find peers through the mainline DHT [default: false on the public network; true on a private one
-    /// without --dht-bootstrap]
-    #[arg(help_heading = DISCOVERY, long, env = "ID_NODE_NO_DHT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Don't find peers through the mainline DHT
+    ///
+    /// [default: false on the public network; true on a private one without --dht-bootstrap]
+    #[arg(help_heading = DISCOVERY, long, env = "ID_NODE_NO_DHT", value_name = "BOOL", hide_possible_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_dht: Option<bool>,
 
-    /// Use a private DHT, entered through these nodes, instead of the public one
+    /// Use a private DHT with these bootstrap nodes instead of the public one
     #[arg(help_heading = DISCOVERY, long, value_name = "HOST:PORT,…", env = "ID_NODE_DHT_BOOTSTRAP")]
     #[serde(deserialize_with = "text_or_list")]
     pub dht_bootstrap: Option<String>,
 
-    /// Don't find peers on the local network, or be found there [default: false; true if --bind is a loopback
-    /// address]
-    #[arg(help_heading = DISCOVERY, long, env = "ID_NODE_NO_MDNS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Don't use mDNS on the local network
+    ///
+    /// [default: false; true if --bind is a loopback address]
+    #[arg(help_heading = DISCOVERY, long, env = "ID_NODE_NO_MDNS", value_name = "BOOL", hide_possible_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_mdns: Option<bool>,
 
-    /// Join through the TXT, else SRV, else A and AAAA records of these DNS names; with a port, A and AAAA only
+    /// Join through the records of these DNS names
+    ///
+    /// Uses TXT, else SRV, else A and AAAA records; with a port, A and AAAA only.
     #[arg(help_heading = DISCOVERY, long, value_name = "NAME[:PORT],…", env = "ID_NODE_BOOTSTRAP_DNS")]
     #[serde(deserialize_with = "text_or_list")]
     pub bootstrap_dns: Option<String>,
 
-    /// Relay servers: disabled (contact no third party), default (n0's relays and lookup services), or up to 4
-    /// URLs [default: default on the public network, disabled on a private one]
-    #[arg(help_heading = CONNECTIONS, long, value_name = "disabled|default|URL,…", env = "ID_NODE_RELAY")]
+    /// Relay servers: disabled, default, or up to 4 URLs
+    ///
+    /// `disabled` contacts no third party; `default` uses n0's relays and lookup services.
+    ///
+    /// [default: default on the public network, disabled on a private one]
+    #[arg(help_heading = CONNECTIONS, long, value_name = "MODE|URL,…", env = "ID_NODE_RELAY")]
     #[serde(with = "as_text")]
     pub relay: Option<Relay>,
 
     /// Same as --relay disabled
-    #[arg(help_heading = CONNECTIONS,
-        long,
-        env = "ID_NODE_NO_RELAY",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true"
-    )]
+    #[arg(help_heading = CONNECTIONS, long, env = "ID_NODE_NO_RELAY", value_name = "BOOL", hide_possible_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_relay: Option<bool>,
 
-    /// Listen on this address only [default: all addresses, on a free port]
+    /// Listen on this UDP address only
+    ///
+    /// [default: all addresses, on a free port]
     #[arg(help_heading = CONNECTIONS, long, value_name = "ADDR:PORT", env = "ID_NODE_BIND")]
     pub bind: Option<SocketAddr>,
 
@@ -228,12 +261,17 @@ pub struct Options {
     #[serde(with = "as_text")]
     pub announce_addrs: Option<AnnounceAddrs>,
 
-    /// Seconds between announcements; peers probe a node that is silent for four intervals [default: 30]
+    /// Seconds between announcements [default: 30]
+    ///
+    /// Peers probe a node that is silent for four intervals.
     #[arg(help_heading = DISCOVERY, long, value_name = "SECS", env = "ID_NODE_ANNOUNCE_INTERVAL")]
     pub announce_interval: Option<u32>,
 
-    /// Serve the peers page, JSON, metrics and health checks at this address. Everybody who can connect can
-    /// read them [default: 127.0.0.1, on a free port that stays the same]
+    /// Serve the peers page, JSON, metrics and health checks here
+    ///
+    /// There is no authentication: every client that can connect can read them.
+    ///
+    /// [default: 127.0.0.1, on a free port that is kept across restarts]
     #[arg(help_heading = MONITORING, long, value_name = "ADDR:PORT|off", env = "ID_NODE_HTTP")]
     #[serde(with = "as_text")]
     pub http: Option<Listen>,
@@ -248,22 +286,22 @@ pub struct Options {
     #[serde(with = "as_text")]
     pub log_format: Option<LogFormat>,
 
-    /// Log level: warn, info, debug, or all, which includes the network stack. RUST_LOG takes precedence
-    /// [default: warn]
+    /// Log level; `all` includes the network stack. RUST_LOG takes precedence [default: warn]
     #[arg(help_heading = MONITORING, long, value_name = "LEVEL", env = "ID_NODE_LOG_LEVEL", value_parser = log_level())]
     #[serde(with = "as_text")]
     pub log_level: Option<LogLevel>,
 }
 
 impl Args {
-    /// The command line. What is behind a subcommand is as good as what is before it, and an empty variable as none.
+    /// Returns the command-line definition. Options are global, so they work before and after a
+    /// subcommand, and empty variables count as unset.
     pub fn command_line() -> clap::Command {
         let command = Added::augment_args(Self::command());
-        heed_no_empty_variable(command.mut_args(|arg| arg.global(true)))
+        heed_no_empty_variable(command.mut_args(|arg| with_help_layout(arg).global(true)))
     }
 
     pub fn of(matches: &ArgMatches) -> Self {
-        let mut args = Self::from_arg_matches(matches).unwrap_or_else(|error| explain(&error));
+        let mut args = Self::from_arg_matches(matches).unwrap_or_else(|error| exit_with(&error));
         if args.verbose > 0 {
             args.options.log_level = Some(LogLevel::of_verbosity(args.verbose));
         }
@@ -272,7 +310,7 @@ impl Args {
 }
 
 impl Options {
-    /// Each option by its key, which is the name of its flag too; `null` if it isn't set.
+    /// Returns each option by key (the name of its flag), with `null` for unset ones.
     pub fn values(&self) -> serde_json::Map<String, Value> {
         match serde_json::to_value(self) {
             Ok(Value::Object(values)) => values,
@@ -280,7 +318,7 @@ impl Options {
         }
     }
 
-    /// What is set here, and where it isn't, what is set in `other`.
+    /// Merges two layers; `self` takes precedence.
     pub fn or(self, other: Self) -> Self {
         let (relay, no_relay) =
             with_switch((&self.relay, self.no_relay), (&other.relay, other.no_relay));
@@ -304,23 +342,38 @@ impl Options {
     }
 }
 
-/// Says what is wrong with the arguments, or prints the help that was asked for; and ends the process. Shows no ticket.
-pub(super) fn explain(usage: &clap::Error) -> ! {
-    if !usage.use_stderr() {
-        usage.exit();
-    }
-    let rendered = usage.render();
-    let text = match is_coloured(&stderr()) {
-        true => rendered.ansi().to_string(),
-        false => rendered.to_string(),
+/// Prints a usage error, the help or the version, and exits. Tickets are redacted.
+pub(super) fn exit_with(usage: &clap::Error) -> ! {
+    let render = |is_coloured| match is_coloured {
+        true => usage.render().ansi().to_string(),
+        false => usage.render().to_string(),
     };
-    // If nobody listens any more, the exit code still says it.
-    let _ = write!(stderr(), "{}", without_tickets(&text));
+    // If the stream is closed, the exit code still reports the outcome.
+    let _ = match usage.use_stderr() {
+        true => write!(stderr(), "{}", without_tickets(&render(is_coloured(&stderr())))),
+        false => write!(stdout(), "{}", without_switch_values(&render(is_coloured(&stdout())))),
+    };
     std::process::exit(usage.exit_code());
 }
 
-/// What a layer and the one below it make of a value and the switch that forbids it. A value overrides the switch below
-/// it, and a switch that is on the value; one that is off overrides only the switch.
+/// Limits `-h` to the common options, and moves the name of the variable to `--help`.
+fn with_help_layout(arg: Arg) -> Arg {
+    let is_common = COMMON_OPTIONS.split(' ').any(|long| arg.get_long() == Some(long));
+    let help = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
+    let variable = arg.get_env().map(|name| format!("\n[env: {}]", name.display()));
+    let long_help = help.replace("\n\n", "\n") + &variable.unwrap_or_default();
+    arg.hide_short_help(!is_common).hide_env(true).long_help(long_help)
+}
+
+/// Shows switches as plain flags, and keeps the columns aligned. clap cannot hide an optional value.
+fn without_switch_values(help: &str) -> String {
+    let help = help.replace(&format!("{SWITCH_VALUE}\n"), "\n");
+    help.replace(SWITCH_VALUE, &" ".repeat(SWITCH_VALUE.len()))
+}
+
+/// Merges two layers of a value and the switch that disables it. A value overrides a lower switch,
+/// and a switch that is on overrides a lower value. A switch that is off overrides only the lower
+/// switch.
 fn with_switch<T: Clone>(
     above: (&Option<T>, Option<bool>),
     below: (&Option<T>, Option<bool>),
@@ -332,8 +385,10 @@ fn with_switch<T: Clone>(
     }
 }
 
-/// Has clap take a variable that is empty for one that isn't set, and its value without a line end. Shells, service managers and
-/// containers leave such, the latter where a file of variables was saved on Windows.
+/// Makes `command` treat empty variables as unset, and strip a trailing line end from the others.
+///
+/// Shells, service managers and containers leave empty variables; line ends come from environment
+/// files saved on Windows.
 pub fn heed_no_empty_variable(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| {
         let Some(value) = arg.get_env().and_then(std::env::var_os) else { return arg };
@@ -341,7 +396,7 @@ pub fn heed_no_empty_variable(command: clap::Command) -> clap::Command {
         match (trimmed.is_empty(), trimmed == value) {
             (true, _) => arg.env(Resettable::<OsStr>::Reset),
             (false, true) => arg,
-            // Help shows no value: it may be a secret.
+            // Hidden from the help, because it may be a secret.
             (false, false) => {
                 arg.env(Resettable::<OsStr>::Reset).default_value(trimmed).hide_default_value(true)
             }
@@ -350,7 +405,7 @@ pub fn heed_no_empty_variable(command: clap::Command) -> clap::Command {
     command.mut_subcommands(heed_no_empty_variable)
 }
 
-/// Shows no secret.
+/// Omits secrets.
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
@@ -360,12 +415,12 @@ impl fmt::Debug for Options {
     }
 }
 
-/// A path that is no text is shown as well as it can be.
+/// Serializes a path, lossily if it is not UTF-8.
 fn as_path<S: Serializer>(path: &Option<PathBuf>, to: S) -> Result<S::Ok, S::Error> {
     as_text::serialize(&path.as_ref().map(|path| path.display()), to)
 }
 
-/// What a flag's text is in a file, too.
+/// Serde adapter that gives a value the same syntax in a file as in a flag.
 mod as_text {
     use std::{fmt::Display, str::FromStr};
 
@@ -387,13 +442,13 @@ mod as_text {
     }
 }
 
-/// Errors of serde quote what they find; this is for what mustn't be quoted.
+/// Deserializes a secret. serde's own errors would quote the value.
 fn unquoted<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     let text = String::deserialize(from);
-    text.map(Some).map_err(|_| D::Error::custom("a string is expected"))
+    text.map(Some).map_err(|_| D::Error::custom("expected a string"))
 }
 
-/// In a file, a list is nicer than commas.
+/// Deserializes a comma-separated string or an array of strings.
 fn text_or_list<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -420,7 +475,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn help_begins_with_what_the_program_does() {
+    fn about_describes_the_program() {
         let about = Args::command_line().get_about().map(ToString::to_string);
         assert_eq!(
             about.as_deref(),
@@ -429,12 +484,12 @@ mod tests {
     }
 
     #[test]
-    fn definition_is_sound() {
+    fn clap_definition_is_valid() {
         Args::command_line().debug_assert();
     }
 
     #[test]
-    fn a_layer_overrides_what_it_names_and_nothing_else() {
+    fn layer_overrides_only_its_own_options() {
         let dht = |bootstrap: Option<&str>, no_dht| Options {
             dht_bootstrap: bootstrap.map(str::to_owned),
             no_dht,
@@ -456,12 +511,12 @@ mod tests {
 
     #[test]
     fn every_example_parses() {
-        let examples = EXAMPLES.lines().filter_map(|line| line.strip_prefix("  id-node"));
+        let examples = AFTER_LONG_HELP.lines().filter_map(|line| line.strip_prefix("  id-node"));
         let mut n_examples = 0;
         for example in examples {
-            // What stands behind two spaces says what the example is for.
-            let said = example.split("  ").next().unwrap_or_default();
-            let words = said.split_whitespace().filter(|word| !word.starts_with('>'));
+            // Two spaces separate the command from its description.
+            let command = example.split("  ").next().unwrap_or_default();
+            let words = command.split_whitespace().filter(|word| !word.starts_with('>'));
             let parsed =
                 Args::command_line().try_get_matches_from(["id-node"].into_iter().chain(words));
             assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());

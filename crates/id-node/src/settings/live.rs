@@ -1,4 +1,4 @@
-//! What of the settings may change while a node runs.
+//! The settings that a reload can change.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -17,7 +17,7 @@ use crate::{
     data_dir::{DataDir, DataDirError},
 };
 
-/// The keys of what is made of it.
+/// The keys of the options behind [`Live`].
 pub const KEYS: [&str; 9] = [
     "name",
     "bootstrap",
@@ -30,7 +30,7 @@ pub const KEYS: [&str; 9] = [
     "log-level",
 ];
 
-/// The settings that a running node takes over.
+/// The settings that a running node applies on reload.
 #[derive(Debug, Clone)]
 pub struct Live {
     pub access: AccessList,
@@ -50,9 +50,9 @@ impl Live {
         })
     }
 
-    /// The lists, and the keys of this node's own operator, who may read its data directory: the one as
-    /// which `id-cli` hands peers over, and with an allow list the one as which it asks, for else it
-    /// couldn't.
+    /// Returns the access lists, extended by the keys in the data directory: `operator-key`, with
+    /// which `id-cli` imports peers, and, if there is an allow list, `cli-key`, with which it sends
+    /// requests. Creates missing keys.
     pub fn access(&self, dir: Option<&DataDir>) -> Result<AccessList, DataDirError> {
         let mut access = self.access.clone();
         let Some(dir) = dir else {
@@ -69,7 +69,8 @@ impl Live {
     }
 }
 
-/// That of the machine unless one is given; an empty one is none. On the public network, it would tell strangers.
+/// Returns the name to announce; an empty one means none. The default is the host name, but only on
+/// a private network, so that strangers don't learn it.
 fn name(name: Option<String>, network: &Network) -> Result<Option<String>> {
     let Some(name) = name else { return Ok(machine_name().filter(|_| network.is_private())) };
     if name.is_empty() {
@@ -94,8 +95,8 @@ fn access(options: &Options) -> Result<AccessList> {
         options.allow_file.as_deref().map(|file| in_file("--allow-file", file)),
     ];
     if let Some(Ok(allow)) = &allow[0] {
-        // It may as well mean everybody, and is easily meant so.
-        ensure!(!allow.is_empty(), "--allow: at least one node id is expected");
+        // An empty list is easily mistaken for "allow all".
+        ensure!(!allow.is_empty(), "--allow: expected at least one node id");
     }
     let operators = options.operator.as_deref().map(|ids| listed("--operator", ids)).transpose()?;
     let writers = options.allow_write.as_deref().map(|ids| listed("--allow-write", ids));
@@ -117,7 +118,7 @@ fn in_file(flag: &str, file: &Path) -> Result<BTreeSet<PublicKey>> {
     read_list(file).with_context(|| format!("{flag} {}", file.display()))
 }
 
-/// All of them; `None` if there is no list at all.
+/// Returns the union of the lists, or `None` if there is no list.
 fn union(lists: [Option<Result<BTreeSet<PublicKey>>>; 2]) -> Result<Option<BTreeSet<PublicKey>>> {
     let lists: Vec<_> = lists.into_iter().flatten().collect::<Result<_>>()?;
     Ok(lists.into_iter().reduce(|mut all, more| {
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_change_is_among_the_options() {
+    fn live_keys_are_options() {
         let options = Options::default().values();
         assert!(KEYS.iter().all(|key| options.contains_key(*key)));
     }

@@ -1,7 +1,7 @@
-//! Which network is meant: the one that the settings name, else the one in which the node of the data directory was last.
+//! Selects the network: the configured one, else the one last recorded in the data directory.
 //!
-//! So a node that was invited, or that got its secret otherwise, stays where it was when it is started without that. And
-//! a private network is never left for a public one by a setting that is missing.
+//! An invited node therefore stays in its network when restarted without the invitation, and a
+//! missing setting never moves a node from a private network to a public one.
 
 use std::path::{Path, PathBuf};
 
@@ -18,42 +18,42 @@ use crate::{
 pub(super) const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";
 const SECRET: &str = "topic-secret";
 
-/// What is known of the data directory's node.
+/// The data directory's record of the previous network.
 #[derive(Debug, PartialEq, Eq)]
-enum Past {
-    /// It never ran, or leaves nothing behind.
+enum Previous {
+    /// The node has never run, or is ephemeral.
     None,
-    /// It ran as a release that took topic and secret as they are written, invisible characters and all. The tag is that of the
-    /// peers that it remembers, if it does.
-    Unnoted(Option<NetworkTag>),
-    /// It was in this network, and knows these other secrets of it, old and new ones.
+    /// The node last ran a release that recorded no network, and did not normalize topic and
+    /// secret. Holds the network tag of the saved peers, if any.
+    Unrecorded(Option<NetworkTag>),
+    /// The recorded network, and its other known secrets, old and new.
     In(Invitation, Vec<String>),
 }
 
-/// The network of these settings.
+/// Returns the network that these settings select.
 pub(super) fn network(
     options: &Options,
     accept_secret_file: Option<&Path>,
     bootstrap: &[PeerRef],
     data_dir: Option<&Path>,
 ) -> Result<Network> {
-    let mut past = data_dir.map_or(Ok(Past::None), past)?;
-    if let (Past::In(last, others), Some(file)) = (&mut past, accept_secret_file)
+    let mut previous = data_dir.map_or(Ok(Previous::None), previous)?;
+    if let (Previous::In(last, others), Some(file)) = (&mut previous, accept_secret_file)
         && let Some(secret) = secret(options)?
         && seen(&read_accepted(file)?) == seen(&last.secret)
     {
-        // The settings say themselves that the one replaces the other.
+        // The previous secret is still accepted, so this is a rotation within the same network.
         others.push(seen(&secret));
     }
     let secret = secret(options)?;
-    let names = choose(options.topic.as_deref(), secret.as_deref(), bootstrap, &past)?;
+    let names = choose(options.topic.as_deref(), secret.as_deref(), bootstrap, &previous)?;
     let network = names.network().map_err(|error| {
         let is_secret = error.to_string().starts_with("the topic secret");
         anyhow::Error::new(error).context(if is_secret { secret_flag(options) } else { "--topic" })
     })?;
     ensure!(
         secret.is_some() || network.is_private() || !is_empty("ID_NODE_TOPIC_SECRET"),
-        "ID_NODE_TOPIC_SECRET is empty, so anybody could join: give the secret, or unset it if that is meant"
+        "ID_NODE_TOPIC_SECRET is empty, so anybody could join: set it to the secret, or unset it for a public network"
     );
     Ok(network)
 }
@@ -62,20 +62,22 @@ fn is_empty(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| value.is_empty())
 }
 
-fn past(data_dir: &Path) -> Result<Past> {
+fn previous(data_dir: &Path) -> Result<Previous> {
     Ok(match data_dir::last_network(data_dir)? {
         Some(invitation) => {
-            // A damaged one is told again by others.
+            // Peers will resend a damaged keyring.
             let keyring = data_dir::keyring(data_dir).ok().flatten();
             let is_its = |keyring: &SignedKeyring| {
                 keyring.topic == invitation.topic
                     && keyring.secrets.iter().any(|it| it.secret == invitation.secret)
             };
             let secrets = keyring.filter(is_its).map(|keyring| keyring.secrets.clone());
-            Past::In(invitation, secrets.into_iter().flatten().map(|it| it.secret).collect())
+            Previous::In(invitation, secrets.into_iter().flatten().map(|it| it.secret).collect())
         }
-        None if data_dir::is_used(data_dir) => Past::Unnoted(data_dir::network_of_peers(data_dir)),
-        None => Past::None,
+        None if data_dir::is_used(data_dir) => {
+            Previous::Unrecorded(data_dir::network_of_peers(data_dir))
+        }
+        None => Previous::None,
     })
 }
 
@@ -83,32 +85,34 @@ fn choose(
     topic: Option<&str>,
     secret: Option<&str>,
     bootstrap: &[PeerRef],
-    past: &Past,
+    previous: &Previous,
 ) -> Result<Invitation> {
     let as_written = Invitation::choose(topic, secret, bootstrap);
     let is_invited = bootstrap.iter().any(invites);
     let is_named = topic.is_some() || secret.is_some();
-    let last = match past {
-        Past::Unnoted(Some(tag)) if !is_named && !is_invited && *tag != Network::public().tag() => {
+    let last = match previous {
+        Previous::Unrecorded(Some(tag))
+            if !is_named && !is_invited && *tag != Network::public().tag() =>
+        {
             bail!(
-                "this node's peers are in network {tag}, and without a topic it would join the public one: start it once as \
-                 before, with the ticket or with --topic and the secret, and it stays there; or give --topic \
-                 {DEFAULT_TOPIC} if the public one is meant"
+                "this node's peers are in network {tag}, but without a topic it would join the public one: start it once \
+                 with its ticket, or with --topic and the secret, to record the network; or use --topic \
+                 {DEFAULT_TOPIC} to join the public one"
             )
         }
-        Past::Unnoted(_) => return Ok(as_written),
-        Past::None => None,
-        Past::In(last, _) => Some(last),
+        Previous::Unrecorded(_) => return Ok(as_written),
+        Previous::None => None,
+        Previous::In(last, _) => Some(last),
     };
     let Some(last) = last.filter(|_| is_named || !is_invited) else {
-        return as_seen(topic, secret, as_written);
+        return normalized(topic, secret, as_written);
     };
     let is_topic = |topic: &str| seen(topic) == seen(&last.topic);
     let is_secret = |secret: &str| seen(secret) == seen(&last.secret);
     if topic.is_none_or(is_topic) && secret.is_none_or(is_secret) {
         return Ok(last.clone());
     }
-    if let (Some(secret), Past::In(_, others)) = (secret, past)
+    if let (Some(secret), Previous::In(_, others)) = (secret, previous)
         && let Some(other) = others.iter().find(|other| seen(other) == seen(secret))
         && topic.is_none_or(is_topic)
     {
@@ -121,19 +125,19 @@ fn choose(
     };
     match (topic, secret) {
         (None, Some(_)) if last.topic != DEFAULT_TOPIC => {
-            bail!("{was}, and is given another secret: give the --topic as well")
+            bail!("{was}, and the secret has changed: set --topic as well")
         }
         (Some(topic), None) if network.is_private() && seen(topic) != DEFAULT_TOPIC => {
             bail!(
-                "{was}, and `{topic}` has no secret, so anybody could join: give its secret, or this node another \
+                "{was}, and `{topic}` has no secret, so anybody could join: set its secret, or use another \
                  --data-dir"
             )
         }
-        _ => as_seen(topic, secret, as_written),
+        _ => normalized(topic, secret, as_written),
     }
 }
 
-/// Tickets are for the network that is joined, or carry another secret of it: an old one, or the next.
+/// Checks that every ticket is for this network, under its current, a former or the next secret.
 pub(super) fn check_tickets(
     bootstrap: &[PeerRef],
     network: &Network,
@@ -151,15 +155,15 @@ pub(super) fn check_tickets(
         {
             let own = network.tag();
             bail!(
-                "--bootstrap: the ticket is for network {network_tag}, and this topic and secret \
-                 make network {own}: give those that it was made with, or a new ticket if the secret was changed"
+                "--bootstrap: the ticket is for network {network_tag}, but the configured topic and secret \
+                 select network {own}: use the ticket's topic and secret, or a new ticket if the secret was changed"
             );
         }
     }
     Ok(())
 }
 
-/// Whether the node of the data directory knows both as its network, by different secrets.
+/// Returns whether both tags are in the secret history of the data directory.
 fn knows_both(data_dir: &Path, one: NetworkTag, other: NetworkTag) -> bool {
     let history = data_dir::secret_history(data_dir);
     history.has(one) && history.has(other)
@@ -169,8 +173,12 @@ pub(super) fn invites(peer: &PeerRef) -> bool {
     matches!(peer, PeerRef::Ticket(ticket) if ticket.invitation.is_some())
 }
 
-/// The names as people see them. What a ticket says is taken as it is.
-fn as_seen(topic: Option<&str>, secret: Option<&str>, written: Invitation) -> Result<Invitation> {
+/// Normalizes a configured topic and secret. Those of an invitation are used verbatim.
+fn normalized(
+    topic: Option<&str>,
+    secret: Option<&str>,
+    written: Invitation,
+) -> Result<Invitation> {
     if topic.is_none() && secret.is_none() {
         return Ok(written);
     }
@@ -185,14 +193,14 @@ fn as_seen(topic: Option<&str>, secret: Option<&str>, written: Invitation) -> Re
 
 fn secret(options: &Options) -> Result<Option<String>> {
     match (&options.topic_secret, &options.topic_secret_file) {
-        (Some(_), Some(_)) => bail!("--topic-secret and --topic-secret-file exclude each other"),
+        (Some(_), Some(_)) => bail!("--topic-secret cannot be used with --topic-secret-file"),
         (Some(secret), None) => Ok(Some(secret.clone())),
         (None, Some(file)) => read_secret_file(file).map(Some),
         (None, None) => credential()?.as_deref().map(read_secret_file).transpose(),
     }
 }
 
-/// The file with the secret that a service manager has handed over.
+/// Returns the path of the service manager's `topic-secret` credential, if any.
 pub(super) fn credential() -> Result<Option<PathBuf>> {
     let Some(dir) = std::env::var_os(CREDENTIALS_DIRECTORY).map(PathBuf::from) else {
         return Ok(None);
@@ -205,18 +213,18 @@ pub(super) fn credential() -> Result<Option<PathBuf>> {
     let is_alike = |name: &String| name.to_lowercase().replace('_', "-").starts_with(SECRET);
     match names.map(|name| name.to_string_lossy().into_owned()).find(is_alike) {
         Some(name) => {
-            bail!("the service manager hands over `{name}`, and `{SECRET}` is expected: call it so")
+            bail!("unexpected service credential `{name}`: rename it to `{SECRET}`")
         }
         None => Ok(None),
     }
 }
 
-/// The network of the other secret that is accepted, if there is one.
+/// Returns the network of the additional accepted secret, if any.
 pub(super) fn accepted(file: Option<&Path>, network: &Network) -> Result<Option<Network>> {
     let Some(file) = file else { return Ok(None) };
     ensure!(
         network.is_private(),
-        "--accept-secret-file: this network is public, and has no secret that could be replaced"
+        "--accept-secret-file: a public network has no secret to replace"
     );
     let accepted = Network::derive(network.topic(), &seen(&read_accepted(file)?));
     let accepted = accepted.context("--accept-secret-file")?;
@@ -227,7 +235,7 @@ fn read_accepted(file: &Path) -> Result<String> {
     read_secret(file).with_context(|| format!("--accept-secret-file {}", file.display()))
 }
 
-/// What has set the secret.
+/// Returns the flag that set the secret.
 fn secret_flag(options: &Options) -> &'static str {
     match options.topic_secret {
         Some(_) => "--topic-secret",
@@ -249,8 +257,12 @@ mod tests {
         Invitation { topic: topic.to_owned(), secret: secret.to_owned() }
     }
 
-    fn chosen(topic: Option<&str>, secret: Option<&str>, past: &Past) -> Result<(String, String)> {
-        choose(topic, secret, &[], past).map(|names| (names.topic, names.secret))
+    fn chosen(
+        topic: Option<&str>,
+        secret: Option<&str>,
+        previous: &Previous,
+    ) -> Result<(String, String)> {
+        choose(topic, secret, &[], previous).map(|names| (names.topic, names.secret))
     }
 
     fn pair(topic: &str, secret: &str) -> (String, String) {
@@ -258,81 +270,87 @@ mod tests {
     }
 
     #[test]
-    fn without_a_name_a_node_stays_where_it_was() {
+    fn previous_network_is_the_default() {
         for (topic, secret) in
             [("office", "s"), (DEFAULT_TOPIC, DEFAULT_SECRET), ("open", DEFAULT_SECRET)]
         {
-            let past = Past::In(invitation(topic, secret), Vec::new());
-            assert_eq!(chosen(None, None, &past).unwrap(), pair(topic, secret));
-            assert_eq!(chosen(Some(topic), None, &past).unwrap(), pair(topic, secret));
+            let previous = Previous::In(invitation(topic, secret), Vec::new());
+            assert_eq!(chosen(None, None, &previous).unwrap(), pair(topic, secret));
+            assert_eq!(chosen(Some(topic), None, &previous).unwrap(), pair(topic, secret));
         }
-        let past = Past::In(invitation("office", "s"), Vec::new());
-        assert_eq!(chosen(None, Some("s\n"), &past).unwrap(), pair("office", "s"));
-        assert_eq!(chosen(None, None, &Past::None).unwrap(), pair(DEFAULT_TOPIC, DEFAULT_SECRET));
+        let previous = Previous::In(invitation("office", "s"), Vec::new());
+        assert_eq!(chosen(None, Some("s\n"), &previous).unwrap(), pair("office", "s"));
+        assert_eq!(
+            chosen(None, None, &Previous::None).unwrap(),
+            pair(DEFAULT_TOPIC, DEFAULT_SECRET)
+        );
     }
 
     #[test]
-    fn another_network_is_asked_for_by_name() {
-        let past = Past::In(invitation("office", "s"), Vec::new());
+    fn switching_networks_must_be_explicit() {
+        let previous = Previous::In(invitation("office", "s"), Vec::new());
         let public = pair(DEFAULT_TOPIC, DEFAULT_SECRET);
-        assert_eq!(chosen(Some(DEFAULT_TOPIC), None, &past).unwrap(), public);
-        assert_eq!(chosen(Some("guild"), Some("t"), &past).unwrap(), pair("guild", "t"));
-        assert_eq!(chosen(Some("office"), Some("new"), &past).unwrap(), pair("office", "new"));
-        let typo = chosen(Some("ofice"), None, &past).unwrap_err().to_string();
+        assert_eq!(chosen(Some(DEFAULT_TOPIC), None, &previous).unwrap(), public);
+        assert_eq!(chosen(Some("guild"), Some("t"), &previous).unwrap(), pair("guild", "t"));
+        assert_eq!(chosen(Some("office"), Some("new"), &previous).unwrap(), pair("office", "new"));
+        let typo = chosen(Some("ofice"), None, &previous).unwrap_err().to_string();
         assert!(typo.contains("`office`") && typo.contains("anybody could join"), "{typo}");
-        assert!(chosen(None, Some("new"), &past).unwrap_err().to_string().contains("--topic"));
+        assert!(chosen(None, Some("new"), &previous).unwrap_err().to_string().contains("--topic"));
         let ticket = Ticket {
             network_tag: Network::public().tag(),
             peers: Vec::new(),
             invitation: Some(invitation("guild", "t")),
         };
-        let invited = choose(None, None, &[PeerRef::Ticket(ticket)], &past).unwrap();
+        let invited = choose(None, None, &[PeerRef::Ticket(ticket)], &previous).unwrap();
         assert_eq!(invited, invitation("guild", "t"));
     }
 
     #[test]
     fn other_secrets_of_the_network_need_no_topic() {
-        let past = Past::In(invitation("office", "new"), vec!["old".to_owned()]);
-        assert_eq!(chosen(None, Some("old"), &past).unwrap(), pair("office", "old"));
-        assert_eq!(chosen(Some("office"), Some("old\n"), &past).unwrap(), pair("office", "old"));
-        assert!(chosen(None, Some("other"), &past).is_err());
-        assert_eq!(chosen(Some("guild"), Some("old"), &past).unwrap(), pair("guild", "old"));
+        let previous = Previous::In(invitation("office", "new"), vec!["old".to_owned()]);
+        assert_eq!(chosen(None, Some("old"), &previous).unwrap(), pair("office", "old"));
+        assert_eq!(
+            chosen(Some("office"), Some("old\n"), &previous).unwrap(),
+            pair("office", "old")
+        );
+        assert!(chosen(None, Some("other"), &previous).is_err());
+        assert_eq!(chosen(Some("guild"), Some("old"), &previous).unwrap(), pair("guild", "old"));
     }
 
     #[test]
-    fn same_text_to_a_person_is_the_same_network() {
+    fn topic_and_secret_are_normalized() {
         let expected = pair("b\u{fc}ro", "one\ntwo");
         for topic in ["b\u{fc}ro", "bu\u{308}ro", "b\u{fc}ro ", "\u{feff}b\u{fc}ro\r"] {
             for secret in
                 ["one\ntwo", "one\r\ntwo", "\u{feff}one\ntwo\n", " one\ntwo ", "one\ntwo\r\n"]
             {
-                assert_eq!(chosen(Some(topic), Some(secret), &Past::None).unwrap(), expected);
+                assert_eq!(chosen(Some(topic), Some(secret), &Previous::None).unwrap(), expected);
             }
         }
         for topic in ["\"office\"", "off\u{200b}ice"] {
-            assert!(chosen(Some(topic), Some("s"), &Past::None).is_err(), "{topic:?}");
+            assert!(chosen(Some(topic), Some("s"), &Previous::None).is_err(), "{topic:?}");
         }
     }
 
     #[test]
-    fn node_of_an_earlier_release_does_not_leave_its_peers_for_the_public_network() {
+    fn legacy_node_does_not_default_to_public_network() {
         let tag = invitation("office", "s").network().unwrap().tag();
-        let past = Past::Unnoted(Some(tag));
-        let error = chosen(None, None, &past).unwrap_err().to_string();
+        let previous = Previous::Unrecorded(Some(tag));
+        let error = chosen(None, None, &previous).unwrap_err().to_string();
         assert!(error.contains(&tag.to_string()) && error.contains("--topic"), "{error}");
         let public = pair(DEFAULT_TOPIC, DEFAULT_SECRET);
-        assert_eq!(chosen(Some(DEFAULT_TOPIC), None, &past).unwrap(), public);
-        assert_eq!(chosen(Some("office"), Some("s"), &past).unwrap(), pair("office", "s"));
-        let past = Past::Unnoted(Some(Network::public().tag()));
-        assert_eq!(chosen(None, None, &past).unwrap(), public);
+        assert_eq!(chosen(Some(DEFAULT_TOPIC), None, &previous).unwrap(), public);
+        assert_eq!(chosen(Some("office"), Some("s"), &previous).unwrap(), pair("office", "s"));
+        let previous = Previous::Unrecorded(Some(Network::public().tag()));
+        assert_eq!(chosen(None, None, &previous).unwrap(), public);
     }
 
     #[test]
-    fn network_of_an_earlier_release_is_found_as_that_release_read_it() {
+    fn legacy_network_is_not_normalized() {
         let odd = pair("\"office\" ", "s\n");
-        assert_eq!(chosen(Some(&odd.0), Some(&odd.1), &Past::Unnoted(None)).unwrap(), odd);
-        // From then on it is noted, and found by what is seen.
-        let past = Past::In(invitation(&odd.0, &odd.1), Vec::new());
-        assert_eq!(chosen(Some("\"office\""), Some("s"), &past).unwrap(), odd);
+        assert_eq!(chosen(Some(&odd.0), Some(&odd.1), &Previous::Unrecorded(None)).unwrap(), odd);
+        // Once recorded, the network is matched by its normalized names.
+        let previous = Previous::In(invitation(&odd.0, &odd.1), Vec::new());
+        assert_eq!(chosen(Some("\"office\""), Some("s"), &previous).unwrap(), odd);
     }
 }

@@ -1,4 +1,5 @@
-//! Tags that were meant as settings: in a configuration file, all that stands below `[tag]` is one, and every peer reads it.
+//! Detects settings misplaced below `[tag]` in the configuration file, where they would be
+//! announced to every peer.
 
 use anyhow::{Result, bail};
 use id_proto::{Network, Tags};
@@ -6,20 +7,20 @@ use id_proto::{Network, Tags};
 use super::{Options, added::Added};
 use crate::text::seen;
 
-/// Refuses tags that tell everybody the secret.
+/// Rejects tags that would publish the secret.
 pub(super) fn check_secrets(tags: &Tags, network: &Network) -> Result<()> {
     let secret = seen(&network.invitation().secret);
     for (key, value) in tags.iter() {
         if is_setting(key, "topic-secret") || network.is_private() && seen(value) == secret {
             bail!(
-                "--tag.{key}: all peers would read this secret; as a setting, it stands above [tag]"
+                "--tag.{key}: this tag would announce the secret to all peers: remove it, or move the setting above [tag]"
             );
         }
     }
     Ok(())
 }
 
-/// The tags that are called as settings are, and set nothing.
+/// Returns the tag keys that are also names of settings.
 pub fn named_like_settings<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let (options, added) = (Options::default().values(), Added::default().values());
     let settings: Vec<_> = options.keys().chain(added.keys()).collect();
@@ -36,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secret_is_no_tag_whatever_it_is_called() {
+    fn secret_in_any_tag_is_rejected() {
         let network = Network::derive("office", "hunter2").unwrap();
         let check = |key, value, network: &Network| {
             check_secrets(&Tags::new([(key, value)]).unwrap(), network)
@@ -49,11 +50,14 @@ mod tests {
         assert!(check("role", "hunter", &network).is_ok());
         assert!(check("topic-secret", "x", &Network::public()).is_err());
         let default = Network::public().invitation().secret;
-        assert!(check("role", &default, &Network::public()).is_ok(), "everybody knows it");
+        assert!(
+            check("role", &default, &Network::public()).is_ok(),
+            "the default secret is public"
+        );
     }
 
     #[test]
-    fn settings_among_the_tags_are_named() {
+    fn tags_named_like_settings_are_detected() {
         let keys = ["role", "deny-file", "Deny_File", "remember-gone", "denyfile"];
         assert_eq!(named_like_settings(keys), ["deny-file", "Deny_File", "remember-gone"]);
     }

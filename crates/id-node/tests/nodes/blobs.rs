@@ -1,4 +1,4 @@
-//! What nodes hold, who may change it, and that others hear of it.
+//! The blob store: write access, names, and the announced blob count.
 
 use std::{fs, path::Path};
 
@@ -22,14 +22,14 @@ use iroh_blobs::{
 
 use crate::lab::{Lab, addr, awaited, entry, fast, lab, private, through, until};
 
-fn holding(config: NodeConfig, writers: &[&Endpoint]) -> NodeConfig {
+fn with_store(config: NodeConfig, writers: &[&Endpoint]) -> NodeConfig {
     let mut config = NodeConfig { blobs: Some(BlobStore::Memory), ..config };
     config.membership.access.writers = writers.iter().map(|writer| writer.id()).collect();
     config
 }
 
 async fn node_of(lab: &Lab, writer: &Endpoint) -> Node {
-    lab.node(holding(NodeConfig::new(Network::public()), &[writer])).await
+    lab.node(with_store(NodeConfig::new(Network::public()), &[writer])).await
 }
 
 fn name(text: &str) -> BlobName {
@@ -41,7 +41,7 @@ async fn session(by: &Endpoint, node: &Node) -> Session {
     client.connect(addr(node)).await.unwrap()
 }
 
-/// Sends a blob, and waits until all of it is there; `None` if it isn't taken.
+/// Pushes a blob and waits until it is complete. Returns `None` if it is refused.
 async fn send(by: &Endpoint, node: &Node, data: &[u8]) -> Option<BlobHash> {
     let store = MemStore::new();
     let hash = store.add_slice(data).temp_tag().await.unwrap().hash();
@@ -60,7 +60,7 @@ async fn send_from(
     store.remote().execute_push(connection.clone(), request).await.ok()?;
     let observed = store.remote().observe(connection, ObserveRequest::new(hash));
     let mut observed = std::pin::pin!(observed);
-    // Changes are told; what is refused never comes.
+    // The stream reports changes; a refused push produces none.
     let mut there = observed.next().await?.ok()?;
     while !there.is_complete() {
         let next = tokio::time::timeout(std::time::Duration::from_secs(3), observed.next()).await;
@@ -102,10 +102,10 @@ fn kind<T>(outcome: Result<T, AskError>) -> Result<T, FailKind> {
 }
 
 #[tokio::test]
-async fn what_is_put_is_there_for_others_and_its_number_is_announced() {
+async fn stored_blob_is_served_and_counted() {
     lab(async |lab| {
         let (writer, reader) = (lab.endpoint().await, lab.endpoint().await);
-        let node = lab.node(holding(fast(Network::public()), &[&writer])).await;
+        let node = lab.node(with_store(fast(Network::public()), &[&writer])).await;
         let other = lab.node(through(&[&node], fast(Network::public()))).await;
         let data = vec![7; 300_000];
         let hash = send(&writer, &node, &data).await.unwrap();
@@ -134,7 +134,7 @@ async fn what_is_put_is_there_for_others_and_its_number_is_announced() {
 }
 
 #[tokio::test]
-async fn an_outsider_changes_nothing_and_sends_nothing_until_it_is_named() {
+async fn only_writers_can_push_or_rename() {
     lab(async |lab| {
         let (writer, outsider) = (lab.endpoint().await, lab.endpoint().await);
         let node = node_of(lab, &writer).await;
@@ -162,10 +162,10 @@ async fn an_outsider_changes_nothing_and_sends_nothing_until_it_is_named() {
 }
 
 #[tokio::test]
-async fn blobs_of_a_private_network_are_for_those_who_proved_to_be_members() {
+async fn private_blobs_require_membership_proof() {
     lab(async |lab| {
         let (member, outsider) = (lab.endpoint().await, lab.endpoint().await);
-        let node = lab.node(holding(NodeConfig::new(private("apples")), &[&member])).await;
+        let node = lab.node(with_store(NodeConfig::new(private("apples")), &[&member])).await;
         session(&member, &node).await.whoami().await.unwrap();
         let hash = put_new(&member, &node, "secret").await;
         let asked = Client::new(outsider.clone()).connect(addr(&node)).await.unwrap();
@@ -178,7 +178,7 @@ async fn blobs_of_a_private_network_are_for_those_who_proved_to_be_members() {
 }
 
 #[tokio::test]
-async fn names_are_changed_as_asked_and_each_refusal_says_why() {
+async fn name_operations_and_their_errors() {
     lab(async |lab| {
         let writer = lab.endpoint().await;
         let node = node_of(lab, &writer).await;
@@ -212,7 +212,7 @@ async fn names_are_changed_as_asked_and_each_refusal_says_why() {
 }
 
 #[tokio::test]
-async fn many_names_come_page_by_page_and_the_best_match_comes_first() {
+async fn names_are_paginated_and_ranked() {
     const N_NAMES: usize = 1500;
     lab(async |lab| {
         let writer = lab.endpoint().await;
@@ -248,7 +248,7 @@ async fn many_names_come_page_by_page_and_the_best_match_comes_first() {
 }
 
 #[tokio::test]
-async fn what_is_on_disk_is_there_again_after_a_restart() {
+async fn disk_store_survives_restart() {
     lab(async |lab| {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("blobs");
@@ -272,7 +272,7 @@ async fn what_is_on_disk_is_there_again_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_store_whose_making_was_killed_is_made_anew() {
+async fn half_created_store_is_recreated() {
     lab(async |lab| {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("blobs");
@@ -288,12 +288,12 @@ async fn a_store_whose_making_was_killed_is_made_anew() {
 }
 
 fn on_disk(dir: &Path, writer: &Endpoint) -> NodeConfig {
-    let config = holding(NodeConfig::new(Network::public()), &[writer]);
+    let config = with_store(NodeConfig::new(Network::public()), &[writer]);
     NodeConfig { blobs: Some(BlobStore::Disk(dir.to_owned())), ..config }
 }
 
 #[tokio::test]
-async fn lists_of_blobs_are_not_taken_in_for_nobody_would_know_what_they_bring() {
+async fn hash_sequences_are_refused() {
     lab(async |lab| {
         let writer = lab.endpoint().await;
         let node = node_of(lab, &writer).await;
@@ -310,7 +310,7 @@ async fn lists_of_blobs_are_not_taken_in_for_nobody_would_know_what_they_bring()
 }
 
 #[tokio::test]
-async fn a_node_without_a_store_says_so_and_lives_on() {
+async fn node_without_store_reports_unsupported() {
     lab(async |lab| {
         let (node, asking) = (lab.slow(&[]).await, lab.endpoint().await);
         let asked = session(&asking, &node).await;

@@ -1,4 +1,4 @@
-//! What a node says by HTTP, and to whom it says nothing.
+//! The HTTP server's responses and request validation.
 
 pub(crate) mod client;
 #[cfg(feature = "test-util")]
@@ -23,7 +23,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn every_answer_says_how_browsers_shall_handle_it() {
+async fn responses_have_security_headers() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "").await;
@@ -43,7 +43,7 @@ async fn every_answer_says_how_browsers_shall_handle_it() {
 }
 
 #[tokio::test]
-async fn who_calls_it_by_a_name_that_isnt_its_own_is_refused() {
+async fn unknown_host_names_are_refused() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "id.example.org,Proxy.").await;
@@ -87,7 +87,7 @@ async fn who_calls_it_by_a_name_that_isnt_its_own_is_refused() {
             assert_eq!(refused, if is_name { 421 } else { 400 }, "{host}");
         }
         assert_eq!(status("/livez HTTP/1.1\r\nHost: evil.example\r\n").await, 421);
-        // An absolute target counts, whatever the header says.
+        // An absolute-form target takes precedence over the header.
         let absolute = "http://evil.example/livez HTTP/1.1\r\nHost: 127.0.0.1\r\n";
         assert_eq!(status(absolute).await, 421);
         for wrong in ["", "Host: \r\n", "Host: a b\r\n", "Host: me@127.0.0.1\r\n"] {
@@ -95,7 +95,7 @@ async fn who_calls_it_by_a_name_that_isnt_its_own_is_refused() {
         }
         let two = "/livez HTTP/1.1\r\nHost: 127.0.0.1\r\nHost: evil.example\r\n";
         assert_eq!(status(two).await, 400);
-        // No browser speaks it, and probes that do don't say whom they call.
+        // Browsers don't use HTTP/1.0, and probes that do may omit the header.
         assert_eq!(status("/livez HTTP/1.0\r\n").await, 200);
     })
     .await;
@@ -127,7 +127,7 @@ async fn only_get_and_head_are_answered() {
 }
 
 #[tokio::test]
-async fn a_head_without_measure_is_refused() {
+async fn oversized_request_head_is_refused() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "").await;
@@ -142,7 +142,7 @@ async fn a_head_without_measure_is_refused() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_alone_lives_and_is_ready_for_who_wants_nobody_else() {
+async fn readiness_depends_on_min_peers() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "").await;
@@ -161,7 +161,7 @@ async fn a_node_that_is_alone_lives_and_is_ready_for_who_wants_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_shut_down_lives_no_more() {
+async fn stopped_node_fails_health_checks() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "").await;
@@ -174,12 +174,12 @@ async fn a_node_that_was_shut_down_lives_no_more() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_shut_down_is_gone_and_its_port_is_free() {
+async fn shutdown_releases_the_port() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "").await;
         let addr = server.addr();
-        // A client that says nothing isn't waited for.
+        // Shutdown does not wait for an idle client.
         let idle = tokio::net::TcpStream::connect(addr).await.unwrap();
         let started = std::time::Instant::now();
         server.shutdown().await;
@@ -191,7 +191,7 @@ async fn a_server_that_is_shut_down_is_gone_and_its_port_is_free() {
 }
 
 #[tokio::test]
-async fn peers_are_told_as_a_crawl_would_tell_them() {
+async fn peers_json_uses_the_crawl_format() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let named =
@@ -219,12 +219,12 @@ async fn peers_are_told_as_a_crawl_would_tell_them() {
     .await;
 }
 
-/// Of a node that is alone, and of one that knows peers who answered, who didn't, and whom it hasn't asked yet.
+/// Covers a lone node, and peers of each status.
 #[tokio::test]
-async fn peers_json_is_what_its_schema_describes() {
+async fn peers_json_matches_its_schema() {
     lab(async |lab| {
         let mut config = NodeConfig::new(Network::public());
-        // One a second is dialled, and not one a minute.
+        // One verification dial per second instead of per minute.
         config.membership.verify_gap = Some(Duration::from_secs(1) / 60);
         let node = lab.node(config).await;
         let server = serve(&node, "").await;
@@ -265,12 +265,12 @@ fn check_by_schema(document: &str) -> Value {
 }
 
 #[tokio::test]
-async fn clients_that_never_say_what_they_want_keep_nobody_else_away_for_long() {
+async fn slow_clients_time_out() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "").await;
         let mut idle = Vec::new();
-        // As many as are taken at the same time.
+        // The connection limit.
         for _ in 0..64 {
             let mut stream = tokio::net::TcpStream::connect(server.addr()).await.unwrap();
             stream.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n").await.unwrap();

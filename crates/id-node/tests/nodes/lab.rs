@@ -1,4 +1,4 @@
-//! Where the nodes of a test live, and how a test waits for them.
+//! Helpers for starting nodes in a test and waiting for them.
 
 use std::{
     future::Future,
@@ -18,12 +18,12 @@ use id_node::{
 };
 use tokio::time::timeout;
 
-/// Held by tests that keep a core busy, one at a time.
+/// Serializes the CPU-heavy tests.
 pub(crate) static CORE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Long enough for anything on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
-/// How often nodes announce that shall become stale soon.
+/// Timeout for any wait, generous enough for a busy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(40);
+/// The announcement interval of nodes that should become stale quickly.
 pub(crate) const FAST: Duration = Duration::from_secs(1);
 
 /// The endpoints of one test.
@@ -44,7 +44,7 @@ pub(crate) async fn lab(test: impl AsyncFnOnce(&Lab)) {
 }
 
 impl Lab {
-    /// An endpoint on loopback that talks to no third party.
+    /// Binds an endpoint on loopback that contacts no third party.
     pub(crate) async fn endpoint(&self) -> Endpoint {
         self.endpoint_of(SecretKey::generate()).await
     }
@@ -53,7 +53,7 @@ impl Lab {
         self.bind(EndpointOptions { secret_key: Some(key), ..Default::default() }).await
     }
 
-    /// One that has no address but this.
+    /// Binds an endpoint to this address only.
     pub(crate) async fn endpoint_at(&self, at: SocketAddr) -> Endpoint {
         self.bind(EndpointOptions { bind: Some(at), ..Default::default() }).await
     }
@@ -78,17 +78,17 @@ impl Lab {
         Node::spawn(self.endpoint().await, config).await.unwrap()
     }
 
-    /// A member of the public network that announces seldom and joins through `bootstrap`.
+    /// Starts a member of the public network with the default announcement interval.
     pub(crate) async fn slow(&self, bootstrap: &[&Node]) -> Node {
         self.node(through(bootstrap, NodeConfig::new(Network::public()))).await
     }
 
-    /// A member of the public network that announces itself every second.
+    /// Starts a member of the public network that announces every second.
     pub(crate) async fn fast(&self, bootstrap: &[&Node]) -> Node {
         self.node(through(bootstrap, fast(Network::public()))).await
     }
 
-    /// `n` of [`Lab::slow`], each of whom knows each other.
+    /// Starts `n` [`Lab::slow`] nodes, and waits until all know each other.
     pub(crate) async fn settled(&self, n: usize) -> Vec<Node> {
         let mut nodes = vec![self.slow(&[]).await];
         for _ in 1..n {
@@ -99,7 +99,7 @@ impl Lab {
     }
 }
 
-/// The configuration of a member of `network` that announces itself every second.
+/// Returns the configuration of a member that announces every second.
 pub(crate) fn fast(network: Network) -> NodeConfig {
     let mut config = NodeConfig::new(network);
     config.membership.announce_interval = FAST;
@@ -118,18 +118,18 @@ pub(crate) fn addr(node: &Node) -> EndpointAddr {
     node.endpoint().addr()
 }
 
-/// The view in which `wanted` holds, once it does.
+/// Waits for a view that satisfies `wanted`, and returns it.
 pub(crate) async fn until(node: &Node, what: &str, wanted: impl Fn(&View) -> bool) -> Arc<View> {
     let mut views = node.watch();
-    match timeout(PATIENCE, views.wait_for(|view| wanted(view))).await {
+    match timeout(TIMEOUT, views.wait_for(|view| wanted(view))).await {
         Ok(view) => view.expect("the node runs").clone(),
-        Err(_) => panic!("{what}: not after {PATIENCE:?}; {:#?}", node.view()),
+        Err(_) => panic!("{what}: not after {TIMEOUT:?}; {:#?}", node.view()),
     }
 }
 
-/// Waits for what goes on outside a view.
+/// Awaits `event`, and panics on timeout.
 pub(crate) async fn awaited<T>(what: &str, event: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, event).await.unwrap_or_else(|_| panic!("{what}: not after {PATIENCE:?}"))
+    timeout(TIMEOUT, event).await.unwrap_or_else(|_| panic!("{what}: not after {TIMEOUT:?}"))
 }
 
 pub(crate) async fn all_know_all(nodes: &[Node]) {
@@ -148,7 +148,7 @@ pub(crate) fn entry(view: &View, peer: PublicKey) -> Option<&Entry> {
     view.entries.iter().find(|entry| entry.node_id() == peer).map(|entry| &**entry)
 }
 
-/// The ids of `nodes`, in the order of a table.
+/// Returns the sorted ids of `nodes`.
 pub(crate) fn ids<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<PublicKey> {
     let mut ids: Vec<_> = nodes.into_iter().map(Node::id).collect();
     ids.sort();

@@ -1,23 +1,23 @@
 //! Real nodes in one process, over real connections on loopback.
 
-mod asking;
-mod believing;
+mod access_lists;
+mod bad_neighbours;
 #[cfg(feature = "blobs")]
 mod blobs;
-mod denying;
-mod flooding;
-mod handing;
+mod dns_bootstrap;
+mod events;
 mod http;
 mod lab;
-mod meeting;
 mod member;
-mod naming;
+mod membership;
+mod multi_network;
+mod peer_import;
 mod programs;
-mod resuming;
-mod rotating;
 mod routerless;
+mod rpc;
+mod secret_rotation;
 mod seeds;
-mod several;
-mod sharing;
-mod stalling;
-mod telling;
+mod stock_gossip;
+mod stream_flood;
+mod validation;
+mod zero_rtt;

@@ -1,5 +1,4 @@
-//! A member made by hand: it says in gossip exactly what the test wants it to say, and answers
-//! queries for as long as it is told to.
+//! A mock member, which broadcasts exactly what a test dictates and serves scripted responses.
 
 use std::{
     sync::{
@@ -36,30 +35,30 @@ pub(crate) struct Member {
     endpoint: Endpoint,
     network: Network,
     sender: GossipSender,
-    answers: Arc<Answers>,
+    answers: Arc<Responder>,
     _router: Router,
     _tasks: JoinSet<()>,
 }
 
 impl Member {
-    /// A member of `network` and a neighbour of `node`, of whom nobody has heard yet.
+    /// Joins `network` as a neighbour of `node`, without announcing itself.
     pub(crate) async fn join(lab: &Lab, network: Network, node: &Node) -> Self {
         let endpoint = lab.endpoint().await;
         let book = MemoryLookup::new();
         endpoint.address_lookup().unwrap().add(book.clone());
         book.add_endpoint_info(addr(node));
         let gossip = Gossip::builder().spawn(endpoint.clone());
-        let answers = Arc::new(Answers::new(&endpoint, &network));
+        let answers = Arc::new(Responder::new(&endpoint, &network));
         let router = Router::builder(endpoint.clone())
             .accept(GOSSIP_ALPN, gossip.clone())
             .accept(META_ALPN, Handler(answers.clone()))
             .spawn();
         let topic = gossip.subscribe(network.gossip_topic().into(), vec![node.id()]).await.unwrap();
         let (sender, mut receiver) = topic.split();
-        // What is broadcast to nobody is lost.
+        // A broadcast without a neighbour is lost.
         awaited("the member has a neighbour", receiver.joined()).await.unwrap();
         let mut tasks = JoinSet::new();
-        // Whoever doesn't read slows its neighbours down.
+        // An unread receiver would slow the neighbours down.
         tasks.spawn(async move { while receiver.next().await.is_some() {} });
         let me = endpoint.id();
         until(node, "the member is a neighbour", |view| view.neighbours.contains(&me)).await;
@@ -70,7 +69,7 @@ impl Member {
         self.endpoint.id()
     }
 
-    /// What it would say of itself now.
+    /// Returns a fresh, unsigned announcement.
     pub(crate) fn announcement(&self) -> PeerAnnouncement {
         announcement(&self.endpoint, &self.network)
     }
@@ -94,17 +93,17 @@ impl Member {
         self.broadcast(GossipMessage::leave(&leave)).await;
     }
 
-    /// Sends any bytes to the topic.
+    /// Broadcasts raw bytes.
     pub(crate) async fn broadcast(&self, bytes: Vec<u8>) {
         self.sender.broadcast(bytes.into()).await.unwrap();
     }
 
-    /// From now on, `items` are what it answers to `ListPeers`.
-    pub(crate) fn tell(&self, items: &[Vec<u8>]) {
+    /// Sets the response to `ListPeers`.
+    pub(crate) fn set_entries(&self, items: &[Vec<u8>]) {
         *self.answers.items.lock().unwrap() = items.to_vec();
     }
 
-    /// From now on, it hangs up on whoever asks.
+    /// Closes the connection on every later request.
     pub(crate) fn stop_answering(&self) {
         self.answers.answers.store(false, Ordering::SeqCst);
     }
@@ -114,7 +113,7 @@ pub(crate) fn unix_millis() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
-/// An announcement of somebody who can't be dialled.
+/// Returns an announcement without addresses.
 pub(crate) fn stranger(key: &SecretKey, network: &Network) -> PeerAnnouncement {
     PeerAnnouncement {
         node_id: key.public(),
@@ -139,7 +138,7 @@ fn announcement(endpoint: &Endpoint, network: &Network) -> PeerAnnouncement {
 }
 
 #[derive(Debug)]
-struct Answers {
+struct Responder {
     endpoint: Endpoint,
     network: Network,
     answers: AtomicBool,
@@ -147,7 +146,7 @@ struct Answers {
 }
 
 #[derive(Debug)]
-struct Handler(Arc<Answers>);
+struct Handler(Arc<Responder>);
 
 impl ProtocolHandler for Handler {
     async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
@@ -163,7 +162,7 @@ impl ProtocolHandler for Handler {
     }
 }
 
-impl Answers {
+impl Responder {
     fn new(endpoint: &Endpoint, network: &Network) -> Self {
         Self {
             endpoint: endpoint.clone(),
@@ -174,7 +173,7 @@ impl Answers {
     }
 
     async fn answer(&self, request: MetaMessage) {
-        // A caller may have hung up; that is its business.
+        // The caller may have disconnected.
         let _ = match request {
             MetaMessage::Whoami(ask) => ask.tx.send(self.whoami()).await,
             MetaMessage::ListPeers(ask) => ask.tx.send(MetaResponse::Peers(self.page())).await,
@@ -182,7 +181,7 @@ impl Answers {
         };
     }
 
-    /// Freshly signed at every question.
+    /// Returns a response with a freshly signed announcement.
     fn whoami(&self) -> MetaResponse {
         let announcement = announcement(&self.endpoint, &self.network);
         let about = About {

@@ -1,4 +1,4 @@
-//! Programs that have protocols of their own on the endpoint of their discovery.
+//! Applications that share their endpoint between discovery and their own protocols.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,13 +16,13 @@ use iroh_gossip::{api::Event, net::GOSSIP_ALPN};
 use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 
 use crate::{
-    lab::{CORE, Lab, PATIENCE, awaited, lab},
-    stalling::{JOIN, mute_endpoint, say},
+    bad_neighbours::{JOIN, mute_endpoint, send_frame},
+    lab::{CORE, Lab, TIMEOUT, awaited, lab},
 };
 
 const ECHO: &[u8] = b"test/echo/1";
 
-/// Says back what it is told.
+/// An echo protocol.
 #[derive(Debug, Clone)]
 struct Echo;
 
@@ -36,7 +36,7 @@ impl ProtocolHandler for Echo {
     }
 }
 
-/// A program: an endpoint, its router with a protocol of its own, and discovery.
+/// An application: an endpoint, a router with its own protocol, and discovery.
 struct Program {
     endpoint: Endpoint,
     _router: Router,
@@ -56,7 +56,7 @@ impl Program {
         Self { endpoint, _router: router.accept(ECHO, Echo).spawn(), id }
     }
 
-    async fn asks(&self, peer: PublicKey) -> String {
+    async fn echo(&self, peer: PublicKey) -> String {
         let connection = self.endpoint.connect(peer, ECHO).await.unwrap();
         let (mut send, mut recv) = connection.open_bi().await.unwrap();
         send.write_all(b"hello").await.unwrap();
@@ -65,11 +65,11 @@ impl Program {
     }
 }
 
-/// Takes events until one is `wanted`, and says what there was instead if none is.
-async fn told(events: &mut PeerEvents, wanted: impl Fn(&PeerEvent) -> bool) {
+/// Waits for an event that satisfies `wanted`. On timeout, panics with the events seen.
+async fn wait_for_event(events: &mut PeerEvents, wanted: impl Fn(&PeerEvent) -> bool) {
     let mut others = Vec::new();
     loop {
-        let event = timeout(PATIENCE, events.next()).await;
+        let event = timeout(TIMEOUT, events.next()).await;
         let event = event.unwrap_or_else(|_| panic!("nothing more after {others:#?}"));
         let event = event.expect("discovery runs");
         if wanted(&event) {
@@ -80,7 +80,7 @@ async fn told(events: &mut PeerEvents, wanted: impl Fn(&PeerEvent) -> bool) {
 }
 
 #[tokio::test]
-async fn a_program_finds_others_by_tag_dials_them_by_id_and_keeps_its_endpoint() {
+async fn application_finds_by_tag_and_dials_by_id() {
     lab(async |lab| {
         let db = Program::start(lab, "db", &[]).await;
         let web = Program::start(lab, "web", &[&db]).await;
@@ -88,25 +88,36 @@ async fn a_program_finds_others_by_tag_dials_them_by_id_and_keeps_its_endpoint()
         let (db_id, web_id, other_id) = (db.endpoint.id(), web.endpoint.id(), other.endpoint.id());
         let mut events = web.id.events();
         for peer in [db_id, other_id] {
-            told(&mut events, |event| matches!(event, PeerEvent::Up(up) if up.id == peer)).await;
+            wait_for_event(
+                &mut events,
+                |event| matches!(event, PeerEvent::Up(up) if up.id == peer),
+            )
+            .await;
             events = web.id.events();
         }
         let found = web.id.peers().find(|peer| peer.tag("role") == Some("db")).unwrap();
         assert_eq!(found.id, db_id);
-        assert_eq!(awaited("an answer", web.asks(found.id)).await, "hello");
+        assert_eq!(awaited("an answer", web.echo(found.id)).await, "hello");
         db.id.set_tags(Tags::new([("role", "cache")]).unwrap()).await;
-        told(
+        wait_for_event(
             &mut events,
             |event| matches!(event, PeerEvent::Changed(peer) if peer.tag("role") == Some("cache")),
         )
         .await;
-        // A goodbye, and one without a word.
+        // One peer leaves gracefully, the other just disappears.
         awaited("a goodbye", db.id.leave()).await;
-        told(&mut events, |event| matches!(event, PeerEvent::Left(peer) if peer.id == db_id)).await;
+        wait_for_event(
+            &mut events,
+            |event| matches!(event, PeerEvent::Left(peer) if peer.id == db_id),
+        )
+        .await;
         other.endpoint.close().await;
-        told(&mut events, |event| matches!(event, PeerEvent::Lost(peer) if peer.id == other_id))
-            .await;
-        // Whoever has left is found no more, but its endpoint is its own.
+        wait_for_event(
+            &mut events,
+            |event| matches!(event, PeerEvent::Lost(peer) if peer.id == other_id),
+        )
+        .await;
+        // A peer that left is unlisted, but its endpoint keeps working.
         let dial = web.endpoint.connect(db.endpoint.addr(), ECHO);
         assert_eq!(awaited("it is there", dial).await.unwrap().remote_id(), db_id);
         assert!(!web.id.peers().any(|peer| peer.id == db_id || peer.id == web_id));
@@ -116,7 +127,7 @@ async fn a_program_finds_others_by_tag_dials_them_by_id_and_keeps_its_endpoint()
     .await;
 }
 
-/// Joins, changes and leaves, each after `by` has listed the one before.
+/// Joins, changes tags and leaves, each step once `by` has seen the previous one.
 async fn visit(lab: &Lab, by: &Program) {
     let visitor = Program::start(lab, "guest", &[by]).await;
     let id = visitor.endpoint.id();
@@ -133,8 +144,8 @@ async fn visit(lab: &Lab, by: &Program) {
     visitor.endpoint.close().await;
 }
 
-/// Others come, change and go; and each time that a program is told, its list says the same.
-async fn events_are_true_of_the_list(n_visitors: usize) {
+/// Checks under churn that the peer list agrees with each event when it is delivered.
+async fn check_events_match_list(n_visitors: usize) {
     const AT_ONCE: usize = 8;
     lab(async |lab| {
         let program = Program::start(lab, "host", &[]).await;
@@ -150,7 +161,7 @@ async fn events_are_true_of_the_list(n_visitors: usize) {
                     | PeerEvent::Changed(peer)
                     | PeerEvent::Suspect(peer)
                     | PeerEvent::Back(peer) => (peer, true),
-                    // A goodbye can meet nobody but others who leave.
+                    // A goodbye is lost if it reaches only peers that are leaving too.
                     PeerEvent::Left(peer) | PeerEvent::Lost(peer) => (peer, false),
                     other => panic!("{other:?}"),
                 };
@@ -168,18 +179,18 @@ async fn events_are_true_of_the_list(n_visitors: usize) {
 }
 
 #[tokio::test]
-async fn what_events_say_is_true_of_the_list() {
-    events_are_true_of_the_list(4).await;
+async fn events_match_the_peer_list() {
+    check_events_match_list(4).await;
 }
 
 #[tokio::test]
 #[ignore = "long"]
-async fn what_a_thousand_events_say_is_true_of_the_list() {
-    events_are_true_of_the_list(334).await;
+async fn events_match_the_peer_list_under_long_churn() {
+    check_events_match_list(334).await;
 }
 
 #[tokio::test]
-async fn a_program_is_told_what_it_does_wrong() {
+async fn api_misuse_returns_errors() {
     lab(async |lab| {
         let (endpoint, other) = (lab.endpoint().await, lab.endpoint().await);
         let builder = || Discovery::builder(endpoint.clone(), Network::public());
@@ -194,7 +205,7 @@ async fn a_program_is_told_what_it_does_wrong() {
             id.register(Router::builder(endpoint.clone())).unwrap_err(),
             RegisterError::Twice
         );
-        // It is never spawned.
+        // The router is never spawned.
         drop(registered);
         let event = awaited("a warning", events.next()).await;
         assert!(matches!(event, Some(PeerEvent::Unreachable(RegisterError::Gone(_)))), "{event:?}");
@@ -209,7 +220,7 @@ async fn a_program_is_told_what_it_does_wrong() {
 }
 
 #[tokio::test]
-async fn a_programs_own_topic_can_be_left_and_joined_again_at_once() {
+async fn topic_can_be_rejoined_at_once() {
     lab(async |lab| {
         let ash = Program::start(lab, "member", &[]).await;
         let birch = Program::start(lab, "member", &[&ash]).await;
@@ -233,12 +244,12 @@ async fn a_programs_own_topic_can_be_left_and_joined_again_at_once() {
     .await;
 }
 
-/// After how many of them the sender waits until all have heard them. Those who fall behind are told for ten seconds what
-/// they missed, and a busy machine takes as long for a thousand.
+/// Messages sent before waiting for all receivers. Missed messages can be recovered for ten
+/// seconds, which a busy machine needs for a thousand.
 const WINDOW: u32 = 100;
 
-/// Says of each of `n` messages that it was heard, and ends after the last.
-async fn hear(n: u32, mut topic: GossipReceiver, heard: Arc<Semaphore>) {
+/// Adds a permit for each distinct message, and returns after `n`.
+async fn receive(n: u32, mut topic: GossipReceiver, heard: Arc<Semaphore>) {
     let mut numbers = BTreeSet::new();
     while numbers.len() < n as usize {
         let event = topic.next().await.expect("the topic was left");
@@ -250,7 +261,7 @@ async fn hear(n: u32, mut topic: GossipReceiver, heard: Arc<Semaphore>) {
     }
 }
 
-/// A neighbour in both topics that reads nothing.
+/// Joins both topics as a neighbour that never reads.
 async fn mute(lab: &Lab, at: &Program, topics: [[u8; 32]; 2]) -> JoinSet<()> {
     let endpoint = mute_endpoint(SecretKey::generate()).await;
     lab.owns(&endpoint);
@@ -258,8 +269,8 @@ async fn mute(lab: &Lab, at: &Program, topics: [[u8; 32]; 2]) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for topic in topics {
         let mut stream = connection.open_uni().await.unwrap();
-        say(&mut stream, &topic).await.unwrap();
-        say(&mut stream, JOIN).await.unwrap();
+        send_frame(&mut stream, &topic).await.unwrap();
+        send_frame(&mut stream, JOIN).await.unwrap();
         let connection = connection.clone();
         tasks.spawn(async move {
             connection.closed().await;
@@ -270,13 +281,13 @@ async fn mute(lab: &Lab, at: &Program, topics: [[u8; 32]; 2]) -> JoinSet<()> {
 }
 
 #[tokio::test]
-async fn a_programs_own_topic_brings_all_messages_to_all_while_a_mute_neighbour_sits_in_it() {
+async fn topic_delivers_despite_a_stalled_neighbour() {
     talk_in_topic(4, WINDOW).await;
 }
 
 #[tokio::test]
 #[ignore = "long"]
-async fn a_programs_own_topic_brings_ten_thousand_messages_to_each_of_ten() {
+async fn topic_delivers_ten_thousand_messages() {
     talk_in_topic(10, 10_000).await;
 }
 
@@ -299,13 +310,13 @@ async fn talk_in_topic(n_members: usize, n_messages: u32) {
         let _mute = mute(lab, &programs[0], [own, topic]).await;
         let heard = Arc::new(Semaphore::new(0));
         let listening: JoinSet<_> =
-            receivers.drain(1..).map(|it| hear(n_messages, it, heard.clone())).collect();
+            receivers.drain(1..).map(|it| receive(n_messages, it, heard.clone())).collect();
         let by_all = WINDOW * listening.len() as u32;
         for number in 0..n_messages {
             let message = [&number.to_le_bytes()[..], &[0; 96]].concat();
             awaited("it is sent", senders[0].broadcast(message)).await.unwrap();
             if (number + 1) % WINDOW == 0 {
-                awaited("all hear it", heard.acquire_many(by_all)).await.unwrap().forget();
+                awaited("all receive it", heard.acquire_many(by_all)).await.unwrap().forget();
             }
         }
         awaited("each has heard each", listening.join_all()).await;

@@ -1,4 +1,4 @@
-//! Programs that accept connections themselves, or none at all.
+//! Applications without an iroh router.
 
 use id_node::{
     Connections, Discovery, PeerEvent, RegisterError,
@@ -11,7 +11,7 @@ use crate::lab::{Lab, addr, awaited, lab, private};
 const GREET: &[u8] = b"test/greet/1";
 const PART: &[u8] = b"test/part/1";
 
-/// A program with one loop that accepts.
+/// Starts an application with its own accept loop.
 async fn program(lab: &Lab, network: &Network, others: &[&Discovery]) -> (Discovery, Connections) {
     let id = Discovery::builder(lab.endpoint().await, network.clone())
         .tags([("role", "greeter")])
@@ -22,7 +22,7 @@ async fn program(lab: &Lab, network: &Network, others: &[&Discovery]) -> (Discov
 }
 
 #[tokio::test]
-async fn a_program_without_a_router_gets_its_own_connections_and_discovery_the_others() {
+async fn accept_splits_connections_by_alpn() {
     lab(async |lab| {
         let network = private("greetings");
         let (ash, mut connections) = program(lab, &network, &[]).await;
@@ -46,7 +46,7 @@ async fn a_program_without_a_router_gets_its_own_connections_and_discovery_the_o
         let answer = awaited("an answer", client.whoami(ash.endpoint().addr())).await;
         assert_eq!(answer.unwrap().about.unwrap().announcement.node_id, ash.id());
 
-        // The endpoint is the program's, and serves it after discovery has ended.
+        // The endpoint keeps serving the application after discovery has left.
         awaited("a goodbye", ash.leave()).await;
         let dialled = birch.endpoint().connect(greeter.id, GREET);
         let (dialled, accepted) =
@@ -57,7 +57,7 @@ async fn a_program_without_a_router_gets_its_own_connections_and_discovery_the_o
 }
 
 #[tokio::test]
-async fn who_drops_discovery_is_lost_to_the_others_although_the_program_goes_on() {
+async fn dropped_discovery_is_reported_as_lost() {
     lab(async |lab| {
         let network = private("greetings");
         let (ash, _connections) = program(lab, &network, &[]).await;
@@ -80,7 +80,7 @@ async fn who_drops_discovery_is_lost_to_the_others_although_the_program_goes_on(
 }
 
 #[tokio::test]
-async fn observer_finds_others_without_a_router_and_is_listed_by_nobody() {
+async fn observer_needs_no_router_and_is_unlisted() {
     lab(async |lab| {
         let network = private("greetings");
         let (ash, _connections) = program(lab, &network, &[]).await;
@@ -96,7 +96,7 @@ async fn observer_finds_others_without_a_router_and_is_listed_by_nobody() {
         awaited("and by ash", ash.find(|peer| peer.id == birch.id())).await;
         assert_eq!(ash.peers().count(), 1);
 
-        // It may watch a network beside one that it is in.
+        // An endpoint can observe one network while it is a member of another.
         let member = Discovery::builder(lab.endpoint().await, Network::public());
         let member = member.spawn().await.unwrap();
         let _accepting = member.accept(&[]).unwrap();
@@ -113,7 +113,7 @@ async fn observer_finds_others_without_a_router_and_is_listed_by_nobody() {
     .await;
 }
 
-/// Forwards one client's packets to `to`, each 20 ms late.
+/// Forwards one client's packets to `to` with a delay of 20 ms.
 async fn far_away(socket: tokio::net::UdpSocket, to: std::net::SocketAddr) {
     let (mut client, mut packet) = (to, [0; 2048]);
     while let Ok((len, from)) = socket.recv_from(&mut packet).await {

@@ -14,7 +14,7 @@ use id_node::{
     iroh::{Endpoint, TransportAddr},
 };
 
-use crate::lab::{Lab, PATIENCE, addr, awaited, entry, knows, lab, private, until};
+use crate::lab::{Lab, TIMEOUT, addr, awaited, entry, knows, lab, private, until};
 
 fn socket(endpoint: &Endpoint) -> SocketAddr {
     endpoint.bound_sockets()[0]
@@ -132,7 +132,7 @@ async fn advertised_address_is_announced_first_and_in_the_first_ticket() {
             let node = builder.bootstrap([addr(&peer)]).spawn().await.unwrap();
             assert!(node.ticket().peers[0].addrs.contains(&outer));
             let _serving = node.accept(&[]).unwrap();
-            node.joined(PATIENCE).await.unwrap();
+            node.joined(TIMEOUT).await.unwrap();
             let view = until(&peer, "the announcement", |view| knows(view, node.id())).await;
             let addrs = &entry(&view, node.id()).unwrap().announcement.addrs;
             assert_eq!((addrs.first(), addrs.len()), (Some(&outer), n_addrs));

@@ -1,4 +1,4 @@
-//! Processes of a test. Whatever comes of the test, none outlives it.
+//! Helpers for running `id-node` processes. No process outlives its test.
 
 use std::{
     fmt, fs,
@@ -22,36 +22,36 @@ use id_node::{
     iroh::Endpoint,
 };
 
-/// Long enough for anything on a busy machine.
+/// Timeout for any wait, generous enough for a busy machine.
 pub(crate) const PATIENCE: Duration = id_harness::PATIENCE;
-/// Rest between two looks at something.
-const REST: Duration = Duration::from_millis(5);
+/// Interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// That of the last startup line.
+/// The label of the last startup line.
 const LAST_LABEL: &str = "network";
 
-/// A command line to come.
+/// A builder for an `id-node` command.
 #[derive(Debug)]
 pub(crate) struct IdNode(Command);
 
-/// `id-node` with nothing but the flags that come, and no variable of ours.
+/// Returns `id-node` without flags or environment.
 pub(crate) fn id_node() -> IdNode {
     let mut command = Command::new(env!("CARGO_BIN_EXE_id-node"));
     command.env_clear().stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     IdNode(command)
 }
 
-/// `id-node` on loopback, where it bothers nobody.
+/// Returns `id-node` restricted to loopback.
 pub(crate) fn offline() -> IdNode {
     id_node().args(["--bind", "127.0.0.1:0", "--no-relay", "--no-dht"])
 }
 
-/// [`offline`], with `dir` to keep things in.
+/// Returns [`offline`] with a data directory.
 pub(crate) fn at(dir: &Path) -> IdNode {
     offline().arg("--data-dir").arg(dir.to_str().unwrap())
 }
 
-/// [`offline`], keeping nothing.
+/// Returns [`offline`] without a data directory.
 pub(crate) fn ephemeral() -> IdNode {
     offline().arg("--ephemeral")
 }
@@ -71,7 +71,7 @@ impl IdNode {
         self
     }
 
-    /// What the settings amount to, by `config show`.
+    /// Returns the output of `config show --json`.
     pub(crate) async fn shown(self) -> serde_json::Value {
         let ended = self.args(["config", "show", "--json"]).run().await;
         serde_json::from_str(&ended.assert_code(0).stdout).unwrap()
@@ -87,41 +87,41 @@ impl IdNode {
         self
     }
 
-    /// Nobody listens to it but who holds the other end.
+    /// Redirects stderr, so that the log is not captured.
     pub(crate) fn stderr(mut self, to: impl Into<Stdio>) -> Self {
         self.0.stderr(to);
         self
     }
 
-    /// Runs it to its end, which it is expected to find by itself.
+    /// Runs the process until it exits by itself.
     pub(crate) async fn run(self) -> Ended {
         let mut running = Running { program: self.spawn(), startup: Vec::new() };
         running.ended().await
     }
 
-    /// Starts it, and waits for nothing.
+    /// Starts the process without waiting.
     pub(crate) fn spawn(mut self) -> Program {
         Program::of(Process::spawn(&mut self.0).unwrap())
     }
 
-    /// Starts it, and waits until it serves.
+    /// Starts the process and waits for its startup lines.
     pub(crate) async fn start(self) -> Running {
         let mut program = self.spawn();
         let started = Instant::now();
         while program.value_now(LAST_LABEL).is_none() {
             let has_ended = program.ended_now().unwrap().is_some();
             assert!(!has_ended && started.elapsed() < PATIENCE, "{}", program.log());
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let startup = program.said();
         Running { program, startup }
     }
 }
 
-/// A process that serves.
+/// A running process.
 pub(crate) struct Running {
     program: Program,
-    /// What it printed before it served.
+    /// The startup lines.
     pub(crate) startup: Vec<String>,
 }
 
@@ -130,7 +130,7 @@ impl Running {
         self.program.id()
     }
 
-    /// What a startup line says behind its label.
+    /// Returns the value of a startup line.
     pub(crate) fn said(&self, label: &str) -> &str {
         let said = self.startup.iter().find_map(|line| line.strip_prefix(label));
         said.and_then(|said| said.strip_prefix(": ")).expect("such a line")
@@ -148,7 +148,7 @@ impl Running {
         self.ticket().parse::<PeerRef>().unwrap().addrs()[0].clone()
     }
 
-    /// What it said on stderr until now.
+    /// Returns stderr so far.
     pub(crate) fn log(&self) -> String {
         self.program.log()
     }
@@ -161,22 +161,22 @@ impl Running {
                 "{what}: not after {PATIENCE:?}, but:\n{}",
                 self.log()
             );
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The objects that it logged until now, with `--log-format json`.
+    /// Returns the log so far as JSON; needs `--log-format json`.
     pub(crate) fn events(&self) -> Vec<serde_json::Value> {
         let log = self.log();
         log.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
     }
 
-    /// Sends it SIG`name`.
+    /// Sends the signal SIG`name`.
     pub(crate) fn signal(&self, name: &str) {
         self.program.signal(format!("SIG{name}").parse().unwrap()).unwrap();
     }
 
-    /// Its end, which must come.
+    /// Waits for the process to exit.
     pub(crate) async fn ended(&mut self) -> Ended {
         let started = Instant::now();
         let status = loop {
@@ -184,7 +184,7 @@ impl Running {
                 break status;
             }
             assert!(started.elapsed() < PATIENCE, "it runs on: {}", self.log());
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         let said = self.program.said().split_off(self.startup.len());
         let stdout = said.iter().flat_map(|line| [line, "\n"]).collect();
@@ -197,11 +197,11 @@ impl Running {
     }
 }
 
-/// What came of a process.
+/// The exit status and output of a process.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) status: ExitStatus,
-    /// Behind the startup lines, if it served.
+    /// The output after the startup lines.
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
@@ -213,7 +213,7 @@ impl Ended {
         self
     }
 
-    /// One line on stderr, and nothing on stdout.
+    /// Asserts one error line on stderr, and an empty stdout.
     #[track_caller]
     pub(crate) fn assert_one_line(&self, mentions: &[&str]) -> &Self {
         assert_eq!(self.stdout, "", "{self}");
@@ -232,16 +232,16 @@ impl fmt::Display for Ended {
     }
 }
 
-/// Waits until it holds.
+/// Polls until `holds` returns true.
 pub(crate) async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds().await {
         assert!(Instant::now() < deadline, "{what}: not after {PATIENCE:?}");
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Runs a test with somebody who can ask the processes.
+/// Runs a test with an RPC client for the public network.
 pub(crate) async fn asking(test: impl AsyncFnOnce(&Asking)) {
     asking_in(Network::public(), test).await;
 }
@@ -268,7 +268,7 @@ pub(crate) struct Asking {
 }
 
 impl Asking {
-    /// The same as somebody with that key.
+    /// Returns a client with another key.
     pub(crate) async fn with_key(&self, key: SecretKey) -> Self {
         let options = EndpointOptions { secret_key: Some(key), ..self.options.clone() };
         let endpoint = endpoint::bind(options.clone()).await.unwrap();
@@ -280,9 +280,9 @@ impl Asking {
         self.endpoint.close().await;
     }
 
-    /// The table of a node, its own entry left out.
+    /// Returns a node's table without its own entry.
     pub(crate) async fn table(&self, node: &Running) -> Vec<PeerEntry<SignedAnnouncement>> {
-        // A test asks more often than one caller may.
+        // A fresh endpoint, because tests exceed the per-caller rate limit.
         let endpoint = endpoint::bind(self.options.clone()).await.unwrap();
         let client = Client::new(endpoint.clone()).with_network(self.network.clone());
         let listed = client.list_peers(node.addr()).try_collect::<Vec<_>>().await;
@@ -303,7 +303,7 @@ impl Asking {
         table.into_iter().find(|entry| entry.announcement.node_id == peer)
     }
 
-    /// A connection to a node, for more than one question.
+    /// Opens a session for several requests.
     #[cfg(feature = "blobs")]
     pub(crate) async fn session(&self, node: &Running) -> id_node::id_client::Session {
         self.client.connect(node.addr()).await.unwrap()
@@ -314,7 +314,7 @@ impl Asking {
         &self.endpoint
     }
 
-    /// Hands `found` to a node.
+    /// Imports `found` into a node.
     pub(crate) async fn discover(
         &self,
         node: &Running,
@@ -327,28 +327,28 @@ impl Asking {
         Box::pin(self.client.whoami(addr))
     }
 
-    /// Whom it says to have to do with.
+    /// Returns the node's `access` status line.
     pub(crate) async fn access(&self, node: &Running) -> String {
         let status = self.client.status(node.addr()).await.unwrap();
         let access = status.channels.into_iter().find(|(name, _)| name == "access");
         access.expect("it says so").1
     }
 
-    /// What it has counted.
+    /// Returns one of the node's counters.
     pub(crate) async fn counter(&self, node: &Running, name: &str) -> u64 {
         let status = self.client.status(node.addr()).await.unwrap();
         let counter = status.counters.into_iter().find(|(counted, _)| counted == name);
         counter.expect("it is counted").1
     }
 
-    /// What others call it.
+    /// Returns the node's announced name.
     pub(crate) async fn name(&self, node: &Running) -> Option<String> {
         let about = self.whoami(node.addr()).await.unwrap().about.unwrap();
         about.announcement.name.clone()
     }
 }
 
-/// What is in `node.json`.
+/// Reads `node.json`.
 pub(crate) fn node_json(dir: &Path) -> Option<RuntimeFile> {
     RuntimeFile::read(dir).unwrap()
 }

@@ -1,20 +1,21 @@
-//! Whole processes: what an operator sees of `id-node`.
+//! End-to-end tests of the `id-node` binary.
 
 #![cfg(unix)]
 
-mod advising;
 #[cfg(feature = "blobs")]
-mod holding;
+mod blob_store;
+mod config_show;
+mod error_hints;
+mod help;
+mod http;
 mod lab;
 mod networks;
-mod operating;
+mod operators;
 mod packaging;
 #[cfg(feature = "blobs")]
 mod released;
-mod reloading;
-mod serving;
+mod reload;
+mod sd_notify;
 mod settings;
-mod showing;
-mod starting;
-mod stopping;
-mod supervising;
+mod shutdown;
+mod startup;

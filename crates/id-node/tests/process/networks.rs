@@ -1,4 +1,4 @@
-//! Which network a node joins: the one that is meant, and the same after a restart.
+//! Network selection, and its persistence across restarts.
 
 use std::{fs, path::Path};
 
@@ -18,9 +18,9 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Every way in, with every form in which people save or type the same text.
+/// Covers every source of the settings, with each variant of encoding and whitespace.
 #[tokio::test]
-async fn same_text_to_a_person_is_the_same_network_wherever_it_is_set() {
+async fn topic_and_secret_are_normalized_from_every_source() {
     let network = Network::derive(TOPIC, SECRET).unwrap().tag().to_string();
     let dir = tempfile::tempdir().unwrap();
     let (file, config) = (dir.path().join("topic-secret"), dir.path().join("node.toml"));
@@ -69,7 +69,7 @@ async fn same_text_to_a_person_is_the_same_network_wherever_it_is_set() {
     }
 }
 
-/// Starts a node on `dir`, and says in which network it was and what it called it.
+/// Starts and stops a node. Returns its network tag and its `network:` startup line.
 async fn joined(dir: &Path, node: IdNode) -> (String, String) {
     let node = node.start().await;
     let joined = (node_json(dir).unwrap().network_tag, node.said("network").to_owned());
@@ -78,7 +78,7 @@ async fn joined(dir: &Path, node: IdNode) -> (String, String) {
 }
 
 #[tokio::test]
-async fn restart_without_any_flag_leads_into_the_same_network() {
+async fn restart_without_flags_keeps_the_network() {
     let names = Invitation { topic: "office".to_owned(), secret: "s".to_owned() };
     let network_tag = names.network().unwrap().tag();
     let ticket = Ticket { network_tag, peers: Vec::new(), invitation: Some(names) }.to_string();
@@ -105,7 +105,7 @@ async fn restart_without_any_flag_leads_into_the_same_network() {
 }
 
 #[tokio::test]
-async fn private_network_is_left_for_a_public_one_only_by_its_name() {
+async fn leaving_a_private_network_must_be_explicit() {
     let dir = tempfile::tempdir().unwrap();
     let office = ["--topic", "office", "--topic-secret", "s"];
     let first = joined(dir.path(), at(dir.path()).args(office)).await;
@@ -118,11 +118,15 @@ async fn private_network_is_left_for_a_public_one_only_by_its_name() {
     assert_eq!(joined(dir.path(), at(dir.path()).env("ID_NODE_TOPIC_SECRET", "")).await, first);
     let public = at(dir.path()).args(["--topic", "id-peer-discovery-v1"]).start().await;
     assert_eq!(public.said("network"), "public");
-    assert!(public.log().contains("another network than the last time"), "{}", public.log());
+    assert!(
+        public.log().contains("different network than in the previous run"),
+        "{}",
+        public.log()
+    );
 }
 
 #[tokio::test]
-async fn who_is_named_and_answers_from_another_network_is_said() {
+async fn bootstrap_peer_of_another_network_is_logged() {
     let first = ephemeral().args(["--topic", "office", "--topic-secret", "s"]).start().await;
     let addr = first.addr();
     let peer = format!("{}@{}", addr.id, addr.ip_addrs().next().unwrap());
@@ -136,7 +140,7 @@ async fn who_is_named_and_answers_from_another_network_is_said() {
 }
 
 #[tokio::test]
-async fn secret_that_goes_astray_is_named() {
+async fn misnamed_credential_and_empty_secret_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("topic-secret.txt"), "s").unwrap();
     let office = || ephemeral().args(["--topic", "office"]);
@@ -147,7 +151,7 @@ async fn secret_that_goes_astray_is_named() {
 }
 
 #[tokio::test]
-async fn empty_variable_is_none_and_each_layer_overrides_what_it_names() {
+async fn empty_variables_are_unset_and_layers_merge() {
     let dir = tempfile::tempdir().unwrap();
     let config = dir.path().join("node.toml");
     let denied = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
@@ -177,10 +181,10 @@ async fn empty_variable_is_none_and_each_layer_overrides_what_it_names() {
     }
 }
 
-/// As a file of variables has it that was saved on Windows.
+/// Environment files saved on Windows end their lines with CR.
 #[cfg(unix)]
 #[tokio::test]
-async fn line_end_behind_a_variable_is_no_part_of_it() {
+async fn line_end_in_a_variable_is_stripped() {
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().join("data");
     let node = |data_dir: &Path| {
@@ -192,7 +196,7 @@ async fn line_end_behind_a_variable_is_no_part_of_it() {
     assert_eq!(shown["data-dir"]["value"], text(&data_dir));
     assert_eq!(shown["data-dir"]["variable"], "ID_NODE_DATA_DIR");
     assert_eq!(shown["announce-interval"]["value"], 60);
-    // A node that an earlier release made there stays who it is.
+    // A directory that an earlier release created with the CR in its name stays in use.
     let old = dir.path().join("old\r");
     fs::create_dir(&old).unwrap();
     fs::write(old.join("identity"), "").unwrap();
@@ -201,7 +205,7 @@ async fn line_end_behind_a_variable_is_no_part_of_it() {
 }
 
 #[tokio::test]
-async fn errors_name_what_was_set_and_where() {
+async fn errors_name_the_source_of_a_setting() {
     let dir = tempfile::tempdir().unwrap();
     let config = dir.path().join("node.toml");
     fs::write(&config, "\ndeny = [\"abc\"]\n").unwrap();
@@ -221,7 +225,7 @@ async fn errors_name_what_was_set_and_where() {
     }
     fs::write(&config, "\ndeny = [\"abc\"]\n").unwrap();
     let ended = id_node().env("ID_NODE_DATA_DIR", "~/id").run().await;
-    ended.assert_code(2).assert_one_line(&["ID_NODE_DATA_DIR", "`~/id`", "whole path"]);
+    ended.assert_code(2).assert_one_line(&["ID_NODE_DATA_DIR", "`~/id`", "absolute path"]);
     let cyrillic = "# \u{436}\u{443}\u{436}\n";
     for (n_lines, says) in [(3000, "line 3001"), (15_000, "more than 131072 bytes")] {
         fs::write(&config, cyrillic.repeat(n_lines) + "deny = [\"abc\"]\n").unwrap();
@@ -231,7 +235,7 @@ async fn errors_name_what_was_set_and_where() {
 }
 
 #[tokio::test]
-async fn settings_of_the_node_that_runs_are_shown_where_none_are_given() {
+async fn config_show_reports_the_running_node() {
     let dir = tempfile::tempdir().unwrap();
     let node =
         at(dir.path()).args(["--name", "cellar", "--topic", "office", "--topic-secret", "s"]);

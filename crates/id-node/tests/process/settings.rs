@@ -1,4 +1,4 @@
-//! Flags, variables and the configuration file: which wins, and what is wrong with a bad one.
+//! Precedence and validation of flags, variables and the configuration file.
 
 use std::{fs, path::PathBuf};
 
@@ -17,7 +17,7 @@ fn file(content: &str) -> (TempDir, PathBuf) {
 }
 
 #[tokio::test]
-async fn a_flag_beats_its_variable_which_beats_the_file() {
+async fn flag_overrides_variable_overrides_file() {
     let (_dir, config) = file("name = \"file\"\ntopic = \"file\"\nephemeral = true");
     let config = config.to_str().unwrap();
     let node = || crate::lab::offline().args(["--config", config]);
@@ -65,8 +65,8 @@ async fn everything_can_be_set_in_the_file() {
 }
 
 #[tokio::test]
-async fn names_to_ask_the_dns_for_can_be_set_in_the_file() {
-    // Without gossip nobody is asked.
+async fn bootstrap_dns_can_be_set_in_the_file() {
+    // Without gossip no DNS query is sent.
     let set =
         |name: &str| file(&format!("no-gossip = true\nbootstrap-dns = [\"a.test\", {name:?}]"));
     let (_dir, config) = set("b.test");
@@ -77,7 +77,7 @@ async fn names_to_ask_the_dns_for_can_be_set_in_the_file() {
 }
 
 #[tokio::test]
-async fn a_ticket_that_invites_brings_its_network() {
+async fn invitation_selects_its_network() {
     let first = ephemeral().args(["--topic", "office", "--topic-secret", SECRET]).start().await;
     let PeerRef::Ticket(ticket) = first.ticket().parse().unwrap() else { panic!() };
     let invitation = Invitation { topic: "office".to_owned(), secret: SECRET.to_owned() };
@@ -118,7 +118,7 @@ async fn no_error_quotes_the_secret() {
         assert!(!ended.assert_code(2).stderr.contains(SECRET), "{content}: {ended}");
         ended.assert_one_line(&[]);
     }
-    // A number, though it was meant as a secret.
+    // A secret of the wrong type.
     let (_dir, config) = file("topic-secret = 8675309");
     let ended = ephemeral().args(["--config", config.to_str().unwrap()]).run().await;
     assert!(!ended.assert_code(2).stderr.contains("8675309"), "{ended}");
@@ -145,9 +145,9 @@ fn command_line(pid: u32) -> String {
     String::from_utf8(shown.stdout).unwrap()
 }
 
-/// A secret that comes by variable or file is in no command line, log, or file of the node.
+/// A secret from a variable or file appears in no command line, log or file of the node.
 #[tokio::test]
-async fn a_running_node_shows_its_secret_to_nobody() {
+async fn running_node_does_not_leak_its_secret() {
     let (_dir, secret_file) = file(&format!("{SECRET}\n"));
     let secret_file = secret_file.to_str().unwrap();
     let network = Network::derive("t", SECRET).unwrap();
@@ -173,7 +173,7 @@ async fn a_running_node_shows_its_secret_to_nobody() {
 }
 
 #[tokio::test]
-async fn a_bad_value_gets_one_line_that_says_which() {
+async fn invalid_value_names_its_flag() {
     let elsewhere = ephemeral().args(["--topic", "elsewhere"]).start().await;
     let ticket = elsewhere.ticket();
     let id = SecretKey::from_bytes(&[7; 32]).public().to_string();
@@ -199,7 +199,7 @@ async fn a_bad_value_gets_one_line_that_says_which() {
         let node = args.iter().fold(ephemeral(), |node, arg| node.arg(arg));
         node.run().await.assert_code(2).assert_one_line(mentions);
     }
-    // What clap refuses takes a few lines more.
+    // Errors from clap have several lines.
     for args in [
         ["--bootstrap-dns", "not a name"],
         ["--bind", "nowhere"],
@@ -212,7 +212,7 @@ async fn a_bad_value_gets_one_line_that_says_which() {
 }
 
 #[tokio::test]
-async fn a_flag_beats_the_variable_of_the_flag_that_it_contradicts() {
+async fn flag_overrides_a_conflicting_variable() {
     let node = id_node().args(["--ephemeral", "--no-dht", "--bind", "127.0.0.1:0", "--no-relay"]);
     node.env("ID_NODE_RELAY", "https://relay.invalid").start().await;
 

@@ -1,8 +1,8 @@
 //! SIGINT, SIGTERM and SIGHUP.
 //!
-//! SIGHUP means two things: an operator wants settings to be read again, and a shell sends it to what it started when
-//! its terminal is closed. The latter ends a node. One that was started without a terminal, as by a service manager or
-//! nohup, never takes it so.
+//! SIGHUP is ambiguous: an operator sends it to reload, and a shell sends it when its terminal
+//! closes, which stops the node. A node started without a terminal, as by a service manager or
+//! nohup, always reloads.
 
 use std::{
     io::{IsTerminal, stderr, stdin, stdout},
@@ -15,23 +15,24 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::Asked;
+use super::Request;
 
-/// How long after a shell's SIGHUP its terminal may be open. Origin: a guess; some shells send it first and end then.
+/// Time for which the terminal may stay open after a shell's SIGHUP. Origin: a guess; some shells
+/// send the signal before they exit.
 const CLOSES_WITHIN: Duration = Duration::from_secs(3);
-/// How often to look whether it is. Origin: a guess.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Interval between checks of the terminal. Origin: a guess.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The signals that ask a process for something.
+/// The signal handlers.
 #[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
     hang_up: Signal,
-    /// Whether the process was started at a terminal.
+    /// Whether the process was started on a terminal.
     has_terminal: bool,
-    /// Until when it may still turn out that the last SIGHUP was a shell's.
-    look_until: Option<Instant>,
+    /// Deadline for detecting that the last SIGHUP came from a closing terminal.
+    poll_until: Option<Instant>,
 }
 
 fn is_at_terminal() -> bool {
@@ -39,7 +40,7 @@ fn is_at_terminal() -> bool {
 }
 
 impl Signals {
-    /// From now on, signals no longer end the process by themselves.
+    /// Installs the handlers, replacing the signals' default actions.
     pub(crate) fn listen() -> Result<Self> {
         let listen = |kind| signal(kind).context("can't listen to signals");
         Ok(Self {
@@ -47,30 +48,30 @@ impl Signals {
             terminate: listen(SignalKind::terminate())?,
             hang_up: listen(SignalKind::hangup())?,
             has_terminal: is_at_terminal(),
-            look_until: None,
+            poll_until: None,
         })
     }
 
-    /// Waits for the next one. One that asks to stop comes first. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Asked {
+    /// Waits for the next signal; stop signals take priority. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Request {
         loop {
             tokio::select! {
                 biased;
-                _ = self.interrupt.recv() => return Asked::Stop,
-                _ = self.terminate.recv() => return Asked::Stop,
+                _ = self.interrupt.recv() => return Request::Stop,
+                _ = self.terminate.recv() => return Request::Stop,
                 _ = self.hang_up.recv() => {
-                    self.look_until = self.has_terminal.then(|| Instant::now() + CLOSES_WITHIN);
+                    self.poll_until = self.has_terminal.then(|| Instant::now() + CLOSES_WITHIN);
                     if !self.has_lost_terminal() {
-                        return Asked::Reload;
+                        return Request::Reload;
                     }
                 }
-                () = sleep(LOOK_EVERY), if self.look_until.is_some() => {}
+                () = sleep(POLL_INTERVAL), if self.poll_until.is_some() => {}
             }
             if self.has_lost_terminal() {
                 tracing::info!("the terminal was closed");
-                return Asked::Stop;
+                return Request::Stop;
             }
-            self.look_until = self.look_until.filter(|until| Instant::now() < *until);
+            self.poll_until = self.poll_until.filter(|until| Instant::now() < *until);
         }
     }
 
@@ -78,7 +79,7 @@ impl Signals {
         self.has_terminal && !is_at_terminal()
     }
 
-    /// Waits for the next one that asks to stop. Cancel safe.
+    /// Waits for the next stop signal. Cancel safe.
     pub(crate) async fn stop(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

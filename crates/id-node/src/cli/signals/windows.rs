@@ -1,6 +1,6 @@
-//! Ctrl-C and Ctrl-Break, the window that is closed, and the end of a user's session or of the system.
+//! Console events: Ctrl-C, Ctrl-Break, close, logoff and shutdown.
 //!
-//! Windows ends the process some five seconds after the last three, so a goodbye has to be quick.
+//! Windows kills the process about five seconds after the last three, so shutdown must be quick.
 
 use anyhow::{Context, Result};
 use tokio::signal::windows::{
@@ -8,9 +8,9 @@ use tokio::signal::windows::{
     ctrl_logoff, ctrl_shutdown,
 };
 
-use super::Asked;
+use super::Request;
 
-/// The events that ask a process to stop.
+/// The handlers of the console events.
 #[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: CtrlC,
@@ -21,7 +21,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// From now on, events no longer end the process by themselves.
+    /// Installs the handlers, replacing the events' default actions.
     pub(crate) fn listen() -> Result<Self> {
         const FAILED: &str = "can't listen to console events";
         Ok(Self {
@@ -33,13 +33,13 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Asked {
+    /// Waits for the next event. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Request {
         self.stop().await;
-        Asked::Stop
+        Request::Stop
     }
 
-    /// Waits for the next one. Cancel safe.
+    /// Waits for the next event. Cancel safe.
     pub(crate) async fn stop(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

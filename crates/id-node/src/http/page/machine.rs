@@ -1,25 +1,25 @@
-//! What people know of a machine, whether it is there or gone. All of it is harmless to read.
+//! The sanitized display fields that live and gone peers have in common.
 
 use std::borrow::Cow;
 
 use id_render::{Extras, GonePeer, Peer, sanitize};
 
-/// A peer as a row begins and as a search sees it.
+/// A peer's fields for a table row and for the search.
 #[derive(Debug)]
 pub(super) struct Machine<'a> {
     pub(super) node_id: &'a str,
-    /// What it calls itself, if anything.
+    /// The announced name, if any.
     pub(super) name: Option<Cow<'a, str>>,
     pub(super) address: Option<String>,
     pub(super) status: Cow<'static, str>,
     pub(super) kind: Kind,
     pub(super) version: Option<Cow<'a, str>>,
     pub(super) tags: Option<String>,
-    /// All that it announces, with ports.
+    /// All announced addresses, with ports.
     pub(super) addrs: &'a [String],
 }
 
-/// What a status amounts to.
+/// The category of a status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Up,
@@ -36,7 +36,7 @@ impl<'a> Machine<'a> {
             status: peer.presence(extras),
             kind: if peer.is_up(extras) { Kind::Up } else { Kind::NotReached },
             version: peer.shown_version().map(sanitize::text),
-            tags: extras.tags_text(peer).as_deref().map(harmless),
+            tags: extras.tags_text(peer).as_deref().map(sanitized),
             addrs: peer.addrs.as_deref().unwrap_or_default(),
         }
     }
@@ -49,14 +49,14 @@ impl<'a> Machine<'a> {
             status: peer.presence().into(),
             kind: Kind::Gone,
             version: peer.shown_version().map(sanitize::text),
-            tags: peer.tags_text().as_deref().map(harmless),
+            tags: peer.tags_text().as_deref().map(sanitized),
             addrs: &peer.addrs,
         }
     }
 }
 
 impl Kind {
-    /// The class of its cells.
+    /// Returns the CSS class of the status cell.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -66,11 +66,11 @@ impl Kind {
     }
 }
 
-/// What a peer calls itself, unless that is nothing to be seen.
+/// Returns the sanitized name, or `None` if it is blank.
 pub(super) fn name(name: Option<&str>) -> Option<Cow<'_, str>> {
     name.filter(|name| !name.trim().is_empty()).map(sanitize::text)
 }
 
-fn harmless(text: &str) -> String {
+fn sanitized(text: &str) -> String {
     sanitize::text(text).into_owned()
 }

@@ -1,4 +1,4 @@
-//! The columns, and in which order the peers are shown.
+//! The table's columns and sort order.
 
 use std::{cmp::Ordering, fmt, net::IpAddr, str::FromStr};
 
@@ -6,7 +6,8 @@ use id_render::{Extras, Peer};
 
 use super::machine::name;
 
-/// How many digits numbers in names have when they are compared. Origin: a date has 8, and seconds 10.
+/// Width to which numbers in names are padded for comparison. Origin: a date has 8 digits, a Unix
+/// time 10.
 const N_DIGITS: usize = 10;
 
 /// A column of the table.
@@ -25,21 +26,21 @@ pub(super) enum Column {
     From,
 }
 
-/// Which end comes first.
+/// A sort direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     Ascending,
     Descending,
 }
 
-/// By what the peers are sorted. In a query it is the column's name, behind a `-` if it descends.
+/// A sort order. In a query it is the column's name, prefixed by `-` if descending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sort {
     pub(super) column: Column,
     pub(super) direction: Direction,
 }
 
-/// What a column has for a peer, so that it can be compared.
+/// A peer's sort key for one column.
 #[derive(Debug, PartialEq, PartialOrd)]
 enum Key {
     Number(f64),
@@ -48,7 +49,7 @@ enum Key {
 }
 
 impl Column {
-    /// From left to right: first what people know of a machine.
+    /// The columns from left to right.
     pub(super) const ALL: [Self; 11] = [
         Self::Name,
         Self::Address,
@@ -63,7 +64,7 @@ impl Column {
         Self::From,
     ];
 
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Name => "name",
@@ -84,7 +85,7 @@ impl Column {
         match self {
             Self::Name => name(peer.name.as_deref()).map(|name| natural(&name)),
             Self::Address => peer.shown_address().map(address),
-            // Those who are up come first.
+            // Peers that are up sort first.
             Self::Status if peer.is_up(extras) => Some(Key::Text(String::new())),
             Self::Status => Some(Key::Text(peer.presence(extras).into_owned())),
             Self::Seen => peer.age_secs.map(Key::Number),
@@ -100,7 +101,7 @@ impl Column {
 }
 
 impl Direction {
-    /// As `aria-sort` calls it.
+    /// Returns the value for `aria-sort`.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Ascending => "ascending",
@@ -110,14 +111,14 @@ impl Direction {
 }
 
 impl Default for Sort {
-    /// As people look for a machine.
+    /// Sorts by name.
     fn default() -> Self {
         Self { column: Column::Name, direction: Direction::Ascending }
     }
 }
 
 impl Sort {
-    /// What a click on `column` asks for: its other direction, if it is sorted by that already.
+    /// Returns the order after a click on `column`: ascending, or reversed if already sorted by it.
     pub(super) fn click(self, column: Column) -> Self {
         let direction = match self {
             Self { column: now, direction: Direction::Ascending } if now == column => {
@@ -128,8 +129,7 @@ impl Sort {
         Self { column, direction }
     }
 
-    /// The peers in this order. What is unknown comes last, whatever the direction; ties are broken by
-    /// the node id.
+    /// Sorts the peers. Unknown values come last in both directions; the node id breaks ties.
     pub(super) fn sorted<'a>(
         self,
         peers: impl IntoIterator<Item = &'a Peer>,
@@ -182,7 +182,7 @@ fn address(address: String) -> Key {
     address.parse().map_or_else(|_| Key::Text(address), Key::Ip)
 }
 
-/// Text in any letter case, and with its numbers as such: `web-9` comes before `Web-10`.
+/// Returns a case-insensitive natural sort key: `web-9` comes before `Web-10`.
 fn natural(text: &str) -> Key {
     let text = text.to_lowercase();
     let (mut key, mut rest) = (String::with_capacity(text.len() + N_DIGITS), &*text);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn each_column_is_sorted_both_ways_and_the_unknown_come_last() {
+    fn unknown_values_sort_last_in_both_directions() {
         let (document, extras) = (samples::partial(), samples::extras());
         for column in Column::ALL {
             let ascending = Sort { column, direction: Direction::Ascending };
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_addresses_are_sorted_as_people_count() {
+    fn names_and_addresses_sort_naturally() {
         let template = samples::complete().peers.remove(0);
         let peer = |(name, ip, n): (&str, &str, u32)| Peer {
             node_id: samples::id(n as usize),

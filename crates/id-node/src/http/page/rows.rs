@@ -1,4 +1,4 @@
-//! The tables: of those who are gone, and of those who are there.
+//! The tables of live and gone peers.
 
 use id_render::{
     GonePeer, Peer,
@@ -6,34 +6,34 @@ use id_render::{
 };
 use maud::{Markup, html};
 
-use super::{MAX_ROWS, Shown, found::Found, machine::Machine, order::Column, wanted::Wanted};
+use super::{Context, MAX_ROWS, machine::Machine, matches::Matches, order::Column, query::Query};
 
-/// How many peers are one group of rows: a browser lays a group out only when it is about to be seen.
-/// Origin: measured; twice as many or half as many make no difference.
+/// Rows per `tbody`; a browser lays out a group only when it nears the viewport. Origin: measured;
+/// half or twice as many make no difference.
 const GROUP: usize = 100;
 
 const UNKNOWN: &str = "-";
 
-/// The peers that are there, if any are found.
-pub(super) fn present(shown: &Shown<'_>, found: &Found<'_>) -> Markup {
+/// Renders the table of live peers, unless none matches.
+pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
     html! {
         @if found.n_present() > 0 {
-            // The roles say again what the elements are, for browsers that forget it with `display`.
+            // Explicit roles, because some browsers drop the implicit ones when CSS sets `display`.
             table #present role="table" {
                 caption { "Peers that this node knows, itself included" }
                 thead role="rowgroup" {
-                    tr role="row" { @for column in Column::ALL { (heading(&found.wanted, column)) } }
+                    tr role="row" { @for column in Column::ALL { (heading(&found.query, column)) } }
                 }
                 @for group in found.present().chunks(GROUP) {
-                    tbody role="rowgroup" { @for peer in group { (row(peer, shown)) } }
+                    tbody role="rowgroup" { @for peer in group { (row(peer, cx)) } }
                 }
             }
         }
     }
 }
 
-/// The peers that are gone, if any are found.
-pub(super) fn gone(found: &Found<'_>) -> Markup {
+/// Renders the table of gone peers, unless none matches.
+pub(super) fn gone(found: &Matches<'_>) -> Markup {
     html! {
         @if found.n_gone() > 0 {
             table #gone role="table" {
@@ -52,21 +52,21 @@ pub(super) fn gone(found: &Found<'_>) -> Markup {
     }
 }
 
-fn more_gone(found: &Found<'_>) -> Markup {
-    let wanted = &found.wanted;
-    let to = Wanted { all_gone: !wanted.all_gone, ..wanted.clone() };
+fn more_gone(found: &Matches<'_>) -> Markup {
+    let query = &found.query;
+    let to = Query { all_gone: !query.all_gone, ..query.clone() };
     html! {
         p.more {
-            @if wanted.all_gone { (link(&to, "fewer", "show fewer that are gone")) }
+            @if query.all_gone { (link(&to, "fewer", "show fewer that are gone")) }
             @else { (link(&to, "gone", &format!("show all {} that are gone", found.n_gone()))) }
         }
     }
 }
 
-/// Links to the other pages, if there are any.
-pub(super) fn pages(found: &Found<'_>) -> Markup {
-    let (page, n_peers) = (found.wanted.page, found.n_present());
-    let to = |page| Wanted { page, ..found.wanted.clone() };
+/// Renders the pagination links, if there are several pages.
+pub(super) fn pages(found: &Matches<'_>) -> Markup {
+    let (page, n_peers) = (found.query.page, found.n_present());
+    let to = |page| Query { page, ..found.query.clone() };
     html! {
         @if n_peers > MAX_ROWS {
             nav.pages aria-label="Pages" {
@@ -78,38 +78,39 @@ pub(super) fn pages(found: &Found<'_>) -> Markup {
     }
 }
 
-/// Puts `node_id` on the clipboard, where there is a script.
+/// Renders the button that copies `node_id`, which needs the script.
 pub(super) fn copy(node_id: &str) -> Markup {
     html! { button.copy type="button" aria-label=(format_args!("copy node id {}", short_id(node_id))) {} }
 }
 
-/// A link that a script follows without leaving the page. Nothing that was asked for before may undo it.
-pub(super) fn link(to: &Wanted, id: &str, text: &str) -> Markup {
+/// Renders a link that htmx follows in place. It aborts earlier requests, whose responses could
+/// undo it.
+pub(super) fn link(to: &Query, id: &str, text: &str) -> Markup {
     let (url, part) = (to.url(), to.part_url());
     html! {
         a #{"to-" (id)} href=(url) hx-get=(part) hx-push-url=(url) hx-sync="#peers:replace" { (text) }
     }
 }
 
-fn heading(wanted: &Wanted, column: Column) -> Markup {
-    let sort = wanted.sort;
+fn heading(query: &Query, column: Column) -> Markup {
+    let sort = query.sort;
     let sorted = (sort.column == column).then(|| sort.direction.as_str());
-    let to = Wanted { sort: sort.click(column), page: 0, ..wanted.clone() };
+    let to = Query { sort: sort.click(column), page: 0, ..query.clone() };
     let name = column.as_str();
     html! {
         th.(name) scope="col" role="columnheader" aria-sort=[sorted] { (link(&to, name, name)) }
     }
 }
 
-fn row(peer: &Peer, shown: &Shown<'_>) -> Markup {
-    let machine = Machine::present(peer, shown.extras);
+fn row(peer: &Peer, cx: &Context<'_>) -> Markup {
+    let machine = Machine::present(peer, cx.extras);
     html! {
-        tr class=[(peer.node_id == shown.own).then_some("own")] role="row" {
-            (known(&machine, &html! { (age(peer.age_secs)) }))
+        tr class=[(peer.node_id == cx.own).then_some("own")] role="row" {
+            (common_cells(&machine, &html! { (age(peer.age_secs)) }))
             td role="cell" { (number(peer.blob_count)) }
             td role="cell" { (peer.path.unwrap_or(UNKNOWN)) }
             td role="cell" { (millis(peer.rtt_ms)) }
-            td role="cell" { (from(peer, shown.own)) }
+            td role="cell" { (from(peer, cx.own)) }
         }
     }
 }
@@ -117,11 +118,11 @@ fn row(peer: &Peer, shown: &Shown<'_>) -> Markup {
 fn gone_row(peer: &GonePeer) -> Markup {
     let since =
         html! { time datetime=(peer.since) { (age(Some(peer.gone_secs))) span { " ago" } } };
-    html! { tr role="row" { (known(&Machine::gone(peer), &since)) } }
+    html! { tr role="row" { (common_cells(&Machine::gone(peer), &since)) } }
 }
 
-/// The cells that both tables have.
-fn known(machine: &Machine<'_>, seen: &Markup) -> Markup {
+/// Renders the cells that both tables share.
+fn common_cells(machine: &Machine<'_>, seen: &Markup) -> Markup {
     let (id, rest) = machine.node_id.split_at(short_id(machine.node_id).len());
     html! {
         th scope="row" role="rowheader" { bdi { (machine.name.as_deref().unwrap_or(id)) } }
@@ -134,7 +135,7 @@ fn known(machine: &Machine<'_>, seen: &Markup) -> Markup {
     }
 }
 
-/// Who brought it.
+/// Returns the label of the peer's introducer.
 fn from<'a>(peer: &'a Peer, own: &str) -> &'a str {
     match peer.via.first() {
         _ if peer.node_id == own => "this node",

@@ -1,4 +1,4 @@
-//! The search box, and what it finds.
+//! The search box and its matching.
 
 use id_render::sanitize;
 use maud::{Markup, html};
@@ -8,12 +8,13 @@ use super::{
     machine::{Kind, Machine},
 };
 
-/// Longest text that is searched for, in characters. Origin: a node id has 64, and a tag at most 93.
+/// Maximum length of a search, in characters. Origin: a node id has 64, a tag at most 93.
 const MAX_LEN: usize = 128;
-/// How many digits of a node id find it. Origin: the same as for `id-cli`; fewer are in most other words.
+/// Minimum length of an id or address prefix. Origin: the same as in `id-cli`; shorter ones match
+/// by chance.
 const MIN_DIGITS: usize = 4;
 
-/// Words that are all to be found in what people know of a machine, in any letter case.
+/// Search terms, all of which must match a peer, ignoring case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Search {
     text: String,
@@ -21,7 +22,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// What somebody typed, up to the longest that is searched for.
+    /// Parses the input, truncated to [`MAX_LEN`].
     pub(super) fn new(typed: &str) -> Self {
         let text: String = typed.trim().chars().take(MAX_LEN).collect();
         let text = sanitize::text(&text).into_owned();
@@ -29,7 +30,7 @@ impl Search {
         Self { text, words }
     }
 
-    /// Whether anything is searched for.
+    /// Returns whether there is any search term.
     pub(super) fn is_on(&self) -> bool {
         !self.words.is_empty()
     }
@@ -43,11 +44,11 @@ impl Search {
             return true;
         }
         let text = text(machine);
-        self.words.iter().all(|word| text.contains(word) || is_called(machine, word))
+        self.words.iter().all(|word| text.contains(word) || matches_prefix(machine, word))
     }
 }
 
-/// What is seen of a machine, and the word that the summary has for it.
+/// Returns a peer's searchable text: its visible fields, and `gone` if it is gone.
 fn text(machine: &Machine<'_>) -> String {
     let summed_up = if machine.kind == Kind::Gone { "gone" } else { "" };
     let seen = [
@@ -61,14 +62,14 @@ fn text(machine: &Machine<'_>) -> String {
     seen.into_iter().flatten().collect::<Vec<_>>().join("\n").to_lowercase()
 }
 
-/// Whether its id or one of its addresses begins so. Inside of them any short word may be, by chance.
-fn is_called(machine: &Machine<'_>, word: &str) -> bool {
+/// Returns whether `word` is a prefix of the id or of an address. Substrings would match by chance.
+fn matches_prefix(machine: &Machine<'_>, word: &str) -> bool {
     word.len() >= MIN_DIGITS
         && (machine.node_id.starts_with(word)
             || machine.addrs.iter().any(|addr| addr.starts_with(word)))
 }
 
-/// The box. It stands outside of what is fetched again, so that nobody is disturbed while typing.
+/// Renders the search box. It is outside the polled fragment, so that polls don't disturb typing.
 pub(super) fn form(search: &Search) -> Markup {
     html! {
         form #search role="search" action=(PATH) hx-get=(PART_PATH) hx-trigger="input delay:200ms, submit"
@@ -87,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    /// Names of the samples' peers that are found, the gone one among them.
+    /// Returns the names of the matching sample peers, including the gone one.
     fn found(typed: &str) -> Vec<String> {
         let (document, extras) = (samples::partial(), samples::extras());
         let gone = &extras.absence.as_ref().unwrap().gone;
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_is_found_by_whatever_people_know_of_it() {
+    fn search_matches_every_visible_field() {
         assert_eq!(found("BIR"), ["birch"]);
         assert_eq!(found("192.0.2.1"), ["ash"]);
         assert_eq!(found("role=db"), ["ash"]);
@@ -111,20 +112,20 @@ mod tests {
     }
 
     #[test]
-    fn all_words_must_be_found_and_none_finds_everybody() {
+    fn all_terms_must_match() {
         assert_eq!(found("db  up"), ["ash"]);
         assert_eq!(found("db lost"), [""; 0]);
         assert_eq!(found(" ").len(), 5);
     }
 
     #[test]
-    fn digits_inside_an_id_find_nobody() {
+    fn id_matches_by_prefix_only() {
         assert_eq!(found("4928"), [""; 0]);
         assert_eq!(found("ed4"), [""; 0]);
     }
 
     #[test]
-    fn what_is_too_long_is_cut_and_controls_are_taken_out() {
+    fn input_is_truncated_and_sanitized() {
         assert_eq!(Search::new(&"é".repeat(100_000)).as_str().chars().count(), MAX_LEN);
         assert_eq!(Search::new("\u{202e}a\u{1b}b").as_str(), "\u{fffd}a\u{fffd}b");
     }

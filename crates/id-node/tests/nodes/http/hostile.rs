@@ -1,4 +1,4 @@
-//! What peers say of themselves is theirs; what it does isn't.
+//! Escaping of untrusted peer names in HTTP responses.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use tokio::net::TcpListener;
 use super::client::get;
 use crate::{lab::lab, member::stranger};
 
-/// A name that attacks whoever shows it.
+/// A name with markup and terminal escapes.
 const HOSTILE: &str = "</title><script>alert(1)</script>\x1b[31m\u{202e}gpj&\"'";
 
 #[tokio::test]
-async fn a_hostile_name_is_whole_for_programs_and_harmless_for_browsers() {
+async fn hostile_name_is_escaped_losslessly() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let key = SecretKey::generate();
-        // No node of ours calls itself so.
+        // A real node would reject this name.
         let hostile = PeerAnnouncement {
             name: Some(HOSTILE.to_owned()),
             ..stranger(&key, &Network::public())
@@ -40,7 +40,7 @@ async fn a_hostile_name_is_whole_for_programs_and_harmless_for_browsers() {
         let svg = get(&server, "/peers.svg").await.body;
         assert!(!svg.contains("<script") && !svg.contains(['\x1b', '\u{202e}']), "{svg}");
         assert!(svg.contains("&lt;script&gt;"), "{svg}");
-        // A node that takes no turns isn't alive, whatever it knows.
+        // A synthetic table has no actor, so the liveness check fails.
         assert_eq!(get(&server, "/livez").await.status, 503);
     })
     .await;

@@ -1,4 +1,4 @@
-//! What is counted, and that whatever is written about it is true.
+//! The metrics, and their agreement with the documentation.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ const DOCUMENTS: [(&str, &str); 3] = [
     ("monitoring.md", include_str!("../../../../../docs/monitoring.md")),
 ];
 
-/// Names of metrics of ours in `text`.
+/// Returns the names of the node's metrics that `text` mentions.
 fn named(text: &str) -> BTreeSet<&str> {
     let is_of_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let words = text.split(|c: char| !is_of_name(c));
     words.filter(|word| word.starts_with("id_") || word.starts_with("process_")).collect()
 }
 
-/// Names of the samples of an answer.
+/// Returns the sample names in a response.
 fn samples(answer: &str) -> BTreeSet<&str> {
     let samples = answer.lines().filter(|line| !line.starts_with('#'));
     samples.filter_map(|line| line.split(['{', ' ']).next()).collect()
@@ -30,7 +30,7 @@ fn value(answer: &str, sample: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn every_metric_that_is_written_about_exists() {
+async fn documented_and_served_metrics_match() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let server = serve(&node, "").await;
@@ -51,7 +51,7 @@ async fn every_metric_that_is_written_about_exists() {
 }
 
 #[tokio::test]
-async fn metrics_count_peers_and_name_none() {
+async fn metrics_count_peers_without_identifying_them() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let other = lab.slow(&[&node]).await;
@@ -69,6 +69,7 @@ async fn metrics_count_peers_and_name_none() {
         assert_eq!(value(&text, "id_table_peers{state=\"unverified\"}"), 0);
         assert_eq!(value(&text, "id_neighbours"), 1);
         assert_eq!(value(&text, "id_isolated"), 0);
+        assert_eq!(value(&text, &format!("id_build_info{{version={:?}}}", id_node::VERSION)), 1);
         assert!(value(&text, "id_announcements_believed_total") >= 1);
         assert_eq!(value(&text, "id_announcements_refused_total{reason=\"bad_signature\"}"), 0);
         assert!(samples(&text).iter().any(|name| name.starts_with("socket_")), "iroh's own");

@@ -1,5 +1,5 @@
-// What the page can't do without a script: it copies node ids, pauses, keeps the keyboard where it was when the
-// tables are fetched again, and says aloud what has changed.
+// Progressive enhancements: copies node ids, pauses polling, keeps the focus across polls, and
+// announces changes to screen readers.
 "use strict";
 (() => {
   const byId = (id) => document.getElementById(id);
@@ -12,8 +12,8 @@
   // Copying.
   const idOf = (button) => button.parentElement.querySelector("code").textContent;
 
-  const copyByHand = (text) => {
-    // Where the page isn't on this machine there is no clipboard for scripts, but there still is the old way.
+  const copyBySelection = (text) => {
+    // The Clipboard API needs a secure context, which plain HTTP is only on localhost.
     const area = document.createElement("textarea");
     area.value = text;
     area.className = "unseen";
@@ -27,12 +27,12 @@
   const copy = async (button) => {
     const id = idOf(button);
     try {
-      await (navigator.clipboard ? navigator.clipboard.writeText(id) : copyByHand(id));
+      await (navigator.clipboard ? navigator.clipboard.writeText(id) : copyBySelection(id));
       button.classList.add("done");
       setTimeout(() => button.classList.remove("done"), 1500);
       say(`copied ${id.slice(0, 10)}`);
     } catch {
-      say("the browser doesn't let this page copy");
+      say("the browser denied clipboard access");
     }
     button.focus({ preventScroll: true });
   };
@@ -48,7 +48,7 @@
   const pause = () => {
     paused = !paused;
     showPause();
-    say(paused ? "paused" : "going on");
+    say(paused ? "paused" : "resumed");
     if (!paused) refresh();
   };
 
@@ -58,7 +58,7 @@
     if (button?.id === "pause") pause();
   });
 
-  // A page that nobody looks at needn't know what is new.
+  // A hidden page does not poll.
   document.addEventListener("visibilitychange", () => {
     if (!document.hidden && !paused) refresh();
   });
@@ -67,12 +67,12 @@
     if (isPoll && (paused || document.hidden)) event.preventDefault();
   });
 
-  // Fetching again. htmx keeps the focus of what has an id; rows have none, for thousands would be slow.
+  // Polling. htmx restores the focus by id, but rows have none: thousands of ids would be slow.
   let summary = byId("summary").textContent;
   let focused = null;
 
-  // htmx looks at each element that it puts in or takes out. Of thousands of rows none concerns it, and that would
-  // take seconds; so those of the large table are kept from it. There is none if a search finds nobody.
+  // htmx processes every element that it swaps, which takes seconds for thousands of rows, so the
+  // rows of the large table bypass it. The table is absent if a search has no matches.
   let rows = "";
   let top = 0;
 
@@ -92,7 +92,7 @@
     scrollTo(scrollX, top);
   };
 
-  // A reload or a link to this page shows what is seen now.
+  // Keeps the address bar in sync, so that a reload or a link shows the same view.
   const keepAddress = () => {
     const url = byId("peers").dataset.url;
     if (location.pathname + location.search !== url) history.replaceState({ htmx: true }, "", url);
@@ -104,7 +104,7 @@
     row?.parentElement.querySelector(".copy").focus({ preventScroll: true });
   };
 
-  const drawAnew = () => {
+  const updatePicture = () => {
     const picture = byId("peers").dataset.picture;
     const image = document.querySelector("#topology img");
     if (image.getAttribute("src") !== picture) image.src = picture;
@@ -122,7 +122,7 @@
     putRowsIn();
     keepFocus();
     keepAddress();
-    drawAnew();
+    updatePicture();
     document.body.classList.remove("silent");
     showPause();
     const now = byId("summary").textContent;
@@ -132,7 +132,7 @@
 
   const lost = () => {
     document.body.classList.add("silent");
-    say("the node doesn't answer");
+    say("no response from the node");
   };
   document.addEventListener("htmx:sendError", lost);
   document.addEventListener("htmx:responseError", lost);

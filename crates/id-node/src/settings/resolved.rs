@@ -1,4 +1,4 @@
-//! What the flags, the environment and the configuration file amount to.
+//! Resolves the layers into validated settings.
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -9,7 +9,7 @@ use id_proto::{DEFAULT_TOPIC, Network, PeerRef, Tags, limits::INTERVAL_SECS};
 use super::{
     args::Options,
     bootstrap_list, check_admitted,
-    given::{Given, Layers, Origin},
+    layers::{Given, Layers, Origin},
     live::Live,
     network::{CREDENTIALS_DIRECTORY, accepted, check_tickets, credential, invites, network},
     parse_bootstrap,
@@ -25,10 +25,10 @@ use crate::{
     settings,
 };
 
-/// Settings in force, checked.
+/// The effective, validated settings.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// `None`: nothing on disk.
+    /// `None` for an ephemeral node.
     pub data_dir: Option<PathBuf>,
     pub network: Network,
     pub gossip: bool,
@@ -40,13 +40,13 @@ pub struct Settings {
     pub bind: Option<SocketAddr>,
     pub announce_addrs: AnnounceAddrs,
     pub announce_interval: Duration,
-    /// `None`: on loopback, where it was the last time.
+    /// `None` for loopback, on the port of the previous run.
     pub http: Option<Listen>,
     pub http_host: HostNames,
     pub log_format: LogFormat,
-    /// What may change while the node runs.
+    /// The settings that a reload can change.
     pub live: Live,
-    /// What all of it was made of.
+    /// The layers that these settings were resolved from.
     pub layers: Layers,
 }
 
@@ -58,7 +58,7 @@ impl Settings {
 
     fn of_layers(layers: Layers) -> Result<Self> {
         let options = &layers.options;
-        settings::check(options)?;
+        settings::check_paths(options)?;
         let bootstrap = bootstrap_list(options.bootstrap.as_deref())?;
         let accepted = layers.accept_secret_file();
         let network = network(options, accepted, &bootstrap.peers, data_dir(options)?.as_deref())?;
@@ -67,18 +67,18 @@ impl Settings {
         Ok(settings)
     }
 
-    /// The settings as they would be after a restart, but for the network and the lists' verdict on whom to
-    /// join through.
+    /// Resolves the settings again for a reload. Keeps `network`, and does not check the bootstrap
+    /// peers against the access lists.
     pub fn again(given: &Given, network: Network) -> Result<Self> {
         let layers = given.with_file()?;
         Self::of(layers.clone(), network).map_err(|error| layers.blame(&error))
     }
 
-    /// The network that the node would join after a restart: a secret's file may have another one by now.
+    /// Returns the network that a restart would join. It differs if the secret file has changed.
     ///
     /// # Errors
     ///
-    /// If it couldn't start.
+    /// Fails if the node could not restart with these settings.
     pub fn next_network(&self) -> Result<Network> {
         let options = &self.layers.options;
         let bootstrap = parse_bootstrap(options.bootstrap.as_deref())?;
@@ -86,11 +86,11 @@ impl Settings {
             .map_err(|error| self.layers.blame(&error))
     }
 
-    /// What they say of the secrets of `network`, which they name.
+    /// Returns the secret rotation settings for `network`.
     ///
     /// # Errors
     ///
-    /// If another secret is accepted and can't be read, or is none.
+    /// Fails if the accepted secret is unreadable or invalid, or an operator id is invalid.
     pub fn secrets(&self, network: Network) -> Result<SecretSettings> {
         let accepted = accepted(self.layers.accept_secret_file(), &network);
         let bootstrap = parse_bootstrap(self.layers.options.bootstrap.as_deref())?;
@@ -117,7 +117,7 @@ impl Settings {
         let dht = dht(options.no_dht, options.dht_bootstrap.as_deref(), &network)?;
         ensure!(
             dht.is_some() || layers.dht_server().is_none(),
-            "--dht-server has no DHT to serve: name one by --dht-bootstrap, or turn on the public one by --no-dht=false"
+            "--dht-server requires a DHT: set --dht-bootstrap, or --no-dht=false for the public one"
         );
         Ok(Self {
             data_dir,
@@ -139,7 +139,7 @@ impl Settings {
         })
     }
 
-    /// The options that amount to these settings, those that weren't set too. Secrets are among them.
+    /// Returns these settings as options, with defaults filled in. The result includes secrets.
     pub fn in_force(&self) -> Options {
         Options {
             data_dir: self.data_dir.clone(),
@@ -160,9 +160,9 @@ impl Settings {
         }
     }
 
-    /// The tags that the node has.
+    /// Returns the configured tags.
     pub fn tags(&self) -> Tags {
-        self.layers.tags(&self.network).expect("they were checked")
+        self.layers.tags(&self.network).expect("validated on construction")
     }
 
     /// Returns the settings that contain host names.
@@ -177,7 +177,7 @@ impl Settings {
         }
     }
 
-    /// Where the value of an option comes from.
+    /// Returns the origin of an option's effective value.
     pub fn origin(&self, key: &str) -> Origin {
         let options = &self.layers.options;
         let has_secret = options.topic_secret.is_some() || options.topic_secret_file.is_some();
@@ -185,7 +185,7 @@ impl Settings {
             ("data-dir", Origin::Default) if is_set(STATE_DIRECTORY) => {
                 Origin::Manager(STATE_DIRECTORY)
             }
-            ("topic-secret", Origin::Default) if !has_secret && is_handed_over() => {
+            ("topic-secret", Origin::Default) if !has_secret && has_credential() => {
                 Origin::Manager(CREDENTIALS_DIRECTORY)
             }
             ("topic-secret", Origin::Default) if !has_secret && self.network.is_private() => {
@@ -198,24 +198,25 @@ impl Settings {
         }
     }
 
-    /// What is to be done about a secret in these settings that was replaced. Nothing, if only the data directory knows it.
+    /// Returns advice for updating a configured secret that was rotated out, or `None` if only the
+    /// data directory stores it.
     pub fn how_to_replace_secret(&self) -> Option<String> {
         let options = &self.layers.options;
         let todo = if options.topic_secret.is_some() {
-            "--topic-secret still has the old one: put in what `id-cli secret show` prints"
+            "--topic-secret still has the old one: set it to the output of `id-cli secret show`"
         } else if options.topic_secret_file.is_some() {
-            "--topic-secret-file still has the old one: write into it what `id-cli secret show` prints"
-        } else if is_handed_over() {
-            "the service manager still hands over the old one: give it what `id-cli secret show` prints"
+            "--topic-secret-file still has the old one: replace its content with the output of `id-cli secret show`"
+        } else if has_credential() {
+            "the topic-secret credential still has the old one: replace it with the output of `id-cli secret show`"
         } else if self.origin_of_network() == Origin::Ticket {
-            "--bootstrap still has an invitation with the old one: leave that out"
+            "--bootstrap still has an invitation with the old one: remove that ticket"
         } else {
             return None;
         };
         Some(self.layers.blame(&anyhow::anyhow!(todo)).to_string())
     }
 
-    /// What has named the network, where no setting has.
+    /// Returns the origin of a network that no option names.
     fn origin_of_network(&self) -> Origin {
         let bootstrap = parse_bootstrap(self.layers.options.bootstrap.as_deref());
         let is_invited = bootstrap.is_ok_and(|peers| peers.iter().any(invites));
@@ -225,7 +226,7 @@ impl Settings {
         }
     }
 
-    /// The membership's knobs, with the lists as `access` says.
+    /// Returns the membership configuration with the given access lists.
     pub fn membership(&self, access: AccessList) -> MembershipConfig {
         MembershipConfig {
             announce_interval: self.announce_interval,
@@ -237,7 +238,7 @@ impl Settings {
 
 const STATE_DIRECTORY: &str = "STATE_DIRECTORY";
 
-fn is_handed_over() -> bool {
+fn has_credential() -> bool {
     credential().is_ok_and(|file| file.is_some())
 }
 
@@ -250,13 +251,16 @@ fn data_dir(options: &Options) -> Result<Option<PathBuf>> {
         return Ok(None);
     }
     let dir = options.data_dir.clone().or_else(default_data_dir);
-    dir.map(as_created).map(Some).context("no home directory: give a --data-dir, or --ephemeral")
+    dir.map(as_created).map(Some).context("no home directory: use --data-dir or --ephemeral")
 }
 
 fn announce_interval(secs: Option<u32>) -> Result<Duration> {
     let secs = secs.unwrap_or(30);
     let (min, max) = (INTERVAL_SECS.start(), INTERVAL_SECS.end());
-    ensure!(INTERVAL_SECS.contains(&secs), "--announce-interval {secs}: {min} to {max} seconds");
+    ensure!(
+        INTERVAL_SECS.contains(&secs),
+        "--announce-interval: invalid interval {secs}: expected {min} to {max} seconds"
+    );
     Ok(Duration::from_secs(secs.into()))
 }
 
@@ -270,10 +274,10 @@ fn dht(
     network: &Network,
 ) -> Result<Option<DhtBootstrap>> {
     Ok(match (no_dht, bootstrap) {
-        (Some(true), Some(_)) => bail!("--no-dht and --dht-bootstrap exclude each other"),
+        (Some(true), Some(_)) => bail!("--no-dht cannot be used with --dht-bootstrap"),
         (_, Some(list)) => Some(DhtBootstrap::Private(host_ports(list)?)),
         (Some(true), None) => None,
-        // A private network contacts no third party unless it is told to.
+        // A private network contacts no third party by default.
         (None, None) if network.is_private() || cfg!(not(feature = "dht")) => None,
         _ => Some(DhtBootstrap::Public),
     })
@@ -287,13 +291,13 @@ fn host_ports(list: &str) -> Result<Vec<String>> {
         None => false,
     };
     if let Some(wrong) = items.iter().find(|item| !is_host_port(item)) {
-        bail!("--dht-bootstrap: `{wrong}` is no host:port");
+        bail!("--dht-bootstrap: invalid address {wrong:?}: expected host:port");
     }
-    ensure!(!items.is_empty(), "--dht-bootstrap: at least one host:port is expected");
+    ensure!(!items.is_empty(), "--dht-bootstrap: expected at least one host:port");
     Ok(items)
 }
 
-/// Who listens only to this machine has nothing to tell the local network.
+/// Returns whether to use mDNS. A node bound to loopback has no address to announce on the LAN.
 fn mdns(no_mdns: Option<bool>, bind: Option<SocketAddr>) -> bool {
     let is_loopback = bind.is_some_and(|addr| addr.ip().is_loopback());
     !no_mdns.unwrap_or(is_loopback)
@@ -309,9 +313,9 @@ fn relay(relay: Option<Relay>, no_relay: Option<bool>, network: &Network) -> Res
     let no_relay = no_relay.unwrap_or(false);
     Ok(match relay {
         Some(Relay::Disabled) => Relay::Disabled,
-        Some(_) if no_relay => bail!("--relay and --no-relay exclude each other"),
+        Some(_) if no_relay => bail!("--relay cannot be used with --no-relay"),
         Some(relay) => relay,
-        // A private network contacts no third party unless it is told to.
+        // A private network contacts no third party by default.
         None if no_relay || network.is_private() => Relay::Disabled,
         None => Relay::Default,
     })

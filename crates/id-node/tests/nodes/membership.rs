@@ -1,4 +1,4 @@
-//! How nodes find each other, and what they learn of each other.
+//! Joining a network, and propagation of announcements.
 
 use std::{sync::Arc, time::Instant};
 
@@ -25,7 +25,7 @@ async fn nodes_find_each_other_through_one_of_them() {
 }
 
 #[tokio::test]
-async fn a_node_that_starts_before_its_bootstrap_peer_finds_it_later() {
+async fn late_bootstrap_peer_is_retried() {
     lab(async |lab| {
         let late = lab.endpoint().await;
         let config =
@@ -38,10 +38,10 @@ async fn a_node_that_starts_before_its_bootstrap_peer_finds_it_later() {
     .await;
 }
 
-/// The nodes announce every 30 s. So whom the joiner isn't a neighbour of, it knows by sync alone.
+/// With announcements every 30 s, the joiner can learn of non-neighbours only by sync.
 #[tokio::test]
 #[ignore = "long"]
-async fn a_joiner_soon_holds_a_settled_networks_whole_table() {
+async fn joiner_syncs_the_whole_table() {
     lab(async |lab| {
         let nodes = lab.settled(12).await;
         let joiner = lab.slow(&[&nodes[7]]).await;
@@ -57,9 +57,9 @@ async fn a_joiner_soon_holds_a_settled_networks_whole_table() {
     .await;
 }
 
-/// Long before the next regular announcement.
+/// Changes are announced at once, not at the next interval.
 #[tokio::test]
-async fn a_change_of_name_or_blob_count_reaches_everybody() {
+async fn name_and_blob_count_changes_propagate() {
     lab(async |lab| {
         let nodes = lab.settled(3).await;
         let changing = nodes[0].id();
@@ -80,7 +80,7 @@ async fn a_change_of_name_or_blob_count_reaches_everybody() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_none_is_refused_and_the_old_one_stays() {
+async fn invalid_name_is_rejected() {
     lab(async |lab| {
         let config =
             NodeConfig { name: Some("good".to_owned()), ..NodeConfig::new(Network::public()) };
@@ -95,7 +95,7 @@ async fn a_name_that_is_none_is_refused_and_the_old_one_stays() {
 }
 
 #[tokio::test]
-async fn an_observer_sees_everybody_and_is_seen_by_nobody() {
+async fn observer_sees_members_but_is_unlisted() {
     lab(async |lab| {
         let nodes = lab.settled(3).await;
         let observer = NodeConfig { name: None, ..NodeConfig::observer(Network::public()) };
@@ -103,8 +103,8 @@ async fn an_observer_sees_everybody_and_is_seen_by_nobody() {
         let view = until(&observer, "everybody", |view| view.entries.len() == 3).await;
         assert_eq!(known_ids(&view), ids(&nodes));
 
-        // Its goodbye isn't heard either: whoever heard one would remember its sequence number,
-        // and a change that comes after it shows that all before it has been delivered.
+        // The observer sends no goodbye either. A later change serves as a barrier: once it
+        // arrives, any goodbye would have too.
         let id = observer.id();
         observer.shutdown().await;
         nodes[0].set_blob_count(1).await;
@@ -143,7 +143,7 @@ async fn networks_with_different_secrets_do_not_see_each_other() {
 }
 
 #[tokio::test]
-async fn a_restarted_node_keeps_its_id_and_finds_its_network_by_itself() {
+async fn restarted_node_rejoins_through_saved_peers() {
     lab(async |lab| {
         let (home, nodes) = (tempfile::tempdir().unwrap(), lab.settled(3).await);
         let start = async |bootstrap: &[&Node]| {
@@ -178,7 +178,7 @@ async fn a_restarted_node_keeps_its_id_and_finds_its_network_by_itself() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_alone_shuts_down_too() {
+async fn isolated_node_shuts_down() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let endpoint = node.endpoint().clone();

@@ -1,4 +1,4 @@
-//! Where a process serves HTTP, and what it says of it.
+//! The HTTP listen address of a process.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -10,7 +10,7 @@ fn http_addr(node: &Running) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn the_port_of_http_is_kept_and_told_to_programs_on_this_machine() {
+async fn http_port_is_kept_and_published() {
     let dir = tempfile::tempdir().unwrap();
     let first = at(dir.path()).start().await;
     let addr = http_addr(&first);
@@ -20,7 +20,7 @@ async fn the_port_of_http_is_kept_and_told_to_programs_on_this_machine() {
     let again = at(dir.path()).start().await;
     assert_eq!(http_addr(&again), addr);
     again.terminate().await.assert_code(0);
-    // Whoever has it meanwhile keeps it.
+    // If the port is taken, the node picks another.
     let _taken = TcpListener::bind(addr).unwrap();
     let elsewhere = at(dir.path()).start().await;
     assert_ne!(http_addr(&elsewhere), addr);
@@ -28,7 +28,7 @@ async fn the_port_of_http_is_kept_and_told_to_programs_on_this_machine() {
 }
 
 #[tokio::test]
-async fn http_is_off_where_it_shall_be() {
+async fn http_can_be_disabled() {
     let dir = tempfile::tempdir().unwrap();
     let node = at(dir.path()).env("ID_NODE_HTTP", "off").start().await;
     assert_eq!(node.said("http"), "disabled (--http off)");
@@ -37,7 +37,7 @@ async fn http_is_off_where_it_shall_be() {
 }
 
 #[tokio::test]
-async fn a_port_that_was_asked_for_and_is_taken_is_an_error() {
+async fn configured_port_in_use_is_an_error() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap().to_string();
     let ended = ephemeral().args(["--http", &addr]).run().await;
@@ -45,16 +45,16 @@ async fn a_port_that_was_asked_for_and_is_taken_is_an_error() {
 }
 
 #[tokio::test]
-async fn who_opens_http_to_others_is_told_what_they_can_read() {
+async fn non_loopback_http_logs_a_warning() {
     let node = ephemeral().args(["--http", "0.0.0.0:0"]).start().await;
     node.logged("HTTP isn't on loopback").await;
     node.terminate().await.assert_code(0);
 }
 
 #[tokio::test]
-async fn a_wrong_place_or_name_is_named() {
+async fn invalid_http_options_are_rejected() {
     let nowhere = ephemeral().env("ID_NODE_HTTP_HOST", "a b").run().await;
-    nowhere.assert_code(2).assert_one_line(&["ID_NODE_HTTP_HOST", "`a b`"]);
+    nowhere.assert_code(2).assert_one_line(&["ID_NODE_HTTP_HOST", "\"a b\""]);
     let nowhere = ephemeral().args(["--http", "8080"]).run().await;
     nowhere.assert_code(2);
     assert!(nowhere.stderr.contains("127.0.0.1:8080, or off"), "{nowhere}");

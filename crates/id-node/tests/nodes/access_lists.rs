@@ -1,4 +1,4 @@
-//! Whom an operator denies finds nothing at the node, and nobody is told of them.
+//! Allow and deny lists: denied peers are neither served nor listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ fn public() -> NodeConfig {
     NodeConfig::new(Network::public())
 }
 
-/// Everybody whom a node names to somebody who asks it for all that it tells.
+/// Returns every node id in a node's peer list and status.
 async fn named_by(lab: &Lab, node: &Node) -> BTreeSet<PublicKey> {
     let client = Client::new(lab.endpoint().await);
     let listed: Vec<_> = client.list_peers(addr(node)).try_collect().await.unwrap();
@@ -58,7 +58,7 @@ fn has_neighbour(view: &View, peer: PublicKey) -> bool {
 }
 
 #[tokio::test]
-async fn a_node_that_is_denied_while_it_is_a_neighbour_is_gone_and_stays_out() {
+async fn denied_neighbour_is_removed_and_stays_out() {
     lab(async |lab| {
         let nodes = lab.settled(3).await;
         let [node, good, bad] = &nodes[..] else { unreachable!() };
@@ -72,7 +72,7 @@ async fn a_node_that_is_denied_while_it_is_a_neighbour_is_gone_and_stays_out() {
         until(bad, "its connection is closed", |view| !has_neighbour(view, node.id())).await;
         assert!(!named_by(lab, node).await.contains(&bad.id()));
 
-        // The other neighbour hears of it, and passes it on.
+        // The other neighbour forwards this announcement.
         bad.set_name(Some("still here".to_owned())).await.unwrap();
         let view =
             until(node, "what it says is refused", |view| view.stats.refused(Refusal::Denied) > 0);
@@ -86,7 +86,7 @@ async fn a_node_that_is_denied_while_it_is_a_neighbour_is_gone_and_stays_out() {
 }
 
 #[tokio::test]
-async fn a_denied_caller_gets_no_answer_and_its_open_connection_is_closed() {
+async fn denied_caller_is_disconnected_and_refused() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let [bad, good] = [lab.endpoint().await, lab.endpoint().await];
@@ -113,7 +113,7 @@ async fn a_denied_caller_gets_no_answer_and_its_open_connection_is_closed() {
 }
 
 #[tokio::test]
-async fn a_denied_node_that_dials_gossip_never_becomes_a_neighbour() {
+async fn denied_node_cannot_become_a_neighbour() {
     lab(async |lab| {
         let key = SecretKey::generate();
         let node = lab.node(with_access(deny([key.public()]), public())).await;
@@ -133,7 +133,7 @@ async fn a_denied_node_that_dials_gossip_never_becomes_a_neighbour() {
 }
 
 #[tokio::test]
-async fn with_an_allow_list_only_those_on_it_are_known_however_they_are_met() {
+async fn allow_list_applies_to_every_source() {
     lab(async |lab| {
         let friend = lab.slow(&[]).await;
         let stranger = lab.slow(&[&friend]).await;
@@ -141,7 +141,7 @@ async fn with_an_allow_list_only_those_on_it_are_known_however_they_are_met() {
         until(&friend, "all meet", |view| knows(view, node.id()) && knows(view, stranger.id()))
             .await;
         until(&node, "it knows its friend", |view| knows(view, friend.id())).await;
-        // The friend's table names the stranger.
+        // The friend's table lists the stranger.
         let refused = |view: &View| view.stats.refused(Refusal::Denied) > 0;
         let view = until(&node, "it was told of the stranger", refused).await;
         assert_eq!(known_ids(&view), [friend.id()]);
@@ -155,7 +155,7 @@ async fn with_an_allow_list_only_those_on_it_are_known_however_they_are_met() {
 }
 
 #[tokio::test]
-async fn status_says_how_many_are_on_each_list_and_how_the_last_reload_went() {
+async fn status_reports_list_sizes_and_last_reload() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let said = async || {

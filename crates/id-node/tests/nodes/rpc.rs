@@ -1,4 +1,4 @@
-//! What nodes answer, and to whom.
+//! RPC responses to members and outsiders.
 
 use futures::TryStreamExt;
 use id_node::{
@@ -31,7 +31,7 @@ async fn a_nodes_own_entry_comes_first() {
 }
 
 #[tokio::test]
-async fn a_node_says_who_it_is_and_how_it_is_doing() {
+async fn whoami_and_status_describe_the_node() {
     lab(async |lab| {
         let nodes = lab.settled(3).await;
         let client = Client::new(lab.endpoint().await);
@@ -55,7 +55,7 @@ async fn a_node_says_who_it_is_and_how_it_is_doing() {
 }
 
 #[tokio::test]
-async fn an_outsider_learns_the_versions_and_nothing_else() {
+async fn outsider_learns_only_protocol_versions() {
     lab(async |lab| {
         let ours = private("apples");
         let node = lab.node(fast(ours.clone())).await;
@@ -81,7 +81,7 @@ async fn an_outsider_learns_the_versions_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_node_without_gossip_answers_and_is_in_nobodys_table() {
+async fn node_without_gossip_responds_but_is_unlisted() {
     lab(async |lab| {
         let nodes = lab.settled(2).await;
         let config = NodeConfig { gossip: false, ..NodeConfig::new(Network::public()) };
@@ -103,7 +103,7 @@ async fn a_node_without_gossip_answers_and_is_in_nobodys_table() {
 }
 
 #[tokio::test]
-async fn an_observer_answers_nothing() {
+async fn observer_refuses_requests() {
     lab(async |lab| {
         let nodes = lab.settled(2).await;
         let observer = NodeConfig::observer(Network::public());

@@ -1,4 +1,4 @@
-//! `config show`: what is in force, and where it comes from.
+//! `config show`: the effective settings and their origins.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -34,7 +34,7 @@ fn write(dir: &Path, name: &str, content: &str) -> String {
 }
 
 #[tokio::test]
-async fn each_value_is_shown_with_where_it_comes_from() {
+async fn values_are_shown_with_their_origin() {
     let dir = tempfile::tempdir().unwrap();
     let config = write(dir.path(), "c.toml", "# mine\nname = \"file\"\ntopic = \"office\"\n");
     let node = id_node()
@@ -59,7 +59,7 @@ async fn each_value_is_shown_with_where_it_comes_from() {
     assert_eq!(of("data-dir")["variable"], "STATE_DIRECTORY");
 }
 
-/// What the help says can be set is all there is, and all of it is shown.
+/// The variables in `--help` match the keys of `config show`.
 #[tokio::test]
 async fn every_variable_of_the_help_is_shown() {
     let help = id_node().arg("--help").run().await;
@@ -79,7 +79,7 @@ async fn every_variable_of_the_help_is_shown() {
 }
 
 #[tokio::test]
-async fn what_is_shown_is_a_configuration_file_that_amounts_to_the_same() {
+async fn output_round_trips_as_a_config_file() {
     let dir = tempfile::tempdir().unwrap();
     let flags = ["--name", "a \"b\" \\", "--topic=t", "--dht-bootstrap", "a.example:1,[::1]:2"];
     let node = || id_node().args(flags).args(["--relay=https://r.example", "--data-dir=/x", "-vv"]);
@@ -92,7 +92,7 @@ async fn what_is_shown_is_a_configuration_file_that_amounts_to_the_same() {
     let (one, other) = (shown(node()).await, shown(id_node().args(["--config", &copy])).await);
     assert_eq!(values(&one), values(&other));
     assert_eq!(setting(&other, "log-level")["origin"], "file");
-    // A default that is written down is the same default.
+    // The defaults round-trip too.
     let plain = as_file(id_node().arg("--ephemeral")).await;
     let copy = write(dir.path(), "plain.toml", &plain.stdout);
     let again = shown(id_node().args(["--config", &copy])).await;
@@ -111,7 +111,7 @@ fn inviting(secret: &str) -> String {
     ticket.to_string()
 }
 
-/// Not even their lengths: two secrets look the same.
+/// The output does not even depend on the secret's length.
 #[tokio::test]
 async fn secrets_are_hidden_wherever_they_come_from() {
     let dir = tempfile::tempdir().unwrap();
@@ -125,7 +125,7 @@ async fn secrets_are_hidden_wherever_they_come_from() {
             ];
             let both = both.map(|ended| ended.assert_code(0).stdout.clone()).concat();
             assert!(!both.contains(SECRET), "{both}");
-            // The tag is public, and another one in each network.
+            // The network tag is public, and differs between secrets.
             let is_same = |line: &&str| !line.contains("network_tag") && !line.contains("the tag ");
             texts.push(both.lines().filter(is_same).collect::<Vec<_>>().join("\n"));
         }
@@ -168,9 +168,9 @@ async fn secrets_are_hidden_wherever_they_come_from() {
     assert_eq!(shown.invitation, None);
 }
 
-/// As it is, nothing is set; without its comments, all is.
+/// The example sets nothing as shipped, and every key once uncommented.
 #[tokio::test]
-async fn the_example_of_a_configuration_file_names_every_key_and_sets_none() {
+async fn example_config_lists_every_key_and_sets_none() {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/id-node.toml");
     let as_it_is = id_node().arg("--ephemeral").args(["--config", example.to_str().unwrap()]);
     let shown = shown(as_it_is).await;
@@ -185,7 +185,7 @@ async fn the_example_of_a_configuration_file_names_every_key_and_sets_none() {
     let named = toml::from_str::<toml::Table>(&all).unwrap();
     let keys = settings.keys().collect::<BTreeSet<_>>();
     assert_eq!(named.keys().collect::<BTreeSet<_>>(), keys);
-    // Keys that are marked are those that may change while a node runs.
+    // Exactly the reloadable keys are marked.
     let mut marked = false;
     for line in text.lines() {
         match line.strip_prefix('#').filter(is_setting) {
@@ -217,7 +217,7 @@ async fn the_example_of_a_configuration_file_names_every_key_and_sets_none() {
 }
 
 #[tokio::test]
-async fn settings_that_make_no_node_are_not_shown_but_named() {
+async fn invalid_settings_exit_with_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let wrong = write(dir.path(), "wrong.toml", "name = \"n\"\nnmae = 1\n");
     for (args, mentions) in [
@@ -230,7 +230,7 @@ async fn settings_that_make_no_node_are_not_shown_but_named() {
 }
 
 #[tokio::test]
-async fn with_json_logs_the_last_error_is_json_too() {
+async fn fatal_error_follows_json_log_format() {
     let json = || id_node().args(["--log-format", "json"]);
     for (node, code) in [
         (json().args(["--data-dir", "/dev/null/nowhere", "--no-dht"]), 1),

@@ -1,4 +1,4 @@
-//! What is set, and where: by a flag, a variable or a key of the configuration file.
+//! The layers of settings (flags, variables, configuration file) and the origin of each value.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use clap::{
-    Args as _,
+    ArgAction, Args as _,
     builder::{OsStr, Resettable},
 };
 use id_discovery::daemon::MAX_ADVERTISED;
@@ -18,7 +18,7 @@ use id_proto::{HostPort, Network, Tags, iroh_base::PublicKey};
 
 use super::{
     added::Added,
-    args::{Args, Options, explain},
+    args::{Args, Options, Show, exit_with},
     tags,
 };
 use crate::{
@@ -27,10 +27,10 @@ use crate::{
     text::without_line_end,
 };
 
-/// Values by the keys of options; `null` if one isn't set.
+/// Option values by key, with `null` for unset ones.
 pub type Values = serde_json::Map<String, serde_json::Value>;
 
-/// The command line and the variables: what doesn't change while the process lives.
+/// The flags and environment variables, which are fixed for the life of the process.
 #[derive(Debug, Clone)]
 pub struct Given {
     pub args: Args,
@@ -38,51 +38,52 @@ pub struct Given {
     origins: BTreeMap<String, Origin>,
 }
 
-/// Where a value comes from.
+/// The origin of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
     Flag,
-    /// A variable of ours, by its name.
+    /// An `ID_NODE_*` variable, by name.
     Variable(String),
     /// A line of the configuration file.
     File(PathBuf, usize),
-    /// What systemd or the like hands over: a variable, and what it names.
+    /// A service manager such as systemd, by the name of its variable.
     Manager(&'static str),
-    /// A ticket to join through, which invites.
+    /// A bootstrap ticket with an invitation.
     Ticket,
     Default,
 }
 
 impl Given {
-    /// Reads the command line and the variables; explains itself and ends the process if asked to,
-    /// or if they make no sense.
+    /// Parses the process's arguments and environment. Exits after a usage error, `--help` or
+    /// `--version`.
     pub fn read() -> Self {
-        // Help, and errors, know of the variables.
+        // This pass includes the variables, so that their errors are reported too.
         let line = std::env::args_os().map(without_line_end);
         if let Err(usage) = Args::command_line().try_get_matches_from(line) {
-            explain(&usage);
+            exit_with(&usage);
         }
         Self::of(std::env::args_os())
     }
 
-    /// What another program was given in the node's stead; where, isn't known.
+    /// Wraps options that another program has parsed. Their origins are unknown.
     pub fn of_options(config: Option<PathBuf>, options: Options) -> Self {
         let args = Args { config, options, verbose: 0, command: None };
         Self { args, added: Added::default(), origins: BTreeMap::new() }
     }
 
-    /// Flags and variables are layers, as the configuration file is one.
+    /// Parses flags and variables as separate layers.
     fn of(line: impl IntoIterator<Item = OsString>) -> Self {
         let of = |command: clap::Command, line| {
             let matches = command.try_get_matches_from(line);
-            let matches = matches.unwrap_or_else(|usage| explain(&usage));
+            let matches = matches.unwrap_or_else(|usage| exit_with(&usage));
             (Args::of(&matches), Added::of(&matches))
         };
         let reset = Resettable::<OsStr>::Reset;
         let without_variables = Args::command_line()
             .mut_args(|arg| arg.env(reset.clone()).default_value(reset.clone()));
         let line = line.into_iter().map(without_line_end).collect::<Vec<_>>();
-        let (flags, added) = of(without_variables, line);
+        let (flags, added) = of(flattened(&without_variables), line.clone());
+        let command = of(without_variables, line).0.command;
         let (variables, added_by_variables) = of(Args::command_line(), vec!["id-node".into()]);
         let origins = origins(
             &values(&flags.options, &added),
@@ -91,12 +92,13 @@ impl Given {
         let args = Args {
             config: flags.config.or(variables.config),
             options: flags.options.or(variables.options),
+            command,
             ..flags
         };
         Self { args, added: added.or(added_by_variables), origins }
     }
 
-    /// With the configuration file, as it is now.
+    /// Reads the configuration file and adds it as the lowest layer.
     pub fn with_file(&self) -> Result<Layers> {
         let file = self.args.config.as_deref().map(File::read).transpose()?;
         let below = file.as_ref().map(|file| file.options.clone()).unwrap_or_default();
@@ -107,13 +109,21 @@ impl Given {
     }
 }
 
-/// Every option, as clap knows it. Its long flag is its key.
+/// Returns a parser that skips the subcommand. With subcommands, clap lets a repeated flag such as
+/// `--tag` after the subcommand replace the occurrences before it.
+fn flattened(command: &clap::Command) -> clap::Command {
+    let words = clap::Arg::new("words").num_args(0..).action(ArgAction::Append);
+    let flat = clap::Command::new("id-node").args(command.get_arguments()).args_override_self(true);
+    Show::augment_args(flat).arg(words.value_parser(clap::value_parser!(OsString)))
+}
+
+/// Returns clap's definition of every option. An option's key is its long flag.
 fn options() -> impl Iterator<Item = clap::Arg> {
     let command = Added::augment_args(Options::augment_args(clap::Command::new("")));
     command.get_arguments().cloned().collect::<Vec<_>>().into_iter()
 }
 
-/// Each option by its key.
+/// Returns each option by key.
 fn values(options: &Options, added: &Added) -> Values {
     options.values().into_iter().chain(added.values()).collect()
 }
@@ -131,11 +141,11 @@ fn origins(flags: &Values, variables: &Values) -> BTreeMap<String, Origin> {
     options().filter_map(origin).collect()
 }
 
-/// All that is set.
+/// The merged flags, variables and configuration file.
 #[derive(Debug, Clone)]
 pub struct Layers {
     given: Given,
-    /// What is set at all, by whatever beats the others.
+    /// The value of each option from the highest layer that sets it.
     pub options: Options,
     added: Added,
     file: Option<File>,
@@ -158,17 +168,17 @@ impl File {
 }
 
 impl Layers {
-    /// The flags and variables among it.
+    /// Returns the flags and variables.
     pub fn given(&self) -> &Given {
         &self.given
     }
 
-    /// Each option by its key, with those of `options` in place of the ones that were set.
+    /// Returns each option by key, taking the fields of [`Options`] from `options`.
     pub fn values(&self, options: &Options) -> Values {
         values(options, &self.added)
     }
 
-    /// The tags that are set.
+    /// Returns the validated tags.
     pub(super) fn tags(&self, network: &Network) -> Result<Tags> {
         let tags = self.added.tags().context("--tag")?;
         tags::check_secrets(&tags, network)?;
@@ -186,33 +196,33 @@ impl Layers {
         Ok(hosts)
     }
 
-    /// Where to serve the DHT to others; nowhere, unless that is asked for.
+    /// Returns the address of the DHT server, if one is configured.
     pub fn dht_server(&self) -> Option<SocketAddrV4> {
         self.added.dht_server()
     }
 
-    /// The file with another secret that is accepted.
+    /// Returns the file with an additional accepted secret.
     pub fn accept_secret_file(&self) -> Option<&Path> {
         self.added.accept_secret_file()
     }
 
-    /// Those who may change the secret, besides whoever may read the data directory.
+    /// Returns the node ids that may rotate the secret, besides the data directory's operator key.
     pub(super) fn secret_operators(&self) -> Result<BTreeSet<PublicKey>> {
         let ids = self.added.secret_operator().map(parse_ids).transpose();
         Ok(ids.context("--secret-operator")?.unwrap_or_default())
     }
 
-    /// For how long peers are remembered that are gone.
+    /// Returns how long gone peers are remembered.
     pub fn remember_gone(&self) -> Duration {
         self.added.remember_gone()
     }
 
-    /// The configuration file, if there is one.
+    /// Returns the path of the configuration file, if any.
     pub fn file(&self) -> Option<&Path> {
         self.file.as_ref().map(|file| file.path.as_path())
     }
 
-    /// An error that calls what is set as whoever has set it does. It comes with the names of flags.
+    /// Replaces each flag in `error` with the variable or the file's key that set the option.
     pub(super) fn blame(&self, error: &anyhow::Error) -> anyhow::Error {
         let text = format!("{error:#}");
         let (mut blamed, mut rest) = (String::new(), text.as_str());
@@ -220,15 +230,15 @@ impl Layers {
             let (before, from) = rest.split_at(at);
             let is_of_flag = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
             let end = from.find(|c| !is_of_flag(c)).unwrap_or(from.len());
-            let (flag, behind) = from.split_at(from[..end].trim_end_matches('.').len());
+            let (flag, after) = from.split_at(from[..end].trim_end_matches('.').len());
             blamed += before;
-            blamed += &self.called(flag);
-            rest = behind;
+            blamed += &self.source_name(flag);
+            rest = after;
         }
         anyhow::anyhow!(blamed + rest)
     }
 
-    fn called(&self, flag: &str) -> String {
+    fn source_name(&self, flag: &str) -> String {
         let key = flag.trim_start_matches('-');
         match self.origin(key) {
             Origin::Variable(name) => name,
@@ -237,7 +247,7 @@ impl Layers {
         }
     }
 
-    /// Where the value of an option comes from that is set; or a part of it, as `tag.role`.
+    /// Returns the origin of an option, or of a nested key such as `tag.role`.
     pub fn origin(&self, key: &str) -> Origin {
         let values = values(&self.given.args.options, &self.given.added);
         let option = key.split('.').next().unwrap_or(key);
@@ -258,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_has_a_key_of_its_flags_name_and_a_variable() {
+    fn flag_key_and_variable_names_match() {
         let keys = values(&Options::default(), &Added::default());
         let mut flags: Vec<_> = options().map(|arg| arg.get_long().unwrap().to_owned()).collect();
         flags.sort();
@@ -290,17 +300,25 @@ mod tests {
     }
 
     #[test]
-    fn flags_behind_a_subcommand_are_as_good_as_those_before_it() {
-        let before = given(&["--name", "n", "config", "show"]);
-        let behind = given(&["config", "show", "--name", "n", "-vv"]);
-        for given in [before, behind] {
-            assert_eq!(given.args.options.name.as_deref(), Some("n"));
-            assert_eq!(given.origins["name"], Origin::Flag);
-            assert!(given.args.command.is_some());
+    fn flags_mean_the_same_on_both_sides_of_a_subcommand() {
+        let flags =
+            ["--config=c", "--data-dir=d", "--no-dht", "--tag=a=1", "-v", "--tag=b=2", "-v"];
+        let summary = |given: Given| {
+            (given.args.config, values(&given.args.options, &given.added), given.origins)
+        };
+        let expected = summary(given(&flags));
+        assert_eq!(expected.1["tag"], "a=1,b=2");
+        for subcommand in [&["config", "show"][..], &["completions", "bash"]] {
+            for at in 0..=flags.len() {
+                let given = given(&[&flags[..at], subcommand, &flags[at..]].concat());
+                assert!(given.args.command.is_some());
+                assert_eq!(summary(given), expected, "{subcommand:?} at {at}");
+            }
         }
     }
+
     #[test]
-    fn errors_call_settings_as_who_has_set_them_does() {
+    fn errors_name_the_source_of_a_setting() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.toml");
         std::fs::write(&path, "name = \"n\"\ndeny = [\"abc\"]\n").unwrap();

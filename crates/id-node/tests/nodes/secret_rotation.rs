@@ -1,4 +1,4 @@
-//! The secret of a network changes while its nodes run, and one of them is shut out.
+//! Secret rotation in a running network, including the revocation of a member.
 
 use std::{path::Path, sync::Arc};
 
@@ -14,7 +14,7 @@ use id_node::{
 
 use crate::lab::{Lab, all_know_all, awaited, knows, lab, private, through, until};
 
-/// A member that knows the secret `old`, and trusts this operator.
+/// Starts a member with the secret `old` that trusts `operator`.
 async fn member(lab: &Lab, home: &Path, operator: PublicKey, bootstrap: &[&Node]) -> Node {
     let dir = Arc::new(DataDir::open(home).unwrap());
     let endpoint = lab.endpoint_of(dir.identity().unwrap()).await;
@@ -27,7 +27,7 @@ async fn member(lab: &Lab, home: &Path, operator: PublicKey, bootstrap: &[&Node]
     Node::spawn_in(endpoint, config, Tags::default(), secrets).await.unwrap()
 }
 
-/// Has the node change the secrets. Returns the network whose secret is used then, with those that are accepted.
+/// Applies a change to the keyring. Returns the resulting primary network, with the accepted ones.
 async fn change(by: &Endpoint, at: &Node, network: &Network, change: SecretChange) -> Network {
     let client = Client::new(by.clone()).with_network(network.clone());
     let changed =
@@ -50,7 +50,7 @@ async fn are_in(nodes: &[&Node], networks: &[&Network]) {
 }
 
 #[tokio::test]
-async fn who_was_off_is_told_once_somebody_is_there_who_knows() {
+async fn offline_nodes_catch_up_on_the_keyring() {
     lab(async |lab| {
         let homes: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let key: SecretKey = DataDir::open(homes[0].path()).unwrap().make_operator_key().unwrap();
@@ -69,13 +69,13 @@ async fn who_was_off_is_told_once_somebody_is_there_who_knows() {
         let new = change(&operator, &first, &new, SecretChange::Remove).await;
         first.shutdown().await;
 
-        // They have each other, and nobody who could tell them.
+        // These two find each other, but neither has the new keyring.
         let second = start(1, &[]).await;
         let third = start(2, &[&second]).await;
         until(&third, "they meet", |view| knows(view, second.id())).await;
         are_in(&[&second, &third], &[&private("old")]).await;
         let first = start(0, &[]).await;
-        // As if it had its old address.
+        // Simulates a restart at the old address.
         for node in [&second, &third] {
             let known = MemoryLookup::new();
             known.add_endpoint_info(first.endpoint().addr());
@@ -88,7 +88,7 @@ async fn who_was_off_is_told_once_somebody_is_there_who_knows() {
 }
 
 #[tokio::test]
-async fn stolen_machine_is_not_told_the_new_secret_and_one_that_was_off_is() {
+async fn revoked_node_does_not_get_the_new_secret() {
     lab(async |lab| {
         let homes: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
         let key: SecretKey = DataDir::open(homes[0].path()).unwrap().make_operator_key().unwrap();
@@ -117,7 +117,7 @@ async fn stolen_machine_is_not_told_the_new_secret_and_one_that_was_off_is() {
 
         until(&stolen, "the stolen machine lists nobody", |view| view.entries.is_empty()).await;
         are_in(&[&stolen], &[&old]).await;
-        // As itself, and as somebody whom it has made up.
+        // The stolen node tries its own key, and a fresh one.
         let made_up = lab.endpoint().await;
         for (by, refusal) in
             [(stolen.endpoint(), FailKind::Refused), (&made_up, FailKind::NotMember)]

@@ -1,4 +1,4 @@
-//! One endpoint in several networks, which stay apart.
+//! One endpoint in several isolated networks.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use id_node::{
 
 use crate::lab::{Lab, awaited, lab, private};
 
-/// A program in one network.
+/// Starts an application in one network.
 async fn member(lab: &Lab, network: &Network, through: &Endpoint) -> (Discovery, Router) {
     let endpoint = lab.endpoint().await;
     let builder = Discovery::builder(endpoint.clone(), network.clone()).bootstrap([through.addr()]);
@@ -23,7 +23,7 @@ async fn member(lab: &Lab, network: &Network, through: &Endpoint) -> (Discovery,
     (discovery, router)
 }
 
-/// Waits until exactly these are listed.
+/// Waits until exactly these peers are listed.
 async fn lists(discovery: &Discovery, peers: &[&Discovery]) {
     let wanted: BTreeSet<PublicKey> = peers.iter().map(|peer| peer.id()).collect();
     let listed = async {
@@ -35,15 +35,15 @@ async fn lists(discovery: &Discovery, peers: &[&Discovery]) {
     awaited("the right peers are listed", listed).await;
 }
 
-/// Whom `asked` lists to a member of `network`.
-async fn told(asked: &Endpoint, by: &Endpoint, network: &Network) -> Result<usize, FailKind> {
+/// Returns the number of peers that `asked` lists to a member of `network`.
+async fn n_listed(asked: &Endpoint, by: &Endpoint, network: &Network) -> Result<usize, FailKind> {
     let client = Client::new(by.clone()).with_network(network.clone());
     let listed = client.list_peers(asked.addr()).try_collect::<Vec<_>>();
     awaited("an answer", listed).await.map(|listed| listed.len()).map_err(|error| error.kind)
 }
 
 #[tokio::test]
-async fn endpoint_in_several_networks_tells_nobody_of_one_who_is_in_another() {
+async fn networks_on_one_endpoint_are_isolated() {
     lab(async |lab| {
         let [red, blue, public] = [private("red"), private("blue"), Network::public()];
         let endpoint = lab.endpoint().await;
@@ -71,23 +71,23 @@ async fn endpoint_in_several_networks_tells_nobody_of_one_who_is_in_another() {
 
         let asker = lab.endpoint().await;
         for network in [&red, &blue, &public] {
-            assert_eq!(told(&endpoint, &asker, network).await, Ok(2), "{network:?}");
+            assert_eq!(n_listed(&endpoint, &asker, network).await, Ok(2), "{network:?}");
         }
 
-        // Access belongs to each, too.
+        // Access lists are per network too.
         in_blue.set_tags(Tags::default()).await;
         let deny = [of_blue.id(), asker.id()].into();
         in_blue.set_access(AccessList { deny, ..AccessList::default() }).await;
         lists(&in_blue, &[]).await;
-        assert_eq!(told(&endpoint, &asker, &blue).await, Err(FailKind::NotMember));
-        assert_eq!(told(&endpoint, &asker, &red).await, Ok(2));
+        assert_eq!(n_listed(&endpoint, &asker, &blue).await, Err(FailKind::NotMember));
+        assert_eq!(n_listed(&endpoint, &asker, &red).await, Ok(2));
 
-        // Who leaves one stays in the others, whichever was first.
+        // Leaving one network, even the first, does not affect the others.
         awaited("a goodbye", in_red.leave()).await;
         lists(&of_red, &[]).await;
         lists(&stranger, &[&in_public]).await;
         lists(&in_public, &[&stranger]).await;
-        assert_eq!(told(&endpoint, &asker, &public).await, Ok(2));
+        assert_eq!(n_listed(&endpoint, &asker, &public).await, Ok(2));
         awaited("it comes again", async {
             let again = in_public.join(red.clone()).bootstrap([of_red.endpoint().addr()]);
             let again = again.spawn().await.unwrap();

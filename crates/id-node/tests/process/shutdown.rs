@@ -1,13 +1,13 @@
-//! How processes end, and what others make of it.
+//! Shutdown and crashes of processes, and their detection by peers.
 
 use std::time::{Duration, Instant};
 
 use crate::lab::{Asking, Running, asking, at, ephemeral, eventually, node_json};
 
-/// When nodes that announce every second are stale.
+/// The time after which a node that announces every second is stale.
 const STALE: Duration = Duration::from_secs(4);
 
-/// Five processes, each of whom knows each other.
+/// Starts five processes that all know each other.
 async fn five(asking: &Asking, args: [&str; 5]) -> Vec<Running> {
     let mut nodes = vec![ephemeral().args(args).start().await];
     for _ in 1..5 {
@@ -20,9 +20,9 @@ async fn five(asking: &Asking, args: [&str; 5]) -> Vec<Running> {
     nodes
 }
 
-/// They announce every 30 s, so that nobody is stale in time.
+/// With announcements every 30 s, staleness cannot explain the removal.
 #[tokio::test]
-async fn a_terminated_node_is_in_nobodys_table_soon_after() {
+async fn terminated_node_is_removed_promptly() {
     asking(async |asking| {
         let args = ["-v", "--log-format", "json", "--announce-interval", "30"];
         let mut nodes = five(asking, args).await;
@@ -54,7 +54,7 @@ async fn a_terminated_node_is_in_nobodys_table_soon_after() {
 }
 
 #[tokio::test]
-async fn a_killed_node_stays_until_it_is_stale_and_then_goes() {
+async fn killed_node_is_removed_once_stale() {
     asking(async |asking| {
         let args = ["-v", "--log-format", "json", "--announce-interval", "1"];
         let mut nodes = five(asking, args).await;
@@ -64,7 +64,7 @@ async fn a_killed_node_stays_until_it_is_stale_and_then_goes() {
         futures::future::join_all(nodes.iter().map(async |node| {
             let mut heard = None;
             while let Some(entry) = asking.entry(node, id).await {
-                // An answer takes its time, so this is not before it was heard.
+                // Response latency only makes this estimate later than the true time.
                 heard = Instant::now().checked_sub(entry.age);
                 assert!(killed_at.elapsed() < crate::lab::PATIENCE, "it is gone");
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -79,10 +79,10 @@ async fn a_killed_node_stays_until_it_is_stale_and_then_goes() {
     .await;
 }
 
-/// As a laptop does when its lid is closed and opened again.
+/// Simulates the suspend and resume of a laptop.
 #[tokio::test]
 #[ignore = "long"]
-async fn a_node_that_sleeps_goes_and_is_back_when_it_wakes() {
+async fn suspended_node_rejoins_on_resume() {
     asking(async |asking| {
         let args = ["-v", "--log-format", "json", "--announce-interval", "1"];
         let mut nodes = five(asking, args).await;
@@ -102,7 +102,7 @@ async fn a_node_that_sleeps_goes_and_is_back_when_it_wakes() {
     .await;
 }
 
-/// Two nodes that know each other, of whom one keeps still: whoever says goodbye to it waits.
+/// Starts a node whose neighbour is suspended, so that its goodbye is never acknowledged.
 async fn node_with_a_neighbour_that_hangs(asking: &Asking, node: crate::lab::IdNode) -> Two {
     let neighbour = ephemeral().start().await;
     let node = node.args(["--bootstrap", neighbour.ticket()]).start().await;
@@ -119,7 +119,7 @@ struct Two {
 }
 
 #[tokio::test]
-async fn a_neighbour_that_hangs_cannot_keep_a_node_from_stopping() {
+async fn hung_neighbour_does_not_block_shutdown() {
     asking(async |asking| {
         let home = tempfile::tempdir().unwrap();
         let Two { node, _neighbour } =
@@ -133,26 +133,26 @@ async fn a_neighbour_that_hangs_cannot_keep_a_node_from_stopping() {
 }
 
 #[tokio::test]
-async fn a_second_signal_ends_it_at_once() {
+async fn second_signal_exits_at_once() {
     asking(async |asking| {
         let home = tempfile::tempdir().unwrap();
         let two = node_with_a_neighbour_that_hangs(asking, at(home.path())).await;
         let Two { mut node, _neighbour } = two;
-        // Two signals of one kind may arrive as one.
+        // Two signals of the same kind may be coalesced.
         node.signal("TERM");
         let started = Instant::now();
         node.signal("INT");
         let ended = node.ended().await;
         println!("ended {:?} after the second signal", started.elapsed());
         assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
-        assert!(ended.assert_code(0).stderr.contains("told twice"), "{ended}");
+        assert!(ended.assert_code(0).stderr.contains("second stop signal"), "{ended}");
         assert_eq!(node_json(home.path()), None);
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_good_end_is_silent() {
+async fn clean_shutdown_logs_nothing() {
     asking(async |asking| {
         let first = ephemeral().start().await;
         let second = ephemeral().args(["--bootstrap", first.ticket()]).start().await;
@@ -163,10 +163,10 @@ async fn a_good_end_is_silent() {
     .await;
 }
 
-/// Its neighbour isn't told, and keeps a connection for a while that leads nowhere.
+/// The neighbour keeps a dead connection for a while after each kill.
 #[tokio::test]
 #[ignore = "long"]
-async fn a_node_that_is_killed_again_and_again_is_let_in_again_at_once() {
+async fn repeatedly_killed_node_rejoins_at_once() {
     asking(async |asking| {
         let (neighbour, home) = (ephemeral().start().await, tempfile::tempdir().unwrap());
         for _ in 0..8 {
@@ -182,9 +182,9 @@ async fn a_node_that_is_killed_again_and_again_is_let_in_again_at_once() {
     .await;
 }
 
-/// A shell tells what it started when its terminal is closed, by the signal that else asks for a reload.
+/// A shell sends SIGHUP, the reload signal, when its terminal closes.
 #[tokio::test]
-async fn a_node_ends_with_its_terminal_and_goes_on_if_it_has_none() {
+async fn sighup_stops_only_if_the_terminal_closed() {
     let (screen, terminal) = id_harness::terminal().unwrap();
     let mut at_terminal = ephemeral().stdin(terminal).start().await;
     let without = ephemeral().start().await;

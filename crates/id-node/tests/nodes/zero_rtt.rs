@@ -1,4 +1,4 @@
-//! What is asked with a caller's first packet, before its handshake has ended.
+//! Requests sent as 0-RTT data.
 
 use std::{
     collections::BTreeSet,
@@ -28,7 +28,7 @@ use tokio::net::UdpSocket;
 
 use crate::lab::{Lab, awaited, lab};
 
-/// The ids of both ends that a QUIC packet with a long header has: to whom and from whom.
+/// Returns the destination and source connection ids of a QUIC long-header packet.
 fn connection_ids(packet: &[u8]) -> Option<(&[u8], &[u8])> {
     let is_long = packet.first()? & 0x80 != 0;
     let (to_len, rest) = packet.get(5..).filter(|_| is_long)?.split_first()?;
@@ -37,8 +37,9 @@ fn connection_ids(packet: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((to, rest.get(..usize::from(*from_len))?))
 }
 
-/// Carries packets to a node and back. While `is_cut`, it loses all that callers say once they have heard the node.
-async fn carry(near: UdpSocket, node: SocketAddr, is_cut: Arc<AtomicBool>) {
+/// Proxies packets to a node. While `is_cut`, drops all of the caller's packets after its first
+/// flight.
+async fn proxy(near: UdpSocket, node: SocketAddr, is_cut: Arc<AtomicBool>) {
     let far = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     far.connect(node).await.unwrap();
     let (mut sent, mut heard) = ([0; 2048], [0; 2048]);
@@ -65,15 +66,15 @@ async fn carry(near: UdpSocket, node: SocketAddr, is_cut: Arc<AtomicBool>) {
     }
 }
 
-/// A connection by a ticket of an earlier one, if there is one.
+/// Opens a 0-RTT connection, if the caller has a session ticket.
 async fn resumed(caller: &Endpoint, node: &EndpointAddr) -> Option<OutgoingZeroRttConnection> {
     let options = ConnectOptions::new();
     let connecting = caller.connect_with_opts(node.clone(), META_ALPN, options).await.unwrap();
     connecting.into_0rtt().ok()
 }
 
-/// Where callers find the carrier. They would soon find a way around it to a node that has an address of their kind, so
-/// this is another where there is one.
+/// Binds the proxy's caller side, on IPv6 if possible, so that callers cannot find a direct path to
+/// the IPv4 node.
 async fn near() -> UdpSocket {
     match UdpSocket::bind("[::1]:0").await {
         Ok(socket) => socket,
@@ -81,15 +82,15 @@ async fn near() -> UdpSocket {
     }
 }
 
-/// A caller whom the node knows asks it anew. Its handshake doesn't end while the flag is set.
+/// Returns a 0-RTT client whose handshake cannot complete while the flag is set.
 async fn early(lab: &Lab, node: &Node) -> (irpc::Client<MetaRequest>, PublicKey, Arc<AtomicBool>) {
     let near = near().await;
     let addr = EndpointAddr::new(node.id()).with_ip_addr(near.local_addr().unwrap());
     let near_ip = near.local_addr().unwrap().ip();
     let is_cut = Arc::new(AtomicBool::new(false));
-    tokio::spawn(carry(near, node.endpoint().bound_sockets()[0], is_cut.clone()));
+    tokio::spawn(proxy(near, node.endpoint().bound_sockets()[0], is_cut.clone()));
     let caller = lab.endpoint_at(SocketAddr::new(near_ip, 0)).await;
-    // A node gives two tickets at a time, soon after the first question.
+    // The node issues two tickets shortly after the first request.
     while resumed(&caller, &addr).await.is_none() {
         Client::new(caller.clone()).whoami(addr.clone()).await.unwrap();
     }
@@ -100,7 +101,7 @@ async fn early(lab: &Lab, node: &Node) -> (irpc::Client<MetaRequest>, PublicKey,
 }
 
 #[tokio::test]
-async fn an_early_question_is_answered_and_an_early_change_waits_for_the_handshake() {
+async fn early_query_is_served_but_mutation_awaits_handshake() {
     lab(async |lab| {
         let config = NodeConfig::new(Network::public());
         let endpoint = lab.endpoint().await;

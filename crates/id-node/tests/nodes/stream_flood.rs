@@ -1,6 +1,6 @@
-//! What a peer can make a process hold that writes into streams which nobody reads.
+//! Memory use of a process when a peer floods streams that are never read.
 //!
-//! The process is this program, started once more.
+//! The flooded process is a child running this test binary.
 
 use std::{
     env,
@@ -22,36 +22,36 @@ use id_node::{
 use iroh_gossip::net::GOSSIP_ALPN;
 use tokio::time::timeout;
 
-use crate::lab::{CORE, Lab, PATIENCE, awaited, lab};
+use crate::lab::{CORE, Lab, TIMEOUT, awaited, lab};
 
-/// What the child is, and whom it dials.
+/// The variable that marks the child, and holds the address that it dials.
 const CHILD: &str = "ID_NODE_TEST_FLOODED";
 const N_STREAMS: usize = 100;
 const N_BYTES: usize = 1_000_000;
-/// More than a socket's buffers take when packets come faster than they are read (3 MB, and as much again on the way to the
-/// connections), and less than the windows of the streams together (16 MB).
+/// Above the socket buffers under load (3 MB, and as much again queued for the connections), and
+/// below the sum of the stream windows (16 MB).
 const MAX_HELD: u64 = 8 * 1024 * 1024;
-/// Of gossip: the first names a topic.
+/// A gossip frame; the first on a stream names a topic.
 const FRAMES: &[u8] = &{
     let mut frame = [7; 36];
     (frame[0], frame[1], frame[2], frame[3]) = (0, 0, 0, 32);
     frame
 };
-/// How long writing may take. What isn't taken by then is never taken.
+/// Timeout for a write, after which the stream counts as blocked.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(1);
 
 #[test]
 #[ignore = "long"]
 #[cfg(target_os = "linux")]
-fn streams_that_nobody_reads_are_not_kept_by_a_node() {
-    flood("node", "flooding::streams_that_nobody_reads_are_not_kept_by_a_node");
+fn unread_streams_are_bounded_on_a_node() {
+    flood("node", "stream_flood::unread_streams_are_bounded_on_a_node");
 }
 
 #[test]
 #[ignore = "long"]
 #[cfg(target_os = "linux")]
-fn streams_that_nobody_reads_are_not_kept_on_a_programs_own_endpoint() {
-    flood("program", "flooding::streams_that_nobody_reads_are_not_kept_on_a_programs_own_endpoint");
+fn unread_streams_are_bounded_on_a_shared_endpoint() {
+    flood("program", "stream_flood::unread_streams_are_bounded_on_a_shared_endpoint");
 }
 
 #[tokio::main]
@@ -64,22 +64,22 @@ async fn flood(kind: &str, test: &str) {
         let hostile = lab.endpoint().await;
         hostile.set_alpns(vec![GOSSIP_ALPN.to_vec()]);
         let mut child = Flooded::start(test, &hostile.addr());
-        let client = Client::new(lab.endpoint().await).with_timeout(PATIENCE);
+        let client = Client::new(lab.endpoint().await).with_timeout(TIMEOUT);
         awaited("it answers", client.whoami(child.addr.clone())).await.unwrap();
         let by_gossip = awaited("it dials", async { hostile.accept().await.unwrap().await }).await;
         let mut open = vec![by_gossip.unwrap()];
-        // What the socket's buffers come to use is kept.
+        // Warms up the socket buffers, whose memory is never released.
         let mut stream = open[0].open_uni().await.unwrap();
         stream.write_all(&FRAMES.repeat(5 * N_BYTES / FRAMES.len())).await.unwrap();
         for alpn in [GOSSIP_ALPN, META_ALPN, iroh_blobs::ALPN] {
-            // A program's own discovery serves no blobs.
+            // An embedded `Discovery` serves no blobs.
             if alpn != iroh_blobs::ALPN || kind == "node" {
                 open.push(hostile.connect(child.addr.clone(), alpn).await.unwrap());
             }
         }
         for connection in &open {
             let before = child.n_held();
-            // Messages for a topic that isn't joined there, or what means nothing.
+            // Frames for a topic that the child has not joined, then garbage.
             for what in [FRAMES, &[0]] {
                 write_to_all(connection, what).await;
                 awaited("others are served", client.whoami(child.addr.clone())).await.unwrap();
@@ -93,7 +93,7 @@ async fn flood(kind: &str, test: &str) {
     .await;
 }
 
-/// Writes as much as it can into as many streams as it can open.
+/// Opens as many streams as possible, and fills each.
 async fn write_to_all(connection: &Connection, what: &[u8]) {
     let bytes = what.repeat(N_BYTES / what.len());
     let one = async |is_uni| -> Option<SendStream> {
@@ -124,7 +124,7 @@ impl Flooded {
         Self { process, addr: addr.expect("it says where it is") }
     }
 
-    /// How many bytes of memory are its own.
+    /// Returns the anonymous resident memory, in bytes.
     fn n_held(&mut self) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.process.id())).unwrap();
@@ -140,7 +140,7 @@ impl Drop for Flooded {
     }
 }
 
-/// Runs until nobody waits for it any more.
+/// Runs the child until its stdin closes.
 async fn be_flooded(kind: &str, dials: EndpointAddr) {
     let (endpoint, _running): (Endpoint, Box<dyn std::any::Any>) = match kind {
         "node" => {

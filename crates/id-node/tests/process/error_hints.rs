@@ -1,32 +1,32 @@
-//! What a node says when it can't run: one line, with what is wrong and what to try.
+//! Startup failures print one line with the cause and a hint.
 
 use std::{fs, net::UdpSocket, os::unix::fs::PermissionsExt};
 
 use crate::lab::{at, ephemeral, id_node, offline};
 
 #[tokio::test]
-async fn port_that_another_program_has_and_address_of_another_machine() {
+async fn bind_errors_have_hints() {
     let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     let offline = || id_node().args(["--ephemeral", "--no-dht", "--no-mdns"]).arg("--no-relay");
     let ended = offline().args(["--bind", &taken]).run().await;
-    ended.assert_code(1).assert_one_line(&["can't bind", "another program has that port"]);
+    ended.assert_code(1).assert_one_line(&["can't bind", "the port is in use"]);
     let ended = offline().args(["--bind", "203.0.113.1:0"]).run().await;
     ended.assert_code(1).assert_one_line(&["can't bind", "no such address", "0.0.0.0"]);
 }
 
 #[tokio::test]
-async fn data_directory_that_cant_be_made() {
+async fn unusable_data_dir_has_a_hint() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("file");
     fs::write(&file, "").unwrap();
     let ended = at(&file).run().await;
     let path = file.to_str().unwrap();
-    ended.assert_code(1).assert_one_line(&[path, "give a --data-dir that this user can write to"]);
+    ended.assert_code(1).assert_one_line(&[path, "use a --data-dir that this user can write to"]);
 }
 
 #[tokio::test]
-async fn identity_that_others_can_read_or_that_is_none() {
+async fn bad_identity_file_has_a_hint() {
     let home = tempfile::tempdir().unwrap();
     let identity = home.path().join("identity");
     fs::write(&identity, "ab".repeat(32)).unwrap();
@@ -40,14 +40,17 @@ async fn identity_that_others_can_read_or_that_is_none() {
 }
 
 #[tokio::test]
-async fn settings_that_make_no_sense() {
+async fn invalid_settings_name_their_flag() {
     let home = tempfile::tempdir().unwrap();
     let config = home.path().join("id-node.toml");
     let config = config.to_str().unwrap();
     let ticket = ephemeral().start().await;
     let cases: [(&[&str], &[&str]); 7] = [
         (&["--bootstrap", "localhost"], &["--bootstrap", "`[id@]host:port`", "ticket"]),
-        (&["--bootstrap", ticket.ticket(), "--topic", "x"], &["for network", "give those"]),
+        (
+            &["--bootstrap", ticket.ticket(), "--topic", "x"],
+            &["for network", "use the ticket's topic"],
+        ),
         (&["--topic-secret-file", "/nonexistent"], &["--topic-secret-file /nonexistent"]),
         (&["--deny-file", "/nonexistent"], &["--deny-file /nonexistent"]),
         (&["--name", "two\nlines"], &["--name", "control characters"]),

@@ -1,4 +1,4 @@
-//! Who asks for the page, and what they get.
+//! Request handlers and static assets of the peers page.
 
 use std::{
     fmt,
@@ -6,9 +6,9 @@ use std::{
     time::Instant,
 };
 
-use super::{Shown, full, wanted::Wanted};
+use super::{Context, full, query::Query};
 use crate::http::{
-    Served,
+    ServerState,
     documents::{document, extras, respond},
 };
 use axum::{
@@ -21,52 +21,51 @@ use axum::{
 };
 use maud::Markup;
 
-/// All that the page needs comes from here, and nothing of it is written into the page.
+/// The page's content security policy: same-origin resources only, nothing inline.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
      frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
 
-/// Says how long the page took, to whoever looks at it with a browser's tools.
+/// Reports the render time to a browser's developer tools.
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// The whole page.
+/// Serves the whole page.
 pub(in crate::http) async fn whole(
-    State(node): State<Arc<Served>>,
+    State(node): State<Arc<ServerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    answer(&node, query, full).await
+    render_page(&node, query, full).await
 }
 
-/// What the page fetches again and again.
+/// Serves the polled fragment.
 pub(in crate::http) async fn part(
-    State(node): State<Arc<Served>>,
+    State(node): State<Arc<ServerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    answer(&node, query, super::part).await
+    render_page(&node, query, super::part).await
 }
 
-/// A file that the page loads.
+/// Serves a static asset.
 pub(in crate::http) async fn asset(Path(name): Path<String>) -> Response {
     let Some(asset) = find(&name) else {
         return (StatusCode::NOT_FOUND, "no such file\n").into_response();
     };
-    let headers = [(CONTENT_TYPE, asset.content_type), (CACHE_CONTROL, KEEP)];
+    let headers = [(CONTENT_TYPE, asset.content_type), (CACHE_CONTROL, CACHE_FOREVER)];
     (headers, asset.bytes).into_response()
 }
 
-async fn answer(
-    node: &Arc<Served>,
+async fn render_page(
+    node: &Arc<ServerState>,
     query: Option<String>,
-    render: fn(&Shown<'_>) -> Markup,
+    render: fn(&Context<'_>) -> Markup,
 ) -> Response {
     let started = Instant::now();
-    let wanted = Wanted::read(query.as_deref().unwrap_or_default());
+    let query = Query::read(query.as_deref().unwrap_or_default());
     let mut response = respond(node, "text/html; charset=utf-8", move |node| {
         let (document, own) = (document(node), node.answerer().me.to_string());
         let extras = extras(node, &document);
         let reach = extras.reach.unwrap_or_else(|| document.reach());
-        let shown =
-            Shown { document: &document, extras: &extras, reach, own: &own, wanted: &wanted };
-        render(&shown).into_string().into_bytes()
+        let cx = Context { document: &document, extras: &extras, reach, own: &own, query: &query };
+        render(&cx).into_string().into_bytes()
     })
     .await;
     let headers = response.headers_mut();
@@ -76,42 +75,38 @@ async fn answer(
     response
 }
 
-// What the page is made of besides itself: a stylesheet, scripts, an icon. All of it is in the program.
+/// Assets are cached indefinitely, because their names contain a content hash.
+pub(super) const CACHE_FOREVER: &str = "public, max-age=31536000, immutable";
 
-/// How long browsers may keep a file: for ever, for its name changes with its bytes.
-pub(super) const KEEP: &str = "public, max-age=31536000, immutable";
-
-/// How much of a file's hash is in its name. Origin: wild guess; it need only differ from release to release.
+/// Length of the hash in an asset's name. Origin: a guess; it only has to differ between releases.
 const N_HASH_DIGITS: usize = 16;
 
-/// A file that the page loads.
+/// A static file, embedded in the binary.
 #[derive(Debug)]
 pub(super) struct Asset {
     stem: &'static str,
     extension: &'static str,
     hash: String,
-    /// How browsers shall read it.
     pub(super) content_type: &'static str,
-    /// What is in it.
     pub(super) bytes: &'static [u8],
 }
 
-/// How it all looks.
+/// The stylesheet.
 pub(super) static STYLE: LazyLock<Asset> = LazyLock::new(|| {
     Asset::new("peers", "css", "text/css; charset=utf-8", include_bytes!("static/peers.css"))
 });
 
-/// Copies ids, pauses, says what is new, keeps the focus.
+/// The script for copying ids, pausing, announcing changes and keeping the focus.
 pub(super) static SCRIPT: LazyLock<Asset> =
     LazyLock::new(|| Asset::new("peers", "js", JAVASCRIPT, include_bytes!("static/peers.js")));
 
-/// Fetches the table again and again: <https://htmx.org> 2.0.11, 0BSD, `dist/htmx.min.js` of its npm package
-/// as it is there.
+/// <https://htmx.org> 2.0.11 (0BSD), which polls the table: the unmodified `dist/htmx.min.js` of
+/// its npm package.
 pub(super) static HTMX: LazyLock<Asset> = LazyLock::new(|| {
     Asset::new("htmx", "js", JAVASCRIPT, include_bytes!("static/htmx-2.0.11.min.js"))
 });
 
-/// What a tab shows beside its title.
+/// The favicon.
 pub(super) static ICON: LazyLock<Asset> =
     LazyLock::new(|| Asset::new("icon", "svg", "image/svg+xml", include_bytes!("static/icon.svg")));
 
@@ -129,14 +124,14 @@ impl Asset {
     }
 }
 
-/// The file's name.
+/// Formats the file name.
 impl fmt::Display for Asset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}.{}", self.stem, self.hash, self.extension)
     }
 }
 
-/// The file of this name, if there is one.
+/// Returns the asset with this file name.
 pub(super) fn find(name: &str) -> Option<&'static Asset> {
     let all: [&'static Asset; 4] = [&STYLE, &SCRIPT, &HTMX, &ICON];
     all.into_iter().find(|asset| asset.to_string() == name)
@@ -147,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_policy_allows_nothing_inline_and_nobody_elsewhere() {
+    fn policy_forbids_inline_and_foreign_resources() {
         assert!(!POLICY.contains("unsafe") && !POLICY.contains("http") && !POLICY.contains('*'));
         assert!(POLICY.starts_with("default-src 'none'"));
     }
@@ -160,7 +155,7 @@ mod assets_tests {
     use super::*;
 
     #[test]
-    fn htmx_is_the_file_that_its_authors_released() {
+    fn htmx_matches_upstream_hash() {
         // `sha256sum dist/htmx.min.js` of npm's htmx.org 2.0.11.
         const RELEASED: &str = "d6fdc75f204e6bdefa99b69bf1e6d4ac69b8a364f77929f45c13476b4000f717";
         let hash = Sha256::digest(HTMX.bytes);
@@ -169,7 +164,7 @@ mod assets_tests {
     }
 
     #[test]
-    fn a_file_is_found_by_its_name_alone() {
+    fn assets_are_found_by_hashed_name() {
         let name = STYLE.to_string();
         assert!(name.starts_with("peers-") && name.ends_with(".css"), "{name}");
         assert_eq!(find(&name).unwrap().bytes, STYLE.bytes);
@@ -177,7 +172,7 @@ mod assets_tests {
     }
 
     #[test]
-    fn neither_style_nor_script_loads_anything_from_elsewhere() {
+    fn assets_load_no_foreign_resources() {
         for asset in [&*STYLE, &*SCRIPT, &*ICON] {
             let text = std::str::from_utf8(asset.bytes).unwrap();
             let text = text.replace("http://www.w3.org/2000/svg", "");

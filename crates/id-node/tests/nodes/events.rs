@@ -1,4 +1,4 @@
-//! What nodes tell their programs and operators.
+//! Membership events, and detection of a duplicate identity.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use id_node::{
 
 use tokio::time::timeout;
 
-use crate::lab::{Lab, PATIENCE, addr, all_know_all, awaited, entry, knows, lab, through, until};
+use crate::lab::{Lab, TIMEOUT, addr, all_know_all, awaited, entry, knows, lab, through, until};
 
-/// The next event that isn't only the news that a node sends as it joins.
+/// Returns the next event, skipping the updates that a peer sends while it joins.
 async fn next(events: &mut PeerEvents) -> (&'static str, PublicKey, Option<String>) {
     loop {
         let event = awaited("something happens", events.next()).await.expect("the node runs");
@@ -32,7 +32,7 @@ async fn next(events: &mut PeerEvents) -> (&'static str, PublicKey, Option<Strin
 }
 
 #[tokio::test]
-async fn a_program_is_told_who_comes_changes_and_goes() {
+async fn events_report_join_change_and_leave() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
         let mut events = node.events();
@@ -49,16 +49,16 @@ async fn a_program_is_told_who_comes_changes_and_goes() {
     .await;
 }
 
-/// As on a disk that was copied.
+/// Simulates a cloned disk.
 #[tokio::test]
-async fn two_nodes_with_one_identity_say_so_and_others_list_one() {
+async fn duplicate_identity_is_reported_and_listed_once() {
     lab(async |lab| {
         let mut nodes = lab.settled(3).await;
         let key = SecretKey::generate();
         let start = async |bootstrap: &Node| {
             let endpoint = lab.endpoint_of(key.clone()).await;
             let mut config = through(&[bootstrap], NodeConfig::new(Network::public()));
-            // On a busy machine the first answers come too late, and the next announcements decide.
+            // On a busy machine the first responses are late, and later announcements decide.
             config.membership.announce_interval = Duration::from_secs(5);
             Node::spawn(endpoint, config).await.unwrap()
         };
@@ -72,8 +72,8 @@ async fn two_nodes_with_one_identity_say_so_and_others_list_one() {
                 () = stands_aside(lab, &copy) => (&copy, original),
             }
         };
-        // If answers are late, it takes some announcements of both.
-        let (aside, listed) = timeout(4 * PATIENCE, decided).await.expect("one stands aside");
+        // With late responses, this takes several announcements from both.
+        let (aside, listed) = timeout(4 * TIMEOUT, decided).await.expect("one stands aside");
         let place = addr(listed);
         let is_there = |view: &View| {
             let entry = entry(view, place.id).unwrap();
@@ -86,7 +86,7 @@ async fn two_nodes_with_one_identity_say_so_and_others_list_one() {
 }
 
 async fn stands_aside(lab: &Lab, node: &Node) {
-    // Another endpoint for each: to one, both would be the same peer.
+    // One client endpoint per node, because a single one would treat both as the same peer.
     let client = Client::new(lab.endpoint().await);
     let mut views = node.watch();
     loop {
@@ -95,7 +95,7 @@ async fn stands_aside(lab: &Lab, node: &Node) {
         if identity.is_some_and(|(_, what)| what.ends_with("others list that one")) {
             return;
         }
-        // What the status says may change behind the last view.
+        // The status can change after the last view.
         let _ = timeout(Duration::from_secs(1), views.changed()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! A stock iroh-gossip peer that shares one topic with a program of ours, and tries another one through it.
+//! Interoperability with a stock iroh-gossip peer that uses several topics.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +15,14 @@ use iroh_gossip::{
 
 use crate::lab::{Lab, awaited, lab};
 
-/// How many each says, and after how many it waits until they are heard: who listens too slowly loses some.
+/// Messages per side. They are sent in windows, because a slow receiver loses messages.
 const N_MESSAGES: u32 = 1000;
 const WINDOW: u32 = 100;
 
-/// Its one connection to us carries both topics, and it stops sending for good when one of its streams is refused.
+/// Both topics share one connection, and stock iroh-gossip stops sending on it if a stream is
+/// refused.
 #[tokio::test]
-async fn stock_peer_that_tries_another_topic_through_us_goes_on_in_the_first() {
+async fn unknown_topic_does_not_stall_a_stock_peer() {
     lab(async |lab| {
         let (id, _router) = program(lab).await;
         let (gossip, _stock_router) = stock(lab, &id).await;
@@ -36,7 +37,7 @@ async fn stock_peer_that_tries_another_topic_through_us_goes_on_in_the_first() {
         let mut other = subscribe([2; 32]).await;
         talk(&mut shared, &mut stock_shared).await;
 
-        // What comes in the other topic counts as soon as we join that, and no more when we leave it.
+        // The other topic is delivered only while the application has joined it.
         let mut joined = id.join_topic([2; 32], |_| false).unwrap().split();
         other.0.join_peers(ours.clone()).await.unwrap();
         awaited("they are neighbours there, too", other.1.joined()).await.unwrap();
@@ -44,7 +45,7 @@ async fn stock_peer_that_tries_another_topic_through_us_goes_on_in_the_first() {
         drop(joined);
         other.0.broadcast("anybody there?".into()).await.unwrap();
         talk(&mut shared, &mut stock_shared).await;
-        // Its stream of that topic ends, and the other one goes on.
+        // Closing the other topic's stream does not affect the shared one.
         drop(other);
         talk(&mut shared, &mut stock_shared).await;
     })
@@ -68,13 +69,13 @@ async fn stock(lab: &Lab, knows: &Discovery) -> (Gossip, Router) {
     (gossip, router)
 }
 
-/// Each hears all that the other says.
+/// Checks that each side receives all of the other's messages.
 async fn talk(
     (our_sender, our_receiver): &mut (id_node::GossipSender, id_node::GossipReceiver),
     (sender, receiver): &mut (GossipSender, GossipReceiver),
 ) {
     for _ in 0..N_MESSAGES / WINDOW {
-        // Nobody hears twice what was said before.
+        // Makes the messages unique, because gossip drops duplicates.
         let round: u64 = rand::random();
         let message = |n: u32| [&round.to_le_bytes()[..], &n.to_le_bytes()].concat();
         let say = async {

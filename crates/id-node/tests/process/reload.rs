@@ -1,4 +1,4 @@
-//! SIGHUP: lists are read again, and nothing else happens to the node.
+//! Reloading the settings on SIGHUP.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -22,7 +22,7 @@ fn listing<'a>(peers: impl IntoIterator<Item = &'a PublicKey>) -> String {
     peers.into_iter().map(|peer| format!("{peer} # somebody\n")).collect()
 }
 
-/// A directory with the files in it.
+/// Creates a temporary directory with these files.
 fn files<const N: usize>(files: [(&str, &str); N]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (name, content) in files {
@@ -39,7 +39,7 @@ fn write(file: impl AsRef<Path>, content: &str) {
     fs::write(file, content).unwrap();
 }
 
-/// Two nodes that know each other, of whom the first has these arguments too.
+/// Starts two connected nodes; the first gets `args`.
 async fn two(asking: &Asking, args: [&str; 2]) -> [Running; 2] {
     let node = ephemeral().args(args).start().await;
     let other = ephemeral().args(["--bootstrap", node.ticket()]).start().await;
@@ -50,14 +50,14 @@ async fn two(asking: &Asking, args: [&str; 2]) -> [Running; 2] {
 }
 
 #[tokio::test]
-async fn a_node_that_is_put_on_the_file_is_gone_after_sighup_and_back_after_the_next() {
+async fn deny_file_is_reloaded() {
     asking(async |asking| {
         let dir = files([("deny", "# nobody yet\n")]);
         let list = path(&dir, "deny");
         let [node, other] = two(asking, ["--deny-file", &list]).await;
         write(&list, &listing(&[other.id(), stranger(1)]));
         node.signal("HUP");
-        // Whether it was just then listed as one that answers is up to the machine's load.
+        // The number removed depends on timing.
         node.logged("denied=2 removed=").await;
         assert!(!asking.knows(&node, other.id()).await);
         assert!(asking.knows(&other, node.id()).await, "the list is the node's own");
@@ -72,7 +72,7 @@ async fn a_node_that_is_put_on_the_file_is_gone_after_sighup_and_back_after_the_
 }
 
 #[tokio::test]
-async fn a_broken_file_changes_nothing_and_the_log_names_its_line() {
+async fn invalid_list_is_logged_and_not_applied() {
     asking(async |asking| {
         let bad = stranger(1);
         let dir = files([("deny", &listing(&[bad]))]);
@@ -102,7 +102,7 @@ async fn a_broken_file_changes_nothing_and_the_log_names_its_line() {
 }
 
 #[tokio::test]
-async fn the_configuration_files_lists_are_read_again_too() {
+async fn lists_in_the_config_file_are_reloaded() {
     asking(async |asking| {
         let dir = files([("id-node.toml", "")]);
         let config = path(&dir, "id-node.toml");
@@ -117,7 +117,7 @@ async fn the_configuration_files_lists_are_read_again_too() {
         node.logged("line 2").await;
         assert!(asking.access(&node).await.starts_with("everybody but 2; a reload failed"));
 
-        // A file that it names is read, and with it those who are named in the place of a flag.
+        // The file's `deny-file` and `deny` are combined.
         write(path(&dir, "list"), &listing(&[other.id()]));
         let by_file = format!("deny-file = {:?}\ndeny = \"{}\"", path(&dir, "list"), stranger(1));
         write(&config, &by_file);
@@ -163,7 +163,7 @@ async fn a_new_bootstrap_peer_is_joined_through_after_sighup() {
         node.signal("HUP");
         eventually("they meet", async || asking.knows(&other, node.id()).await).await;
         assert!(asking.knows(&node, other.id()).await);
-        // It isn't lost when it isn't named any more.
+        // Removing a bootstrap peer from the settings does not disconnect it.
         write(&config, "");
         node.signal("HUP");
         eventually("that is done", async || node.log().matches("event=\"reloaded\"").count() == 2)
@@ -175,7 +175,7 @@ async fn a_new_bootstrap_peer_is_joined_through_after_sighup() {
 }
 
 #[tokio::test]
-async fn a_new_secret_in_the_same_file_waits_for_a_restart_and_that_is_said() {
+async fn unknown_secret_needs_a_restart() {
     let dir = files([("secret", "blue")]);
     let secret = path(&dir, "secret");
     let node = ephemeral().args(["--topic", "office", "--topic-secret-file", &secret]);
@@ -194,7 +194,7 @@ async fn a_new_secret_in_the_same_file_waits_for_a_restart_and_that_is_said() {
 }
 
 #[tokio::test]
-async fn another_log_level_is_in_force_after_sighup_and_no_flag_is_beaten() {
+async fn log_level_is_reloaded_unless_set_by_flag() {
     let dir = files([("id-node.toml", "")]);
     let config = path(&dir, "id-node.toml");
     let node = ephemeral().args(["--config", &config]).start().await;
@@ -227,12 +227,12 @@ async fn another_log_level_is_in_force_after_sighup_and_no_flag_is_beaten() {
 }
 
 #[tokio::test]
-async fn what_needs_a_restart_is_named_after_sighup_and_the_rest_is_in_force() {
+async fn settings_needing_a_restart_are_logged() {
     asking(async |asking| {
         let dir = files([("id-node.toml", "announce-interval = 9\nno-dht = true")]);
         let config = path(&dir, "id-node.toml");
         let node = ephemeral().args(["--config", &config]).start().await;
-        // A default that is written down is no change.
+        // Writing down a default is not a change.
         write(&config, "name = \"n\"\ntopic = \"t\"\nannounce-interval = 8\nno-gossip = false");
         node.signal("HUP");
         node.logged("reloaded").await;
@@ -247,7 +247,7 @@ async fn what_needs_a_restart_is_named_after_sighup_and_the_rest_is_in_force() {
 }
 
 #[tokio::test]
-async fn one_wrong_key_leaves_all_as_it_was() {
+async fn one_invalid_key_aborts_the_reload() {
     asking(async |asking| {
         let dir = files([("id-node.toml", "name = \"before\"")]);
         let config = path(&dir, "id-node.toml");
@@ -276,9 +276,9 @@ async fn sighup_without_anything_to_read_is_logged_and_harmless() {
     .await;
 }
 
-/// A pipe into which nobody writes is read for ever.
+/// Reading a pipe without a writer blocks indefinitely.
 #[tokio::test]
-async fn a_list_that_does_not_end_keeps_no_node_from_stopping() {
+async fn blocked_reload_does_not_delay_shutdown() {
     let dir = files([("deny", "")]);
     let list = path(&dir, "deny");
     let node = ephemeral().args(["--deny-file", &list]).start().await;
@@ -286,15 +286,15 @@ async fn a_list_that_does_not_end_keeps_no_node_from_stopping() {
     let made = std::process::Command::new("mkfifo").arg(&list).status().unwrap();
     assert!(made.success());
     node.signal("HUP");
-    // Opening it waits for whoever reads it.
+    // Opening for writing waits for the node to open it for reading.
     let writer = tokio::task::spawn_blocking(move || fs::File::create(list));
     let _writer = timeout(PATIENCE, writer).await.expect("it is read").unwrap().unwrap();
     node.terminate().await.assert_code(0);
 }
 
-/// Who asks is a program with a key of its own, as id-cli is.
+/// The caller uses the data directory's key, as id-cli does.
 #[tokio::test]
-async fn with_an_allow_list_whoever_may_read_the_data_directory_may_still_ask() {
+async fn cli_key_bypasses_the_allow_list() {
     let home = tempfile::tempdir().unwrap();
     let dir = files([("allow", ""), ("id-node.toml", "")]);
     let config = path(&dir, "id-node.toml");
@@ -321,7 +321,7 @@ async fn with_an_allow_list_whoever_may_read_the_data_directory_may_still_ask() 
 }
 
 #[tokio::test]
-async fn a_bootstrap_peer_that_is_not_admitted_is_refused_at_the_start() {
+async fn denied_bootstrap_peer_fails_startup() {
     let (peer, friend) = (stranger(1).to_string(), stranger(2).to_string());
     let dir = files([("list", &listing(&[stranger(1)])), ("friends", &listing(&[stranger(2)]))]);
     for (flag, value, mention) in [
@@ -338,7 +338,7 @@ async fn a_bootstrap_peer_that_is_not_admitted_is_refused_at_the_start() {
 }
 
 #[tokio::test]
-async fn a_wrong_list_gets_one_line_that_says_which() {
+async fn invalid_list_names_its_flag() {
     let dir = files([("list", "\nnobody\n")]);
     let list = path(&dir, "list");
     for (args, mentions) in [
@@ -354,7 +354,7 @@ async fn a_wrong_list_gets_one_line_that_says_which() {
 }
 
 #[tokio::test]
-async fn variables_are_as_good_as_flags() {
+async fn lists_are_read_from_variables() {
     let dir = files([("list", &listing(&[stranger(2), stranger(3)]))]);
     let node = ephemeral()
         .env("ID_NODE_DENY", &stranger(1).to_string())

@@ -1,4 +1,4 @@
-//! How nodes find each other through names in the DNS.
+//! Bootstrapping through DNS names.
 
 use std::{
     net::SocketAddr,
@@ -20,8 +20,8 @@ use crate::lab::{addr, all_know_all, awaited, lab, until};
 
 const NAME: &str = "peers.id.test";
 
-/// A DNS server on loopback that answers every question with the same TXT records, each of one string
-/// or several; if there are none, that there is no such name.
+/// A DNS server on loopback that returns the same TXT records for every query, or NXDOMAIN if it
+/// has none.
 struct Server {
     addr: SocketAddr,
     records: Arc<Mutex<Vec<Vec<String>>>>,
@@ -51,7 +51,7 @@ async fn serve(socket: UdpSocket, records: Arc<Mutex<Vec<Vec<String>>>>) {
     }
 }
 
-/// A DNS message (RFC 1035) that answers `query`.
+/// Builds the response to `query` (RFC 1035).
 fn answer(query: &[u8], records: &[Vec<String>]) -> Vec<u8> {
     const NO_SUCH_NAME: u8 = 3;
     let question_len = query[12..].iter().position(|byte| *byte == 0).unwrap() + 5;
@@ -65,7 +65,7 @@ fn answer(query: &[u8], records: &[Vec<String>]) -> Vec<u8> {
             .iter()
             .flat_map(|string| [&[u8::try_from(string.len()).unwrap()], string.as_bytes()].concat())
             .collect();
-        // The question's name, TXT, IN, for no longer than now.
+        // A pointer to the queried name, TXT, IN, TTL 0.
         message.extend([0xc0, 12, 0, 16, 0, 1, 0, 0, 0, 0]);
         message.extend(u16::try_from(strings.len()).unwrap().to_be_bytes());
         message.extend(strings);
@@ -73,8 +73,8 @@ fn answer(query: &[u8], records: &[Vec<String>]) -> Vec<u8> {
     message
 }
 
-/// A node that knows nothing but a name, and whom to ask for it.
-async fn node_that_asks(server: &Server) -> Node {
+/// Starts a node that bootstraps only from [`NAME`] at this server.
+async fn dns_node(server: &Server) -> Node {
     let endpoint = Endpoint::builder(presets::Minimal)
         .relay_mode(RelayMode::Disabled)
         .portmapper_config(PortmapperConfig::Disabled)
@@ -95,8 +95,8 @@ fn reference(addr: &EndpointAddr) -> String {
     format!("{}@{}", addr.id, addrs.join(","))
 }
 
-/// What a node says that the DNS said.
-async fn said(client: &Client, node: &Node) -> String {
+/// Returns the node's `dns` status line.
+async fn dns_status(client: &Client, node: &Node) -> String {
     let status = client.status(addr(node)).await.unwrap();
     let dns = status.channels.into_iter().find(|(channel, _)| channel == "dns");
     dns.unwrap().1
@@ -107,12 +107,12 @@ async fn node_finds_its_network_through_a_name() {
     lab(async |lab| {
         let (server, first) = (Server::start().await, lab.slow(&[]).await);
         server.publish(&[&["v=spf1 -all".to_owned()], &[reference(&addr(&first))]]);
-        let second = node_that_asks(&server).await;
+        let second = dns_node(&server).await;
         let nodes = [first, second];
         all_know_all(&nodes).await;
         let client = Client::new(lab.endpoint().await);
-        assert_eq!(said(&client, &nodes[1]).await, "found 1 peer");
-        assert_eq!(said(&client, &nodes[0]).await, "disabled");
+        assert_eq!(dns_status(&client, &nodes[1]).await, "found 1 peer");
+        assert_eq!(dns_status(&client, &nodes[0]).await, "disabled");
         let [_, second] = nodes;
         second.shutdown().await;
     })
@@ -120,7 +120,7 @@ async fn node_finds_its_network_through_a_name() {
 }
 
 #[tokio::test]
-async fn ticket_may_be_cut_into_strings() {
+async fn ticket_may_span_txt_strings() {
     lab(async |lab| {
         let (server, first) = (Server::start().await, lab.slow(&[]).await);
         let ticket = first.ticket().to_string();
@@ -128,7 +128,7 @@ async fn ticket_may_be_cut_into_strings() {
             ticket.as_bytes().chunks(50).map(|part| String::from_utf8_lossy(part).into()).collect();
         assert!(strings.len() > 1);
         server.publish(&[&strings]);
-        let second = node_that_asks(&server).await;
+        let second = dns_node(&server).await;
         let nodes = [first, second];
         all_know_all(&nodes).await;
         let [_, second] = nodes;
@@ -138,13 +138,13 @@ async fn ticket_may_be_cut_into_strings() {
 }
 
 #[tokio::test]
-async fn name_that_comes_later_is_found_later() {
+async fn missing_name_is_retried() {
     lab(async |lab| {
         let (server, first) = (Server::start().await, lab.slow(&[]).await);
-        let second = node_that_asks(&server).await;
+        let second = dns_node(&server).await;
         let client = Client::new(lab.endpoint().await);
         let refused = async {
-            while said(&client, &second).await
+            while dns_status(&client, &second).await
                 != "no TXT record, SRV record or address (peers.id.test)"
             {
                 tokio::task::yield_now().await;

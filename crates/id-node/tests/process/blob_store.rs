@@ -1,4 +1,4 @@
-//! What a process holds: who may change it, and that it outlives whatever ends the process.
+//! The blob store of a process: write access, and durability across crashes.
 
 use std::{
     fs,
@@ -23,14 +23,14 @@ use iroh_blobs::{
 
 use crate::lab::{Asking, Running, asking, at, ephemeral};
 
-/// How many puts are under way at once.
+/// Number of concurrent puts.
 const AT_ONCE: usize = 4;
 
 fn name(text: &str) -> BlobName {
     text.parse().unwrap()
 }
 
-/// Whether `by` may change names: it asks for a blob that isn't there.
+/// Checks whether `by` may change names, by naming a blob that does not exist.
 async fn writes(by: &Asking, node: &Running) -> Result<(), FailKind> {
     let asked = by.session(node).await;
     let put = asked.put_name(&name("a"), BlobHash([7; 32]), IfTaken::Refuse).await;
@@ -41,7 +41,7 @@ async fn writes(by: &Asking, node: &Running) -> Result<(), FailKind> {
 }
 
 #[tokio::test]
-async fn the_data_directory_makes_a_writer_so_does_a_name_and_sighup_reads_names_again() {
+async fn writers_come_from_operator_key_and_allow_write() {
     asking(async |stranger| {
         let home = tempfile::tempdir().unwrap();
         let config = home.path().join("id-node.toml");
@@ -67,7 +67,7 @@ async fn the_data_directory_makes_a_writer_so_does_a_name_and_sighup_reads_names
 }
 
 #[tokio::test]
-async fn a_node_may_hold_no_blobs_and_what_is_no_node_id_is_no_writer() {
+async fn no_blobs_and_invalid_writer_are_reported() {
     asking(async |stranger| {
         let node = ephemeral().arg("--no-blobs").start().await;
         assert_eq!(writes(stranger, &node).await, Err(FailKind::Unsupported));
@@ -79,7 +79,7 @@ async fn a_node_may_hold_no_blobs_and_what_is_no_node_id_is_no_writer() {
 }
 
 #[tokio::test]
-async fn what_was_answered_survives_kills_and_no_name_leads_to_nothing() {
+async fn acknowledged_puts_survive_kills() {
     kills(3, 40).await;
 }
 
@@ -89,7 +89,7 @@ async fn a_thousand_puts_and_twenty_kills_by_hand() {
     kills(20, 1000).await;
 }
 
-/// The first come at once, and any is found in a tenth of a second.
+/// The first page arrives within 50 ms, and a search takes at most 100 ms.
 #[tokio::test]
 #[ignore = "takes a minute, and wants a quiet machine"]
 async fn a_hundred_thousand_names_by_hand() {
@@ -139,7 +139,7 @@ async fn a_hundred_thousand_names_by_hand() {
     .await;
 }
 
-/// Kills a node in the midst of puts, so many times, and each time looks at what is left.
+/// Repeatedly kills a node during puts, and checks the store after each restart.
 async fn kills(n_rounds: usize, n_puts: usize) {
     asking(async |stranger| {
         let home = tempfile::tempdir().unwrap();
@@ -149,7 +149,7 @@ async fn kills(n_rounds: usize, n_puts: usize) {
             let key = operator_key(home.path()).unwrap().expect("it was made");
             let operator = stranger.with_key(key).await;
             check(&operator, &node, &answered).await;
-            // Each time at another moment: after a part of the puts, with others under way.
+            // Each round kills at a different point, with puts in flight.
             let n_before = 1 + n_puts * (round + 1) / (n_rounds + 1);
             answered.extend(put_until_killed(&operator, &mut node, round, n_puts, n_before).await);
             operator.close().await;
@@ -161,7 +161,7 @@ async fn kills(n_rounds: usize, n_puts: usize) {
     .await;
 }
 
-/// Puts names, and kills the node when so many were answered. Returns those that were answered.
+/// Kills the node once `n_before` puts are acknowledged. Returns all acknowledged puts.
 async fn put_until_killed(
     by: &Asking,
     node: &mut Running,
@@ -187,7 +187,7 @@ async fn put_until_killed(
     answered
 }
 
-/// `None` if it wasn't answered.
+/// Returns `None` if the put was not acknowledged.
 async fn put_one(
     asked: &Session,
     store: &MemStore,
@@ -210,13 +210,13 @@ async fn put_one(
     put.await.ok().map(|_| (name(&text), hash))
 }
 
-/// Some are kept in the database, some in files.
+/// Returns content of varying size, so that some blobs are inlined in the database and some not.
 fn data(text: &str, n: usize) -> Vec<u8> {
     let n_copies = if n.is_multiple_of(3) { 5000 } else { 1 };
     text.repeat(n_copies).into_bytes()
 }
 
-/// All that was answered is there, and every name leads to a blob that is whole.
+/// Checks that every acknowledged put survived, and that every name refers to a complete blob.
 async fn check(by: &Asking, node: &Running, answered: &[(BlobName, BlobHash)]) {
     let asked = by.session(node).await;
     for (name, hash) in answered {

@@ -1,4 +1,4 @@
-//! What a hostile member can say, and what comes of it: a counter goes up.
+//! Validation of announcements from a hostile member: each invalid one only increments a counter.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::{
 
 const SIGNATURE_LEN: usize = 64;
 
-/// A message of any variant, around any bytes.
+/// Encodes a gossip message with any variant and payload.
 fn message(variant: u8, bytes: &[u8]) -> Vec<u8> {
     [vec![variant], postcard::to_stdvec(bytes).unwrap()].concat()
 }
@@ -28,14 +28,14 @@ fn signed(key: &SecretKey, announcement: PeerAnnouncement) -> Vec<u8> {
     SignedAnnouncement::sign(announcement, key).unwrap().bytes().to_vec()
 }
 
-/// `claimed` in the name of its author, signed by somebody else.
+/// Replaces the signature of `claimed` with one by another key.
 fn forged(claimed: &[u8]) -> Vec<u8> {
     let forger = SecretKey::generate();
     let own = signed(&forger, stranger(&forger, &Network::public()));
     [&own[..SIGNATURE_LEN], &claimed[SIGNATURE_LEN..]].concat()
 }
 
-/// One letter of the name is another.
+/// Changes one letter of the signed name.
 fn altered(mut signed: Vec<u8>) -> Vec<u8> {
     let name = signed.windows(8).position(|window| window == b"stranger").unwrap();
     signed[name] = b'S';
@@ -46,8 +46,8 @@ fn seconds_from_now(secs: i64) -> u64 {
     (unix_millis() / 1000).checked_add_signed(secs).unwrap()
 }
 
-/// Statements that nobody may believe, each with the reason: `Announce` messages.
-fn unbelievable(node: &Node) -> Vec<(&'static str, Vec<u8>, Refusal)> {
+/// Returns invalid announcements, each with its expected rejection reason.
+fn invalid_announcements(node: &Node) -> Vec<(&'static str, Vec<u8>, Refusal)> {
     let public = Network::public();
     let key = SecretKey::generate;
     let of = |change: &dyn Fn(&mut PeerAnnouncement)| {
@@ -77,12 +77,12 @@ fn unbelievable(node: &Node) -> Vec<(&'static str, Vec<u8>, Refusal)> {
     ]
 }
 
-/// How often each reason should have been counted.
+/// Returns the expected count for `reason`.
 fn expected(reason: Refusal, cases: &[(&str, Vec<u8>, Refusal)]) -> u64 {
     cases.iter().filter(|(_, _, expected)| *expected == reason).count() as u64
 }
 
-/// What honest nodes cause too: they tell a node what it knows, and of itself.
+/// Rejections that honest peers cause too, by sending known entries and the node's own.
 const ORDINARY: &[Refusal] = &[Refusal::NotNewer, Refusal::OwnId];
 
 fn n_refused(view: &View) -> u64 {
@@ -97,16 +97,16 @@ async fn two_nodes_and_a_member(lab: &Lab) -> (Vec<Node>, Member) {
 }
 
 #[tokio::test]
-async fn what_nobody_may_believe_enters_no_table_through_gossip() {
+async fn invalid_gossip_is_rejected() {
     lab(async |lab| {
         let (nodes, member) = two_nodes_and_a_member(lab).await;
-        let mut cases = unbelievable(&nodes[0]);
+        let mut cases = invalid_announcements(&nodes[0]);
         let as_leave = message(1, &cases[0].1);
         for (_, statement, _) in &mut cases {
             *statement = message(0, statement);
         }
         let huge = [message(0, &[]), vec![0; MAX_GOSSIP_LEN]].concat();
-        // Nobody sends it on, so it comes before anything that both nodes have: gossip prunes links over which it hears things twice.
+        // It is not forwarded, so it goes first, before duplicates make Plumtree prune the link.
         cases.insert(0, ("a huge message", huge, Refusal::TooLong));
         cases.push(("a message of a later release", message(7, b"?"), Refusal::UnknownVersion));
         cases.push(("no message", vec![0xff; 20], Refusal::Malformed));
@@ -116,10 +116,10 @@ async fn what_nobody_may_believe_enters_no_table_through_gossip() {
             member.broadcast(bytes.clone()).await;
         }
 
-        // An honest announcement behind all that is still heard, by the neighbour and beyond.
+        // A valid announcement after all these still reaches both nodes.
         member.announce(&member.sign(member.announcement())).await;
-        // What is about the first node itself is no news to the other. The first one doesn't send on what is too long, so
-        // the other hears that only if the member is its neighbour by then, too.
+        // The forged announcement of the first node is not counted here. The oversized message is
+        // not forwarded, so the second node sees it only if the member is its neighbour too.
         let n_expected = cases.len() as u64 - 1;
         for (node, at_least) in nodes.iter().zip([n_expected, n_expected - 1]) {
             let view = until(node, "all are refused but the honest one", |view| {
@@ -138,12 +138,12 @@ async fn what_nobody_may_believe_enters_no_table_through_gossip() {
 }
 
 #[tokio::test]
-async fn what_nobody_may_believe_enters_no_table_through_a_sync() {
+async fn invalid_sync_entries_are_rejected() {
     lab(async |lab| {
         let node = lab.slow(&[]).await;
-        let cases = unbelievable(&node);
+        let cases = invalid_announcements(&node);
         let item = |signed: &[u8]| {
-            // As `PeerEntry` version 1: signed, age, source gossip, not verified.
+            // A version 1 `PeerEntry`: announcement, age, source gossip, not verified.
             [message(0, signed), vec![10, 1, 0]].concat()
         };
         let mut items: Vec<_> = cases.iter().map(|(_, signed, _)| item(signed)).collect();
@@ -159,10 +159,11 @@ async fn what_nobody_may_believe_enters_no_table_through_a_sync() {
         items.push(stale.encode());
         items.push(honest.encode());
         let member = Member::join(lab, Network::public(), &node).await;
-        // The sync that the member's coming caused may have found nothing; a second one won't.
-        member.tell(&items);
+        // The first member's sync may have run before it had items; the second member triggers
+        // another.
+        member.set_entries(&items);
         let second = Member::join(lab, Network::public(), &node).await;
-        second.tell(&items);
+        second.set_entries(&items);
 
         let view = until(&node, "the honest one is known", |view| knows(view, key.public())).await;
         assert_eq!(known_ids(&view), [key.public()]);
@@ -174,7 +175,7 @@ async fn what_nobody_may_believe_enters_no_table_through_a_sync() {
 }
 
 #[tokio::test]
-async fn what_was_said_before_does_not_undo_what_was_said_since() {
+async fn replayed_announcements_are_rejected() {
     lab(async |lab| {
         let (nodes, member) = two_nodes_and_a_member(lab).await;
         let said = |blob_count, seq| {
@@ -185,7 +186,7 @@ async fn what_was_said_before_does_not_undo_what_was_said_since() {
         member.announce(&new).await;
         until(&nodes[0], "the new one", |view| knows(view, member.id())).await;
         member.announce(&old).await;
-        // Gossip keeps the order between neighbours: when this one is there, the old one was.
+        // Gossip preserves order between neighbours, so once this arrives, the old one has too.
         let newest = said(3, seq + 2);
         member.announce(&newest).await;
         let view = until(&nodes[0], "the newest one", |view| {

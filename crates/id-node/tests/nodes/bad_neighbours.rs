@@ -1,5 +1,4 @@
-//! Neighbours in gossip that take nothing, or send what stops iroh-gossip, and nodes that go on in
-//! spite of them.
+//! Resilience to neighbours that stop reading, or that send messages which block stock iroh-gossip.
 
 use std::time::{Duration, Instant};
 
@@ -30,43 +29,43 @@ use crate::{
     member::Member,
 };
 
-/// Within this time, honest nodes hear each other again.
+/// The bound on the time until honest nodes receive each other's announcements again.
 const PROMISED: Duration = Duration::from_secs(10);
-/// More than a neighbour's queue of 64 messages and the window of a [`Mute`] hold.
+/// More messages than a neighbour's queue of 64 and the receive window of a [`Mute`] hold.
 const MANY: u32 = 300;
 
-/// How a neighbour does harm.
+/// A kind of misbehaviour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// It acknowledges what arrives, and reads none of it.
+    /// Acknowledges data but never reads it.
     ReadsNothing,
-    /// It says that it won't read.
+    /// Sends `STOP_SENDING` on every stream.
     RefusesToRead,
-    /// It reads nothing, and talks without end: then closing its connection doesn't free the actor.
-    TalksWithoutEnd,
-    /// It sends messages of the length that iroh-gossip reads and can't send on.
+    /// Never reads, and floods, so that closing its connection does not unblock the actor.
+    Floods,
+    /// Sends messages of a length that iroh-gossip accepts but cannot forward.
     Poisons,
 }
 
 impl Kind {
-    /// What it is told when it is cut off.
-    fn verdict(self) -> &'static [u8] {
+    /// Returns the expected close reason.
+    fn close_reason(self) -> &'static [u8] {
         match self {
             Self::Poisons => b"poisoned",
-            Self::ReadsNothing | Self::RefusesToRead | Self::TalksWithoutEnd => b"stalled",
+            Self::ReadsNothing | Self::RefusesToRead | Self::Floods => b"stalled",
         }
     }
 
-    /// Where that is counted.
+    /// Returns the name of the counter that records it.
     fn counter(self) -> &'static str {
         match self {
             Self::Poisons => "gossip_poisoned",
-            Self::ReadsNothing | Self::RefusesToRead | Self::TalksWithoutEnd => "gossip_cut_off",
+            Self::ReadsNothing | Self::RefusesToRead | Self::Floods => "gossip_cut_off",
         }
     }
 }
 
-/// A member of a topic that does harm: just enough of iroh-gossip's protocol to be a neighbour.
+/// A misbehaving neighbour with a minimal implementation of iroh-gossip's protocol.
 struct Mute {
     kind: Kind,
     endpoint: Endpoint,
@@ -88,13 +87,13 @@ impl Mute {
             let dial = endpoint.connect(addr(node), GOSSIP_ALPN);
             let connection = awaited("the mute one connects", dial).await.unwrap();
             let topic = node.network().gossip_topic();
-            tasks.spawn(take_nothing(connection.clone(), kind, topic, JOIN));
+            tasks.spawn(misbehave(connection.clone(), kind, topic, JOIN));
             connections.push(connection);
         }
         Self { kind, endpoint, connections, _tasks: tasks }
     }
 
-    /// Waits for somebody to dial it and ask it to join their topic, and becomes their neighbour.
+    /// Accepts incoming connections, and becomes a neighbour of each caller.
     async fn be_dialled(lab: &Lab, network: &Network) -> (Self, EndpointAddr) {
         let endpoint = mute_endpoint(SecretKey::generate()).await;
         lab.owns(&endpoint);
@@ -104,12 +103,7 @@ impl Mute {
             let mut neighbours = JoinSet::new();
             while let Some(incoming) = listening.accept().await {
                 if let Ok(connection) = incoming.await {
-                    neighbours.spawn(take_nothing(
-                        connection,
-                        Kind::ReadsNothing,
-                        topic,
-                        NEIGHBOUR,
-                    ));
+                    neighbours.spawn(misbehave(connection, Kind::ReadsNothing, topic, NEIGHBOUR));
                 }
             }
         });
@@ -125,7 +119,7 @@ impl Mute {
         for connection in &self.connections {
             let closed = awaited("the bad one is cut off", connection.closed()).await;
             let ConnectionError::ApplicationClosed(close) = &closed else { panic!("{closed:?}") };
-            assert_eq!(&close.reason[..], self.kind.verdict(), "{closed:?}");
+            assert_eq!(&close.reason[..], self.kind.close_reason(), "{closed:?}");
         }
     }
 }
@@ -146,13 +140,13 @@ pub(crate) async fn mute_endpoint(key: SecretKey) -> Endpoint {
 pub(crate) const JOIN: &[u8] = &[0, 0, 0];
 /// `Neighbor` of high priority, without addresses.
 const NEIGHBOUR: &[u8] = &[0, 4, 0, 0];
-/// `ShuffleReply` that names nobody.
+/// An empty `ShuffleReply`.
 const SHUFFLE_REPLY: &[u8] = &[0, 3, 0];
 
-async fn take_nothing(connection: Connection, kind: Kind, topic: [u8; 32], first: &'static [u8]) {
+async fn misbehave(connection: Connection, kind: Kind, topic: [u8; 32], first: &'static [u8]) {
     let Ok(mut stream) = connection.open_uni().await else { return };
     for frame in [&topic, first] {
-        if say(&mut stream, frame).await.is_err() {
+        if send_frame(&mut stream, frame).await.is_err() {
             return;
         }
     }
@@ -163,37 +157,37 @@ async fn take_nothing(connection: Connection, kind: Kind, topic: [u8; 32], first
                 let _ = unwanted.stop(0_u32.into());
             }
         }
-        Kind::TalksWithoutEnd => talk_without_end(&mut stream).await,
+        Kind::Floods => flood(&mut stream).await,
         Kind::Poisons => poison(&mut stream).await,
     }
     connection.closed().await;
 }
 
-/// Enough to fill the queue of whoever doesn't listen, of 1024 messages, within half a second.
-async fn talk_without_end(stream: &mut SendStream) {
+/// Sends fast enough to fill a queue of 1,024 messages within half a second.
+async fn flood(stream: &mut SendStream) {
     let mut pause = tokio::time::interval(Duration::from_millis(20));
     loop {
         pause.tick().await;
         for _ in 0..50 {
-            if say(stream, SHUFFLE_REPLY).await.is_err() {
+            if send_frame(stream, SHUFFLE_REPLY).await.is_err() {
                 return;
             }
         }
     }
 }
 
-/// One after the other, each another, until it is stopped.
+/// Sends distinct oversized messages until the stream is stopped.
 async fn poison(stream: &mut SendStream) {
     let mut pause = tokio::time::interval(Duration::from_millis(50));
     for n in 0_u64.. {
         pause.tick().await;
-        if say(stream, &too_long(n)).await.is_err() {
+        if send_frame(stream, &too_long(n)).await.is_err() {
             return;
         }
     }
 }
 
-/// A message of 4096 bytes.
+/// Returns a message of 4,096 bytes.
 fn too_long(n: u64) -> Vec<u8> {
     let mut content = vec![0; 4096 - 38];
     content[..8].copy_from_slice(&n.to_le_bytes());
@@ -202,13 +196,13 @@ fn too_long(n: u64) -> Vec<u8> {
     [&[1, 0][..], &id, &[0xda, 0x1f], &content, &[0, 0]].concat()
 }
 
-/// A frame of iroh-gossip: a length of four bytes, and as many more.
-pub(crate) async fn say(stream: &mut SendStream, frame: &[u8]) -> Result<(), ()> {
+/// Writes a frame of iroh-gossip: a four-byte length and the payload.
+pub(crate) async fn send_frame(stream: &mut SendStream, frame: &[u8]) -> Result<(), ()> {
     let len = u32::try_from(frame.len()).unwrap().to_be_bytes();
     stream.write_all(&[&len, frame].concat()).await.map_err(|_| ())
 }
 
-/// Says as much in the topic as stops whoever has a neighbour that takes nothing.
+/// Broadcasts enough to block a node that has a stalled neighbour.
 async fn chat(chatterer: &Member) {
     for n in 0..MANY {
         let noise = [&n.to_le_bytes()[..], &[0xff; 500]].concat();
@@ -225,10 +219,10 @@ async fn counter(client: &Client, node: &Node, name: &str) -> u64 {
     counters.into_iter().find(|(other, _)| other == name).expect("a counter").1
 }
 
-/// Waits until everybody knows `speaker`, one of `nodes`, by a new name; fails if that takes too long.
+/// Renames `speaker`, and asserts that all `nodes` see the name within [`PROMISED`].
 async fn all_hear(nodes: &[Node], speaker: &Node, name: &str) {
     speaker.set_name(Some(name.to_owned())).await.unwrap();
-    // A node holds back what it says too often.
+    // Announcements are rate-limited.
     until(speaker, "it has said so", |view| view.own.name.as_deref() == Some(name)).await;
     let started = Instant::now();
     let hear = nodes.iter().filter(|node| node.id() != speaker.id()).map(|node| {
@@ -242,10 +236,11 @@ async fn all_hear(nodes: &[Node], speaker: &Node, name: &str) {
     assert!(started.elapsed() <= PROMISED, "heard after {:?}", started.elapsed());
 }
 
-/// Why gossip's links are ours. If this and the next fail one day, they needn't be.
+/// This test and the next show why gossip has its own transport here. If they fail, it may no
+/// longer be needed.
 #[tokio::test]
 #[ignore = "long"]
-async fn iroh_gossip_alone_is_stopped_for_ever_by_a_neighbour_that_does_not_read() {
+async fn stock_gossip_blocks_on_a_stalled_neighbour() {
     lab(async |lab| {
         let network = Network::public();
         let bare = lab.endpoint().await;
@@ -273,7 +268,7 @@ async fn iroh_gossip_alone_is_stopped_for_ever_by_a_neighbour_that_does_not_read
 
 #[tokio::test]
 #[ignore = "long"]
-async fn iroh_gossip_alone_says_nothing_any_more_after_a_message_that_it_can_not_send_on() {
+async fn stock_gossip_blocks_on_an_unforwardable_message() {
     lab(async |lab| {
         let network = Network::public();
         let (bare, hearer) = (lab.endpoint().await, lab.endpoint().await);
@@ -297,7 +292,7 @@ async fn iroh_gossip_alone_says_nothing_any_more_after_a_message_that_it_can_not
         let connection = awaited("the poisoner connects", dial).await.unwrap();
         let mut stream = connection.open_uni().await.unwrap();
         for frame in [&topic[..], JOIN, &too_long(0)] {
-            say(&mut stream, frame).await.unwrap();
+            send_frame(&mut stream, frame).await.unwrap();
         }
         let poisoned =
             async { while !matches!(topic_of_bare.next().await, Some(Ok(Event::Received(_)))) {} };
@@ -329,7 +324,7 @@ async fn check_survives(kind: Kind) {
     lab(async |lab| {
         let (nodes, chatterer, client) = settled_with_chatterer(lab).await;
         let mute = Mute::join(lab, kind, &nodes.iter().collect::<Vec<_>>()).await;
-        // A poisoner may have been one already.
+        // A poisoner may already have been disconnected.
         for node in nodes.iter().filter(|_| kind != Kind::Poisons) {
             until(node, "the mute one is a neighbour", |view| {
                 view.neighbours.contains(&mute.id()) || view.neighbours.len() > 3
@@ -347,7 +342,7 @@ async fn check_survives(kind: Kind) {
             assert!(report.channels[0].1.contains("cut off"), "{:?}", report.channels);
             assert!(counter(&client, node, kind.counter()).await >= 1);
         }
-        // It is refused at once now.
+        // A new connection is refused at once.
         let again = mute.endpoint.connect(addr(&nodes[0]), GOSSIP_ALPN).await.unwrap();
         let closed = awaited("it is refused", again.closed()).await;
         assert!(matches!(closed, ConnectionError::ApplicationClosed(_)), "{closed:?}");
@@ -362,34 +357,34 @@ async fn check_survives(kind: Kind) {
 }
 
 #[tokio::test]
-async fn a_neighbour_that_does_not_read_is_cut_off_and_the_others_go_on() {
+async fn stalled_neighbour_is_disconnected() {
     check_survives(Kind::ReadsNothing).await;
 }
 
 #[tokio::test]
 #[ignore = "long"]
-async fn a_neighbour_that_refuses_to_read_is_cut_off_and_the_others_go_on() {
+async fn neighbour_that_stops_streams_is_disconnected() {
     check_survives(Kind::RefusesToRead).await;
 }
 
 #[tokio::test]
 #[ignore = "long"]
-async fn a_neighbour_that_talks_without_end_and_does_not_read_is_cut_off_and_the_others_go_on() {
-    check_survives(Kind::TalksWithoutEnd).await;
+async fn flooding_stalled_neighbour_is_disconnected() {
+    check_survives(Kind::Floods).await;
 }
 
 #[tokio::test]
-async fn a_member_that_sends_what_can_not_be_sent_on_is_cut_off_and_the_others_go_on() {
+async fn sender_of_unforwardable_messages_is_disconnected() {
     check_survives(Kind::Poisons).await;
 }
 
-/// Introducing it to the others takes more than it took itself.
+/// The `Join` fits the size limit, but the `ForwardJoin` made from it would not.
 #[tokio::test]
-async fn a_newcomer_that_says_too_much_of_its_place_silences_nobody() {
+async fn oversized_join_data_does_not_block_gossip() {
     lab(async |lab| {
         let nodes = lab.settled(3).await;
         let places = vec![b'x'; 4096 - 11];
-        // `Swarm`, `Join`, some; the length.
+        // `Swarm`, `Join`, `Some`, and the length.
         let join: &[u8] = &[&[0, 0, 1, 0xf5, 0x1f][..], &places].concat();
         let newcomer = mute_endpoint(SecretKey::generate()).await;
         lab.owns(&newcomer);
@@ -399,7 +394,7 @@ async fn a_newcomer_that_says_too_much_of_its_place_silences_nobody() {
             let connection = awaited("the newcomer connects", dial).await.unwrap();
             let mut stream = connection.open_uni().await.unwrap();
             for frame in [&node.network().gossip_topic()[..], join] {
-                say(&mut stream, frame).await.unwrap();
+                send_frame(&mut stream, frame).await.unwrap();
             }
             until(node, "a neighbour", |view| view.neighbours.contains(&newcomer.id())).await;
             streams.push((connection, stream));
@@ -411,10 +406,10 @@ async fn a_newcomer_that_says_too_much_of_its_place_silences_nobody() {
     .await;
 }
 
-/// Nothing but a node's own announcements, far too few to stop anything.
+/// The only traffic is the node's own announcements, far too little to block it.
 #[tokio::test]
 #[ignore = "long"]
-async fn a_neighbour_that_does_not_read_is_found_out_before_it_does_harm() {
+async fn stall_is_detected_under_light_traffic() {
     lab(async |lab| {
         let nodes = [lab.fast(&[]).await];
         let mute = Mute::join(lab, Kind::ReadsNothing, &[&nodes[0]]).await;
@@ -429,7 +424,7 @@ async fn a_neighbour_that_does_not_read_is_found_out_before_it_does_harm() {
 
 #[tokio::test]
 #[ignore = "long"]
-async fn a_neighbour_that_was_dialled_and_does_not_read_is_cut_off() {
+async fn dialled_stalled_neighbour_is_disconnected() {
     lab(async |lab| {
         let (mute, at) = Mute::be_dialled(lab, &Network::public()).await;
         let config = NodeConfig { bootstrap: vec![at], ..crate::lab::fast(Network::public()) };
@@ -442,9 +437,9 @@ async fn a_neighbour_that_was_dialled_and_does_not_read_is_cut_off() {
     .await;
 }
 
-/// As one that is killed while it says goodbye, by which its connections don't end.
+/// Simulates a peer that is killed while leaving, so that its connections are not closed.
 #[tokio::test]
-async fn a_neighbour_that_vanishes_as_it_leaves_is_let_in_again_at_once() {
+async fn neighbour_killed_while_leaving_can_rejoin() {
     lab(async |lab| {
         let node = lab.fast(&[]).await;
         let (key, at, topic) = (SecretKey::generate(), addr(&node), node.network().gossip_topic());
@@ -456,17 +451,19 @@ async fn a_neighbour_that_vanishes_as_it_leaves_is_let_in_again_at_once() {
                 let connection = endpoint.connect(at, GOSSIP_ALPN).await.unwrap();
                 let mut stream = connection.open_uni().await.unwrap();
                 for frame in [&topic[..], JOIN] {
-                    say(&mut stream, frame).await.unwrap();
+                    send_frame(&mut stream, frame).await.unwrap();
                 }
                 let mut unwanted = connection.accept_uni().await.unwrap();
                 unwanted.stop(0_u32.into()).unwrap();
-                // The next announcement finds it refused; then nothing is heard any more.
+                // The node's next announcement hits the stopped stream; after that the peer is
+                // silent.
                 while connection.stats().frame_tx.stop_sending == 0 {
                     tokio::task::yield_now().await;
                 }
                 (endpoint, connection)
             });
-            // No task of its endpoint runs any more, and no destructor says goodbye.
+            // Stops the endpoint's tasks without running a destructor that would close the
+            // connection.
             life.shutdown_background();
             std::mem::forget(leaving);
         });
@@ -482,13 +479,13 @@ async fn a_neighbour_that_vanishes_as_it_leaves_is_let_in_again_at_once() {
 
 #[tokio::test]
 #[ignore = "long"]
-async fn bad_neighbours_under_ever_new_names_do_not_keep_the_others_from_hearing_each_other() {
+async fn sybil_neighbours_do_not_block_gossip() {
     lab(async |lab| {
         let (nodes, chatterer, client) = settled_with_chatterer(lab).await;
         let all: Vec<_> = nodes.iter().collect();
         let mut mutes = Vec::new();
         for round in 0..4 {
-            for kind in [Kind::ReadsNothing, Kind::TalksWithoutEnd, Kind::Poisons] {
+            for kind in [Kind::ReadsNothing, Kind::Floods, Kind::Poisons] {
                 mutes.push(Mute::join(lab, kind, &all).await);
             }
             chat(&chatterer).await;
@@ -506,7 +503,7 @@ async fn bad_neighbours_under_ever_new_names_do_not_keep_the_others_from_hearing
             awaited("some are cut off", found_out).await;
             println!("{:?}", status(&client, node).await.channels);
         }
-        // One more, that has stopped everybody when they are told to go.
+        // Shutdown must complete even while a neighbour stalls every node.
         let _last = Mute::join(lab, Kind::ReadsNothing, &all).await;
         chat(&chatterer).await;
         for node in nodes {
@@ -520,7 +517,7 @@ async fn bad_neighbours_under_ever_new_names_do_not_keep_the_others_from_hearing
 
 #[tokio::test]
 #[ignore = "long"]
-async fn neighbours_that_read_are_left_alone_however_much_there_is_to_read() {
+async fn honest_neighbours_survive_heavy_traffic() {
     lab(async |lab| {
         let (nodes, chatterer, client) = settled_with_chatterer(lab).await;
         for _ in 0..5 {

@@ -1,4 +1,4 @@
-//! What is printed and kept, and what a node does about files that it can't use.
+//! Startup output, persisted state, and handling of unusable files.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use id_node::id_client::id_proto::{Network, PeerRef, iroh_base::SecretKey};
 use crate::lab::{asking, at, ephemeral, node_json, read};
 
 #[tokio::test]
-async fn the_startup_lines_come_in_order_and_nothing_else_is_on_stdout() {
+async fn stdout_has_only_the_startup_lines() {
     let node = ephemeral().arg("-v").start().await;
     let [id, peers, ticket, http, network] = &node.startup[..] else {
         panic!("{:?}", node.startup)
@@ -45,20 +45,20 @@ async fn logs_have_no_colours_where_there_is_no_terminal() {
 }
 
 #[tokio::test]
-async fn a_node_without_gossip_says_so() {
+async fn startup_line_reports_disabled_gossip() {
     let node = ephemeral().arg("--no-gossip").start().await;
     assert_eq!(node.said("peers"), "gossip disabled (--no-gossip)");
     node.terminate().await.assert_code(0);
 }
 
 #[tokio::test]
-async fn an_ephemeral_node_is_somebody_else_at_every_start() {
+async fn ephemeral_identity_changes_on_restart() {
     let (first, second) = (ephemeral().start().await, ephemeral().start().await);
     assert_ne!(first.id(), second.id());
 }
 
 #[tokio::test]
-async fn node_json_says_where_the_node_is_for_as_long_as_it_runs() {
+async fn node_json_exists_while_running() {
     asking(async |asking| {
         for signal in ["TERM", "INT"] {
             let home = tempfile::tempdir().unwrap();
@@ -79,7 +79,7 @@ async fn node_json_says_where_the_node_is_for_as_long_as_it_runs() {
 }
 
 #[tokio::test]
-async fn a_node_is_the_same_after_a_restart_also_after_a_crash() {
+async fn identity_survives_restart_and_crash() {
     let home = tempfile::tempdir().unwrap();
     let mut first = at(home.path()).start().await;
     let id = first.id();
@@ -94,7 +94,7 @@ async fn a_node_is_the_same_after_a_restart_also_after_a_crash() {
 }
 
 #[tokio::test]
-async fn a_second_instance_is_refused_and_the_first_runs_on() {
+async fn second_instance_is_refused() {
     let home = tempfile::tempdir().unwrap();
     let first = at(home.path()).start().await;
     let second = at(home.path()).run().await;
@@ -105,7 +105,7 @@ async fn a_second_instance_is_refused_and_the_first_runs_on() {
 }
 
 #[tokio::test]
-async fn a_key_that_others_may_read_is_refused_with_what_to_do_about_it() {
+async fn readable_key_file_is_refused() {
     let home = tempfile::tempdir().unwrap();
     at(home.path()).start().await.terminate().await;
     let (identity, before) = (home.path().join("identity"), read(home.path(), "identity"));
@@ -120,7 +120,7 @@ async fn a_key_that_others_may_read_is_refused_with_what_to_do_about_it() {
 }
 
 #[tokio::test]
-async fn a_corrupt_identity_is_named_and_stays_as_it_is() {
+async fn corrupt_identity_is_reported_and_preserved() {
     let home = tempfile::tempdir().unwrap();
     at(home.path()).start().await.terminate().await;
     let identity = home.path().join("identity");
@@ -136,7 +136,7 @@ async fn a_corrupt_identity_is_named_and_stays_as_it_is() {
 }
 
 #[tokio::test]
-async fn other_damaged_files_are_set_aside_with_a_warning_and_the_node_runs() {
+async fn damaged_state_files_are_set_aside() {
     let home = tempfile::tempdir().unwrap();
     at(home.path()).start().await.terminate().await;
     let files = ["peers", "seq", "node.json"];
@@ -153,13 +153,13 @@ async fn other_damaged_files_are_set_aside_with_a_warning_and_the_node_runs() {
     let log = node.log();
     assert_eq!(log.matches("WARN").count(), files.len(), "{log}");
     node.terminate().await.assert_code(0);
-    // Nothing is wrong with what it left behind.
+    // The files that it rewrote are valid.
     let node = at(home.path()).start().await;
     assert_eq!(node.terminate().await.assert_code(0).stderr, "");
 }
 
 #[tokio::test]
-async fn a_data_dir_that_is_none_is_named() {
+async fn file_as_data_dir_is_an_error() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("file");
     fs::write(&file, "").unwrap();
@@ -177,7 +177,7 @@ async fn an_address_that_is_taken_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_node_runs_on_if_nobody_it_is_told_of_can_be_reached() {
+async fn unreachable_bootstrap_peers_are_not_fatal() {
     let stranger = SecretKey::from_bytes(&[7; 32]).public();
     let nobody = format!("{stranger},{stranger}@127.0.0.1:9");
     let node = ephemeral().args(["--bootstrap", &nobody]).start().await;
@@ -190,7 +190,7 @@ async fn a_node_runs_on_if_nobody_it_is_told_of_can_be_reached() {
 }
 
 #[tokio::test]
-async fn who_cannot_say_that_it_serves_does_not_serve() {
+async fn closed_stdout_fails_startup() {
     let home = tempfile::tempdir().unwrap();
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -199,9 +199,9 @@ async fn who_cannot_say_that_it_serves_does_not_serve() {
     assert_eq!(node_json(home.path()), None);
 }
 
-/// Else a node would end whose reader has seen what it wanted, and goes before the last line.
+/// Otherwise a reader that closes the pipe early would make the node exit.
 #[tokio::test]
-async fn the_startup_lines_come_in_one_piece() {
+async fn startup_lines_are_written_atomically() {
     let (mut reader, writer) = std::io::pipe().unwrap();
     let _node = ephemeral().stdout(writer).spawn();
     let read = tokio::task::spawn_blocking(move || {
@@ -214,7 +214,7 @@ async fn the_startup_lines_come_in_one_piece() {
 }
 
 #[tokio::test]
-async fn who_listens_to_the_startup_lines_may_go_then() {
+async fn stdout_may_close_after_startup() {
     asking(async |asking| {
         let (reader, writer) = std::io::pipe().unwrap();
         let _node = ephemeral().arg("-v").stdout(writer).spawn();

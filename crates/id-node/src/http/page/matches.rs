@@ -1,0 +1,76 @@
+//! The peers that match a search, and their pagination.
+
+use id_render::{GonePeer, Peer};
+
+use super::{Context, MAX_ROWS, machine::Machine, query::Query};
+
+/// Number of gone peers cx by default. Origin: a guess; half a screen.
+const N_GONE: usize = 10;
+
+/// The matching peers, in display order.
+#[derive(Debug)]
+pub(super) struct Matches<'a> {
+    present: Vec<&'a Peer>,
+    gone: Vec<&'a GonePeer>,
+    /// The query, with its page number clamped to the last page.
+    pub(super) query: Query,
+}
+
+impl<'a> Matches<'a> {
+    /// Filters and sorts the peers.
+    pub(super) fn of(cx: &Context<'a>) -> Self {
+        let Context { document, extras, query, .. } = cx;
+        let is_found = |peer: &&Peer| {
+            !query.search.is_on() || query.search.finds(&Machine::present(peer, extras))
+        };
+        let present = query.sort.sorted(document.peers.iter().filter(is_found), extras);
+        let gone = extras.absence.iter().flat_map(|absence| &absence.gone);
+        let mut gone: Vec<_> =
+            gone.filter(|peer| query.search.finds(&Machine::gone(peer))).collect();
+        // Graceful departures are least interesting, and come last.
+        gone.sort_by(|a, b| {
+            (a.state == "left").cmp(&(b.state == "left")).then(a.gone_secs.total_cmp(&b.gone_secs))
+        });
+        let page = query.page.min(present.len().saturating_sub(1) / MAX_ROWS);
+        Self { present, gone, query: Query { page, ..(*query).clone() } }
+    }
+
+    /// Returns the number of matches on all pages.
+    pub(super) fn n_found(&self) -> usize {
+        self.n_present() + self.n_gone()
+    }
+
+    pub(super) fn n_present(&self) -> usize {
+        self.present.len()
+    }
+
+    pub(super) fn n_gone(&self) -> usize {
+        self.gone.len()
+    }
+
+    /// Returns the live peers on this page.
+    pub(super) fn present(&self) -> &[&'a Peer] {
+        &self.present[self.first()..self.end()]
+    }
+
+    /// Returns the gone peers to show: lost ones before those that left, most recent first.
+    pub(super) fn gone(&self) -> &[&'a GonePeer] {
+        let n = if self.query.all_gone { self.n_gone() } else { N_GONE };
+        &self.gone[..n.min(self.n_gone())]
+    }
+
+    /// Returns whether the default view omits some gone peers.
+    pub(super) fn has_more_gone(&self) -> bool {
+        self.n_gone() > N_GONE
+    }
+
+    /// Returns the index of this page's first peer.
+    pub(super) fn first(&self) -> usize {
+        self.query.page * MAX_ROWS
+    }
+
+    /// Returns the index after this page's last peer.
+    pub(super) fn end(&self) -> usize {
+        self.n_present().min(self.first() + MAX_ROWS)
+    }
+}

@@ -1,0 +1,89 @@
+//! The page's query parameters.
+
+use super::{PART_PATH, PATH, order::Sort, search::Search};
+
+/// The parsed query string. Unknown or invalid parameters are ignored.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Query {
+    pub(super) search: Search,
+    pub(super) sort: Sort,
+    /// The 0-based page number. Larger numbers select the last page.
+    pub(super) page: usize,
+    /// Whether to show all gone peers.
+    pub(super) all_gone: bool,
+}
+
+impl Query {
+    pub(super) fn read(query: &str) -> Self {
+        let mut parsed = Self::default();
+        for (key, value) in form_urlencoded::parse(query.as_bytes()) {
+            match &*key {
+                "q" => parsed.search = Search::new(&value),
+                "sort" => parsed.sort = value.parse().unwrap_or_default(),
+                "page" => parsed.page = value.parse().unwrap_or_default(),
+                "gone" => parsed.all_gone = value == "all",
+                _ => {}
+            }
+        }
+        parsed
+    }
+
+    /// Returns the page's URL for this query.
+    pub(super) fn url(&self) -> String {
+        self.to_url(PATH, self.search.as_str())
+    }
+
+    /// Returns the polled fragment's URL. It omits the search, which htmx adds from the search box.
+    pub(super) fn part_url(&self) -> String {
+        self.to_url(PART_PATH, "")
+    }
+
+    fn to_url(&self, path: &str, search: &str) -> String {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        if !search.is_empty() {
+            query.append_pair("q", search);
+        }
+        if self.sort != Sort::default() {
+            query.append_pair("sort", &self.sort.to_string());
+        }
+        if self.page > 0 {
+            query.append_pair("page", &self.page.to_string());
+        }
+        if self.all_gone {
+            query.append_pair("gone", "all");
+        }
+        match query.finish() {
+            query if query.is_empty() => path.to_owned(),
+            query => format!("{path}?{query}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_parameters_are_ignored() {
+        assert_eq!(Query::read(""), Query::default());
+        assert_eq!(Query::read("sort=age&page=-1&other=x&&sort&gone=1&q=+"), Query::default());
+    }
+
+    #[test]
+    fn released_urls_still_parse() {
+        for column in ["node", "name", "blobs", "status", "path", "rtt", "seen", "from"] {
+            let parsed = Query::read(&format!("sort=-{column}&page=2"));
+            assert_eq!((parsed.sort.to_string(), parsed.page), (format!("-{column}"), 2));
+        }
+    }
+
+    #[test]
+    fn query_round_trips_through_url() {
+        let query = "q=%3Cb%3E%26+r%C3%B4le%3Ddb&sort=-rtt&page=2&gone=all";
+        let parsed = Query::read(query);
+        assert_eq!(parsed.search.as_str(), "<b>& rôle=db");
+        assert_eq!(parsed.url(), format!("/peers?{query}"));
+        assert_eq!(parsed.part_url(), "/peers/part?sort=-rtt&page=2&gone=all");
+        assert_eq!(Query::default().url(), "/peers");
+    }
+}

@@ -1,0 +1,31 @@
+//! `-h`, `--help` and `--version`.
+
+use crate::lab::id_node;
+
+#[tokio::test]
+async fn short_help_fits_one_screen() {
+    let help = id_node().env("COLUMNS", "100").arg("-h").run().await;
+    help.assert_code(0);
+    assert!(help.stdout.lines().count() <= 35, "{help}");
+    for expected in ["--bootstrap <", "--no-dht  ", "--help"] {
+        assert!(help.stdout.contains(expected), "{expected}: {help}");
+    }
+}
+
+#[tokio::test]
+async fn help_has_plain_switches_and_no_orphaned_words() {
+    for flag in ["-h", "--help"] {
+        let help = id_node().env("COLUMNS", "100").arg(flag).run().await.stdout;
+        assert!(!help.contains("[=") && !help.contains("true, false"), "{help}");
+        for line in help.lines().map(str::trim).filter(|line| !line.is_empty()) {
+            let is_heading = line.starts_with('-') || line.ends_with(':');
+            assert!(is_heading || line.contains(' '), "{line}: {help}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn version_matches_the_announced_one() {
+    let version = id_node().arg("--version").run().await.stdout;
+    assert_eq!(version, format!("id-node {}\n", id_node::VERSION));
+}
