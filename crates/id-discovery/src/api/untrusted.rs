@@ -1,8 +1,7 @@
-//! Ways in for bytes that no public function takes, for tests that feed arbitrary ones, and for tables that nobody
-//! filled.
+//! Entry points for fuzzers and benchmarks: private parsers, and services over synthetic tables.
 //!
-//! Nothing here decides anything: each function is the one that a node calls with what it has read
-//! from the disk, the DNS, the local network or the DHT, or serves its table with.
+//! Each function only forwards to the code that a node runs on input from disk, DNS, mDNS or the
+//! DHT, or uses to serve its peer table.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,14 +19,14 @@ use iroh::{
 use crate::{
     bootstrap::{
         self,
-        dht::record::{self, Records, Slot, SlotId, SlotKind},
+        dht::record::{Records, Slot, SlotId, SlotKind},
     },
     core::membership::{Entry, Moment},
     rpc::{Answerer, Service, made_up},
     store::data_dir::{KeptKeyring, files, keyring, known},
 };
 
-/// Answers on `endpoint`, as a node of the public network would that has heard of `peers` and announces `own`.
+/// Serves RPC on `endpoint` as a node of the public network that announces `own` and lists `peers`.
 pub fn serve_table(
     endpoint: Endpoint,
     own: SignedAnnouncement,
@@ -38,20 +37,20 @@ pub fn serve_table(
     router.accept(META_ALPN, service)
 }
 
-/// A peer in a table that nobody filled.
+/// An entry of a synthetic peer table.
 #[derive(Debug, Clone)]
 pub struct MadeUp {
-    /// What it says of itself.
+    /// The peer's announcement.
     pub announcement: SignedAnnouncement,
-    /// Who brought it.
+    /// The peer that delivered the announcement.
     pub introducer: PublicKey,
-    /// How long ago it was heard.
+    /// The time since the announcement was received.
     pub age: Duration,
-    /// How the last dial of it has ended, if there was one.
+    /// The result of the last dial, if any.
     pub last_dial: Option<Result<Route, FailKind>>,
 }
 
-/// What answers are made of, as a node of the public network has it that knows `peers` and announces `own`.
+/// Returns the request handler of a public-network node that announces `own` and lists `peers`.
 pub fn answerer(own: SignedAnnouncement, mut peers: Vec<MadeUp>) -> Answerer {
     peers.sort_by_key(|peer| peer.announcement.node_id);
     let routes =
@@ -71,89 +70,91 @@ fn entry(peer: MadeUp) -> Arc<Entry> {
     })
 }
 
-/// Most peers that a node remembers.
+/// Maximum number of peers in the `peers` file.
 pub const MAX_REMEMBERED: usize = files::MAX_PEERS;
 
-/// Most neighbours that a record in the DHT names.
-pub const MAX_NEIGHBOURS: usize = record::MAX_NEIGHBOURS;
+/// Maximum number of neighbours in a DHT record.
+pub const MAX_NEIGHBOURS: usize = distributed_topic_tracker::MAX_RECORD_PEERS;
 
-/// The peers that the file `peers` remembers; `None` if it is damaged.
+/// Decodes the `peers` file. Returns `None` if it is corrupt.
 pub fn remembered_peers(file: &[u8]) -> Option<Vec<SignedAnnouncement>> {
     files::decode(file)
 }
 
-/// The file that remembers these peers.
+/// Encodes the `peers` file.
 pub fn remembered_peers_file(peers: &[SignedAnnouncement]) -> Vec<u8> {
     files::encode(peers)
 }
 
-/// The peers that the file `known` remembers, the state of each, and since when; `None` if it is damaged.
+/// Decodes the `known` file into each peer, its state and the Unix time at which that state began.
+/// Returns `None` if the file is corrupt.
 pub fn known_peers(file: &[u8]) -> Option<Vec<(SignedAnnouncement, PeerState, Duration)>> {
     known::decode(file)
 }
 
-/// The file that remembers these.
+/// Encodes the `known` file.
 pub fn known_peers_file(peers: &[(SignedAnnouncement, PeerState, Duration)]) -> Vec<u8> {
     known::encode(peers.iter().map(|(peer, state, since)| (peer, *state, *since)))
 }
 
-/// The secrets that the file `keyring` remembers, and whose signature counts; `None` if it is damaged.
+/// Decodes the `keyring` file. Returns `None` if it is corrupt.
 pub fn kept_keyring(file: &[u8]) -> Option<KeptKeyring> {
     keyring::decode(file)
 }
 
-/// The file that remembers these.
+/// Encodes the `keyring` file.
 pub fn kept_keyring_file(kept: &KeptKeyring) -> Vec<u8> {
     keyring::encode(kept)
 }
 
-/// The peers that a TXT record names, if its strings, of at most 255 bytes each, are these bytes.
+/// Parses the peers in a TXT record. `bytes` is split into strings of 255 bytes.
 pub fn dns_record(bytes: &[u8], network: &Network) -> Vec<EndpointAddr> {
     bootstrap::dns::peers_in(bytes.chunks(255), network)
 }
 
-/// Whom a packet of multicast DNS from `from` names, and where to dial them; `None` if it isn't about this network.
+/// Parses the peers and their dialable addresses in an mDNS packet received from `from`. Returns
+/// `None` if the packet does not concern `network`.
 pub fn mdns_packet(bytes: &[u8], network: &Network, from: SocketAddr) -> Option<Vec<EndpointAddr>> {
     bootstrap::mdns::peers_in(bytes, network.tag(), from)
 }
 
-/// The packet by which a member with these addresses answers on the local network.
+/// Encodes the mDNS response of a member with these addresses.
 pub fn mdns_answer(network: &Network, me: &PublicKey, addrs: &[SocketAddr]) -> Option<Vec<u8>> {
     bootstrap::mdns::answer(network.tag(), me, addrs)
 }
 
-/// The longest packet of multicast DNS that is read.
+/// Maximum length of an accepted mDNS packet, in bytes.
 pub const MAX_MDNS_LEN: usize = bootstrap::mdns::MAX_LEN;
 
-/// The slot of one minute in the DHT.
+/// The DHT slot of one minute.
 pub struct DhtSlot {
     records: Records,
     slot: Slot,
 }
 
 impl DhtSlot {
-    /// The slot of a network, as the member with this key sees it.
+    /// Derives the slot of `network` for the member with this key.
     pub fn new(network: &Network, key: &SecretKey, minute: u64) -> Self {
         let records = Records::new(network, key);
         Self { slot: records.slot(SlotId::new(SlotKind::Tracker, minute)), records }
     }
 
-    /// The value that the member would leave.
+    /// Returns the member's signed and encrypted record.
     pub fn seal(&self, neighbours: &[PublicKey]) -> Option<Vec<u8>> {
         self.records.seal(&self.slot, neighbours)
     }
 
-    /// The value that holds these bytes in place of a record, as whoever knows the secret can leave it.
+    /// Encrypts arbitrary bytes as a record, as any holder of the secret can.
     pub fn seal_bytes(&self, record: &[u8]) -> Option<Vec<u8>> {
         self.slot.seal_bytes(record)
     }
 
-    /// The value that holds these bytes in a record that the member has signed.
+    /// Signs and encrypts a record with arbitrary content.
     pub fn seal_content(&self, content: &[u8]) -> Option<Vec<u8>> {
         self.records.seal_content(&self.slot, content)
     }
 
-    /// Author and neighbours of the record in `value`, if it is one.
+    /// Returns the author and neighbours of the record in `value`, or `None` if it is invalid.
     pub fn open(&self, value: &[u8]) -> Option<(PublicKey, Vec<PublicKey>)> {
         let record = self.records.open(&self.slot, value)?;
         Some((record.author, record.neighbours))

@@ -9,7 +9,6 @@
 #[cfg(feature = "daemon")]
 pub(crate) mod check;
 mod client;
-mod envelope;
 mod look;
 mod lookup;
 pub(crate) mod record;

@@ -1,61 +1,61 @@
-//! Records, and the slots of the DHT in which they are: distributed-topic-tracker's format.
+//! Rendezvous records, and the DHT slots that store them.
 //!
-//! A slot is a key pair and a salt, made of the topic and the minute. Besides the one of that crate, each
-//! minute has some of our own ([`SlotKind`]). A record says that its author is in the topic and who its
-//! neighbours are; it is signed by the author and encrypted with what the network's secret derives to.
+//! distributed-topic-tracker derives the keys, and signs, encrypts and verifies the records. A slot
+//! is a BEP 44 key pair and salt, derived from the topic and the minute. This module adds further
+//! slots per minute ([`SlotKind`]). A record names its author and the author's neighbours, and only
+//! holders of the network's secret can decrypt it.
 
+use distributed_topic_tracker::{
+    EncryptedRecord, GossipRecordContent, MAX_MESSAGE_HASHES, Record as SignedRecord,
+    RotationHandle, TopicId, encryption_keypair, salt, signing_keypair,
+};
 use id_proto::{
     Network,
-    iroh_base::{PublicKey, SecretKey, Signature},
+    iroh_base::{PublicKey, SecretKey},
 };
 use mainline::SigningKey;
 use sha2::{Digest, Sha512};
 
-use super::envelope;
+/// Maximum length of a value, in bytes. Origin: BEP 44; a valid record has 604.
+const MAX_VALUE_LEN: usize = 1000;
 
-/// Most neighbours that a record names, and messages. Origin: distributed-topic-tracker.
-pub(crate) const MAX_NEIGHBOURS: usize = 5;
-const MAX_MESSAGES: usize = 5;
-/// The length of an id, of a message's hash, and of the topic's.
-const ID_LEN: usize = 32;
-
-/// Makes and reads the records of one network.
+/// Encoder and decoder of one network's records.
 #[derive(Debug, Clone)]
 pub(crate) struct Records {
-    topic: [u8; ID_LEN],
+    topic: TopicId,
     secret_hash: [u8; 32],
     key: SecretKey,
 }
 
-/// Names a slot of a network.
+/// Identifier of a slot within a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SlotId {
     pub(crate) minute: u64,
     pub(crate) kind: SlotKind,
 }
 
-/// Who writes into a slot, and which of several records stays there.
+/// The purpose of a slot, which determines its writers and which record it keeps.
 ///
-/// A DHT node holds one value of a slot. Nodes that can't be reached write too, and on the public network so can
-/// anybody; slots of our own keep them from hiding those that can be reached.
+/// A DHT node stores one value per slot. Unreachable nodes write too, and on the public network so
+/// can attackers. The additional slots keep their records from hiding reachable nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SlotKind {
-    /// distributed-topic-tracker's, the only one that peers of that crate know. All its records have the same
-    /// sequence number: most DHT nodes keep the first one and don't say so, others keep the last.
+    /// The only slot that distributed-topic-tracker's own peers use. All its records have the same
+    /// sequence number: most DHT nodes silently keep the first, others keep the last.
     Tracker,
-    /// For nodes with neighbours. The newest record stays.
+    /// For nodes with neighbours. The newest record wins.
     Connected,
-    /// For nodes without any. The newest record stays.
+    /// For nodes without neighbours. The newest record wins.
     Isolated,
-    /// For one node, which has chosen the number at random and announces it as a port (BEP 5). Its record has the
-    /// greatest sequence number, so on most DHT nodes nobody can replace it.
+    /// For a single node, which picks the number at random and announces it as a port (BEP 5). The
+    /// record has the maximum sequence number, so most DHT nodes refuse to replace it.
     Announced(u16),
 }
 
-/// Under which key the DHT holds the announcements of a minute (BEP 5).
+/// The key under which the DHT stores one minute's announcements (BEP 5).
 pub(crate) type InfoHash = [u8; 20];
 
-/// Where the records of one minute and kind are.
+/// The keys and salt of a slot.
 pub(crate) struct Slot {
     minute: u64,
     key: SigningKey,
@@ -64,7 +64,7 @@ pub(crate) struct Slot {
 }
 
 impl SlotKind {
-    /// What is appended to the tracker's salt.
+    /// Returns the suffix that is appended to the tracker's salt.
     fn salt_suffix(self) -> Vec<u8> {
         match self {
             Self::Tracker => Vec::new(),
@@ -81,7 +81,7 @@ impl SlotId {
     }
 }
 
-/// What somebody left.
+/// A verified record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) author: PublicKey,
@@ -89,14 +89,14 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Its author, then its author's neighbours.
+    /// Returns the author, then its neighbours.
     pub(super) fn peers(&self) -> impl Iterator<Item = PublicKey> + '_ {
         std::iter::once(self.author).chain(self.neighbours.iter().copied())
     }
 }
 
 impl Slot {
-    /// The DHT's key; who knows the topic can write under it.
+    /// Returns the BEP 44 signing key, which is derived from the topic.
     pub(super) fn key(&self) -> &SigningKey {
         &self.key
     }
@@ -105,101 +105,91 @@ impl Slot {
         &self.salt
     }
 
-    /// The value that holds these bytes in place of a record.
+    /// Encrypts arbitrary bytes as a record. Returns `None` if they are too short or too long.
     #[cfg(feature = "test-util")]
     pub(crate) fn seal_bytes(&self, record: &[u8]) -> Option<Vec<u8>> {
-        envelope::seal(record, &self.encryption)
+        SignedRecord::from_bytes(record.to_vec()).ok()?.encrypt(&self.encryption).to_bytes().ok()
     }
 }
 
 impl Records {
     pub(crate) fn new(network: &Network, key: &SecretKey) -> Self {
+        // The same hash as in the crate's `RecordPublisher`, which would start its own DHT client.
+        let digest = Sha512::digest(network.rendezvous_secret());
         Self {
-            topic: network.gossip_topic(),
-            secret_hash: hash(&[&network.rendezvous_secret()]),
+            topic: TopicId::from_hash(&network.gossip_topic()),
+            secret_hash: std::array::from_fn(|at| digest[at]),
             key: key.clone(),
         }
     }
 
-    /// Who leaves our own records.
+    /// Returns the local node's id.
     pub(super) fn author(&self) -> PublicKey {
         self.key.public()
     }
 
     pub(crate) fn slot(&self, SlotId { minute, kind }: SlotId) -> Slot {
-        let key = hash(&[&self.topic, &minute.to_le_bytes()]);
-        let encryption = hash(&[&self.topic, &minute.to_be_bytes(), &self.secret_hash]);
+        let rotation = RotationHandle::default();
         Slot {
             minute,
-            key: SigningKey::from_bytes(&key),
-            salt: [&self.salt(minute)[..], &kind.salt_suffix()].concat(),
-            encryption: SigningKey::from_bytes(&encryption),
+            key: signing_keypair(&self.topic, minute),
+            salt: [&salt(&self.topic, minute)[..], &kind.salt_suffix()].concat(),
+            encryption: encryption_keypair(&self.topic, &rotation, self.secret_hash, minute),
         }
     }
 
-    /// Where the numbers of this minute's [`SlotKind::Announced`] are: the beginning of the tracker's salt.
+    /// Returns the info hash under which [`SlotKind::Announced`] numbers are announced in `minute`:
+    /// a prefix of the tracker's salt.
     pub(super) fn info_hash(&self, minute: u64) -> InfoHash {
-        let salt = self.salt(minute);
+        let salt = salt(&self.topic, minute);
         std::array::from_fn(|at| salt[at])
     }
 
-    fn salt(&self, minute: u64) -> [u8; 32] {
-        hash(&[b"salt", &self.topic, &minute.to_le_bytes()])
-    }
-
-    /// Our own record, ready to be left. `None` if it can't be encoded, which no input causes.
+    /// Signs and encrypts the local node's record. Does not fail for any input.
     ///
-    /// It names no messages. Peers of distributed-topic-tracker join again through each record that
-    /// names messages of which they heard none lately, and here the last few messages are never the
-    /// same for longer than some seconds. Without any, they join through it as long as they have few
-    /// neighbours themselves.
+    /// The message hashes stay zero. A distributed-topic-tracker peer rejoins through every record
+    /// whose hashes are all unknown to it, and here the latest messages change within seconds.
+    /// Without hashes, it joins only while it has few neighbours.
     pub(crate) fn seal(&self, slot: &Slot, neighbours: &[PublicKey]) -> Option<Vec<u8>> {
-        let mut content = [[0; ID_LEN]; MAX_NEIGHBOURS + MAX_MESSAGES];
-        for (place, neighbour) in content[..MAX_NEIGHBOURS].iter_mut().zip(neighbours) {
-            *place = *neighbour.as_bytes();
-        }
-        self.seal_content(slot, content.as_flattened())
+        let peer = |at| neighbours.get(at).map_or([0; 32], |id: &PublicKey| *id.as_bytes());
+        let content = GossipRecordContent {
+            active_peers: std::array::from_fn(peer),
+            last_message_hashes: [[0; 32]; MAX_MESSAGE_HASHES],
+        };
+        let key = self.key.as_signing_key();
+        let record = SignedRecord::sign(self.topic.hash(), slot.minute, content, key).ok()?;
+        record.encrypt(&slot.encryption).to_bytes().ok()
     }
 
-    /// A value that holds this content, signed and encrypted as it has to be.
+    /// Signs and encrypts a record with arbitrary content.
+    #[cfg(feature = "test-util")]
     pub(crate) fn seal_content(&self, slot: &Slot, content: &[u8]) -> Option<Vec<u8>> {
         let minute = slot.minute.to_le_bytes();
-        let signed = [&self.topic[..], &minute, self.author().as_bytes(), content].concat();
+        let signed = [&self.topic.hash()[..], &minute, self.author().as_bytes(), content].concat();
         let signature = self.key.sign(&signed).to_bytes();
-        envelope::seal(&[&signed[..], &signature].concat(), &slot.encryption)
+        slot.seal_bytes(&[&signed[..], &signature].concat())
     }
 
-    /// The record in `value`, if a member of the network left it in `slot`.
+    /// Decrypts and verifies `value`. Returns `None` unless a member wrote it for `slot`'s minute.
     pub(crate) fn open(&self, slot: &Slot, value: &[u8]) -> Option<Record> {
-        // A mutable item of the DHT has at most 1000 bytes (BEP 44); the DHT's client checks it.
-        let record = envelope::open(value, &slot.encryption)?;
-        let (signed, signature) = record.split_last_chunk()?;
-        let said = signed.strip_prefix(&self.topic[..])?;
-        let said = said.strip_prefix(&slot.minute.to_le_bytes()[..])?;
-        let (author, content) = said.split_first_chunk()?;
-        let author = PublicKey::from_bytes(author).ok()?;
-        author.verify(signed, &Signature::from_bytes(signature)).ok()?;
-
-        let (ids, _) = content.as_chunks::<ID_LEN>();
-        let neighbours = ids.get(..MAX_NEIGHBOURS + MAX_MESSAGES)?[..MAX_NEIGHBOURS].iter();
-        let neighbours = neighbours.filter(|id| **id != [0; ID_LEN]);
-        let neighbours = neighbours.filter_map(|id| PublicKey::from_bytes(id).ok()).collect();
-        Some(Record { author, neighbours })
+        if value.len() > MAX_VALUE_LEN {
+            return None;
+        }
+        let encrypted = EncryptedRecord::from_bytes(value.to_vec()).ok()?;
+        let record = encrypted.decrypt(&slot.encryption).ok()?;
+        record.verify(&self.topic.hash(), slot.minute).ok()?;
+        let content: GossipRecordContent = record.content().ok()?;
+        let neighbours = content.active_peers.iter().filter(|id| **id != [0; 32]);
+        Some(Record {
+            author: PublicKey::from_bytes(&record.pub_key()).ok()?,
+            neighbours: neighbours.filter_map(|id| PublicKey::from_bytes(id).ok()).collect(),
+        })
     }
-}
-
-/// Half of the SHA-512 of these, one after another.
-fn hash(parts: &[&[u8]]) -> [u8; 32] {
-    let hash = Sha512::digest(parts.concat());
-    std::array::from_fn(|at| hash[at])
 }
 
 #[cfg(test)]
 mod tests {
-    use distributed_topic_tracker::{
-        EncryptedRecord, GossipRecordContent, RotationHandle, TopicId, encryption_keypair, salt,
-        signing_keypair,
-    };
+    use distributed_topic_tracker::MAX_RECORD_PEERS;
 
     use super::*;
 
@@ -217,50 +207,67 @@ mod tests {
     }
 
     #[test]
-    fn members_read_each_others_records() {
+    fn record_round_trip() {
         let (ours, theirs) = (records("t", "s", 1), records("t", "s", 2));
         let value = ours.seal(&ours.slot(at(7)), &[id(3), id(4)]).unwrap();
         let record = theirs.open(&theirs.slot(at(7)), &value).unwrap();
         assert_eq!(record, Record { author: id(1), neighbours: vec![id(3), id(4)] });
     }
 
+    /// The file was written by the encoder of release ec6c41b.
     #[test]
-    fn records_are_those_of_distributed_topic_tracker() {
-        let ours = records("t", "s", 1);
-        let slot = ours.slot(at(7));
-        let network = Network::derive("t", "s").unwrap();
-        let topic = TopicId::from_hash(&network.gossip_topic());
-        let rotation = RotationHandle::default();
-        let secret = hash(&[&network.rendezvous_secret()]);
-        let encryption = encryption_keypair(&topic, &rotation, secret, 7);
-        assert_eq!(slot.key.to_bytes(), signing_keypair(&topic, 7).to_bytes());
+    fn released_record_is_read() {
+        let ours = records("t", "s", 2);
+        let (slot, value) = (ours.slot(at(7)), include_bytes!("tests/released_record.bin"));
+        let record = ours.open(&slot, value).unwrap();
+        assert_eq!(record, Record { author: id(1), neighbours: vec![id(3), id(4)] });
 
-        let value = ours.seal(&slot, &[id(3)]).unwrap();
-        let read = EncryptedRecord::from_bytes(value).unwrap().decrypt(&encryption).unwrap();
-        read.verify(&topic.hash(), 7).unwrap();
-        let content: GossipRecordContent = read.content().unwrap();
-        assert_eq!(read.pub_key(), *id(1).as_bytes());
-        assert_eq!(content.active_peers[..2], [*id(3).as_bytes(), [0; 32]]);
-
-        let key = SecretKey::from_bytes(&[2; 32]);
-        let theirs =
-            distributed_topic_tracker::Record::sign(topic.hash(), 7, content, key.as_signing_key());
-        let value = theirs.unwrap().encrypt(&encryption).to_bytes().unwrap();
-        let record = ours.open(&slot, &value).unwrap();
-        assert_eq!(record, Record { author: id(2), neighbours: vec![id(3)] });
+        // Encryption is randomised, but the signed plaintext is not.
+        let plaintext = |value: Vec<u8>| {
+            let encrypted = EncryptedRecord::from_bytes(value).unwrap();
+            encrypted.decrypt(&slot.encryption).unwrap().to_bytes()
+        };
+        let written = records("t", "s", 1).seal(&slot, &record.neighbours).unwrap();
+        assert_eq!(plaintext(written), plaintext(value.to_vec()));
     }
 
     #[test]
-    fn more_neighbours_than_fit_are_left_out() {
+    fn slot_location_is_pinned() {
+        let slot = records("t", "s", 1).slot(at(7));
+        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        assert_eq!(
+            hex(&slot.key().to_bytes()),
+            "dbf44ab9b3adea28350c896e918f20e2a790ac8fd7e255c69bab494b96b152f1"
+        );
+        assert_eq!(
+            hex(slot.salt()),
+            "70e39fc7c3986e044606c1426aab4a7b970c9faa028a784e37452a7a26015ef1"
+        );
+    }
+
+    #[test]
+    #[cfg(feature = "test-util")]
+    fn oversized_value_is_rejected() {
+        let ours = records("t", "s", 1);
+        let slot = ours.slot(at(7));
+        let overhead = ours.seal_content(&slot, &[]).unwrap().len();
+        for (len, is_accepted) in [(MAX_VALUE_LEN, true), (MAX_VALUE_LEN + 1, false)] {
+            let value = ours.seal_content(&slot, &vec![0; len - overhead]).unwrap();
+            assert_eq!(ours.open(&slot, &value).is_some(), is_accepted, "{len} bytes");
+        }
+    }
+
+    #[test]
+    fn excess_neighbours_are_truncated() {
         let ours = records("t", "s", 1);
         let many: Vec<_> = (10..30).map(id).collect();
         let value = ours.seal(&ours.slot(at(7)), &many).unwrap();
         let record = ours.open(&ours.slot(at(7)), &value).unwrap();
-        assert_eq!(record.neighbours, many[..MAX_NEIGHBOURS]);
+        assert_eq!(record.neighbours, many[..MAX_RECORD_PEERS]);
     }
 
     #[test]
-    fn outsiders_neither_find_the_slot_nor_read_it() {
+    fn other_secret_cannot_locate_or_decrypt() {
         let (ours, outsider) = (records("t", "s", 1), records("t", "other", 2));
         let value = ours.seal(&ours.slot(at(7)), &[]).unwrap();
         assert_ne!(ours.slot(at(7)).key().to_bytes(), outsider.slot(at(7)).key().to_bytes());
@@ -269,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_has_a_slot_of_its_own_and_the_trackers_is_that_crates() {
+    fn slot_kinds_extend_the_tracker_salt() {
         let ours = records("t", "s", 1);
         let topic = TopicId::from_hash(&Network::derive("t", "s").unwrap().gossip_topic());
         use SlotKind::{Announced, Connected, Isolated, Tracker};
@@ -284,14 +291,14 @@ mod tests {
     }
 
     #[test]
-    fn a_record_holds_for_its_minute_only() {
+    fn record_is_bound_to_its_minute() {
         let ours = records("t", "s", 1);
         let value = ours.seal(&ours.slot(at(7)), &[]).unwrap();
         assert_eq!(ours.open(&ours.slot(at(8)), &value), None);
     }
 
     #[test]
-    fn garbage_is_no_record() {
+    fn truncated_or_altered_record_is_rejected() {
         let ours = records("t", "s", 1);
         let slot = ours.slot(at(7));
         let value = ours.seal(&slot, &[]).unwrap();
