@@ -1,9 +1,8 @@
-//! Ways to find the first neighbour, besides the peers that are configured or remembered.
+//! Layer 3: the bootstrap channels (DHT, mDNS and DNS), which find peers to join.
 //!
-//! Each channel runs by itself, and leads to the same place: a [`Resolver`] that notes where peers are
-//! and hands them to [`crate::core::overlay`], which decides whom to join. What a channel is told, strangers may
-//! have said, so each bounds what it keeps; and none is ever fatal: what it last did is there for people to
-//! read.
+//! Each channel is a task that passes peers through a [`Resolver`] to [`crate::core::overlay`],
+//! which decides which of them to join. Channel input is untrusted, so each channel bounds its
+//! state. A channel's failure is never fatal; it appears in the channel's status line.
 
 #[cfg(feature = "daemon")]
 pub mod checkup;
@@ -42,13 +41,13 @@ use crate::{
     },
 };
 
-/// Through which nodes a DHT is entered.
+/// The bootstrap nodes through which the DHT is joined.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum DhtBootstrap {
-    /// The public ones of the BitTorrent network.
+    /// The public bootstrap nodes of the BitTorrent mainline DHT.
     #[default]
     Public,
-    /// Those of a private DHT, `host:port` each.
+    /// The nodes of a private DHT, each as `host:port`.
     Private(Vec<String>),
 }
 
@@ -63,10 +62,10 @@ pub(crate) struct Config {
     pub(crate) has_other_networks: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// A way to find peers, which runs by itself until this is dropped.
+/// Handle of a running bootstrap channel. Dropping it stops the channel.
 #[derive(Debug)]
 pub(crate) struct Channel {
-    /// What it last did, for people.
+    /// The human-readable status line.
     pub(crate) status: watch::Receiver<String>,
     _running: AbortOnDropHandle<()>,
 }
@@ -80,7 +79,7 @@ impl Channel {
     }
 }
 
-/// The channels that are in use. They end when this is dropped.
+/// The enabled channels. Dropping this stops them.
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     dht: Option<Channel>,
@@ -94,7 +93,7 @@ pub(crate) struct Channels {
 }
 
 impl Channels {
-    /// Opens those that `config` wants. Each begins to look at once.
+    /// Starts the channels that `config` enables.
     pub(crate) fn open(
         config: Config,
         context: &Context,
@@ -123,12 +122,13 @@ impl Channels {
         self.seeds.send_replace(seeds);
     }
 
-    /// Makes the DNS channel submit its peers again, after the candidates and the address policy were reset.
+    /// Makes the DNS channel submit its peers again, after the candidates and the address policy
+    /// were reset.
     pub(crate) fn resubmit(&self) {
         self.seeds.send_modify(|_| {});
     }
 
-    /// What they report, beside gossip itself, if there is a topic to join.
+    /// Returns the channels' status lines and counters. `gossip` is `None` if gossip is disabled.
     pub(crate) fn reports(&self, gossip: Option<Counts<GossipCount>>) -> Reports {
         let status = |channel: &Option<Channel>| channel.as_ref().map(|it| it.status.clone());
         Reports {
@@ -142,7 +142,7 @@ impl Channels {
     }
 }
 
-/// Where a channel says what it last did.
+/// The writing half of a channel's status line.
 #[derive(Debug)]
 struct Report {
     channel: &'static str,
@@ -151,28 +151,26 @@ struct Report {
 
 impl Report {
     fn new(channel: &'static str) -> (Self, watch::Receiver<String>) {
-        let (last, lasts) = watch::channel("starting".to_owned());
-        (Self { channel, last }, lasts)
+        let (last, receiver) = watch::channel("starting".to_owned());
+        (Self { channel, last }, receiver)
     }
 
-    fn say(&self, what: String) {
-        if *self.last.borrow() != what {
-            info!(event = "bootstrap", channel = self.channel, "{what}");
-            self.last.send_replace(what);
+    fn set(&self, status: String) {
+        if *self.last.borrow() != status {
+            info!(event = "bootstrap", channel = self.channel, "{status}");
+            self.last.send_replace(status);
         }
     }
 }
 
-// From what a source found to whoever decides whom to join.
-
-/// How long the lookup of a peer's addresses may take. Origin: a DHT that answers does so within a
-/// second; whoever isn't found is tried again at the next look.
+/// Timeout of one peer's address lookup. Origin: a working DHT responds within a second, and the
+/// next poll retries.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Finds out where peers are before they are dialled.
+/// Resolver of peer ids to addresses, between a channel and the overlay.
 ///
-/// Gossip could look them up itself, but a lookup that hangs would hold its dial for half a minute,
-/// and with it every later attempt, although the address may be there a second after.
+/// Gossip could look up addresses itself, but a stalled lookup would block its dial, and every
+/// retry, for 30 s, although the address may be published a second later.
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver {
     pub(crate) context: Context,
@@ -186,32 +184,32 @@ impl Resolver {
         Self { context, book, found }
     }
 
-    /// Hands over those of `peers` whose addresses are found in time.
+    /// Submits each of `peers` whose addresses are found within the timeout.
     pub(crate) async fn resolve(self, source: Source, mut peers: Vec<PublicKey>) {
         peers.retain(|peer| self.context.access.admits(peer));
         let lookups = peers.into_iter().map(|peer| timeout(LOOKUP_TIMEOUT, self.look_up(peer)));
         let found = join_all(lookups).await.into_iter().filter_map(|found| found.ok().flatten());
-        found.for_each(|peer| self.hand_over(source, peer));
+        found.for_each(|peer| self.submit(source, peer));
     }
 
-    /// Notes that the source doesn't name the peer any more.
-    fn take_back(&self, source: Source, peer: PublicKey) {
-        self.tell(Input::Gone { peer, source });
+    /// Reports that `source` no longer lists `peer`.
+    fn withdraw(&self, source: Source, peer: PublicKey) {
+        self.send(Input::Gone { peer, source });
     }
 
-    /// Hands over a peer whose addresses come along.
-    fn hand_over(&self, source: Source, peer: EndpointAddr) {
+    /// Submits a peer with known addresses to the overlay.
+    fn submit(&self, source: Source, peer: EndpointAddr) {
         if !self.context.access.admits(&peer.id) {
             return;
         }
         self.book.note(peer.clone());
-        self.tell(Input::Found { peer, source });
+        self.send(Input::Found { peer, source });
     }
 
-    fn tell(&self, input: Input<'static>) {
+    fn send(&self, input: Input<'static>) {
         if self.found.try_send(input).is_err() {
-            // Whoever is there is found again.
-            debug!("too many peers are found at once");
+            // The channel will find live peers again.
+            debug!("bootstrap queue is full, dropping a peer");
         }
     }
 
@@ -236,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn every_channel_is_listed_in_one_order_and_disabled_where_it_is_off() {
+    fn status_lists_all_channels_in_fixed_order() {
         let off = ["gossip: disabled", "dht: disabled", "mdns: disabled", "dns: disabled"];
         assert_eq!(listed(&Reports::default(), 0), off);
         let (report, mdns) = Report::new("mdns");
@@ -244,7 +242,7 @@ mod tests {
         let reports = Reports { gossip, mdns: Some(mdns), ..Reports::default() };
         let on = ["gossip: no neighbour", "dht: disabled", "mdns: starting", "dns: disabled"];
         assert_eq!(listed(&reports, 0), on);
-        report.say("3 peers found".to_owned());
+        report.set("3 peers found".to_owned());
         assert_eq!(listed(&reports, 2)[0], "gossip: 2 neighbours");
         assert_eq!(listed(&reports, 2)[2], "mdns: 3 peers found");
     }

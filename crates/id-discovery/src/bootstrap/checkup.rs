@@ -1,7 +1,7 @@
-//! Looking at the ways by which nodes find each other, without being one: nothing is announced, and nothing
-//! is written where a node of the network would look.
+//! Diagnostics of the bootstrap channels, for `id-cli doctor`.
 //!
-//! For programs that tell why a node finds nobody. A node that runs isn't disturbed.
+//! The checks announce nothing and write nothing that a node reads, so they do not disturb a
+//! running node.
 
 use std::net::IpAddr;
 #[cfg(feature = "mdns")]
@@ -15,79 +15,81 @@ use id_proto::{Network, iroh_base::PublicKey};
 use crate::bootstrap;
 use crate::bootstrap::DhtBootstrap;
 #[cfg(feature = "dht")]
-use crate::bootstrap::dht::check;
+use crate::bootstrap::dht::diagnosis;
 pub use crate::net::interfaces::way_out;
 
-/// What came of looking at a DHT.
+/// The result of a DHT check.
 #[derive(Debug, Clone)]
 pub struct DhtCheck {
-    /// How many addresses there are to enter it through; none if no name resolves.
+    /// The number of addresses that the bootstrap names resolved to.
     pub n_bootstrap: usize,
-    /// Whether any node of it has answered.
+    /// Whether any DHT node responded.
     pub has_answered: bool,
-    /// Whether nodes of it took a test item, under a key that nobody else has.
+    /// The result of storing a test item under a random key.
     pub written: Result<(), String>,
-    /// Whether that item was found again.
+    /// Whether the test item was read back.
     pub read_back: bool,
-    /// Who left records for this network, in this minute and the last.
+    /// The authors of this network's records in the current and the previous minute.
     pub authors: Vec<PublicKey>,
 }
 
-/// What came of asking the local network.
+/// The result of an mDNS check.
 #[derive(Debug, Clone)]
 pub struct MdnsCheck {
-    /// The first of this machine's addresses by which a local network is asked.
+    /// The local address of the first interface on which queries were sent.
     pub way_out: Option<IpAddr>,
-    /// Whether sockets could be bound.
+    /// The result of binding the sockets.
     pub bound: Result<(), String>,
-    /// How many members answered.
+    /// The number of members that responded.
     pub n_found: usize,
 }
 
-/// What came of asking the local network, with whom it named.
+/// The detailed result of an mDNS check.
 #[cfg(feature = "mdns")]
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct LocalNetworkCheck {
-    /// How it went.
+    /// The summary.
     pub summary: MdnsCheck,
-    /// The members that answered.
+    /// The members that responded.
     pub peers: Vec<EndpointAddr>,
-    /// Whether our own question came in again, as multicast does. If not, a firewall of this machine drops what comes to UDP
-    /// port 5353.
+    /// Whether the check's own multicast query looped back. If not, a local firewall drops UDP port
+    /// 5353.
     pub hears_itself: bool,
-    /// How many other private networks have nodes there. Those of releases before this field don't say.
+    /// The number of other private networks with nodes on the link. Nodes of releases older than
+    /// this field are not counted.
     pub n_other_private: usize,
-    /// Whether the public network has, if it is another one.
+    /// Whether the public network has nodes on the link. Always `false` if it is the checked
+    /// network.
     pub has_public: bool,
 }
 
-/// Enters the DHT as a client, writes a test item and reads it again, and looks for records of `network`.
-/// Takes at most as long as the DHT's own time-outs, about 15 s; the deadline is the caller's. Cancel safe.
+/// Joins the DHT as a client, writes and reads a test item, and fetches the records of `network`.
+///
+/// Takes up to about 15 s; a shorter deadline is up to the caller. Cancel safe.
 #[cfg(feature = "dht")]
 pub async fn dht(bootstrap: &DhtBootstrap, network: &Network) -> DhtCheck {
-    check::look(bootstrap, network).await
+    diagnosis::run(bootstrap, network).await
 }
 
-/// The names through which a DHT is entered, as `host:port`.
+/// Returns the DHT's bootstrap nodes, each as `host:port`.
 pub fn dht_names(bootstrap: &DhtBootstrap) -> Vec<String> {
     match bootstrap {
         #[cfg(feature = "dht")]
-        DhtBootstrap::Public => check::names(bootstrap),
+        DhtBootstrap::Public => diagnosis::names(bootstrap),
         #[cfg(not(feature = "dht"))]
         DhtBootstrap::Public => Vec::new(),
         DhtBootstrap::Private(names) => names.clone(),
     }
 }
 
-/// Asks the local network for members of `network` for that long, as somebody new; `except` isn't counted.
-/// Cancel safe.
+/// Queries mDNS for members of `network` for `time`, ignoring the node `except`. Cancel safe.
 #[cfg(feature = "mdns")]
 pub async fn mdns(network: &Network, except: Option<PublicKey>, time: Duration) -> MdnsCheck {
     local_network(network, except, time).await.summary
 }
 
-/// The same as [`mdns`], with who answered.
+/// Runs the same check as [`mdns`], and also returns the members that responded.
 #[cfg(feature = "mdns")]
 pub async fn local_network(
     network: &Network,

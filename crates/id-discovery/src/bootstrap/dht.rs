@@ -1,16 +1,15 @@
-//! How nodes that know nobody find each other: they leave records on a board that all can read.
+//! The bootstrap channel for the mainline DHT: nodes publish records and poll for those of others.
 //!
-//! The board is the mainline DHT; what a record is, where it is left and how it is encrypted is
-//! distributed-topic-tracker's format, so that peers of that crate and ours find each other. The
-//! decisions are our own, in [`search`]: to act on the first record as it arrives, to go on looking
-//! while there are no neighbours, and later for a part of the network that we are cut off from. This
-//! file performs them, and never waits for a slow board.
+//! Records and their keys come from distributed-topic-tracker, so its peers and ours find each
+//! other. The loop is our own, and faster: [`search`](mod@search) acts on the first record as it
+//! arrives, polls often while the node has no neighbours, and later polls to merge partitions. This
+//! module performs the search's effects, and never blocks on a slow DHT.
 
-#[cfg(feature = "daemon")]
-pub(crate) mod check;
 mod client;
-mod look;
+#[cfg(feature = "daemon")]
+pub(crate) mod diagnosis;
 mod lookup;
+mod poll;
 pub(crate) mod record;
 mod search;
 #[cfg(test)]
@@ -36,9 +35,9 @@ pub(crate) use self::{
     lookup::{DhtLookup, add_to as add_lookup_to},
 };
 use self::{
-    look::MAX_AUTHORS,
+    poll::MAX_AUTHORS,
     record::{InfoHash, Records, Slot, SlotId, SlotKind},
-    search::{Effect, Event, MAX_NAMED, Search, Tone},
+    search::{Effect, Event, MAX_NAMED, Search, Severity},
 };
 use crate::{
     bootstrap::{Channel, Resolver},
@@ -46,17 +45,17 @@ use crate::{
     net::{announce::AnnounceAddrs, clock::Clock},
 };
 
-/// Most peers that are being looked up at a time. Origin: those of one look; what is beyond has to
-/// wait for the next one.
+/// Maximum number of concurrent address lookups. Origin: the peers of one poll; further ones wait
+/// for the next poll.
 const MAX_RESOLVING: usize = MAX_AUTHORS + MAX_NAMED;
 
-/// Finds out where a peer is, and makes it a neighbour. Takes seconds at most, and reports nothing: a peer that was reached
-/// is a neighbour in the next view.
+/// A function that looks up a peer's addresses and asks the overlay to join it. It ends within
+/// seconds and returns nothing: success shows as a neighbour in a later view.
 pub(crate) trait Resolve: Fn(PublicKey) -> BoxFuture<'static, ()> + Send + 'static {}
 
 impl<F: Fn(PublicKey) -> BoxFuture<'static, ()> + Send + 'static> Resolve for F {}
 
-/// Looks for others in the DHT.
+/// Starts the DHT channel.
 pub(crate) fn search(dht: Dht, resolver: Resolver) -> Channel {
     let context = &resolver.context;
     let (clock, mut view) = (context.clock, context.view.clone());
@@ -64,66 +63,66 @@ pub(crate) fn search(dht: Dht, resolver: Resolver) -> Channel {
     let now = view.borrow_and_update().clone();
     let search = Search::new(records, context.role, now, clock.now().mono, rand::random());
     let search = search.counting(dht.counts().clone());
-    // Announcements in the DHT hold the address from which they come.
+    // A BEP 5 announcement reveals the sender's IP address.
     let search = match context.announce_addrs {
         AnnounceAddrs::Auto | AnnounceAddrs::All => search,
         AnnounceAddrs::Relay | AnnounceAddrs::None => search.hiding_address(),
     };
-    // One by one: a peer that isn't found mustn't hold up one that is.
+    // One future per peer, so that a slow lookup does not delay the others.
     let resolve = move |peer| resolver.clone().resolve(Source::Dht, vec![peer]).boxed();
     run(search, dht, resolve, clock, view)
 }
 
-/// Performs what `search` wants on `board`, until the channel is dropped.
+/// Performs the effects of `search` on `storage` until the channel is dropped.
 pub(crate) fn run(
     search: Search,
-    board: impl Board,
+    storage: impl Storage,
     resolver: impl Resolve,
     clock: Clock,
     view: watch::Receiver<Arc<View>>,
 ) -> Channel {
     let (state, status) = watch::channel("starting".to_owned());
-    let searcher = Searcher {
+    let driver = Driver {
         records: search.records().clone(),
         search,
-        board,
+        storage,
         resolver,
         clock,
         state,
-        looking: None,
+        queries: None,
         publishing: None,
         publishing_for_trackers: None,
         announcing: None,
         resolving: FuturesUnordered::new(),
     };
-    Channel::spawn(status, searcher.run(view))
+    Channel::spawn(status, driver.run(view))
 }
 
-/// What a look has under way. It has ended when this has.
-type Looking = SelectAll<BoxStream<'static, Event>>;
+/// The queries of the current poll, which ends when all of them have.
+type Queries = SelectAll<BoxStream<'static, Event>>;
 
-/// A record that is being published.
-type Publishing = BoxFuture<'static, Result<(), NotPublished>>;
+/// A pending write of a record.
+type Publishing = BoxFuture<'static, Result<(), PublishError>>;
 
-/// A search and what it has under way.
-struct Searcher<B, R> {
+/// The I/O driver of a [`Search`].
+struct Driver<B, R> {
     search: Search,
-    board: B,
+    storage: B,
     records: Records,
     resolver: R,
     clock: Clock,
     state: watch::Sender<String>,
-    looking: Option<Looking>,
+    queries: Option<Queries>,
     publishing: Option<Publishing>,
     publishing_for_trackers: Option<Publishing>,
     announcing: Option<Publishing>,
     resolving: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
-impl<B: Board, R: Resolve> Searcher<B, R> {
-    /// Runs until the node is gone.
+impl<B: Storage, R: Resolve> Driver<B, R> {
+    /// Runs until the node shuts down.
     async fn run(mut self, mut view: watch::Receiver<Arc<View>>) {
-        let mut moves = self.board.moves();
+        let mut moves = self.storage.moves();
         loop {
             let due = self.clock.instant(self.search.next_due());
             let event = tokio::select! {
@@ -131,14 +130,14 @@ impl<B: Board, R: Resolve> Searcher<B, R> {
                     Ok(()) => Event::View(view.borrow_and_update().clone()),
                     Err(_) => return,
                 },
-                event = looked(&mut self.looking) => event,
+                event = next_poll_event(&mut self.queries) => event,
                 result = published(&mut self.publishing) => Event::Published(result),
                 result = published(&mut self.publishing_for_trackers) => {
                     debug!(?result, "record for peers of distributed-topic-tracker");
                     continue;
                 }
                 announced = published(&mut self.announcing) => {
-                    debug!(?announced, "record in a slot that is announced");
+                    debug!(?announced, "record in an announced slot");
                     continue;
                 }
                 Some(()) = self.resolving.next() => continue,
@@ -153,12 +152,12 @@ impl<B: Board, R: Resolve> Searcher<B, R> {
 
     fn perform(&mut self, effect: Effect) {
         match effect {
-            Effect::Look(slots) => {
-                self.looking = Some(slots.into_iter().map(|slot| self.look_into(slot)).collect());
+            Effect::Poll(slots) => {
+                self.queries = Some(slots.into_iter().map(|slot| self.read_slot(slot)).collect());
             }
-            Effect::FindAnnounced { minute } => self.look_on(self.find_announced(minute)),
-            Effect::LookInto(slot) => self.look_on(self.look_into(slot)),
-            Effect::StopLooking => self.looking = None,
+            Effect::FindAnnounced { minute } => self.add_query(self.find_announced(minute)),
+            Effect::ReadSlot(slot) => self.add_query(self.read_slot(slot)),
+            Effect::CancelPoll => self.queries = None,
             Effect::Publish { slot, seq, neighbours } => {
                 let publishing = Some(self.publish(slot, seq, &neighbours));
                 match slot.kind {
@@ -171,126 +170,127 @@ impl<B: Board, R: Resolve> Searcher<B, R> {
                 self.resolving.push((self.resolver)(peer));
             }
             Effect::ResolveAndJoin(peer) => {
-                debug!(peer = %peer.fmt_short(), "too many peers to look up")
+                debug!(peer = %peer.fmt_short(), "too many address lookups, skipping a peer")
             }
-            Effect::Report { state, tone } => self.report(state, tone),
+            Effect::Report { state, severity } => self.report(state, severity),
         }
     }
 
-    fn look_on(&mut self, events: BoxStream<'static, Event>) {
-        if let Some(looking) = &mut self.looking {
-            looking.push(events);
+    fn add_query(&mut self, events: BoxStream<'static, Event>) {
+        if let Some(queries) = &mut self.queries {
+            queries.push(events);
         }
     }
 
-    fn look_into(&self, slot: SlotId) -> BoxStream<'static, Event> {
-        let items = self.board.look(&self.records.slot(slot));
+    fn read_slot(&self, slot: SlotId) -> BoxStream<'static, Event> {
+        let items = self.storage.get(&self.records.slot(slot));
         items.map(move |item| Event::Item { slot, item }).boxed()
     }
 
     fn find_announced(&self, minute: u64) -> BoxStream<'static, Event> {
-        let announced = self.board.announced(self.records.info_hash(minute));
+        let announced = self.storage.announced(self.records.info_hash(minute));
         announced.map(move |by| Event::Announced { minute, by }).boxed()
     }
 
     fn publish(&self, id: SlotId, seq: i64, neighbours: &[PublicKey]) -> Publishing {
         let slot = self.records.slot(id);
         let published = match self.records.seal(&slot, neighbours) {
-            Some(value) => self.board.publish(&slot, Item { seq, value }),
+            Some(value) => self.storage.publish(&slot, Item { seq, value }),
             None => {
-                let error = NotPublished::Failed("the record can't be made".to_owned());
+                let error = PublishError::Failed("cannot encode the record".to_owned());
                 return ready(Err(error)).boxed();
             }
         };
         match id.kind {
             SlotKind::Announced(number) => {
-                let announced = self.board.announce(self.records.info_hash(id.minute), number);
-                // Whoever reads the number is to find the record.
-                published.and_then(|()| announced.map_err(NotPublished::Failed)).boxed()
+                let announced = self.storage.announce(self.records.info_hash(id.minute), number);
+                // Announce only after the write, so that readers of the number find the record.
+                published.and_then(|()| announced.map_err(PublishError::Failed)).boxed()
             }
             SlotKind::Tracker | SlotKind::Connected | SlotKind::Isolated => published,
         }
     }
 
-    fn report(&self, state: String, tone: Tone) {
-        match tone {
-            Tone::Ordinary => info!(event = "rendezvous", "{state}"),
-            Tone::Trouble => {
-                warn!(event = "rendezvous", "{state}; trying on, and peers may come other ways");
+    fn report(&self, state: String, severity: Severity) {
+        match severity {
+            Severity::Info => info!(event = "rendezvous", "{state}"),
+            Severity::Warning => {
+                warn!(
+                    event = "rendezvous",
+                    "{state}; retrying, and other bootstrap channels still work"
+                );
             }
         }
         self.state.send_replace(state);
     }
 }
 
-/// What a look finds next, and at last its end, once. Never, if there is none.
-async fn looked(looking: &mut Option<Looking>) -> Event {
-    let Some(under_way) = looking else {
+/// Returns the poll's next event, and finally `PollEnded` once. Stays pending without a poll.
+async fn next_poll_event(queries: &mut Option<Queries>) -> Event {
+    let Some(running) = queries else {
         return pending().await;
     };
-    let next = under_way.next().await;
+    let next = running.next().await;
     next.unwrap_or_else(|| {
-        *looking = None;
-        Event::LookEnded
+        *queries = None;
+        Event::PollEnded
     })
 }
 
-/// How what is being published ends, once. Never, if nothing is.
-async fn published(publishing: &mut Option<Publishing>) -> Result<(), NotPublished> {
-    let Some(under_way) = publishing else {
+/// Returns the result of the pending write once. Stays pending without a write.
+async fn published(publishing: &mut Option<Publishing>) -> Result<(), PublishError> {
+    let Some(running) = publishing else {
         return pending().await;
     };
-    let result = under_way.await;
+    let result = running.await;
     *publishing = None;
     result
 }
 
-// What a rendezvous needs of the place where records are left.
-
-/// A place where anyone can leave a value in a slot, and read what others left.
+/// The DHT operations that the rendezvous needs. Tests substitute their own.
 ///
-/// It may lose values, and return what nobody of the network has left. Of several values of a slot it keeps
-/// the one with the greatest sequence number; where that is the same, the first or the last.
-pub(crate) trait Board: Send + Sync + 'static {
-    /// One item each time that the board has moved elsewhere: what was left before isn't there.
+/// The storage is writable by strangers and may lose values. A slot keeps the value with the
+/// highest sequence number, and on a tie either the first or the last.
+pub(crate) trait Storage: Send + Sync + 'static {
+    /// Yields each time the DHT has moved to other servers, which lack the earlier records.
     fn moves(&self) -> BoxStream<'static, ()> {
         stream::pending().boxed()
     }
 
-    /// The values of `slot`, each as soon as it arrives. Ends when there are no more.
-    fn look(&self, slot: &Slot) -> BoxStream<'static, Item>;
+    /// Streams the values of `slot` as they arrive.
+    fn get(&self, slot: &Slot) -> BoxStream<'static, Item>;
 
-    /// Publishes an item in `slot`.
-    fn publish(&self, slot: &Slot, item: Item) -> BoxFuture<'static, Result<(), NotPublished>>;
+    /// Stores `item` in `slot`.
+    fn publish(&self, slot: &Slot, item: Item) -> BoxFuture<'static, Result<(), PublishError>>;
 
-    /// Who has announced itself under `info_hash`: from which address, and with which port. Some at a time, and
-    /// of many a choice.
+    /// Streams batches of the addresses and ports announced under `info_hash`; only a sample if
+    /// there are many.
     fn announced(&self, info_hash: InfoHash) -> BoxStream<'static, Vec<SocketAddrV4>>;
 
-    /// Announces this machine under `info_hash` with this port. Others' announcements stay. An error is for people to
-    /// read.
+    /// Adds this machine and `port` to the announcements under `info_hash`. The error is
+    /// human-readable.
     fn announce(&self, info_hash: InfoHash, port: u16) -> BoxFuture<'static, Result<(), String>>;
 }
 
-/// Why an item wasn't published. For people to read.
+/// The reason why an item was not stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotPublished {
-    /// The board works, and keeps what is there.
-    #[error("a newer record is there")]
+pub(crate) enum PublishError {
+    /// The DHT responded, but keeps a newer item.
+    #[error("a newer record exists")]
     Outdated,
-    /// Anything else.
+    /// Any other failure.
     #[error("{0}")]
     Failed(String),
 }
 
-/// What is in a slot.
+/// A value in a slot, with its sequence number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Item {
     pub(crate) seq: i64,
     pub(crate) value: Vec<u8>,
 }
 
-/// Where the endpoint listens by IPv4, for the DHT knows no other; everywhere, if it doesn't.
+/// Returns the endpoint's bound IPv4 address, or the unspecified one. The DHT client is IPv4 only.
 pub(crate) fn ipv4_of(endpoint: &Endpoint) -> Ipv4Addr {
     let v4 = |addr: SocketAddr| match addr {
         SocketAddr::V4(addr) => Some(*addr.ip()),

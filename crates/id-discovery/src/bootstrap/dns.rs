@@ -1,7 +1,8 @@
 //! The bootstrap channel for DNS names and plain addresses.
 //!
-//! [`lookup`] turns a name into peers or addresses, [`probe`] turns an address into an authenticated peer, and [`schedule`]
-//! decides when. This module runs their tasks and passes the results to the overlay.
+//! [`lookup`] turns a name into peers or addresses, [`probe`] turns an address into an
+//! authenticated peer, and [`schedule`] decides when. This module runs their tasks and passes the
+//! results to the overlay.
 
 mod lookup;
 pub(crate) mod oneshot;
@@ -38,7 +39,8 @@ use crate::{
     },
 };
 
-/// Maximum number of times that records widen the address policy. Origin: a guess; a network has few private ranges.
+/// Maximum number of times that records widen the address policy. Origin: a guess; a network has
+/// few private ranges.
 const MAX_POLICY_CHANGES: usize = 64;
 /// Maximum number of distinct warnings. Origin: a guess; the status line stays current after that.
 const MAX_WARNINGS: usize = 16;
@@ -154,13 +156,11 @@ impl Driver {
         if let Ok(records) = &result {
             listed.extend(records.peers.iter().map(|peer| peer.id));
             if let Some(tag) = &records.foreign_ticket {
-                self.warn_once(format!(
-                    "a ticket in the DNS is for network {tag}, not for ours, and isn't used"
-                ));
+                self.warn_once(format!("ignoring a ticket in the DNS for another network ({tag})"));
             }
             if records.exposes_secret {
                 self.warn_once(
-                    "a ticket in the DNS holds a network's secret, for everyone to read; not used"
+                    "a ticket in the DNS exposes a network's secret; the secret is ignored"
                         .to_owned(),
                 );
             }
@@ -194,9 +194,9 @@ impl Driver {
     fn update_peers(&mut self) {
         let before = std::mem::replace(&mut self.peers, self.schedule.peers());
         for peer in before.into_keys().filter(|peer| !self.peers.contains_key(peer)) {
-            self.resolver.take_back(Source::Dns, peer);
+            self.resolver.withdraw(Source::Dns, peer);
         }
-        self.report.say(if self.schedule.is_empty() {
+        self.report.set(if self.schedule.is_empty() {
             DISABLED.to_owned()
         } else {
             self.schedule.summary()
@@ -211,7 +211,7 @@ impl Driver {
         for peer in addressed {
             let peer = most_useful(peer, &interfaces);
             self.open_policy(&peer);
-            self.resolver.hand_over(Source::Dns, peer);
+            self.resolver.submit(Source::Dns, peer);
         }
         if !bare.is_empty() {
             let locate = self
@@ -237,7 +237,7 @@ impl Driver {
         if has_changed {
             self.n_policy_changes += 1;
             self.resolver
-                .tell(Event::PolicyChanged(context.policy_at(&context.endpoint.addr())).into());
+                .send(Event::PolicyChanged(context.policy_at(&context.endpoint.addr())).into());
         }
     }
 
@@ -251,7 +251,8 @@ impl Driver {
 
 /// Returns the id of the member at `addr`, which may be this node.
 ///
-/// Joining sends the gossip topic id, which admits its holder to the network, so the peer must prove the secret first.
+/// Joining sends the gossip topic id, which admits its holder to the network, so the peer must
+/// prove the secret first.
 async fn identify(context: &Context, addr: SocketAddr) -> Result<PublicKey, ProbeError> {
     let id = probe::server_key(&context.endpoint, addr).await?;
     if id == context.endpoint.id() || is_member_at(context, &id, addr) {

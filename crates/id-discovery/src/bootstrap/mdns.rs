@@ -1,7 +1,7 @@
-//! Neighbours on the local networks, by multicast DNS.
+//! The bootstrap channel for local networks, by multicast DNS.
 //!
-//! Each interface is asked, and told, by itself: by IPv4 and by IPv6, as far as it has them. What it is told are our
-//! addresses there. `packet` says which bytes are sent, and when; `sockets` has the sockets.
+//! Each interface is queried separately, over IPv4 and IPv6, and responses list the node's
+//! addresses on that interface. [`packet`] has the wire format and the timers, [`sockets`] the I/O.
 
 mod packet;
 mod sockets;
@@ -40,25 +40,27 @@ use crate::{
 };
 
 const CONTEXT_SERVICE: &str = "id 2026-11-21 network v1 mdns service";
-/// How often to look for new interfaces. Origin: the endpoint tells of most changes; a second network may come without
-/// one.
-const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// How long after a node has begun to ask anew it does so again, if it loses all neighbours once more. Origin: a network
-/// that comes and goes shall not be asked all the time.
-const ASK_ANEW_AFTER: Duration = Duration::from_secs(60);
-/// Most peers that are remembered. Origin: as many as are ever tried.
+/// Interval at which interfaces are enumerated. Origin: the endpoint reports most changes, but
+/// may miss a second network.
+const INTERFACE_INTERVAL: Duration = Duration::from_secs(10);
+/// Minimum interval between query restarts caused by isolation. Origin: a flapping network must not
+/// cause constant queries.
+const MIN_RESTART_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of remembered peers. Origin: the overlay tries no more.
 const MAX_FOUND: usize = 64;
-/// How long a node waits at most until it says which service it offers. Origin: RFC 6762, 6; the first of many says it for all.
-const LISTED_WITHIN: Duration = Duration::from_millis(500);
-/// How long a peer is remembered that isn't heard. Origin: three lifetimes of a record, each of which may get lost.
-const FORGOTTEN_AFTER: Duration = packet::LIFETIME.saturating_mul(3);
+/// Maximum delay of the response to a service enumeration. Origin: RFC 6762, 6; the first response
+/// suppresses those of the other members.
+const MAX_ENUMERATION_DELAY: Duration = Duration::from_millis(500);
+/// Time after which a silent peer is forgotten. Origin: three record TTLs, since refreshes can be
+/// lost.
+const PEER_EXPIRY: Duration = packet::LIFETIME.saturating_mul(3);
 
-/// Looks for members on the local networks, and is found there by them. An observer isn't.
+/// Starts the mDNS channel. An observer only queries, and does not respond.
 pub(super) fn search(resolver: Resolver) -> Channel {
     let (report, status) = Report::new("mdns");
     let context = &resolver.context;
     let (now, addrs) = (context.clock.now().mono, context.endpoint.watch_addr().stream());
-    let neighbourhood = Neighbourhood {
+    let driver = Driver {
         service: service_name(context.network.tag()),
         view: context.view.clone(),
         own: context.endpoint.addr(),
@@ -66,26 +68,27 @@ pub(super) fn search(resolver: Resolver) -> Channel {
         sockets: Sockets::new(),
         found: FoundPeers::default(),
         is_isolated: true,
-        asked_anew_at: now,
+        restarted_at: now,
         check_at: now,
         list_at: None,
         has_warned: false,
         report,
     };
-    Channel::spawn(status, neighbourhood.run(addrs))
+    Channel::spawn(status, driver.run(addrs))
 }
 
-/// What the members of a network call it on the local network: says nothing of its name, its secret
-/// or its tag, and differs from that of every other network.
+/// Returns the network's mDNS service name: a hash of its tag, which contains neither topic nor
+/// secret. Like the tag, it allows offline guessing of a weak secret.
 ///
-/// Its label has 15 characters behind the underscore, which is as long as RFC 6335 lets the name of a service be.
+/// The label has 15 characters after the underscore, the maximum of RFC 6335.
 fn service_name(tag: NetworkTag) -> String {
     let derived = blake3::derive_key(CONTEXT_SERVICE, &tag.0);
     let hex: String = derived[..6].iter().map(|byte| format!("{byte:02x}")).collect();
     format!("_id-{hex}._udp.local")
 }
 
-/// Whom a packet from `from` names, and where to dial them; `None` if it isn't about the service of this network.
+/// Parses the peers and their dialable addresses in a packet from `from`. Returns `None` if the
+/// packet does not concern this network's service.
 #[cfg(feature = "test-util")]
 pub(crate) fn peers_in(
     packet: &[u8],
@@ -100,14 +103,14 @@ pub(crate) fn peers_in(
     }
 }
 
-/// What a member with these addresses answers.
+/// Encodes the response of a member with these addresses.
 #[cfg(feature = "test-util")]
 pub(crate) fn answer(tag: NetworkTag, me: &PublicKey, addrs: &[SocketAddr]) -> Option<Vec<u8>> {
     packet::answer(&service_name(tag), me, addrs)
 }
 
 #[cfg(feature = "daemon")]
-/// Asks for that long, as somebody new, and says nothing of itself.
+/// Queries the local networks for `time`, without announcing anything.
 pub(crate) async fn listen(
     tag: NetworkTag,
     except: Option<PublicKey>,
@@ -117,24 +120,24 @@ pub(crate) async fn listen(
     let mut sockets = Sockets::new();
     sockets.refresh(&Interfaces::now(), || Timing::new(Duration::ZERO, rand::random()));
     let (mut found, mut hears_itself) = (FoundPeers::default(), false);
-    let (mut services, mut ask_for_services_at) =
+    let (mut services, mut enumerate_at) =
         (std::collections::BTreeSet::new(), [time / 2, Duration::ZERO].to_vec());
     while clock.now().mono < time {
-        if ask_for_services_at.pop_if(|at| clock.now().mono >= *at).is_some()
-            && let Some(question) = packet::question_for_services()
+        if enumerate_at.pop_if(|at| clock.now().mono >= *at).is_some()
+            && let Some(question) = packet::enumeration_query()
         {
             sockets.iter().for_each(|socket| socket.send(&question));
         }
-        let next = ask_for_services_at.last().copied().unwrap_or(time);
+        let next = enumerate_at.last().copied().unwrap_or(time);
         let due = sockets.iter().map(|socket| socket.state.due()).fold(next, Duration::min);
         tokio::select! {
             datagram = sockets.recv() => {
-                hears_itself |= datagram.from.ip() == datagram.place.ip;
+                hears_itself |= datagram.from.ip() == datagram.link.ip;
                 services.extend(packet::services(&datagram.bytes));
                 if let Some(Received::Answer(peers)) = packet::read(&datagram.bytes, &service) {
                     let others = peers.into_iter().filter(|(id, _)| Some(*id) != except);
                     for peer in others.filter_map(|(id, addrs)| reachable(id, addrs, datagram.from)) {
-                        found.note(peer, clock.now().mono);
+                        found.insert(peer, clock.now().mono);
                     }
                 }
             }
@@ -147,7 +150,7 @@ pub(crate) async fn listen(
         }
     }
     let summary = MdnsCheck {
-        way_out: sockets.iter().next().map(|socket| socket.place.ip),
+        way_out: sockets.iter().next().map(|socket| socket.link.ip),
         bound: sockets.error().map_or(Ok(()), |error| Err(error.to_owned())),
         n_found: found.peers.len(),
     };
@@ -157,26 +160,26 @@ pub(crate) async fn listen(
     LocalNetworkCheck { summary, peers, hears_itself, n_other_private: services.len(), has_public }
 }
 
-struct Neighbourhood {
+struct Driver {
     service: String,
     view: watch::Receiver<Arc<View>>,
     resolver: Resolver,
-    /// Where others can dial us.
+    /// The endpoint's current addresses.
     own: EndpointAddr,
     sockets: Sockets<Timing>,
     found: FoundPeers,
     is_isolated: bool,
-    asked_anew_at: Duration,
-    /// When to look at the interfaces again.
+    restarted_at: Duration,
+    /// When the interfaces are next enumerated.
     check_at: Duration,
-    /// When to say which service this is, if somebody has asked which there are.
+    /// When the response to a service enumeration is due.
     list_at: Option<Duration>,
     has_warned: bool,
     report: Report,
 }
 
-impl Neighbourhood {
-    /// Runs until the node is gone.
+impl Driver {
+    /// Runs until the node shuts down.
     async fn run(mut self, addrs: impl Stream<Item = EndpointAddr>) {
         let mut addrs = std::pin::pin!(addrs);
         loop {
@@ -184,7 +187,7 @@ impl Neighbourhood {
             if now >= self.check_at {
                 self.check(now);
             }
-            self.send_what_is_due(now);
+            self.send_all_due(now);
             let others = [Some(self.check_at), self.list_at].into_iter().flatten();
             let due = self.sockets.iter().map(|socket| socket.state.due()).chain(others);
             let due = due.min().unwrap_or(self.check_at);
@@ -200,34 +203,36 @@ impl Neighbourhood {
         }
     }
 
-    /// Whoever loses its last neighbour asks who is near, as somebody new would.
+    /// Restarts the queries if the node has lost its last neighbour.
     fn observe(&mut self) {
         let now = self.resolver.context.clock.now().mono;
         let is_isolated = self.view.borrow_and_update().neighbours.is_empty();
         let was_isolated = std::mem::replace(&mut self.is_isolated, is_isolated);
-        if is_isolated && !was_isolated && now >= self.asked_anew_at + ASK_ANEW_AFTER {
-            self.asked_anew_at = now;
-            self.sockets.iter_mut().for_each(|socket| socket.state.ask_anew(now, rand::random()));
+        if is_isolated && !was_isolated && now >= self.restarted_at + MIN_RESTART_INTERVAL {
+            self.restarted_at = now;
+            self.sockets
+                .iter_mut()
+                .for_each(|socket| socket.state.restart_queries(now, rand::random()));
         }
     }
 
     fn check(&mut self, now: Duration) {
-        self.check_at = now + CHECK_EVERY;
+        self.check_at = now + INTERFACE_INTERVAL;
         let sockets = self.resolver.context.endpoint.bound_sockets();
         let interfaces = match sockets.iter().all(|socket| socket.ip().is_loopback()) {
             true => Interfaces::now(),
             false => Interfaces::now_or_loopback(),
         };
         self.sockets.refresh(&interfaces, || Timing::new(now, rand::random()));
-        for peer in self.found.forget(now) {
-            self.resolver.take_back(Source::Mdns, peer);
+        for peer in self.found.expire(now) {
+            self.resolver.withdraw(Source::Mdns, peer);
         }
         if let Some(error) = self.sockets.error()
             && !std::mem::replace(&mut self.has_warned, true)
         {
-            warn!(error, "multicast DNS isn't possible here, others are found by other ways");
+            warn!(error, "mDNS is unavailable; other bootstrap channels still work");
         }
-        self.say();
+        self.update_status();
     }
 
     fn on_addr(&mut self, addr: EndpointAddr) {
@@ -235,13 +240,13 @@ impl Neighbourhood {
             return;
         }
         self.own = addr;
-        // Another address may mean another network.
+        // A new address may mean a new network.
         let now = self.resolver.context.clock.now().mono;
         self.check_at = now;
         self.sockets.iter_mut().for_each(|socket| socket.state.announce(now, rand::random()));
     }
 
-    fn send_what_is_due(&mut self, now: Duration) {
+    fn send_all_due(&mut self, now: Duration) {
         if self.list_at.take_if(|at| now >= *at).is_some()
             && let Some(record) = packet::service_record(&self.service)
         {
@@ -260,7 +265,7 @@ impl Neighbourhood {
     }
 
     fn on_datagram(&mut self, datagram: &Datagram) {
-        let Some(socket) = self.sockets.get_mut(datagram.place) else { return };
+        let Some(socket) = self.sockets.get_mut(datagram.link) else { return };
         let now = self.resolver.context.clock.now().mono;
         match packet::read(&datagram.bytes, &self.service) {
             Some(Received::Question) => socket.state.on_question(now, rand::random()),
@@ -269,19 +274,19 @@ impl Neighbourhood {
                 for (id, addrs) in peers.into_iter().filter(|(id, _)| *id != me) {
                     socket.state.on_answer();
                     if let Some(peer) = reachable(id, addrs, datagram.from)
-                        && self.found.note(peer.clone(), now)
+                        && self.found.insert(peer.clone(), now)
                     {
-                        self.resolver.hand_over(Source::Mdns, peer);
+                        self.resolver.submit(Source::Mdns, peer);
                     }
                 }
-                self.say();
+                self.update_status();
             }
-            None if packet::asks_for_services(&datagram.bytes) => {
+            None if packet::is_enumeration_query(&datagram.bytes) => {
                 let is_member = self.resolver.context.role == Role::Member;
-                let after = LISTED_WITHIN.mul_f64(rand::random());
+                let after = MAX_ENUMERATION_DELAY.mul_f64(rand::random());
                 self.list_at = self.list_at.or(is_member.then_some(now + after));
             }
-            // Another node of the network has said it.
+            // Another member has responded already.
             None if packet::services(&datagram.bytes).contains(&self.service) => {
                 self.list_at = None
             }
@@ -289,34 +294,34 @@ impl Neighbourhood {
         }
     }
 
-    fn say(&self) {
+    fn update_status(&self) {
         let found = match self.found.peers.len() {
-            0 => "found nobody".to_owned(),
+            0 => "found no peers".to_owned(),
             1 => "found 1 peer".to_owned(),
             n => format!("found {n} peers"),
         };
         let Context { announce_addrs, role, .. } = &self.resolver.context;
-        let told = |socket: &MulticastSocket<Timing>| {
+        let announced = |socket: &MulticastSocket<Timing>| {
             announce_addrs.select_on(&self.own, &socket.interface)
         };
-        let but = match self.sockets.error() {
-            Some(_) => "; no socket can be bound",
-            None if self.sockets.iter().next().is_none() => "; there is no local network",
+        let problem = match self.sockets.error() {
+            Some(_) => "; cannot bind a socket",
+            None if self.sockets.iter().next().is_none() => "; no local network",
             None if *role == Role::Observer => "",
-            None if self.sockets.iter().all(|socket| told(socket).is_empty()) => {
+            None if self.sockets.iter().all(|socket| announced(socket).is_empty()) => {
                 ", announces no address"
             }
             None => "",
         };
-        let but = match self.sockets.n_left_out() {
-            0 => but.to_owned(),
-            n => format!("{but}; there are too many local networks: {n} aren't asked"),
+        let problem = match self.sockets.n_left_out() {
+            0 => problem.to_owned(),
+            n => format!("{problem}; too many local networks: {n} skipped"),
         };
-        self.report.say(format!("{found}{but}"));
+        self.report.set(format!("{found}{problem}"));
     }
 }
 
-/// Sends what is due on a socket, as far as there is something to answer.
+/// Sends the query and the response that are due on `socket`. The response needs `answer`.
 fn send_due(
     socket: &mut MulticastSocket<Timing>,
     now: Duration,
@@ -330,17 +335,19 @@ fn send_due(
     question.into_iter().chain(answer).for_each(|packet| socket.send(&packet));
 }
 
-/// Where to dial a peer that says on a local network that it is at `addrs`, as far as it can be true: at no address that
-/// can't be another machine's. `from` is where it was seen, so it comes first. IPv6 link-local addresses lead nowhere: iroh
-/// answers a dial there without the interface, and the system refuses that.
+/// Returns the plausible addresses of a peer that claims `addrs`, plus the packet's source `from`,
+/// which takes precedence when the list is truncated.
+///
+/// IPv6 link-local addresses are dropped: iroh replies to them without the scope id, which the
+/// operating system rejects.
 fn reachable(id: PublicKey, addrs: Vec<SocketAddr>, from: SocketAddr) -> Option<EndpointAddr> {
     let port = addrs.iter().map(SocketAddr::port).find(|port| *port != 0)?;
     let is_possible = |addr: &SocketAddr| {
         let ip = addr.ip();
         let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-        let is_elsewhere = ip.is_loopback() && !from.ip().is_loopback();
-        let is_anybodys = is_elsewhere || ip.is_unspecified() || ip.is_multicast();
-        addr.port() != 0 && !is_link_local && !is_anybodys
+        let is_foreign_loopback = ip.is_loopback() && !from.ip().is_loopback();
+        let is_invalid = is_foreign_loopback || ip.is_unspecified() || ip.is_multicast();
+        addr.port() != 0 && !is_link_local && !is_invalid
     };
     let seen = SocketAddr::new(from.ip(), port);
     let mut all: Vec<SocketAddr> = addrs.into_iter().filter(is_possible).collect();
@@ -352,36 +359,37 @@ fn reachable(id: PublicKey, addrs: Vec<SocketAddr>, from: SocketAddr) -> Option<
     Some(peer).filter(|peer| !peer.is_empty())
 }
 
-/// Who was found, bounded.
+/// A bounded cache of discovered peers.
 #[derive(Debug, Default)]
 struct FoundPeers {
-    /// By which addresses, and when last.
+    /// Each peer's addresses, and when it last responded.
     peers: BTreeMap<PublicKey, (EndpointAddr, Duration)>,
 }
 
 impl FoundPeers {
-    /// Notes that a peer is there. Returns whether that is news, or its addresses are.
-    fn note(&mut self, peer: EndpointAddr, now: Duration) -> bool {
+    /// Records a response. Returns whether the peer or one of its addresses is new.
+    fn insert(&mut self, peer: EndpointAddr, now: Duration) -> bool {
         if let Some((known, at)) = self.peers.get_mut(&peer.id) {
             *at = now;
-            // Each of its networks is told another address of it.
-            let is_news = !peer.addrs.is_subset(&known.addrs);
-            if is_news {
+            // A peer lists different addresses on each interface.
+            let is_new = !peer.addrs.is_subset(&known.addrs);
+            if is_new {
                 known.addrs.extend(peer.addrs);
                 if known.addrs.len() > 2 * MAX_ADDRS {
                     *known = EndpointAddr::new(peer.id);
                 }
             }
-            return is_news;
+            return is_new;
         }
         make_room(&mut self.peers, MAX_FOUND, &peer.id, |(_, at)| *at);
         self.peers.insert(peer.id, (peer, now));
         true
     }
 
-    /// Forgets those that weren't heard for long, and returns them. Where there are many, not everybody answers.
-    fn forget(&mut self, now: Duration) -> Vec<PublicKey> {
-        let keep = FORGOTTEN_AFTER * (1 + self.peers.len() as u32 / 16);
+    /// Removes and returns the expired peers. The lifetime grows with the number of peers, because
+    /// responses are suppressed on crowded networks.
+    fn expire(&mut self, now: Duration) -> Vec<PublicKey> {
+        let keep = PEER_EXPIRY * (1 + self.peers.len() as u32 / 16);
         let is_gone = |at: Duration| now >= at + keep;
         let gone = self.peers.iter().filter(|(_, (_, at))| is_gone(*at)).map(|(id, _)| *id);
         let gone: Vec<PublicKey> = gone.collect();
@@ -414,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn service_name_is_one_that_dns_sd_allows() {
+    fn service_name_is_valid_in_dns_sd() {
         let name = service_name(Network::derive("office", "blue").unwrap().tag());
         let label = name.strip_suffix("._udp.local").unwrap().strip_prefix('_').unwrap();
         assert!(label.len() <= 15 && label.starts_with("id-"), "{name}");
@@ -422,20 +430,20 @@ mod tests {
     }
 
     #[test]
-    fn networks_of_one_topic_and_different_secrets_have_different_service_names() {
+    fn service_name_depends_on_secret() {
         let name = |secret| service_name(Network::derive("office", secret).unwrap().tag());
         assert_ne!(name("blue"), name("red"));
     }
 
     #[test]
-    fn service_name_shows_nothing_of_the_tag() {
+    fn service_name_does_not_contain_the_tag() {
         let tag = Network::derive("office", "blue").unwrap().tag();
         let (shown, name) = (tag.to_string(), service_name(tag));
         assert!((4..=13).all(|at| !shown.contains(&name[at..at + 3])), "{shown} {name}");
     }
 
     #[test]
-    fn peer_is_dialled_where_it_says_and_where_it_was_seen() {
+    fn claimed_and_source_addresses_are_dialled() {
         let from = "192.0.2.1:5353";
         assert_eq!(
             reached(&["192.0.2.1:1", "[2001:db8::1]:2"], from),
@@ -455,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn stranger_with_many_addresses_is_bounded_and_the_one_that_was_seen_stays() {
+    fn address_limit_keeps_the_source_address() {
         let many: Vec<String> = (1..100).map(|port| format!("10.0.0.1:{port}")).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
         let reached = reached(&many, "192.0.2.1:5353");
@@ -463,22 +471,22 @@ mod tests {
     }
 
     #[test]
-    fn peer_is_news_once_for_each_address_and_again_after_it_was_forgotten() {
+    fn peer_is_reported_per_new_address_and_after_expiry() {
         let at = |port| EndpointAddr::new(id(1)).with_ip_addr(([192, 0, 2, 1], port).into());
         let mut found = FoundPeers::default();
-        assert!(found.note(at(1), T) && found.note(at(2), T));
-        assert!(!found.note(at(1), T + FORGOTTEN_AFTER / 2));
-        assert!(found.forget(T + FORGOTTEN_AFTER).is_empty());
-        assert_eq!(found.forget(T + 2 * FORGOTTEN_AFTER), [id(1)]);
-        assert!(found.note(at(1), T + 2 * FORGOTTEN_AFTER));
+        assert!(found.insert(at(1), T) && found.insert(at(2), T));
+        assert!(!found.insert(at(1), T + PEER_EXPIRY / 2));
+        assert!(found.expire(T + PEER_EXPIRY).is_empty());
+        assert_eq!(found.expire(T + 2 * PEER_EXPIRY), [id(1)]);
+        assert!(found.insert(at(1), T + 2 * PEER_EXPIRY));
     }
 
     #[test]
-    fn crowd_pushes_out_those_that_were_heard_least_lately() {
+    fn full_cache_evicts_least_recent_peer() {
         let mut found = FoundPeers::default();
         for seed in 0..=MAX_FOUND as u8 {
             let peer = EndpointAddr::new(id(seed)).with_ip_addr(([192, 0, 2, seed], 1).into());
-            found.note(peer, T + Duration::from_secs(seed.into()));
+            found.insert(peer, T + Duration::from_secs(seed.into()));
         }
         assert!(found.peers.len() == MAX_FOUND && !found.peers.contains_key(&id(0)));
     }

@@ -1,4 +1,4 @@
-//! The mainline DHT as a board.
+//! [`Storage`] on the mainline DHT.
 
 use std::{
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
@@ -21,28 +21,28 @@ use tokio::{
 use tracing::debug;
 
 use super::{
-    Board, Item, NotPublished,
+    Item, PublishError, Storage,
     record::{InfoHash, Slot},
 };
 use crate::{bootstrap::DhtBootstrap, core::counters::Counts, net::status::DhtOutcome};
 
-/// How long a DHT node may take to answer. Origin: a round trip around the world, twice; mainline's
-/// own 2 s are waited out by every query that meets one dead node.
+/// Timeout of one DHT request. Origin: two round trips around the world. With mainline's default,
+/// every query that meets a dead node takes 2 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
-/// How long the system's resolver may take for one name. Origin: a resolver's own first time-out.
+/// Timeout of resolving one name. Origin: the system resolver's first timeout.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a client is used before a new one replaces it. Origin: the `mainline` crate makes a server of every
-/// client that can be reached and is 15 minutes old, and has no switch for it. The rendezvous uses the client at
-/// least once a minute, so none gets as old as that.
+/// Age at which the client is replaced. Origin: the `mainline` crate turns a reachable client into
+/// a server after 15 minutes, and has no option against it. The rendezvous uses the client at least
+/// once a minute, so none gets that old.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(10 * 60);
-/// How often the names of a private DHT are resolved again, whose only server may have moved. Origin: nodes are to find each
-/// other within a minute after that, of which a look may take half.
-const RESOLVED_EVERY: Duration = Duration::from_secs(15);
-/// Most DHT nodes by way of which a new client enters that the old one knew. Origin: twice as many as there are public
-/// ones to begin with; the client asks all of them whenever it knows fewer.
-const MAX_HANDED_OVER: usize = 8;
+/// Interval at which a private DHT's names are resolved again, since its only server may move.
+/// Origin: nodes should find each other within a minute of that, and a poll may take half of it.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(15);
+/// Maximum number of DHT nodes that a new client inherits as bootstrap nodes. Origin: twice the
+/// number of public ones; the client queries all of them whenever it knows fewer.
+const MAX_INHERITED_NODES: usize = 8;
 
-/// A client of the mainline DHT, and never a server: it answers no requests. It is entered at the first use.
+/// A mainline DHT client, which never serves requests. It bootstraps at its first use.
 #[derive(Debug, Clone)]
 pub(crate) struct Dht(Arc<Inner>);
 
@@ -51,82 +51,83 @@ struct Inner {
     bootstrap: DhtBootstrap,
     bind: Ipv4Addr,
     client: Mutex<Option<Client>>,
-    /// Held while a client is made.
-    entering: tokio::sync::Mutex<()>,
+    /// Held while a client is created.
+    creating: tokio::sync::Mutex<()>,
     counts: Counts<DhtOutcome>,
 }
 
 #[derive(Debug, Clone)]
 struct Client {
     dht: AsyncDht,
-    /// By way of which nodes it was told to enter.
-    entered_by: Vec<SocketAddrV4>,
-    /// When it is to be replaced.
+    /// The addresses that the client bootstrapped from.
+    bootstrap_addrs: Vec<SocketAddrV4>,
+    /// When the client expires.
     until: Instant,
 }
 
 impl Dht {
-    /// The DHT into which `bootstrap` leads. The client's socket is bound to `bind`.
+    /// Returns a handle for the DHT behind `bootstrap`. The client's socket is bound to `bind`.
     pub(crate) fn new(bootstrap: DhtBootstrap, bind: Ipv4Addr) -> Self {
         Self(Arc::new(Inner {
             bootstrap,
             bind,
             client: Mutex::default(),
-            entering: tokio::sync::Mutex::default(),
+            creating: tokio::sync::Mutex::default(),
             counts: Counts::default(),
         }))
     }
 
-    /// Where it is counted how dealings with it end.
+    /// Returns the counters of DHT operations.
     pub(crate) fn counts(&self) -> &Counts<DhtOutcome> {
         &self.0.counts
     }
 
-    /// The client. If no bootstrap name resolves, that is an error, and the next call tries again.
+    /// Returns the client, creating or renewing it if needed. Fails if no bootstrap name resolves;
+    /// the next call retries.
     pub(super) async fn client(&self) -> Result<AsyncDht, String> {
-        if let Some(client) = self.current().filter(Client::is_young) {
+        if let Some(client) = self.current().filter(Client::is_current) {
             return Ok(client.dht);
         }
-        let _entering = self.0.entering.lock().await;
+        let _creating = self.0.creating.lock().await;
         let old = self.current();
-        if let Some(client) = old.clone().filter(Client::is_young) {
+        if let Some(client) = old.clone().filter(Client::is_current) {
             return Ok(client.dht);
         }
         let bootstrap = match old {
-            Some(old) => known_to(&old.dht).await,
+            Some(old) => known_nodes(&old.dht).await,
             None => Vec::new(),
         };
         let bootstrap = match bootstrap.is_empty() {
             true => resolve(names(&self.0.bootstrap)).await?,
             false => bootstrap,
         };
-        self.enter(bootstrap)
+        self.start_client(bootstrap)
     }
 
-    fn enter(&self, bootstrap: Vec<SocketAddrV4>) -> Result<AsyncDht, String> {
-        let dht = enter(&bootstrap, self.0.bind)?;
+    fn start_client(&self, bootstrap: Vec<SocketAddrV4>) -> Result<AsyncDht, String> {
+        let dht = start_client(&bootstrap, self.0.bind)?;
         let until = Instant::now() + CLIENT_LIFETIME;
-        let client = Client { dht: dht.clone(), entered_by: bootstrap, until };
+        let client = Client { dht: dht.clone(), bootstrap_addrs: bootstrap, until };
         *self.0.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
         Ok(dht)
     }
 
-    /// Enters a private DHT anew if its names lead to a node that the client wasn't told of and doesn't know. Returns whether
-    /// that was so.
-    async fn follow(&self, names: Vec<String>) -> bool {
+    /// Replaces the client if `names` resolve to a node that it does not know. Returns whether it
+    /// did.
+    async fn follow_names(&self, names: Vec<String>) -> bool {
         let Some(client) = self.current() else { return false };
         let Ok(mut now) = resolve(names).await else { return false };
-        let known = known_to(&client.dht).await;
-        if now.iter().all(|addr| client.entered_by.contains(addr) || known.contains(addr)) {
+        let known = known_nodes(&client.dht).await;
+        if now.iter().all(|addr| client.bootstrap_addrs.contains(addr) || known.contains(addr)) {
             return false;
         }
         now.extend(known);
-        let _entering = self.0.entering.lock().await;
-        self.enter(now).is_ok()
+        let _creating = self.0.creating.lock().await;
+        self.start_client(now).is_ok()
     }
 
-    /// The client, if the DHT was entered already.
-    pub(super) fn entered(&self) -> Option<AsyncDht> {
+    /// Returns the client, if one was created already.
+    pub(super) fn existing_client(&self) -> Option<AsyncDht> {
         self.current().map(|client| client.dht)
     }
 
@@ -136,26 +137,26 @@ impl Dht {
 }
 
 impl Client {
-    fn is_young(&self) -> bool {
+    fn is_current(&self) -> bool {
         Instant::now() < self.until
     }
 }
 
-/// Some of the DHT nodes that a client knows.
-async fn known_to(dht: &AsyncDht) -> Vec<SocketAddrV4> {
+/// Returns some nodes from the client's routing table.
+async fn known_nodes(dht: &AsyncDht) -> Vec<SocketAddrV4> {
     let known = dht.to_bootstrap().await;
-    known.iter().filter_map(|addr| addr.parse().ok()).take(MAX_HANDED_OVER).collect()
+    known.iter().filter_map(|addr| addr.parse().ok()).take(MAX_INHERITED_NODES).collect()
 }
 
-impl Board for Dht {
+impl Storage for Dht {
     fn moves(&self) -> BoxStream<'static, ()> {
         let DhtBootstrap::Private(names) = &self.0.bootstrap else {
             return stream::pending().boxed();
         };
         stream::unfold((self.clone(), names.clone()), async |(dht, names)| {
             loop {
-                sleep(RESOLVED_EVERY).await;
-                if dht.follow(names.clone()).await {
+                sleep(RESOLVE_INTERVAL).await;
+                if dht.follow_names(names.clone()).await {
                     return Some(((), (dht, names)));
                 }
             }
@@ -163,14 +164,14 @@ impl Board for Dht {
         .boxed()
     }
 
-    fn look(&self, slot: &Slot) -> BoxStream<'static, Item> {
+    fn get(&self, slot: &Slot) -> BoxStream<'static, Item> {
         let (dht, key, salt) =
             (self.clone(), slot.key().verifying_key().to_bytes(), slot.salt().to_vec());
         let values = async move {
             match dht.client().await {
                 Ok(client) => client.get_mutable(&key, Some(&salt), None).boxed(),
                 Err(error) => {
-                    debug!(error, "the DHT can't be entered");
+                    debug!(error, "cannot start the DHT client");
                     stream::empty().boxed()
                 }
             }
@@ -179,17 +180,18 @@ impl Board for Dht {
         values.flatten_stream().map(read).boxed()
     }
 
-    fn publish(&self, slot: &Slot, item: Item) -> BoxFuture<'static, Result<(), NotPublished>> {
-        // The greatest number can't be exceeded. Named as the one to replace, it is no conflict to the client.
+    fn publish(&self, slot: &Slot, item: Item) -> BoxFuture<'static, Result<(), PublishError>> {
+        // The maximum cannot be exceeded. Passing it as the CAS value keeps the client from
+        // reporting a conflict.
         let replaced = (item.seq == i64::MAX).then_some(item.seq);
         let item = MutableItem::new(slot.key().clone(), &item.value, item.seq, Some(slot.salt()));
         let dht = self.clone();
         async move {
-            let client = dht.client().await.map_err(NotPublished::Failed)?;
+            let client = dht.client().await.map_err(PublishError::Failed)?;
             match client.put_mutable(item, replaced).await {
                 Ok(_) => Ok(()),
-                Err(PutMutableError::Concurrency(_)) => Err(NotPublished::Outdated),
-                Err(PutMutableError::Query(error)) => Err(NotPublished::Failed(error.to_string())),
+                Err(PutMutableError::Concurrency(_)) => Err(PublishError::Outdated),
+                Err(PutMutableError::Query(error)) => Err(PublishError::Failed(error.to_string())),
             }
         }
         .boxed()
@@ -223,7 +225,7 @@ pub(crate) fn names(bootstrap: &DhtBootstrap) -> Vec<String> {
     }
 }
 
-fn enter(bootstrap: &[SocketAddrV4], bind: Ipv4Addr) -> Result<AsyncDht, String> {
+fn start_client(bootstrap: &[SocketAddrV4], bind: Ipv4Addr) -> Result<AsyncDht, String> {
     let mut builder = mainline::Dht::builder();
     builder.bootstrap(bootstrap).request_timeout(REQUEST_TIMEOUT).bind_address(bind).port(0);
     builder.build().map(mainline::Dht::as_async).map_err(|error| error.to_string())
@@ -242,7 +244,7 @@ pub(super) async fn resolve(names: Vec<String>) -> Result<Vec<SocketAddrV4>, Str
         })
         .collect();
     if v4.is_empty() {
-        Err("no bootstrap node of the DHT has an address".to_owned())
+        Err("no DHT bootstrap node resolves to an IPv4 address".to_owned())
     } else {
         Ok(v4)
     }
@@ -255,7 +257,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_is_bound_as_told_and_replaced_before_it_becomes_a_server() {
+    async fn client_binds_as_configured_and_expires_before_server_mode() {
         let net = Testnet::builder(5).bind_address(Ipv4Addr::LOCALHOST).build().unwrap();
         let dht = Dht::new(DhtBootstrap::Private(net.bootstrap.clone()), Ipv4Addr::LOCALHOST);
         let first = dht.client().await.unwrap().info().await.local_addr();
@@ -265,7 +267,7 @@ mod tests {
         dht.0.client.lock().unwrap().as_mut().unwrap().until = Instant::now();
         let second = dht.client().await.unwrap();
         assert_ne!(second.info().await.local_addr(), first);
-        assert!(second.bootstrapped().await, "it knows whom the first one knew");
+        assert!(second.bootstrapped().await, "bootstraps from the first client's nodes");
         assert!(!second.info().await.server_mode());
     }
 }

@@ -1,9 +1,8 @@
-//! From a node id to its addresses, by the same DHT: records hold ids only.
+//! Address lookup in the DHT. Rendezvous records contain only ids.
 //!
-//! What is published is pkarr's packet, as iroh's own lookups read and write it, so that every iroh
-//! endpoint finds us and we find every one. iroh's lookup over the DHT would bring a client of its
-//! own, which waits for time-outs of two seconds before it publishes anything; ours shares the one
-//! that the rendezvous uses.
+//! Addresses are published as pkarr packets, so this interoperates with iroh's own lookups. iroh's
+//! DHT lookup would start a second client, which waits out 2 s timeouts before it publishes. This
+//! one shares the rendezvous client.
 
 use std::time::Duration;
 
@@ -29,35 +28,34 @@ use crate::net::{
     status::DhtOutcome,
 };
 
-/// What a lookup is called in iroh's logs.
+/// The lookup's name in iroh's logs.
 const PROVENANCE: &str = "dht";
-/// How long whoever caches the packet may keep it, in seconds. Origin: iroh's own lookups.
+/// The packet's TTL. Origin: iroh's own lookups.
 const TTL_SECS: u32 = 30;
-/// How often an unchanged packet is published. Origin: BEP 44, whose items live for two hours.
+/// Interval at which an unchanged packet is republished. Origin: BEP 44 items live for two hours.
 const REPUBLISH: Duration = Duration::from_secs(60 * 60);
-/// The first wait after a failure. Origin: a machine whose network comes up a moment after its
-/// services.
+/// Initial retry delay. Origin: the network may come up just after the service.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// The longest. Origin: nobody waits for it, a network cable may be plugged in at any time.
-const LONGEST_RETRY: Duration = Duration::from_secs(60);
-/// How long addresses must be unchanged before they are published. Origin: iroh learns them within
+/// Maximum retry delay. Origin: nothing waits for it, but connectivity may return at any time.
+const MAX_RETRY: Duration = Duration::from_secs(60);
+/// Delay between an address change and its publication. Origin: iroh learns addresses within
 /// milliseconds of each other.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// How long publishing may take. Origin: [`super::LEAVE_TIMEOUT`].
+/// Timeout of publishing. Origin: the same as for rendezvous records.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most packets that are read for one id. Origin: each is signed by that id, so more than a few are
-/// its own old ones.
+/// Maximum number of packets read per id. Origin: each is signed by that id, so further ones are
+/// its own stale packets.
 const MAX_PACKETS: usize = 8;
 
-/// A lookup through a DHT, and what publishes there. Both end when it is dropped.
+/// The registered lookup and its publishing task. Dropping it stops both.
 pub(crate) type DhtLookup = (LookupInUse, AbortOnDropHandle<()>);
 
-/// Gives the endpoint a lookup through `dht`, and publishes what the node also announces.
+/// Adds a DHT lookup to the endpoint, and publishes the addresses that the node announces.
 pub(crate) fn add_to(context: &Context, dht: Dht) -> DhtLookup {
     let endpoint = &context.endpoint;
-    let nowhere = EndpointAddr::new(endpoint.id());
-    let (offers, offered) = watch::channel(nowhere.clone());
-    let own = watch::Sender::new(nowhere);
+    let empty = EndpointAddr::new(endpoint.id());
+    let (offers, offered) = watch::channel(empty.clone());
+    let own = watch::Sender::new(empty);
     let lookup = Lookup {
         dht: dht.clone(),
         announce_addrs: context.announce_addrs,
@@ -72,16 +70,17 @@ pub(crate) fn add_to(context: &Context, dht: Dht) -> DhtLookup {
     (in_use, AbortOnDropHandle::new(tokio::spawn(publish(dht, key, offered))))
 }
 
-/// What the endpoint is given. It holds no handle of the endpoint, which would never end.
+/// The [`AddressLookup`] implementation. It holds no endpoint handle, which would be a cycle.
 #[derive(Debug)]
 struct Lookup {
     dht: Dht,
     announce_addrs: AnnounceAddrs,
     advertised: Advertised,
     is_private: bool,
-    /// Which published addresses may be dialled, besides those in our own places.
+    /// The policy for published addresses. Ranges in which this node has an address are allowed
+    /// too.
     policy: watch::Receiver<AddressPolicy>,
-    /// All our own addresses.
+    /// All local addresses.
     own: watch::Sender<EndpointAddr>,
     offers: watch::Sender<EndpointAddr>,
 }
@@ -94,15 +93,15 @@ impl AddressLookup for Lookup {
                 self.advertised.prepend_to(self.announce_addrs.select(&addr, self.is_private));
             self.own.send_replace(addr);
             let new = EndpointAddr::from_parts(offer.id, addrs);
-            let is_news = new != *offer;
+            let has_changed = new != *offer;
             *offer = new;
-            is_news
+            has_changed
         });
     }
 
     fn resolve(&self, id: PublicKey) -> Option<BoxStream<'static, Result<Item, Error>>> {
-        // Whoever dials waits for every lookup; one that can't answer yet must not hold it up.
-        let packets = self.dht.entered()?.get_mutable(id.as_bytes(), None, None);
+        // A dial waits for every lookup, so skip this one until the client exists.
+        let packets = self.dht.existing_client()?.get_mutable(id.as_bytes(), None, None);
         let newest = |last: &mut Option<i64>, item: MutableItem| {
             let is_newer = last.is_none_or(|last| item.seq() > last);
             *last = (*last).max(Some(item.seq()));
@@ -114,7 +113,8 @@ impl AddressLookup for Lookup {
     }
 }
 
-/// Publishes each offer, and again before the DHT forgets it. Ends when the endpoint is gone.
+/// Publishes each new set of addresses, and republishes it before it expires. Ends when the
+/// endpoint is dropped.
 async fn publish(dht: Dht, key: SecretKey, mut offers: watch::Receiver<EndpointAddr>) {
     let mut retry = FIRST_RETRY;
     loop {
@@ -125,9 +125,9 @@ async fn publish(dht: Dht, key: SecretKey, mut offers: watch::Receiver<EndpointA
                 REPUBLISH.mul_f64(rand::random_range(0.9..1.0))
             }
             Err(error) => {
-                debug!(error, "can't publish our addresses in the DHT");
+                debug!(error, "cannot publish addresses in the DHT");
                 let wait = retry;
-                retry = (retry * 2).min(LONGEST_RETRY);
+                retry = (retry * 2).min(MAX_RETRY);
                 wait
             }
         };
@@ -156,11 +156,11 @@ async fn put_item(dht: &Dht, key: &SecretKey, offer: EndpointAddr) -> Result<(),
     let item = write(key, offer)?;
     let client = dht.client().await?;
     let put = timeout(PUBLISH_TIMEOUT, client.put_mutable(item, None)).await;
-    put.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error.to_string())?;
+    put.map_err(|_| "timed out".to_owned())?.map_err(|error| error.to_string())?;
     Ok(())
 }
 
-/// The addresses as a pkarr packet, signed by the node.
+/// Encodes the addresses as a signed pkarr packet.
 fn write(key: &SecretKey, addr: EndpointAddr) -> Result<MutableItem, String> {
     let packet = EndpointInfo::from(addr).to_pkarr_signed_packet(key, TTL_SECS);
     let packet = packet.map_err(|error| error.to_string())?;
@@ -174,7 +174,7 @@ fn write(key: &SecretKey, addr: EndpointAddr) -> Result<MutableItem, String> {
     ))
 }
 
-/// The addresses in an item that may be dialled, if there are any.
+/// Returns the addresses in `item` that `policy` allows, or `None` if there are none.
 fn dialable(item: &MutableItem, policy: &AddressPolicy) -> Option<Item> {
     let item = read(item)?;
     let addr = policy.select(item.to_endpoint_addr());
@@ -182,7 +182,7 @@ fn dialable(item: &MutableItem, policy: &AddressPolicy) -> Option<Item> {
     is_dialable.then(|| Item::new(info, PROVENANCE, item.last_updated()))
 }
 
-/// The addresses in an item, whose signature the DHT's client has checked.
+/// Decodes the addresses in `item`. The DHT client has verified its signature.
 fn read(item: &MutableItem) -> Option<Item> {
     let micros = u64::try_from(item.seq()).ok()?;
     let timestamp = Timestamp::from_micros(micros);
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
     use crate::bootstrap::DhtBootstrap;
 
-    /// Loopback is dialled because the endpoints are there themselves.
+    /// Allows loopback addresses, on which the test's endpoints listen.
     fn context(endpoint: &Endpoint) -> Context {
         let announce_addrs = AnnounceAddrs::All;
         Context { announce_addrs, ..crate::testing::context(endpoint.clone()) }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn packet_round_trip() {
         let written = addr(1, &["10.0.0.1:7", "[fd00::1]:7"])
             .with_relay_url("https://relay.example".parse().unwrap());
         let item = write(&SecretKey::from_bytes(&[1; 32]), written.clone()).unwrap();
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_policy_forbids_is_not_found() {
+    fn policy_filters_addresses() {
         let written = addr(1, &["8.8.8.8:7", "10.0.0.1:7", "127.0.0.1:7"]);
         let item = |addr| write(&SecretKey::from_bytes(&[1; 32]), addr).unwrap();
         let strict = AddressPolicy::new(&Network::public());
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_holds_no_address() {
+    fn garbage_yields_no_address() {
         let key = SecretKey::from_bytes(&[1; 32]);
         for value in [&b""[..], b"garbage", &[0; 1000]] {
             let item = MutableItem::new(key.as_signing_key().clone(), value, 1, None);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dht_that_was_not_entered_holds_nobody_up() {
+    async fn lookup_without_client_does_not_block() {
         let endpoint = endpoint().await;
         let dht = Dht::new(DhtBootstrap::Private(vec!["[::1]:1".to_owned()]), Ipv4Addr::LOCALHOST);
         let _publishing = add_to(&context(&endpoint), dht);
@@ -261,13 +261,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_is_found_by_its_id_alone() {
+    async fn peer_is_resolved_by_id() {
         let testnet = Testnet::builder(3).seeded(false).build().unwrap();
         let bootstrap = DhtBootstrap::Private(testnet.bootstrap.clone());
         let dht = || Dht::new(bootstrap.clone(), Ipv4Addr::LOCALHOST);
         let (here, there) = (endpoint().await, endpoint().await);
         let ways = [&here, &there].map(|e| add_to(&context(e), dht()));
-        // The first who looks may be faster than the one who publishes.
+        // The first lookup may precede the publication.
         let found = loop {
             let mut found = here.address_lookup().unwrap().resolve(there.id()).boxed();
             if let Some(Ok(Ok(item))) = found.next().await {

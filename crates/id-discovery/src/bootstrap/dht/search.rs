@@ -1,11 +1,13 @@
-//! What to do about records: when to look for them, whom to join because of one, and when and where to
-//! leave one. Sans-IO: the time is an argument, and so is the seed of what is random.
+//! Sans-IO state machine of the DHT rendezvous: when to poll, which peers to join, and when and
+//! where to publish a record.
 //!
-//! A DHT node keeps one record of a slot, and its author may have gone. So nodes without neighbours write
-//! where they can only replace each other, and again until their record is there; and of nodes with
-//! neighbours, one writes for all that it hears. On the public network anybody can replace these records. So
-//! nodes without neighbours, and those whose records don't stay, also write into a slot that they choose at
-//! random, and announce which it is; the DHT keeps the announcements of many.
+//! A DHT node keeps one record per slot, and its author may be gone. Isolated nodes therefore use a
+//! separate slot, where they overwrite only each other, and write until they read their own record
+//! back. Among connected nodes, one record serves a whole partition.
+//!
+//! On the public network, any attacker can overwrite these records. So isolated nodes, and nodes
+//! whose records do not persist, also write to a random slot and announce its number (BEP 5). The
+//! DHT keeps many announcements per key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,8 +21,8 @@ use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
-    Item, NotPublished,
-    look::{Attempts, Look, LookSchedule, More},
+    Item, PublishError,
+    poll::{Attempts, More, Poll, PollSchedule},
     record::{Record, Records, SlotId, SlotKind},
 };
 use crate::core::{
@@ -30,108 +32,110 @@ use crate::core::{
 };
 use crate::net::status::DhtOutcome;
 
-/// How long a look may take. Origin: distributed-topic-tracker's time-out of a get.
-pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long leaving a record may take. Origin: distributed-topic-tracker's time-out of a put.
-pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of a poll. Origin: distributed-topic-tracker's timeout of a get.
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of publishing a record. Origin: distributed-topic-tracker's timeout of a put.
+pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The sequence number of every record in the tracker's slots. Origin: distributed-topic-tracker.
 pub(super) const TRACKER_SEQ: i64 = i64::MAX;
-/// The sequence number of every record in an announced slot: the greatest, so that nobody can replace it on DHT nodes
-/// that follow BEP 44.
+/// The sequence number of every record in an announced slot. DHT nodes that follow BEP 44 refuse to
+/// replace the maximum.
 pub(super) const ANNOUNCED_SEQ: i64 = i64::MAX;
-/// Most peers that a node with neighbours joins of one look. Origin: distributed-topic-tracker.
+/// Maximum number of peers that a connected node joins per poll. Origin: distributed-topic-tracker.
 pub(super) const MAX_MERGES: usize = 2;
-/// Most neighbours of authors that are tried because of one look. Origin: what ten authors name.
-/// Apart from the authors, so that made-up neighbours don't use up what real authors need.
+/// Maximum number of authors' neighbours tried per poll. Origin: those of ten authors. The limit is
+/// separate from that of authors, so that invented neighbours cannot crowd out real authors.
 pub(super) const MAX_NAMED: usize = 50;
 
-/// What happens.
+/// An input of the search.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// What the node knows has changed.
+    /// The membership view changed.
     View(Arc<View>),
-    /// The board returned what is in `slot`.
+    /// The DHT returned an item of `slot`.
     Item { slot: SlotId, item: Item },
-    /// Announcements of `minute`: from which address, and the number of the slot in place of a port.
+    /// The DHT returned announcements of `minute`. Each port is a slot number.
     Announced { minute: u64, by: Vec<SocketAddrV4> },
-    /// The board has no more items.
-    LookEnded,
-    /// Our record was left in a slot of our own, or why not.
-    Published(Result<(), NotPublished>),
-    /// The board is elsewhere, and has none of our records.
+    /// All queries of the poll have ended.
+    PollEnded,
+    /// A write to the `Connected` or `Isolated` slot ended.
+    Published(Result<(), PublishError>),
+    /// The DHT moved to other servers, which have none of this node's records.
     Moved,
-    /// [`Search::next_due`] has come.
+    /// [`Search::next_due`] has passed.
     Tick,
 }
 
-/// What is to be done.
+/// An output of the search.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// Look into these slots, and report by [`Event::Item`] and [`Event::LookEnded`]. There is never more
-    /// than one look.
-    Look(Vec<SlotId>),
-    /// As a part of the look that is under way, find out which slots were announced in `minute`, and report by
-    /// [`Event::Announced`].
+    /// Starts a poll of these slots, which yields [`Event::Item`] and [`Event::PollEnded`]. At most
+    /// one poll runs at a time.
+    Poll(Vec<SlotId>),
+    /// Adds a query for the announcements of `minute` to the poll. Yields [`Event::Announced`].
     FindAnnounced { minute: u64 },
-    /// Look into this slot too, as a part of the look that is under way.
-    LookInto(SlotId),
-    /// The look took too long: drop it.
-    StopLooking,
-    /// Publish a record that names these neighbours, and drop what was being left in a slot of the same kind. For
-    /// nodes with neighbours or without, report by [`Event::Left`]. Announce an announced slot once the record is there.
-    /// Report nothing of that, nor of the tracker's: a DHT node that keeps another record answers as one that has
-    /// taken ours.
+    /// Adds a slot to the poll.
+    ReadSlot(SlotId),
+    /// Cancels the poll.
+    CancelPoll,
+    /// Publishes a record with these neighbours, cancelling a pending write to the same kind of
+    /// slot. An announced slot is announced after the write.
+    ///
+    /// Only `Connected` and `Isolated` slots yield [`Event::Published`]. In the others, a DHT node
+    /// reports success even if it keeps another record.
     Publish { slot: SlotId, seq: i64, neighbours: Vec<PublicKey> },
-    /// Find out where this peer is, and make it a neighbour.
+    /// Looks up the peer's addresses and joins it.
     ResolveAndJoin(PublicKey),
-    /// Tell people what the search last did.
-    Report { state: String, tone: Tone },
+    /// Updates the status line.
+    Report { state: String, severity: Severity },
 }
 
-/// How loudly to tell it.
+/// The log level of a status line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tone {
-    /// What happens every day.
-    Ordinary,
-    /// The board has fallen silent. Said once, until it has answered again.
-    Trouble,
+pub(super) enum Severity {
+    /// Normal operation.
+    Info,
+    /// The DHT stopped responding. Reported once per outage.
+    Warning,
 }
 
-/// The decisions of one search.
+/// The rendezvous state machine of one network.
 #[derive(Debug)]
 pub(crate) struct Search {
     records: Records,
     me: PublicKey,
     role: Role,
-    schedule: LookSchedule,
+    schedule: PollSchedule,
     rng: StdRng,
     view: Arc<View>,
-    look: Option<Look>,
-    /// Until when the record that is being left must be there.
-    leaving_until: Option<Duration>,
-    /// The greatest sequence numbers that were seen in our own slots of this minute and the one before.
+    poll: Option<Poll>,
+    /// The deadline of the pending write.
+    publish_deadline: Option<Duration>,
+    /// The highest sequence numbers seen in the `Connected` and `Isolated` slots of this minute and
+    /// the previous one.
     newest: BTreeMap<SlotId, i64>,
-    /// The slots of our own in which the last look found our record, of its minute.
+    /// The slots of its own minute, except the tracker's, in which the last poll found this node's
+    /// record.
     kept: BTreeSet<SlotId>,
-    /// Whether we may announce a slot, which shows our address.
+    /// Whether the node may announce a slot, which reveals its IP address.
     shows_address: bool,
-    /// The last minute in which we did.
+    /// The last minute in which the node announced a slot.
     announced_in: Option<u64>,
-    /// The last minute in which we wrote for nodes with neighbours.
+    /// The last minute in which the node wrote to the `Connected` slot.
     connected_in: Option<u64>,
-    /// Whether records for nodes with neighbours don't stay.
+    /// Whether the node's records in the `Connected` slot are blocked or overwritten.
     is_hidden: bool,
     attempts: Attempts,
-    last: Last,
+    status: Status,
     reported: String,
     is_silent: bool,
     counts: Counts<DhtOutcome>,
-    /// What is to be done, until the event is dealt with.
+    /// The effects of the current event.
     effects: Vec<Effect>,
 }
 
 impl Search {
-    /// A search that looks and leaves at once.
+    /// Returns a search that polls and publishes at its first event.
     pub(super) fn new(
         records: Records,
         role: Role,
@@ -143,11 +147,11 @@ impl Search {
             me: records.author(),
             records,
             role,
-            schedule: LookSchedule::new(now),
+            schedule: PollSchedule::new(now),
             rng: StdRng::seed_from_u64(seed),
             view,
-            look: None,
-            leaving_until: None,
+            poll: None,
+            publish_deadline: None,
             newest: BTreeMap::new(),
             kept: BTreeSet::new(),
             shows_address: true,
@@ -155,7 +159,7 @@ impl Search {
             connected_in: None,
             is_hidden: false,
             attempts: Attempts::default(),
-            last: Last::default(),
+            status: Status::default(),
             reported: String::new(),
             is_silent: false,
             counts: Counts::default(),
@@ -163,12 +167,12 @@ impl Search {
         }
     }
 
-    /// The same, which counts there how looks and leavings end.
+    /// Sets the counters for the outcomes of polls and writes.
     pub(super) fn counting(self, counts: Counts<DhtOutcome>) -> Self {
         Self { counts, ..self }
     }
 
-    /// The same, which announces no slot.
+    /// Disables announced slots, which would reveal the node's IP address.
     pub(super) fn hiding_address(self) -> Self {
         Self { shows_address: false, ..self }
     }
@@ -177,25 +181,25 @@ impl Search {
         &self.records
     }
 
-    /// Takes in one event. The effects are to be performed in their order.
+    /// Handles one event. The caller must perform the effects in order.
     pub(super) fn handle(&mut self, event: Event, now: Now) -> Vec<Effect> {
         match event {
             Event::View(view) => self.on_view(view, now),
             Event::Item { slot, item } => self.on_item(slot, &item, now),
             Event::Announced { minute, by } => self.on_announced(minute, by),
-            Event::LookEnded => self.end_look(End::Complete, now),
-            Event::Published(result) => self.end_leaving(result),
+            Event::PollEnded => self.end_poll(End::Complete, now),
+            Event::Published(result) => self.end_publish(result),
             Event::Moved => self.on_moved(now),
             Event::Tick => {}
         }
-        self.do_what_is_due(now);
+        self.handle_timeouts(now);
         mem::take(&mut self.effects)
     }
 
-    /// When [`Event::Tick`] is due, if nothing happens before.
+    /// Returns when [`Event::Tick`] is next due.
     pub(super) fn next_due(&self) -> Duration {
-        let look = self.look.as_ref().map_or(self.schedule.next_due(), |look| look.until);
-        self.leaving_until.map_or(look, |until| until.min(look))
+        let poll = self.poll.as_ref().map_or(self.schedule.next_due(), |poll| poll.until);
+        self.publish_deadline.map_or(poll, |until| until.min(poll))
     }
 
     fn on_view(&mut self, view: Arc<View>, now: Now) {
@@ -205,60 +209,60 @@ impl Search {
     }
 
     fn on_moved(&mut self, now: Now) {
-        if self.look.take().is_some() {
-            self.effects.push(Effect::StopLooking);
+        if self.poll.take().is_some() {
+            self.effects.push(Effect::CancelPoll);
         }
         self.kept.clear();
         self.newest.clear();
         self.announced_in = None;
-        self.schedule = LookSchedule::new(now.mono);
+        self.schedule = PollSchedule::new(now.mono);
         self.schedule.observe(self.view.neighbours.len(), now.mono, 0.0);
     }
 
-    fn do_what_is_due(&mut self, now: Now) {
-        if self.leaving_until.is_some_and(|until| now.mono >= until) {
-            self.end_leaving(Err(NotPublished::Failed("no answer in time".to_owned())));
+    fn handle_timeouts(&mut self, now: Now) {
+        if self.publish_deadline.is_some_and(|until| now.mono >= until) {
+            self.end_publish(Err(PublishError::Failed("timed out".to_owned())));
         }
-        match &self.look {
-            Some(look) if now.mono >= look.until => {
-                self.effects.push(Effect::StopLooking);
-                self.end_look(End::TimedOut, now);
+        match &self.poll {
+            Some(poll) if now.mono >= poll.until => {
+                self.effects.push(Effect::CancelPoll);
+                self.end_poll(End::TimedOut, now);
             }
-            None if now.mono >= self.schedule.next_due() => self.look(now),
+            None if now.mono >= self.schedule.next_due() => self.poll(now),
             _ => {}
         }
     }
 
-    fn look(&mut self, now: Now) {
+    fn poll(&mut self, now: Now) {
         let minute = minute_of(now.unix);
         self.newest.retain(|slot, _| slot.minute + 1 >= minute);
         let slots = self.slots_to_read(minute);
-        self.effects.push(Effect::Look(slots.clone()));
+        self.effects.push(Effect::Poll(slots.clone()));
         if self.reads_announced(minute) {
             let minutes = [minute, minute.saturating_sub(1)];
             self.effects.extend(minutes.map(|minute| Effect::FindAnnounced { minute }));
         }
-        // Before anything is known of the slots, for only others without neighbours lose by it.
+        // Write without reading first: this can overwrite only other isolated nodes' records.
         if self.is_isolated() {
             let isolated = SlotId::new(SlotKind::Isolated, minute);
-            let is_left = self.leaving_until.is_some() || self.kept.contains(&isolated);
-            if !is_left && !self.is_blocked(isolated) {
-                self.leave(isolated, now);
+            let is_published = self.publish_deadline.is_some() || self.kept.contains(&isolated);
+            if !is_published && !self.is_blocked(isolated) {
+                self.publish(isolated, now);
             }
-            self.leave_announced(minute, now);
+            self.publish_announced(minute, now);
         }
-        self.look = Some(Look::new(minute, slots, now.mono + LOOK_TIMEOUT));
+        self.poll = Some(Poll::new(minute, slots, now.mono + POLL_TIMEOUT));
     }
 
-    /// Nodes without neighbours do, and those that were without lately, for others may be still; and those whom nobody
-    /// would find otherwise.
+    /// Returns whether to read announced slots: if the node is isolated, was so recently (others
+    /// may still be), or is hidden.
     fn reads_announced(&self, minute: u64) -> bool {
         let has_announced = self.announced_in.is_some_and(|last| last + 1 >= minute);
         self.is_isolated() || has_announced || self.is_hidden
     }
 
-    /// Those of the minute before too, where a minute may have begun without a record. Nodes with neighbours
-    /// read fewer, for they look as long as they run.
+    /// Returns the slots to poll. They include the previous minute's, because the current minute
+    /// may have no record yet. Connected nodes poll for as long as they run, so they read fewer.
     fn slots_to_read(&self, minute: u64) -> Vec<SlotId> {
         use SlotKind::{Connected, Isolated, Tracker};
         let last = minute.saturating_sub(1);
@@ -282,68 +286,69 @@ impl Search {
         self.view.neighbours.is_empty()
     }
 
-    fn end_look(&mut self, end: End, now: Now) {
-        let Some(look) = self.look.take() else {
+    fn end_poll(&mut self, end: End, now: Now) {
+        let Some(poll) = self.poll.take() else {
             return;
         };
-        self.kept.clone_from(&look.kept);
-        if !look.kept.is_empty() {
-            self.last.left = Some(Ok(()));
+        self.kept.clone_from(&poll.kept);
+        if !poll.kept.is_empty() {
+            self.status.published = Some(Ok(()));
         } else if !self.is_isolated() {
-            // Another node has written for us, or we write below.
-            self.last.left = None;
+            // Another node's record leads to this one, or a write follows below.
+            self.status.published = None;
         }
-        let n_authors = look.authors.len();
-        let connected = SlotId::new(SlotKind::Connected, look.minute);
-        let writes = !self.is_isolated() && !look.covered.contains(&connected);
+        let n_authors = poll.authors.len();
+        let connected = SlotId::new(SlotKind::Connected, poll.minute);
+        let writes = !self.is_isolated() && !poll.covered.contains(&connected);
         if !self.is_isolated() {
             self.is_hidden = writes && (self.is_hidden || self.is_taken(connected));
         }
         if writes && !self.is_blocked(connected) {
-            self.connected_in = Some(look.minute);
-            self.leave(connected, now);
+            self.connected_in = Some(poll.minute);
+            self.publish(connected, now);
         }
-        if self.is_hidden && !look.is_announced() {
-            self.leave_announced(look.minute, now);
+        if self.is_hidden && !poll.is_announced() {
+            self.publish_announced(poll.minute, now);
         }
-        let tracker = SlotId::new(SlotKind::Tracker, look.minute);
-        if !look.covered.contains(&tracker) {
-            self.leave(tracker, now);
+        let tracker = SlotId::new(SlotKind::Tracker, poll.minute);
+        if !poll.covered.contains(&tracker) {
+            self.publish(tracker, now);
         }
-        let is_news_due = writes || self.is_isolated() && n_authors > 0;
-        let more = if is_news_due { More::Soon } else { More::Later };
-        self.schedule.looked(now.mono, more, self.rng.random());
+        let expects_changes = writes || self.is_isolated() && n_authors > 0;
+        let more = if expects_changes { More::Soon } else { More::Later };
+        self.schedule.on_polled(now.mono, more, self.rng.random());
         self.counts.count(match end {
             End::TimedOut => DhtOutcome::LookTimedOut,
             End::Complete if n_authors == 0 => DhtOutcome::LookEmpty,
             End::Complete => DhtOutcome::LookFound,
         });
-        self.last.look = Some(LastLook { n_values: look.values.len(), n_authors, end });
+        self.status.poll = Some(LastPoll { n_values: poll.values.len(), n_authors, end });
         self.report();
     }
 
-    /// Whether a record of ours doesn't stay in the slot for nodes with neighbours, in which none leads to us.
+    /// Returns whether this node's record was blocked or overwritten in `connected`, a slot that
+    /// has no record leading to this node.
     fn is_taken(&self, connected: SlotId) -> bool {
         self.is_blocked(connected) || self.connected_in == Some(connected.minute)
     }
 
-    /// Whether no record can replace the one that is there. No node of ours writes such a one.
+    /// Returns whether `slot` holds the maximum sequence number, which only an attacker writes.
     fn is_blocked(&self, slot: SlotId) -> bool {
         self.newest.get(&slot) == Some(&i64::MAX)
     }
 
-    /// Once a minute, for announcements add up.
-    fn leave_announced(&mut self, minute: u64, now: Now) {
+    /// Publishes to a random slot, at most once a minute because announcements accumulate.
+    fn publish_announced(&mut self, minute: u64, now: Now) {
         if self.shows_address && self.announced_in != Some(minute) {
             self.announced_in = Some(minute);
-            // No port is 0.
+            // 0 is not a valid port.
             let number = self.rng.random_range(1..=u16::MAX);
-            self.leave(SlotId::new(SlotKind::Announced(number), minute), now);
+            self.publish(SlotId::new(SlotKind::Announced(number), minute), now);
         }
     }
 
-    /// An observer leaves nothing.
-    fn leave(&mut self, slot: SlotId, now: Now) {
+    /// Publishes a record in `slot`, unless the node is an observer.
+    fn publish(&mut self, slot: SlotId, now: Now) {
         if self.role == Role::Observer {
             return;
         }
@@ -351,23 +356,23 @@ impl Search {
             SlotKind::Tracker => TRACKER_SEQ,
             SlotKind::Announced(_) => ANNOUNCED_SEQ,
             SlotKind::Connected | SlotKind::Isolated => {
-                self.leaving_until = Some(now.mono + LEAVE_TIMEOUT);
+                self.publish_deadline = Some(now.mono + PUBLISH_TIMEOUT);
                 self.next_seq(slot, now)
             }
         };
         self.effects.push(Effect::Publish { slot, seq, neighbours: self.view.neighbours.clone() });
     }
 
-    /// The time, so that the newest record stays; but above what is there, for its author's clock may be
-    /// ahead.
+    /// Returns the current time, so that the newest record wins; or more than the stored number, if
+    /// its author's clock is ahead.
     fn next_seq(&self, slot: SlotId, now: Now) -> i64 {
         let time = i64::try_from(now.unix.as_micros()).unwrap_or(i64::MAX);
         let above = self.newest.get(&slot).map_or(i64::MIN, |seq| seq.saturating_add(1));
         time.max(above)
     }
 
-    fn end_leaving(&mut self, result: Result<(), NotPublished>) {
-        if self.leaving_until.take().is_none() {
+    fn end_publish(&mut self, result: Result<(), PublishError>) {
+        if self.publish_deadline.take().is_none() {
             return;
         }
         self.counts.count(if result.is_ok() {
@@ -375,123 +380,125 @@ impl Search {
         } else {
             DhtOutcome::RecordFailed
         });
-        self.last.left = Some(result);
+        self.status.published = Some(result);
         self.report();
     }
 
-    /// Looks into some of the announced slots, chosen at random: others may have made up any number of them.
+    /// Adds a random sample of the announced slots to the poll. Attackers can announce any number.
     fn on_announced(&mut self, minute: u64, mut by: Vec<SocketAddrV4>) {
         by.shuffle(&mut self.rng);
-        let Some(look) = &mut self.look else {
+        let Some(poll) = &mut self.poll else {
             return;
         };
         for peer in by {
             let slot = SlotId::new(SlotKind::Announced(peer.port()), minute);
-            if look.reads(slot, *peer.ip()) {
-                self.effects.push(Effect::LookInto(slot));
+            if poll.add_slot(slot, *peer.ip()) {
+                self.effects.push(Effect::ReadSlot(slot));
             }
         }
     }
 
     fn on_item(&mut self, slot: SlotId, item: &Item, now: Now) {
-        let Some(look) = self.look.as_mut().filter(|look| look.slots.contains(&slot)) else {
+        let Some(poll) = self.poll.as_mut().filter(|poll| poll.slots.contains(&slot)) else {
             return;
         };
         if matches!(slot.kind, SlotKind::Connected | SlotKind::Isolated) {
             let newest = self.newest.entry(slot).or_insert(item.seq);
             *newest = item.seq.max(*newest);
         }
-        if !look.takes(slot, &item.value) {
+        if !poll.add_value(slot, &item.value) {
             return;
         }
         let Some(record) = self.records.open(&self.records.slot(slot), &item.value) else {
             return;
         };
         if record.author == self.me {
-            look.covered.insert(slot);
-            if slot.kind != SlotKind::Tracker && slot.minute == look.minute {
-                look.kept.insert(slot);
+            poll.covered.insert(slot);
+            if slot.kind != SlotKind::Tracker && slot.minute == poll.minute {
+                poll.kept.insert(slot);
             }
             return;
         }
-        if !look.notes(record.author) {
+        if !poll.add_author(record.author) {
             return;
         }
-        let is_elsewhere = !self.is_isolated() && self.is_elsewhere(&record, now);
-        if !is_elsewhere && let Some(look) = &mut self.look {
-            look.covered.insert(slot);
+        let is_other_partition = !self.is_isolated() && self.is_other_partition(&record, now);
+        if !is_other_partition && let Some(poll) = &mut self.poll {
+            poll.covered.insert(slot);
         }
         if self.is_isolated() {
-            self.join_everybody(&record, now);
-        } else if is_elsewhere {
+            self.join_all(&record, now);
+        } else if is_other_partition {
             self.merge(&record, now);
         }
     }
 
-    /// While there is no neighbour, anybody is good.
-    fn join_everybody(&mut self, record: &Record, now: Now) {
+    /// Joins the author and its neighbours, as an isolated node does.
+    fn join_all(&mut self, record: &Record, now: Now) {
         self.resolve_and_join(record.author, now);
         for &peer in &record.neighbours {
-            if self.look.as_ref().is_some_and(|look| look.n_named < MAX_NAMED)
+            if self.poll.as_ref().is_some_and(|poll| poll.n_named < MAX_NAMED)
                 && self.resolve_and_join(peer, now)
-                && let Some(look) = &mut self.look
+                && let Some(poll) = &mut self.poll
             {
-                look.n_named += 1;
+                poll.n_named += 1;
             }
         }
     }
 
-    /// Joins a part of the network that we are cut off from, by a few links.
+    /// Joins another partition through a few of its peers.
     fn merge(&mut self, record: &Record, now: Now) {
         for peer in record.peers() {
-            if self.look.as_ref().is_some_and(|look| look.n_merges < MAX_MERGES)
+            if self.poll.as_ref().is_some_and(|poll| poll.n_merges < MAX_MERGES)
                 && self.resolve_and_join(peer, now)
-                && let Some(look) = &mut self.look
+                && let Some(poll) = &mut self.poll
             {
-                look.n_merges += 1;
+                poll.n_merges += 1;
             }
         }
     }
 
-    /// Whether a record comes from a part of the network that we are cut off from: we hear neither
-    /// its author nor any of its neighbours. The table alone wouldn't tell, for it keeps those who
-    /// were cut off for two minutes; nor would the author alone, for a peer of another program may
-    /// announce nothing.
-    fn is_elsewhere(&self, record: &Record, now: Now) -> bool {
-        !record.peers().any(|peer| peer == self.me || self.hears(&peer, now))
+    /// Returns whether a record is from another partition: neither its author nor any of its
+    /// neighbours is alive here.
+    ///
+    /// Presence in the table is not enough, because cut-off peers stay there for two minutes. Nor
+    /// is the author alone, because a peer of another program may never announce itself.
+    fn is_other_partition(&self, record: &Record, now: Now) -> bool {
+        !record.peers().any(|peer| peer == self.me || self.is_alive(&peer, now))
     }
 
-    fn hears(&self, peer: &PublicKey, now: Now) -> bool {
+    fn is_alive(&self, peer: &PublicKey, now: Now) -> bool {
         let entries = &self.view.entries;
         let entry = entries.binary_search_by_key(peer, |entry| entry.node_id());
         self.view.neighbours.contains(peer)
             || entry.is_ok_and(|at| !entries[at].is_overdue(now.mono))
     }
 
-    /// Returns whether the peer is worth an attempt now.
+    /// Starts an attempt to join `peer`. Returns `false` for this node, a neighbour, or a peer in
+    /// back-off.
     fn resolve_and_join(&mut self, peer: PublicKey, now: Now) -> bool {
-        let is_worth_it = peer != self.me
+        let should_try = peer != self.me
             && !self.view.neighbours.contains(&peer)
             && self.attempts.start(peer, now.mono);
-        if is_worth_it {
+        if should_try {
             self.effects.push(Effect::ResolveAndJoin(peer));
         }
-        is_worth_it
+        should_try
     }
 
     fn report(&mut self) {
         let was_silent = self.is_silent;
-        self.is_silent = self.last.is_silent(was_silent);
-        let state = self.last.to_string();
+        self.is_silent = self.status.is_silent(was_silent);
+        let state = self.status.to_string();
         if self.reported == state {
             return;
         }
         self.reported.clone_from(&state);
-        let tone = match (was_silent, self.is_silent) {
-            (false, true) => Tone::Trouble,
-            _ => Tone::Ordinary,
+        let severity = match (was_silent, self.is_silent) {
+            (false, true) => Severity::Warning,
+            _ => Severity::Info,
         };
-        self.effects.push(Effect::Report { state, tone });
+        self.effects.push(Effect::Report { state, severity });
     }
 }
 
@@ -499,56 +506,54 @@ fn minute_of(unix: Duration) -> u64 {
     unix.as_secs() / 60
 }
 
-// What the last look and the last record came to, in words.
-
-/// How a look ended.
+/// How a poll ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Complete,
     TimedOut,
 }
 
-/// What the last look and the last leaving came to.
+/// The results of the last poll and the last write, from which the status line is formatted.
 #[derive(Debug, Default)]
-pub(super) struct Last {
-    pub(super) look: Option<LastLook>,
-    pub(super) left: Option<Result<(), NotPublished>>,
+pub(super) struct Status {
+    pub(super) poll: Option<LastPoll>,
+    pub(super) published: Option<Result<(), PublishError>>,
 }
 
 #[derive(Debug)]
-pub(super) struct LastLook {
+pub(super) struct LastPoll {
     pub(super) n_values: usize,
     pub(super) n_authors: usize,
     pub(super) end: End,
 }
 
-impl Last {
-    /// Whether the board doesn't answer at all. A look that found nothing is no sign of it.
+impl Status {
+    /// Returns whether the DHT is unresponsive. An empty poll is no evidence of that.
     pub(super) fn is_silent(&self, was_silent: bool) -> bool {
-        let n_values = self.look.as_ref().map_or(0, |look| look.n_values);
-        let timed_out = self.look.as_ref().is_some_and(|look| look.end == End::TimedOut);
-        match &self.left {
+        let n_values = self.poll.as_ref().map_or(0, |poll| poll.n_values);
+        let timed_out = self.poll.as_ref().is_some_and(|poll| poll.end == End::TimedOut);
+        match &self.published {
             _ if n_values > 0 => false,
             _ if timed_out => true,
-            Some(Ok(()) | Err(NotPublished::Outdated)) => false,
-            Some(Err(NotPublished::Failed(_))) => true,
+            Some(Ok(()) | Err(PublishError::Outdated)) => false,
+            Some(Err(PublishError::Failed(_))) => true,
             None => was_silent,
         }
     }
 }
 
-impl std::fmt::Display for Last {
+impl std::fmt::Display for Status {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match &self.look {
-            _ if self.is_silent(false) => f.write_str("the DHT doesn't answer")?,
-            None => f.write_str("looking")?,
-            Some(LastLook { n_authors: 0, .. }) => f.write_str("found no record")?,
-            Some(look) => write!(f, "found {} records", look.n_authors)?,
+        match &self.poll {
+            _ if self.is_silent(false) => f.write_str("no response from the DHT")?,
+            None => f.write_str("searching")?,
+            Some(LastPoll { n_authors: 0, .. }) => f.write_str("found no record")?,
+            Some(poll) => write!(f, "found {} records", poll.n_authors)?,
         }
-        match &self.left {
+        match &self.published {
             None => Ok(()),
-            Some(Ok(())) => f.write_str(", left our own"),
-            Some(Err(error)) => write!(f, ", couldn't leave our own: {error}"),
+            Some(Ok(())) => f.write_str(", published ours"),
+            Some(Err(error)) => write!(f, ", cannot publish ours: {error}"),
         }
     }
 }

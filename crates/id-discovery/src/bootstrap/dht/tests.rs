@@ -1,6 +1,6 @@
-//! The search by sentences, its shell, and many searches on one bad board.
+//! Tests of the search's decisions, of its driver, and of many nodes on a lossy simulated DHT.
 
+mod decisions;
+mod driver;
 mod fixture;
-mod sentences;
-mod shell;
 mod simulation;

@@ -21,7 +21,8 @@ use tokio::time::timeout;
 use super::txt;
 use crate::net::hosts::{HostConfig, LOOKUP_TIMEOUT, lookup_ips, records};
 
-/// Maximum number of peers, SRV targets or addresses taken from one name. Origin: HyParView's passive view.
+/// Maximum number of peers, SRV targets or addresses taken from one name. Origin: HyParView's
+/// passive view.
 const MAX_PER_NAME: usize = 30;
 
 /// A configured source of peers.
@@ -87,7 +88,8 @@ impl Lookup {
         }
     }
 
-    /// Resolves `query`, bypassing the endpoint's cache, which keeps negative responses for up to an hour.
+    /// Resolves `query`, bypassing the endpoint's cache, which keeps negative responses for up to
+    /// an hour.
     pub(super) async fn resolve(&self, query: &Query) -> Result<Records, String> {
         let resolver = self.endpoint.dns_resolver().map_err(|error| error.to_string())?;
         if !matches!(query, Query::Host(seed) if seed.host.ip().is_some()) {
@@ -162,8 +164,8 @@ impl Lookup {
     }
 }
 
-/// Order in which long record sets are cut: stable between lookups, so that nothing is probed again, and different in each
-/// process, so that the load is spread.
+/// Order in which long record sets are cut: stable between lookups, so that nothing is probed
+/// again, and different in each process, so that the load is spread.
 static SUBSET: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 async fn socket_addrs(
@@ -174,7 +176,8 @@ async fn socket_addrs(
     Ok(lookup_ips(resolver, host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
-/// Resolves the SRV targets of `name`. iroh's resolver has no SRV lookup, so this uses the library beneath it.
+/// Resolves the SRV targets of `name`. iroh's resolver has no SRV lookup, so this uses the library
+/// beneath it.
 async fn srv_addrs(resolver: &DnsResolver, name: &str) -> Result<Vec<SocketAddr>, String> {
     let system = n0_dns_resolver::DnsResolver::builder().use_system_config().build();
     let mut targets = match timeout(LOOKUP_TIMEOUT, system.lookup_srv(name)).await {

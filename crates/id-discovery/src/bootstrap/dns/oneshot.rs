@@ -11,8 +11,8 @@ use super::{
 };
 use crate::net::hosts::{HostConfig, LOOKUP_TIMEOUT};
 
-/// Returns the first node that responds at an address of `seed` and, if `network` is private, proves one of its secrets. A seed
-/// with an id is only resolved.
+/// Returns the first node that responds at an address of `seed` and, if `network` is private,
+/// proves one of its secrets. A seed with an id is only resolved.
 ///
 /// # Errors
 ///
@@ -40,7 +40,8 @@ pub async fn resolve_seed(
     first.map(|(peer, _)| peer).map_err(|error| error.to_string())
 }
 
-/// Resolves `names` and the named seeds as a node does. Returns each name with the reason why it yields nothing, if so.
+/// Resolves `names` and the named seeds as a node does. Returns each name with the reason why it
+/// yields nothing, if so.
 pub async fn check_names(
     endpoint: &Endpoint,
     network: &Network,

@@ -1,8 +1,9 @@
 //! Identification of the node behind a socket address.
 //!
-//! iroh dials by public key, but every iroh endpoint presents its key in the TLS handshake before the client authenticates.
-//! [`server_key`] starts a plain QUIC handshake, records that key and aborts. The key is only a claim until [`authenticate`]
-//! has dialled it and both sides have proved the secret.
+//! iroh dials by public key, but every iroh endpoint presents its key in the TLS handshake before
+//! the client authenticates. [`server_key`] starts a plain QUIC handshake, records that key and
+//! aborts. The key is only a claim until [`authenticate`] has dialled it and both sides have proved
+//! the secret.
 
 use std::{
     net::SocketAddr,
@@ -29,7 +30,8 @@ use rustls::{
 };
 use tokio::time::timeout;
 
-/// Timeout of the key handshake. Origin: QUIC retransmits after one second; later attempts are the caller's.
+/// Timeout of the key handshake. Origin: QUIC retransmits after one second; later attempts are the
+/// caller's.
 const KEY_TIMEOUT: Duration = Duration::from_millis(2500);
 /// Timeout of the authentication. Origin: two round trips and two retransmissions.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +55,8 @@ pub(super) enum ProbeError {
     Failed(PublicKey, FailKind),
 }
 
-/// Returns the public key that the QUIC server at `addr` presents. Reveals neither this node's id nor its network.
+/// Returns the public key that the QUIC server at `addr` presents. Reveals neither this node's id
+/// nor its network.
 pub(super) async fn server_key(
     endpoint: &Endpoint,
     addr: SocketAddr,
@@ -61,7 +64,8 @@ pub(super) async fn server_key(
     let recorder = Arc::new(KeyRecorder::default());
     let handshake = connect(endpoint, addr, recorder.clone())
         .map_err(|error| ProbeError::Local(error.to_string()))?;
-    // The handshake always fails. Its error is dropped, because it may contain text from the server.
+    // The handshake always fails. Its error is dropped, because it may contain text from the
+    // server.
     let _ = timeout(KEY_TIMEOUT, handshake).await.map_err(|_| ProbeError::NoResponse)?;
     recorder.0.get().copied().ok_or(ProbeError::Refused)
 }
@@ -83,7 +87,8 @@ pub(super) async fn authenticate(
     })
 }
 
-/// Starts a handshake from a temporary socket on the endpoint's IP address. The socket closes with the connection.
+/// Starts a handshake from a temporary socket on the endpoint's IP address. The socket closes with
+/// the connection.
 fn connect(
     endpoint: &Endpoint,
     addr: SocketAddr,
@@ -153,7 +158,8 @@ impl ServerCertVerifier for KeyRecorder {
     }
 }
 
-/// A client identity without a key. iroh responds only to clients that offer the raw public key certificate type.
+/// A client identity without a key. iroh responds only to clients that offer the raw public key
+/// certificate type.
 #[derive(Debug)]
 struct NoClientKey;
 

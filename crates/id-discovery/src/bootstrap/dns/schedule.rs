@@ -1,4 +1,5 @@
-//! Sans-IO state of the DNS channel: the results so far, and when each name is resolved and each address probed.
+//! Sans-IO state of the DNS channel: the results so far, and when each name is resolved and each
+//! address probed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -18,21 +19,26 @@ use crate::core::{
     rate_limit::{Bucket, Rate},
 };
 
-/// First retry delay; it doubles with each attempt. Origin: nodes that start together appear within a second.
+/// First retry delay; it doubles with each attempt. Origin: nodes that start together appear within
+/// a second.
 const FIRST_DELAY: Duration = Duration::from_millis(500);
 /// Maximum lookup interval of a node without neighbours. Origin: the TTL of Kubernetes' records.
 const ISOLATED_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum lookup interval of a node with neighbours. Origin: partitions merge within a minute of a record's change.
+/// Maximum lookup interval of a node with neighbours. Origin: partitions merge within a minute of a
+/// record's change.
 const CONNECTED_INTERVAL: Duration = Duration::from_secs(30);
-/// Lookup interval of TXT records whose peers are all present. Origin: a guess; they are edited by hand.
+/// Lookup interval of TXT records whose peers are all present. Origin: a guess; they are edited by
+/// hand.
 const SETTLED_INTERVAL: Duration = Duration::from_secs(600);
-/// Maximum interval between probes of one address. Origin: the overlay's interval for configured peers.
+/// Maximum interval between probes of one address. Origin: the overlay's interval for configured
+/// peers.
 const PROBE_INTERVAL: Duration = Duration::from_secs(20);
-/// Rate of all probes, which bounds tasks, sockets and the traffic that a forged response can cause. Origin: the burst covers
-/// the addresses of one name.
+/// Rate of all probes, which bounds tasks, sockets and the traffic that a forged response can
+/// cause. Origin: the burst covers the addresses of one name.
 const PROBES: Rate = Rate { burst: 32, gap: Duration::from_secs(1) };
-/// Delay between the first probes of a name's addresses, so that joining through one does not compete with probing all others.
-/// Origin: within the range of RFC 8305's connection attempt delay.
+/// Delay between the first probes of a name's addresses, so that joining through one does not
+/// compete with probing all others. Origin: within the range of RFC 8305's connection attempt
+/// delay.
 const STAGGER: Duration = Duration::from_millis(200);
 /// Maximum number of problems in the status line. Origin: two lines of a terminal.
 const MAX_PROBLEMS: usize = 3;
@@ -302,7 +308,8 @@ mod tests {
         Schedule { is_isolated: false, ..isolated() }
     }
 
-    /// Runs for an hour with all peers present. Returns the longest gap between lookups and the number of probes.
+    /// Runs for an hour with all peers present. Returns the longest gap between lookups and the
+    /// number of probes.
     fn run(
         schedule: &mut Schedule,
         mut lookup: impl FnMut() -> Records,

@@ -11,7 +11,8 @@ use iroh::dns::TxtRecordData;
 
 use crate::net::{announce::most_useful, interfaces::Interfaces};
 
-/// Maximum number of records read from one response. Origin: a guess; 64 tickets fill a response over TCP.
+/// Maximum number of records read from one response. Origin: a guess; 64 tickets fill a response
+/// over TCP.
 const MAX_RECORDS: usize = 64;
 /// Maximum length of a record, in bytes. Origin: the longest ticket, in base32.
 const MAX_RECORD_LEN: usize = 8 + MAX_TICKET_LEN.div_ceil(5) * 8;
@@ -25,7 +26,7 @@ pub(super) fn parse(records: &[TxtRecordData], network: &Network) -> DnsPeers {
     found
 }
 
-/// The text of a record: its strings, of at most 255 bytes each, one behind the other.
+/// Concatenates a record's strings. Returns `None` if the result is too long or not UTF-8.
 fn text(record: &TxtRecordData) -> Option<String> {
     let mut bytes = Vec::new();
     for string in record.iter() {
@@ -37,7 +38,7 @@ fn text(record: &TxtRecordData) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// The peers that a record of these strings names.
+/// Parses the peers in a record that consists of `strings`.
 #[cfg(feature = "test-util")]
 pub(crate) fn peers_in<'a>(
     strings: impl Iterator<Item = &'a [u8]>,
@@ -49,22 +50,21 @@ pub(crate) fn peers_in<'a>(
     found.peers
 }
 
-/// What records said.
+/// The peers in a TXT response.
 #[derive(Debug, Default)]
 pub(super) struct DnsPeers {
     pub(super) peers: Vec<EndpointAddr>,
     pub(super) n_records: usize,
-    /// The network of a ticket that isn't for ours.
+    /// The network tag of a ticket for another network.
     pub(super) foreign: Option<String>,
-    /// Whether a ticket lets everybody in who reads it.
+    /// Whether a ticket contains a secret.
     pub(super) has_secret: bool,
-    /// Looked at only if a peer has too many addresses.
+    /// The local interfaces, enumerated only if a peer has too many addresses.
     own: LazyLock<Interfaces>,
 }
 
 impl DnsPeers {
-    /// Reads a record. One that names something else than peers is somebody else's, and is ignored
-    /// as a whole.
+    /// Reads a record. A record with anything but peers is unrelated, and is ignored entirely.
     fn read(&mut self, record: &str, network: &Network) {
         self.n_records += 1;
         for named in PeerRef::parse_list(record).unwrap_or_default() {
@@ -91,7 +91,7 @@ impl DnsPeers {
     }
 }
 
-/// Relays are as good as the operator who names them.
+/// Returns whether `addr` can be dialled. Relay URLs are trusted, as the operator published them.
 fn is_possible(addr: &TransportAddr) -> bool {
     match addr {
         TransportAddr::Ip(addr) => {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_of_a_record_are_one_text() {
+    fn record_strings_are_concatenated() {
         let long = ticket(&Network::public(), (0..16).map(|seed| at(seed, 1..5)).collect(), None);
         assert!(long.len() > 2 * 255);
         let strings: Vec<&[u8]> = long.as_bytes().chunks(255).collect();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_elses_records_are_ignored() {
+    fn unrelated_records_are_ignored() {
         let list = format!("{},v=spf1", id(1));
         let found = read(&["v=spf1 -all", "", &list, "idticketa", &id(2).to_string()]);
         assert_eq!(found.peers, [id(2).into()]);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn record_that_is_no_text_or_too_long_is_ignored() {
+    fn non_utf8_or_oversized_record_is_ignored() {
         assert_eq!(text(&record(&[b"\xff"])), None);
         let string = [b'x'; 255];
         let n_most = MAX_RECORD_LEN / string.len();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn ticket_of_another_network_leads_nowhere() {
+    fn ticket_of_another_network_yields_no_peers() {
         let other = Network::derive("office", "blue").unwrap();
         let found = read(&[&ticket(&other, vec![at(1, 1..2)], None)]);
         assert_eq!(found.peers, []);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn secret_in_a_ticket_is_noticed_and_not_kept() {
+    fn secret_in_ticket_is_flagged_and_dropped() {
         let invitation = Invitation { topic: "t".to_owned(), secret: "hunter2".to_owned() };
         let found = read(&[&ticket(&Network::public(), vec![at(1, 1..2)], Some(invitation))]);
         assert!(found.has_secret);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_a_peer_are_few_and_can_be_dialled() {
+    fn addresses_are_filtered_and_limited() {
         let many: Vec<String> = (0..100).map(|port| format!("192.0.2.1:{port}")).collect();
         let found = read(&[&format!("{}@0.0.0.0:1,224.0.0.1:1,{}", id(1), many.join(","))]);
         assert_eq!(found.peers, [at(1, 1..1 + MAX_ADDRS as u16)]);

@@ -1,8 +1,9 @@
-//! The bytes of questions and answers.
+//! The wire format and timers of mDNS queries and responses.
 //!
-//! They are those of swarm-discovery, which nodes of release 0.1.0 use. An answer names an instance of the network's
-//! service: the node's id in base32. Its ports are in SRV records among the answers, its addresses among the additional
-//! records. Those nodes ignore questions that ask for unicast and records that flush caches, so there are none.
+//! The format is that of swarm-discovery, which release 9d15a8b uses. A response names an instance
+//! of the network's service: the node id in base32. Ports are SRV records in the answer section,
+//! and addresses are in the additional section. That release ignores unicast-response queries and
+//! cache-flush records, so neither is sent.
 
 use std::{
     collections::BTreeMap,
@@ -17,27 +18,28 @@ use simple_dns::{
     rdata::{A, AAAA, PTR, RData, SRV},
 };
 
-/// The longest packet that is read. Origin: RFC 6762, 17.
+/// Maximum length of an accepted packet. Origin: RFC 6762, 17.
 pub(crate) const MAX_LEN: usize = 9000;
-/// How long a record may be cached. Origin: it is to be refreshed at 80 % of that, and so parts of a network that were
-/// apart meet within half a minute. RFC 6762 recommends 120 s, for names that change rarely.
+/// The records' TTL. Origin: records are refreshed at 80 % of it, so partitions merge within 30 s.
+/// RFC 6762 recommends 120 s for names that rarely change.
 pub(super) const LIFETIME: Duration = Duration::from_secs(30);
-/// Most questions and records of a packet that is read. Origin: an answer of ours has 17, with as many addresses as are
-/// announced. They are claimed before they come, and each can name 127 labels in two bytes.
+/// Maximum number of questions and records in an accepted packet. Origin: our largest response has
+/// 17. The parser trusts the header's counts, and two bytes can expand to 127 labels.
 const MAX_ITEMS: u16 = 64;
-/// Most ports that are read of one packet. Origin: an answer has one, or one for each IP version.
+/// Maximum number of SRV records read per packet. Origin: a response has at most one per IP
+/// version.
 const MAX_PORTS: usize = 8;
 
-/// What a packet says of our service.
+/// A packet that concerns the network's service.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Received {
-    /// Somebody asks who is there.
+    /// A query for the service's instances.
     Question,
-    /// These are there, each at these addresses, at most [`MAX_ADDRS`].
+    /// A response: peers, each with at most [`MAX_ADDRS`] addresses.
     Answer(BTreeMap<PublicKey, Vec<SocketAddr>>),
 }
 
-/// Asks who offers `service`.
+/// Encodes a query for the instances of `service`.
 pub(super) fn question(service: &str) -> Option<Vec<u8>> {
     let mut packet = Packet::new_query(0);
     let (name, class) = (Name::new(service).ok()?, QCLASS::CLASS(CLASS::IN));
@@ -45,22 +47,22 @@ pub(super) fn question(service: &str) -> Option<Vec<u8>> {
     packet.build_bytes_vec().ok()
 }
 
-/// Under this name, each service that is offered on the local network is listed. Origin: RFC 6763, 9.
+/// The name for service type enumeration. Origin: RFC 6763, 9.
 const SERVICES: &str = "_services._dns-sd._udp.local";
-/// Most services that are read of one packet. Origin: a guess; a node offers one.
+/// Maximum number of services read per packet. Origin: a guess; a node offers one.
 const MAX_SERVICES: usize = 8;
 
-/// Asks which services there are.
-pub(super) fn question_for_services() -> Option<Vec<u8>> {
+/// Encodes a service type enumeration query.
+pub(super) fn enumeration_query() -> Option<Vec<u8>> {
     question(SERVICES)
 }
 
-/// Whether a packet asks that.
-pub(super) fn asks_for_services(bytes: &[u8]) -> bool {
+/// Returns whether a packet is a service type enumeration query.
+pub(super) fn is_enumeration_query(bytes: &[u8]) -> bool {
     read(bytes, SERVICES) == Some(Received::Question)
 }
 
-/// Says that `service` is offered here.
+/// Encodes an enumeration response that lists `service`.
 pub(super) fn service_record(service: &str) -> Option<Vec<u8>> {
     let mut packet = Packet::new_reply(0);
     packet.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
@@ -68,7 +70,7 @@ pub(super) fn service_record(service: &str) -> Option<Vec<u8>> {
     packet.build_bytes_vec().ok()
 }
 
-/// The services of networks like ours that a packet lists.
+/// Returns the service names of id networks in an enumeration response.
 pub(super) fn services(bytes: &[u8]) -> Vec<String> {
     let Some(packet) = parse(bytes).filter(|it| it.has_flags(PacketFlag::RESPONSE)) else {
         return Vec::new();
@@ -84,7 +86,7 @@ pub(super) fn services(bytes: &[u8]) -> Vec<String> {
         .collect()
 }
 
-/// Says that `me` offers `service` at `addrs`.
+/// Encodes a response: `me` offers `service` at `addrs`.
 pub(super) fn answer(service: &str, me: &PublicKey, addrs: &[SocketAddr]) -> Option<Vec<u8>> {
     let label = BASE32_NOPAD.encode(me.as_bytes()).to_ascii_lowercase();
     let instance = name(&format!("{label}.{service}"))?;
@@ -109,7 +111,7 @@ pub(super) fn answer(service: &str, me: &PublicKey, addrs: &[SocketAddr]) -> Opt
     packet.build_bytes_vec_compressed().ok()
 }
 
-/// Reads a packet; `None` if it isn't about `service`.
+/// Parses a packet. Returns `None` if it does not concern `service`.
 pub(super) fn read(bytes: &[u8], service: &str) -> Option<Received> {
     let packet = parse(bytes)?;
     let service = Name::new(service).ok()?;
@@ -137,12 +139,12 @@ pub(super) fn read(bytes: &[u8], service: &str) -> Option<Received> {
         let room = MAX_ADDRS.saturating_sub(addrs.len());
         addrs.extend(ips.map(|ip| SocketAddr::new(ip, srv.port)).take(room));
     }
-    Some(Received::Answer(found)).filter(|heard| *heard != Received::Answer(BTreeMap::new()))
+    Some(Received::Answer(found)).filter(|received| *received != Received::Answer(BTreeMap::new()))
 }
 
-/// Parses a packet that claims no more than it may hold.
+/// Parses a packet, unless its length or its header's counts exceed the limits.
 fn parse(bytes: &[u8]) -> Option<Packet<'_>> {
-    // Id and flags, then the number of items in each of the four sections.
+    // Skip the id and flags, then read the counts of the four sections.
     let (_, counts) = bytes.get(..12)?.split_at(4);
     let counts = counts.chunks_exact(2).map(|count| u16::from_be_bytes([count[0], count[1]]));
     let n_items = counts.fold(0, u16::saturating_add);
@@ -150,7 +152,7 @@ fn parse(bytes: &[u8]) -> Option<Packet<'_>> {
     is_bounded.then(|| Packet::parse(bytes).ok()).flatten()
 }
 
-/// Whose instance of the service a name is.
+/// Returns the node id in an instance name of `service`.
 fn instance_of(name: &Name<'_>, service: &Name<'_>) -> Option<PublicKey> {
     let instance = name.without(service)?;
     instance.to_string().parse().ok()
@@ -164,37 +166,36 @@ fn record<'a>(name: Name<'a>, rdata: RData<'a>) -> ResourceRecord<'a> {
     ResourceRecord::new(name, CLASS::IN, LIFETIME.as_secs() as u32, rdata)
 }
 
-// When to ask and when to answer on one socket, within what RFC 6762 allows. Time and chance are arguments.
-//
-// - Questions are sent at once, and then after 1, 2, 4, 8 and 16 s (5.2). After that, records are refreshed at 80 % of
-//   their lifetime; our own is one of them, for we answer our own questions, too.
-// - Somebody else's question is as good as ours (7.3): its answers go to everybody.
-// - Answers wait for a random time, and there is at least a second between two of them (6).
-
-/// The shortest time between two questions, and between two answers. Origin: RFC 6762, 5.2 and 6.
+/// Minimum interval between two queries, and between two responses. Origin: RFC 6762, 5.2 and 6.
 const GAP: Duration = Duration::from_secs(1);
-/// How long first questions and all answers wait. Origin: RFC 6762, 5.2 and 6.
-const SHORTEST_DELAY: Duration = Duration::from_millis(20);
-const LONGEST_DELAY: Duration = Duration::from_millis(120);
-/// How often a node announces itself when it comes or has other addresses. Origin: RFC 6762, 8.3.
+/// Range of the random delay of the first query and of responses. Origin: RFC 6762, 5.2 and 6.
+const MIN_DELAY: Duration = Duration::from_millis(20);
+const MAX_DELAY: Duration = Duration::from_millis(120);
+/// Number of unsolicited responses at start and after an address change. Origin: RFC 6762, 8.3.
 const ANNOUNCEMENTS: u32 = 2;
-/// So many answers are enough for whoever asked. Origin: more neighbours than anybody has; without a bound,
-/// each question on a network of a thousand nodes causes a thousand packets.
+/// Number of other nodes' responses that suppress this node's. Origin: more than any node has
+/// neighbours. Without it, a query among a thousand nodes causes a thousand packets.
 const ENOUGH_ANSWERS: u32 = 16;
 
+/// Sans-IO timers of one socket's queries and responses, following RFC 6762.
+///
+/// - Queries are sent at once, then after 1, 2, 4, 8 and 16 s (5.2), then at 80 % of the TTL. That
+///   also refreshes this node's records, because it responds to its own queries.
+/// - Another node's query replaces this node's (7.3), since responses are multicast.
+/// - Responses are delayed randomly, and are at least a second apart (6).
 #[derive(Debug)]
 pub(super) struct Timing {
-    ask_at: Duration,
-    n_asked: u32,
+    query_at: Duration,
+    n_queries: u32,
     answer_at: Option<Duration>,
     last_answer: Option<Duration>,
-    /// How many announcements are still to be made, whoever else answers.
+    /// The remaining unsolicited responses, which are never suppressed.
     n_announcements: u32,
-    /// How many others have answered since the last question.
-    n_heard: u32,
+    /// The number of other nodes' responses since the last query.
+    n_responses: u32,
 }
 
-/// What to send now.
+/// The packets to send now.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Due {
     pub(super) question: bool,
@@ -202,58 +203,58 @@ pub(super) struct Due {
 }
 
 impl Timing {
-    /// A socket that comes up at `now`. `spread` is within 0..1.
+    /// Returns the timers of a socket opened at `now`. `spread` is a random number in 0..1.
     pub(super) fn new(now: Duration, spread: f64) -> Self {
         let first = now + delay(spread);
         Self {
-            ask_at: first,
-            n_asked: 0,
+            query_at: first,
+            n_queries: 0,
             answer_at: Some(first),
             last_answer: None,
             n_announcements: ANNOUNCEMENTS,
-            n_heard: 0,
+            n_responses: 0,
         }
     }
 
-    /// When something is due next.
+    /// Returns the next deadline.
     pub(super) fn due(&self) -> Duration {
-        self.answer_at.map_or(self.ask_at, |at| at.min(self.ask_at))
+        self.answer_at.map_or(self.query_at, |at| at.min(self.query_at))
     }
 
-    /// Notes that our own addresses have changed.
+    /// Schedules unsolicited responses after an address change.
     pub(super) fn announce(&mut self, now: Duration, spread: f64) {
         self.n_announcements = ANNOUNCEMENTS;
         self.answer_by(now + delay(spread));
     }
 
-    /// Begins to ask anew: there is reason to believe that others are there now.
-    pub(super) fn ask_anew(&mut self, now: Duration, spread: f64) {
-        self.n_asked = 0;
-        self.ask_at = now + delay(spread);
+    /// Resets the query back-off.
+    pub(super) fn restart_queries(&mut self, now: Duration, spread: f64) {
+        self.n_queries = 0;
+        self.query_at = now + delay(spread);
     }
 
-    /// Notes a question, whoever asks.
+    /// Handles a query, including a looped-back own one.
     pub(super) fn on_question(&mut self, now: Duration, spread: f64) {
-        self.n_heard = 0;
+        self.n_responses = 0;
         self.answer_by(now + delay(spread));
-        self.ask_at = self.ask_at.max(now + wait(self.n_asked));
+        self.query_at = self.query_at.max(now + wait(self.n_queries));
     }
 
-    /// Notes an answer of somebody else.
+    /// Counts another node's response.
     pub(super) fn on_answer(&mut self) {
-        self.n_heard = self.n_heard.saturating_add(1);
+        self.n_responses = self.n_responses.saturating_add(1);
     }
 
-    /// What is due. Notes that it is sent.
+    /// Returns the packets that are due, and records them as sent.
     pub(super) fn take_due(&mut self, now: Duration) -> Due {
         let mut due = Due::default();
-        if now >= self.ask_at {
+        if now >= self.query_at {
             due.question = true;
-            self.n_asked = self.n_asked.saturating_add(1);
-            self.ask_at = now + wait(self.n_asked);
+            self.n_queries = self.n_queries.saturating_add(1);
+            self.query_at = now + wait(self.n_queries);
         }
         if self.answer_at.is_some_and(|at| now >= at) {
-            due.answer = self.n_announcements > 0 || self.n_heard < ENOUGH_ANSWERS;
+            due.answer = self.n_announcements > 0 || self.n_responses < ENOUGH_ANSWERS;
             self.n_announcements = self.n_announcements.saturating_sub(1);
             self.answer_at = (self.n_announcements > 0).then_some(now + GAP);
             self.last_answer = if due.answer { Some(now) } else { self.last_answer };
@@ -267,14 +268,14 @@ impl Timing {
     }
 }
 
-/// How long to wait after so many questions.
-fn wait(n_asked: u32) -> Duration {
-    let doubled = GAP * 2_u32.saturating_pow(n_asked.saturating_sub(1));
+/// Returns the interval after `n_queries` queries.
+fn wait(n_queries: u32) -> Duration {
+    let doubled = GAP * 2_u32.saturating_pow(n_queries.saturating_sub(1));
     doubled.min(LIFETIME * 4 / 5)
 }
 
 fn delay(spread: f64) -> Duration {
-    SHORTEST_DELAY + (LONGEST_DELAY - SHORTEST_DELAY).mul_f64(spread.clamp(0.0, 1.0))
+    MIN_DELAY + (MAX_DELAY - MIN_DELAY).mul_f64(spread.clamp(0.0, 1.0))
 }
 
 #[cfg(test)]
@@ -309,30 +310,30 @@ mod tests {
     }
 
     #[test]
-    fn answer_tells_ports_and_addresses() {
-        let told = addrs(&["192.0.2.1:7", "192.0.2.2:7", "[2001:db8::1]:8"]);
-        let packet = answer(SERVICE, &id(1), &told).unwrap();
-        assert_eq!(read(&packet, SERVICE), Some(Received::Answer([(id(1), told)].into())));
+    fn response_round_trip() {
+        let announced = addrs(&["192.0.2.1:7", "192.0.2.2:7", "[2001:db8::1]:8"]);
+        let packet = answer(SERVICE, &id(1), &announced).unwrap();
+        assert_eq!(read(&packet, SERVICE), Some(Received::Answer([(id(1), announced)].into())));
         assert_eq!(read(&packet, "_id-000000000000._udp.local"), None);
         let parsed = Packet::parse(&packet).unwrap();
-        // What nodes of release 0.1.0 look at.
+        // Release 9d15a8b depends on both.
         assert!(parsed.answers.iter().any(|record| matches!(record.rdata, RData::SRV(_))));
         assert!(parsed.additional_records.iter().all(|record| !record.cache_flush));
     }
 
     #[test]
-    fn service_is_listed_for_who_asks_which_there_are() {
-        let question = question_for_services().unwrap();
-        assert!(asks_for_services(&question) && read(&question, SERVICE).is_none());
+    fn service_enumeration_round_trip() {
+        let question = enumeration_query().unwrap();
+        assert!(is_enumeration_query(&question) && read(&question, SERVICE).is_none());
         let listed = service_record(SERVICE).unwrap();
         assert_eq!(services(&listed), [SERVICE]);
-        assert!(!asks_for_services(&listed) && read(&listed, SERVICE).is_none());
+        assert!(!is_enumeration_query(&listed) && read(&listed, SERVICE).is_none());
         assert_eq!(services(&service_record("_http._tcp.local").unwrap()), [""; 0]);
         assert_eq!(services(&question), [""; 0]);
     }
 
     #[test]
-    fn packet_that_claims_too_much_is_refused_before_it_is_read() {
+    fn excessive_counts_are_rejected_before_parsing() {
         let mut packet = question(SERVICE).unwrap();
         packet[4..6].copy_from_slice(&(MAX_ITEMS + 1).to_be_bytes());
         assert!(parse(&packet).is_none());
@@ -352,12 +353,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_are_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
-            let _ = (read(&bytes, SERVICE), services(&bytes), asks_for_services(&bytes));
+        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
+            let _ = (read(&bytes, SERVICE), services(&bytes), is_enumeration_query(&bytes));
         }
 
         #[test]
-        fn damaged_answers_are_no_harm(at in 0_usize..200, byte: u8) {
+        fn corrupt_responses_stay_bounded(at in 0_usize..200, byte: u8) {
             let mut packet = answer(SERVICE, &id(1), &addrs(&["192.0.2.1:7"])).unwrap();
             let at = at % packet.len();
             packet[at] = byte;
@@ -374,7 +375,7 @@ mod timing_tests {
 
     const T: Duration = Duration::from_secs(1000);
 
-    /// Runs until `end`; `on_sent` is told what was sent, and when.
+    /// Runs until `end`, and calls `on_sent` at each deadline.
     fn run(
         timing: &mut Timing,
         end: Duration,
@@ -392,22 +393,22 @@ mod timing_tests {
     }
 
     #[test]
-    fn questions_are_asked_ever_more_rarely() {
+    fn queries_back_off() {
         let mut timing = Timing::new(T, 0.0);
         let mut asked = Vec::new();
         run(&mut timing, T + Duration::from_secs(110), |timing, now, due| {
             if due.question {
                 asked.push(now);
-                // Our own question comes back to us.
+                // The query loops back.
                 timing.on_question(now, 0.5);
             }
         });
-        assert_eq!(asked[0], T + SHORTEST_DELAY);
+        assert_eq!(asked[0], T + MIN_DELAY);
         assert_eq!(gaps(&asked), [1, 2, 4, 8, 16, 24, 24, 24]);
     }
 
     #[test]
-    fn answers_are_a_second_apart_however_many_ask() {
+    fn responses_are_limited_to_one_per_second() {
         let mut timing = Timing::new(T, 0.0);
         let mut answered = Vec::new();
         for tenth in 0..100 {
@@ -422,7 +423,7 @@ mod timing_tests {
     }
 
     #[test]
-    fn newcomer_announces_itself_twice_and_again_with_other_addresses() {
+    fn start_and_address_change_announce_twice() {
         let mut timing = Timing::new(T, 0.0);
         let mut answered = Vec::new();
         run(&mut timing, T + Duration::from_secs(10), |_, now, due| {
@@ -437,20 +438,20 @@ mod timing_tests {
     }
 
     #[test]
-    fn somebody_elses_question_is_as_good_as_ours() {
+    fn duplicate_query_is_suppressed() {
         let mut timing = Timing::new(T, 1.0);
         timing.on_question(T, 0.0);
-        assert!(!timing.take_due(T + LONGEST_DELAY).question);
+        assert!(!timing.take_due(T + MAX_DELAY).question);
         assert!(timing.take_due(T + GAP).question);
     }
 
     #[test]
-    fn crowd_doesnt_answer_all_at_once() {
+    fn response_is_suppressed_after_enough_others() {
         let mut timing = Timing::new(T, 0.0);
         run(&mut timing, T + Duration::from_secs(10), |_, _, _| {});
         let now = T + Duration::from_secs(10);
         timing.on_question(now, 1.0);
         (0..ENOUGH_ANSWERS).for_each(|_| timing.on_answer());
-        assert_eq!(timing.take_due(now + LONGEST_DELAY), Due::default());
+        assert_eq!(timing.take_due(now + MAX_DELAY), Due::default());
     }
 }

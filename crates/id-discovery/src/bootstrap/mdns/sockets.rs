@@ -1,5 +1,5 @@
-//! The sockets: one for each interface and IP version, because a membership of a multicast group belongs to an interface,
-//! and so does what an answer says.
+//! The mDNS sockets: one per interface and IP version, because both the multicast membership and a
+//! response's content depend on the interface.
 
 use std::{
     collections::BTreeSet,
@@ -16,90 +16,91 @@ use tracing::debug;
 use super::packet::MAX_LEN;
 use crate::net::interfaces::{Interface, Interfaces};
 
-/// Where questions go. Origin: RFC 6762, 3.
+/// The mDNS groups and port. Origin: RFC 6762, 3.
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0xfb);
 const PORT: u16 = 5353;
-/// Origin: RFC 6762, 11; packets that came through a router would have less.
+/// The IP TTL. Origin: RFC 6762, 11; a routed packet would have less.
 const HOPS: u32 = 255;
-/// Most sockets. Origin: a guess; two for each of 64 networks. A host of containers has more bridges, and those come last.
+/// Maximum number of sockets. Origin: a guess; two each for 64 networks. A container host may have
+/// more bridges, which are ranked last.
 const MAX_SOCKETS: usize = 128;
-/// Most packets that wait to be read. Origin: a guess; it takes microseconds.
-const MAX_WAITING: usize = 64;
+/// Capacity of the receive queue. Origin: a guess; handling a packet takes microseconds.
+const QUEUE_LEN: usize = 64;
 
-/// What came in on a socket.
+/// A received packet.
 #[derive(Debug)]
 pub(super) struct Datagram {
-    pub(super) place: LocalNetwork,
+    pub(super) link: LocalNetwork,
     pub(super) from: SocketAddr,
     pub(super) bytes: Vec<u8>,
 }
 
-/// A local network, by one IP version: from which of our addresses it is reached.
+/// An interface and IP version, identified by the local address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LocalNetwork {
     index: u32,
     pub(super) ip: IpAddr,
 }
 
-/// A socket on a local network, and what belongs to it.
+/// A socket on one local network, with the caller's state for it.
 #[derive(Debug)]
 pub(super) struct MulticastSocket<T> {
-    pub(super) place: LocalNetwork,
+    pub(super) link: LocalNetwork,
     pub(super) interface: Interface,
     pub(super) state: T,
     socket: Arc<UdpSocket>,
     reader: AbortOnDropHandle<()>,
 }
 
-/// All of them.
+/// The set of all mDNS sockets.
 #[derive(Debug)]
 pub(super) struct Sockets<T> {
     all: Vec<MulticastSocket<T>>,
     sender: mpsc::Sender<Datagram>,
-    heard: mpsc::Receiver<Datagram>,
-    /// Why a socket couldn't be opened, if there is none at all.
+    received: mpsc::Receiver<Datagram>,
+    /// The last error from opening a socket, if none is open.
     error: Option<String>,
-    /// How many networks have no socket, or too few, because there are too many.
+    /// The number of interfaces that lack a socket because of [`MAX_SOCKETS`].
     n_left_out: usize,
 }
 
 impl<T> Sockets<T> {
     pub(super) fn new() -> Self {
-        let (sender, heard) = mpsc::channel(MAX_WAITING);
-        Self { all: Vec::new(), sender, heard, error: None, n_left_out: 0 }
+        let (sender, received) = mpsc::channel(QUEUE_LEN);
+        Self { all: Vec::new(), sender, received, error: None, n_left_out: 0 }
     }
 
-    /// Opens sockets on interfaces that are new, with a state of their own, and closes those of interfaces that are gone.
+    /// Opens sockets on new interfaces, each with a new `state`, and closes those of removed ones.
     pub(super) fn refresh(&mut self, interfaces: &Interfaces, mut state: impl FnMut() -> T) {
         let mut wanted: Vec<(LocalNetwork, &Interface)> = interfaces
             .iter()
-            .flat_map(|interface| places(interface).map(move |place| (place, interface)))
+            .flat_map(|interface| links(interface).map(move |link| (link, interface)))
             .collect();
         let left_out = wanted.split_off(wanted.len().min(MAX_SOCKETS));
         let left_out = left_out.iter().map(|(_, interface)| interface.index);
         self.n_left_out = left_out.collect::<BTreeSet<_>>().len();
         let is_wanted =
-            |socket: &MulticastSocket<T>| wanted.iter().any(|(place, _)| *place == socket.place);
+            |socket: &MulticastSocket<T>| wanted.iter().any(|(link, _)| *link == socket.link);
         self.all.retain(|socket| is_wanted(socket) && !socket.reader.is_finished());
         let mut error = None;
-        for (place, interface) in wanted {
-            if let Some(socket) = self.all.iter_mut().find(|socket| socket.place == place) {
+        for (link, interface) in wanted {
+            if let Some(socket) = self.all.iter_mut().find(|socket| socket.link == link) {
                 socket.interface = interface.clone();
                 continue;
             }
-            match open(place) {
+            match open(link) {
                 Ok(socket) => {
-                    debug!(interface = interface.name, ip = %place.ip, "multicast DNS");
+                    debug!(interface = interface.name, ip = %link.ip, "opened an mDNS socket");
                     let socket = Arc::new(socket);
-                    let reader = tokio::spawn(read(place, socket.clone(), self.sender.clone()));
+                    let reader = tokio::spawn(read(link, socket.clone(), self.sender.clone()));
                     let reader = AbortOnDropHandle::new(reader);
                     let (interface, state) = (interface.clone(), state());
-                    self.all.push(MulticastSocket { place, interface, state, socket, reader });
+                    self.all.push(MulticastSocket { link, interface, state, socket, reader });
                 }
-                // A tunnel has no multicast.
+                // Tunnels do not support multicast.
                 Err(why) => {
-                    debug!(interface = interface.name, ip = %place.ip, %why, "no multicast DNS");
+                    debug!(interface = interface.name, ip = %link.ip, %why, "cannot open an mDNS socket");
                     error = Some(format!("{}: {why}", interface.name));
                 }
             }
@@ -115,23 +116,23 @@ impl<T> Sockets<T> {
         self.all.iter_mut()
     }
 
-    pub(super) fn get_mut(&mut self, place: LocalNetwork) -> Option<&mut MulticastSocket<T>> {
-        self.all.iter_mut().find(|socket| socket.place == place)
+    pub(super) fn get_mut(&mut self, link: LocalNetwork) -> Option<&mut MulticastSocket<T>> {
+        self.all.iter_mut().find(|socket| socket.link == link)
     }
 
-    /// Why there are no sockets, although there are interfaces.
+    /// Returns the reason why no socket is open although there are interfaces.
     pub(super) fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }
 
-    /// How many networks aren't asked, or not by both IP versions, because there are too many.
+    /// Returns the number of interfaces that lack a socket because of [`MAX_SOCKETS`].
     pub(super) fn n_left_out(&self) -> usize {
         self.n_left_out
     }
 
-    /// The next packet. Cancel safe.
+    /// Receives the next packet. Cancel safe.
     pub(super) async fn recv(&mut self) -> Datagram {
-        match self.heard.recv().await {
+        match self.received.recv().await {
             Some(datagram) => datagram,
             None => unreachable!("we hold a sender"),
         }
@@ -139,72 +140,74 @@ impl<T> Sockets<T> {
 }
 
 impl<T> MulticastSocket<T> {
-    /// Sends to everybody there. What can't be sent now is sent again later, as what gets lost is.
+    /// Multicasts `packet`. A failed send is treated as packet loss.
     pub(super) fn send(&self, packet: &[u8]) {
-        let group = match self.place.ip {
+        let group = match self.link.ip {
             IpAddr::V4(_) => SocketAddr::from((GROUP_V4, PORT)),
-            IpAddr::V6(_) => SocketAddrV6::new(GROUP_V6, PORT, 0, self.place.index).into(),
+            IpAddr::V6(_) => SocketAddrV6::new(GROUP_V6, PORT, 0, self.link.index).into(),
         };
         if let Err(error) = self.socket.try_send_to(packet, group) {
-            debug!(interface = self.interface.name, %error, "a packet of multicast DNS isn't sent");
+            debug!(interface = self.interface.name, %error, "cannot send an mDNS packet");
         }
     }
 }
 
-/// One for each IP version that the interface has.
-fn places(interface: &Interface) -> impl Iterator<Item = LocalNetwork> + use<> {
+/// Returns one link per IP version of `interface`.
+fn links(interface: &Interface) -> impl Iterator<Item = LocalNetwork> + use<> {
     let first = |is_wanted: fn(&&IpAddr) -> bool| interface.addrs.iter().find(is_wanted).copied();
-    // Every interface with IPv6 has a link-local address, and multicast is sent from that.
+    // Every IPv6 interface has a link-local address, which is the multicast source.
     let is_local = |ip: &&IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
     let index = interface.index;
     let ips = [first(|ip| ip.is_ipv4()), first(is_local).filter(|_| index > 0)];
     ips.into_iter().flatten().map(move |ip| LocalNetwork { index, ip })
 }
 
-async fn read(place: LocalNetwork, socket: Arc<UdpSocket>, heard: mpsc::Sender<Datagram>) {
+async fn read(link: LocalNetwork, socket: Arc<UdpSocket>, received: mpsc::Sender<Datagram>) {
     let mut buffer = vec![0; MAX_LEN];
     loop {
         match socket.recv_from(&mut buffer).await {
-            // If too many wait, this one is as good as lost.
+            // A full queue drops the packet.
             Ok((len, from)) => {
-                let _ = heard.try_send(Datagram { place, from, bytes: buffer[..len].to_vec() });
+                let _ = received.try_send(Datagram { link, from, bytes: buffer[..len].to_vec() });
             }
-            Err(error) if is_of_one_packet(&error) => {}
-            // An interface has gone down. The socket is opened again when the interfaces are looked at next.
+            Err(error) if is_transient(&error) => {}
+            // The interface went down. The next refresh reopens the socket.
             Err(_) => return,
         }
     }
 }
 
-/// Whether the socket goes on: Windows has an error for a packet that is too long, and for one of ours that reached nobody.
-fn is_of_one_packet(error: &io::Error) -> bool {
+/// Returns whether `error` leaves the socket usable. Windows reports oversized packets, and ICMP
+/// errors for sent ones.
+fn is_transient(error: &io::Error) -> bool {
     const WSAEMSGSIZE: i32 = 10040;
     cfg!(windows)
         && (error.raw_os_error() == Some(WSAEMSGSIZE)
             || error.kind() == io::ErrorKind::ConnectionReset)
 }
 
-fn open(place: LocalNetwork) -> io::Result<UdpSocket> {
-    let domain = if place.ip.is_ipv4() { Domain::IPV4 } else { Domain::IPV6 };
+fn open(link: LocalNetwork) -> io::Result<UdpSocket> {
+    let domain = if link.ip.is_ipv4() { Domain::IPV4 } else { Domain::IPV6 };
     let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
-    // Other responders of this machine have the port as well.
+    // Share the port with other mDNS responders on this machine.
     socket.set_reuse_address(true)?;
     #[cfg(unix)]
     let _ = socket.set_reuse_port(true);
-    match place.ip {
+    match link.ip {
         IpAddr::V4(ip) => join_v4(&socket, ip)?,
-        IpAddr::V6(_) => join_v6(&socket, place.index)?,
+        IpAddr::V6(_) => join_v6(&socket, link.index)?,
     }
     socket.set_nonblocking(true)?;
     UdpSocket::from_std(socket.into())
 }
 
 fn join_v4(socket: &Socket, ip: Ipv4Addr) -> io::Result<()> {
-    // Bound to the group, a socket takes no unicast that is meant for another responder. Not every system can.
+    // Binding to the group avoids taking unicast meant for another responder. Not every system
+    // supports it.
     let here = if cfg!(target_os = "linux") { GROUP_V4 } else { Ipv4Addr::UNSPECIFIED };
     socket.bind(&SocketAddr::from((here, PORT)).into())?;
     socket.join_multicast_v4(&GROUP_V4, &ip)?;
-    // Else it would hear what other sockets joined for on other interfaces.
+    // Otherwise the socket also receives groups that other sockets joined on other interfaces.
     #[cfg(target_os = "linux")]
     socket.set_multicast_all_v4(false)?;
     socket.set_multicast_if_v4(&ip)?;

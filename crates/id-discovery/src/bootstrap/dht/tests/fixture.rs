@@ -1,4 +1,4 @@
-//! A search under test, its clock, and records by peers that leave what they are told to.
+//! A search with a virtual clock, and builders for views and records.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::{
     bootstrap::dht::{
         Item,
         record::{Records, SlotId, SlotKind},
-        search::{Effect, Event, Search, Tone},
+        search::{Effect, Event, Search, Severity},
     },
     core::{
         Role,
@@ -19,9 +19,9 @@ use crate::{
     },
 };
 
-/// Unix time at the zero of the clock: the begin of a minute.
+/// The Unix time at which the virtual clock starts: the beginning of a minute.
 pub(super) const UNIX_START: Duration = Duration::from_secs(30_000_000 * 60);
-/// The minute that begins then.
+/// The minute of [`UNIX_START`].
 pub(super) const MINUTE: u64 = 30_000_000;
 
 pub(super) const fn secs(n: u64) -> Duration {
@@ -65,7 +65,7 @@ pub(super) fn announcement(seed: u16) -> SignedAnnouncement {
     SignedAnnouncement::sign(announcement, &key(seed)).unwrap()
 }
 
-/// A view with these neighbours, and these announcements in the table, all last heard at `heard`.
+/// Returns a view with these neighbours and table entries, all last received at `heard`.
 pub(super) fn view(
     own: &SignedAnnouncement,
     neighbours: &[PublicKey],
@@ -93,27 +93,27 @@ pub(super) fn view(
     view.into()
 }
 
-/// An item as `seed` leaves it in a slot of `minute`.
+/// Returns the item that the peer `seed` publishes in `minute`.
 pub(super) fn item(seed: u16, minute: u64, neighbours: &[PublicKey]) -> Item {
     let records = Records::new(&network(), &key(seed));
-    // All slots of a minute have the same keys.
+    // All slots of a minute share their keys.
     let slot = records.slot(SlotId::new(SlotKind::Tracker, minute));
     Item { seq: 1, value: records.seal(&slot, neighbours).unwrap() }
 }
 
-/// The search of the node with the seed 0.
+/// The search of the node with seed 0, and its clock.
 pub(super) struct World {
     pub(super) search: Search,
     pub(super) mono: Duration,
 }
 
 impl World {
-    /// A member that has just started, and knows nobody.
+    /// Returns an isolated member that has just started.
     pub(super) fn new() -> Self {
         Self::with(Role::Member, &[], &[])
     }
 
-    /// A node with these neighbours, and these in its table, just heard.
+    /// Returns a node with these neighbours and fresh table entries.
     pub(super) fn with(role: Role, neighbours: &[u16], known: &[u16]) -> Self {
         let view = Self::view(neighbours, known, secs(0));
         let records = Records::new(&network(), &key(0));
@@ -130,8 +130,8 @@ impl World {
         view(&announcement(0), &ids(neighbours.iter().copied()), known, heard)
     }
 
-    /// The table and the neighbours become these, heard now.
-    pub(super) fn knows(&mut self, neighbours: &[u16], known: &[u16]) -> Vec<Effect> {
+    /// Replaces the neighbours and the table with fresh entries.
+    pub(super) fn set_view(&mut self, neighbours: &[u16], known: &[u16]) -> Vec<Effect> {
         let view = Self::view(neighbours, known, self.mono);
         self.handle(Event::View(view))
     }
@@ -147,7 +147,7 @@ impl World {
     pub(super) fn handle(&mut self, event: Event) -> Vec<Effect> {
         let now = self.now();
         let effects = self.search.handle(event, now);
-        assert!(self.search.next_due() > self.mono, "what is due was not done");
+        assert!(self.search.next_due() > self.mono, "a deadline was missed");
         effects
     }
 
@@ -155,17 +155,17 @@ impl World {
         self.handle(Event::Tick)
     }
 
-    /// Waits for what is due next, and returns what is then done.
+    /// Advances the clock to the next deadline, and returns the effects.
     pub(super) fn next(&mut self) -> Vec<Effect> {
         self.mono = self.mono.max(self.search.next_due());
         self.tick()
     }
 
-    /// Waits until the next look has begun, and returns what was done at its begin.
-    pub(super) fn next_look(&mut self) -> Vec<Effect> {
+    /// Advances the clock until a poll starts, and returns the effects of that tick.
+    pub(super) fn next_poll(&mut self) -> Vec<Effect> {
         loop {
             let effects = self.next();
-            if effects.iter().any(|effect| matches!(effect, Effect::Look(_))) {
+            if effects.iter().any(|effect| matches!(effect, Effect::Poll(_))) {
                 return effects;
             }
         }
@@ -175,12 +175,12 @@ impl World {
         SlotId::new(kind, self.minute())
     }
 
-    /// `seed` has left a record for trackers in this minute, and the board returns it.
+    /// Delivers a record of `seed` in this minute's tracker slot. Returns the peers to join.
     pub(super) fn finds(&mut self, seed: u16, neighbours: &[u16]) -> Vec<PublicKey> {
         self.finds_in(SlotKind::Tracker, seed, neighbours)
     }
 
-    /// The same in a slot of another kind.
+    /// Delivers a record of `seed` in this minute's slot of `kind`. Returns the peers to join.
     pub(super) fn finds_in(
         &mut self,
         kind: SlotKind,
@@ -188,54 +188,54 @@ impl World {
         neighbours: &[u16],
     ) -> Vec<PublicKey> {
         let item = item(seed, self.minute(), &ids(neighbours.iter().copied()));
-        led_to(&self.handle(Event::Item { slot: self.slot(kind), item }))
+        joined_by(&self.handle(Event::Item { slot: self.slot(kind), item }))
     }
 
     pub(super) fn finds_value(&mut self, value: Vec<u8>) -> Vec<PublicKey> {
         let (slot, item) = (self.slot(SlotKind::Tracker), Item { seq: 1, value });
-        led_to(&self.handle(Event::Item { slot, item }))
+        joined_by(&self.handle(Event::Item { slot, item }))
     }
 
-    /// The look finds records of these, and ends.
+    /// Delivers records of `seeds`, and ends the poll.
     pub(super) fn ends_with(&mut self, seeds: impl IntoIterator<Item = u16>) -> Vec<Effect> {
         for seed in seeds {
             self.finds(seed, &[]);
         }
-        self.handle(Event::LookEnded)
+        self.handle(Event::PollEnded)
     }
 }
 
-pub(super) fn led_to(effects: &[Effect]) -> Vec<PublicKey> {
-    let led = |effect: &Effect| match effect {
+pub(super) fn joined_by(effects: &[Effect]) -> Vec<PublicKey> {
+    let joined = |effect: &Effect| match effect {
         Effect::ResolveAndJoin(peer) => Some(*peer),
         _ => None,
     };
-    effects.iter().filter_map(led).collect()
+    effects.iter().filter_map(joined).collect()
 }
 
-/// The kinds of slots in which records are left, without those that are announced.
-pub(super) fn left_in(effects: &[Effect]) -> Vec<SlotKind> {
-    let kinds = all_left_in(effects).map(|slot| slot.kind);
+/// Returns the kinds of the slots that are written, except announced ones.
+pub(super) fn published_in(effects: &[Effect]) -> Vec<SlotKind> {
+    let kinds = all_published_in(effects).map(|slot| slot.kind);
     kinds.filter(|kind| !matches!(kind, SlotKind::Announced(_))).collect()
 }
 
-/// The announced slots in which records are left.
+/// Returns the announced slots that are written.
 pub(super) fn announced_by(effects: &[Effect]) -> Vec<SlotId> {
-    all_left_in(effects).filter(|slot| matches!(slot.kind, SlotKind::Announced(_))).collect()
+    all_published_in(effects).filter(|slot| matches!(slot.kind, SlotKind::Announced(_))).collect()
 }
 
-fn all_left_in(effects: &[Effect]) -> impl Iterator<Item = SlotId> {
+fn all_published_in(effects: &[Effect]) -> impl Iterator<Item = SlotId> {
     effects.iter().filter_map(|effect| match effect {
         Effect::Publish { slot, .. } => Some(*slot),
         _ => None,
     })
 }
 
-pub(super) fn reports(effects: &[Effect]) -> Vec<(&str, Tone)> {
+pub(super) fn reports(effects: &[Effect]) -> Vec<(&str, Severity)> {
     effects
         .iter()
         .filter_map(|effect| match effect {
-            Effect::Report { state, tone } => Some((state.as_str(), *tone)),
+            Effect::Report { state, severity } => Some((state.as_str(), *severity)),
             _ => None,
         })
         .collect()

@@ -1,9 +1,9 @@
-//! Many searches on one board as bad as the DHT, in virtual time.
+//! Many searches on a lossy simulated DHT, in virtual time.
 //!
-//! The board is a number of servers. Each keeps one item of a slot, answers late or never, and loses some of
-//! what it is told. Of items with the same sequence number most DHT nodes keep the first and answer as if they
-//! had taken the other, and some keep the last. Of announcements each keeps as many as there is room for. Whoever is led
-//! to somebody becomes its neighbour; gossip is perfect among those whom neighbours connect.
+//! Each server keeps one item per slot, responds late or never, and loses some requests. On equal
+//! sequence numbers, most real DHT nodes keep the first item and still report success; some keep
+//! the last. Announcements are kept up to a limit. Every join of a live peer succeeds, and gossip
+//! within a partition is perfect.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,29 +28,29 @@ use crate::{
 };
 
 const N_SERVERS: usize = 12;
-/// How many neighbours a node keeps. Origin: HyParView's active view.
+/// Maximum number of neighbours. Origin: HyParView's active view.
 const MAX_NEIGHBOURS: usize = 5;
 
-/// The author of records who can't be reached.
+/// The seed of an unreachable author.
 const DEAD: u16 = u16::MAX;
 
-/// Most announcements of a minute that a server keeps, and most that it returns at a time. Origin: libtorrent's
-/// defaults.
+/// Maximum number of announcements that a server keeps per minute, and returns per response.
+/// Origin: libtorrent's defaults.
 const MAX_PEERS: usize = 500;
 const MAX_PEERS_REPLY: usize = 100;
-/// How long a look takes: two queries one behind the other.
-const LOOK: Duration = millis(800);
+/// The duration of a poll: two sequential queries.
+const POLL_DURATION: Duration = millis(800);
 
-/// Which of two items with the same sequence number servers keep.
+/// Which of two items with the same sequence number a server keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Keeps {
-    /// As libtorrent's nodes.
+    /// Like libtorrent.
     TheFirst,
-    /// As the `mainline` crate's.
+    /// Like the `mainline` crate.
     TheLast,
 }
 
-/// What is under way to a node.
+/// An event in flight to a node.
 #[derive(Debug)]
 enum Arrival {
     Event(Event),
@@ -69,25 +69,25 @@ struct Node {
     announcement: SignedAnnouncement,
     neighbours: BTreeSet<usize>,
     born: Duration,
-    /// Answers to an earlier look are dropped with it.
-    n_looks: u64,
-    n_leads: usize,
+    /// The number of the current poll. Responses to earlier ones are dropped.
+    n_polls: u64,
+    n_joins: usize,
 }
 
 struct Simulation {
     rng: StdRng,
-    /// The share of requests to servers that are lost.
+    /// The fraction of requests that are lost.
     loss: f64,
     now: Duration,
     keeps: Keeps,
     servers: Vec<Server>,
-    /// The next minute of which a dead peer is the first to write all slots.
+    /// The next minute in which a dead peer writes all slots first.
     next_dead_minute: Option<u64>,
     nodes: Vec<Node>,
-    under_way: BTreeMap<(Duration, u64), (usize, Option<u64>, Arrival)>,
+    in_flight: BTreeMap<(Duration, u64), (usize, Option<u64>, Arrival)>,
     n_sent: u64,
-    /// When every node was last told what it knows.
-    shown_at: Duration,
+    /// When all views were last refreshed.
+    refreshed_at: Duration,
 }
 
 impl Simulation {
@@ -100,13 +100,13 @@ impl Simulation {
             now: secs(0),
             servers: vec![Server::default(); N_SERVERS],
             nodes: Vec::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             n_sent: 0,
-            shown_at: secs(0),
+            refreshed_at: secs(0),
         }
     }
 
-    /// From now on a peer that can't be reached writes into all slots as soon as a minute begins.
+    /// Adds an unreachable peer that writes all slots at the start of every minute.
     fn add_dead_writer(&mut self) {
         self.next_dead_minute = Some(MINUTE - 1);
         self.write_dead_records();
@@ -127,8 +127,8 @@ impl Simulation {
         }
     }
 
-    /// For an hour, garbage is in all slots before anybody else writes, with a sequence number that none exceeds; and
-    /// so many made-up slots are announced from one address in every minute.
+    /// Adds an attacker that, for an hour, blocks all slots with garbage at the maximum sequence
+    /// number, and announces `n_announced` invented slots per minute from one address.
     fn add_squatter(&mut self, n_announced: u16) {
         let garbage = Item { seq: i64::MAX, value: vec![7; 900] };
         for minute in MINUTE - 1..MINUTE + 60 {
@@ -150,7 +150,7 @@ impl Simulation {
         }
     }
 
-    /// A server is told an item, and answers that it has taken it.
+    /// Delivers an item to a server, which always reports success.
     fn put(&mut self, server: usize, slot: SlotId, item: Item) {
         let is_kept = self.servers[server].items.get(&slot).is_some_and(|kept| match self.keeps {
             Keeps::TheFirst => kept.seq >= item.seq,
@@ -166,33 +166,33 @@ impl Simulation {
         let seed = u16::try_from(node).unwrap() + 1;
         let own = announcement(seed);
         let records = Records::new(&network(), &key(seed));
-        let nobody = view(&own, &[], [], secs(0));
+        let empty_view = view(&own, &[], [], secs(0));
         let seed = self.rng.random();
         self.nodes.push(Node {
-            search: Search::new(records.clone(), Role::Member, nobody, secs(0), seed),
+            search: Search::new(records.clone(), Role::Member, empty_view, secs(0), seed),
             records,
             announcement: own,
             neighbours: BTreeSet::new(),
             born: self.now,
-            n_looks: 0,
-            n_leads: 0,
+            n_polls: 0,
+            n_joins: 0,
         });
         node
     }
 
-    fn send(&mut self, to: usize, look: Option<u64>, delay: Duration, arrival: Arrival) {
+    fn send(&mut self, to: usize, poll: Option<u64>, delay: Duration, arrival: Arrival) {
         self.n_sent += 1;
-        self.under_way.insert((self.now + delay, self.n_sent), (to, look, arrival));
+        self.in_flight.insert((self.now + delay, self.n_sent), (to, poll, arrival));
     }
 
     fn delay(&mut self) -> Duration {
         millis(self.rng.random_range(5..400))
     }
 
-    /// Lets happen what happens next, until `end`.
+    /// Processes events until `end`.
     fn run_until(&mut self, end: Duration) {
         loop {
-            let arrival = self.under_way.first_key_value().map(|((at, _), _)| *at);
+            let arrival = self.in_flight.first_key_value().map(|((at, _), _)| *at);
             let ticks = self.nodes.iter().map(|node| node.born + node.search.next_due());
             let (node, tick) = ticks.enumerate().min_by_key(|(_, at)| *at).unwrap();
             let next = arrival.unwrap_or(tick).min(tick).max(self.now);
@@ -203,17 +203,17 @@ impl Simulation {
             self.now = next;
             self.write_dead_records();
             if arrival.is_some_and(|at| at <= tick) {
-                let (_, (to, look, arrival)) = self.under_way.pop_first().unwrap();
-                self.arrive(to, look, arrival);
+                let (_, (to, poll, arrival)) = self.in_flight.pop_first().unwrap();
+                self.arrive(to, poll, arrival);
             } else {
                 self.step(node, Event::Tick);
             }
         }
     }
 
-    fn arrive(&mut self, to: usize, look: Option<u64>, arrival: Arrival) {
+    fn arrive(&mut self, to: usize, poll: Option<u64>, arrival: Arrival) {
         match arrival {
-            Arrival::Event(_) if look.is_some_and(|look| look != self.nodes[to].n_looks) => {}
+            Arrival::Event(_) if poll.is_some_and(|poll| poll != self.nodes[to].n_polls) => {}
             Arrival::Event(event) => self.step(to, event),
             Arrival::Neighbour(other) => self.link(to, other),
         }
@@ -226,17 +226,17 @@ impl Simulation {
                 self.unlink_one(node, neighbour);
             }
         }
-        for node in self.part_of(one) {
-            self.show(node);
+        for node in self.partition_of(one) {
+            self.refresh_view(node);
         }
     }
 
-    /// A node with too many neighbours drops one that it reaches by others, too.
+    /// Drops one neighbour of `node` that stays reachable through others.
     fn unlink_one(&mut self, node: usize, keep: usize) {
         let candidates = self.nodes[node].neighbours.clone();
         for other in candidates.into_iter().filter(|other| *other != keep) {
             self.cut(node, other);
-            if self.part_of(node).contains(&other) {
+            if self.partition_of(node).contains(&other) {
                 return;
             }
             self.nodes[node].neighbours.insert(other);
@@ -249,8 +249,8 @@ impl Simulation {
         self.nodes[other].neighbours.remove(&one);
     }
 
-    /// All that gossip connects with a node, itself included.
-    fn part_of(&self, node: usize) -> BTreeSet<usize> {
+    /// Returns the partition of `node`, including the node itself.
+    fn partition_of(&self, node: usize) -> BTreeSet<usize> {
         let (mut part, mut next) = (BTreeSet::from([node]), vec![node]);
         while let Some(node) = next.pop() {
             for &neighbour in &self.nodes[node].neighbours {
@@ -262,9 +262,9 @@ impl Simulation {
         part
     }
 
-    /// Tells a node's search what the node knows: all that gossip connects it with, heard just now.
-    fn show(&mut self, node: usize) {
-        let part = self.part_of(node);
+    /// Gives the node a fresh view of its partition.
+    fn refresh_view(&mut self, node: usize) {
+        let part = self.partition_of(node);
         let others = part.iter().filter(|other| **other != node);
         let known = others.map(|other| self.nodes[*other].announcement.clone());
         let this = &self.nodes[node];
@@ -287,13 +287,13 @@ impl Simulation {
 
     fn perform(&mut self, node: usize, effect: Effect) {
         match effect {
-            Effect::Look(slots) => self.look(node, &slots),
+            Effect::Poll(slots) => self.poll(node, &slots),
             Effect::FindAnnounced { minute } => self.find_announced(node, minute),
-            Effect::LookInto(slot) => self.look_into(node, slot),
-            Effect::StopLooking => self.nodes[node].n_looks += 1,
+            Effect::ReadSlot(slot) => self.read_slot(node, slot),
+            Effect::CancelPoll => self.nodes[node].n_polls += 1,
             Effect::Publish { slot, seq, neighbours } => self.publish(node, slot, seq, &neighbours),
             Effect::ResolveAndJoin(peer) => {
-                self.nodes[node].n_leads += 1;
+                self.nodes[node].n_joins += 1;
                 let delay = self.delay();
                 if let Some(peer) = (0..self.nodes.len()).find(|it| self.public(*it) == peer) {
                     self.send(node, None, delay, Arrival::Neighbour(peer));
@@ -303,19 +303,19 @@ impl Simulation {
         }
     }
 
-    fn look(&mut self, node: usize, slots: &[SlotId]) {
-        self.nodes[node].n_looks += 1;
-        slots.iter().for_each(|slot| self.look_into(node, *slot));
-        self.answer(node, LOOK, Event::LookEnded);
+    fn poll(&mut self, node: usize, slots: &[SlotId]) {
+        self.nodes[node].n_polls += 1;
+        slots.iter().for_each(|slot| self.read_slot(node, *slot));
+        self.respond(node, POLL_DURATION, Event::PollEnded);
     }
 
-    fn look_into(&mut self, node: usize, slot: SlotId) {
+    fn read_slot(&mut self, node: usize, slot: SlotId) {
         for server in 0..N_SERVERS {
             if !self.rng.random_bool(self.loss)
                 && let Some(item) = self.servers[server].items.get(&slot).cloned()
             {
                 let delay = self.delay();
-                self.answer(node, delay, Event::Item { slot, item });
+                self.respond(node, delay, Event::Item { slot, item });
             }
         }
     }
@@ -328,15 +328,15 @@ impl Simulation {
                 let all: Vec<_> = all.iter().copied().collect();
                 let by = all.sample(&mut self.rng, MAX_PEERS_REPLY).copied().collect();
                 let delay = self.delay();
-                self.answer(node, delay, Event::Announced { minute, by });
+                self.respond(node, delay, Event::Announced { minute, by });
             }
         }
     }
 
-    /// Sends an answer to the look that is under way.
-    fn answer(&mut self, node: usize, delay: Duration, event: Event) {
-        let look = Some(self.nodes[node].n_looks);
-        self.send(node, look, delay, Arrival::Event(event));
+    /// Sends a response to the node's current poll.
+    fn respond(&mut self, node: usize, delay: Duration, event: Event) {
+        let poll = Some(self.nodes[node].n_polls);
+        self.send(node, poll, delay, Arrival::Event(event));
     }
 
     fn publish(&mut self, node: usize, slot: SlotId, seq: i64, neighbours: &[PublicKey]) {
@@ -356,7 +356,7 @@ impl Simulation {
         }
     }
 
-    /// Runs until every node has a neighbour. Returns how long it took.
+    /// Runs until every node has a neighbour. Returns the elapsed time.
     #[track_caller]
     fn time_to_first_neighbours(&mut self, at_most: Duration) -> Duration {
         let start = self.now;
@@ -367,37 +367,37 @@ impl Simulation {
         self.now - start
     }
 
-    /// Runs until all are connected. Returns how long it took.
+    /// Runs until there is one partition. Returns the elapsed time.
     #[track_caller]
-    fn time_to_one_part(&mut self, at_most: Duration) -> Duration {
+    fn time_to_merge(&mut self, at_most: Duration) -> Duration {
         let start = self.now;
-        while self.part_of(0).len() < self.nodes.len() {
+        while self.partition_of(0).len() < self.nodes.len() {
             assert!(self.now < start + at_most, "apart after {at_most:?}: {:?}", self.parts());
             self.run_until(self.now + millis(50));
-            // Announcements keep tables fresh.
-            if self.now >= self.shown_at + secs(10) {
-                self.shown_at = self.now;
-                (0..self.nodes.len()).for_each(|node| self.show(node));
+            // Gossip announcements keep the tables fresh.
+            if self.now >= self.refreshed_at + secs(10) {
+                self.refreshed_at = self.now;
+                (0..self.nodes.len()).for_each(|node| self.refresh_view(node));
             }
         }
         self.now - start
     }
 
     fn parts(&self) -> BTreeSet<BTreeSet<usize>> {
-        (0..self.nodes.len()).map(|node| self.part_of(node)).collect()
+        (0..self.nodes.len()).map(|node| self.partition_of(node)).collect()
     }
 }
 
 const BOTH: [Keeps; 2] = [Keeps::TheFirst, Keeps::TheLast];
 
 #[test]
-fn nodes_that_start_together_all_find_somebody_within_a_few_looks() {
+fn simultaneous_start_connects_within_four_polls() {
     start_together(0..3);
 }
 
 #[test]
 #[ignore = "long"]
-fn nodes_that_start_together_all_find_somebody_with_any_luck() {
+fn simultaneous_start_connects_with_more_seeds() {
     start_together(3..12);
 }
 
@@ -407,25 +407,25 @@ fn start_together(seeds: Range<u64>) {
             let mut simulation = Simulation::new(seed, loss, keeps);
             (0..n).for_each(|_| _ = simulation.join());
             simulation.time_to_first_neighbours(secs(5));
-            let most = simulation.nodes.iter().map(|node| node.n_looks).max().unwrap();
-            assert!(most <= 4, "{most} looks of {n} nodes, seed {seed}");
-            simulation.time_to_one_part(secs(30));
+            let most = simulation.nodes.iter().map(|node| node.n_polls).max().unwrap();
+            assert!(most <= 4, "{most} polls of {n} nodes, seed {seed}");
+            simulation.time_to_merge(secs(30));
         }
     }
 }
 
 #[test]
-fn a_dead_peer_that_writes_first_in_every_minute_hides_nobody() {
+fn dead_writer_does_not_prevent_joining() {
     beside_dead_writer(0..1, &[(3, 0.2, 58)]);
 }
 
 #[test]
 #[ignore = "long"]
-fn a_dead_peer_that_writes_first_in_every_minute_hides_none_of_twelve() {
+fn dead_writer_does_not_prevent_joining_of_twelve() {
     beside_dead_writer(0..3, &[(2, 0.0, 0), (3, 0.2, 58), (12, 0.2, 30), (12, 0.0, 59)]);
 }
 
-/// How many nodes start so many seconds into a minute, and what share of their requests is lost.
+/// Runs cases of (nodes, loss rate, start second within the minute).
 fn beside_dead_writer(seeds: Range<u64>, cases: &[(usize, f64, u64)]) {
     for (seed, keeps) in seeds.flat_map(|seed| BOTH.map(|keeps| (seed, keeps))) {
         for &(n, loss, into_minute) in cases {
@@ -434,11 +434,11 @@ fn beside_dead_writer(seeds: Range<u64>, cases: &[(usize, f64, u64)]) {
             simulation.add_dead_writer();
             (0..n).for_each(|_| _ = simulation.join());
             simulation.time_to_first_neighbours(secs(5));
-            simulation.time_to_one_part(secs(30));
-            // A newcomer finds the network at any time.
+            simulation.time_to_merge(secs(30));
+            // A new node can join at any time.
             for _ in 0..4 {
                 simulation.run_until(simulation.now + secs(47));
-                (0..simulation.nodes.len()).for_each(|node| simulation.show(node));
+                (0..simulation.nodes.len()).for_each(|node| simulation.refresh_view(node));
                 simulation.join();
                 simulation.time_to_first_neighbours(secs(5));
             }
@@ -447,17 +447,17 @@ fn beside_dead_writer(seeds: Range<u64>, cases: &[(usize, f64, u64)]) {
 }
 
 #[test]
-fn a_squatter_of_all_slots_that_announces_hundreds_of_its_own_hides_nobody() {
+fn squatter_does_not_prevent_joining() {
     beside_squatter(0..1, &[(3, 0.2, 100)]);
 }
 
 #[test]
 #[ignore = "long"]
-fn a_squatter_of_all_slots_that_announces_hundreds_of_its_own_hides_none_of_twelve() {
+fn squatter_does_not_prevent_joining_of_twelve() {
     beside_squatter(0..3, &[(2, 0.0, 0), (3, 0.2, 100), (12, 0.2, 0), (12, 0.0, 100)]);
 }
 
-/// How many nodes start beside how many announced slots, and what share of their requests is lost.
+/// Runs cases of (nodes, loss rate, invented slots).
 fn beside_squatter(seeds: Range<u64>, cases: &[(usize, f64, u16)]) {
     for (seed, keeps) in seeds.flat_map(|seed| BOTH.map(|keeps| (seed, keeps))) {
         for &(n, loss, n_announced) in cases {
@@ -465,11 +465,11 @@ fn beside_squatter(seeds: Range<u64>, cases: &[(usize, f64, u16)]) {
             simulation.add_squatter(n_announced);
             (0..n).for_each(|_| _ = simulation.join());
             simulation.time_to_first_neighbours(secs(5));
-            simulation.time_to_one_part(secs(30));
-            // A newcomer finds the network, once that has noticed.
+            simulation.time_to_merge(secs(30));
+            // A new node can join once the network has noticed the attack.
             for _ in 0..4 {
                 simulation.run_until(simulation.now + secs(47));
-                (0..simulation.nodes.len()).for_each(|node| simulation.show(node));
+                (0..simulation.nodes.len()).for_each(|node| simulation.refresh_view(node));
                 simulation.join();
                 simulation.time_to_first_neighbours(secs(5));
             }
@@ -478,15 +478,15 @@ fn beside_squatter(seeds: Range<u64>, cases: &[(usize, f64, u16)]) {
 }
 
 #[test]
-fn a_late_joiner_finds_somebody_at_its_first_looks() {
+fn late_joiner_connects_within_three_polls() {
     for seed in 20..21 {
         let mut simulation = Simulation::new(seed, 0.2, Keeps::TheFirst);
         (0..6).for_each(|_| _ = simulation.join());
-        simulation.time_to_one_part(secs(240));
+        simulation.time_to_merge(secs(240));
         let later = simulation.now + secs(200);
         while simulation.now < later {
             simulation.run_until(simulation.now + secs(10));
-            (0..simulation.nodes.len()).for_each(|node| simulation.show(node));
+            (0..simulation.nodes.len()).for_each(|node| simulation.refresh_view(node));
         }
         let joiner = simulation.join();
         let joined = simulation.now;
@@ -494,12 +494,12 @@ fn a_late_joiner_finds_somebody_at_its_first_looks() {
             simulation.run_until(simulation.now + millis(50));
             assert!(simulation.now < joined + secs(5), "seed {seed}");
         }
-        assert!(simulation.nodes[joiner].n_looks <= 3);
+        assert!(simulation.nodes[joiner].n_polls <= 3);
     }
 }
 
 #[test]
-fn two_bubbles_merge_within_a_few_looks_of_a_node_with_neighbours() {
+fn two_partitions_merge() {
     for seed in 40..43 {
         let mut simulation = Simulation::new(seed, 0.2, Keeps::TheFirst);
         (0..8).for_each(|_| _ = simulation.join());
@@ -511,25 +511,25 @@ fn two_bubbles_merge_within_a_few_looks_of_a_node_with_neighbours() {
             }
         }
         assert_eq!(simulation.parts().len(), 2);
-        let took = simulation.time_to_one_part(secs(240));
+        let took = simulation.time_to_merge(secs(240));
         assert!(took <= secs(200), "seed {seed}: {took:?}");
     }
 }
 
 #[test]
-fn whoever_is_connected_is_left_in_peace() {
+fn connected_network_causes_few_joins() {
     let mut simulation = Simulation::new(60, 0.2, Keeps::TheFirst);
     (0..6).for_each(|_| _ = simulation.join());
-    simulation.time_to_one_part(secs(240));
-    let before: usize = simulation.nodes.iter().map(|node| node.n_leads).sum();
+    simulation.time_to_merge(secs(240));
+    let before: usize = simulation.nodes.iter().map(|node| node.n_joins).sum();
     let end = simulation.now + secs(1200);
     while simulation.now < end {
         simulation.run_until(simulation.now + secs(10));
-        (0..simulation.nodes.len()).for_each(|node| simulation.show(node));
+        (0..simulation.nodes.len()).for_each(|node| simulation.refresh_view(node));
     }
-    let after: usize = simulation.nodes.iter().map(|node| node.n_leads).sum();
-    // A record of the first minute may name nobody.
-    assert!(after - before <= 2 * 6, "{} leads", after - before);
+    let after: usize = simulation.nodes.iter().map(|node| node.n_joins).sum();
+    // A record of the first minute may list no neighbours.
+    assert!(after - before <= 2 * 6, "{} joins", after - before);
     assert_eq!(simulation.parts().len(), 1);
     assert_eq!(simulation.public(0), id(1));
 }

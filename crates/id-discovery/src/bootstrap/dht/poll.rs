@@ -1,4 +1,6 @@
-//! What one look into the slots has found so far, within bounds: whoever knows the topic can fill them.
+//! Sans-IO state of DHT polling: the current poll, the poll schedule and the per-peer back-off.
+//!
+//! Everything is bounded, because any holder of the topic can fill the slots.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,38 +13,38 @@ use id_proto::iroh_base::PublicKey;
 use super::record::{SlotId, SlotKind};
 use crate::core::rate_limit::make_room;
 
-/// Most announced slots that are read in one look. Origin: as many nodes may start together; each costs a query.
+/// Maximum number of announced slots read per poll. Origin: as many nodes may start together, and
+/// each slot costs a query.
 pub(super) const MAX_ANNOUNCED: usize = 16;
-/// Most of them that one address has announced. Origin: a quarter; the nodes behind a router share an address, and so
-/// do all that one machine makes up.
+/// Maximum number of those from one IP address. Origin: a quarter; nodes behind a NAT share an
+/// address, but so do all slots that one attacker invents.
 pub(super) const MAX_ANNOUNCED_OF_ADDR: usize = 4;
-/// Most authors that are taken of one look. Origin: a guess; whoever knows
-/// topic and secret can make up as many as there are DHT nodes.
+/// Maximum number of authors accepted per poll. Origin: a guess; a holder of the secret can invent
+/// one per DHT node.
 pub(super) const MAX_AUTHORS: usize = 50;
-/// Most different values that are read of one look. What can't be read counts as no author; it only
-/// costs the attempt to read it. Origin: that takes a quarter of a millisecond at most, so these take
-/// a quarter of a second of a core.
+/// Maximum number of distinct values decrypted per poll. Invalid values do not count as authors.
+/// Origin: each takes at most 0.25 ms, so a poll takes at most 0.25 s of CPU time.
 pub(super) const MAX_VALUES: usize = 1000;
 
-/// A look that is under way.
+/// The state of the current poll.
 #[derive(Debug)]
-pub(super) struct Look {
+pub(super) struct Poll {
     pub(super) minute: u64,
     pub(super) slots: Vec<SlotId>,
     pub(super) until: Duration,
-    /// Several DHT nodes return the same value, and it is read once.
+    /// Hashes of the values seen so far. Several DHT nodes return the same value.
     pub(super) values: BTreeSet<(SlotId, [u8; 32])>,
     pub(super) authors: BTreeSet<PublicKey>,
-    /// The slots in which a record leads to us, or will, once we have joined through it.
+    /// The slots with a record that leads to this node, or will after it has joined through it.
     pub(super) covered: BTreeSet<SlotId>,
     pub(super) kept: BTreeSet<SlotId>,
-    /// Who has announced the announced slots among `slots`.
+    /// The source address of each announced slot in `slots`.
     pub(super) announcers: Vec<Ipv4Addr>,
     pub(super) n_named: usize,
     pub(super) n_merges: usize,
 }
 
-impl Look {
+impl Poll {
     pub(super) fn new(minute: u64, slots: Vec<SlotId>, until: Duration) -> Self {
         Self {
             minute,
@@ -58,35 +60,36 @@ impl Look {
         }
     }
 
-    /// Whether an announced slot is worth a query: a new one, of a minute that is looked at, within bounds.
-    pub(super) fn reads(&mut self, slot: SlotId, announcer: Ipv4Addr) -> bool {
+    /// Adds an announced slot to the poll. Returns `false` if it is a duplicate, of another minute,
+    /// or over a limit.
+    pub(super) fn add_slot(&mut self, slot: SlotId, announcer: Ipv4Addr) -> bool {
         let n_of_same = self.announcers.iter().filter(|addr| **addr == announcer).count();
-        let is_worth_it = slot.minute + 1 >= self.minute
+        let is_accepted = slot.minute + 1 >= self.minute
             && slot.minute <= self.minute
             && self.announcers.len() < MAX_ANNOUNCED
             && n_of_same < MAX_ANNOUNCED_OF_ADDR
             && !self.slots.contains(&slot);
-        if is_worth_it {
+        if is_accepted {
             self.announcers.push(announcer);
             self.slots.push(slot);
         }
-        is_worth_it
+        is_accepted
     }
 
-    /// Whether an announced slot of this minute leads to us.
+    /// Returns whether an announced slot of this minute leads to this node.
     pub(super) fn is_announced(&self) -> bool {
         let is_announced = |slot: &SlotId| matches!(slot.kind, SlotKind::Announced(_));
         self.covered.iter().any(|slot| slot.minute == self.minute && is_announced(slot))
     }
 
-    /// Whether a value is worth being read: a new one, within bounds.
-    pub(super) fn takes(&mut self, slot: SlotId, value: &[u8]) -> bool {
+    /// Records a value. Returns `false` if it is a duplicate or over the limit.
+    pub(super) fn add_value(&mut self, slot: SlotId, value: &[u8]) -> bool {
         self.values.len() < MAX_VALUES
             && self.values.insert((slot, *blake3::hash(value).as_bytes()))
     }
 
-    /// Notes whose record was read. Returns whether there is room for its author.
-    pub(super) fn notes(&mut self, author: PublicKey) -> bool {
+    /// Records an author. Returns `false` if it is over the limit.
+    pub(super) fn add_author(&mut self, author: PublicKey) -> bool {
         let has_room = self.authors.len() < MAX_AUTHORS || self.authors.contains(&author);
         if has_room {
             self.authors.insert(author);
@@ -95,54 +98,51 @@ impl Look {
     }
 }
 
-// When to look for records. Time and randomness are arguments.
-
-/// The first wait of a node without neighbours. Origin: a look takes less than this in a DHT whose
-/// nodes answer.
+/// Initial poll interval without neighbours. Origin: a poll of a working DHT takes less.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
-/// The longest wait of a node without neighbours. Origin: four looks a minute cost nobody anything.
-const LONGEST_WAIT: Duration = Duration::from_secs(15);
-/// The first wait of a node that has just found neighbours. Origin: nodes that start together often find each
-/// other in pairs, and after this time a part of the network knows who belongs to it.
+/// Maximum poll interval without neighbours. Origin: four polls a minute are cheap.
+const MAX_WAIT: Duration = Duration::from_secs(15);
+/// Initial poll interval after the first neighbour. Origin: nodes that start together often pair up
+/// first, and by then each partition knows its members.
 const FIRST_MERGE_WAIT: Duration = Duration::from_secs(4);
-/// How often a node with neighbours looks whether there is a part of the network that it lacks.
-/// Origin: half as much again is a minute, so that no minute passes without a look, and a record if one is needed.
+/// Maximum poll interval with neighbours. Origin: jitter stretches it to at most a minute, so every
+/// minute gets a poll, and a record if it needs one.
 const MERGE_WAIT: Duration = Duration::from_secs(40);
-/// How many looks after which there is news to expect are followed by another one soon. Origin: addresses are
-/// published within a few seconds of the record; whoever can't be reached then, or doesn't exist, can wait.
-const EAGER_LOOKS: u32 = 8;
+/// Maximum number of early polls while changes are expected. Origin: addresses are published within
+/// seconds of the record; a peer that is still unreachable then can wait.
+const EAGER_POLLS: u32 = 8;
 
-/// When the next look may find what the last one couldn't.
+/// When another poll is likely to find more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum More {
-    /// Others are writing now: their addresses, or their records, as we have just written ours.
+    /// Other nodes are publishing their addresses, or may be overwriting this node's record.
     Soon,
-    /// Nobody knows.
+    /// No change is expected.
     Later,
 }
 
 #[derive(Debug)]
-pub(super) struct LookSchedule {
-    is_lonely: bool,
+pub(super) struct PollSchedule {
+    is_isolated: bool,
     wait: Duration,
-    eager_looks: u32,
-    look_at: Duration,
+    eager_polls: u32,
+    poll_at: Duration,
 }
 
-impl LookSchedule {
-    /// Looks at once.
+impl PollSchedule {
+    /// Returns a schedule whose first poll is due at `now`.
     pub(super) fn new(now: Duration) -> Self {
-        Self { is_lonely: true, wait: FIRST_WAIT, eager_looks: EAGER_LOOKS, look_at: now }
+        Self { is_isolated: true, wait: FIRST_WAIT, eager_polls: EAGER_POLLS, poll_at: now }
     }
 
-    /// Notes how many neighbours there are: a node that loses the last one looks at once, one that finds the
-    /// first looks soon for others that it lacks. `spread` is as for [`Self::looked`].
+    /// Updates the number of neighbours. Losing the last one polls at once; gaining the first polls
+    /// soon, to merge partitions. See [`Self::on_polled`] for `spread`.
     pub(super) fn observe(&mut self, n_neighbours: usize, now: Duration, spread: f64) {
-        let is_lonely = n_neighbours == 0;
-        match (self.is_lonely, is_lonely) {
+        let is_isolated = n_neighbours == 0;
+        match (self.is_isolated, is_isolated) {
             (false, true) => *self = Self::new(now),
             (true, false) => {
-                let first = Self { is_lonely: false, wait: FIRST_MERGE_WAIT, ..Self::new(now) };
+                let first = Self { is_isolated: false, wait: FIRST_MERGE_WAIT, ..Self::new(now) };
                 *self = first;
                 self.wait_from(now, spread);
             }
@@ -151,48 +151,45 @@ impl LookSchedule {
     }
 
     pub(super) fn next_due(&self) -> Duration {
-        self.look_at
+        self.poll_at
     }
 
-    /// Notes a look, and whether the next one soon may find more. `spread` within 0..1 keeps nodes that start
-    /// together out of step.
-    pub(super) fn looked(&mut self, now: Duration, more: More, spread: f64) {
-        if more == More::Soon && self.eager_looks > 0 {
-            self.eager_looks -= 1;
-            let wait = if self.is_lonely { FIRST_WAIT } else { FIRST_MERGE_WAIT };
-            self.look_at = now + wait.mul_f64(jitter(spread));
+    /// Schedules the next poll. `spread` is a random number in 0..1, for jitter.
+    pub(super) fn on_polled(&mut self, now: Duration, more: More, spread: f64) {
+        if more == More::Soon && self.eager_polls > 0 {
+            self.eager_polls -= 1;
+            let wait = if self.is_isolated { FIRST_WAIT } else { FIRST_MERGE_WAIT };
+            self.poll_at = now + wait.mul_f64(jitter(spread));
             return;
         }
         self.wait_from(now, spread);
     }
 
-    /// Waits, and longer the next time.
+    /// Schedules the next poll after the current interval, and increases the interval.
     fn wait_from(&mut self, now: Duration, spread: f64) {
-        self.look_at = now + self.wait.mul_f64(jitter(spread));
-        self.wait = match self.is_lonely {
-            true => (self.wait * 3 / 2).min(LONGEST_WAIT),
+        self.poll_at = now + self.wait.mul_f64(jitter(spread));
+        self.wait = match self.is_isolated {
+            true => (self.wait * 3 / 2).min(MAX_WAIT),
             false => (self.wait * 2).min(MERGE_WAIT),
         };
     }
 }
 
-/// Between half and one and a half.
+/// Maps 0..1 to a factor in 0.5..1.5.
 fn jitter(spread: f64) -> f64 {
     0.5 + spread.clamp(0.0, 1.0)
 }
 
-// Whom we tried to reach in vain, so that nobody is tried at every look.
-
-/// The first wait before a peer is tried again. Origin: addresses are published a moment after the
-/// record that names the peer, and the next look may find them.
+/// Initial delay before a peer is retried. Origin: addresses are published just after the record,
+/// so the next poll may find them.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The longest. Origin: what a healed cut may cost a peer that was out of reach, and long enough that
-/// made-up peers cost a look-up a minute each.
-const LONGEST_RETRY: Duration = Duration::from_secs(60);
-/// Most peers that are remembered. Origin: a guess, five looks' worth; 40 KiB.
+/// Maximum retry delay. Origin: an acceptable delay after a partition heals, and invented peers
+/// cost one lookup a minute each.
+const MAX_RETRY: Duration = Duration::from_secs(60);
+/// Maximum number of tracked peers. Origin: a guess; five polls' worth, 40 KiB.
 pub(super) const MAX_ATTEMPTS: usize = 512;
 
-/// The attempts to reach each peer since it was last a neighbour.
+/// Exponential back-off of the attempts to join each peer.
 #[derive(Debug, Default)]
 pub(super) struct Attempts(BTreeMap<PublicKey, Attempt>);
 
@@ -203,18 +200,18 @@ struct Attempt {
 }
 
 impl Attempts {
-    /// Notes that these peers are neighbours: if they are lost, they may be tried at once.
+    /// Resets the back-off of current neighbours, so that they are retried at once when lost.
     pub(super) fn succeeded(&mut self, neighbours: &[PublicKey]) {
         for peer in neighbours {
             self.0.remove(peer);
         }
     }
 
-    /// Notes an attempt. Returns whether it may be made: not before the wait after the last one.
+    /// Records an attempt. Returns `false` if the peer's back-off has not elapsed.
     pub(super) fn start(&mut self, peer: PublicKey, now: Duration) -> bool {
         let wait = match self.0.get(&peer) {
             Some(last) if now < last.at + last.wait => return false,
-            Some(last) => (last.wait * 2).min(LONGEST_RETRY),
+            Some(last) => (last.wait * 2).min(MAX_RETRY),
             None => FIRST_RETRY,
         };
         make_room(&mut self.0, MAX_ATTEMPTS, &peer, |attempt| attempt.at);
@@ -231,21 +228,21 @@ mod schedule_tests {
         Duration::from_secs(secs)
     }
 
-    /// The waits after so many looks, in milliseconds.
-    fn waits(schedule: &mut LookSchedule, n_looks: usize) -> Vec<u128> {
+    /// Returns the intervals after each of `n_polls` polls, in milliseconds.
+    fn waits(schedule: &mut PollSchedule, n_polls: usize) -> Vec<u128> {
         let mut now = schedule.next_due();
         let mut next = || {
-            schedule.looked(now, More::Later, 0.5);
+            schedule.on_polled(now, More::Later, 0.5);
             let wait = schedule.next_due() - now;
             now = schedule.next_due();
             wait.as_millis()
         };
-        (0..n_looks).map(|_| next()).collect()
+        (0..n_polls).map(|_| next()).collect()
     }
 
     #[test]
-    fn a_lonely_node_looks_at_once_and_then_ever_more_rarely() {
-        let mut schedule = LookSchedule::new(secs(5));
+    fn isolated_node_polls_at_once_then_backs_off() {
+        let mut schedule = PollSchedule::new(secs(5));
         assert_eq!(schedule.next_due(), secs(5));
         let waits = waits(&mut schedule, 9);
         assert_eq!(waits[..4], [1000, 1500, 2250, 3375]);
@@ -253,54 +250,54 @@ mod schedule_tests {
     }
 
     #[test]
-    fn a_lonely_node_that_found_a_record_looks_again_soon() {
-        let mut schedule = LookSchedule::new(secs(0));
+    fn found_record_brings_next_poll_forward() {
+        let mut schedule = PollSchedule::new(secs(0));
         waits(&mut schedule, 5);
-        schedule.looked(secs(10), More::Soon, 0.5);
+        schedule.on_polled(secs(10), More::Soon, 0.5);
         assert_eq!(schedule.next_due(), secs(11));
     }
 
     #[test]
-    fn records_of_peers_that_are_never_reached_dont_keep_a_lonely_node_busy() {
-        let mut schedule = LookSchedule::new(secs(0));
-        let (mut now, mut n_looks) = (secs(0), 0);
+    fn eager_polls_are_limited() {
+        let mut schedule = PollSchedule::new(secs(0));
+        let (mut now, mut n_polls) = (secs(0), 0);
         while now < secs(600) {
-            schedule.looked(now, More::Soon, 0.5);
+            schedule.on_polled(now, More::Soon, 0.5);
             now = schedule.next_due();
-            n_looks += 1;
+            n_polls += 1;
         }
-        assert!((40..60).contains(&n_looks), "{n_looks} looks in ten minutes");
+        assert!((40..60).contains(&n_polls), "{n_polls} polls in ten minutes");
     }
 
     #[test]
-    fn a_node_that_finds_neighbours_soon_looks_for_those_it_lacks_and_then_ever_more_rarely() {
-        let mut schedule = LookSchedule::new(secs(0));
+    fn first_neighbour_restarts_backoff_for_merging() {
+        let mut schedule = PollSchedule::new(secs(0));
         waits(&mut schedule, 9);
         schedule.observe(1, secs(100), 0.5);
         assert_eq!(schedule.next_due(), secs(104));
         schedule.observe(2, secs(103), 0.5);
         assert_eq!(schedule.next_due(), secs(104), "it has had neighbours already");
         assert_eq!(waits(&mut schedule, 5), [8000, 16_000, 32_000, 40_000, 40_000]);
-        schedule.looked(secs(500), More::Soon, 0.5);
+        schedule.on_polled(secs(500), More::Soon, 0.5);
         assert_eq!(schedule.next_due(), secs(504));
     }
 
     #[test]
-    fn no_minute_passes_without_a_look() {
-        let mut schedule = LookSchedule::new(secs(0));
+    fn poll_interval_never_exceeds_a_minute() {
+        let mut schedule = PollSchedule::new(secs(0));
         schedule.observe(1, secs(0), 1.0);
         for _ in 0..10 {
             let last = schedule.next_due();
-            schedule.looked(last, More::Later, 1.0);
+            schedule.on_polled(last, More::Later, 1.0);
             assert!(schedule.next_due() - last <= secs(60));
         }
     }
 
     #[test]
-    fn a_node_that_loses_the_last_neighbour_looks_at_once() {
-        let mut schedule = LookSchedule::new(secs(0));
+    fn losing_last_neighbour_polls_at_once() {
+        let mut schedule = PollSchedule::new(secs(0));
         schedule.observe(2, secs(1), 0.5);
-        schedule.looked(secs(1), More::Later, 0.5);
+        schedule.on_polled(secs(1), More::Later, 0.5);
         assert!(schedule.next_due() > secs(4));
         schedule.observe(0, secs(2), 0.5);
         assert_eq!(schedule.next_due(), secs(2));
@@ -324,14 +321,14 @@ mod attempts_tests {
     }
 
     #[test]
-    fn a_peer_that_never_answers_is_tried_ever_more_rarely() {
+    fn unreachable_peer_backs_off() {
         let mut attempts = Attempts::default();
         let tried = (0..3600).filter(|second| attempts.start(id(1), secs(*second))).count();
         assert!((60..70).contains(&tried), "{tried} times in an hour");
     }
 
     #[test]
-    fn whoever_was_a_neighbour_is_tried_at_once() {
+    fn success_resets_backoff() {
         let mut attempts = Attempts::default();
         assert!(attempts.start(id(1), secs(0)));
         assert!(!attempts.start(id(1), secs(0)));
@@ -340,7 +337,7 @@ mod attempts_tests {
     }
 
     #[test]
-    fn the_oldest_attempts_are_forgotten_first() {
+    fn oldest_attempt_is_evicted() {
         let mut attempts = Attempts::default();
         let n = MAX_ATTEMPTS as u16;
         for seed in 0..=n {

@@ -1,46 +1,48 @@
-//! What a search decides, one sentence each.
+//! Unit tests of the search's decisions.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use SlotKind::{Announced, Connected, Isolated, Tracker};
 
 use super::fixture::{
-    MINUTE, UNIX_START, World, announced_by, id, ids, item, led_to, left_in, millis, reports, secs,
+    MINUTE, UNIX_START, World, announced_by, id, ids, item, joined_by, millis, published_in,
+    reports, secs,
 };
 use crate::{
     bootstrap::dht::{
-        Item, NotPublished,
-        look::{MAX_ANNOUNCED, MAX_ANNOUNCED_OF_ADDR, MAX_AUTHORS, MAX_VALUES},
+        Item, PublishError,
+        poll::{MAX_ANNOUNCED, MAX_ANNOUNCED_OF_ADDR, MAX_AUTHORS, MAX_VALUES},
         record::{SlotId, SlotKind},
         search::{
-            Effect, Event, LEAVE_TIMEOUT, LOOK_TIMEOUT, MAX_MERGES, MAX_NAMED, TRACKER_SEQ, Tone,
+            Effect, Event, MAX_MERGES, MAX_NAMED, POLL_TIMEOUT, PUBLISH_TIMEOUT, Severity,
+            TRACKER_SEQ,
         },
     },
     core::{Role, counters::Counts},
 };
 
-/// A node with neighbours 1 and 2, whose table holds 1 to 9, and whose next look has begun.
-fn looking_from_within() -> World {
+/// Returns a node with neighbours 1 and 2 and table entries 1 to 9, during a poll.
+fn connected_and_polling() -> World {
     let mut world = World::with(Role::Member, &[1, 2], &[1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    world.next_look();
-    world.knows(&[1, 2], &[1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    world.next_poll();
+    world.set_view(&[1, 2], &[1, 2, 3, 4, 5, 6, 7, 8, 9]);
     world
 }
 
-fn failed(why: &str) -> NotPublished {
-    NotPublished::Failed(why.to_owned())
+fn failed(why: &str) -> PublishError {
+    PublishError::Failed(why.to_owned())
 }
 
-/// The sequence number of a record that is left now.
+/// Returns the sequence number of a record published now.
 fn seq_now(world: &World) -> i64 {
     (UNIX_START + world.mono).as_micros().try_into().unwrap()
 }
 
 #[test]
-fn a_lonely_node_leaves_a_record_before_it_knows_of_any() {
+fn isolated_node_publishes_before_reading() {
     let mut world = World::new();
     let effects = world.tick();
-    let Effect::Look(slots) = &effects[0] else {
+    let Effect::Poll(slots) = &effects[0] else {
         panic!("{effects:?}");
     };
     let (slot, seq) = (SlotId::new(Isolated, MINUTE), seq_now(&world));
@@ -56,42 +58,43 @@ fn a_lonely_node_leaves_a_record_before_it_knows_of_any() {
 }
 
 #[test]
-fn a_lonely_node_leaves_its_record_again_until_it_is_found_there() {
+fn isolated_node_republishes_until_read_back() {
     let mut world = World::new();
-    assert_eq!(left_in(&world.tick()), [Isolated]);
+    assert_eq!(published_in(&world.tick()), [Isolated]);
     world.handle(Event::Published(Ok(())));
-    // Somebody who can't be reached has written later.
+    // An unreachable peer has overwritten the record.
     world.finds_in(Isolated, 1, &[]);
-    world.handle(Event::LookEnded);
-    assert_eq!(left_in(&world.next_look()), [Isolated]);
+    world.handle(Event::PollEnded);
+    assert_eq!(published_in(&world.next_poll()), [Isolated]);
     world.handle(Event::Published(Ok(())));
     world.finds_in(Isolated, 0, &[]);
-    world.handle(Event::LookEnded);
-    assert_eq!(left_in(&world.next_look()), []);
+    world.handle(Event::PollEnded);
+    assert_eq!(published_in(&world.next_poll()), []);
     let mut effects = Vec::new();
     while world.minute() == MINUTE {
         world.finds_in(Isolated, 0, &[]);
-        world.handle(Event::LookEnded);
-        effects = world.next_look();
+        world.handle(Event::PollEnded);
+        effects = world.next_poll();
     }
-    assert_eq!(left_in(&effects), [Isolated], "a minute has a slot of its own");
+    assert_eq!(published_in(&effects), [Isolated], "a minute has a slot of its own");
 }
 
 #[test]
-fn a_record_replaces_that_of_an_author_whose_clock_is_ahead() {
+fn seq_exceeds_that_of_a_fast_clock() {
     let mut world = World::new();
     world.tick();
     world.handle(Event::Published(Ok(())));
     let ahead = Item { seq: seq_now(&world) + 20_000_000, ..item(1, MINUTE, &[]) };
     world.handle(Event::Item { slot: SlotId::new(Isolated, MINUTE), item: ahead.clone() });
-    world.handle(Event::LookEnded);
-    let effects = world.next_look();
-    let left = |effect: &Effect| matches!(effect, Effect::Publish { seq, .. } if *seq > ahead.seq);
-    assert!(effects.iter().any(left), "{effects:?}");
+    world.handle(Event::PollEnded);
+    let effects = world.next_poll();
+    let published =
+        |effect: &Effect| matches!(effect, Effect::Publish { seq, .. } if *seq > ahead.seq);
+    assert!(effects.iter().any(published), "{effects:?}");
 }
 
 #[test]
-fn a_slot_whose_record_cant_be_replaced_is_left_alone() {
+fn blocked_slot_is_not_written() {
     let mut world = World::new();
     world.tick();
     world.handle(Event::Published(Ok(())));
@@ -99,17 +102,17 @@ fn a_slot_whose_record_cant_be_replaced_is_left_alone() {
         let item = Item { seq, ..item(1, MINUTE, &[]) };
         world.handle(Event::Item { slot: SlotId::new(Isolated, MINUTE), item });
     }
-    world.handle(Event::LookEnded);
-    assert_eq!(left_in(&world.next_look()), []);
+    world.handle(Event::PollEnded);
+    assert_eq!(published_in(&world.next_poll()), []);
 }
 
 #[test]
-fn a_lonely_node_announces_a_slot_of_its_own_once_a_minute() {
+fn isolated_node_announces_one_slot_per_minute() {
     let mut world = World::new();
     let mut announced = announced_by(&world.tick());
     while world.minute() < MINUTE + 3 {
-        world.handle(Event::LookEnded);
-        announced.extend(announced_by(&world.next_look()));
+        world.handle(Event::PollEnded);
+        announced.extend(announced_by(&world.next_poll()));
     }
     let minutes: Vec<_> = announced.iter().map(|slot| slot.minute).collect();
     assert_eq!(minutes, [MINUTE, MINUTE + 1, MINUTE + 2, MINUTE + 3]);
@@ -118,7 +121,7 @@ fn a_lonely_node_announces_a_slot_of_its_own_once_a_minute() {
 }
 
 #[test]
-fn who_hides_its_address_announces_nothing_and_reads_what_others_did() {
+fn hidden_address_reads_but_does_not_announce() {
     let World { search, mono } = World::new();
     let mut world = World { search: search.hiding_address(), mono };
     let effects = world.tick();
@@ -127,13 +130,13 @@ fn who_hides_its_address_announces_nothing_and_reads_what_others_did() {
 }
 
 #[test]
-fn announced_slots_are_read_within_bounds_and_few_of_one_address() {
+fn announced_slots_are_limited_in_total_and_per_address() {
     let mut world = World::new();
     world.tick();
     let by = |addr: u8, number: u16| SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, addr), number);
     let mut announced = |by: Vec<SocketAddrV4>| {
         let effects = world.handle(Event::Announced { minute: MINUTE, by });
-        effects.iter().filter(|effect| matches!(effect, Effect::LookInto(_))).count()
+        effects.iter().filter(|effect| matches!(effect, Effect::ReadSlot(_))).count()
     };
     let many_of_one: Vec<_> = (1..=500).map(|number| by(1, number)).collect();
     assert_eq!(announced(many_of_one.clone()), MAX_ANNOUNCED_OF_ADDR);
@@ -143,176 +146,177 @@ fn announced_slots_are_read_within_bounds_and_few_of_one_address() {
 }
 
 #[test]
-fn a_node_whose_records_dont_stay_announces_a_slot_unless_another_leads_to_it() {
+fn overwritten_node_announces_a_slot_unless_covered() {
     for blocks in [true, false] {
-        let mut world = looking_from_within();
+        let mut world = connected_and_polling();
         let garbage = Item { seq: if blocks { i64::MAX } else { 1 }, value: vec![7; 500] };
         let mut announced = Vec::new();
         for _ in 0..2 {
             let event = Event::Item { slot: world.slot(Connected), item: garbage.clone() };
             world.handle(event);
-            let effects = world.handle(Event::LookEnded);
-            assert_eq!(left_in(&effects).contains(&Connected), !blocks);
+            let effects = world.handle(Event::PollEnded);
+            assert_eq!(published_in(&effects).contains(&Connected), !blocks);
             announced.extend(announced_by(&effects));
-            world.next_look();
+            world.next_poll();
         }
         assert_eq!(announced.len(), 1, "{announced:?}");
     }
 
-    let mut world = looking_from_within();
+    let mut world = connected_and_polling();
     let blocked = Item { seq: i64::MAX, value: vec![7; 500] };
     world.handle(Event::Item { slot: world.slot(Connected), item: blocked.clone() });
     let by = vec![SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9)];
     let minute = world.minute();
     let found = world.handle(Event::Announced { minute, by });
-    assert_eq!(found, [Effect::LookInto(world.slot(Announced(9)))]);
+    assert_eq!(found, [Effect::ReadSlot(world.slot(Announced(9)))]);
     world.finds_in(Announced(9), 5, &[]);
-    assert_eq!(announced_by(&world.handle(Event::LookEnded)), []);
+    assert_eq!(announced_by(&world.handle(Event::PollEnded)), []);
 }
 
 #[test]
-fn a_lonely_node_leaves_a_record_for_trackers_where_there_is_none() {
+fn isolated_node_writes_tracker_slot_only_if_empty() {
     let mut world = World::new();
     world.tick();
     world.finds_in(Connected, 1, &[]);
-    let left = Effect::Publish { slot: world.slot(Tracker), seq: TRACKER_SEQ, neighbours: vec![] };
-    assert!(world.handle(Event::LookEnded).contains(&left));
-    world.next_look();
+    let published =
+        Effect::Publish { slot: world.slot(Tracker), seq: TRACKER_SEQ, neighbours: vec![] };
+    assert!(world.handle(Event::PollEnded).contains(&published));
+    world.next_poll();
     world.finds(1, &[]);
-    assert_eq!(left_in(&world.handle(Event::LookEnded)), [], "it would hide that of 1");
+    assert_eq!(published_in(&world.handle(Event::PollEnded)), [], "it would hide that of 1");
 }
 
 #[test]
-fn a_node_with_neighbours_leaves_records_that_name_them_where_none_leads_to_them() {
-    let mut world = looking_from_within();
+fn connected_node_publishes_neighbours_in_uncovered_slots() {
+    let mut world = connected_and_polling();
     let mut neighbours = ids([1, 2]);
     neighbours.sort();
     let (slot, seq) = (world.slot(Connected), seq_now(&world));
-    let left = Effect::Publish { slot, seq, neighbours };
-    let effects = world.handle(Event::LookEnded);
-    assert!(effects.contains(&left), "{effects:?}");
-    assert_eq!(left_in(&effects), [Connected, Tracker]);
+    let published = Effect::Publish { slot, seq, neighbours };
+    let effects = world.handle(Event::PollEnded);
+    assert!(effects.contains(&published), "{effects:?}");
+    assert_eq!(published_in(&effects), [Connected, Tracker]);
 }
 
 #[test]
-fn one_record_is_enough_for_all_nodes_that_hear_its_author_or_one_it_names() {
+fn one_record_covers_a_partition() {
     for (author, neighbours) in [(5, &[][..]), (30, &[7]), (0, &[])] {
-        let mut world = looking_from_within();
+        let mut world = connected_and_polling();
         world.finds_in(Connected, author, neighbours);
         world.finds(author, neighbours);
-        assert_eq!(left_in(&world.handle(Event::LookEnded)), [], "{author}");
+        assert_eq!(published_in(&world.handle(Event::PollEnded)), [], "{author}");
     }
 }
 
 #[test]
-fn a_record_that_leads_elsewhere_is_replaced() {
-    let mut world = looking_from_within();
+fn record_of_other_partition_is_overwritten() {
+    let mut world = connected_and_polling();
     world.finds_in(Connected, 30, &[31]);
     world.finds(5, &[]);
-    assert_eq!(left_in(&world.handle(Event::LookEnded)), [Connected]);
+    assert_eq!(published_in(&world.handle(Event::PollEnded)), [Connected]);
 }
 
 #[test]
-fn a_record_of_the_minute_before_is_not_enough() {
-    let mut world = looking_from_within();
+fn previous_minute_does_not_cover_a_slot() {
+    let mut world = connected_and_polling();
     let minute = world.minute() - 1;
     let slot = SlotId::new(Connected, minute);
     world.handle(Event::Item { slot, item: item(5, minute, &[]) });
-    assert_eq!(left_in(&world.handle(Event::LookEnded)), [Connected, Tracker]);
+    assert_eq!(published_in(&world.handle(Event::PollEnded)), [Connected, Tracker]);
 }
 
 #[test]
-fn an_observer_leaves_nothing_and_joins_all_the_same() {
+fn observer_joins_without_publishing() {
     let mut world = World::with(Role::Observer, &[], &[]);
-    assert_eq!(left_in(&world.tick()), []);
+    assert_eq!(published_in(&world.tick()), []);
     assert_eq!(world.finds(1, &[]), ids([1]));
-    assert_eq!(left_in(&world.handle(Event::LookEnded)), []);
-    world.knows(&[1], &[1]);
+    assert_eq!(published_in(&world.handle(Event::PollEnded)), []);
+    world.set_view(&[1], &[1]);
     for _ in 0..20 {
-        assert_eq!(left_in(&world.next_look()), []);
-        assert_eq!(left_in(&world.ends_with([])), []);
+        assert_eq!(published_in(&world.next_poll()), []);
+        assert_eq!(published_in(&world.ends_with([])), []);
     }
 }
 
 #[test]
-fn a_lonely_node_joins_the_author_of_a_record_and_its_neighbours_at_once() {
+fn isolated_node_joins_author_and_neighbours() {
     let mut world = World::new();
     world.tick();
     assert_eq!(world.finds(1, &[2, 3]), ids([1, 2, 3]));
 }
 
 #[test]
-fn our_own_record_is_ignored_and_nobody_is_led_to_itself() {
+fn own_record_and_own_id_are_ignored() {
     let mut world = World::new();
     world.tick();
     assert!(world.finds(0, &[2, 3]).is_empty());
     assert_eq!(world.finds(1, &[0]), ids([1]));
-    let effects = world.handle(Event::LookEnded);
-    assert_eq!(reports(&effects), [("found 1 records", Tone::Ordinary)]);
+    let effects = world.handle(Event::PollEnded);
+    assert_eq!(reports(&effects), [("found 1 records", Severity::Info)]);
 }
 
 #[test]
-fn an_author_counts_once_in_a_look_and_is_tried_once() {
+fn author_is_counted_and_tried_once_per_poll() {
     let mut world = World::new();
     world.tick();
     assert_eq!(world.finds(1, &[]), ids([1]));
     assert_eq!(world.finds(1, &[2]), ids([2]));
     let slot = SlotId::new(Tracker, MINUTE - 1);
     let earlier = Event::Item { slot, item: item(1, MINUTE - 1, &[]) };
-    assert!(led_to(&world.handle(earlier)).is_empty());
-    let effects = world.handle(Event::LookEnded);
-    assert_eq!(reports(&effects), [("found 1 records", Tone::Ordinary)]);
+    assert!(joined_by(&world.handle(earlier)).is_empty());
+    let effects = world.handle(Event::PollEnded);
+    assert_eq!(reports(&effects), [("found 1 records", Severity::Info)]);
 }
 
 #[test]
-fn a_record_holds_in_its_own_slot_only() {
+fn record_of_wrong_minute_is_ignored() {
     let mut world = World::new();
     world.tick();
     for (slot, made_for) in [(MINUTE, MINUTE - 1), (MINUTE - 1, MINUTE), (MINUTE + 1, MINUTE + 1)] {
         let event = Event::Item { slot: SlotId::new(Tracker, slot), item: item(1, made_for, &[]) };
-        assert!(led_to(&world.handle(event)).is_empty(), "{slot} {made_for}");
+        assert!(joined_by(&world.handle(event)).is_empty(), "{slot} {made_for}");
     }
 }
 
 #[test]
-fn a_node_with_neighbours_joins_a_part_of_the_network_that_it_doesnt_hear_by_a_few_links() {
-    let mut world = looking_from_within();
+fn merge_joins_a_limited_number_of_peers() {
+    let mut world = connected_and_polling();
     assert_eq!(world.finds(20, &[21, 22, 23]), ids([20, 21]));
     assert_eq!(MAX_MERGES, 2);
-    assert!(world.finds(30, &[31]).is_empty(), "one look makes no more than that");
-    world.handle(Event::LookEnded);
-    world.next_look();
-    world.knows(&[1, 2], &[1, 2]);
+    assert!(world.finds(30, &[31]).is_empty(), "the limit is per poll");
+    world.handle(Event::PollEnded);
+    world.next_poll();
+    world.set_view(&[1, 2], &[1, 2]);
     assert_eq!(world.finds(30, &[31]), ids([30, 31]));
 }
 
 #[test]
-fn a_node_with_neighbours_joins_nobody_of_its_own_part() {
-    let mut world = looking_from_within();
+fn own_partition_is_not_joined_again() {
+    let mut world = connected_and_polling();
     assert!(world.finds(5, &[1]).is_empty(), "it is in the table");
-    assert!(world.finds(5, &[40]).is_empty(), "whoever its neighbours are");
+    assert!(world.finds(5, &[40]).is_empty(), "regardless of its neighbours");
     assert!(world.finds(30, &[40, 7]).is_empty(), "one of its neighbours is in the table");
     assert!(world.finds(31, &[2]).is_empty(), "it shares a neighbour with us");
     assert!(world.finds(32, &[0]).is_empty(), "it is our neighbour itself");
 }
 
 #[test]
-fn who_is_in_the_table_but_silent_is_in_another_part() {
+fn overdue_peer_counts_as_other_partition() {
     let mut world = World::with(Role::Member, &[1], &[1, 5]);
-    world.next_look();
-    world.handle(Event::LookEnded);
-    // The table holds 5 as it was heard at the start; the neighbour counts however silent it is.
+    world.next_poll();
+    world.handle(Event::PollEnded);
+    // The entry of 5 is now overdue. A neighbour counts as alive regardless.
     while world.mono < secs(46) {
-        world.next_look();
-        world.handle(Event::LookEnded);
+        world.next_poll();
+        world.handle(Event::PollEnded);
     }
-    world.next_look();
+    world.next_poll();
     assert_eq!(world.finds(5, &[]), ids([5]));
     assert!(world.finds(6, &[1]).is_empty());
 }
 
 #[test]
-fn garbage_and_strangers_records_hide_no_good_one() {
+fn garbage_does_not_hide_a_valid_record() {
     let mut world = World::new();
     world.tick();
     for n in 0..MAX_VALUES as u16 - 1 {
@@ -322,20 +326,20 @@ fn garbage_and_strangers_records_hide_no_good_one() {
 }
 
 #[test]
-fn what_is_read_of_one_look_is_bounded() {
+fn values_per_poll_are_limited() {
     let mut world = World::new();
     world.tick();
     for n in 0..MAX_VALUES as u16 {
         world.finds_value(n.to_le_bytes().repeat(200));
     }
     assert!(world.finds(1, &[]).is_empty(), "it is one too many");
-    world.handle(Event::LookEnded);
-    world.next_look();
-    assert_eq!(world.finds(1, &[]), ids([1]), "the next look begins anew");
+    world.handle(Event::PollEnded);
+    world.next_poll();
+    assert_eq!(world.finds(1, &[]), ids([1]), "the limit resets with each poll");
 }
 
 #[test]
-fn the_same_value_from_many_servers_counts_once() {
+fn duplicate_values_count_once() {
     let mut world = World::new();
     world.tick();
     for _ in 0..2 * MAX_VALUES {
@@ -345,7 +349,7 @@ fn the_same_value_from_many_servers_counts_once() {
 }
 
 #[test]
-fn a_slot_full_of_made_up_authors_costs_a_bounded_number_of_attempts() {
+fn invented_authors_cause_bounded_attempts() {
     let mut world = World::new();
     world.tick();
     let mut tried = 0;
@@ -358,7 +362,7 @@ fn a_slot_full_of_made_up_authors_costs_a_bounded_number_of_attempts() {
 }
 
 #[test]
-fn many_records_of_one_author_hide_no_other() {
+fn one_author_cannot_exhaust_the_author_limit() {
     let mut world = World::new();
     world.tick();
     for _ in 0..2 * MAX_AUTHORS {
@@ -368,144 +372,146 @@ fn many_records_of_one_author_hide_no_other() {
 }
 
 #[test]
-fn a_stranger_that_is_never_reached_is_not_tried_at_every_look() {
+fn unreachable_author_backs_off() {
     let mut world = World::new();
     world.tick();
-    let (mut n_looks, mut n_tried) = (1, world.finds(1, &[]).len());
+    let (mut n_polls, mut n_tried) = (1, world.finds(1, &[]).len());
     while world.mono < secs(600) {
-        world.handle(Event::LookEnded);
-        world.next_look();
-        n_looks += 1;
+        world.handle(Event::PollEnded);
+        world.next_poll();
+        n_polls += 1;
         n_tried += world.finds(1, &[]).len();
     }
-    assert!(n_tried < 20 && n_tried > 8, "{n_tried} of {n_looks}");
+    assert!(n_tried < 20 && n_tried > 8, "{n_tried} of {n_polls}");
 }
 
 #[test]
-fn a_stranger_is_tried_again_soon_because_its_addresses_come_after_its_record() {
+fn first_retries_come_quickly() {
     let mut world = World::new();
     world.tick();
     let mut n_tried = world.finds(1, &[]).len();
     while world.mono < secs(5) {
-        world.handle(Event::LookEnded);
-        world.next_look();
+        world.handle(Event::PollEnded);
+        world.next_poll();
         n_tried += world.finds(1, &[]).len();
     }
     assert!(n_tried >= 3, "{n_tried}");
 }
 
 #[test]
-fn who_was_a_neighbour_is_tried_at_once_when_it_is_lost() {
+fn lost_neighbour_is_retried_at_once() {
     let mut world = World::new();
     world.tick();
     for _ in 0..6 {
         world.finds(1, &[]);
-        world.handle(Event::LookEnded);
-        world.next_look();
+        world.handle(Event::PollEnded);
+        world.next_poll();
     }
-    world.handle(Event::LookEnded);
-    world.knows(&[1], &[]);
+    world.handle(Event::PollEnded);
+    world.set_view(&[1], &[]);
     world.mono += secs(1);
-    let effects = world.knows(&[], &[]);
-    assert!(effects.iter().any(|effect| matches!(effect, Effect::Look(_))), "{effects:?}");
+    let effects = world.set_view(&[], &[]);
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::Poll(_))), "{effects:?}");
     assert_eq!(world.finds(1, &[]), ids([1]));
 }
 
 #[test]
-fn a_board_that_hangs_is_reported_once_and_asked_again() {
+fn stalled_dht_warns_once_and_is_retried() {
     let mut world = World::new();
     world.tick();
-    let mut told = Vec::new();
-    let mut n_looks = 1;
+    let mut reported = Vec::new();
+    let mut n_polls = 1;
     while world.mono < secs(600) {
         let effects = world.next();
-        n_looks += effects.iter().filter(|it| matches!(it, Effect::Look(_))).count();
-        told.extend(reports(&effects).into_iter().map(|(state, tone)| (state.to_owned(), tone)));
+        n_polls += effects.iter().filter(|it| matches!(it, Effect::Poll(_))).count();
+        reported.extend(
+            reports(&effects).into_iter().map(|(state, severity)| (state.to_owned(), severity)),
+        );
     }
-    let silent = "the DHT doesn't answer, couldn't leave our own: no answer in time";
-    assert_eq!(told.last().unwrap().0, silent);
-    let loud = told.iter().filter(|(_, tone)| *tone == Tone::Trouble).count();
-    assert_eq!(loud, 1, "{told:?}");
-    assert!((20..60).contains(&n_looks), "{n_looks} looks in ten minutes");
+    let silent = "no response from the DHT, cannot publish ours: timed out";
+    assert_eq!(reported.last().unwrap().0, silent);
+    let n_warnings = reported.iter().filter(|(_, severity)| *severity == Severity::Warning).count();
+    assert_eq!(n_warnings, 1, "{reported:?}");
+    assert!((20..60).contains(&n_polls), "{n_polls} polls in ten minutes");
 }
 
 #[test]
-fn a_look_and_a_leaving_that_hang_end_at_their_time_outs() {
+fn stalled_poll_and_write_time_out() {
     let mut world = World::new();
     world.tick();
-    world.mono = LOOK_TIMEOUT - millis(1);
+    world.mono = POLL_TIMEOUT - millis(1);
     assert!(world.tick().is_empty());
-    world.mono = LOOK_TIMEOUT.max(LEAVE_TIMEOUT);
-    assert!(world.tick().contains(&Effect::StopLooking));
-    // What comes too late is nothing.
+    world.mono = POLL_TIMEOUT.max(PUBLISH_TIMEOUT);
+    assert!(world.tick().contains(&Effect::CancelPoll));
+    // Late results are ignored.
     assert!(world.handle(Event::Published(Ok(()))).is_empty());
-    assert!(world.handle(Event::LookEnded).is_empty());
+    assert!(world.handle(Event::PollEnded).is_empty());
     assert!(world.finds(1, &[]).is_empty());
 }
 
 #[test]
-fn a_board_that_refuses_is_reported_and_tried_again_with_back_off() {
+fn failed_write_warns_and_backs_off() {
     let mut world = World::new();
-    let (mut n_left, mut effects) = (0, world.tick());
+    let (mut n_published, mut effects) = (0, world.tick());
     let mut first_report = None;
     while world.mono < secs(300) {
-        if !left_in(&effects).is_empty() {
-            n_left += 1;
-            world.handle(Event::LookEnded);
+        if !published_in(&effects).is_empty() {
+            n_published += 1;
+            world.handle(Event::PollEnded);
             let effects = world.handle(Event::Published(Err(failed("no DHT"))));
-            if let [(state, tone)] = reports(&effects)[..] {
-                first_report.get_or_insert((state.to_owned(), tone));
+            if let [(state, severity)] = reports(&effects)[..] {
+                first_report.get_or_insert((state.to_owned(), severity));
             }
         } else {
-            world.handle(Event::LookEnded);
+            world.handle(Event::PollEnded);
         }
-        effects = world.next_look();
+        effects = world.next_poll();
     }
-    let state = "the DHT doesn't answer, couldn't leave our own: no DHT";
-    assert_eq!(first_report, Some((state.to_owned(), Tone::Trouble)));
-    assert!((10..60).contains(&n_left), "{n_left} times in five minutes");
+    let state = "no response from the DHT, cannot publish ours: no DHT";
+    assert_eq!(first_report, Some((state.to_owned(), Severity::Warning)));
+    assert!((10..60).contains(&n_published), "{n_published} times in five minutes");
 }
 
 #[test]
-fn after_an_answer_the_next_silence_is_told_again() {
+fn second_outage_warns_again() {
     let mut world = World::new();
     world.tick();
     world.handle(Event::Published(Err(failed("no DHT"))));
-    let told = world.handle(Event::LookEnded);
-    assert!(reports(&told).is_empty(), "it was told when the leaving failed");
-    world.next_look();
+    let reported = world.handle(Event::PollEnded);
+    assert!(reports(&reported).is_empty(), "already reported by the failed write");
+    world.next_poll();
     world.finds(1, &[]);
-    let found = world.handle(Event::LookEnded);
-    let state = "found 1 records, couldn't leave our own: no DHT";
-    assert_eq!(reports(&found), [(state, Tone::Ordinary)]);
-    world.next_look();
-    let [.., (_, tone)] = reports(&world.handle(Event::LookEnded))[..] else {
-        panic!("the silence wasn't told");
+    let found = world.handle(Event::PollEnded);
+    let state = "found 1 records, cannot publish ours: no DHT";
+    assert_eq!(reports(&found), [(state, Severity::Info)]);
+    world.next_poll();
+    let [.., (_, severity)] = reports(&world.handle(Event::PollEnded))[..] else {
+        panic!("the outage was not reported");
     };
-    assert_eq!(tone, Tone::Trouble);
+    assert_eq!(severity, Severity::Warning);
 }
 
 #[test]
-fn a_board_that_keeps_a_newer_record_is_no_trouble() {
+fn outdated_write_does_not_warn() {
     let mut world = World::new();
     world.tick();
-    let left = world.handle(Event::Published(Err(NotPublished::Outdated)));
-    let state = "looking, couldn't leave our own: a newer record is there";
-    assert_eq!(reports(&left), [(state, Tone::Ordinary)]);
+    let published = world.handle(Event::Published(Err(PublishError::Outdated)));
+    let state = "searching, cannot publish ours: a newer record exists";
+    assert_eq!(reports(&published), [(state, Severity::Info)]);
 }
 
 #[test]
-fn an_empty_slot_is_no_trouble() {
+fn empty_poll_does_not_warn() {
     let mut world = World::new();
     world.tick();
-    let left = world.handle(Event::Published(Ok(())));
-    assert_eq!(reports(&left), [("looking, left our own", Tone::Ordinary)]);
-    let ended = world.handle(Event::LookEnded);
-    assert_eq!(reports(&ended), [("found no record, left our own", Tone::Ordinary)]);
+    let published = world.handle(Event::Published(Ok(())));
+    assert_eq!(reports(&published), [("searching, published ours", Severity::Info)]);
+    let ended = world.handle(Event::PollEnded);
+    assert_eq!(reports(&ended), [("found no record, published ours", Severity::Info)]);
 }
 
 #[test]
-fn nobody_is_joined_twice_by_a_record_that_names_it_and_its_own() {
+fn repeated_peer_is_joined_once() {
     let mut world = World::new();
     world.tick();
     assert_eq!(world.finds(1, &[2, 2, 1]), ids([1, 2]));
@@ -514,7 +520,7 @@ fn nobody_is_joined_twice_by_a_record_that_names_it_and_its_own() {
 }
 
 #[test]
-fn each_end_of_a_look_and_of_leaving_is_counted_once() {
+fn each_outcome_is_counted_once() {
     let counts = Counts::default();
     let World { search, mono } = World::new();
     let mut world = World { search: search.counting(counts.clone()), mono };
@@ -526,19 +532,19 @@ fn each_end_of_a_look_and_of_leaving_is_counted_once() {
     world.ends_with([1, 2]);
     world.handle(Event::Published(Ok(())));
     assert_eq!(counted(), ["look_found 1", "leave_done 1"]);
-    world.next_look();
+    world.next_poll();
     world.ends_with([]);
     world.handle(Event::Published(Ok(())));
-    // Both were over before.
-    world.handle(Event::LookEnded);
+    // Both operations have already ended.
+    world.handle(Event::PollEnded);
     world.handle(Event::Published(Ok(())));
     assert_eq!(counted(), ["look_found 1", "look_empty 1", "leave_done 2"]);
-    world.next_look();
-    world.mono += LOOK_TIMEOUT;
+    world.next_poll();
+    world.mono += POLL_TIMEOUT;
     world.tick();
-    let look = ["look_found 1", "look_empty 1", "look_timed_out 1"];
-    assert_eq!(counted()[..3], look);
-    while left_in(&world.next()).is_empty() {}
+    let polls = ["look_found 1", "look_empty 1", "look_timed_out 1"];
+    assert_eq!(counted()[..3], polls);
+    while published_in(&world.next()).is_empty() {}
     world.handle(Event::Published(Err(failed("full"))));
     assert!(counted().contains(&"leave_failed 2".to_owned()), "{:?}", counted());
 }
