@@ -1,15 +1,15 @@
-//! The blobs that a node holds, and their names.
+//! A node's blobs and their names.
 //!
-//! iroh-blobs stores them and moves them; names are its tags, so that a name keeps its blob. Which names
-//! there are is known here in memory ([`holdings`], without any I/O), because iroh-blobs can't be asked for a
-//! page of them. One task, the [`keeper`], opens the store and makes every change, one after the
-//! other: first in memory, then on disk, and only then it is answered. Readers never wait for it.
+//! iroh-blobs stores and transfers the blobs. Names are its tags, so a name protects its blob from
+//! garbage collection. [`name_index`] mirrors the names in memory, because iroh-blobs cannot page
+//! through tags. A single task, the [`writer`], opens the store and applies each change to memory,
+//! then to disk, and then responds. Readers never wait for it.
 //!
-//! A node that never held a blob has no store on disk, and pays nothing for it.
+//! The store is created on disk with the first blob, so a node without blobs pays nothing.
 
-mod holdings;
-mod keeper;
+mod name_index;
 mod open_store;
+mod writer;
 
 use std::{
     collections::BTreeMap,
@@ -25,34 +25,35 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use self::holdings::{Change, NameRefusal};
+pub(crate) use self::name_index::{Change, NameRefusal};
 use self::{
-    keeper::{Job, Keeper, NameCommand},
-    open_store::{Arrival, OpenStore},
+    open_store::{OpenStore, Upload},
+    writer::{Job, NameCommand, Writer},
 };
 use crate::core::rate_limit::make_room;
 
-/// Most changes that wait for the keeper; other callers wait for room. Origin: a guess; as many are
-/// written at once.
-const MAX_WAITING: usize = 64;
-/// How long a name waits for its blob, which somebody is still sending. Origin: less than a client waits
-/// for an answer.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(8);
-/// How many names are read at once for an answer. Origin: a page takes about as many of usual length.
-const AT_ONCE: usize = 512;
-/// Most names that a search finds. Origin: a guess; nobody reads more, and a program lists them.
+/// Capacity of the writer's queue; further callers wait. Origin: a guess; one batch writes them
+/// all.
+const QUEUE_LEN: usize = 64;
+/// How long naming a blob waits for its upload to end. Origin: less than a client's request
+/// timeout.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(8);
+/// Number of names read at once for a listing. Origin: a page holds about as many of typical
+/// length.
+const PAGE_LEN: usize = 512;
+/// Maximum number of search results. Origin: a guess; a program that needs more can list all names.
 const MAX_FOUND: usize = 10_000;
 
-/// Where a node keeps its blobs.
+/// The location of a node's blobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BlobStore {
-    /// In memory: they are gone with the node.
+    /// In memory. The blobs are lost when the node stops.
     Memory,
-    /// In this directory, which is made when there is something to keep. No other node may use it.
+    /// In this directory, which is created with the first blob. Nodes cannot share a directory.
     Disk(PathBuf),
 }
 
-/// The blobs of a node. Cheap to clone.
+/// Handle of a node's blob store. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Blobs {
     jobs: mpsc::Sender<Job>,
@@ -61,86 +62,86 @@ pub(crate) struct Blobs {
     epoch: Instant,
 }
 
-/// How far a store is.
+/// The state of the store.
 #[derive(Debug, Clone)]
 enum Stage {
-    /// It is being opened.
+    /// The store is being opened.
     Opening,
-    /// There is none yet.
+    /// The store has not been created yet.
     Empty,
-    /// It is open.
+    /// The store is open.
     Open(Arc<OpenStore>),
-    /// It can't be opened, or was closed.
+    /// The store failed to open, or was closed.
     Closed,
 }
 
-/// Why the store doesn't do what it is asked for. Nothing has changed, unless it is
-/// [`StoreError::Failed`]: then it may have.
+/// An error from a store operation. Nothing has changed, except possibly after
+/// [`StoreError::Failed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreError {
-    /// It may not be.
+    /// The change is not allowed.
     Refused(NameRefusal),
-    /// The blob isn't there.
+    /// The blob is missing or incomplete.
     NoBlob,
-    /// Too many blobs were sent and not named.
+    /// Too many uploaded blobs have no name.
     TooMany,
-    /// The disk failed, or the store isn't open.
+    /// The disk failed, or the store is not open.
     Failed,
 }
 
 impl Blobs {
-    /// A store in `place`, and what ends it when it is dropped. It is opened at once if there is something in it, and else when there is
-    /// something to put into it.
-    pub(crate) fn open(place: BlobStore) -> (Self, AbortOnDropHandle<()>) {
+    /// Starts the writer, and returns a handle and a guard that stops it. An existing store is
+    /// opened at once, a new one at the first write.
+    pub(crate) fn open(location: BlobStore) -> (Self, AbortOnDropHandle<()>) {
         let epoch = Instant::now();
-        let (jobs, queue) = mpsc::channel(MAX_WAITING);
+        let (jobs, queue) = mpsc::channel(QUEUE_LEN);
         let (stage_sender, stage) = watch::channel(Stage::Opening);
         let (count_sender, count) = watch::channel(0);
-        let keeper = Keeper {
-            place,
+        let writer = Writer {
+            location,
             jobs: queue,
-            asker: jobs.downgrade(),
+            gc_jobs: jobs.downgrade(),
             stage: stage_sender,
             count: count_sender,
             epoch,
             defer: None,
         };
-        let keeping = AbortOnDropHandle::new(tokio::spawn(keeper.run()));
-        (Self { jobs, stage, count, epoch }, keeping)
+        let guard = AbortOnDropHandle::new(tokio::spawn(writer.run()));
+        (Self { jobs, stage, count, epoch }, guard)
     }
 
-    /// How many blobs have a name, as it changes.
+    /// Returns a watcher of the number of named blobs.
     pub(crate) fn count(&self) -> watch::Receiver<u64> {
         self.count.clone()
     }
 
-    /// How many blobs and names there are, by the names of their counters.
+    /// Returns the counters of blobs and names.
     pub(crate) fn counters(&self) -> Vec<(String, u64)> {
         let n_names = match &*self.stage.borrow() {
-            Stage::Open(open_store) => open_store.holdings().n_names(),
+            Stage::Open(open_store) => open_store.index().n_names(),
             _ => 0,
         };
         let counters = [("blobs", *self.count.borrow()), ("blob_names", n_names)];
         counters.map(|(name, count)| (name.to_owned(), count)).to_vec()
     }
 
-    /// The blob that `key` calls.
+    /// Returns the blob that `key` identifies.
     pub(crate) async fn get(&self, key: &BlobKey) -> Result<Option<NamedBlob>, StoreError> {
-        Ok(self.open_store().await?.and_then(|open_store| open_store.holdings().get(key)))
+        Ok(self.open_store().await?.and_then(|open_store| open_store.index().get(key)))
     }
 
-    /// Some names behind `after`, in order; none only if there is none.
+    /// Returns the next names after `after`, in order. An empty result marks the end.
     pub(crate) async fn list(
         &self,
         after: Option<&BlobName>,
     ) -> Result<Vec<NamedBlob>, StoreError> {
         let open_store = self.open_store().await?;
         Ok(open_store
-            .map(|open_store| open_store.holdings().list(after, AT_ONCE))
+            .map(|open_store| open_store.index().list(after, PAGE_LEN))
             .unwrap_or_default())
     }
 
-    /// At most `max` names with `query` in them, the best matches first.
+    /// Returns up to `max` names that contain `query`, best matches first.
     pub(crate) async fn find(
         &self,
         query: BlobName,
@@ -149,13 +150,13 @@ impl Blobs {
         let Some(open_store) = self.open_store().await? else {
             return Ok(Vec::new());
         };
-        // It looks at every name, which takes milliseconds.
-        let find = move || open_store.holdings().find(&query, max.min(MAX_FOUND));
+        // The search scans all names, which takes milliseconds.
+        let find = move || open_store.index().find(&query, max.min(MAX_FOUND));
         tokio::task::spawn_blocking(find).await.map_err(|_| StoreError::Failed)
     }
 
-    /// Lets `name` lead to a blob that is there, or about to be. On disk when it returns. Cancel safe:
-    /// it happens as a whole or not at all.
+    /// Points `name` at a stored blob, waiting for a running upload. The change is durable on
+    /// return. Cancel safe: it is applied entirely or not at all.
     pub(crate) async fn put(
         &self,
         name: BlobName,
@@ -163,25 +164,25 @@ impl Blobs {
         if_taken: IfTaken,
     ) -> Result<NameChange, StoreError> {
         if let Some(open_store) = self.open_store().await? {
-            // If it takes too long, it isn't there.
-            let _ = timeout(ARRIVAL_TIMEOUT, open_store.arrival_of(&hash)).await;
+            // After a timeout, the writer reports the blob as missing.
+            let _ = timeout(UPLOAD_TIMEOUT, open_store.wait_for_upload(&hash)).await;
         }
-        self.wish(NameCommand::Put { name, hash, if_taken }).await
+        self.execute(NameCommand::Put { name, hash, if_taken }).await
     }
 
-    /// Changes a name that is there. On disk when it returns. Cancel safe, as [`Blobs::put`] is.
+    /// Applies a change to an existing name. Durable and cancel safe, like [`Blobs::put`].
     pub(crate) async fn change(&self, change: Change) -> Result<NameChange, StoreError> {
-        self.wish(NameCommand::Change(change)).await
+        self.execute(NameCommand::Change(change)).await
     }
 
-    async fn wish(&self, wish: NameCommand) -> Result<NameChange, StoreError> {
-        let (answer, answered) = oneshot::channel();
-        let asked = self.jobs.send(Job::Change(wish, answer)).await;
-        asked.map_err(|_| StoreError::Failed)?;
-        answered.await.unwrap_or(Err(StoreError::Failed))
+    async fn execute(&self, command: NameCommand) -> Result<NameChange, StoreError> {
+        let (reply, response) = oneshot::channel();
+        let sent = self.jobs.send(Job::Change(command, reply)).await;
+        sent.map_err(|_| StoreError::Failed)?;
+        response.await.unwrap_or(Err(StoreError::Failed))
     }
 
-    /// The store, for reading; `None` if there is nothing in it.
+    /// Returns the store for reading, or `None` if it has not been created.
     pub(crate) async fn open_store(&self) -> Result<Option<Arc<OpenStore>>, StoreError> {
         let mut stage = self.stage.clone();
         let stage = stage.wait_for(|stage| !matches!(stage, Stage::Opening)).await;
@@ -192,54 +193,55 @@ impl Blobs {
         }
     }
 
-    /// The store, for writing: made if there is none.
+    /// Returns the store for writing, creating it if needed.
     pub(crate) async fn made(&self) -> Result<Arc<OpenStore>, StoreError> {
         if let Some(open_store) = self.open_store().await? {
             return Ok(open_store);
         }
-        let (answer, answered) = oneshot::channel();
-        self.jobs.send(Job::Open(answer)).await.map_err(|_| StoreError::Failed)?;
-        let _ = answered.await;
+        let (reply, response) = oneshot::channel();
+        self.jobs.send(Job::Open(reply)).await.map_err(|_| StoreError::Failed)?;
+        let _ = response.await;
         self.open_store().await?.ok_or(StoreError::Failed)
     }
 
-    /// Takes a blob in, or what is missing of it, for as long as the answer lives.
-    pub(crate) async fn take_in(&self, hash: BlobHash) -> Result<Arrival, StoreError> {
-        OpenStore::take_in(self.made().await?, hash, self.epoch).await
+    /// Registers an upload of a blob or its missing ranges, until the returned guard is dropped.
+    pub(crate) async fn take_in(&self, hash: BlobHash) -> Result<Upload, StoreError> {
+        OpenStore::begin_upload(self.made().await?, hash, self.epoch).await
     }
 
-    /// Closes the store, once what was asked for is done.
+    /// Closes the store after the queued changes.
     pub(crate) async fn close(&self) {
-        let (answer, answered) = oneshot::channel();
-        if self.jobs.send(Job::Close(answer)).await.is_ok() {
-            let _ = answered.await;
+        let (reply, response) = oneshot::channel();
+        if self.jobs.send(Job::Close(reply)).await.is_ok() {
+            let _ = response.await;
         }
     }
 }
 
-// Who may ask for blobs in a private network. iroh-blobs' protocol has no place for a proof of
-// membership, so whoever has proved theirs by a question lately is let in.
-
-/// How long a proof is remembered. Origin: a guess; time enough to ask what there is and then for it.
-const VALID: Duration = Duration::from_secs(10 * 60);
-/// Most proofs that are remembered. Origin: a guess; four times the callers that are served at once.
+/// How long a membership proof admits its caller. Origin: a guess; enough to list blobs and then
+/// fetch them.
+const PASS_LIFETIME: Duration = Duration::from_secs(10 * 60);
+/// Maximum number of remembered callers. Origin: a guess; four times the concurrent callers.
 const MAX_PASSES: usize = 4096;
 
-/// The members who have shown themselves lately. Cheap to clone.
+/// The callers that may access blobs in a private network. Cheap to clone.
+///
+/// The iroh-blobs protocol cannot carry a membership proof, so a recent proof over RPC admits the
+/// caller.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Passes(Arc<Mutex<BTreeMap<PublicKey, Instant>>>);
 
 impl Passes {
-    /// `caller` has proved to be a member.
+    /// Records that `caller` has proved its membership.
     pub(crate) fn give(&self, caller: PublicKey, now: Instant) {
         let mut given = self.given();
         make_room(&mut given, MAX_PASSES, &caller, |given| *given);
         given.insert(caller, now);
     }
 
-    /// Whether `caller` has proved lately to be a member.
+    /// Returns whether `caller` has recently proved its membership.
     pub(crate) fn admits(&self, caller: &PublicKey, now: Instant) -> bool {
-        let is_valid = |given: &Instant| now.duration_since(*given) < VALID;
+        let is_valid = |given: &Instant| now.duration_since(*given) < PASS_LIFETIME;
         self.given().get(caller).is_some_and(is_valid)
     }
 
@@ -261,17 +263,17 @@ mod passes_tests {
     }
 
     #[test]
-    fn a_proof_is_good_for_ten_minutes() {
+    fn pass_expires_after_ten_minutes() {
         let (passes, now) = (Passes::default(), Instant::now());
         assert!(!passes.admits(&caller(1), now));
         passes.give(caller(1), now);
-        assert!(passes.admits(&caller(1), now + VALID - Duration::from_secs(1)));
-        assert!(!passes.admits(&caller(1), now + VALID));
+        assert!(passes.admits(&caller(1), now + PASS_LIFETIME - Duration::from_secs(1)));
+        assert!(!passes.admits(&caller(1), now + PASS_LIFETIME));
         assert!(!passes.admits(&caller(2), now));
     }
 
     #[test]
-    fn so_many_passes_are_remembered_and_the_oldest_gives_way() {
+    fn oldest_pass_is_evicted() {
         let (passes, now) = (Passes::default(), Instant::now());
         for n in 0..MAX_PASSES as u32 {
             passes.give(caller(n), now + Duration::from_millis(n.into()));

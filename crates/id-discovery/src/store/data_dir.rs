@@ -1,28 +1,29 @@
-//! What a node keeps on disk: one directory, one running instance, and nothing written over.
+//! The data directory: a node's persistent state, locked by one instance and written atomically.
 //!
 //! ```text
-//! identity        the secret key, 64 hex digits, mode 0600
-//! lock            held while an instance runs
-//! port            the UDP port of the last run, where peers will look for us after a restart
-//! http-port       the TCP port on which the last run served HTTP, unless it was told where
+//! identity        the secret key as 64 hex digits; mode 0600
+//! lock            locked while an instance runs
+//! port            the last UDP port, at which peers redial the node after a restart
+//! http-port       the last HTTP port, unless one was configured
 //! seq             the highest sequence number that may have been announced
-//! network         the network that the node was in last: an invitation without peers; mode 0600
-//! keyring         the secrets of that network, old and new, once they were changed; mode 0600
-//! peers           the peers that were there last, to be dialled first after a restart
-//! known           whom people know: the peers that were there last, and those that were gone, since when
-//! cli-key         the key as which id-cli asks this node, while that answers only some; mode 0600
-//! operator-key    the key as which id-cli hands peers and blobs to this node; mode 0600
-//! blobs/          the blobs that it holds, and their names: iroh-blobs' own files; made with the first
-//! *.unfinished    what is being written; left by a process that was killed, and removed at the next start
-//! settings.json   the settings of the running instance, as `config show --json` prints them; mode 0600
-//! node.json       where the running instance can be reached, for programs on this machine
+//! network         the last network, as an invitation without peers; mode 0600
+//! keyring         that network's old and new secrets, after a rotation; mode 0600
+//! peers           the last live peers, dialled first after a restart
+//! known           live and departed peers, each with its state and the time of that state
+//! cli-key         the key with which id-cli queries a node that restricts callers; mode 0600
+//! operator-key    the key with which id-cli submits peers and blobs; mode 0600
+//! relay-token     the relay access token, for local programs; mode 0600
+//! blobs/          the iroh-blobs store, created with the first blob
+//! *.unfinished    temporary files of interrupted writes, removed at the next start
+//! settings.json   the running instance's settings, as in `config show --json`; mode 0600
+//! node.json       the running instance's addresses, for local programs
 //! ```
 
 pub(crate) mod files;
 pub(crate) mod keyring;
 pub(crate) mod known;
 pub(crate) mod lock;
-mod remembered;
+mod peer_cache;
 #[cfg(feature = "daemon")]
 mod runtime_file;
 #[cfg(test)]
@@ -43,69 +44,70 @@ use id_proto::{
 #[cfg(feature = "blobs")]
 pub(crate) use self::files::sync_dir;
 pub use self::keyring::{KeptKeyring, keyring, secret_history};
-use self::remembered::Remembered;
+use self::peer_cache::PeerCache;
 #[cfg(feature = "daemon")]
 pub use self::runtime_file::{RuntimeFile, RuntimeFileError};
 pub use crate::core::keyring::history::SecretHistory;
 
-/// The data directory of a node, locked for this instance until it is dropped.
+/// A node's data directory, which keeps its identity and its peers across restarts.
+///
+/// The directory is locked against other instances until this value is dropped. Pass it to a node
+/// in [`NodeConfig::data_dir`](crate::NodeConfig::data_dir).
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    remembered: Mutex<Remembered>,
-    /// The highest sequence number that this run has reserved.
+    peer_cache: Mutex<PeerCache>,
+    /// The highest sequence number reserved in this run.
     reserved_seq: Mutex<u64>,
-    // Held for its lock, which the operating system releases however the process ends.
+    // Held for its lock, which the operating system releases when the process ends.
     _lock: File,
 }
 
-/// Why a data directory can't be used. Nothing in it was changed.
+/// An error from opening or using a [`DataDir`]. The affected file is left unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
-    /// Another instance runs on it.
-    #[error("another id-node runs on {0}: give this one a --data-dir of its own")]
+    /// Another instance has locked the directory.
+    #[error("another id-node runs on {0}: stop it, or use another --data-dir")]
     InUse(PathBuf),
-    /// The file system has no locks, so nothing would keep a second instance out.
-    #[error("the file system of {path} doesn't lock files: {why}")]
+    /// The file system does not support locks, so a second instance could not be excluded.
+    #[error("cannot lock {path}: {why}")]
     NoLocks {
         /// The directory.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         why: io::Error,
     },
-    /// The key file can be read by others.
+    /// A file with a key or secret is accessible to other users.
     #[error(
-        "{path} may be read by others (mode {mode:04o}): run `chmod 600 {path}`, and consider the key known"
+        "{path} may be read by others (mode {mode:04o}): run `chmod 600 {path}`, and treat its content as exposed"
     )]
     LooseMode {
-        /// The key file.
+        /// The file.
         path: PathBuf,
         /// Its permission bits.
         mode: u32,
     },
-    /// The key file holds no key.
+    /// A key file does not contain a valid key.
     #[error(
-        "{0} holds no key (64 hex digits are expected): restore it from a backup, or move it away to get a new one"
+        "invalid key in {0}: expected 64 hex digits; restore it from a backup, or move it away to generate a new key"
     )]
     CorruptIdentity(PathBuf),
-    /// The file that says in which network the node was holds something else.
-    #[error(
-        "{0} is damaged, so nobody knows in which network this node was: delete it, and give the --topic and the secret"
-    )]
+    /// The file that records the node's last network is corrupt.
+    #[error("corrupt network file {0}: delete it, and pass --topic and the secret again")]
     CorruptNetwork(PathBuf),
-    /// The file system refused.
+    /// An I/O operation failed.
     #[error("{path}: {why}")]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         why: io::Error,
     },
 }
 
 const SETTINGS: &str = "settings.json";
-/// Longest file of settings that is read. Origin: ten times what flags may hold on Linux.
+/// Maximum length of the settings file. Origin: ten times what flags may hold on Linux.
 const MAX_SETTINGS_LEN: u64 = 2 * 1024 * 1024;
 const RELAY_TOKEN: &str = "relay-token";
 const PEERS: &str = "peers";
@@ -125,26 +127,28 @@ impl DataDirError {
     }
 }
 
-/// The data directory of the packages' service.
+/// The data directory of the packaged system service.
 pub const SERVICE_DIR: &str = "/var/lib/id-node";
 
-/// Where the packages' service says to all users of the machine how it can be reached.
+/// The directory in which the packaged service publishes `node.json` for all local users.
 pub const SERVICE_RUNTIME_DIR: &str = "/run/id-node";
 
-/// `$STATE_DIRECTORY` (set by systemd, of several the first), else `id-node` in the user's data directory on this machine.
-/// `None` if the user has no home.
+/// Returns the first entry of systemd's `$STATE_DIRECTORY`, or else `id-node` in the user's local
+/// data directory. Returns `None` if the user has no home directory.
 #[cfg(feature = "daemon")]
 pub fn default_data_dir() -> Option<PathBuf> {
     let from_systemd = std::env::var_os("STATE_DIRECTORY").filter(|dir| !dir.is_empty());
     from_systemd.and_then(|dirs| std::env::split_paths(&dirs).next()).or_else(|| {
         directories::ProjectDirs::from("", "", "id-node").map(|dirs| {
-            // Windows copies the other one to every machine of the user, and each needs an identity of its own.
+            // Not the roaming directory: Windows copies that between machines, and each machine
+            // needs its own identity.
             dirs.data_local_dir().to_owned()
         })
     })
 }
 
-/// The directory as it was created: earlier releases took a carriage return behind a variable's value for a part of the name.
+/// Returns `dir`, or `dir` plus a carriage return if only that exists. Earlier releases kept the
+/// trailing carriage return of an environment variable in the name.
 #[cfg(feature = "daemon")]
 pub fn as_created(dir: PathBuf) -> PathBuf {
     let mut name = dir.clone().into_os_string();
@@ -153,7 +157,13 @@ pub fn as_created(dir: PathBuf) -> PathBuf {
 }
 
 impl DataDir {
-    /// Creates the directory if need be, and locks it.
+    /// Opens and locks the directory at `path`. If it is missing, creates it, on Unix with mode
+    /// 0700.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DataDirError::InUse`] if another instance holds the lock, and another variant if
+    /// the directory cannot be created or locked.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, DataDirError> {
         let path = path.into();
         files::create_private_dir(&path).map_err(DataDirError::io(&path))?;
@@ -167,18 +177,19 @@ impl DataDir {
                 return Err(DataDirError::NoLocks { path, why });
             }
         }
-        files::sweep(&path).map_err(DataDirError::io(&path))?;
+        files::remove_unfinished(&path).map_err(DataDirError::io(&path))?;
         #[cfg(unix)]
         revoke_group_access(&path);
-        Ok(Self { path, remembered: Mutex::default(), reserved_seq: Mutex::default(), _lock: lock })
+        Ok(Self { path, peer_cache: Mutex::default(), reserved_seq: Mutex::default(), _lock: lock })
     }
 
-    /// The directory.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Stores the relay access token for programs on this machine, with mode 0600. `None` removes it.
+    /// Stores the relay access token for local programs, with mode 0600. `None` removes it.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn save_relay_token(&self, token: Option<&str>) -> Result<(), DataDirError> {
         let path = self.path.join(RELAY_TOKEN);
         let saved = match token {
@@ -189,47 +200,58 @@ impl DataDir {
         saved.map_err(DataDirError::io(&path))
     }
 
-    /// The node's key; made, and synced to disk, at the first start.
+    /// Returns the node's secret key. The first call generates it and syncs it to disk.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key file cannot be read or written, is corrupt, or is accessible to other
+    /// users.
     pub fn identity(&self) -> Result<SecretKey, DataDirError> {
         load_or_create(&self.path.join("identity"))
     }
 
-    /// The key as which the programs of whoever may read this directory ask the node that runs on it,
-    /// when it answers only some; made anew if there is none.
+    /// Returns the key with which local programs query a node that restricts its callers. Creates
+    /// the key if it is missing.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn make_cli_key(&self) -> Result<SecretKey, DataDirError> {
         load_or_create(&self.path.join(CLI_KEY))
     }
 
-    /// Takes that key away: this node answers everybody, and nobody shall be recognised.
+    /// Removes the CLI key. A node that serves all callers must not make its user recognisable.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn remove_cli_key(&self) -> Result<(), DataDirError> {
         self.remove(CLI_KEY)
     }
 
-    /// The key that shows this node's operator: whoever may read this directory. Made anew if there is
-    /// none.
+    /// Returns the key that identifies the node's operator, who is any user that can read this
+    /// directory. Creates the key if it is missing.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn make_operator_key(&self) -> Result<SecretKey, DataDirError> {
         load_or_create(&self.path.join(OPERATOR_KEY))
     }
 
-    /// The highest sequence number that an earlier run may have announced; 0 at the first start.
+    /// Returns the highest sequence number that an earlier run may have announced, or 0.
     ///
-    /// An unreadable file is set aside: the clock then serves, as on the first start.
+    /// An unreadable file is renamed. Sequence numbers then start from the clock, as in the first
+    /// run.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn seq_floor(&self) -> u64 {
         let path = self.path.join("seq");
         match files::read_bounded(&path, 32) {
             Ok(None) => 0,
             Ok(Some(text)) => parse_seq(&text).unwrap_or_else(|| {
-                files::set_aside(&path, "no number");
+                files::quarantine(&path, "invalid number");
                 0
             }),
             Err(error) => {
-                files::set_aside(&path, &error.to_string());
+                files::quarantine(&path, &error.to_string());
                 0
             }
         }
     }
 
-    /// Notes that sequence numbers up to `seq` may be announced from now on, in one of the node's networks.
+    /// Records that sequence numbers up to `seq` may be announced, in any of the node's networks.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn reserve_seq(&self, seq: u64) -> Result<(), DataDirError> {
         let mut reserved = self.reserved_seq.lock().unwrap_or_else(PoisonError::into_inner);
         if seq <= *reserved {
@@ -239,22 +261,26 @@ impl DataDir {
         self.write("seq", format!("{seq}\n").as_bytes())
     }
 
-    /// The UDP port of the last run. `None` at the first start, and if the file is no port.
+    /// Returns the UDP port of the last run, or `None` if the file is missing or invalid.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn last_port(&self) -> Option<u16> {
         self.read_port(PORT)
     }
 
-    /// Notes the UDP port of this run.
+    /// Saves the UDP port of this run.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn save_port(&self, port: u16) -> Result<(), DataDirError> {
         self.write(PORT, format!("{port}\n").as_bytes())
     }
 
-    /// The TCP port on which the last run served HTTP, if it chose one by itself.
+    /// Returns the HTTP port of the last run, if that run chose the port itself.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn last_http_port(&self) -> Option<u16> {
         self.read_port(HTTP_PORT)
     }
 
-    /// Notes that port of this run.
+    /// Saves the HTTP port that this run chose.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn save_http_port(&self, port: u16) -> Result<(), DataDirError> {
         self.write(HTTP_PORT, format!("{port}\n").as_bytes())
     }
@@ -269,37 +295,43 @@ impl DataDir {
         files::write_atomic(&path, bytes).map_err(DataDirError::io(&path))
     }
 
-    /// Notes in which network the node is from now on. Returns the one in which it was, if it was another.
+    /// Saves the node's current network. Returns the previous one if it differs.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn save_network(&self, network: &Network) -> Result<Option<Invitation>, DataDirError> {
         save_network(&self.path.join(NETWORK), network)
     }
 
-    /// The peers of the last run, most certain first. A damaged file is set aside.
+    /// Returns the peers of the last run, most reliable first. A corrupt file is renamed.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn load_peers(&self) -> Vec<SignedAnnouncement> {
         files::load(&self.path.join(PEERS))
     }
 
-    /// Remembers peers for the next run, most certain first; those beyond the bound are dropped.
+    /// Saves peers for the next run, most reliable first. Peers beyond the limit are dropped.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn save_peers(&self, announcements: &[SignedAnnouncement]) -> Result<(), DataDirError> {
         self.write(PEERS, &files::encode(announcements))
     }
 
-    /// Says where this instance can be reached.
+    /// Writes `node.json`, from which local programs learn this instance's addresses.
     #[cfg(feature = "daemon")]
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn write_runtime_file(&self, runtime: &RuntimeFile) -> Result<(), DataDirError> {
         if let Err(error) = RuntimeFile::read(&self.path) {
-            files::set_aside(&self.path.join(RuntimeFile::NAME), &error.to_string());
+            files::quarantine(&self.path.join(RuntimeFile::NAME), &error.to_string());
         }
         self.write(RuntimeFile::NAME, &runtime.to_json())
     }
 
-    /// Notes the settings of this instance, for programs on this machine: what `config show --json` prints.
+    /// Writes this instance's settings for local programs, in the format of `config show --json`.
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn write_settings(&self, json: &str) -> Result<(), DataDirError> {
         self.write(SETTINGS, json.as_bytes())
     }
 
-    /// Says that no instance can be reached any more.
+    /// Removes `node.json` and the settings file, at shutdown.
     #[cfg(feature = "daemon")]
+    #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn remove_runtime_file(&self) -> Result<(), DataDirError> {
         self.remove(SETTINGS)?;
         self.remove(RuntimeFile::NAME)
@@ -316,17 +348,17 @@ impl DataDir {
     }
 }
 
-/// In which network the node of a data directory is, or was last. `None` if it never ran, or only as an earlier release, which
-/// didn't note it.
+/// Returns the current or last network of the node in `data_dir`. Returns `None` if the node never
+/// ran, or only in a release that did not record it.
 ///
 /// # Errors
 ///
-/// If we may not read it, if others may, or if it is damaged.
+/// Fails if the file is unreadable, corrupt, or accessible to other users.
 pub fn last_network(data_dir: &Path) -> Result<Option<Invitation>, DataDirError> {
     load_network(&data_dir.join(NETWORK))
 }
 
-/// Whether an instance holds the directory's lock. A node that was killed leaves its other files.
+/// Returns whether an instance holds the directory's lock. Other files outlive a killed node.
 pub fn is_locked(data_dir: &Path) -> bool {
     let Ok(lock) = File::open(data_dir.join("lock")) else {
         return false;
@@ -334,43 +366,44 @@ pub fn is_locked(data_dir: &Path) -> bool {
     matches!(lock::try_lock_shared(&lock), Err(TryLockError::WouldBlock))
 }
 
-/// What [`DataDir::write_settings`] has noted; `None` if nothing is, or if we may not read it. A node that was killed leaves it.
+/// Returns the text from [`DataDir::write_settings`], or `None` if it is missing or unreadable. The
+/// file outlives a killed node.
 pub fn running_settings(data_dir: &Path) -> Option<String> {
     let bytes = files::read_bounded(&data_dir.join(SETTINGS), MAX_SETTINGS_LEN).ok()??;
     String::from_utf8(bytes).ok()
 }
 
-/// Whether a node has run on a data directory.
+/// Returns whether a node has ever run in `data_dir`.
 pub fn is_used(data_dir: &Path) -> bool {
     data_dir.join("identity").exists()
 }
 
-/// The network of the peers that a node remembers.
+/// Returns the network tag of the saved peers.
 pub fn network_of_peers(data_dir: &Path) -> Option<NetworkTag> {
     files::network_tag(&data_dir.join(PEERS))
 }
 
-/// The key of [`DataDir::make_cli_key`], of a directory that may be another user's. `None` if there is
-/// none, or none that we may read.
+/// Reads the key of [`DataDir::make_cli_key`] from a directory that may belong to another user.
+/// Returns `None` if it is missing or unreadable.
 pub fn cli_key(data_dir: &Path) -> Option<SecretKey> {
     load_key(&data_dir.join(CLI_KEY)).ok().flatten()
 }
 
-/// The key of [`DataDir::make_operator_key`], of a directory that may be another user's. `None` if there
-/// is none.
+/// Reads the key of [`DataDir::make_operator_key`] from a directory that may belong to another
+/// user. Returns `None` if it is missing.
 ///
 /// # Errors
 ///
-/// If we may not read it, or if others may.
+/// Fails as [`read_key`] does.
 pub fn operator_key(data_dir: &Path) -> Result<Option<SecretKey>, DataDirError> {
     read_key(&data_dir.join(OPERATOR_KEY))
 }
 
-/// A key in a file like those of a data directory. `None` if there is no such file.
+/// Reads a key file in the format of `identity`. Returns `None` if the file is missing.
 ///
 /// # Errors
 ///
-/// If we may not read it, if others may, or if it holds no key.
+/// Fails if the file is unreadable, corrupt, or accessible to other users.
 pub fn read_key(file: &Path) -> Result<Option<SecretKey>, DataDirError> {
     load_key(file)
 }
@@ -378,8 +411,6 @@ pub fn read_key(file: &Path) -> Result<Option<SecretKey>, DataDirError> {
 fn parse_seq(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.trim().parse().ok()
 }
-
-// The key file.
 
 fn load_or_create(path: &Path) -> Result<SecretKey, DataDirError> {
     match load_key(path)? {
@@ -421,8 +452,8 @@ fn refuse_loose_mode(path: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// Returns whether a file is as the kubelet leaves it at each mount: mode 0660, in a setgid directory that the same group can
-/// write to. That group could replace the key in any case.
+/// Returns whether a file is as the kubelet leaves it at each mount: mode 0660, in a setgid
+/// directory that the same group can write to. That group could replace the key in any case.
 #[cfg(unix)]
 fn is_on_group_volume(path: &Path, file: &fs::Metadata) -> bool {
     use std::os::unix::fs::MetadataExt;
@@ -432,7 +463,8 @@ fn is_on_group_volume(path: &Path, file: &fs::Metadata) -> bool {
     file.mode() & 0o7777 == 0o660 && fs::metadata(files::parent(path)).is_ok_and(is_shared)
 }
 
-/// Restores mode 0600 of the files that `fsGroup` has opened to the group. Files of another user stay as they are.
+/// Restores mode 0600 on the files that `fsGroup` has opened to the group. Files of another user
+/// are left unchanged.
 #[cfg(unix)]
 fn revoke_group_access(dir: &Path) {
     use std::os::unix::fs::PermissionsExt;
@@ -468,8 +500,6 @@ fn parse(text: &[u8]) -> Option<SecretKey> {
     Some(SecretKey::from_bytes(&key))
 }
 
-// The network that a node was in last.
-
 const NETWORK: &str = "network";
 
 fn load_network(path: &Path) -> Result<Option<Invitation>, DataDirError> {
@@ -480,7 +510,7 @@ fn load_network(path: &Path) -> Result<Option<Invitation>, DataDirError> {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             return Err(DataDirError::CorruptNetwork(path.to_owned()));
         }
-        // What isn't a directory is found out by who opens it.
+        // `DataDir::open` reports that the path is not a directory.
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(None),
         Err(error) => return Err(DataDirError::io(path)(error)),
     };

@@ -11,72 +11,72 @@ use id_proto::iroh_base::PublicKey;
 
 use super::text;
 
-/// Most nodes of one list. Origin: as many as a table holds.
+/// Maximum number of nodes in a list. Origin: the capacity of the peer table.
 pub const MAX_LISTED: usize = 65_536;
-/// Longest file that holds a list, in bytes. Origin: [`MAX_LISTED`] ids, each with a comment of 60
+/// Maximum length of a list file, in bytes. Origin: [`MAX_LISTED`] ids, each with a comment of 60
 /// bytes.
 pub const MAX_LIST_LEN: u64 = 8 * 1024 * 1024;
 
-/// Most characters of a wrong id that an error quotes. Origin: an id is 64 long.
+/// Maximum number of characters that an error quotes. Origin: an id has 64.
 const MAX_QUOTED: usize = 80;
 
-/// Why something is no list of nodes.
+/// An error from reading a list of node ids.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ListError {
-    /// A line of a file holds something else than a node id.
-    #[error("line {line}: {found:?} is no node id")]
+    /// A line of a file is not a valid node id.
+    #[error("line {line}: invalid node id {found:?}: expected 64 hex digits")]
     BadLine {
-        /// Which, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What it holds, cut if it is long.
+        /// The line's content, truncated if long.
         found: String,
     },
-    /// A line of a file isn't UTF-8.
-    #[error("line {line}: not UTF-8")]
+    /// A line of a file is not valid UTF-8.
+    #[error("line {line}: invalid UTF-8")]
     NotText {
-        /// Which, from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// An item of a comma-separated list is no node id.
-    #[error("{found:?} is no node id")]
+    /// An item of a comma-separated list is not a valid node id.
+    #[error("invalid node id {found:?}: expected 64 hex digits")]
     BadItem {
-        /// What it is, cut if it is long.
+        /// The item, truncated if long.
         found: String,
     },
-    /// More than [`MAX_LISTED`] nodes.
-    #[error("more than {MAX_LISTED} nodes")]
+    /// The list has more than [`MAX_LISTED`] nodes.
+    #[error("too many node ids: the limit is {MAX_LISTED}")]
     TooMany,
-    /// A file that is longer than [`MAX_LIST_LEN`].
-    #[error("longer than {MAX_LIST_LEN} bytes")]
+    /// The file is longer than [`MAX_LIST_LEN`].
+    #[error("file too large: the limit is {MAX_LIST_LEN} bytes")]
     TooLong,
-    /// The file can't be read.
+    /// The file cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// Reads a file of node ids, as [`parse_list`] does.
+/// Reads a file of node ids, in the format of [`parse_list`].
 ///
 /// # Errors
 ///
-/// If it can't be read, or is no list. The error doesn't name the file.
+/// Fails if the file is unreadable or invalid. The error does not contain the path.
 pub fn read_list(path: &Path) -> Result<BTreeSet<PublicKey>, ListError> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_LIST_LEN + 1).read_to_end(&mut bytes)?;
     parse_list(&bytes)
 }
 
-/// Reads node ids, one a line. `#` begins a comment, also behind an id; empty lines count for
-/// nothing, and so does naming a node twice.
+/// Parses node ids, one per line. `#` starts a comment, also after an id. Empty lines and
+/// duplicates are ignored.
 ///
 /// # Errors
 ///
-/// If there is something else, or too much of it; the first such line is named.
+/// Fails at the first invalid line, or if the list exceeds a limit.
 pub fn parse_list(bytes: &[u8]) -> Result<BTreeSet<PublicKey>, ListError> {
     if bytes.len() as u64 > MAX_LIST_LEN {
         return Err(ListError::TooLong);
     }
-    // Windows saves text with a mark, or in UTF-16.
+    // Windows editors add a byte-order mark, or save UTF-16.
     let decoded = text::decode(bytes).map(|text| text::with_line_feeds(&text));
     let bytes = decoded.as_ref().map_or(bytes, |text| text.as_bytes());
     let mut ids = BTreeSet::new();
@@ -94,11 +94,11 @@ pub fn parse_list(bytes: &[u8]) -> Result<BTreeSet<PublicKey>, ListError> {
     Ok(ids)
 }
 
-/// Reads a comma-separated list of node ids.
+/// Parses a comma-separated list of node ids.
 ///
 /// # Errors
 ///
-/// If there is something else, or too much of it.
+/// Fails if an item is not a valid node id, or if there are too many.
 pub fn parse_ids(list: &str) -> Result<BTreeSet<PublicKey>, ListError> {
     let mut ids = BTreeSet::new();
     for item in list.split(',').map(str::trim).filter(|item| !item.is_empty()) {
@@ -127,33 +127,32 @@ mod tests {
     use crate::testing::{id, ids};
 
     #[test]
-    fn a_file_holds_one_id_a_line_comments_and_empty_lines() {
-        let text =
-            format!("# who floods\n\n{}\r\n  {}  # since Monday\n\t\n{}", id(1), id(2), id(1));
+    fn comments_and_empty_lines_are_ignored() {
+        let text = format!("# flooders\n\n{}\r\n  {}  # since Monday\n\t\n{}", id(1), id(2), id(1));
         assert_eq!(parse_list(text.as_bytes()).unwrap(), ids(&[1, 2]));
         let marked = format!("\u{feff}{text}").replace('\n', "\r\n");
         assert_eq!(parse_list(marked.as_bytes()).unwrap(), ids(&[1, 2]));
         assert_eq!(parse_list(text.replace('\n', "\r").as_bytes()).unwrap(), ids(&[1, 2]));
         assert_eq!(parse_list(b"").unwrap(), ids(&[]));
-        assert_eq!(parse_list(b"# nobody\n").unwrap(), ids(&[]));
+        assert_eq!(parse_list(b"# empty\n").unwrap(), ids(&[]));
     }
 
     #[test]
-    fn the_first_wrong_line_is_named_with_what_it_holds() {
+    fn error_quotes_first_invalid_line() {
         let text = format!("{}\n# fine\nalice\x1b[2J\nbob\n", id(1));
         let error = parse_list(text.as_bytes()).unwrap_err().to_string();
-        assert_eq!(error, "line 3: \"alice\\u{1b}[2J\" is no node id");
+        assert_eq!(error, "line 3: invalid node id \"alice\\u{1b}[2J\": expected 64 hex digits");
         let two = format!("{} {}", id(1), id(2));
         assert!(parse_list(two.as_bytes()).unwrap_err().to_string().starts_with("line 1: "));
         let long = "x".repeat(10_000);
         assert!(parse_list(long.as_bytes()).unwrap_err().to_string().len() < 200);
         let not_text = [b"# fine\n".as_slice(), &[0xff]].concat();
-        assert_eq!(parse_list(&not_text).unwrap_err().to_string(), "line 2: not UTF-8");
+        assert_eq!(parse_list(&not_text).unwrap_err().to_string(), "line 2: invalid UTF-8");
     }
 
     #[test]
     #[ignore = "long"]
-    fn a_file_is_neither_too_long_nor_names_too_many() {
+    fn file_length_limit_is_exact() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(&vec![b'\n'; MAX_LIST_LEN as usize]).unwrap();
         assert_eq!(read_list(file.path()).unwrap(), ids(&[]));
@@ -164,8 +163,8 @@ mod tests {
 
     #[test]
     #[ignore = "long"]
-    fn as_many_nodes_as_allowed_fit_and_one_more_does_not() {
-        // Half of all x-coordinates belong to a point of the curve, and are ids.
+    fn node_limit_is_exact() {
+        // About half of all 32-byte strings encode a curve point, and so are valid ids.
         let candidates = (1_u64..).map(|n| {
             let mut bytes = [0; 32];
             bytes[..8].copy_from_slice(&n.to_le_bytes());
@@ -177,22 +176,22 @@ mod tests {
         assert_eq!(parse_list(all_but_one.as_bytes()).unwrap().len(), MAX_LISTED);
         assert!(matches!(parse_list(lines.concat().as_bytes()), Err(ListError::TooMany)));
         let twice = [&all_but_one, lines[1].as_str()].concat();
-        assert!(parse_list(twice.as_bytes()).is_ok(), "nobody is counted twice");
+        assert!(parse_list(twice.as_bytes()).is_ok(), "duplicates count once");
     }
 
     #[test]
-    fn a_comma_separated_list_names_nodes_and_nothing_else() {
+    fn comma_separated_list_accepts_only_ids() {
         assert_eq!(parse_ids(&format!("{}, {},", id(1), id(2))).unwrap(), ids(&[1, 2]));
         assert_eq!(parse_ids(" , ").unwrap(), ids(&[]));
         let error = parse_ids(&format!("{},alice", id(1))).unwrap_err().to_string();
-        assert_eq!(error, "\"alice\" is no node id");
-        // An address belongs to --bootstrap.
+        assert_eq!(error, "invalid node id \"alice\": expected 64 hex digits");
+        // Only --bootstrap accepts addresses.
         assert!(parse_ids(&format!("{}@127.0.0.1:1", id(1))).is_err());
     }
 
     proptest! {
         #[test]
-        fn whatever_a_file_holds_is_a_list_or_an_error(bytes: Vec<u8>) {
+        fn arbitrary_bytes_yield_list_or_line_error(bytes: Vec<u8>) {
             let n_lines = 1 + bytes.iter().filter(|byte| **byte == b'\n').count();
             match parse_list(&bytes) {
                 Ok(ids) => prop_assert!(ids.len() <= n_lines),
@@ -205,7 +204,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_written_is_read_whatever_stands_between(
+        fn ids_round_trip_among_comments(
             seeds in prop::collection::vec((0_u16..50, "[ \t]{0,3}(#[^\n]{0,20})?", "\n(#[^\n]{0,9}\n|[ \t]*\n){0,3}"), 0..20),
         ) {
             let text: String =

@@ -1,4 +1,4 @@
-//! Text as people type, paste and save it: what looks the same is the same.
+//! Decoding and normalisation of text that users type, paste or save.
 
 use std::{
     ffi::OsString,
@@ -10,19 +10,21 @@ use std::{
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use id_proto::INVISIBLE;
 
-/// Blanks that word processors and web pages write between words that belong together; they look like any other.
+/// No-break spaces, which word processors and web pages insert and which look like plain spaces.
 const NO_BREAK: [char; 3] = ['\u{a0}', '\u{2007}', '\u{202f}'];
-/// What to do about one.
+/// The error message for text with a no-break space.
 pub const NO_BREAK_SPACE: &str =
-    "there is a no-break space in it, which looks like a plain one: type it anew";
+    "contains a no-break space, which looks like a plain space: retype it";
 
-/// Whether the text begins with one.
+/// Returns whether `text` starts with a no-break space.
 pub fn begins_with_no_break(text: &str) -> bool {
     text.starts_with(NO_BREAK)
 }
 
-/// The text that is seen: no byte-order mark, no blanks around it or at the ends of lines, one kind of line end, and a letter
-/// with its accents as one character.
+/// Normalises text so that strings that look equal are equal.
+///
+/// Trims whitespace and invisible characters, such as a byte-order mark, from both ends, and
+/// whitespace from the end of each line. Converts line ends to LF, and applies Unicode NFC.
 pub fn seen(text: &str) -> String {
     let text = with_line_feeds(text);
     let is_unseen = |c: char| c.is_whitespace() || INVISIBLE.contains(&c);
@@ -30,7 +32,7 @@ pub fn seen(text: &str) -> String {
     ComposingNormalizerBorrowed::new_nfc().normalize(&lines.join("\n")).into_owned()
 }
 
-/// An argument or variable without the line end that a file saved on Windows leaves behind it.
+/// Removes trailing CR and LF, which Windows files leave in arguments and variables.
 pub fn without_line_end(text: OsString) -> OsString {
     match text.to_str().map(|text| text.trim_end_matches(['\r', '\n'])) {
         Some(trimmed) if trimmed.len() < text.len() => trimmed.into(),
@@ -38,7 +40,7 @@ pub fn without_line_end(text: OsString) -> OsString {
     }
 }
 
-/// The text with each letter and its accents as one character, and as several.
+/// Returns the NFC and NFD forms of `text`.
 pub fn spellings(text: &str) -> [String; 2] {
     [
         ComposingNormalizerBorrowed::new_nfc().normalize(text).into_owned(),
@@ -46,27 +48,27 @@ pub fn spellings(text: &str) -> [String; 2] {
     ]
 }
 
-/// The text with the line ends of Unix, whoever has saved it. A single carriage return ends a line only where nothing else does.
+/// Converts line ends to LF. A lone CR counts as a line end only if the text has no LF.
 pub fn with_line_feeds(text: &str) -> String {
     let text = text.replace("\r\n", "\n");
     if text.contains('\n') { text } else { text.replace('\r', "\n") }
 }
 
-/// Why a text that was [`seen`] may mean something else than what its writer sees; `None` if it can't.
+/// Returns why text from [`seen`] may differ from what its author intended, or `None`.
 pub fn ambiguity(seen: &str) -> Option<&'static str> {
     let is_in = |quote: char| seen.len() > 1 && seen.starts_with(quote) && seen.ends_with(quote);
     if is_in('"') || is_in('\'') {
-        return Some("it is in quotes, which would be a part of it: leave them out");
+        return Some("enclosed in quotes, which would become part of the value: remove them");
     }
     if seen.contains(NO_BREAK) {
         return Some(NO_BREAK_SPACE);
     }
     let is_odd = |c: char| INVISIBLE.contains(&c) || (c.is_control() && c != '\n' && c != '\t');
-    let why = "there is a character in it that nobody sees: type it anew, instead of pasting it";
+    let why = "contains an invisible character: retype it instead of pasting it";
     seen.contains(is_odd).then_some(why)
 }
 
-/// The text without the tickets in it, which may hold a network's secret.
+/// Redacts the tickets in `text`, since they may contain a network's secret.
 pub fn without_tickets(text: &str) -> String {
     const KIND: &str = "idticket";
     let lower = text.to_ascii_lowercase();
@@ -88,11 +90,11 @@ pub fn without_tickets(text: &str) -> String {
     shown + &text[done..]
 }
 
-/// The text of a file's bytes: UTF-8, or UTF-16 that begins with a byte-order mark, as Windows saves it. The mark is no part of it.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark, as Windows saves it. Removes the mark.
 ///
 /// # Errors
 ///
-/// If it is neither.
+/// Fails if the bytes are in neither encoding.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
@@ -100,15 +102,15 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
         [0xef, 0xbb, 0xbf, rest @ ..] => std::str::from_utf8(rest).ok().map(str::to_owned),
         bytes => std::str::from_utf8(bytes).ok().map(str::to_owned),
     };
-    let why = "it isn't text in UTF-8: save it with that encoding";
+    let why = "invalid text encoding: save the file as UTF-8";
     text.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
-/// The same in UTF-8 and without a mark; what has none isn't looked at.
+/// Converts bytes with a byte-order mark to plain UTF-8. Returns other bytes unchecked.
 ///
 /// # Errors
 ///
-/// If it has a mark, and isn't the text that this says.
+/// Fails if the bytes are invalid in the encoding that their mark names.
 pub fn without_mark(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     match bytes.as_slice() {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
@@ -125,11 +127,11 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     text.filter(|_| odd.is_empty())
 }
 
-/// Reads a file as [`decode`] does; `None` if it has more than `max` bytes, of which no more are read.
+/// Reads and [`decode`]s a file. Returns `None`, without reading on, if it exceeds `max` bytes.
 ///
 /// # Errors
 ///
-/// If it can't be read, or holds no text.
+/// Fails if the file is unreadable or is not text.
 pub fn read(path: &Path, max: u64) -> io::Result<Option<String>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_looks_the_same_is_the_same() {
+    fn equivalent_spellings_normalise_equally() {
         for text in [
             "b\u{fc}ro",
             "bu\u{308}ro",
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_may_mean_something_else_is_ambiguous() {
+    fn quotes_and_invisible_characters_are_ambiguous() {
         for text in ["\"office\"", "'office'", "off\u{200b}ice", "off\u{1b}ice", "our\u{a0}office"]
         {
             assert!(ambiguity(text).is_some(), "{text:?}");
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn tickets_are_not_shown() {
+    fn tickets_are_redacted() {
         for (text, shown) in [
             ("no `\"idticketabc234\"`, and IDTICKETABC", "no `\"idticket…\"`, and IDTICKET…"),
             ("idticket…", "idticket…"),
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_text_in_each_encoding_that_they_name() {
+    fn byte_order_mark_selects_encoding() {
         let utf16 = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
             let text = "b\u{fc}ro".encode_utf16().flat_map(bytes);
             mark.into_iter().chain(text).collect::<Vec<_>>()

@@ -1,4 +1,4 @@
-//! An open store: iroh-blobs' own, and what we know of it.
+//! An open iroh-blobs store with its name index, and recovery after a crash.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -14,7 +14,7 @@ use std::{
 
 use super::{
     StoreError,
-    holdings::{Edit, Holdings, NotNow},
+    name_index::{Edit, NameIndex, UploadRefusal},
 };
 use crate::store::data_dir::{lock, sync_dir};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -33,37 +33,37 @@ use tokio::{
 };
 use tracing::warn;
 
-/// How many blobs are looked at at once when a store is opened. Origin: a guess; the store answers one
-/// after the other, without a pause.
-const LOOKED_AT_ONCE: usize = 256;
+/// Number of concurrent status requests while loading. Origin: a guess; enough to keep the store's
+/// actor busy.
+const STATUS_CONCURRENCY: usize = 256;
 
 /// An open store.
 pub(crate) struct OpenStore {
     store: Store,
-    /// None in memory.
+    /// `None` for a memory store.
     files: Option<BlobFiles>,
     kept: Option<Arc<HashSet<Hash>>>,
-    holdings: RwLock<Holdings>,
-    /// Keeps what was sent until it has a name: a sweep lists these after the moment from which on it
-    /// spares what is written.
+    index: RwLock<NameIndex>,
+    /// Temporary tags that protect uploads until they are named. A sweep lists these tags only
+    /// after it has begun to spare new writes.
     held: Mutex<BTreeMap<BlobHash, TempTag>>,
-    arrivals: Notify,
+    upload_ended: Notify,
 }
 
-/// Somebody sends a blob, until this is dropped.
+/// A guard that marks an upload as running.
 #[derive(Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct Upload {
     open_store: Arc<OpenStore>,
     hash: BlobHash,
     epoch: Instant,
 }
 
-/// Why a store can't be used; said in the log, to nobody else.
+/// An internal store error. It is logged, and never sent to a peer.
 pub(super) type Fault = Box<dyn std::error::Error + Send + Sync>;
 
 impl OpenStore {
-    /// What is in `store`. A name that leads to a blob that isn't whole is forgotten: it was never
-    /// answered, or somebody has meddled with the files.
+    /// Builds the index of `store`. Deletes names of incomplete blobs: these were never
+    /// acknowledged, or the files were modified externally.
     pub(super) async fn load(
         store: Store,
         files: Option<BlobFiles>,
@@ -71,14 +71,14 @@ impl OpenStore {
     ) -> Result<Self, Fault> {
         let tags: Vec<TagInfo> = store.tags().list().await?.try_collect().await?;
         let blobs = store.blobs().clone();
-        let look = |tag: TagInfo| {
+        let get_status = |tag: TagInfo| {
             let blobs = blobs.clone();
             async move { blobs.status(tag.hash).await.map(|status| (tag, status)) }
         };
-        let mut looked_at = stream::iter(tags).map(look).buffered(LOOKED_AT_ONCE);
+        let mut statuses = stream::iter(tags).map(get_status).buffered(STATUS_CONCURRENCY);
         let is_whole = |hash: &Hash, size| files.as_ref().is_none_or(|it| it.are_whole(hash, size));
         let (mut names, mut dangling) = (Vec::new(), Vec::new());
-        while let Some((tag, status)) = looked_at.try_next().await? {
+        while let Some((tag, status)) = statuses.try_next().await? {
             match (name_of(&tag), status) {
                 (Some(name), BlobStatus::Complete { size }) if is_whole(&tag.hash, size) => {
                     names.push(NamedBlob { name, hash: BlobHash(tag.hash.into()), size });
@@ -86,9 +86,9 @@ impl OpenStore {
                 _ => dangling.push(tag),
             }
         }
-        drop(looked_at);
+        drop(statuses);
         for tag in dangling {
-            warn!(name = %tag.name, blob = %tag.hash, "a name leads to nothing, forgetting it");
+            warn!(name = %tag.name, blob = %tag.hash, "removing the name of a missing blob");
             store.tags().delete(&tag.name.0).await?;
         }
         let named: HashSet<Hash> = names.iter().map(|blob| Hash::from(blob.hash.0)).collect();
@@ -106,20 +106,20 @@ impl OpenStore {
         let kept = || Arc::new(named.into_iter().chain(others.iter().copied()).collect());
         let kept = (n_lost > 0).then(kept);
         let others = others.into_iter().map(|hash| BlobHash(hash.into()));
-        let holdings = Holdings::load(names, others, epoch.elapsed());
+        let index = NameIndex::load(names, others, epoch.elapsed());
         Ok(Self {
             store,
             files,
             kept,
-            holdings: RwLock::new(holdings),
+            index: RwLock::new(index),
             held: Mutex::default(),
-            arrivals: Notify::new(),
+            upload_ended: Notify::new(),
         })
     }
 
-    /// All blobs but those whose files are cut short, if there are such. The store takes them for whole, so they can't be sent
-    /// again before it has forgotten them.
-    pub(super) fn kept_without_lost(&self) -> Option<Arc<HashSet<Hash>>> {
+    /// Returns the blobs to keep if any blob has truncated files. The store considers such a blob
+    /// complete, so it must be deleted before it can be uploaded again.
+    pub(super) fn intact_blobs_if_damaged(&self) -> Option<Arc<HashSet<Hash>>> {
         self.kept.clone()
     }
 
@@ -127,31 +127,31 @@ impl OpenStore {
         &self.store
     }
 
-    pub(super) fn holdings(&self) -> RwLockReadGuard<'_, Holdings> {
-        self.holdings.read().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn index(&self) -> RwLockReadGuard<'_, NameIndex> {
+        self.index.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn holdings_mut(&self) -> RwLockWriteGuard<'_, Holdings> {
-        self.holdings.write().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn index_mut(&self) -> RwLockWriteGuard<'_, NameIndex> {
+        self.index.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<BlobHash, TempTag>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The size of a blob, if all of it is there.
+    /// Returns the size of a blob, if it is complete.
     pub(super) async fn size_of(&self, hash: &BlobHash) -> Result<Option<u64>, Fault> {
         Ok(match self.store.blobs().status(Hash::from(hash.0)).await? {
             BlobStatus::Complete { size } => Some(size),
             BlobStatus::Partial { .. } => None,
             BlobStatus::NotFound => {
-                self.holdings_mut().gone(hash);
+                self.index_mut().gone(hash);
                 None
             }
         })
     }
 
-    /// Does to the store's names what was done in memory. On disk only after [`OpenStore::sync`].
+    /// Applies `edit` to the store's tags. It is durable only after [`OpenStore::sync`].
     pub(super) async fn write(&self, edit: &Edit) -> Result<(), Fault> {
         let tags = self.store.tags();
         match edit {
@@ -163,58 +163,58 @@ impl OpenStore {
         Ok(())
     }
 
-    /// Waits until the files of `blobs` are on disk.
+    /// Syncs the files of `blobs` to disk.
     pub(super) async fn sync_blobs(&self, mut blobs: Vec<BlobHash>) -> Result<(), Fault> {
-        // Those that have a name are.
-        blobs.retain(|hash| self.holdings().get(&BlobKey::Hash(*hash)).is_none());
+        // Named blobs are synced already.
+        blobs.retain(|hash| self.index().get(&BlobKey::Hash(*hash)).is_none());
         let Some(files) = self.files.clone().filter(|_| !blobs.is_empty()) else { return Ok(()) };
         let blobs: Vec<_> = blobs.into_iter().map(|hash| Hash::from(hash.0)).collect();
         Ok(spawn_blocking(move || files.sync(&blobs)).await??)
     }
 
-    /// Waits until all names that were written are on disk.
+    /// Syncs all written names to disk.
     pub(super) async fn sync(&self) -> Result<(), Fault> {
         Ok(self.store.sync_db().await?)
     }
 
-    /// What a sweep that is about to begin must keep; `None` if there is nothing to remove.
+    /// Returns the blobs that the next sweep must protect, or `None` if there is nothing to delete.
     pub(super) fn sweep(&self, epoch: Instant) -> Option<Vec<BlobHash>> {
-        let mut holdings = self.holdings_mut();
-        let kept = holdings.sweep(epoch.elapsed());
-        self.held().retain(|hash, _| holdings.is_waiting(hash));
+        let mut index = self.index_mut();
+        let kept = index.sweep(epoch.elapsed());
+        self.held().retain(|hash, _| index.is_waiting(hash));
         kept
     }
 
-    /// Begins to take a blob in.
-    pub(super) async fn take_in(
+    /// Registers an upload.
+    pub(super) async fn begin_upload(
         open_store: Arc<Self>,
         hash: BlobHash,
         epoch: Instant,
-    ) -> Result<Arrival, StoreError> {
-        if open_store.holdings().is_condemned(&hash) {
-            // If it is gone already, it may come again.
+    ) -> Result<Upload, StoreError> {
+        if open_store.index().is_condemned(&hash) {
+            // If the sweep has already deleted the blob, this allows a new upload.
             open_store.size_of(&hash).await.map_err(|_| StoreError::Failed)?;
         }
         let tag = open_store.store.tags().temp_tag(raw(&hash)).await;
         let tag = tag.map_err(|_| StoreError::Failed)?;
-        let taken = open_store.holdings_mut().arrives(hash, epoch.elapsed());
+        let taken = open_store.index_mut().begin_upload(hash, epoch.elapsed());
         taken.map_err(|why| match why {
-            NotNow::BeingRemoved => StoreError::Refused(super::NameRefusal::BeingRemoved),
-            NotNow::TooMany => StoreError::TooMany,
+            UploadRefusal::BeingRemoved => StoreError::Refused(super::NameRefusal::BeingRemoved),
+            UploadRefusal::TooMany => StoreError::TooMany,
         })?;
         open_store.held().insert(hash, tag);
-        Ok(Arrival { open_store, hash, epoch })
+        Ok(Upload { open_store, hash, epoch })
     }
 
-    /// Waits until nobody sends the blob. Cancel safe.
-    pub(super) async fn arrival_of(&self, hash: &BlobHash) {
+    /// Waits until no upload of the blob is running. Cancel safe.
+    pub(super) async fn wait_for_upload(&self, hash: &BlobHash) {
         loop {
-            let mut arrived = std::pin::pin!(self.arrivals.notified());
-            arrived.as_mut().enable();
-            if !self.holdings().is_arriving(hash) {
+            let mut ended = std::pin::pin!(self.upload_ended.notified());
+            ended.as_mut().enable();
+            if !self.index().is_uploading(hash) {
                 return;
             }
-            arrived.await;
+            ended.await;
         }
     }
 }
@@ -225,16 +225,16 @@ impl fmt::Debug for OpenStore {
     }
 }
 
-impl Arrival {
+impl Upload {
     pub(crate) fn store(&self) -> Store {
         self.open_store.store.clone()
     }
 }
 
-impl Drop for Arrival {
+impl Drop for Upload {
     fn drop(&mut self) {
-        self.open_store.holdings_mut().arrived(self.hash, self.epoch.elapsed());
-        self.open_store.arrivals.notify_waiters();
+        self.open_store.index_mut().end_upload(self.hash, self.epoch.elapsed());
+        self.open_store.upload_ended.notify_waiters();
     }
 }
 
@@ -246,23 +246,21 @@ fn name_of(tag: &TagInfo) -> Option<BlobName> {
     BlobName::new(std::str::from_utf8(&tag.name.0).ok()?).ok()
 }
 
-// What a kill or a power cut leaves of a store on disk.
-
-/// The file that iroh-blobs' store begins with.
+/// The database file of an iroh-blobs store.
 pub(super) const DATABASE: &str = "blobs.db";
 
-/// Removes what is left of a store of iroh-blobs' in `dir` if a kill interrupted its making, so that it can be
-/// made anew. Any other store is left alone, and so is one that somebody is making just now.
+/// Removes the database in `dir` if a crash interrupted its creation. Leaves a valid or locked
+/// database alone.
 ///
-/// redb writes the first bytes of its file last, lest anybody take it for whole before it is; a file without them
-/// it refuses for ever, although nothing was ever in it.
-pub(super) fn remove_unmade_store(dir: &Path) -> io::Result<()> {
+/// redb writes its magic number last, and permanently rejects a file without it, although such a
+/// file never held data.
+pub(super) fn remove_incomplete_store(dir: &Path) -> io::Result<()> {
     let path = dir.join(DATABASE);
     let mut database = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         opened => opened?,
     };
-    // Whoever uses it, or makes it, holds its lock.
+    // A process that uses or creates the database holds its lock.
     if lock::try_lock(&database).is_err() {
         return Ok(());
     }
@@ -274,48 +272,47 @@ pub(super) fn remove_unmade_store(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Has the store in `dir`, which nobody has open, forget all blobs but `kept`.
+/// Deletes all blobs except `kept` from the closed store in `dir`.
 ///
-/// iroh-blobs removes blobs in its sweeps only, and those begin after a time that is fixed when a store is opened.
+/// iroh-blobs deletes only in sweeps, whose interval is fixed when the store is opened.
 pub(super) async fn keep_only(dir: &Path, kept: Arc<HashSet<Hash>>) -> Result<(), Fault> {
     let (sweeps, mut n_sweeps) = watch::channel(0);
-    let ask: ProtectCb = Arc::new(move |protected: &mut HashSet<Hash>| {
+    let protect: ProtectCb = Arc::new(move |protected: &mut HashSet<Hash>| {
         protected.extend(kept.iter().copied());
         sweeps.send_modify(|n| *n += 1);
         let is_first = *sweeps.borrow() == 1;
         Box::pin(async move { if is_first { ProtectOutcome::Continue } else { pending().await } })
     });
-    let gc = GcConfig { interval: Duration::from_millis(1), add_protected: Some(ask) };
+    let gc = GcConfig { interval: Duration::from_millis(1), add_protected: Some(protect) };
     let options = Options { gc: Some(gc), ..Options::new(dir) };
     let store = FsStore::load_with_opts(dir.join(DATABASE), options).await?;
-    // The first has ended when the second begins.
+    // The first sweep has ended when the second starts.
     n_sweeps.wait_for(|n| *n > 1).await?;
     Ok(store.shutdown().await?)
 }
 
-// The files of blobs that are too long for iroh-blobs' database. It brings that to disk, and leaves these to the system.
-
-/// Where they are, and which there must be.
+/// The files of blobs that are too large to be inlined in the database. iroh-blobs syncs the
+/// database, but not these files.
 #[derive(Debug, Clone)]
 pub(super) struct BlobFiles(Options);
 
 impl BlobFiles {
-    /// Those of the store in `dir`.
+    /// Returns the file layout of the store in `dir`.
     pub(super) fn new(dir: &Path) -> Self {
         Self(Options::new(dir))
     }
 
-    /// Whether the files of a blob have as many bytes as they must. After a power cut a file may end early.
+    /// Returns whether a blob's files have their full length. A power cut can truncate them.
     pub(super) fn are_whole(&self, hash: &Hash, size: u64) -> bool {
         let has = |path: PathBuf, len| fs::metadata(path).is_ok_and(|file| file.len() >= len);
-        // The hashes of all groups but one, in pairs.
+        // The outboard has one pair of hashes per chunk group, less one.
         let outboard = size.div_ceil(IROH_BLOCK_SIZE.bytes() as u64).saturating_sub(1) * 64;
         (self.0.is_inlined_data(size) || has(self.0.path.data_path(hash), size))
             && (self.0.is_inlined_outboard(outboard)
                 || has(self.0.path.outboard_path(hash), outboard))
     }
 
-    /// Waits until those of `blobs` are on disk.
+    /// Syncs the files of `blobs` to disk.
     pub(super) fn sync(&self, blobs: &[Hash]) -> io::Result<()> {
         let paths = &self.0.path;
         let files =
@@ -338,7 +335,7 @@ mod files_tests {
     use super::*;
 
     #[test]
-    fn blob_is_whole_if_its_files_are_as_long_as_its_size_says() {
+    fn truncated_files_are_detected() {
         let dir = tempfile::tempdir().unwrap();
         let files = BlobFiles::new(dir.path());
         let (hash, paths) = (Hash::new(b"a"), &files.0.path);
@@ -348,7 +345,7 @@ mod files_tests {
         assert!(!files.are_whole(&hash, 16 * 1024 + 1));
         write(&paths.data_path(&hash), 20_000);
         assert!(files.are_whole(&hash, 20_000) && !files.are_whole(&hash, 20_001));
-        // 1,000 groups.
+        // 1,000 chunk groups.
         write(&paths.data_path(&hash), 16_384_000);
         assert!(!files.are_whole(&hash, 16_384_000));
         write(&paths.outboard_path(&hash), 999 * 64);
@@ -362,19 +359,19 @@ mod repair_tests {
     use super::*;
 
     #[test]
-    fn only_a_database_that_has_no_beginning_and_no_owner_is_removed() {
+    fn only_unlocked_database_without_header_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(DATABASE);
-        remove_unmade_store(dir.path()).unwrap();
+        remove_incomplete_store(dir.path()).unwrap();
         for (content, stays) in [(&[0; 320][..], false), (b"redb", true), (b"", true)] {
             fs::write(&path, content).unwrap();
-            remove_unmade_store(dir.path()).unwrap();
+            remove_incomplete_store(dir.path()).unwrap();
             assert_eq!(path.exists(), stays, "{content:?}");
         }
         fs::write(&path, [0; 320]).unwrap();
-        let maker = File::open(&path).unwrap();
-        maker.lock().unwrap();
-        remove_unmade_store(dir.path()).unwrap();
-        assert!(path.exists(), "somebody makes it");
+        let creator = File::open(&path).unwrap();
+        creator.lock().unwrap();
+        remove_incomplete_store(dir.path()).unwrap();
+        assert!(path.exists(), "another process is creating it");
     }
 }

@@ -1,4 +1,4 @@
-//! Files that are whole or absent, and never larger than expected.
+//! Atomic writes, size-limited reads, and the format of the `peers` file.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -10,7 +10,7 @@ use id_proto::{NetworkTag, SignedAnnouncement, UnverifiedAnnouncement, limits::M
 use serde::Serialize;
 use tracing::warn;
 
-/// Creates a directory for its owner alone. One that exists keeps its mode.
+/// Creates a directory with mode 0700. An existing one keeps its mode.
 pub(super) fn create_private_dir(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true);
@@ -19,7 +19,7 @@ pub(super) fn create_private_dir(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
-/// Reads at most `max` bytes; `None` if there is no such file.
+/// Reads a file, and fails if it exceeds `max` bytes. Returns `None` if it is missing.
 pub(super) fn read_bounded(path: &Path, max: u64) -> io::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
         Ok(file) => file,
@@ -29,44 +29,44 @@ pub(super) fn read_bounded(path: &Path, max: u64) -> io::Result<Option<Vec<u8>>>
     let mut bytes = Vec::new();
     file.take(max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "larger than it can be"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "file too large"));
     }
     Ok(Some(bytes))
 }
 
-/// Replaces a file: readers see the old bytes or the new ones, also after a crash. Mode 0600.
+/// Replaces a file atomically and durably, with mode 0600.
 pub(super) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let file = write_beside(path, bytes)?;
+    let file = write_temp(path, bytes)?;
     file.persist(path).map_err(|error| error.error)?;
     sync_dir(parent(path))
 }
 
-/// Creates a file, whole; an existing one is an error and stays. Mode 0600.
+/// Creates a file atomically, with mode 0600. Fails if it exists.
 pub(super) fn create_new_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let file = write_beside(path, bytes)?;
+    let file = write_temp(path, bytes)?;
     file.persist_noclobber(path).map_err(|error| error.error)?;
     sync_dir(parent(path))
 }
 
-/// Renames a damaged file, so that nothing overwrites it and somebody can look at it.
-pub(super) fn set_aside(path: &Path, why: &str) {
+/// Renames a corrupt file to `NAME.corrupt-N`, which preserves it for inspection.
+pub(super) fn quarantine(path: &Path, why: &str) {
     let aside = (1..1000).map(|n| path.with_added_extension(format!("corrupt-{n}")));
     let Some(aside) = aside.into_iter().find(|aside| !aside.exists()) else {
-        return warn!(file = %path.display(), why, "damaged, and set aside too often before");
+        return warn!(file = %path.display(), why, "cannot rename a corrupt file: too many copies");
     };
     match fs::rename(path, &aside) {
         Ok(()) => {
-            warn!(file = %path.display(), aside = %aside.display(), why, "set a damaged file aside");
+            warn!(file = %path.display(), aside = %aside.display(), why, "renamed a corrupt file");
         }
-        Err(error) => warn!(file = %path.display(), why, %error, "can't set a damaged file aside"),
+        Err(error) => warn!(file = %path.display(), why, %error, "cannot rename a corrupt file"),
     }
 }
 
-/// How the name of a file ends that is being written.
+/// The suffix of temporary files.
 const UNFINISHED: &str = ".unfinished";
 
-/// Removes what a process that was killed has not finished. Nobody else may write there.
-pub(super) fn sweep(dir: &Path) -> io::Result<()> {
+/// Removes the temporary files of interrupted writes. The caller must hold the directory's lock.
+pub(super) fn remove_unfinished(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(UNFINISHED) {
@@ -76,21 +76,21 @@ pub(super) fn sweep(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-// A temporary file of the `tempfile` crate has mode 0600 from its creation.
-fn write_beside(path: &Path, bytes: &[u8]) -> io::Result<tempfile::NamedTempFile> {
+// `tempfile` creates files with mode 0600.
+fn write_temp(path: &Path, bytes: &[u8]) -> io::Result<tempfile::NamedTempFile> {
     let mut file = tempfile::Builder::new().suffix(UNFINISHED).tempfile_in(parent(path))?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
     Ok(file)
 }
 
-/// Brings the names in a directory to disk.
+/// Syncs a directory's entries to disk.
 #[cfg(unix)]
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Other systems do so by themselves, and don't open directories.
+/// Does nothing: other systems cannot open directories, and sync their entries themselves.
 #[cfg(not(unix))]
 pub(crate) fn sync_dir(_: &Path) -> io::Result<()> {
     Ok(())
@@ -100,14 +100,12 @@ pub(super) fn parent(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-// The peers of the last run: signed originals behind a checksum.
-
-/// Most peers that are remembered. Origin: far more than are dialled; half a megabyte.
+/// Maximum number of saved peers. Origin: far more than are dialled; half a megabyte.
 pub(crate) const MAX_PEERS: usize = 1024;
 const MAX_LEN: u64 = (MAX_PEERS * (MAX_SIGNED_LEN + 2) + 64) as u64;
 const CHECKSUM_LEN: usize = 32;
 
-/// `checksum (BLAKE3 of the rest) ‖ postcard of this`. Append-only.
+/// The `peers` file, after a BLAKE3 checksum: signed announcements, in postcard. Append-only.
 #[derive(Serialize)]
 enum PeersFile<'a> {
     V1(Vec<&'a [u8]>),
@@ -116,19 +114,21 @@ enum PeersFile<'a> {
 pub(super) fn load(path: &Path) -> Vec<SignedAnnouncement> {
     let read = read_bounded(path, MAX_LEN).and_then(|bytes| match bytes {
         None => Ok(Vec::new()),
-        Some(bytes) => decode(&bytes)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "checksum or content")),
+        Some(bytes) => decode(&bytes).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, "invalid checksum or content")
+        }),
     });
     read.unwrap_or_else(|error| {
-        set_aside(path, &error.to_string());
+        quarantine(path, &error.to_string());
         Vec::new()
     })
 }
 
-/// The network of the peers that a file remembers. `None` if there are none, or if the file is damaged, which is left as it is.
+/// Returns the network tag of the saved peers, or `None` if there are none or the file is corrupt.
+/// Never renames the file.
 pub(super) fn network_tag(path: &Path) -> Option<NetworkTag> {
     let bytes = read_bounded(path, MAX_LEN).ok()??;
-    let first = *originals(checked(&bytes)?)?.first()?;
+    let first = *originals(verify_checksum(&bytes)?)?.first()?;
     Some(UnverifiedAnnouncement::decode(first).ok()?.verify().ok()?.network_tag)
 }
 
@@ -142,22 +142,22 @@ pub(super) fn with_checksum(body: &[u8]) -> Vec<u8> {
     [blake3::hash(body).as_bytes(), body].concat()
 }
 
-/// The peers that a file remembers, but for those that nobody signed. `None` if it is damaged.
+/// Decodes the file, skipping peers with invalid signatures. Returns `None` if it is corrupt.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<SignedAnnouncement>> {
-    let verified = originals(checked(bytes)?)?
+    let verified = originals(verify_checksum(bytes)?)?
         .into_iter()
         .filter_map(|original| UnverifiedAnnouncement::decode(original).ok()?.verify().ok());
     Some(verified.collect())
 }
 
-/// What is behind the checksum, if that is right.
-pub(super) fn checked(bytes: &[u8]) -> Option<&[u8]> {
+/// Returns the bytes after the checksum, if it matches.
+pub(super) fn verify_checksum(bytes: &[u8]) -> Option<&[u8]> {
     let (checksum, body) = bytes.split_at_checked(CHECKSUM_LEN)?;
     let checksum = <&[u8; CHECKSUM_LEN]>::try_from(checksum).ok()?;
     (blake3::hash(body) == *checksum).then_some(body)
 }
 
-/// Reads the items one by one: serde would make room for as many as the file says that there are.
+/// Splits the body into encoded announcements. serde would allocate for the untrusted count.
 fn originals(body: &[u8]) -> Option<Vec<&[u8]>> {
     let (version, rest) = postcard::take_from_bytes::<u32>(body).ok()?;
     let (n_originals, mut rest) = postcard::take_from_bytes::<u64>(rest).ok()?;
@@ -166,9 +166,9 @@ fn originals(body: &[u8]) -> Option<Vec<&[u8]>> {
     }
     let mut originals = Vec::new();
     for _ in 0..n_originals {
-        let (original, behind) = postcard::take_from_bytes::<&[u8]>(rest).ok()?;
+        let (original, tail) = postcard::take_from_bytes::<&[u8]>(rest).ok()?;
         originals.push(original);
-        rest = behind;
+        rest = tail;
     }
     rest.is_empty().then_some(originals)
 }
@@ -182,21 +182,21 @@ mod peers_tests {
     }
 
     #[test]
-    fn a_file_is_a_version_a_count_and_originals_with_their_lengths() {
+    fn format_is_pinned() {
         assert_eq!(originals(&[0, 2, 1, 7, 0]), Some(vec![&[7][..], &[]]));
         assert_eq!(encode(&[]), file(&[0, 0]));
     }
 
     #[test]
-    fn a_count_that_the_file_does_not_hold_makes_no_room() {
-        // 2^42 of them, and 1024, of which none follows.
+    fn false_count_is_rejected_without_allocating() {
+        // Counts of 2^42 and 1024, without any items.
         for body in [&[0, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1][..], &[0, 0x80, 8]] {
             assert_eq!(decode(&file(body)), None);
         }
     }
 
     #[test]
-    fn bytes_behind_the_last_peer_damage_the_file() {
+    fn trailing_bytes_and_later_version_are_rejected() {
         assert_eq!(decode(&file(&[0, 0])), Some(Vec::new()));
         assert_eq!(decode(&file(&[0, 0, 0])), None);
         assert_eq!(decode(&file(&[1, 0])), None, "of a later version");

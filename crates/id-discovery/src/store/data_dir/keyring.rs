@@ -1,4 +1,4 @@
-//! The secrets of the node's network as an operator has signed them, and whose signature counts; behind a checksum.
+//! The `keyring` file: the network's signed secrets and the trusted operators, with a checksum.
 
 use std::{collections::BTreeSet, io, path::Path};
 
@@ -8,40 +8,41 @@ use id_proto::{
 
 use super::{
     DataDir, DataDirError,
-    files::{checked, read_bounded, set_aside, with_checksum},
+    files::{quarantine, read_bounded, verify_checksum, with_checksum},
     refuse_loose_mode,
 };
 use crate::core::keyring::history::{MAX_HISTORY, SecretHistory};
 
 pub(super) const KEYRING: &str = "keyring";
-/// Most operators that a node trusts. Origin: a guess; a network has one or two.
+/// Maximum number of trusted operators. Origin: a guess; a network has one or two.
 pub(crate) const MAX_TRUSTED: usize = 64;
-/// A secret of the history: the tag of its network, and its place in [`STATES`].
+/// Length of a history entry: a network tag, and an index into [`STATES`].
 const ENTRY_LEN: usize = 17;
 const STATES: [SecretState; 3] = [SecretState::Removed, SecretState::Accepted, SecretState::Used];
 const MAX_LEN: u64 = (MAX_KEYRING_LEN + MAX_TRUSTED * 32 + MAX_HISTORY * ENTRY_LEN + 64) as u64;
-/// The first byte behind the checksum. A later version takes the next number.
+/// The format version, the first byte after the checksum.
 const VERSION: u8 = 0;
 
-/// What a node keeps of the secrets of its network.
+/// The persistent state of secret rotation.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct KeptKeyring {
-    /// The newest keyring that it has taken over.
+    /// The newest keyring that the node has adopted.
     pub keyring: Option<SignedKeyring>,
-    /// The operators that a member has named who invited the node.
+    /// The operators named by the member that invited the node.
     pub trusted: BTreeSet<PublicKey>,
-    /// The network in which they have a say. The first files didn't name it.
+    /// The network in which these operators are trusted. Absent in the oldest files.
     pub network: Option<NetworkTag>,
-    /// The secrets that this network has had.
+    /// The network's past and present secrets.
     pub history: SecretHistory,
 }
 
 impl DataDir {
-    /// What an earlier run has kept. A damaged file is set aside: other members tell the node again.
+    /// Loads the state of an earlier run. A corrupt file is renamed; other members will send the
+    /// keyring again.
     pub(crate) fn load_keyring(&self) -> KeptKeyring {
         let path = self.path.join(KEYRING);
         read(&path).unwrap_or_else(|error| {
-            set_aside(&path, &error.to_string());
+            quarantine(&path, &error.to_string());
             KeptKeyring::default()
         })
     }
@@ -51,11 +52,11 @@ impl DataDir {
     }
 }
 
-/// The secrets that the node of a data directory knows of its network. `None` if they were never changed.
+/// Reads the keyring in `data_dir`. Returns `None` if the secret was never rotated.
 ///
 /// # Errors
 ///
-/// If we may not read them, if others may, or if the file is damaged.
+/// Fails if the file is unreadable, corrupt, or accessible to other users.
 pub fn keyring(data_dir: &Path) -> Result<Option<SignedKeyring>, DataDirError> {
     let path = data_dir.join(KEYRING);
     let kept = read(&path).map_err(DataDirError::io(&path))?;
@@ -65,7 +66,7 @@ pub fn keyring(data_dir: &Path) -> Result<Option<SignedKeyring>, DataDirError> {
     Ok(kept.keyring)
 }
 
-/// The secrets that the node of a data directory has had. None, if that can't be read.
+/// Reads the secret history in `data_dir`. Returns an empty one if the file is unreadable.
 pub fn secret_history(data_dir: &Path) -> SecretHistory {
     read(&data_dir.join(KEYRING)).unwrap_or_default().history
 }
@@ -73,8 +74,9 @@ pub fn secret_history(data_dir: &Path) -> SecretHistory {
 fn read(path: &Path) -> io::Result<KeptKeyring> {
     match read_bounded(path, MAX_LEN)? {
         None => Ok(KeptKeyring::default()),
-        Some(bytes) => decode(&bytes)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "checksum or content")),
+        Some(bytes) => decode(&bytes).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, "invalid checksum or content")
+        }),
     }
 }
 
@@ -94,11 +96,11 @@ pub(crate) fn encode(kept: &KeptKeyring) -> Vec<u8> {
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Option<KeptKeyring> {
-    let body = checked(bytes)?;
+    let body = verify_checksum(bytes)?;
     let (item, rest) = postcard::take_from_bytes::<(u8, &[u8], &[u8])>(body).ok()?;
     let (version, trusted, keyring) = item;
-    let (trusted, half) = trusted.as_chunks::<32>();
-    if version != VERSION || !half.is_empty() || trusted.len() > MAX_TRUSTED {
+    let (trusted, remainder) = trusted.as_chunks::<32>();
+    if version != VERSION || !remainder.is_empty() || trusted.len() > MAX_TRUSTED {
         return None;
     }
     let (network, history) = match rest.split_first_chunk() {
@@ -117,8 +119,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<KeptKeyring> {
 }
 
 fn decode_history(bytes: &[u8]) -> Option<SecretHistory> {
-    let (entries, half) = bytes.as_chunks::<ENTRY_LEN>();
-    if !half.is_empty() || entries.len() > MAX_HISTORY {
+    let (entries, remainder) = bytes.as_chunks::<ENTRY_LEN>();
+    if !remainder.is_empty() || entries.len() > MAX_HISTORY {
         return None;
     }
     let entry = |&[tag @ .., state]: &[u8; ENTRY_LEN]| {
@@ -134,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_read_and_a_damaged_file_is_none() {
+    fn round_trip_and_corruption() {
         let key = SecretKey::from_bytes(&[1; 32]);
         let keyring = Keyring {
             operator: key.public(),

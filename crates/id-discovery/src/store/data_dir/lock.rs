@@ -1,14 +1,14 @@
-//! Locks of files, which Rust's library lacks on Android.
+//! File locks, which the standard library lacks on Android.
 
 use std::fs::{File, TryLockError};
 
-/// Takes the lock, until the file is closed.
+/// Takes an exclusive lock without blocking. Closing the file releases it.
 #[cfg(not(target_os = "android"))]
 pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
     file.try_lock()
 }
 
-/// The same beside others who only look.
+/// Takes a shared lock without blocking.
 #[cfg(not(target_os = "android"))]
 pub(super) fn try_lock_shared(file: &File) -> Result<(), TryLockError> {
     file.try_lock_shared()

@@ -1,4 +1,4 @@
-//! `node.json`: where the running instance can be reached, for programs on the same machine.
+//! `node.json`: the running instance's addresses, for programs on the same machine.
 
 use std::{
     io,
@@ -11,46 +11,46 @@ use serde::{Deserialize, Serialize};
 
 use super::files;
 
-/// Longest file that is read. Origin: ten times the largest that is written.
+/// Maximum length of the file. Origin: ten times the largest that a node writes.
 const MAX_LEN: u64 = 16 * 1024;
 
-/// What `node.json` says. Unknown fields are ignored, so that later releases can add some.
+/// The content of `node.json`. Unknown fields are ignored, so that later releases can add some.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuntimeFile {
     /// The node's id.
     #[serde(with = "as_text")]
     pub node_id: PublicKey,
-    /// Where it can be dialled from this machine.
+    /// The addresses at which local programs can dial the node.
     pub addrs: Vec<SocketAddr>,
-    /// Its process.
+    /// The node's process id.
     pub pid: u32,
     /// The topic's name; the secret is never written.
     pub topic: String,
     /// The network's tag, in hex.
     pub network_tag: String,
-    /// Where it serves HTTP, as this machine reaches it. Earlier releases didn't.
+    /// The local address of the HTTP server. Absent in files of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<SocketAddr>,
 }
 
-/// Why `node.json` says nothing. The file is left as it is.
+/// An error from reading `node.json`. The file is left unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RuntimeFileError {
-    /// It is not what a node writes.
-    #[error("{path} is damaged: {why}")]
+    /// The file is corrupt.
+    #[error("corrupt file {path}: {why}")]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The parse error.
         why: String,
     },
-    /// The file system refused.
+    /// An I/O operation failed.
     #[error("{path}: {why}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         why: io::Error,
     },
 }
@@ -58,7 +58,8 @@ pub enum RuntimeFileError {
 impl RuntimeFile {
     pub(super) const NAME: &str = "node.json";
 
-    /// Reads the file in `data_dir`. `None` if there is none: no node runs there.
+    /// Reads the file in `data_dir`. Returns `None` if it is missing, which means that no node
+    /// runs.
     pub fn read(data_dir: &Path) -> Result<Option<Self>, RuntimeFileError> {
         let path = data_dir.join(Self::NAME);
         let corrupt = |why: String| RuntimeFileError::Corrupt { path: path.clone(), why };
@@ -72,24 +73,24 @@ impl RuntimeFile {
         }
     }
 
-    /// Reads the file's content, of at most 16 KiB.
+    /// Parses the file's content, which may have up to 16 KiB.
     ///
     /// # Errors
     ///
-    /// What is wrong with it, for people.
+    /// Returns a human-readable description of the fault.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         if bytes.len() as u64 > MAX_LEN {
-            return Err("larger than it can be".to_owned());
+            return Err("file too large".to_owned());
         }
         serde_json::from_slice(bytes).map_err(|error| error.to_string())
     }
 
-    /// What an endpoint on this machine can dial.
+    /// Returns the address that a local endpoint can dial.
     pub fn endpoint_addr(&self) -> EndpointAddr {
         EndpointAddr::from_parts(self.node_id, self.addrs.iter().copied().map(TransportAddr::Ip))
     }
 
-    /// Writes the file into a directory that all users of this machine may read, for them: it names no secret.
+    /// Writes the file into `dir`, readable by all local users. It contains no secret.
     pub fn publish(&self, dir: &Path) -> io::Result<()> {
         let path = dir.join(Self::NAME);
         files::write_atomic(&path, &self.to_json())?;
@@ -98,7 +99,7 @@ impl RuntimeFile {
         Ok(())
     }
 
-    /// The file's content.
+    /// Returns the file's content.
     pub fn to_json(&self) -> Vec<u8> {
         let mut json = serde_json::to_vec_pretty(self).expect("plain fields encode");
         json.push(b'\n');

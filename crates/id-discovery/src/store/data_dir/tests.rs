@@ -10,7 +10,7 @@ fn open() -> (tempfile::TempDir, DataDir) {
     (dir, data)
 }
 
-fn set_aside_files(data: &DataDir) -> Vec<String> {
+fn quarantined_files(data: &DataDir) -> Vec<String> {
     let names = fs::read_dir(data.path()).unwrap();
     let names = names.map(|file| file.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.contains(".corrupt-")).collect()
@@ -33,7 +33,7 @@ fn announcement(seed: u8) -> SignedAnnouncement {
 }
 
 #[test]
-fn the_identity_is_made_once_and_private() {
+fn identity_is_stable_and_private() {
     let (_dir, data) = open();
     let key = data.identity().unwrap();
     assert_eq!(data.identity().unwrap().to_bytes(), key.to_bytes());
@@ -46,7 +46,7 @@ fn the_identity_is_made_once_and_private() {
 }
 
 #[test]
-fn what_was_never_finished_is_gone_at_the_next_start_and_nothing_else() {
+fn open_removes_only_unfinished_files() {
     let (_dir, data) = open();
     let (path, floor) = (data.path().to_owned(), 7);
     data.reserve_seq(floor).unwrap();
@@ -62,14 +62,14 @@ fn what_was_never_finished_is_gone_at_the_next_start_and_nothing_else() {
 }
 
 #[test]
-fn an_operator_is_who_can_read_the_directory() {
+fn operator_key_is_stable_and_private() {
     let (_dir, data) = open();
     assert!(operator_key(data.path()).unwrap().is_none());
     let key = data.make_operator_key().unwrap();
     assert_eq!(data.make_operator_key().unwrap().to_bytes(), key.to_bytes());
     assert_eq!(operator_key(data.path()).unwrap().unwrap().to_bytes(), key.to_bytes());
     assert_ne!(key.to_bytes(), data.identity().unwrap().to_bytes());
-    assert!(cli_key(data.path()).is_none(), "who only asks is nobody in particular");
+    assert!(cli_key(data.path()).is_none(), "the CLI key is separate");
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
@@ -85,7 +85,7 @@ fn an_operator_is_who_can_read_the_directory() {
 
 #[cfg(unix)]
 #[test]
-fn a_key_that_others_can_read_is_refused() {
+fn readable_key_file_is_rejected() {
     use std::os::unix::fs::PermissionsExt;
     let (_dir, data) = open();
     data.identity().unwrap();
@@ -96,7 +96,7 @@ fn a_key_that_others_can_read_is_refused() {
 }
 
 #[test]
-fn a_corrupt_identity_is_named_and_stays_as_it_is() {
+fn corrupt_identity_is_reported_and_preserved() {
     let (_dir, data) = open();
     data.identity().unwrap();
     let path = data.path().join("identity");
@@ -110,7 +110,7 @@ fn a_corrupt_identity_is_named_and_stays_as_it_is() {
 }
 
 #[test]
-fn a_second_instance_is_refused_until_the_first_is_gone() {
+fn lock_excludes_second_instance() {
     let (_dir, data) = open();
     let path = data.path().to_owned();
     assert!(matches!(DataDir::open(&path), Err(DataDirError::InUse(_))));
@@ -119,7 +119,7 @@ fn a_second_instance_is_refused_until_the_first_is_gone() {
 }
 
 #[test]
-fn a_reserved_sequence_number_is_found_again() {
+fn reserved_seq_persists_and_never_decreases() {
     let (_dir, data) = open();
     assert_eq!(data.seq_floor(), 0);
     data.reserve_seq(42).unwrap();
@@ -129,7 +129,7 @@ fn a_reserved_sequence_number_is_found_again() {
 }
 
 #[test]
-fn the_last_port_is_found_again_and_what_is_no_port_is_none() {
+fn port_persists_and_invalid_port_is_ignored() {
     let (_dir, data) = open();
     assert_eq!(data.last_port(), None);
     data.save_port(4433).unwrap();
@@ -141,15 +141,15 @@ fn the_last_port_is_found_again_and_what_is_no_port_is_none() {
 }
 
 #[test]
-fn a_damaged_seq_file_is_set_aside() {
+fn corrupt_seq_file_is_quarantined() {
     let (_dir, data) = open();
     fs::write(data.path().join("seq"), "many").unwrap();
     assert_eq!(data.seq_floor(), 0);
-    assert_eq!(set_aside_files(&data).len(), 1);
+    assert_eq!(quarantined_files(&data).len(), 1);
 }
 
 #[test]
-fn the_network_is_kept_until_there_is_another_and_a_damaged_file_is_an_error() {
+fn network_persists_and_corruption_is_an_error() {
     let (_dir, data) = open();
     assert_eq!(last_network(data.path()).unwrap(), None);
     let [office, guild] = ["office", "guild"].map(|topic| Network::derive(topic, "s").unwrap());
@@ -178,7 +178,7 @@ fn peers_survive_a_restart() {
 }
 
 #[test]
-fn a_damaged_peers_file_is_set_aside_whatever_is_damaged() {
+fn corrupt_peers_file_is_quarantined() {
     let (_dir, data) = open();
     data.save_peers(&[announcement(1)]).unwrap();
     let path = data.path().join("peers");
@@ -190,12 +190,12 @@ fn a_damaged_peers_file_is_set_aside_whatever_is_damaged() {
         fs::write(&path, damaged).unwrap();
         assert!(data.load_peers().is_empty());
         assert!(!path.exists());
-        assert_eq!(set_aside_files(&data).len(), i + 1);
+        assert_eq!(quarantined_files(&data).len(), i + 1);
     }
 }
 
 #[test]
-fn a_corrupt_runtime_file_is_an_error_that_names_it_and_is_set_aside_by_the_next_node() {
+fn corrupt_runtime_file_is_reported_then_quarantined() {
     let (_dir, data) = open();
     let path = data.path().join("node.json");
     fs::write(&path, "{").unwrap();
@@ -212,7 +212,7 @@ fn a_corrupt_runtime_file_is_an_error_that_names_it_and_is_set_aside_by_the_next
     };
     data.write_runtime_file(&runtime).unwrap();
     assert_eq!(RuntimeFile::read(data.path()).unwrap(), Some(runtime));
-    assert_eq!(set_aside_files(&data).len(), 1);
+    assert_eq!(quarantined_files(&data).len(), 1);
     data.remove_runtime_file().unwrap();
     data.remove_runtime_file().unwrap();
     assert_eq!(RuntimeFile::read(data.path()).unwrap(), None);

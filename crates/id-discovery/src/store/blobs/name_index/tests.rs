@@ -1,4 +1,4 @@
-//! Against a model that is too simple to be wrong, with a sweeper that removes as late as it may.
+//! Tests against a trivial model, with a garbage collector that deletes as late as it may.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,11 +51,11 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A store with a sweeper: it removes what it wasn't told to keep, one by one, whenever it likes until
-/// its next round begins.
+/// A model store. Its collector deletes unprotected blobs one by one, at any time before the next
+/// sweep.
 #[derive(Debug, Default)]
 struct World {
-    holdings: Holdings,
+    index: NameIndex,
     names: BTreeMap<BlobName, BlobHash>,
     present: BTreeSet<BlobHash>,
     sending: BTreeMap<BlobHash, usize>,
@@ -71,29 +71,29 @@ impl World {
             Step::Put(n, h, replace) => self.put(name(n), hash(h), IfTaken::of(replace)),
             Step::Delete(n) => {
                 let expected = self.names.remove(&name(n)).ok_or(NameRefusal::NotFound);
-                let made = self.holdings.change(Change::Delete { name: name(n) });
-                assert_eq!(made.map(|made| made.answer.hash), expected);
+                let applied = self.index.change(Change::Delete { name: name(n) });
+                assert_eq!(applied.map(|applied| applied.reply.hash), expected);
             }
             Step::Rename(from, to, replace) => {
                 let (from, to) = (name(from), name(to));
                 let if_taken = IfTaken::of(replace);
                 let change = Change::Rename { from: from.clone(), to: to.clone(), if_taken };
-                self.lead(&from, &to, if_taken, change, from != to);
+                self.copy_or_rename(&from, &to, if_taken, change, from != to);
             }
             Step::Copy(from, to, replace) => {
                 let (from, to) = (name(from), name(to));
                 let if_taken = IfTaken::of(replace);
                 let change = Change::Copy { from: from.clone(), to: to.clone(), if_taken };
-                self.lead(&from, &to, if_taken, change, false);
+                self.copy_or_rename(&from, &to, if_taken, change, false);
             }
             Step::Fail(from, to) => {
-                let before = format!("{:?}", self.holdings.names);
+                let before = format!("{:?}", self.index.names);
                 let (from, to) = (name(from), name(to));
                 let change = Change::Rename { from, to, if_taken: IfTaken::Replace };
-                if let Ok(made) = self.holdings.change(change) {
-                    self.holdings.take_back(made);
+                if let Ok(applied) = self.index.change(change) {
+                    self.index.undo(applied);
                 }
-                assert_eq!(format!("{:?}", self.holdings.names), before);
+                assert_eq!(format!("{:?}", self.index.names), before);
             }
             Step::BeginSweep => self.begin_sweep(),
             Step::Remove(n) => {
@@ -107,22 +107,22 @@ impl World {
     }
 
     fn send(&mut self, hash: BlobHash) {
-        match self.holdings.arrives(hash, self.now) {
+        match self.index.begin_upload(hash, self.now) {
             Ok(()) => {
-                assert!(!self.doomed.contains(&hash), "what is being removed isn't taken in");
+                assert!(!self.doomed.contains(&hash), "accepted a blob during its deletion");
                 self.present.insert(hash);
                 *self.sending.entry(hash).or_default() += 1;
             }
-            Err(NotNow::BeingRemoved) if !self.present.contains(&hash) => {
-                // As the shell does: what is seen to be gone may come again.
-                self.holdings.gone(&hash);
-                assert_eq!(self.holdings.arrives(hash, self.now), Ok(()));
+            Err(UploadRefusal::BeingRemoved) if !self.present.contains(&hash) => {
+                // As in `OpenStore`: a blob that is seen to be gone may be uploaded again.
+                self.index.gone(&hash);
+                assert_eq!(self.index.begin_upload(hash, self.now), Ok(()));
                 self.present.insert(hash);
                 *self.sending.entry(hash).or_default() += 1;
             }
             Err(why) => {
-                assert_eq!(why, NotNow::BeingRemoved);
-                assert!(self.doomed.contains(&hash), "only what is being removed is refused");
+                assert_eq!(why, UploadRefusal::BeingRemoved);
+                assert!(self.doomed.contains(&hash), "rejected a blob that is not being deleted");
             }
         }
     }
@@ -133,7 +133,7 @@ impl World {
             if *n == 0 {
                 self.sending.remove(&hash);
             }
-            self.holdings.arrived(hash, self.now);
+            self.index.end_upload(hash, self.now);
         }
     }
 
@@ -142,12 +142,12 @@ impl World {
             return;
         }
         let change = Change::Put { name: name.clone(), hash, size: size(hash), if_taken };
-        match self.holdings.change(change) {
-            Ok(made) => {
+        match self.index.change(change) {
+            Ok(applied) => {
                 let before = self.names.insert(name, hash);
-                assert_eq!(made.answer.replaced, before.filter(|before| *before != hash));
-                let n_names = self.names.values().filter(|led| **led == hash).count() as u64;
-                assert_eq!(made.answer.n_names, n_names);
+                assert_eq!(applied.reply.replaced, before.filter(|before| *before != hash));
+                let n_names = self.names.values().filter(|target| **target == hash).count() as u64;
+                assert_eq!(applied.reply.n_names, n_names);
             }
             Err(NameRefusal::NameTaken) => {
                 assert!(self.names[&name] != hash && if_taken == IfTaken::Refuse);
@@ -159,7 +159,7 @@ impl World {
         }
     }
 
-    fn lead(
+    fn copy_or_rename(
         &mut self,
         from: &BlobName,
         to: &BlobName,
@@ -167,15 +167,15 @@ impl World {
         change: Change,
         forget: bool,
     ) {
-        let made = self.holdings.change(change).map(|made| made.answer.hash);
+        let applied = self.index.change(change).map(|applied| applied.reply.hash);
         let Some(hash) = self.names.get(from).copied() else {
-            return assert_eq!(made, Err(NameRefusal::NotFound));
+            return assert_eq!(applied, Err(NameRefusal::NotFound));
         };
-        let is_taken = self.names.get(to).is_some_and(|led| *led != hash);
+        let is_taken = self.names.get(to).is_some_and(|target| *target != hash);
         if is_taken && if_taken == IfTaken::Refuse {
-            return assert_eq!(made, Err(NameRefusal::NameTaken));
+            return assert_eq!(applied, Err(NameRefusal::NameTaken));
         }
-        assert_eq!(made, Ok(hash));
+        assert_eq!(applied, Ok(hash));
         self.names.insert(to.clone(), hash);
         if forget {
             self.names.remove(from);
@@ -183,9 +183,9 @@ impl World {
     }
 
     fn begin_sweep(&mut self) {
-        // The round before is over.
+        // The previous sweep has ended.
         std::mem::take(&mut self.doomed).into_iter().for_each(|hash| self.remove(hash));
-        if let Some(kept) = self.holdings.sweep(self.now) {
+        if let Some(kept) = self.index.sweep(self.now) {
             let kept: BTreeSet<_> = kept.into_iter().collect();
             self.doomed = self.present.difference(&kept).copied().collect();
         }
@@ -197,20 +197,21 @@ impl World {
     }
 
     fn check(&self) {
-        let listed = self.holdings.list(None, usize::MAX);
+        let listed = self.index.list(None, usize::MAX);
         let listed: BTreeMap<_, _> = listed.into_iter().map(|it| (it.name, it.hash)).collect();
         assert_eq!(listed, self.names);
         let blobs: BTreeSet<_> = self.names.values().collect();
-        assert_eq!(self.holdings.n_blobs(), blobs.len() as u64);
-        assert!(blobs.iter().all(|hash| self.present.contains(hash)), "a name leads to nothing");
+        assert_eq!(self.index.n_blobs(), blobs.len() as u64);
+        assert!(blobs.iter().all(|hash| self.present.contains(hash)), "dangling name");
         assert!(self.sending.keys().all(|hash| self.present.contains(hash)));
         for hash in (0..4).map(hash) {
-            let first = self.names.iter().find(|(_, led)| **led == hash).map(|(name, _)| name);
-            let got = self.holdings.get(&BlobKey::Hash(hash));
+            let first =
+                self.names.iter().find(|(_, target)| **target == hash).map(|(name, _)| name);
+            let got = self.index.get(&BlobKey::Hash(hash));
             assert_eq!(got.as_ref().map(|blob| &blob.name), first);
             assert!(got.is_none_or(|blob| blob.size == size(hash)));
         }
-        assert!(self.holdings.unnamed.keys().all(|hash| !self.holdings.named.contains_key(hash)));
+        assert!(self.index.unnamed.keys().all(|hash| !self.index.named.contains_key(hash)));
     }
 }
 
@@ -226,7 +227,7 @@ impl Of for IfTaken {
 
 proptest! {
     #[test]
-    fn names_are_those_of_the_model_and_always_lead_to_a_blob_that_is_there(
+    fn index_matches_model_and_has_no_dangling_names(
         steps in vec(step(), 0..120),
     ) {
         let mut world = World::default();
@@ -237,31 +238,31 @@ proptest! {
     }
 
     #[test]
-    fn pages_put_together_are_the_list(names in vec(any::<u8>(), 0..20), len in 1_usize..4) {
-        let mut holdings = Holdings::default();
+    fn pages_concatenate_to_full_list(names in vec(any::<u8>(), 0..20), len in 1_usize..4) {
+        let mut index = NameIndex::default();
         for n in names {
-            put(&mut holdings, name(n), hash(n)).unwrap();
+            put(&mut index, name(n), hash(n)).unwrap();
         }
         let mut pages: Vec<NamedBlob> = Vec::new();
         loop {
-            let page = holdings.list(pages.last().map(|blob| &blob.name), len);
+            let page = index.list(pages.last().map(|blob| &blob.name), len);
             if page.is_empty() {
                 break;
             }
             pages.extend(page);
         }
-        prop_assert_eq!(pages, holdings.list(None, usize::MAX));
+        prop_assert_eq!(pages, index.list(None, usize::MAX));
     }
 
     #[test]
-    fn what_is_found_is_all_that_matches_the_best_first(names in vec(any::<u8>(), 0..20), max in 0_usize..8) {
-        let mut holdings = Holdings::default();
+    fn find_returns_best_matches_first(names in vec(any::<u8>(), 0..20), max in 0_usize..8) {
+        let mut index = NameIndex::default();
         for n in names {
-            put(&mut holdings, name(n), hash(n)).unwrap();
+            put(&mut index, name(n), hash(n)).unwrap();
         }
         for query in ["a", "b", "ab", "abc", "c", "ba"] {
-            let found = holdings.find(&query.parse().unwrap(), max);
-            let all = holdings.list(None, usize::MAX).into_iter();
+            let found = index.find(&query.parse().unwrap(), max);
+            let all = index.list(None, usize::MAX).into_iter();
             let mut expected: Vec<_> = all
                 .filter_map(|blob| Some((Match::of(query, blob.name.as_str())?, blob)))
                 .collect();
@@ -272,47 +273,50 @@ proptest! {
     }
 }
 
-fn put(holdings: &mut Holdings, name: BlobName, hash: BlobHash) -> Result<Made, NameRefusal> {
+fn put(index: &mut NameIndex, name: BlobName, hash: BlobHash) -> Result<Applied, NameRefusal> {
     let if_taken = IfTaken::Replace;
-    holdings.change(Change::Put { name, hash, size: size(hash), if_taken })
+    index.change(Change::Put { name, hash, size: size(hash), if_taken })
 }
 
 #[test]
-fn a_blob_without_a_name_is_kept_for_an_hour_and_then_removed() {
-    let mut holdings = Holdings::default();
+fn unnamed_upload_expires_after_an_hour() {
+    let mut index = NameIndex::default();
     let (now, later) = (Duration::from_secs(1), Duration::from_secs(2));
-    holdings.arrives(hash(1), now).unwrap();
-    assert_eq!(holdings.sweep(now + 2 * KEPT), None, "somebody sends it");
-    holdings.arrived(hash(1), now);
-    assert_eq!(holdings.sweep(now), None);
-    put(&mut holdings, name(0), hash(2)).unwrap();
-    holdings.change(Change::Delete { name: name(0) }).unwrap();
-    assert_eq!(holdings.sweep(later), Some(vec![hash(1)]), "the other one is removed at once");
-    assert_eq!(holdings.sweep(later), None);
-    assert_eq!(holdings.sweep(now + KEPT), Some(vec![]));
-    assert!(holdings.is_condemned(&hash(1)));
-    assert_eq!(holdings.arrives(hash(1), now + KEPT), Err(NotNow::BeingRemoved));
+    index.begin_upload(hash(1), now).unwrap();
+    assert_eq!(index.sweep(now + 2 * UNNAMED_LIFETIME), None, "the upload is running");
+    index.end_upload(hash(1), now);
+    assert_eq!(index.sweep(now), None);
+    put(&mut index, name(0), hash(2)).unwrap();
+    index.change(Change::Delete { name: name(0) }).unwrap();
+    assert_eq!(index.sweep(later), Some(vec![hash(1)]), "the other one is removed at once");
+    assert_eq!(index.sweep(later), None);
+    assert_eq!(index.sweep(now + UNNAMED_LIFETIME), Some(vec![]));
+    assert!(index.is_condemned(&hash(1)));
+    assert_eq!(
+        index.begin_upload(hash(1), now + UNNAMED_LIFETIME),
+        Err(UploadRefusal::BeingRemoved)
+    );
 }
 
 #[test]
-fn blobs_that_nobody_names_are_bounded() {
+fn unnamed_uploads_are_limited() {
     let numbered = |n: usize| {
         let mut hash = [0; 32];
         hash[..8].copy_from_slice(&n.to_le_bytes());
         BlobHash(hash)
     };
-    let mut holdings = Holdings::default();
-    (0..MAX_ARRIVED).for_each(|n| holdings.arrives(numbered(n), NOW).unwrap());
-    assert_eq!(holdings.arrives(numbered(MAX_ARRIVED), NOW), Err(NotNow::TooMany));
-    assert_eq!(holdings.arrives(numbered(0), NOW), Ok(()), "it is one of them");
-    put(&mut holdings, name(0), numbered(0)).unwrap();
-    assert_eq!(holdings.arrives(numbered(MAX_ARRIVED), NOW), Ok(()), "there is room again");
+    let mut index = NameIndex::default();
+    (0..MAX_UNNAMED).for_each(|n| index.begin_upload(numbered(n), NOW).unwrap());
+    assert_eq!(index.begin_upload(numbered(MAX_UNNAMED), NOW), Err(UploadRefusal::TooMany));
+    assert_eq!(index.begin_upload(numbered(0), NOW), Ok(()), "it is one of them");
+    put(&mut index, name(0), numbered(0)).unwrap();
+    assert_eq!(index.begin_upload(numbered(MAX_UNNAMED), NOW), Ok(()), "there is room again");
 }
 
 #[test]
-fn a_name_that_leads_there_already_is_no_change() {
-    let mut holdings = Holdings::default();
-    assert_ne!(put(&mut holdings, name(0), hash(1)).unwrap().edit, Edit::Nothing);
-    let again = put(&mut holdings, name(0), hash(1)).unwrap();
-    assert_eq!((again.edit, again.answer.replaced, again.answer.n_names), (Edit::Nothing, None, 1));
+fn repeated_put_is_a_no_op() {
+    let mut index = NameIndex::default();
+    assert_ne!(put(&mut index, name(0), hash(1)).unwrap().edit, Edit::Nothing);
+    let again = put(&mut index, name(0), hash(1)).unwrap();
+    assert_eq!((again.edit, again.reply.replaced, again.reply.n_names), (Edit::Nothing, None, 1));
 }

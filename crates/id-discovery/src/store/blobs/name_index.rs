@@ -1,9 +1,9 @@
-//! Which names lead to which blobs, and what becomes of blobs that none leads to; without any I/O.
+//! Sans-IO index of blob names, and the lifecycle of unnamed blobs.
 //!
-//! A blob without a name is removed, but not by us: iroh-blobs sweeps now and then, and tells us just
-//! before ([`Holdings::sweep`]). From then on until the next time it may be removing what we didn't
-//! tell it to keep, and we can't see how far it is. So such a blob takes no name any more, and nobody
-//! may send it, until it is seen to be gone ([`Holdings::gone`]).
+//! iroh-blobs deletes unnamed blobs in periodic sweeps, and asks beforehand which blobs to protect
+//! ([`NameIndex::sweep`]). Until the next sweep starts, it may be deleting any other blob, and its
+//! progress is not observable. Such a blob can be neither named nor uploaded until it is seen to be
+//! gone ([`NameIndex::gone`]).
 
 #[cfg(test)]
 mod tests;
@@ -16,132 +16,133 @@ use std::{
 
 use id_proto::{BlobHash, BlobKey, BlobName, IfTaken, Match, NameChange, NamedBlob};
 
-/// Most names of a node. Origin: a guess; they take about 50 MiB of memory, and a second to read at
-/// the start.
+/// Maximum number of names. Origin: a guess; they take about 50 MiB of memory, and a second to
+/// load.
 pub(crate) const MAX_NAMES: usize = 1 << 18;
-/// Most blobs that were sent and have no name yet. Origin: a guess; whoever sends one names it next.
-pub(crate) const MAX_ARRIVED: usize = 4096;
-/// How long a blob is kept that was sent, or sent in part, and has no name. Origin: a guess; whoever
-/// was interrupted comes back within the hour.
-pub(crate) const KEPT: Duration = Duration::from_secs(60 * 60);
+/// Maximum number of uploaded blobs without a name. Origin: a guess; a client names a blob right
+/// after its upload.
+pub(crate) const MAX_UNNAMED: usize = 4096;
+/// How long a complete or partial upload is kept without a name. Origin: a guess; an interrupted
+/// client resumes within the hour.
+pub(crate) const UNNAMED_LIFETIME: Duration = Duration::from_secs(60 * 60);
 
-/// Names and blobs of one node.
+/// The names and blobs of one node.
 #[derive(Debug, Default)]
-pub(crate) struct Holdings {
+pub(crate) struct NameIndex {
     names: BTreeMap<BlobName, BlobHash>,
     named: BTreeMap<BlobHash, Named>,
     unnamed: BTreeMap<BlobHash, Unnamed>,
-    /// How many are sending a blob just now, named or not.
-    senders: BTreeMap<BlobHash, usize>,
+    /// The number of running uploads of each blob, named or not.
+    uploads: BTreeMap<BlobHash, usize>,
 }
 
-/// A blob that names lead to.
+/// A blob with at least one name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Named {
     size: u64,
-    /// The first in order; most blobs have no other.
+    /// The first name in order. Most blobs have no other.
     first: BlobName,
     others: BTreeSet<BlobName>,
 }
 
-/// A blob that none leads to, but that may be there.
+/// The state of a blob that has no name but may exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unnamed {
-    /// It is kept until then, for somebody to name it or to send the rest.
-    Arrived { until: Duration },
-    /// Nobody wants it; the next sweep removes it.
+    /// Protected until this time, so that a client can name it or resume its upload.
+    Uploaded { until: Duration },
+    /// Unprotected: the next sweep deletes it.
     Free,
-    /// It is being removed.
+    /// The current sweep may be deleting it.
     Condemned,
 }
 
-/// What is to happen to names.
+/// A requested change of names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Let `name` lead to a blob that is there, and has this size.
+    /// Points `name` at a stored blob of this size.
     Put { name: BlobName, hash: BlobHash, size: u64, if_taken: IfTaken },
-    /// Let `name` lead nowhere.
+    /// Removes `name`.
     Delete { name: BlobName },
-    /// Let `to` lead to where `from` leads, and `from` nowhere.
+    /// Points `to` at the blob of `from`, and removes `from`.
     Rename { from: BlobName, to: BlobName, if_taken: IfTaken },
-    /// Let `to` lead to where `from` leads.
+    /// Points `to` at the blob of `from`.
     Copy { from: BlobName, to: BlobName, if_taken: IfTaken },
 }
 
-/// What a change comes to; the store does the same on disk.
+/// The tag operation that applies a change to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Edit {
-    /// All is so already.
+    /// The change has no effect.
     Nothing,
-    /// Let `name` lead there.
+    /// Points `name` at `hash`.
     Set { name: BlobName, hash: BlobHash },
-    /// Let `name` lead nowhere.
+    /// Removes `name`.
     Remove { name: BlobName },
-    /// Let `to` lead to where `from` leads, and `from` nowhere.
+    /// Renames `from` to `to`.
     Move { from: BlobName, to: BlobName },
 }
 
-/// Why a change isn't made. Nothing has changed.
+/// The reason why a change was rejected. Nothing has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NameRefusal {
-    /// There is no such name.
+    /// The name does not exist.
     NotFound,
-    /// The name leads to another blob.
+    /// The name points at another blob.
     NameTaken,
-    /// The blob is being removed.
+    /// The blob is being deleted.
     BeingRemoved,
-    /// There are too many names.
+    /// The limit of names is reached.
     Full,
 }
 
-/// Why a blob isn't taken in.
+/// The reason why an upload was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NotNow {
-    /// It is being removed.
+pub(crate) enum UploadRefusal {
+    /// The blob is being deleted.
     BeingRemoved,
-    /// Too many others were sent and not named.
+    /// Too many uploaded blobs have no name.
     TooMany,
 }
 
-/// A change that was made, and how to take it back.
+/// An applied change, with the information to undo it.
 #[derive(Debug)]
-pub(crate) struct Made {
+pub(crate) struct Applied {
     pub(crate) edit: Edit,
-    pub(crate) answer: NameChange,
+    pub(crate) reply: NameChange,
     before: Vec<(BlobName, Option<(BlobHash, u64)>)>,
 }
 
-impl Holdings {
-    /// What a store holds at the start: names that lead to blobs that are whole, and the other blobs.
+impl NameIndex {
+    /// Builds the index from a store's names of complete blobs, and its other blobs.
     pub(crate) fn load(
         names: impl IntoIterator<Item = NamedBlob>,
         others: impl IntoIterator<Item = BlobHash>,
         now: Duration,
     ) -> Self {
-        let mut holdings = Self::default();
+        let mut index = Self::default();
         for blob in names {
-            holdings.lead(blob.name, Some((blob.hash, blob.size)));
+            index.set_target(blob.name, Some((blob.hash, blob.size)));
         }
-        let until = now + KEPT;
+        let until = now + UNNAMED_LIFETIME;
         for hash in others {
-            if !holdings.named.contains_key(&hash) {
-                holdings.unnamed.insert(hash, Unnamed::Arrived { until });
+            if !index.named.contains_key(&hash) {
+                index.unnamed.insert(hash, Unnamed::Uploaded { until });
             }
         }
-        holdings
+        index
     }
 
-    /// How many blobs have a name.
+    /// Returns the number of named blobs.
     pub(crate) fn n_blobs(&self) -> u64 {
         self.named.len() as u64
     }
 
-    /// How many names there are.
+    /// Returns the number of names.
     pub(crate) fn n_names(&self) -> u64 {
         self.names.len() as u64
     }
 
-    /// The blob that `key` calls, with the name that was asked for, or its first one.
+    /// Returns the blob that `key` identifies. A lookup by hash yields the blob's first name.
     pub(crate) fn get(&self, key: &BlobKey) -> Option<NamedBlob> {
         match key {
             BlobKey::Name(name) => self.names.get(name).map(|hash| self.named_blob(name, hash)),
@@ -151,18 +152,18 @@ impl Holdings {
         }
     }
 
-    /// At most `max` names, from the first one behind `after`, in order.
+    /// Returns up to `max` names after `after`, in order.
     pub(crate) fn list(&self, after: Option<&BlobName>, max: usize) -> Vec<NamedBlob> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let behind = self.names.range::<BlobName, _>((from, Bound::Unbounded));
-        behind.take(max).map(|(name, hash)| self.named_blob(name, hash)).collect()
+        let following = self.names.range::<BlobName, _>((from, Bound::Unbounded));
+        following.take(max).map(|(name, hash)| self.named_blob(name, hash)).collect()
     }
 
-    /// At most `max` names with `query` in them, the best matches first, then in order.
+    /// Returns up to `max` names that contain `query`, ordered by match quality and then by name.
     pub(crate) fn find(&self, query: &BlobName, max: usize) -> Vec<NamedBlob> {
         let of_kind =
             |kind: Match, text: &BlobName| Match::of(query.as_str(), text.as_str()) == Some(kind);
-        // Names that begin with the query, itself first, are all behind each other.
+        // Names with the query as prefix are contiguous, and an exact match is first.
         let begin = self.names.range::<BlobName, _>(query..);
         let begin = begin.take_while(|(name, _)| name.as_str().starts_with(query.as_str()));
         let mut found: Vec<_> = begin.take(max).collect();
@@ -176,33 +177,33 @@ impl Holdings {
         NamedBlob { name: name.clone(), hash: *hash, size }
     }
 
-    /// Makes a change, if it may be made.
-    pub(crate) fn change(&mut self, change: Change) -> Result<Made, NameRefusal> {
+    /// Validates and applies a change.
+    pub(crate) fn change(&mut self, change: Change) -> Result<Applied, NameRefusal> {
         let (name, to, edit) = self.decide(change)?;
         let before = self.before(&edit);
         let replaced =
             to.and_then(|(hash, _)| self.names.get(&name).copied().filter(|old| *old != hash));
-        let (hash, size) = to.or_else(|| self.leads_to(&name)).ok_or(NameRefusal::NotFound)?;
+        let (hash, size) = to.or_else(|| self.target(&name)).ok_or(NameRefusal::NotFound)?;
         match &edit {
             Edit::Nothing => {}
-            Edit::Set { .. } | Edit::Remove { .. } => self.lead(name, to),
+            Edit::Set { .. } | Edit::Remove { .. } => self.set_target(name, to),
             Edit::Move { from, .. } => {
-                // In this order, or the blob would be without a name for a moment.
-                self.lead(name, to);
-                self.lead(from.clone(), None);
+                // In this order, so that the blob always has a name.
+                self.set_target(name, to);
+                self.set_target(from.clone(), None);
             }
         }
         let n_names = self.named.get(&hash).map_or(0, Named::n_names);
-        Ok(Made { edit, answer: NameChange { hash, size, n_names, replaced }, before })
+        Ok(Applied { edit, reply: NameChange { hash, size, n_names, replaced }, before })
     }
 
-    /// Takes a change back that couldn't be written. Nothing may have changed in between.
-    pub(crate) fn take_back(&mut self, made: Made) {
-        made.before.into_iter().for_each(|(name, to)| self.lead(name, to));
+    /// Undoes a change that could not be written. No other change may have been applied since.
+    pub(crate) fn undo(&mut self, applied: Applied) {
+        applied.before.into_iter().for_each(|(name, to)| self.set_target(name, to));
     }
 
-    /// Which name shall lead where, and what that takes.
-    #[expect(clippy::type_complexity, reason = "a name, where it leads, and how")]
+    /// Validates a change. Returns the affected name, its new target, and the tag operation.
+    #[expect(clippy::type_complexity, reason = "a name, its target and the operation")]
     fn decide(
         &self,
         change: Change,
@@ -216,16 +217,16 @@ impl Holdings {
                 Ok((name, Some((hash, size)), edit))
             }
             Change::Delete { name } => {
-                self.leads_to(&name).ok_or(NameRefusal::NotFound)?;
+                self.target(&name).ok_or(NameRefusal::NotFound)?;
                 Ok((name.clone(), None, Edit::Remove { name }))
             }
             Change::Copy { from, to, if_taken } => {
-                let (hash, size) = self.leads_to(&from).ok_or(NameRefusal::NotFound)?;
+                let (hash, size) = self.target(&from).ok_or(NameRefusal::NotFound)?;
                 let edit = self.decide_set(&to, hash, if_taken)?;
                 Ok((to, Some((hash, size)), edit))
             }
             Change::Rename { from, to, if_taken } => {
-                let (hash, size) = self.leads_to(&from).ok_or(NameRefusal::NotFound)?;
+                let (hash, size) = self.target(&from).ok_or(NameRefusal::NotFound)?;
                 let edit = match self.names.get(&to) {
                     _ if from == to => Edit::Nothing,
                     Some(old) if *old != hash && if_taken == IfTaken::Refuse => {
@@ -252,7 +253,7 @@ impl Holdings {
         }
     }
 
-    fn leads_to(&self, name: &BlobName) -> Option<(BlobHash, u64)> {
+    fn target(&self, name: &BlobName) -> Option<(BlobHash, u64)> {
         self.names.get(name).map(|hash| (*hash, self.named[hash].size))
     }
 
@@ -262,11 +263,11 @@ impl Holdings {
             Edit::Set { name, .. } | Edit::Remove { name } => vec![name],
             Edit::Move { from, to } => vec![from, to],
         };
-        names.into_iter().map(|name| (name.clone(), self.leads_to(name))).collect()
+        names.into_iter().map(|name| (name.clone(), self.target(name))).collect()
     }
 
-    /// Lets `name` lead to a blob, or nowhere.
-    fn lead(&mut self, name: BlobName, to: Option<(BlobHash, u64)>) {
+    /// Points `name` at a blob, or removes it.
+    fn set_target(&mut self, name: BlobName, to: Option<(BlobHash, u64)>) {
         let before = match to {
             Some((hash, size)) => {
                 self.add_name(hash, size, &name);
@@ -298,61 +299,67 @@ impl Holdings {
         }
     }
 
-    /// Somebody begins to send a blob. To be followed by [`Holdings::arrived`].
-    pub(crate) fn arrives(&mut self, hash: BlobHash, now: Duration) -> Result<(), NotNow> {
+    /// Registers an upload. The caller must call [`NameIndex::end_upload`] afterwards.
+    pub(crate) fn begin_upload(
+        &mut self,
+        hash: BlobHash,
+        now: Duration,
+    ) -> Result<(), UploadRefusal> {
         match self.unnamed.get(&hash) {
             _ if self.named.contains_key(&hash) => {}
-            Some(Unnamed::Condemned) => return Err(NotNow::BeingRemoved),
-            None if self.unnamed.len() >= MAX_ARRIVED => return Err(NotNow::TooMany),
-            _ => drop(self.unnamed.insert(hash, Unnamed::Arrived { until: now + KEPT })),
+            Some(Unnamed::Condemned) => return Err(UploadRefusal::BeingRemoved),
+            None if self.unnamed.len() >= MAX_UNNAMED => return Err(UploadRefusal::TooMany),
+            _ => {
+                self.unnamed.insert(hash, Unnamed::Uploaded { until: now + UNNAMED_LIFETIME });
+            }
         }
-        *self.senders.entry(hash).or_default() += 1;
+        *self.uploads.entry(hash).or_default() += 1;
         Ok(())
     }
 
-    /// A blob that was sent has come, or a part of it.
-    pub(crate) fn arrived(&mut self, hash: BlobHash, now: Duration) {
-        match self.senders.get_mut(&hash) {
-            Some(n_senders) if *n_senders > 1 => *n_senders -= 1,
-            _ => drop(self.senders.remove(&hash)),
+    /// Ends an upload, complete or not.
+    pub(crate) fn end_upload(&mut self, hash: BlobHash, now: Duration) {
+        match self.uploads.get_mut(&hash) {
+            Some(n_uploads) if *n_uploads > 1 => *n_uploads -= 1,
+            _ => drop(self.uploads.remove(&hash)),
         }
         if let Some(state) = self.unnamed.get_mut(&hash) {
-            *state = Unnamed::Arrived { until: now + KEPT };
+            *state = Unnamed::Uploaded { until: now + UNNAMED_LIFETIME };
         }
     }
 
-    /// Whether somebody is sending it.
-    pub(crate) fn is_arriving(&self, hash: &BlobHash) -> bool {
-        self.senders.contains_key(hash)
+    /// Returns whether an upload of the blob is running.
+    pub(crate) fn is_uploading(&self, hash: &BlobHash) -> bool {
+        self.uploads.contains_key(hash)
     }
 
-    /// Whether it may be in the middle of its removal.
+    /// Returns whether the current sweep may be deleting the blob.
     pub(crate) fn is_condemned(&self, hash: &BlobHash) -> bool {
         self.unnamed.get(hash) == Some(&Unnamed::Condemned)
     }
 
-    /// Whether it is kept for somebody to name it.
+    /// Returns whether the blob is protected until it gets a name.
     pub(crate) fn is_waiting(&self, hash: &BlobHash) -> bool {
-        matches!(self.unnamed.get(hash), Some(Unnamed::Arrived { .. }))
+        matches!(self.unnamed.get(hash), Some(Unnamed::Uploaded { .. }))
     }
 
-    /// A blob isn't there (any more).
+    /// Records that the store does not have the blob.
     pub(crate) fn gone(&mut self, hash: &BlobHash) {
-        if !self.is_arriving(hash) {
+        if !self.is_uploading(hash) {
             self.unnamed.remove(hash);
         }
     }
 
-    /// A sweep is about to begin, and the one before is over: which blobs it must keep. `None` if there
-    /// is nothing for it to remove.
+    /// Starts a sweep, which implies that the previous one has ended. Returns the blobs to protect,
+    /// or `None` if there is nothing to delete.
     pub(crate) fn sweep(&mut self, now: Duration) -> Option<Vec<BlobHash>> {
         self.unnamed.retain(|_, state| *state != Unnamed::Condemned);
         let mut kept = Vec::new();
         let mut n_condemned = 0_usize;
         for (hash, state) in &mut self.unnamed {
             match *state {
-                _ if self.senders.contains_key(hash) => kept.push(*hash),
-                Unnamed::Arrived { until } if until > now => kept.push(*hash),
+                _ if self.uploads.contains_key(hash) => kept.push(*hash),
+                Unnamed::Uploaded { until } if until > now => kept.push(*hash),
                 _ => {
                     *state = Unnamed::Condemned;
                     n_condemned += 1;
@@ -380,7 +387,7 @@ impl Named {
         }
     }
 
-    /// Returns whether there are others.
+    /// Removes `name`. Returns whether other names remain.
     fn remove(&mut self, name: &BlobName) -> bool {
         if *name != self.first {
             self.others.remove(name);

@@ -1,4 +1,4 @@
-//! The one task that opens a store, changes names and closes it.
+//! The task that opens the blob store, applies all name changes, and closes it.
 
 use std::{collections::HashSet, io, path::Path, sync::Arc, time::Duration, time::Instant};
 
@@ -17,60 +17,60 @@ use tracing::{error, info};
 
 use super::{
     BlobStore, Stage, StoreError,
-    holdings::{Change, Made},
-    open_store::{BlobFiles, DATABASE, Fault, OpenStore, keep_only, remove_unmade_store},
+    name_index::{Applied, Change},
+    open_store::{BlobFiles, DATABASE, Fault, OpenStore, keep_only, remove_incomplete_store},
 };
 use crate::store::data_dir::sync_dir;
 
-/// How often blobs without a name are removed. Origin: a guess; nobody waits for it.
-const SWEEP_GAP: Duration = Duration::from_secs(60);
-/// Most changes that are brought to disk together. Origin: as many as wait, and as come meanwhile.
-const MAX_AT_ONCE: usize = 128;
+/// Interval of garbage collection. Origin: a guess; nothing waits for it.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of changes per disk sync. Origin: a full queue, and as many arriving meanwhile.
+const MAX_BATCH: usize = 128;
 
-/// What the keeper is asked for.
+/// A request to the writer.
 #[derive(Debug)]
 pub(super) enum Job {
-    /// Open the store, if it isn't.
+    /// Opens the store if it is not open.
     Open(oneshot::Sender<()>),
-    /// Change names.
-    Change(NameCommand, Answer),
-    /// A sweep is about to begin: what must it keep?
+    /// Changes names.
+    Change(NameCommand, Reply),
+    /// Requests the blobs that the next sweep must protect.
     Sweep(oneshot::Sender<Option<Vec<BlobHash>>>),
-    /// Close the store.
+    /// Closes the store.
     Close(oneshot::Sender<()>),
 }
 
-type Answer = oneshot::Sender<Result<NameChange, StoreError>>;
+type Reply = oneshot::Sender<Result<NameChange, StoreError>>;
 
-/// A change that is wished for.
+/// A requested name change.
 #[derive(Debug)]
 pub(super) enum NameCommand {
-    /// Let `name` lead to a blob, if that is there.
+    /// Points `name` at a blob, if the store has it.
     Put { name: BlobName, hash: BlobHash, if_taken: IfTaken },
-    /// Anything else.
+    /// Any other change.
     Change(Change),
 }
 
-/// What a keeper works with.
+/// The state of the writer task.
 #[derive(Debug)]
-pub(super) struct Keeper {
-    pub(super) place: BlobStore,
+pub(super) struct Writer {
+    pub(super) location: BlobStore,
     pub(super) jobs: mpsc::Receiver<Job>,
-    /// How sweeps ask us. Weak, or we would never end.
-    pub(super) asker: mpsc::WeakSender<Job>,
+    /// The sender for sweep requests. Weak, so that the task ends with its last handle.
+    pub(super) gc_jobs: mpsc::WeakSender<Job>,
     pub(super) stage: watch::Sender<Stage>,
     pub(super) count: watch::Sender<u64>,
     pub(super) epoch: Instant,
-    /// A job that came while others were gathered.
+    /// A job that was received while collecting a batch.
     pub(super) defer: Option<Job>,
 }
 
-/// An open store that is closed when this is dropped, though not at once.
+/// A guard that shuts the store down in the background when dropped.
 #[derive(Debug)]
 struct Opened(Arc<OpenStore>);
 
 impl Drop for Opened {
-    /// It would keep its files locked, and its threads alive.
+    /// Releases the store's file locks and threads.
     fn drop(&mut self) {
         let store = self.0.store().clone();
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -79,9 +79,9 @@ impl Drop for Opened {
     }
 }
 
-impl Keeper {
+impl Writer {
     pub(super) async fn run(mut self) {
-        let mut opened = match self.is_something_there() {
+        let mut opened = match self.exists_on_disk() {
             true => self.open().await,
             false => None,
         };
@@ -91,30 +91,30 @@ impl Keeper {
         while let Some(job) = self.next().await {
             match job {
                 Job::Open(done) => {
-                    self.make_open(&mut opened).await;
+                    self.ensure_open(&mut opened).await;
                     let _ = done.send(());
                 }
-                Job::Change(wish, answer) => {
-                    self.make_open(&mut opened).await;
-                    let waiting = self.waiting((wish, answer));
+                Job::Change(command, reply) => {
+                    self.ensure_open(&mut opened).await;
+                    let batch = self.batch((command, reply));
                     match &opened {
-                        Some(Opened(open_store)) => self.change_all(open_store, waiting).await,
-                        None => waiting.into_iter().for_each(|(_, answer)| {
-                            let _ = answer.send(Err(StoreError::Failed));
+                        Some(Opened(open_store)) => self.change_all(open_store, batch).await,
+                        None => batch.into_iter().for_each(|(_, reply)| {
+                            let _ = reply.send(Err(StoreError::Failed));
                         }),
                     }
                 }
-                Job::Sweep(answer) => {
+                Job::Sweep(reply) => {
                     let kept =
                         opened.as_ref().and_then(|Opened(open_store)| open_store.sweep(self.epoch));
-                    let _ = answer.send(kept);
+                    let _ = reply.send(kept);
                 }
                 Job::Close(done) => {
                     self.stage.send_replace(Stage::Closed);
                     if let Some(Opened(open_store)) = &opened
                         && let Err(error) = open_store.store().shutdown().await
                     {
-                        error!(%error, "the store of blobs doesn't close");
+                        error!(%error, "cannot close the blob store");
                     }
                     let _ = done.send(());
                     return;
@@ -130,26 +130,26 @@ impl Keeper {
         }
     }
 
-    fn is_something_there(&self) -> bool {
-        matches!(&self.place, BlobStore::Disk(dir) if dir.join(DATABASE).exists())
+    fn exists_on_disk(&self) -> bool {
+        matches!(&self.location, BlobStore::Disk(dir) if dir.join(DATABASE).exists())
     }
 
-    async fn make_open(&self, opened: &mut Option<Opened>) {
+    async fn ensure_open(&self, opened: &mut Option<Opened>) {
         if opened.is_none() {
             *opened = self.open().await;
         }
     }
 
-    /// Opens the store, and shows it to readers.
+    /// Opens the store and publishes it to readers.
     async fn open(&self) -> Option<Opened> {
         match self.try_open().await {
             Ok(open_store) => {
-                self.count.send_replace(open_store.holdings().n_blobs());
+                self.count.send_replace(open_store.index().n_blobs());
                 self.stage.send_replace(Stage::Open(open_store.clone()));
                 Some(Opened(open_store))
             }
             Err(error) => {
-                error!(%error, "the store of blobs can't be opened");
+                error!(%error, "cannot open the blob store");
                 self.stage.send_replace(Stage::Closed);
                 None
             }
@@ -157,9 +157,9 @@ impl Keeper {
     }
 
     async fn try_open(&self) -> Result<Arc<OpenStore>, Fault> {
-        let open_store = match &self.place {
+        let open_store = match &self.location {
             BlobStore::Memory => {
-                let options = mem::Options { gc_config: Some(self.sweeps()) };
+                let options = mem::Options { gc_config: Some(self.gc_config()) };
                 OpenStore::load(MemStore::new_with_opts(options).into(), None, self.epoch).await?
             }
             BlobStore::Disk(dir) => {
@@ -167,18 +167,18 @@ impl Keeper {
                 opened.map_err(|error| format!("{}: {error:#}", dir.display()))?
             }
         };
-        let (n_blobs, n_names) = (open_store.holdings().n_blobs(), open_store.holdings().n_names());
-        info!(event = "blobs_open", n_blobs, n_names, "the store of blobs is open");
+        let (n_blobs, n_names) = (open_store.index().n_blobs(), open_store.index().n_names());
+        info!(event = "blobs_open", n_blobs, n_names, "opened the blob store");
         Ok(Arc::new(open_store))
     }
 
     async fn open_dir(&self, dir: &Path) -> Result<OpenStore, Fault> {
         let is_new = !dir.join(DATABASE).exists();
         make_dir(dir)?;
-        remove_unmade_store(dir)?;
+        remove_incomplete_store(dir)?;
         let files = BlobFiles::new(dir);
         let mut open_store = self.load(dir, &files).await?;
-        if let Some(kept) = open_store.kept_without_lost() {
+        if let Some(kept) = open_store.intact_blobs_if_damaged() {
             open_store.store().shutdown().await?;
             keep_only(dir, kept).await?;
             open_store = self.load(dir, &files).await?;
@@ -191,7 +191,7 @@ impl Keeper {
     }
 
     async fn load(&self, dir: &Path, files: &BlobFiles) -> Result<OpenStore, Fault> {
-        let options = Options { gc: Some(self.sweeps()), ..Options::new(dir) };
+        let options = Options { gc: Some(self.gc_config()), ..Options::new(dir) };
         let store: Store = FsStore::load_with_opts(dir.join(DATABASE), options).await?.into();
         let loaded = OpenStore::load(store.clone(), Some(files.clone()), self.epoch).await;
         if loaded.is_err() {
@@ -200,20 +200,20 @@ impl Keeper {
         loaded
     }
 
-    /// Has iroh-blobs ask us before each sweep. In memory, it asks for ever, also when the store is
-    /// closed: its task then only sleeps.
-    fn sweeps(&self) -> GcConfig {
-        let asker = self.asker.clone();
-        let ask: ProtectCb = Arc::new(move |kept: &mut HashSet<Hash>| {
-            let asker = asker.clone();
+    /// Returns a GC configuration that consults the writer before each sweep. With a memory store,
+    /// iroh-blobs' GC task outlives the store, but then only sleeps.
+    fn gc_config(&self) -> GcConfig {
+        let gc_jobs = self.gc_jobs.clone();
+        let protect: ProtectCb = Arc::new(move |kept: &mut HashSet<Hash>| {
+            let gc_jobs = gc_jobs.clone();
             Box::pin(async move {
-                let Some(jobs) = asker.upgrade() else { return ProtectOutcome::Abort };
-                let (answer, answered) = oneshot::channel();
-                if jobs.send(Job::Sweep(answer)).await.is_err() {
+                let Some(jobs) = gc_jobs.upgrade() else { return ProtectOutcome::Abort };
+                let (reply, response) = oneshot::channel();
+                if jobs.send(Job::Sweep(reply)).await.is_err() {
                     return ProtectOutcome::Abort;
                 }
                 drop(jobs);
-                match answered.await {
+                match response.await {
                     Ok(Some(to_keep)) => {
                         kept.extend(to_keep.into_iter().map(|hash| Hash::from(hash.0)));
                         ProtectOutcome::Continue
@@ -222,15 +222,15 @@ impl Keeper {
                 }
             })
         });
-        GcConfig { interval: SWEEP_GAP, add_protected: Some(ask) }
+        GcConfig { interval: SWEEP_INTERVAL, add_protected: Some(protect) }
     }
 
-    /// All changes that wait, the first one first: they are brought to disk together.
-    fn waiting(&mut self, first: (NameCommand, Answer)) -> Vec<(NameCommand, Answer)> {
-        let mut waiting = vec![first];
-        while waiting.len() < MAX_AT_ONCE {
+    /// Collects `first` and the queued changes into a batch, which is synced once.
+    fn batch(&mut self, first: (NameCommand, Reply)) -> Vec<(NameCommand, Reply)> {
+        let mut batch = vec![first];
+        while batch.len() < MAX_BATCH {
             match self.jobs.try_recv() {
-                Ok(Job::Change(wish, answer)) => waiting.push((wish, answer)),
+                Ok(Job::Change(command, reply)) => batch.push((command, reply)),
                 Ok(other) => {
                     self.defer = Some(other);
                     break;
@@ -238,40 +238,40 @@ impl Keeper {
                 Err(_) => break,
             }
         }
-        waiting
+        batch
     }
 
-    async fn change_all(&self, open_store: &OpenStore, wishes: Vec<(NameCommand, Answer)>) {
-        // A name is on disk only if its blob is.
-        let put = wishes.iter().filter_map(|(wish, _)| match wish {
+    async fn change_all(&self, open_store: &OpenStore, commands: Vec<(NameCommand, Reply)>) {
+        // Sync the blobs first, so that no durable name points at a missing blob.
+        let put = commands.iter().filter_map(|(command, _)| match command {
             NameCommand::Put { hash, .. } => Some(*hash),
             NameCommand::Change(_) => None,
         });
         if let Err(error) = open_store.sync_blobs(put.collect()).await.map_err(failed) {
-            wishes.into_iter().for_each(|(_, answer)| drop(answer.send(Err(error))));
+            commands.into_iter().for_each(|(_, reply)| drop(reply.send(Err(error))));
             return;
         }
         let mut changed = Vec::new();
-        for (wish, answer) in wishes {
-            match change(open_store, wish).await {
-                Ok(made) => changed.push((made, answer)),
-                Err(error) => drop(answer.send(Err(error))),
+        for (command, reply) in commands {
+            match change(open_store, command).await {
+                Ok(applied) => changed.push((applied, reply)),
+                Err(error) => drop(reply.send(Err(error))),
             }
         }
         let synced = open_store.sync().await.map_err(failed);
         self.count.send_if_modified(|count| {
-            let now = open_store.holdings().n_blobs();
+            let now = open_store.index().n_blobs();
             std::mem::replace(count, now) != now
         });
-        for (made, answer) in changed {
-            let _ = answer.send(synced.map(|()| made.answer));
+        for (applied, reply) in changed {
+            let _ = reply.send(synced.map(|()| applied.reply));
         }
     }
 }
 
-/// Makes a change in memory and in the store, but not yet on disk.
-async fn change(open_store: &OpenStore, wish: NameCommand) -> Result<Made, StoreError> {
-    let change = match wish {
+/// Applies a change to the index and the store, without syncing it.
+async fn change(open_store: &OpenStore, command: NameCommand) -> Result<Applied, StoreError> {
+    let change = match command {
         NameCommand::Put { name, hash, if_taken } => {
             let size = open_store.size_of(&hash).await.map_err(failed)?;
             let size = size.ok_or(StoreError::NoBlob)?;
@@ -279,20 +279,20 @@ async fn change(open_store: &OpenStore, wish: NameCommand) -> Result<Made, Store
         }
         NameCommand::Change(change) => change,
     };
-    let made = open_store.holdings_mut().change(change).map_err(StoreError::Refused)?;
-    if let Err(fault) = open_store.write(&made.edit).await {
-        open_store.holdings_mut().take_back(made);
+    let applied = open_store.index_mut().change(change).map_err(StoreError::Refused)?;
+    if let Err(fault) = open_store.write(&applied.edit).await {
+        open_store.index_mut().undo(applied);
         return Err(failed(fault));
     }
-    Ok(made)
+    Ok(applied)
 }
 
 fn failed(fault: Fault) -> StoreError {
-    error!(error = %fault, "the store of blobs failed");
+    error!(error = %fault, "blob store operation failed");
     StoreError::Failed
 }
 
-/// As nobody but us may read the data directory, nobody but us may read this.
+/// Creates the store's directory with mode 0700, like the data directory.
 fn make_dir(dir: &Path) -> io::Result<()> {
     let mut builder = std::fs::DirBuilder::new();
     #[cfg(unix)]

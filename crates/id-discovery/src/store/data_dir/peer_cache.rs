@@ -1,4 +1,4 @@
-//! Whom a later run shall know, of each network that the node is in: all in the same two files, and apart by their tags.
+//! Peers saved for the next run. All networks share the files `peers` and `known`.
 
 use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
@@ -6,72 +6,72 @@ use id_proto::{NetworkTag, PeerState, SignedAnnouncement};
 
 use super::{DataDir, DataDirError, KNOWN, files, known, known::KnownPeer};
 
-/// What each network has saved, or what an earlier run had.
+/// The peers that each network last saved or loaded.
 #[derive(Debug, Default)]
-pub(super) struct Remembered {
+pub(super) struct PeerCache {
     peers: BTreeMap<NetworkTag, Vec<SignedAnnouncement>>,
     known: BTreeMap<NetworkTag, Vec<KnownPeer>>,
 }
 
 impl DataDir {
-    /// The peers of the last run in the networks of these tags, most certain first. The first is the one that saves them again.
+    /// Loads the last run's peers with any of `tags`, most reliable first. They are saved again
+    /// under `tags[0]`.
     pub(crate) fn peers_of(&self, tags: &[NetworkTag]) -> Vec<SignedAnnouncement> {
         let mut peers = self.load_peers();
         peers.retain(|peer| tags.contains(&peer.network_tag));
-        self.remembered().peers.insert(tags[0], peers.clone());
+        self.peer_cache().peers.insert(tags[0], peers.clone());
         peers
     }
 
-    /// Remembers the peers of one network for the next run, most certain first. If there are too many, each network has its share.
+    /// Saves one network's peers, most reliable first. Networks share the file's capacity evenly.
     pub(crate) fn save_peers_of(
         &self,
         tag: NetworkTag,
         peers: Vec<SignedAnnouncement>,
     ) -> Result<(), DataDirError> {
-        let mut remembered = self.remembered();
-        remembered.peers.insert(tag, peers);
+        let mut peer_cache = self.peer_cache();
+        peer_cache.peers.insert(tag, peers);
         let peers: Vec<_> =
-            in_turns(remembered.peers.values()).take(files::MAX_PEERS).cloned().collect();
+            interleave(peer_cache.peers.values()).take(files::MAX_PEERS).cloned().collect();
         self.save_peers(&peers)
     }
 
-    /// The peers that people knew at the end of the last run in the networks of these tags, the state of each, and since when in
-    /// unix time. A damaged file is set aside.
+    /// Loads the last run's live and departed peers with any of `tags`. A corrupt file is renamed.
     pub(crate) fn known_of(&self, tags: &[NetworkTag]) -> Vec<KnownPeer> {
         let mut known = known::load(&self.path.join(KNOWN));
         known.retain(|(peer, ..)| tags.contains(&peer.network_tag));
-        self.remembered().known.insert(tags[0], known.clone());
+        self.peer_cache().known.insert(tags[0], known.clone());
         known
     }
 
-    /// Remembers them for the next run; those beyond the bound are dropped.
+    /// Saves one network's live and departed peers. Peers beyond the limit are dropped.
     pub(crate) fn save_known_of<'a>(
         &self,
         tag: NetworkTag,
         known: impl Iterator<Item = (&'a SignedAnnouncement, PeerState, Duration)>,
     ) -> Result<(), DataDirError> {
         let known = known.map(|(peer, state, since)| (peer.clone(), state, since)).collect();
-        let mut remembered = self.remembered();
-        remembered.known.insert(tag, known);
-        let all = in_turns(remembered.known.values());
+        let mut peer_cache = self.peer_cache();
+        peer_cache.known.insert(tag, known);
+        let all = interleave(peer_cache.known.values());
         let all = all.map(|(peer, state, since)| (peer, *state, *since));
         self.write(KNOWN, &known::encode(all))
     }
 
-    /// Saves nothing more of a network that was left.
+    /// Omits a network that the node has left from later saves.
     pub(crate) fn forget_network(&self, tag: NetworkTag) {
-        let mut remembered = self.remembered();
-        remembered.peers.remove(&tag);
-        remembered.known.remove(&tag);
+        let mut peer_cache = self.peer_cache();
+        peer_cache.peers.remove(&tag);
+        peer_cache.known.remove(&tag);
     }
 
-    fn remembered(&self) -> std::sync::MutexGuard<'_, Remembered> {
-        self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
+    fn peer_cache(&self) -> std::sync::MutexGuard<'_, PeerCache> {
+        self.peer_cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The first of each list, then the second of each, and so on.
-fn in_turns<'a, T: 'a>(lists: impl Iterator<Item = &'a Vec<T>>) -> impl Iterator<Item = &'a T> {
+/// Iterates over the lists round-robin.
+fn interleave<'a, T: 'a>(lists: impl Iterator<Item = &'a Vec<T>>) -> impl Iterator<Item = &'a T> {
     let lists: Vec<_> = lists.collect();
     let longest = lists.iter().map(|list| list.len()).max().unwrap_or_default();
     (0..longest).flat_map(move |n| lists.clone().into_iter().filter_map(move |list| list.get(n)))
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn each_network_finds_its_own_peers_and_has_its_share_of_the_file() {
+    fn networks_share_the_file_evenly() {
         let dir = tempfile::tempdir().unwrap();
         let [old, new] = ["old", "new"].map(|secret| Network::derive("office", secret).unwrap());
         let many = |network| (0..1000).map(|seed| peer(seed, network)).collect::<Vec<_>>();
