@@ -127,6 +127,10 @@ pub(crate) struct PutArgs {
     #[arg(long, value_name = "NODE")]
     pub(crate) to: Option<PeerRef>,
 
+    /// Also store data directories and files that contain secrets
+    #[arg(long)]
+    pub(crate) include_secrets: bool,
+
     /// Replace a name that refers to another blob
     #[arg(short, long)]
     pub(crate) force: bool,

@@ -10,6 +10,7 @@ mod names;
 mod node;
 mod placing;
 mod put;
+mod secrets;
 mod walk;
 
 use std::{

@@ -72,7 +72,7 @@ fn operators(local: &LocalNode) -> Result<SecretKey, CliError> {
 }
 
 /// A file to put, and what to call it.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ToPut {
     pub(crate) path: PathBuf,
     pub(crate) name: BlobName,

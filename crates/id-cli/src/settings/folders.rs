@@ -31,6 +31,12 @@ pub(crate) enum PutSource {
 }
 
 impl PutSource {
+    pub(crate) fn path(&self) -> &Path {
+        match self {
+            Self::File(ToPut { path, .. }) | Self::Folder { path, .. } => path,
+        }
+    }
+
     pub(super) fn new(text: &OsStr) -> Result<Self, CliError> {
         match folder(text, Path::is_dir)? {
             Some(folder) => Ok(folder),

@@ -10,6 +10,7 @@ mod doctor;
 mod folders;
 mod handing;
 mod nodes;
+mod put_secrets;
 mod real_nodes;
 mod released;
 mod repl;

@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt, future::ready, stream};
 use id_client::{
     AskError, Client, FailKind, Session,
     id_proto::{
-        BlobHash, BlobKey, BlobName, IfTaken, NameChange, NamedBlob,
+        BlobHash, BlobKey, BlobName, IfTaken, NameChange, NamedBlob, Network,
         iroh_base::{EndpointAddr, PublicKey},
     },
 };
@@ -53,6 +53,17 @@ impl BlobNode {
         let (session, addr) = ask_first(&ask.nodes, reached).await?;
         let peer = Peer::new(endpoint, addr, ask.timeout);
         Ok(Self { peer, client, session: Mutex::new(session), me })
+    }
+
+    /// Returns whether the node's network has no secret. `ours` may be another network if the node
+    /// was named by its address.
+    pub(super) async fn is_public(&self, ours: &Network) -> bool {
+        match self.session().whoami().await.ok().and_then(|whoami| whoami.about) {
+            Some(about) if about.network_tag != ours.tag() => {
+                about.network_tag == Network::public().tag()
+            }
+            _ => !ours.is_private(),
+        }
     }
 
     pub(super) fn session(&self) -> Session {
@@ -194,7 +205,7 @@ fn refused(node: &PublicKey, me: Option<&PublicKey>, about: &str, error: &AskErr
 mod tests {
     use std::time::Duration;
 
-    use id_client::id_proto::{Network, iroh_base::SecretKey};
+    use id_client::id_proto::iroh_base::SecretKey;
     use id_node::{
         AccessList, BlobStore, Node, NodeConfig,
         endpoint::{self, EndpointOptions, Relay},

@@ -1,6 +1,10 @@
 //! `put`: sends files to a node, and has it give them names.
 
-use std::{collections::BTreeMap, fs::File, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    path::Path,
+};
 
 use anyhow::{Context, Result};
 use id_client::{FailKind, id_proto::IfTaken};
@@ -9,6 +13,7 @@ use super::{
     BlobNode,
     many::{in_order, some_of, warn_left_out},
     print,
+    secrets::{Secrets, enclosing_data_dir},
     walk::Found,
 };
 use crate::{
@@ -17,6 +22,7 @@ use crate::{
     exit::{CliError, Exit},
     output::blobs::Changed,
     settings::{PutSettings, PutSource, ToPut},
+    stderr,
     transfer::{Meter, Uploads},
 };
 
@@ -24,11 +30,17 @@ use crate::{
 /// requests of a connection at once.
 const AT_ONCE: usize = 32;
 
+const PUBLIC_WARNING: &str = "the node is in a public network: anyone can list and read its files, \
+                              unless it has an allow list";
+
 /// Puts files up to the first that can't be put.
 pub(crate) async fn run(args: PutArgs, host: &CommandContext) -> Result<Exit> {
     let settings = PutSettings::new(&args)?;
-    let files = files(settings.sources, settings.is_recursive, host)?;
+    let (files, n_withheld) = files(&settings, &args, host)?;
     let node = BlobNode::reach(&settings.ask, host).await?;
+    if !files.is_empty() && node.is_public(&settings.ask.network).await {
+        stderr::warning(PUBLIC_WARNING);
+    }
     let size = |file: &ToPut| std::fs::metadata(&file.path).map_or(0, |file| file.len());
     let label = match &files[..] {
         [file] => file.name.to_string(),
@@ -41,29 +53,66 @@ pub(crate) async fn run(args: PutArgs, host: &CommandContext) -> Result<Exit> {
     let put = |file| put(&node, &uploads, file, settings.if_taken, meter.part());
     let (done, failed) = in_order(&files, n_at_once, put).await;
     drop(meter);
+    let failed = failed.or_else(|| {
+        let message = format!("left out {n_withheld} of the named paths to protect secrets");
+        (n_withheld > 0).then(|| CliError { exit: Exit::Failure, message, hint: None }.into())
+    });
     print(args.json, &done, failed.as_ref())?;
     failed.map_or(Ok(Exit::Ok), Err)
 }
 
-/// All files that are meant. Nothing is put if something can't be: that is said before anything is sent.
-fn files(sources: Vec<PutSource>, is_recursive: bool, host: &CommandContext) -> Result<Vec<ToPut>> {
-    let mut found = Found::default();
-    for source in sources {
-        match source {
-            PutSource::File(file) => found.files.push(file),
-            PutSource::Folder { path, prefix } => found.walk(&path, &prefix),
+/// Returns the files to put, and the number of named paths that are left out to protect secrets.
+///
+/// Fails before anything is sent if a file can't be put.
+fn files(
+    settings: &PutSettings,
+    args: &PutArgs,
+    host: &CommandContext,
+) -> Result<(Vec<ToPut>, usize)> {
+    let mut found = Found { includes_secrets: args.include_secrets, ..Found::default() };
+    let mut withheld = Vec::new();
+    let mut data_dirs = BTreeSet::new();
+    for source in &settings.sources {
+        let data_dir = enclosing_data_dir(source.path()).filter(|_| !args.include_secrets);
+        match (data_dir, source) {
+            (Some(dir), _) => {
+                let reason = format!("part of a node's data directory, {}", dir.display());
+                withheld.push((source.path().to_owned(), reason));
+                data_dirs.insert(dir);
+            }
+            (None, PutSource::File(file)) => found.files.push(file.clone()),
+            (None, PutSource::Folder { path, prefix }) => found.walk(path, prefix),
         }
+    }
+    if !args.include_secrets {
+        let mut secrets = Secrets::configured(&args.ask, &settings.ask.network);
+        data_dirs.iter().chain(&found.data_dirs).for_each(|dir| secrets.add_data_dir(dir));
+        let reason = "a node's data directory, which holds its keys";
+        withheld.extend(found.data_dirs.iter().map(|dir| (dir.clone(), reason.to_owned())));
+        found.files.retain(|file| {
+            let Some(secret) = secrets.find_in(&file.path) else { return true };
+            withheld.push((file.path.clone(), format!("it contains {secret}")));
+            false
+        });
+    }
+    // Each is listed, however many there are, because the user may want some of them stored.
+    for (path, reason) in &withheld {
+        stderr::warning(&format!("left out {}: {reason}", path.display()));
+    }
+    if !withheld.is_empty() {
+        stderr::hint("--include-secrets stores them too, readable by every member of the network");
     }
     if !found.faults.is_empty() {
         let message = format!("nothing was put: {}", some_of(&found.faults, host));
         return Err(CliError::usage(message).into());
     }
     found.files.iter().try_for_each(|file| readable(&file.path))?;
-    if is_recursive {
+    if settings.is_recursive {
         distinct(&found.files)?;
     }
     warn_left_out(&found.left_out, host);
-    Ok(found.files)
+    let named: BTreeSet<_> = settings.sources.iter().map(PutSource::path).collect();
+    Ok((found.files, withheld.iter().filter(|(path, _)| named.contains(path.as_path())).count()))
 }
 
 fn readable(path: &Path) -> Result<()> {

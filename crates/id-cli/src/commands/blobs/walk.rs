@@ -1,10 +1,14 @@
 //! The files below a folder, with the names that they get on a node.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use id_client::id_proto::BlobName;
 use walkdir::{DirEntry, WalkDir};
 
+use super::secrets::is_data_dir;
 use crate::{settings::ToPut, transfer::is_part};
 
 /// What is below folders.
@@ -15,18 +19,31 @@ pub(super) struct Found {
     pub(super) left_out: Vec<String>,
     /// What stands in the way of storing the rest.
     pub(super) faults: Vec<String>,
+    /// Whether to enter data directories.
+    pub(super) includes_secrets: bool,
+    /// The data directories that were not entered.
+    pub(super) data_dirs: Vec<PathBuf>,
 }
 
 impl Found {
     /// Adds what is below `folder`, in the order of its names. Symbolic links are left out: what they lead to may be outside
     /// of the folder, or around it.
     pub(super) fn walk(&mut self, folder: &Path, prefix: &str) {
-        for entry in WalkDir::new(folder).sort_by_file_name() {
+        let mut entries = WalkDir::new(folder).sort_by_file_name().into_iter();
+        while let Some(entry) = entries.next() {
             match entry {
+                Ok(entry) if self.skips(&entry) => {
+                    self.data_dirs.push(entry.into_path());
+                    entries.skip_current_dir();
+                }
                 Ok(entry) => self.add(&entry, folder, prefix),
                 Err(error) => self.faults.push(error.to_string()),
             }
         }
+    }
+
+    fn skips(&self, entry: &DirEntry) -> bool {
+        !self.includes_secrets && entry.file_type().is_dir() && is_data_dir(entry.path())
     }
 
     fn add(&mut self, entry: &DirEntry, folder: &Path, prefix: &str) {

@@ -38,7 +38,7 @@ impl Nodes {
         Self::start_as(n_nodes, config).await
     }
 
-    async fn start_as(n_nodes: usize, config: impl Fn() -> NodeConfig) -> Self {
+    pub(crate) async fn start_as(n_nodes: usize, config: impl Fn() -> NodeConfig) -> Self {
         let mut nodes: Vec<Node> = Vec::new();
         for index in 0..n_nodes {
             let bootstrap = nodes.first().map(|first| first.endpoint().addr());
