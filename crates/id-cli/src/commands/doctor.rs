@@ -9,7 +9,7 @@ mod topic;
 
 use std::{
     collections::BTreeSet,
-    io::stdout,
+    io::{self, IsTerminal, stdout},
     path::Path,
     sync::OnceLock,
     time::{Duration, Instant, SystemTime},
@@ -262,7 +262,9 @@ impl DoctorRun {
 async fn within<T>(what: &str, probe: impl Future<Output = T>) -> Option<T> {
     let started = Instant::now();
     let seen = timeout(PROBE_TIMEOUT, probe).await.ok();
-    let how = if seen.is_some() { "looked at" } else { "gave up on" };
-    stderr::note(&format!("{how} {what} ({:.1} s)", started.elapsed().as_secs_f64()));
+    if stdout().is_terminal() && io::stderr().is_terminal() {
+        let how = if seen.is_some() { "checked" } else { "timed out checking" };
+        stderr::note(&format!("{how} {what} ({:.1} s)", started.elapsed().as_secs_f64()));
+    }
     seen
 }

@@ -133,6 +133,8 @@ pub(crate) enum Own {
 pub(crate) struct OwnStatus {
     pub(crate) node_id: PublicKey,
     pub(crate) versions: Vec<u16>,
+    /// Program and release, such as `id-node/0.1.1+05d117e`.
+    pub(crate) agent: Option<String>,
     pub(crate) uptime_secs: u64,
     pub(crate) table_size: u64,
     pub(crate) neighbours: BTreeSet<PublicKey>,
@@ -230,6 +232,8 @@ pub(crate) enum Why {
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) versions: Vec<u16>,
+    /// Program and release, such as `id-node/0.1.1+05d117e`.
+    pub(crate) agent: Option<String>,
     pub(crate) standing: NetworkMatch,
     pub(crate) path: PathKind,
     /// Our clock when it answered, in unix seconds.

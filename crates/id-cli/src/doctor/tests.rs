@@ -36,6 +36,7 @@ fn versions() -> Vec<u16> {
 fn peer(seed: u8) -> Peer {
     let answer = Answer {
         versions: versions(),
+        agent: Some(format!("id-node/{}", id_node::VERSION)),
         standing: NetworkMatch::Member,
         path: PathKind::Direct,
         asked_at: NOW,
@@ -60,6 +61,7 @@ fn own() -> OwnStatus {
     OwnStatus {
         node_id: id(1),
         versions: versions(),
+        agent: Some(format!("id-node/{}", id_node::VERSION)),
         uptime_secs: 60,
         table_size: 3,
         neighbours: [id(2), id(3)].into(),
@@ -299,6 +301,30 @@ fn peer_that_speaks_a_newer_version_too_is_no_fault() {
     let facts = Facts { peers: vec![newer], ..well() };
     assert_eq!(faults(&facts), []);
     assert_eq!(verdict(&facts, Step::Versions), Verdict::Warning);
+}
+
+#[test]
+fn releases_are_compared_by_number() {
+    let finding = |own_agent: &str, peer_agent: &str| {
+        let mut peer = peer(2);
+        peer.outcome.as_mut().unwrap().agent = Some(peer_agent.to_owned());
+        let own = OwnStatus { agent: Some(own_agent.to_owned()), ..own() };
+        let facts = Facts { own: Own::Answers(Box::new(own)), peers: vec![peer], ..well() };
+        let mut findings = Diagnosis::of(&facts).findings.into_iter();
+        findings.find(|it| it.step == Step::Versions).unwrap()
+    };
+    let ours = &format!("id-node/{}", id_node::VERSION);
+    let other_commit = concat!("id-node/", env!("CARGO_PKG_VERSION"), "+fffffff");
+    for (own, peer, verdict, text) in [
+        (&**ours, "id-node/0.1.0", Verdict::Ok, "1 on 0.1.0"),
+        (ours, other_commit, Verdict::Ok, "+fffffff"),
+        ("app/9.0.0", "app/9.0.0", Verdict::Ok, "all speak"),
+        (ours, "id-node/10.0.0+05d117e", Verdict::Warning, "runs release 10.0.0+05d117e"),
+        ("id-node/0.1.0", ours, Verdict::Warning, "node runs release 0.1.0"),
+    ] {
+        let finding = finding(own, peer);
+        assert!(finding.verdict == verdict && finding.seen.contains(text), "{finding:?}");
+    }
 }
 
 /// Peers whose clocks are behind ours by so many seconds.

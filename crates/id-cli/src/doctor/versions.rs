@@ -1,6 +1,9 @@
 //! Does this release speak what the others speak?
 
+use std::collections::BTreeMap;
+
 use id_client::{FailKind, id_proto::version::ProtocolVersion};
+use id_node::VERSION;
 
 use super::{
     Finding, Step,
@@ -23,23 +26,23 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             ours().max
         ))
     });
-    match (foreign.is_empty(), newer) {
-        (false, _) if facts.peers.iter().any(is_told) || foreign.len() == n_heard => {
-            Finding::fault(
-                STEP,
-                format!("{}; this release speaks {}", foreign.join(", "), ours().text),
-                UPGRADE,
-            )
+    let newer = newer.or_else(|| newer_release(facts));
+    match (foreign.is_empty(), newer, own_mismatch(facts)) {
+        (false, ..) if facts.peers.iter().any(is_told) || foreign.len() == n_heard => {
+            let seen = format!("{}; this release speaks {}", foreign.join(", "), ours().text);
+            Finding::fault(STEP, seen, UPGRADE)
         }
-        (false, _) => Finding::warning(STEP, foreign.join(", "), UPGRADE),
-        (true, Some(newer)) => Finding::warning(STEP, newer, "a newer release is out"),
-        (true, None) if own_differs(facts) => Finding::warning(
+        (false, ..) => Finding::warning(STEP, foreign.join(", "), UPGRADE),
+        (true, Some(newer), _) => Finding::warning(STEP, newer, "consider upgrading this machine"),
+        (true, None, Some(mismatch)) => Finding::warning(
             STEP,
-            "this machine's node is of another release than this program",
-            "restart the node after an upgrade",
+            mismatch,
+            "install the same release of id-node and id-cli, and restart the node",
         ),
-        (true, None) if n_heard == 0 => Finding::skipped(STEP, "no peer answered"),
-        (true, None) => Finding::ok(STEP, format!("all speak version {}", ours().text)),
+        (true, None, None) if n_heard == 0 => Finding::skipped(STEP, "no peer answered"),
+        (true, None, None) => {
+            Finding::ok(STEP, format!("all speak version {}{}", ours().text, releases(facts)))
+        }
     }
 }
 
@@ -58,8 +61,44 @@ fn in_other_versions(peer: &Peer) -> Option<String> {
     }
 }
 
-fn own_differs(facts: &Facts) -> bool {
-    facts.own_status().is_some_and(|own| own.versions != ours().all)
+/// Returns the release in an `id-node` agent string. Other programs have their own numbering.
+fn release(agent: &Option<String>) -> Option<&str> {
+    agent.as_deref()?.strip_prefix("id-node/")
+}
+
+/// Returns the numbers of a release such as `0.1.1+05d117e`. Commits have no order.
+fn numbers(release: &str) -> Option<Vec<u64>> {
+    release.split(['+', '-']).next()?.split('.').map(|number| number.parse().ok()).collect()
+}
+
+fn newer_release(facts: &Facts) -> Option<String> {
+    facts.answers().find_map(|(peer, answer)| {
+        let theirs = release(&answer.agent).filter(|it| numbers(it) > numbers(VERSION))?;
+        Some(format!("{} runs release {theirs}, and id-cli is {VERSION}", peer.short_id()))
+    })
+}
+
+/// Describes how the local node's release differs from ours. Commits count if both name one.
+fn own_mismatch(facts: &Facts) -> Option<String> {
+    let own = facts.own_status()?;
+    let differs = |theirs: &str| match theirs.contains('+') && VERSION.contains('+') {
+        true => theirs != VERSION,
+        false => numbers(theirs) != numbers(VERSION),
+    };
+    let theirs = release(&own.agent);
+    (theirs.is_some_and(differs) || own.versions != ours().all).then(|| {
+        let theirs = theirs.map_or("another release".to_owned(), |it| format!("release {it}"));
+        format!("this machine's node runs {theirs}, and id-cli is {VERSION}")
+    })
+}
+
+/// Counts the responding peers by release, as the end of a sentence.
+fn releases(facts: &Facts) -> String {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for release in facts.answers().filter_map(|(_, answer)| release(&answer.agent)) {
+        *counts.entry((numbers(release), release)).or_default() += 1;
+    }
+    counts.iter().map(|((_, release), n)| format!("; {n} on {release}")).collect()
 }
 
 struct Ours {

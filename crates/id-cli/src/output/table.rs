@@ -177,6 +177,15 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
     }
 
     #[test]
+    fn version_with_commit_fits_eighty_columns() {
+        let mut document = samples::partial();
+        document.peers[0].agent = Some("id-node/0.1.1+05d117e".to_owned());
+        let shown = shown(&document, Detail::Usual);
+        assert!(shown.contains(" 0.1.1+05d117e ") && shown.contains(" 0.1.0 "), "{shown}");
+        assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
+    }
+
+    #[test]
     fn more_detail_says_how_each_was_reached() {
         snapbox::assert_data_eq!(
             shown(&samples::partial(), Detail::All),

@@ -51,7 +51,7 @@ async fn running_node_with_peers_is_well() {
     let text = nodes.id_cli(&[&QUIET[..1], &QUIET[2..]].concat());
     assert_eq!(text.code, Some(0));
     assert!(text.out.ends_with("No fault was found: 2 peers are known.\n"), "{}", text.out);
-    assert!(text.err.contains("looked at node"), "{}", text.err);
+    assert_eq!(text.err, "", "progress is for terminals only");
     nodes.stop().await;
 }
 

@@ -54,6 +54,7 @@ async fn status(patient: &DoctorRun, runtime: &RuntimeFile) -> Result<OwnStatus,
     Ok(OwnStatus {
         node_id: runtime.node_id,
         versions: whoami.protocol_versions,
+        agent: whoami.about.map(|about| about.agent),
         uptime_secs: report.uptime_secs,
         table_size: report.table_size,
         neighbours: report.neighbours.into_iter().collect(),
@@ -159,6 +160,7 @@ async fn answer(patient: &DoctorRun, peer: EndpointAddr) -> Result<Answer, AskEr
             interval_secs: about.announcement.interval_secs,
         }),
         versions: whoami.protocol_versions,
+        agent: whoami.about.map(|about| about.agent),
         path: path(&session).await,
         asked_at,
     })
