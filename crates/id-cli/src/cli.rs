@@ -1,9 +1,11 @@
-//! Arguments as they are given. [`crate::settings`] makes sense of them, once.
+//! Command-line arguments. [`crate::settings`] resolves them.
 
 #[cfg(feature = "blobs")]
 mod blobs;
 mod crawl;
 mod doctor;
+pub(crate) mod help;
+pub(crate) mod leading;
 mod peers;
 mod repl;
 mod secret;
@@ -11,7 +13,7 @@ mod watch;
 
 use std::{num::NonZeroUsize, path::PathBuf, str::FromStr, time::Duration};
 
-use clap::{ArgAction, Args, Parser, Subcommand};
+use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use id_client::id_proto::{ParsePeerError, PeerRef};
 use id_node::{config::parse_dns_names, endpoint::Relay};
@@ -30,13 +32,17 @@ pub(crate) use self::{
     watch::WatchArgs,
 };
 
-const AFTER_HELP: &str = "\
-NODE and PEER: a node id, [id@]host:port, id@ip:port[,ip:port], a ticket, or the name or
-first digits of the id of a node that this machine's node knows.
-A flag takes precedence over its environment variable. Manual: README.md
+/// Help headings of the options that [`help`] mostly hides from `-h`.
+const NETWORK: &str = "Network";
+const NODE_SETTINGS: &str = "Node settings";
 
-Exit codes: 0 success, 1 failure, 2 usage error, 3 condition not met, 4 stopped at a limit and
-5 no node reached, 130 interrupted. With 4 and 130, partial results are printed.";
+const AFTER_HELP: &str = "\
+NODE and PEER: a node id, [id@]host:port, id@ip:port[,ip:port], a ticket, or the name or id prefix
+of a peer of this machine's node.
+Options work before or after the subcommand. A flag takes precedence over its environment variable.
+Exit codes: 0 success, 1 failure, 2 usage error, 3 condition not met, 4 stopped at a limit,
+5 no node reached, 130 interrupted. With 4 and 130, partial results are printed.
+Manual: README.md";
 
 const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -57,19 +63,19 @@ Examples:
 
 const EXPLAIN_EXAMPLES: &str = "\
 Examples:
-  id-cli explain 9f86…                         ask this machine's node about that peer
-  id-cli explain 9f86… --at idticket…          ask another node
+  id-cli explain 9f86…                         query this machine's node about that peer
+  id-cli explain 9f86… --at idticket…          query another node
   id-cli explain 9f86… --json | jq .last_refusal
 
-The peer itself isn't asked. Only its announcement is proven, by its signature; the rest is what the
-asked node claims.";
+The peer itself isn't queried. Its announcement is verified by its signature; everything else is
+reported by the queried node.";
 
 const FORGET_EXAMPLES: &str = "\
 Examples:
   id-cli forget 9f86…                          a machine that was taken out of service
 
-This machine's node stops listing the peer among those that are gone, and looking for it. Needs read access
-to the node's data directory. If the peer comes back, it is listed again.";
+This machine's node stops listing the peer as gone, and stops redialling it. Requires read access to
+the node's data directory. If the peer returns, it is listed again.";
 
 const DIFF_EXAMPLES: &str = "\
 Examples:
@@ -88,19 +94,35 @@ Examples:
   id-cli ticket --topic office --topic-secret-file secret --with-secret
                                                an invitation to a private network";
 
-/// Lists, asks and crawls id nodes.
+/// Lists, queries and crawls id nodes.
 #[derive(Debug, Parser)]
-#[command(name = "id-cli", version, after_help = AFTER_HELP)]
+#[command(name = "id-cli", version = id_node::VERSION, after_long_help = AFTER_HELP)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) invocation: Invocation,
 
-    /// Log more; repeat for debugging output
+    /// Show more: columns of `peers`, details, logs; repeat for debug logs
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub(crate) verbose: u8,
 }
 
-/// What the program is started for.
+/// Returns the command line's definition.
+pub(crate) fn command() -> clap::Command {
+    // The root lists the network options for help and completion. `leading` moves them away.
+    let network = NetworkArgs::augment_args(clap::Command::new(""));
+    let network = network.get_arguments().cloned().map(|arg| match arg.get_id() == "data_dir" {
+        true => arg.help_heading(None),
+        false => arg.hide_short_help(true),
+    });
+    let version = Arg::new("version").short('V').long("version").action(ArgAction::Version);
+    help::shorten(Cli::command())
+        .help_template("{about}\n{usage-heading} {usage}\n\n{all-args}{after-help}")
+        .args(network)
+        .disable_version_flag(true)
+        .arg(version.help("Print version").hide_short_help(true))
+}
+
+/// A subcommand.
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a program has one")]
 pub(crate) enum Invocation {
@@ -115,7 +137,7 @@ pub(crate) enum Invocation {
     Man(ManArgs),
 }
 
-/// What can be done once, and in a session again and again.
+/// A subcommand that is also available in the REPL.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List peers
@@ -123,11 +145,11 @@ pub(crate) enum Command {
     /// Show a node's status
     #[command(visible_alias = "whoami")]
     Status(StatusArgs),
-    /// Show what a node knows about a peer, and why it does or does not list it
+    /// Explain why a node does or doesn't list a peer
     Explain(ExplainArgs),
     /// Forget a peer that is gone
     Forget(ForgetArgs),
-    /// Check whether a node answers, and by which path
+    /// Check whether a node responds, and by which path
     Ping(PingArgs),
     /// Diagnose why a node has no peers
     Doctor(Box<DoctorArgs>),
@@ -147,16 +169,16 @@ pub(crate) enum Command {
 
 /// Arguments of `status`.
 #[derive(Debug, Args)]
-#[command(after_help = STATUS_EXAMPLES)]
+#[command(after_long_help = STATUS_EXAMPLES)]
 pub(crate) struct StatusArgs {
-    /// Node to ask [default: this machine's node]
+    /// Node to query [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
 
     /// Print a JSON document
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// How long to wait for an answer, in seconds
+    /// Response timeout, in seconds
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
     pub(crate) timeout: Duration,
 
@@ -166,12 +188,12 @@ pub(crate) struct StatusArgs {
 
 /// Arguments of `explain`.
 #[derive(Debug, Args)]
-#[command(after_help = EXPLAIN_EXAMPLES)]
+#[command(after_long_help = EXPLAIN_EXAMPLES)]
 pub(crate) struct ExplainArgs {
     /// Peer to explain
     pub(crate) node: PeerRef,
 
-    /// Node to ask; `local` is this machine's node
+    /// Node to query; `local` is this machine's node
     #[arg(long, value_name = "NODE|local", default_value = "local")]
     pub(crate) at: At,
 
@@ -179,7 +201,7 @@ pub(crate) struct ExplainArgs {
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// How long to wait for an answer, in seconds
+    /// Response timeout, in seconds
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
     pub(crate) timeout: Duration,
 
@@ -189,12 +211,12 @@ pub(crate) struct ExplainArgs {
 
 /// Arguments of `forget`.
 #[derive(Debug, Args)]
-#[command(after_help = FORGET_EXAMPLES)]
+#[command(after_long_help = FORGET_EXAMPLES)]
 pub(crate) struct ForgetArgs {
     /// Peer to forget
     pub(crate) node: PeerRef,
 
-    /// How long to wait for an answer, in seconds
+    /// Response timeout, in seconds
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
     pub(crate) timeout: Duration,
 
@@ -204,7 +226,7 @@ pub(crate) struct ForgetArgs {
 
 /// Arguments of `ping`.
 #[derive(Debug, Args)]
-#[command(after_help = PING_EXAMPLES)]
+#[command(after_long_help = PING_EXAMPLES)]
 pub(crate) struct PingArgs {
     /// Node to ping [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
@@ -213,7 +235,7 @@ pub(crate) struct PingArgs {
     #[arg(short, long, value_name = "N", default_value = "1")]
     pub(crate) count: NonZeroUsize,
 
-    /// How long to wait for each answer, in seconds
+    /// Timeout of each ping, in seconds
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
     pub(crate) timeout: Duration,
 
@@ -223,16 +245,16 @@ pub(crate) struct PingArgs {
 
 /// Arguments of `ticket`.
 #[derive(Debug, Args)]
-#[command(after_help = TICKET_EXAMPLES)]
+#[command(after_long_help = TICKET_EXAMPLES)]
 pub(crate) struct TicketArgs {
-    /// Node to lead to [default: this machine's node]
+    /// Node that the ticket points to [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
 
-    /// Include topic and secret: everybody who has the ticket can join
+    /// Include topic and secret: anyone with the ticket can join
     #[arg(long)]
     pub(crate) with_secret: bool,
 
-    /// How long to wait for an answer, in seconds
+    /// Response timeout, in seconds
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
     pub(crate) timeout: Duration,
 
@@ -242,7 +264,7 @@ pub(crate) struct TicketArgs {
 
 /// Arguments of `diff`.
 #[derive(Debug, Args)]
-#[command(after_help = DIFF_EXAMPLES)]
+#[command(after_long_help = DIFF_EXAMPLES)]
 pub(crate) struct DiffArgs {
     /// Older document
     pub(crate) a: PathBuf,
@@ -264,23 +286,25 @@ pub(crate) struct ManArgs {
 
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
-#[command(after_help = COMPLETIONS_EXAMPLES)]
+#[command(after_long_help = COMPLETIONS_EXAMPLES)]
 pub(crate) struct CompletionsArgs {
     /// Shell to complete in
     pub(crate) shell: Shell,
 }
 
-/// Arguments that say in which network to look, and how to reach it.
+/// Arguments that select the network and how to reach it.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Network")]
+#[command(next_help_heading = NETWORK)]
 pub(crate) struct NetworkArgs {
-    /// Topic of the network [default: that of an invitation or of this machine's node, else
-    /// id-peer-discovery-v1]
+    /// Topic of the network
+    ///
+    /// Defaults to the topic of an invitation or of this machine's node, else id-peer-discovery-v1.
     #[arg(long, value_name = "NAME", env = "ID_CLI_TOPIC", hide_env_values = true)]
     pub(crate) topic: Option<String>,
 
-    /// Secret of the network. Other users of this machine can read command lines: prefer the file or the
-    /// variable [env: ID_CLI_TOPIC_SECRET]
+    /// Secret of the network [env: ID_CLI_TOPIC_SECRET]
+    ///
+    /// Other users of this machine can read command lines: prefer the file or the variable.
     #[arg(long, value_name = "SECRET", conflicts_with = "topic_secret_file")]
     pub(crate) topic_secret: Option<String>,
 
@@ -288,8 +312,11 @@ pub(crate) struct NetworkArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) topic_secret_file: Option<PathBuf>,
 
-    /// Relay servers: disabled (contact no third party), default (n0's relays and lookup services), or up to 4
-    /// URLs [default: default on the public network, disabled on a private one] [env: ID_CLI_RELAY]
+    /// Relay servers [env: ID_CLI_RELAY]
+    ///
+    /// `disabled` contacts no third party, and `default` uses n0's relays and lookup services; or
+    /// give up to 4 URLs. Defaults to the relays of this machine's node, else `default` on the
+    /// public network and `disabled` on a private one.
     #[arg(long, value_name = "disabled|default|URL,…", conflicts_with = "no_relay")]
     pub(crate) relay: Option<Relay>,
 
@@ -297,17 +324,19 @@ pub(crate) struct NetworkArgs {
     #[arg(long)]
     pub(crate) no_relay: bool,
 
-    /// Data directory of this machine's node [default: $STATE_DIRECTORY, else the user's]
+    /// Data directory of this machine's node
+    ///
+    /// Defaults to $STATE_DIRECTORY, else the user's data directory, else that of the service.
     #[arg(long, value_name = "DIR", env = "ID_CLI_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
 }
 
-/// Whom to ask.
+/// The node to query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum At {
     /// This machine's node.
     Local,
-    /// This one.
+    /// The given node.
     Node(PeerRef),
 }
 
@@ -322,7 +351,7 @@ impl FromStr for At {
     }
 }
 
-/// Names to ask the DNS for, separated by commas.
+/// Comma-separated DNS names.
 #[derive(Debug, Clone)]
 pub(crate) struct DnsNames(pub(crate) Vec<String>);
 
@@ -335,19 +364,27 @@ impl FromStr for DnsNames {
 }
 
 fn parse_secs(text: &str) -> Result<Duration, String> {
-    let secs: f64 = text.parse().map_err(|_| "a number of seconds is expected".to_owned())?;
+    let secs: f64 = text.parse().map_err(|_| "expected a number of seconds".to_owned())?;
     let duration = Duration::try_from_secs_f64(secs).ok().filter(|duration| !duration.is_zero());
-    duration.ok_or_else(|| "more than 0 seconds are expected".to_owned())
+    duration.ok_or_else(|| "expected more than 0 seconds".to_owned())
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
     use id_client::id_proto::DEFAULT_TOPIC;
 
     use super::*;
 
-    const ID: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
+    pub(super) const ID: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
+
+    /// Returns the names that lead to each subcommand, nested ones included.
+    pub(super) fn subcommand_paths(command: &clap::Command) -> Vec<Vec<String>> {
+        let paths = command.get_subcommands().flat_map(|subcommand| {
+            let tails = subcommand_paths(subcommand).into_iter().chain([vec![]]);
+            tails.map(|tail| [vec![subcommand.get_name().to_owned()], tail].concat())
+        });
+        paths.collect()
+    }
 
     fn peers(args: &[&str]) -> Result<PeersArgs, clap::Error> {
         let command_line = ["id-cli", "peers"].iter().chain(args);
@@ -358,17 +395,18 @@ mod tests {
     }
 
     #[test]
-    fn definition_is_sound() {
-        Cli::command().debug_assert();
+    fn definition_is_valid() {
+        command().debug_assert();
+        help::with_plain_switches(command()).debug_assert();
     }
 
-    /// What of a line of examples runs this program: the words of each call.
+    /// Returns the arguments of each `id-cli` call in an example line.
     fn calls(line: &str) -> Vec<Vec<String>> {
         let invitation = None;
         let network_tag = id_client::id_proto::Network::public().tag();
         let peers = vec![ID.parse::<id_client::id_proto::iroh_base::PublicKey>().unwrap().into()];
         let ticket = id_client::id_proto::Ticket { network_tag, peers, invitation };
-        // What stands behind two spaces says what the example is for.
+        // Two spaces start the example's description.
         let line = line.trim_start().split("  ").next().unwrap_or_default();
         let line = line.replace("idticket…", &ticket.to_string()).replace("9f86…", ID);
         let words = shlex::split(&line.replace("\"$(", "| ").replace(")\"", ""));
@@ -383,11 +421,11 @@ mod tests {
     }
 
     #[test]
-    fn every_example_of_every_command_parses() {
+    fn all_examples_parse() {
         let cli = Cli::command();
         for command in cli.get_subcommands().filter(|command| !command.is_hide_set()) {
             let name = command.get_name();
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let help = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
             let (_, examples) = help.split_once("Examples:\n").unwrap_or_default();
             let examples = examples.lines().take_while(|line| line.starts_with("  "));
             let calls: Vec<_> = examples.flat_map(calls).collect();
@@ -405,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn example_is_read_as_a_shell_would_read_it() {
+    fn examples_are_split_like_shell_input() {
         let call = |line| calls(line).iter().map(|call| call.join(" ")).collect::<Vec<_>>();
         assert_eq!(call("  id-cli peers --json | jq .summary"), ["id-cli peers --json"]);
         assert_eq!(call("  id-cli diff a b >/dev/null || echo 'id-cli'"), ["id-cli diff a b"]);
@@ -448,27 +486,27 @@ mod tests {
     }
 
     #[test]
-    fn no_peers_and_no_concurrency_make_no_sense() {
+    fn zero_limits_are_rejected() {
         assert!(peers(&["--max-peers", "0"]).is_err());
         assert!(peers(&["--concurrency", "0"]).is_err());
     }
 
     #[test]
-    fn local_network_is_looked_at_unless_that_is_forbidden() {
+    fn mdns_is_on_by_default() {
         assert!(!peers(&[]).unwrap().no_mdns);
         assert!(peers(&["--no-mdns"]).unwrap().no_mdns);
         assert!(!peers(&["--no-mdns=false"]).unwrap().no_mdns);
     }
 
     #[test]
-    fn dns_names_are_checked_before_anybody_is_asked() {
+    fn dns_names_are_validated() {
         let names = peers(&["--bootstrap-dns", "a.example,b.example"]).unwrap().bootstrap_dns;
         assert_eq!(names.unwrap().0, ["a.example", "b.example"]);
         assert!(peers(&["--bootstrap-dns", "not a name"]).is_err());
     }
 
     #[test]
-    fn whom_to_ask_is_this_machines_node_unless_another_one_is_named() {
+    fn explain_defaults_to_local_node() {
         let id = ID;
         let at = |args: &[&str]| match Cli::try_parse_from(
             [&["id-cli", "explain", id], args].concat(),
@@ -485,13 +523,13 @@ mod tests {
     }
 
     #[test]
-    fn what_excludes_each_other_is_refused() {
+    fn conflicting_flags_are_rejected() {
         assert!(peers(&["--rpc", "--gossip"]).is_err());
         assert!(peers(&["--resume", "file", "--gossip"]).is_err());
         assert!(peers(&["--json", "--format", "tsv"]).is_err());
         assert!(peers(&["--discover", "--discover-to", ID, "--operator-key", "file"]).is_err());
-        assert!(peers(&["--discover-to", ID]).is_err(), "as whom?");
-        assert!(peers(&["--operator-key", "file"]).is_err(), "for what?");
+        assert!(peers(&["--discover-to", ID]).is_err(), "needs a key");
+        assert!(peers(&["--operator-key", "file"]).is_err(), "needs a node");
         assert!(peers(&["--discover-to", ID, "--operator-key", "file"]).is_ok());
         assert!(peers(&["--gossip", "--discover"]).is_ok());
         assert!(peers(&["--relay", "default", "--no-relay"]).is_err());

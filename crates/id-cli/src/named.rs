@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::{
-    ArgMatches, CommandFactory, FromArgMatches,
+    ArgMatches, FromArgMatches,
     error::{ContextKind, ContextValue},
 };
 use futures::TryStreamExt;
@@ -27,7 +27,7 @@ use id_node::{
 
 use crate::{
     Misunderstood,
-    cli::{Cli, NetworkArgs},
+    cli::{self, Cli, NetworkArgs, help, leading},
     exit::CliError,
     known::Known,
     names_a_node,
@@ -45,12 +45,13 @@ type Found = Option<Result<String, CliError>>;
 
 /// Parses the command line. A word that should name a node, and doesn't by itself, is looked up.
 pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, Misunderstood> {
-    let matches_of =
-        |words: &[OsString]| heed_no_empty_variable(Cli::command()).try_get_matches_from(words);
+    let command = heed_no_empty_variable(cli::command());
+    let words = leading::move_after_subcommand(&command, words);
+    let matches_of = |words: &[OsString]| help::matches(command.clone(), words);
     let mut known = LocalKnown::new(data_dir(&words));
     let mut matches = look_up(words, &matches_of, None, |name| known.find(name))?;
     let cli = Cli::from_arg_matches_mut(&mut matches);
-    cli.map_err(|error| Misunderstood::Clap(error.format(&mut Cli::command())))
+    cli.map_err(|error| Misunderstood::Clap(error.format(&mut cli::command())))
 }
 
 /// Parses words, with the nodes in place of those that only name one.
@@ -124,7 +125,13 @@ fn place_of(words: &[OsString], value: &str) -> Option<usize> {
             before.is_empty() || (before.starts_with("--") && before.ends_with('='))
         })
     };
-    words.iter().rposition(is_it)
+    // A data directory or topic is often named like its node.
+    let is_other_value = |at: usize| {
+        ["--data-dir", "--topic"]
+            .iter()
+            .any(|flag| words[at - 1] == *flag || words[at] == *format!("{flag}={value}"))
+    };
+    (1..words.len()).rfind(|at| is_it(&words[*at]) && !is_other_value(*at))
 }
 
 /// Puts the node where its name was.
@@ -249,7 +256,7 @@ mod tests {
             (format!("id-cli ping {ID}@127.0.0.1:1"), None),
             ("id-cli peers".to_owned(), None),
         ] {
-            let found = bare_ids(&Cli::command().try_get_matches_from(words(&line)).unwrap());
+            let found = bare_ids(&cli::command().try_get_matches_from(words(&line)).unwrap());
             assert_eq!(found.first().map(|(word, _)| &**word), named, "{line}");
             assert!(found.iter().all(|(_, id)| id.to_string() == ID));
         }
@@ -258,6 +265,7 @@ mod tests {
     #[test]
     fn node_that_is_called_like_a_command_is_not_mistaken_for_it() {
         assert_eq!(place_of(&words("id-cli ping ping"), "ping"), Some(2));
+        assert_eq!(place_of(&words("id-cli ping a --data-dir a --topic=a"), "a"), Some(2));
         let mut line = words("id-cli explain a --at=b");
         let place = place_of(&line, "b").unwrap();
         put(&mut line[place], "b", "node");

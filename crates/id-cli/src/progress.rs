@@ -1,4 +1,4 @@
-//! What is said on stderr while a crawl runs.
+//! Crawl progress on stderr.
 
 use std::{
     collections::HashSet,
@@ -13,16 +13,16 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::stderr;
 
-/// How often a plain line is said at most. Origin: a log of a crawl of 30 s has six of them, and
-/// most crawls are over before the first.
+/// Minimum interval between plain lines. Origin: a 30 s crawl logs six, and most crawls finish
+/// before the first.
 const PLAIN_EVERY: Duration = Duration::from_secs(5);
 
-/// How often the bar is drawn anew.
+/// Redraw interval of the bar.
 const BAR_EVERY: Duration = Duration::from_millis(100);
 
 const BAR: &str = "{spinner} {bar:30} {pos}/{len} {wide_msg}";
 
-/// What the user wants to be told.
+/// The style of progress output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ProgressMode {
     /// A bar on a terminal, plain lines elsewhere
@@ -31,18 +31,18 @@ pub(crate) enum ProgressMode {
     Bar,
     /// A line every five seconds
     Plain,
-    /// Neither this nor the counts at the end
+    /// No progress, and no final counts
     None,
 }
 
 impl ProgressMode {
-    /// Whether anything is said that is neither data nor a warning.
+    /// Returns whether informational messages are printed.
     pub(crate) fn is_chatty(self) -> bool {
         self != Self::None
     }
 }
 
-/// How far a crawl is.
+/// The progress display of a crawl.
 #[derive(Debug)]
 pub(crate) struct Progress {
     counts: Counts,
@@ -54,7 +54,7 @@ struct Counts {
     known: usize,
     answered: usize,
     failed: usize,
-    /// Whom a crawl has met.
+    /// The peers seen so far.
     met: HashSet<PublicKey>,
 }
 
@@ -66,7 +66,7 @@ enum Display {
 }
 
 impl Progress {
-    /// Starts with nobody known.
+    /// Starts the display with all counts at zero.
     pub(crate) fn start(mode: ProgressMode) -> Self {
         let display = match mode {
             ProgressMode::Auto if takes_escapes(&stderr()) => bar(),
@@ -77,19 +77,19 @@ impl Progress {
         Self { counts: Counts::default(), display }
     }
 
-    /// Takes in what happened in a crawl.
+    /// Counts a crawl event.
     pub(crate) fn on_event(&mut self, event: &CrawlEvent) {
         self.counts.count(event);
         self.show();
     }
 
-    /// Takes in how many peers are known.
+    /// Sets the number of known peers.
     pub(crate) fn on_known(&mut self, n_known: usize) {
         self.counts.known = n_known;
         self.show();
     }
 
-    /// Prints on a terminal where the bar may be.
+    /// Runs `print` with the bar hidden.
     pub(crate) fn aside<T>(&self, print: impl FnOnce() -> T) -> T {
         match &self.display {
             Display::Bar(bar) => bar.suspend(print),
@@ -97,7 +97,7 @@ impl Progress {
         }
     }
 
-    /// Waits until something is to be shown although nothing happened. Cancel safe.
+    /// Waits until the next periodic line is due, and prints it. Cancel safe.
     pub(crate) async fn tick(&mut self) {
         match &self.display {
             Display::Plain { last } => tokio::time::sleep_until((*last + PLAIN_EVERY).into()).await,
@@ -153,7 +153,7 @@ impl Counts {
         }
     }
 
-    /// A seed is met when it is dialled, anybody else when it is found; a seed may be found too.
+    /// Counts a peer once: a seed when it is dialled, any other peer when it is found.
     fn meet(&mut self, peer: PublicKey) {
         self.met.insert(peer);
         self.known = self.met.len();

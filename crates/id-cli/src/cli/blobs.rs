@@ -1,4 +1,4 @@
-//! Arguments of the commands about blobs and their names.
+//! Arguments of the file store commands.
 
 use std::{ffi::OsString, path::PathBuf, str::FromStr, time::Duration};
 
@@ -11,14 +11,14 @@ use crate::progress::ProgressMode;
 const PUT_EXAMPLES: &str = "\
 Examples:
   id-cli put report.pdf                        store it on this machine's node
-  id-cli put report.pdf:2026/report --force    store it under another name, replacing that
+  id-cli put report.pdf:2026/report --force    store it under another name, overwriting it
   id-cli put *.pdf --to idticket… --key key    store them on another node, which allows this key
   id-cli put -r photos                         store all files below a folder, as photos/…
   id-cli put -r photos:2026/photos notes.txt   under other names, and a file beside them
 
-An interrupted put continues where it stopped. Folders are stored without symbolic links and empty folders;
-they are named on stderr. To store a file whose name contains a colon, add a name:
-a:b.txt:b.txt";
+An interrupted put resumes where it stopped. Symbolic links and empty folders are left out, as are
+nodes' data directories and files with their keys or secrets; each is reported on stderr.
+To store a file whose name contains a colon, add a name: a:b.txt:b.txt";
 
 const GET_EXAMPLES: &str = "\
 Examples:
@@ -26,13 +26,12 @@ Examples:
   id-cli get 2026/report:/tmp/r.pdf --from idticket…
   id-cli get report.pdf --from any             from whichever peer has it
   id-cli get report.pdf:- | sha256sum
-  id-cli get -r photos                         all files whose names begin with photos/, into photos
+  id-cli get -r photos                         everything under photos/, into ./photos
   id-cli get -r 2026/photos:/tmp/x             into /tmp/x
 
-All data is verified against the blob's hash. An interrupted get continues where it stopped; until it is
-complete, the data is in .NAME.part-HASH beside the file. Files that are there already with the same content
-aren't fetched again. To fetch a NAME that contains a colon, add
-another colon: a:b.txt:";
+All data is verified against the blob's hash. An interrupted get resumes from .NAME.part-HASH beside
+the file. With -r, existing files with the same content aren't fetched again.
+To fetch a NAME that contains a colon, add another colon: a:b.txt:";
 
 const CAT_EXAMPLES: &str = "\
 Examples:
@@ -42,10 +41,10 @@ Examples:
 const LS_EXAMPLES: &str = "\
 Examples:
   id-cli ls                                    the blobs on this machine's node
-  id-cli ls photos/                            those whose names begin with photos/
+  id-cli ls photos/                            the blobs whose names begin with photos/
   id-cli ls --at idticket… --json | jq -r '.blobs[].name'
 
-On a terminal, each line has the size and the name; elsewhere the hash, the size in bytes and the name.";
+Each line has size and name on a terminal; otherwise hash, size in bytes and name.";
 
 const RM_EXAMPLES: &str = "\
 Examples:
@@ -67,7 +66,7 @@ Examples:
   id-cli find report                           exact match, then prefix, then the rest
   id-cli find report --limit 1 --json | jq -r '.blobs[0].hash'";
 
-/// What can be done with the blobs that a node holds, and with their names.
+/// The file store commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BlobCommand {
     /// Store files on a node
@@ -89,8 +88,8 @@ pub(crate) enum BlobCommand {
 }
 
 impl BlobCommand {
-    /// The node that is asked and how, to be filled in from the session where the line is silent.
-    pub(super) fn asked(
+    /// Returns the target node and network arguments, for the REPL to fill in its defaults.
+    pub(super) fn target(
         &mut self,
         session: &ReplArgs,
     ) -> (Option<&mut Option<PeerRef>>, &mut NetworkArgs) {
@@ -113,13 +112,13 @@ impl BlobCommand {
 
 /// Arguments of `put`.
 #[derive(Debug, Args)]
-#[command(after_help = PUT_EXAMPLES)]
+#[command(after_long_help = PUT_EXAMPLES)]
 pub(crate) struct PutArgs {
-    /// Files to store, and their names there [default: the file name]
+    /// Files to store, each with an optional name [default: the file name]
     #[arg(value_name = "FILE[:NAME]", required = true)]
     pub(crate) files: Vec<OsString>,
 
-    /// Store folders: all files below them, as FOLDER/…
+    /// Store folders recursively, as FOLDER/…
     #[arg(short, long)]
     pub(crate) recursive: bool,
 
@@ -139,7 +138,7 @@ pub(crate) struct PutArgs {
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// What to show on stderr meanwhile
+    /// Progress display on stderr
     #[arg(long, value_enum, value_name = "MODE", default_value_t = ProgressMode::Auto)]
     pub(crate) progress: ProgressMode,
 
@@ -149,13 +148,15 @@ pub(crate) struct PutArgs {
 
 /// Arguments of `get`.
 #[derive(Debug, Args)]
-#[command(after_help = GET_EXAMPLES)]
+#[command(after_long_help = GET_EXAMPLES)]
 pub(crate) struct GetArgs {
-    /// Blob name or hash, and the file to write, or - for stdout [default: the last part of the name]
+    /// Blob to fetch, and the file to write or - for stdout
+    ///
+    /// The file defaults to the last part of the name.
     #[arg(value_name = "NAME|HASH[:PATH|-]")]
     pub(crate) blob: String,
 
-    /// Fetch a folder: all blobs whose names begin with NAME/, into PATH. `.` fetches all names
+    /// Fetch all blobs under NAME/ into the folder PATH; `.` fetches everything
     #[arg(short, long)]
     pub(crate) recursive: bool,
 
@@ -171,7 +172,7 @@ pub(crate) struct GetArgs {
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// What to show on stderr meanwhile
+    /// Progress display on stderr
     #[arg(long, value_enum, value_name = "MODE", default_value_t = ProgressMode::Auto)]
     pub(crate) progress: ProgressMode,
 
@@ -181,7 +182,7 @@ pub(crate) struct GetArgs {
 
 /// Arguments of `cat`.
 #[derive(Debug, Args)]
-#[command(after_help = CAT_EXAMPLES)]
+#[command(after_long_help = CAT_EXAMPLES)]
 pub(crate) struct CatArgs {
     /// Blob name or hash
     #[arg(value_name = "NAME|HASH")]
@@ -197,7 +198,7 @@ pub(crate) struct CatArgs {
 
 /// Arguments of `ls`.
 #[derive(Debug, Args)]
-#[command(after_help = LS_EXAMPLES)]
+#[command(after_long_help = LS_EXAMPLES)]
 pub(crate) struct LsArgs {
     /// List only names that begin with this
     #[arg(value_name = "PREFIX")]
@@ -217,7 +218,7 @@ pub(crate) struct LsArgs {
 
 /// Arguments of `rm`.
 #[derive(Debug, Args)]
-#[command(after_help = RM_EXAMPLES)]
+#[command(after_long_help = RM_EXAMPLES)]
 pub(crate) struct RmArgs {
     /// Names to remove
     #[arg(value_name = "NAME", required = true)]
@@ -229,7 +230,7 @@ pub(crate) struct RmArgs {
 
 /// Arguments of `mv`.
 #[derive(Debug, Args)]
-#[command(after_help = MV_EXAMPLES)]
+#[command(after_long_help = MV_EXAMPLES)]
 pub(crate) struct MvArgs {
     #[command(flatten)]
     pub(crate) names: FromTo,
@@ -237,13 +238,13 @@ pub(crate) struct MvArgs {
 
 /// Arguments of `cp`.
 #[derive(Debug, Args)]
-#[command(after_help = CP_EXAMPLES)]
+#[command(after_long_help = CP_EXAMPLES)]
 pub(crate) struct CpArgs {
     #[command(flatten)]
     pub(crate) names: FromTo,
 }
 
-/// Two names, of which the second comes to lead to where the first does.
+/// The source and destination names of `mv` and `cp`.
 #[derive(Debug, Args)]
 pub(crate) struct FromTo {
     /// Existing name
@@ -264,7 +265,7 @@ pub(crate) struct FromTo {
 
 /// Arguments of `find`.
 #[derive(Debug, Args)]
-#[command(after_help = FIND_EXAMPLES)]
+#[command(after_long_help = FIND_EXAMPLES)]
 pub(crate) struct FindArgs {
     /// Text to find in names; case-sensitive
     #[arg(value_name = "TEXT")]
@@ -278,10 +279,10 @@ pub(crate) struct FindArgs {
     pub(crate) at: AtArgs,
 }
 
-/// Whose names are meant, and how to print them.
+/// The target node and output format of a command about names.
 #[derive(Debug, Args)]
 pub(crate) struct AtArgs {
-    /// Node to ask [default: this machine's node]
+    /// Node to query [default: this machine's node]
     #[arg(long, value_name = "NODE")]
     pub(crate) at: Option<PeerRef>,
 
@@ -293,15 +294,17 @@ pub(crate) struct AtArgs {
     pub(crate) ask: KeeperArgs,
 }
 
-/// How to ask a node that keeps blobs.
+/// Connection arguments of the file store commands.
 #[derive(Debug, Args)]
 pub(crate) struct KeeperArgs {
-    /// Secret key to ask with: a file with 64 hex digits that only you can read [default: the operator key of
-    /// this machine's node]
+    /// Authenticate with the secret key in this file
+    ///
+    /// The file has 64 hex digits, and only you may read it. Defaults to the operator key of this
+    /// machine's node.
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
 
-    /// How long to wait for the node, in seconds
+    /// Response timeout, in seconds
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
     pub(crate) timeout: Duration,
 
@@ -309,12 +312,12 @@ pub(crate) struct KeeperArgs {
     pub(crate) network: NetworkArgs,
 }
 
-/// Where a blob comes from.
+/// The source of a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum From {
-    /// Whoever has it.
+    /// Any peer that has it.
     Any,
-    /// This node.
+    /// The given node.
     Node(PeerRef),
 }
 

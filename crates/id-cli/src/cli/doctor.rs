@@ -1,4 +1,4 @@
-//! Arguments of `doctor`: those of the node that it is about.
+//! Arguments of `doctor`, which include the settings of the node to diagnose.
 
 use std::path::PathBuf;
 
@@ -16,16 +16,15 @@ Examples:
                                                try settings before starting a node
   id-cli doctor --json | jq -r '.steps[] | select(.verdict == \"fault\") | .step'
 
-Works with or without a running node, changes nothing and takes at most 15 s. Uses the settings of the
-running node unless others are given. The last line names the most likely cause.
-
-Exit codes: 0 no fault, 3 fault, 2 invalid settings.";
+Works with or without a running node, changes nothing and takes at most 15 s. Uses the settings of
+the running node unless others are given; switches such as --no-dht also take =false.
+The last line names the most likely cause. Exit codes: 0 no fault, 3 fault, 2 invalid settings.";
 
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, mut_args = |arg| arg.hide_env_values(true))]
+#[command(after_long_help = EXAMPLES, mut_args = |arg| arg.hide_env_values(true))]
 pub(crate) struct DoctorArgs {
-    /// Peers that the node should reach; asked in addition to those that it knows
+    /// Peers that the node should reach; checked in addition to its known peers
     pub(crate) nodes: Vec<PeerRef>,
 
     /// Print a JSON document, described by docs/doctor.schema.json
@@ -36,6 +35,6 @@ pub(crate) struct DoctorArgs {
     #[arg(long, value_name = "FILE", env = "ID_NODE_CONFIG")]
     pub(crate) config: Option<PathBuf>,
 
-    #[command(flatten, next_help_heading = "The node's settings")]
+    #[command(flatten, next_help_heading = super::NODE_SETTINGS)]
     pub(crate) node: Options,
 }

@@ -17,23 +17,24 @@ Examples:
   id-cli peers --depth -1                      the whole network
   id-cli peers idticket… --json | jq .summary
   id-cli peers --format tsv | cut -f1          node ids only
-  id-cli peers --status failed                 peers that don't answer
+  id-cli peers --status failed                 peers that don't respond
   id-cli peers --tag role=db                   peers with this tag
   id-cli peers --min-peers 5 --format tsv >/dev/null || echo 'too few'
   id-cli peers --expect backup,db-1 >/dev/null || echo 'a machine is missing'
-  id-cli peers --depth -1 --check              check that all see one network
-  id-cli peers --gossip --timeout 60           listen for announcements, ask nobody
+  id-cli peers --depth -1 --check              check that the network isn't split
+  id-cli peers --gossip --timeout 60           only listen for announcements
   id-cli peers --depth -1 --format svg >peers.svg
   id-cli peers --depth -1 --timeout 600 --resume crawl.jsonl
   id-cli peers idticket… --depth -1 --discover
-                                               import what is found into this machine's node
+                                               import the peers into this machine's node
 
-The table shows what the node knows. With -v, a crawl option or another format, its peers are dialled too.
+The table shows the node's own view. With -v, a crawl option or another format, its peers are
+dialled too. -v also adds the columns NODE, PATH, RTT, DEPTH, VIA and BLOBS.
 The table is for reading and may change; scripts use tsv, json or jsonl.";
 
 /// Arguments of `peers`.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = PEERS_EXAMPLES)]
+#[command(after_long_help = PEERS_EXAMPLES)]
 pub(crate) struct PeersArgs {
     // First, because the other fields remove their arguments from the matches.
     #[command(flatten)]
@@ -42,11 +43,11 @@ pub(crate) struct PeersArgs {
     /// Node to start from [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
 
-    /// Ask nodes for their peers [default, if there is a node to ask]
-    #[arg(long, conflicts_with = "gossip")]
+    /// Query nodes for their peers [default, if there is a node to query]
+    #[arg(long, conflicts_with = "gossip", hide_short_help = true)]
     pub(crate) rpc: bool,
 
-    /// Listen for announcements in the topic instead, without announcing anything
+    /// Listen for announcements instead of querying nodes
     #[arg(long)]
     pub(crate) gossip: bool,
 
@@ -56,42 +57,49 @@ pub(crate) struct PeersArgs {
     /// With --gossip: don't look for nodes on the local network
     #[arg(long, env = "ID_CLI_NO_MDNS", hide_env_values = true, num_args = 0..=1,
           require_equals = true, default_value_t = false, default_missing_value = "true",
-          hide_default_value = true, hide_possible_values = true)]
+          hide_default_value = true, hide_possible_values = true, hide_short_help = true)]
     pub(crate) no_mdns: bool,
 
     /// With --gossip: join through the TXT, SRV, A or AAAA records of these DNS names
-    #[arg(long, value_name = "NAME,…", env = "ID_CLI_BOOTSTRAP_DNS", hide_env_values = true)]
+    #[arg(
+        long,
+        value_name = "NAME,…",
+        env = "ID_CLI_BOOTSTRAP_DNS",
+        hide_env_values = true,
+        hide_short_help = true
+    )]
     pub(crate) bootstrap_dns: Option<DnsNames>,
 
-    /// Exit with 3 if fewer peers are known, not counting those that failed to answer
+    /// Exit with 3 if fewer peers are known, not counting failed ones
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub(crate) min_peers: usize,
 
-    /// Exit with 3 if one of these peers, by name or id, isn't up
+    /// Exit with 3 unless all of these peers are up
     #[arg(long, value_name = "NAME|ID,…", value_delimiter = ',')]
     pub(crate) expect: Vec<String>,
 
-    /// Compare the tables of the peers that answer; exit with 3 if they are separate networks, or if it is
-    /// unclear
+    /// Exit with 3 if the network is split, or if that can't be ruled out
+    ///
+    /// Compares the peer tables of all nodes that respond.
     #[arg(long, conflicts_with = "gossip")]
     pub(crate) check: bool,
 
-    /// Save progress in this file, and continue an interrupted crawl from it: peers that answered are not asked
-    /// again
-    #[arg(long, value_name = "FILE", conflicts_with = "gossip")]
+    /// Save progress in this file, and resume an interrupted crawl from it
+    #[arg(long, value_name = "FILE", conflicts_with = "gossip", hide_short_help = true)]
     pub(crate) resume: Option<PathBuf>,
 
-    /// Import the peers found into this machine's node, which checks each one. Requires read access to its data
-    /// directory
-    #[arg(long, conflicts_with = "discover_to")]
+    /// Import the peers found into this machine's node, which validates each one
+    ///
+    /// Requires read access to the node's data directory.
+    #[arg(long, conflicts_with = "discover_to", hide_short_help = true)]
     pub(crate) discover: bool,
 
     /// Import them into this node, which must list your id under --operator
-    #[arg(long, value_name = "NODE", requires = "operator_key")]
+    #[arg(long, value_name = "NODE", requires = "operator_key", hide_short_help = true)]
     pub(crate) discover_to: Option<PeerRef>,
 
     /// Secret key for --discover-to: a file with 64 hex digits that only you can read
-    #[arg(long, value_name = "FILE", requires = "discover_to")]
+    #[arg(long, value_name = "FILE", requires = "discover_to", hide_short_help = true)]
     pub(crate) operator_key: Option<PathBuf>,
 
     /// Output format
@@ -102,21 +110,26 @@ pub(crate) struct PeersArgs {
     #[arg(long, conflicts_with = "format")]
     pub(crate) json: bool,
 
-    /// Print only peers with this status; the counts still include all peers
+    /// Print only peers with this status
+    ///
+    /// The counts still include all peers.
     #[arg(long, value_enum, value_name = "STATUS,…", value_delimiter = ',')]
     pub(crate) status: Vec<Only>,
 
-    /// Print only peers with this tag: role=db, role (any value), role!=db or !role. Repeat the flag to require
-    /// several
+    /// Print only peers with this tag: role=db, role, role!=db or !role
+    ///
+    /// Repeat the flag to require several.
     #[arg(long, value_name = "TAG")]
     pub(crate) tag: Vec<TagFilter>,
 
-    /// In json and jsonl, also print who listed whom and how long ago; dot, graphml and svg always show it
-    #[arg(long)]
+    /// In json and jsonl, include which node listed which peer, and how long ago
+    ///
+    /// dot, graphml and svg always include these edges.
+    #[arg(long, hide_short_help = true)]
     pub(crate) edges: bool,
 
-    /// What to show on stderr meanwhile
-    #[arg(long, value_enum, value_name = "MODE", default_value_t = ProgressMode::Auto)]
+    /// Progress display on stderr
+    #[arg(long, value_enum, value_name = "MODE", default_value_t = ProgressMode::Auto, hide_short_help = true)]
     pub(crate) progress: ProgressMode,
 
     #[command(flatten)]

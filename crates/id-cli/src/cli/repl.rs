@@ -1,4 +1,4 @@
-//! Arguments of `repl`, and its lines.
+//! Arguments of `repl`, and the grammar of its lines.
 
 use std::ffi::OsString;
 
@@ -7,7 +7,7 @@ use clap::{
 };
 use id_client::id_proto::PeerRef;
 
-use super::{At, Command, NetworkArgs};
+use super::{At, Command, NetworkArgs, help};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -16,24 +16,24 @@ Examples:
   printf 'status\\nping -c 3\\n' | id-cli repl   run a script in one session
   id-cli repl --keep-going <script
 
-Each line is an id-cli command with its flags, quoted as in a shell; # starts a comment. With @ before
-it, a name or the first digits of an id can be completed with Tab. `help` lists the commands, Ctrl-C
-stops a command, `quit` or Ctrl-D ends the session.
-
-A script stops at the first line that fails, and exits with the code of that command.";
+Each line is an id-cli command with its flags, quoted as in a shell; # starts a comment.
+Tab completes commands, flags, @NAME and @ID. `help` lists the commands, Ctrl-C stops a command,
+`quit` or Ctrl-D ends the session. A script stops at the first failed line, with its exit code.";
 
 const LINE_HELP: &str = "\
-NODE: a node id, id@ip:port[,ip:port], a ticket, or the name or first digits of the id of a node that the
-last `peers` found or this machine's node knows. `COMMAND --help` shows the flags of a command.";
+NODE: a node id, id@ip:port[,ip:port], a ticket, or the name or id prefix of a peer known to the
+last `peers` or to this machine's node. `COMMAND --help` shows the flags of a command.";
 
 /// Arguments of `repl`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_long_help = EXAMPLES)]
 pub(crate) struct ReplArgs {
-    /// Node to ask when a line names none [default: this machine's node]
+    /// Default node for all commands [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
 
-    /// From a script: continue after a failed line; the exit code is that of the first failure
+    /// In a script, continue after a failed line
+    ///
+    /// The exit code is that of the first failure.
     #[arg(long)]
     pub(crate) keep_going: bool,
 
@@ -45,15 +45,15 @@ pub(crate) struct ReplArgs {
     pub(crate) network: NetworkArgs,
 }
 
-/// A line of a session: the very commands of the program, and the end.
+/// A REPL line.
 #[derive(Debug, Parser)]
 #[command(multicall = true, after_help = LINE_HELP)]
 pub(crate) struct Line {
     #[command(subcommand)]
-    pub(crate) wish: LineCommand,
+    pub(crate) command: LineCommand,
 }
 
-/// What a line asks for.
+/// The command on a REPL line.
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 pub(crate) enum LineCommand {
@@ -66,24 +66,24 @@ pub(crate) enum LineCommand {
 
 impl Line {
     pub(crate) fn matches_of(words: &[OsString]) -> Result<ArgMatches, clap::Error> {
-        Self::command().try_get_matches_from(words)
+        help::matches(help::shorten(Self::command()), words)
     }
 
-    /// What was said, and where it wasn't, what the session was started with.
+    /// Parses a line, with the session's arguments as defaults.
     pub(crate) fn new(mut matches: ArgMatches, session: &ReplArgs) -> Result<Self, clap::Error> {
         let line = Self::from_arg_matches(&matches)?;
-        let LineCommand::Command(mut command) = line.wish else {
+        let LineCommand::Command(mut command) = line.command else {
             return Ok(line);
         };
-        if let Some((_, said)) = matches.remove_subcommand() {
-            command.fill_in(&said, session);
+        if let Some((_, matches)) = matches.remove_subcommand() {
+            command.fill_in(&matches, session);
         }
-        Ok(Self { wish: LineCommand::Command(command) })
+        Ok(Self { command: LineCommand::Command(command) })
     }
 }
 
 impl Command {
-    fn fill_in(&mut self, said: &ArgMatches, session: &ReplArgs) {
+    fn fill_in(&mut self, matches: &ArgMatches, session: &ReplArgs) {
         let (node, network) = match self {
             Self::Peers(args) => (Some(&mut args.node), &mut args.network),
             Self::Status(args) => (Some(&mut args.node), &mut args.network),
@@ -91,7 +91,8 @@ impl Command {
             Self::Ticket(args) => (Some(&mut args.node), &mut args.network),
             Self::Watch(args) => (Some(&mut args.node), &mut args.network),
             Self::Explain(args) => {
-                if let (ValueSource::DefaultValue, Some(node)) = (source(said, "at"), &session.node)
+                if let (ValueSource::DefaultValue, Some(node)) =
+                    (source(matches, "at"), &session.node)
                 {
                     args.at = At::Node(node.clone());
                 }
@@ -100,8 +101,8 @@ impl Command {
             Self::Forget(args) => (None, &mut args.network),
             Self::Secret(args) => (None, args.step.network_mut()),
             #[cfg(feature = "blobs")]
-            Self::Blobs(command) => command.asked(session),
-            // It reads what the node itself would read.
+            Self::Blobs(command) => command.target(session),
+            // `doctor` reads the node's own settings.
             Self::Diff(_) | Self::Doctor(_) => return,
         };
         if let Some(node) = node
@@ -109,18 +110,18 @@ impl Command {
         {
             node.clone_from(&session.node);
         }
-        network.fill_in(said, &session.network);
+        network.fill_in(matches, &session.network);
     }
 }
 
 impl NetworkArgs {
-    /// Variables were read when the session was started, and its flags beat them.
-    pub(crate) fn fill_in(&mut self, said: &ArgMatches, session: &Self) {
-        let is_said = |id| source(said, id) == ValueSource::CommandLine;
-        if !is_said("topic") {
+    /// Applies the session's arguments, which already include the variables, as defaults.
+    pub(crate) fn fill_in(&mut self, matches: &ArgMatches, session: &Self) {
+        let is_given = |id| source(matches, id) == ValueSource::CommandLine;
+        if !is_given("topic") {
             self.topic.clone_from(&session.topic);
         }
-        if !is_said("data_dir") {
+        if !is_given("data_dir") {
             self.data_dir.clone_from(&session.data_dir);
         }
         if self.topic_secret.is_none() && self.topic_secret_file.is_none() {
@@ -134,8 +135,8 @@ impl NetworkArgs {
     }
 }
 
-fn source(said: &ArgMatches, id: &str) -> ValueSource {
-    said.value_source(id).unwrap_or(ValueSource::DefaultValue)
+fn source(matches: &ArgMatches, id: &str) -> ValueSource {
+    matches.value_source(id).unwrap_or(ValueSource::DefaultValue)
 }
 
 #[cfg(test)]
@@ -159,19 +160,19 @@ mod tests {
     }
 
     fn command(line: &str, session: &ReplArgs) -> Command {
-        match parse(line, session).unwrap().wish {
+        match parse(line, session).unwrap().command {
             LineCommand::Command(command) => command,
             LineCommand::Quit => panic!("quit"),
         }
     }
 
     #[test]
-    fn definition_is_sound() {
+    fn definition_is_valid() {
         Line::command().debug_assert();
     }
 
     #[test]
-    fn line_that_names_no_node_means_the_sessions() {
+    fn node_defaults_to_session() {
         let here = session(&[]);
         let there = session(&[ID]);
         let node = |line: &str, session: &ReplArgs| match command(line, session) {
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn explained_by_the_sessions_node_unless_another_one_is_named() {
+    fn explain_defaults_to_session_node() {
         let at = |line: &str, session: &ReplArgs| match command(line, session) {
             Command::Explain(args) => args.at,
             other => panic!("{other:?}"),
@@ -206,16 +207,16 @@ mod tests {
     }
 
     #[test]
-    fn network_is_the_sessions_unless_a_line_says_otherwise() {
+    fn network_defaults_to_session() {
         let office = session(&["--topic", "office", "--topic-secret-file", "secret", "--no-relay"]);
         let network = |line: &str| match command(line, &office) {
             Command::Status(args) => args.network,
             other => panic!("{other:?}"),
         };
-        let said = network("status");
-        assert_eq!(said.topic.as_deref(), Some("office"));
-        assert_eq!(said.topic_secret_file, Some("secret".into()));
-        assert!(said.no_relay);
+        let inherited = network("status");
+        assert_eq!(inherited.topic.as_deref(), Some("office"));
+        assert_eq!(inherited.topic_secret_file, Some("secret".into()));
+        assert!(inherited.no_relay);
         let other = network("status --topic home --topic-secret-file other --relay default");
         assert_eq!(other.topic.as_deref(), Some("home"));
         assert_eq!(other.topic_secret_file, Some("other".into()));
@@ -223,13 +224,13 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_a_session_or_a_shell_is_no_line() {
+    fn top_level_commands_are_rejected() {
         for line in ["repl", "completions bash", "--version", "-v", "peers -v", "nonsense"] {
             assert!(parse(line, &session(&[])).is_err(), "{line}");
         }
         for line in ["quit", "exit"] {
             let parsed = parse(line, &session(&[])).unwrap();
-            assert!(matches!(parsed.wish, LineCommand::Quit));
+            assert!(matches!(parsed.command, LineCommand::Quit));
         }
     }
 }

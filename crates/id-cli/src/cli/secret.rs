@@ -9,44 +9,45 @@ use super::{NetworkArgs, parse_secs};
 
 const EXAMPLES: &str = "\
 Examples:
-  id-cli secret add                            all nodes accept a new secret, too
-  id-cli secret use                            new tickets carry it
-  id-cli secret remove                         the old one lets nobody in any more
-  id-cli secret exclude 9f86…                  all three at once, and shut a stolen machine out
+  id-cli secret add                            accept a new secret on all nodes
+  id-cli secret use                            put it into new tickets
+  id-cli secret remove                         stop accepting the old one
+  id-cli secret exclude 9f86…                  all three steps, revoking a stolen machine
 
-Works for nodes that trust this machine's operator: those that were invited from here, and those that
-name it by --secret-operator. `id-cli secret status` shows its id, and who lacks a secret.
-
-Exit codes: 0 all nodes have it, 3 some lack it.";
+Applies to nodes that trust this machine's operator: they were invited from here, or list it in
+--secret-operator. `id-cli secret status` shows the operator's id, and the nodes that lack a secret.
+Exit codes: 0 all nodes have the newest secret, 3 some lack it.";
 
 /// Arguments of `secret`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_long_help = EXAMPLES)]
 pub(crate) struct SecretArgs {
     #[command(subcommand)]
     pub(crate) step: SecretStep,
 }
 
-/// A step of the change, or a look at it.
+/// A subcommand of `secret`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretStep {
-    /// Show which nodes know which secret
-    #[command(after_help = EXAMPLES)]
+    /// Show which nodes have which secret
+    #[command(after_long_help = EXAMPLES)]
     Status(SecretStatusArgs),
     /// Print the secret, for configuration files
-    #[command(after_help = EXAMPLES)]
+    #[command(after_long_help = EXAMPLES)]
     Show(SecretShowArgs),
     /// Accept a new secret on all nodes
-    #[command(after_help = EXAMPLES)]
+    #[command(after_long_help = EXAMPLES)]
     Add(SecretAddArgs),
     /// Use the new secret in tickets
-    #[command(after_help = EXAMPLES)]
+    #[command(after_long_help = EXAMPLES)]
     Use(SecretStepArgs),
-    /// Remove the old secret: who knows no other is out
-    #[command(after_help = EXAMPLES)]
+    /// Stop accepting the old secret
+    ///
+    /// Nodes that lack the new secret are cut off.
+    #[command(after_long_help = EXAMPLES)]
     Remove(SecretRemoveArgs),
-    /// Shut nodes out, and change the secret that they know
-    #[command(after_help = EXAMPLES)]
+    /// Revoke nodes, and replace the secret that they know
+    #[command(after_long_help = EXAMPLES)]
     Exclude(SecretExcludeArgs),
 }
 
@@ -102,7 +103,7 @@ pub(crate) struct SecretAddArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SecretRemoveArgs {
-    /// Don't ask, also if some nodes lack the new secret
+    /// Don't prompt, even if some nodes lack the new secret
     #[arg(short, long)]
     pub(crate) yes: bool,
 
@@ -112,15 +113,15 @@ pub(crate) struct SecretRemoveArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SecretExcludeArgs {
-    /// Nodes to shut out
+    /// Nodes to revoke
     #[arg(required = true, value_name = "NODE")]
     pub(crate) nodes: Vec<PeerRef>,
 
-    /// Keep only these nodes and this machine's [default: all that are known]
+    /// Keep only these nodes and this machine's [default: all known nodes]
     #[arg(long, value_name = "NODE", num_args = 1..)]
     pub(crate) keep: Vec<PeerRef>,
 
-    /// Don't ask whether all other nodes are yours
+    /// Don't prompt to confirm the remaining nodes
     #[arg(short, long)]
     pub(crate) yes: bool,
 
@@ -128,7 +129,7 @@ pub(crate) struct SecretExcludeArgs {
     pub(crate) common: SecretStepArgs,
 }
 
-/// Arguments that all steps have.
+/// Arguments of every subcommand.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SecretStepArgs {
     /// How long to wait for the other nodes, in seconds

@@ -14,19 +14,21 @@ Examples:
   id-cli watch --json | jq -r 'select(.type == \"went\") | .node_id'
   id-cli watch --times 2 --every 10 --json     two rounds, then exit
   id-cli watch --exec 'logger \"$ID_PEER: $ID_EVENT\"'
-                                               tell the system's log, as soon as the node knows
+                                               log each event as it happens
 
-+ added, - removed, ~ changed. Start nodes are asked in every round, the others less often the longer
-they keep answering. A peer is removed when it fails to answer twice, or when nobody lists it.";
++ added, - removed, ~ changed. Start nodes are queried in every round, other peers less often the
+longer they keep responding. A peer is removed after two failures, or when no node lists it.";
 
 /// Arguments of `watch`.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_long_help = EXAMPLES)]
 pub(crate) struct WatchArgs {
     /// Node to start from [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
 
-    /// Seconds between rounds; a peer that failed to answer is asked again sooner
+    /// Seconds between rounds
+    ///
+    /// A peer that failed to respond is retried sooner.
     #[arg(long, value_name = "SECS", default_value = "30", value_parser = parse_secs)]
     pub(crate) every: Duration,
 
@@ -34,9 +36,11 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "N")]
     pub(crate) times: Option<NonZeroU64>,
 
-    /// Run this command for each event of this machine's node, as soon as the node notices it: with the event as JSON on
-    /// stdin, and in $ID_EVENT (up, changed, suspect, back, left, lost), $ID_STATE, $ID_PEER, $ID_PEER_ID,
-    /// $ID_PEER_ADDRS and $ID_PEER_TAGS
+    /// Run this command for each event of this machine's node
+    ///
+    /// It runs as soon as the node notices the event. The event is passed as JSON on stdin, and in
+    /// $ID_EVENT (up, changed, suspect, back, left, lost), $ID_STATE, $ID_PEER, $ID_PEER_ID,
+    /// $ID_PEER_ADDRS and $ID_PEER_TAGS.
     #[arg(long, value_name = "CMD", conflicts_with_all = [
         "node", "every", "times", "depth", "max_peers", "timeout", "concurrency", "bootstrap"
     ])]
@@ -45,7 +49,9 @@ pub(crate) struct WatchArgs {
     #[command(flatten)]
     pub(crate) crawl: CrawlArgs,
 
-    /// Print JSON lines: a version, the peers known at first, then a line for each change and each round
+    /// Print JSON lines
+    ///
+    /// A version line, the initial peers, then a line for each change and each round.
     #[arg(long)]
     pub(crate) json: bool,
 

@@ -3,17 +3,16 @@
 use std::io::{Write, stdout};
 
 use anyhow::Result;
-use clap::CommandFactory;
 
 use crate::{
-    cli::{Cli, CompletionsArgs},
+    cli::{CompletionsArgs, command, help::with_plain_switches},
     exit::Exit,
 };
 
 pub(crate) fn run(args: &CompletionsArgs) -> Result<Exit> {
     // Into memory first: the generator panics if nobody reads its output.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "id-cli", &mut script);
+    clap_complete::generate(args.shell, &mut with_plain_switches(command()), "id-cli", &mut script);
     stdout().write_all(consistent(&String::from_utf8(script)?).as_bytes())?;
     Ok(Exit::Ok)
 }

@@ -138,7 +138,7 @@ impl Session {
             named::look_up(words, &Line::matches_of, Some(&self.args.network), find)
         })?;
         let line = Line::new(matches, &self.args).map_err(Misunderstood::Clap)?;
-        Ok(Some(line.wish))
+        Ok(Some(line.command))
     }
 
     async fn carry_out(&self, command: Command) -> Done {

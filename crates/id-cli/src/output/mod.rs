@@ -1,4 +1,4 @@
-//! Output formats: siblings, each rendered from the one [`Document`], most of them by `id-render`.
+//! Output formats. Each renders the same [`Document`], most of them through `id-render`.
 
 #[cfg(feature = "blobs")]
 pub(crate) mod blobs;
@@ -26,31 +26,31 @@ use id_render::{
 
 pub(crate) use self::table::Detail;
 
-/// Who writes the documents.
+/// The `tool` field of JSON documents.
 pub(crate) const TOOL: Tool =
     Tool { name: env!("CARGO_PKG_NAME"), version: env!("CARGO_PKG_VERSION") };
 
-/// In which form peers are printed. All hold the same peers in the same order.
+/// The output format of `peers`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For eyes: short ids, one line a peer
+    /// For people: one line per peer
     Table,
     /// For cut and awk: node id, name, blob count, last seen; `-` if unknown
     Tsv,
     /// For programs: one document, described by docs/peers.schema.json
     Json,
-    /// For programs that don't want to wait: one line a peer, as it answers or fails
+    /// For streaming: one line per peer, as soon as it responds or fails
     Jsonl,
-    /// For Graphviz: peers and who named whom
+    /// For Graphviz: peers and edges
     Dot,
-    /// For Gephi, yEd, networkx: peers and who named whom
+    /// For Gephi, yEd and networkx: peers and edges
     Graphml,
-    /// A picture: the start in the centre, a ring for each hop
+    /// A picture: the start node in the centre, a ring for each hop
     Svg,
 }
 
 impl Format {
-    /// Whether it can hold who named whom.
+    /// Returns when the format includes edges.
     pub(crate) fn edges(self) -> EdgeUse {
         match self {
             Self::Table | Self::Tsv => EdgeUse::Never,
@@ -60,35 +60,59 @@ impl Format {
     }
 }
 
-/// Which peers to print.
+/// A status to filter by: the outcome of a query, or a word of the table's STATUS column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "snake_case")]
 pub(crate) enum Only {
-    /// Who answered
+    /// Responded, or is heard by its neighbours
+    Up,
+    /// Suspected of having failed
+    Suspected,
+    /// Went silent without leaving
+    Lost,
+    /// Left the network
+    Left,
+    /// Unknown, because the queried node is isolated
+    #[value(aliases = ["out-of-reach", "out of reach"])]
+    OutOfReach,
+    /// Responded to this crawl
     Answered,
-    /// Who was asked in vain
+    /// Didn't respond to this crawl, even if it is up
     Failed,
-    /// Whom nobody asked
-    #[value(name = "not_asked", alias = "not-asked")]
+    /// Wasn't queried by this crawl
+    #[value(aliases = ["not-asked", "not asked"])]
     NotAsked,
 }
 
 impl Only {
-    fn is_of(self, peer: &Peer) -> bool {
-        peer.status
-            == match self {
-                Self::Answered => Status::Answered,
-                Self::Failed => Status::Failed,
-                Self::NotAsked => Status::NotAsked,
-            }
+    /// Returns the word in the STATUS column, unless this is the outcome of a query.
+    fn presence(self) -> Option<&'static str> {
+        match self {
+            Self::Up => Some("up"),
+            Self::Suspected => Some("suspected"),
+            Self::Lost => Some("lost"),
+            Self::Left => Some("left"),
+            Self::OutOfReach => Some("out of reach"),
+            Self::Answered | Self::Failed | Self::NotAsked => None,
+        }
+    }
+
+    fn is_of(self, peer: &Peer, extras: &Extras) -> bool {
+        match self {
+            Self::Answered => peer.status == Status::Answered,
+            Self::Failed => peer.status == Status::Failed,
+            Self::NotAsked => peer.status == Status::NotAsked,
+            _ => self.presence() == Some(&*peer.presence(extras)),
+        }
     }
 }
 
-/// What peers have to be like to be printed.
+/// The conditions that a peer must meet to be printed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PeerFilter {
-    /// Of one of these, if there are any.
+    /// Any of these, unless empty.
     pub(crate) status: Vec<Only>,
-    /// With all of these.
+    /// All of these.
     pub(crate) tags: Vec<TagFilter>,
 }
 
@@ -98,12 +122,26 @@ impl PeerFilter {
     }
 
     fn is_of(&self, peer: &Peer, extras: &Extras) -> bool {
-        let has_status = self.status.is_empty() || self.status.iter().any(|only| only.is_of(peer));
+        let has_status =
+            self.status.is_empty() || self.status.iter().any(|only| only.is_of(peer, extras));
         has_status && extras.matches(peer, &self.tags)
+    }
+
+    /// Returns the matching peers. Query outcomes and tags don't filter the peers that are gone.
+    fn apply(&self, document: &Document, extras: &Extras) -> (Document, Extras) {
+        let (mut document, mut some) = (document.clone(), extras.clone());
+        document.peers.retain(|peer| self.is_of(peer, extras));
+        if let Some(absence) = some.absence.as_mut().filter(|_| !self.status.is_empty()) {
+            let words = self.status.iter().map(|only| only.presence());
+            absence
+                .gone
+                .retain(|peer| words.clone().any(|it| it.is_none_or(|it| it == peer.presence())));
+        }
+        (document, some)
     }
 }
 
-/// When a format holds who named whom.
+/// When a format includes edges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EdgeUse {
     Never,
@@ -111,7 +149,7 @@ pub(crate) enum EdgeUse {
     Always,
 }
 
-/// Prints peers to stdout: as they come where the format allows it, else at the end.
+/// Prints peers to stdout, streaming if the format allows it.
 #[derive(Debug)]
 pub(crate) struct Printer {
     how: How,
@@ -128,7 +166,7 @@ enum How {
 }
 
 impl Printer {
-    /// Prints what can be said before the first peer.
+    /// Prints the header, if the format streams.
     pub(crate) fn start(
         format: Format,
         only: PeerFilter,
@@ -142,7 +180,7 @@ impl Printer {
         Ok(Self { how, only, detail })
     }
 
-    /// Prints a peer whose fate is known, if peers are printed as they come.
+    /// Prints a peer whose query has finished, if the format streams.
     pub(crate) fn peer(&mut self, peer: &CrawledPeer) -> io::Result<()> {
         let How::Lines(lines) = &mut self.how else {
             return Ok(());
@@ -154,12 +192,8 @@ impl Printer {
 
     /// Prints the rest.
     pub(crate) fn finish(self, document: &Document, extras: &Extras) -> io::Result<()> {
-        let some = (!self.only.is_any()).then(|| {
-            let mut some = document.clone();
-            some.peers.retain(|peer| self.only.is_of(peer, extras));
-            some
-        });
-        let document = some.as_ref().unwrap_or(document);
+        let some = (!self.only.is_any()).then(|| self.only.apply(document, extras));
+        let (document, extras) = some.as_ref().map_or((document, extras), |it| (&it.0, &it.1));
         match self.how {
             How::AtEnd(format) => {
                 render(format, document, extras, self.detail, &mut BufWriter::new(stdout().lock()))
@@ -187,4 +221,21 @@ fn render(
         Format::Svg => svg::render(document, out),
     }?;
     out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_filter_takes_table_words_and_query_outcomes() {
+        let counts = |word| {
+            let status = vec![Only::from_str(word, false).unwrap()];
+            let filter = PeerFilter { status, tags: Vec::new() };
+            let (document, extras) = filter.apply(&samples::partial(), &samples::extras());
+            (document.peers.len(), extras.absence.unwrap().gone.len())
+        };
+        assert_eq!(["up", "lost", "left"].map(counts), [(3, 0), (0, 1), (0, 0)]);
+        assert_eq!(["answered", "failed", "not asked"].map(counts), [(2, 1), (1, 1), (1, 1)]);
+    }
 }

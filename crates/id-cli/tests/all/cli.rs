@@ -234,6 +234,20 @@ fn help_shows_examples_and_no_secret() {
 }
 
 #[test]
+fn version_names_release_and_commit() {
+    assert_eq!(run(&["--version"]).out, format!("id-cli {}\n", id_node::VERSION));
+}
+
+#[test]
+fn data_dir_before_the_subcommand_beats_its_variable() {
+    let home = home();
+    let dir = home.path().join("by-flag");
+    let mut command = id_cli(home.path(), ["--data-dir", text(&dir), "status"]);
+    command.env("ID_CLI_DATA_DIR", home.path().join("by-variable"));
+    assert_error(&support::run(command), 5, text(&dir));
+}
+
+#[test]
 fn completions_are_printed_for_every_shell() {
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
         let ended = run(&["completions", shell]);

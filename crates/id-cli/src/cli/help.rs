@@ -1,0 +1,71 @@
+//! Help layout: `-h` fits one screen, and `--help` has the rest.
+
+use clap::{Arg, ArgAction, ArgMatches, Command, error::ErrorKind};
+use std::ffi::OsString;
+
+use super::{NETWORK, NODE_SETTINGS};
+
+/// The network options and node settings that a subcommand's `-h` shows.
+const COMMON: [&str; 3] = ["data_dir", "topic", "topic_secret_file"];
+
+/// Hides the less common network options and node settings from the `-h` of all subcommands.
+pub(super) fn shorten(command: Command) -> Command {
+    let hide = |arg: Arg| {
+        let is_shared = matches!(arg.get_help_heading(), Some(NETWORK | NODE_SETTINGS));
+        let is_common = COMMON.contains(&arg.get_id().as_str());
+        if is_shared { arg.hide_short_help(!is_common) } else { arg }
+    };
+    command.mut_subcommands(|subcommand| shorten(subcommand.mut_args(hide)))
+}
+
+/// Returns `command` for display, with each `--flag[=true|false]` as a plain `--flag`.
+pub(crate) fn with_plain_switches(command: Command) -> Command {
+    let plain = |arg: Arg| match arg.is_require_equals_set() {
+        true => arg.require_equals(false).num_args(0).action(ArgAction::SetTrue).value_name(None),
+        false => arg,
+    };
+    command.mut_args(plain).mut_subcommands(with_plain_switches)
+}
+
+/// Parses `words`. If they request help, that help shows plain switches.
+pub(crate) fn matches(command: Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let is_help = |error: &clap::Error| error.kind() == ErrorKind::DisplayHelp;
+    command.clone().try_get_matches_from(words).map_err(|error| {
+        let plain = || with_plain_switches(command).try_get_matches_from(words).err();
+        is_help(&error).then(plain).flatten().filter(is_help).unwrap_or(error)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::{command, tests::subcommand_paths};
+
+    fn help(path: &[String], flag: &str) -> String {
+        let words = ["id-cli"].into_iter().chain(path.iter().map(String::as_str)).chain([flag]);
+        let words: Vec<_> = words.map(OsString::from).collect();
+        matches(command().term_width(100), &words).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn short_help_fits_one_screen() {
+        for path in subcommand_paths(&command()).into_iter().chain([vec![]]) {
+            let help = help(&path, "-h");
+            assert!(help.lines().count() <= 30, "{path:?}:\n{help}");
+            assert!(help.lines().all(|line| line.chars().count() <= 100), "{path:?}:\n{help}");
+        }
+    }
+
+    #[test]
+    fn long_help_shows_every_option_and_plain_switches() {
+        let root = command();
+        for path in subcommand_paths(&root).into_iter().chain([vec![]]) {
+            let help = help(&path, "--help");
+            let command = path.iter().fold(&root, |it, name| it.find_subcommand(name).unwrap());
+            for long in command.get_arguments().filter_map(Arg::get_long) {
+                assert!(help.contains(&format!("--{long}")), "{path:?} lacks --{long}");
+            }
+            assert!(!help.contains("[=") && !help.contains("true, false"), "{path:?}:\n{help}");
+        }
+    }
+}
