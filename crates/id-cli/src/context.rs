@@ -71,7 +71,7 @@ impl CommandContext {
         is_verbose: bool,
         learn: impl Fn(&Network, &Document) + Send + Sync + 'static,
     ) -> Result<Self> {
-        let interrupts = Interrupts::of_session().context("can't listen to signals")?;
+        let interrupts = Interrupts::of_session().context("can't install signal handlers")?;
         let learn = Some(Learn(Box::new(learn)));
         Ok(Self { is_verbose, interrupts, learn, bound: Mutex::default() })
     }

@@ -178,14 +178,13 @@ fn is_plain(name: &str) -> bool {
 
 fn ambiguous(named: &str, a: &str, b: &str) -> CliError {
     let [a, b] = [a, b].map(short_id);
-    CliError::usage(format!("`{named}` stands for several nodes, {a} and {b} among them"))
+    CliError::usage(format!("`{named}` matches several nodes, including {a} and {b}"))
         .with_hint("give more digits of the id")
 }
 
 fn unknown(named: &str) -> CliError {
-    CliError::usage(format!("no node is known as {MARK}{named}")).with_hint(
-        "`peers` finds nodes; then their names and the first digits of their ids will do",
-    )
+    CliError::usage(format!("no node is known as {MARK}{named}"))
+        .with_hint("run `peers` first, then use a name or id prefix from its output")
 }
 
 #[cfg(test)]

@@ -168,8 +168,9 @@ impl LocalKnown {
             self.known = ask(self.data_dir.as_deref()).ok();
         }
         let unknown = || {
-            CliError::usage(format!("this machine's node knows no `{name}`"))
-                .with_hint("`id-cli peers` lists names and ids; else a node id, id@ip:port or a ticket will do")
+            CliError::usage(format!("this machine's node knows no `{name}`")).with_hint(
+                "`id-cli peers` lists the known names; or give a node id, id@ip:port or a ticket",
+            )
         };
         self.known.as_ref().map(|known| known.find(name).unwrap_or_else(|| Err(unknown())))
     }

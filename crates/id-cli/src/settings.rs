@@ -249,7 +249,7 @@ impl SecretSettings {
     pub(crate) fn new(args: &NetworkArgs) -> Result<Self> {
         let network = network(args, std::iter::empty())?;
         let local = LocalNode::find(args.data_dir.as_deref())?;
-        let hint = "start `id-node`, or give its --data-dir; a service is asked with `sudo`";
+        let hint = "start `id-node`, or give its --data-dir; use `sudo` for a service";
         let node = local.in_network(&network)?.ok_or_else(|| local.missing().with_hint(hint))?;
         Ok(Self { node, key: handover::local_key(&local)?, network, local })
     }
@@ -260,7 +260,7 @@ fn only_one(peer: &PeerRef) -> Result<PublicKey, CliError> {
         [one] => Ok(one.id),
         several => {
             let n = several.len();
-            Err(CliError::usage(format!("the ticket names {n} peers, and one is expected"))
+            Err(CliError::usage(format!("the ticket names {n} peers: expected one"))
                 .with_hint("name it by its node id"))
         }
     }
@@ -280,7 +280,7 @@ impl TicketSettings {
         let invitation = match args.with_secret {
             true if !ask.network.is_private() => {
                 return Err(CliError::usage("the public network has no secret")
-                    .with_hint("leave --with-secret out, or give --topic and --topic-secret-file")
+                    .with_hint("omit --with-secret, or give --topic and --topic-secret-file")
                     .into());
             }
             true => Some(ask.network.invitation()),
@@ -339,20 +339,16 @@ fn only(status: Vec<Only>, tags: Vec<TagFilter>, format: Format) -> Result<PeerF
         (true, false) => "--tag",
     };
     match format.edges() {
-        EdgeUse::Always => {
-            Err(CliError::usage(format!("{flag}: the format shows how all hang together"))
-                .with_hint("give --format table, tsv, json or jsonl"))
-        }
+        EdgeUse::Always => Err(CliError::usage(format!("{flag}: graph formats can't be filtered"))
+            .with_hint("give --format table, tsv, json or jsonl")),
         _ => Ok(PeerFilter { status, tags }),
     }
 }
 
 fn shows_edges(format: Format, is_asked_for: bool) -> Result<bool, CliError> {
     match (format.edges(), is_asked_for) {
-        (EdgeUse::Never, true) => {
-            Err(CliError::usage("--edges: the format has no place for edges")
-                .with_hint("give --format json, jsonl, dot, graphml or svg"))
-        }
+        (EdgeUse::Never, true) => Err(CliError::usage("--edges: this format has no edges")
+            .with_hint("give --format json, jsonl, dot, graphml or svg")),
         (EdgeUse::Never, false) | (EdgeUse::IfAsked, false) => Ok(false),
         (EdgeUse::IfAsked, true) | (EdgeUse::Always, _) => Ok(true),
     }

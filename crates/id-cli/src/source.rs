@@ -186,7 +186,7 @@ impl LocalNode {
                 runtime.topic
             )),
             None if may_hide(Path::new(SERVICE_DIR)) => CliError::no_source(format!(
-                "this machine may have a node in another network: you may not look into {SERVICE_DIR}"
+                "this machine may have a node in another network: you may not read {SERVICE_DIR}"
             )),
             _ => return None,
         };
@@ -252,8 +252,8 @@ impl LocalNode {
             None => "no node runs on this machine".to_owned(),
         };
         CliError::no_source(message).with_hint(match may_hide(Path::new(SERVICE_DIR)) {
-            true => "start `id-node`, or name a NODE; the node that runs as a service is asked with `sudo`",
-            false => "start `id-node`, name a NODE, or give the --data-dir of a node that runs",
+            true => "start `id-node`, or name a NODE; use `sudo` for a node that runs as a service",
+            false => "start `id-node`, name a NODE, or give the --data-dir of a running node",
         })
     }
 }
@@ -302,7 +302,7 @@ fn hidden(error: RuntimeFileError) -> anyhow::Error {
     );
     match is_hidden {
         true => CliError::no_source(error)
-            .with_hint("it is another user's: run this as that user, or with `sudo`")
+            .with_hint("it belongs to another user: run this as that user, or with `sudo`")
             .into(),
         false => error.into(),
     }

@@ -61,7 +61,7 @@ impl Peer {
     async fn patiently<T>(&self, step: impl Future<Output = T>) -> Result<T> {
         let silent = |_| {
             let secs = self.silence.as_secs_f64();
-            self.failed("sends nothing", &format_args!("silent for {secs} s"))
+            self.failed("timed out", &format_args!("no data for {secs} s"))
         };
         Ok(timeout(self.silence, step).await.map_err(silent)?)
     }
@@ -71,7 +71,7 @@ impl Peer {
         let id = self.addr.id.to_string();
         let message = format!("{} {what}: {cause}", short_id(&id));
         let stop = CliError { exit: Exit::Failure, message, hint: None };
-        stop.with_hint("what has come is kept: do it again, and it goes on from there")
+        stop.with_hint("repeat the command to resume the transfer")
     }
 }
 

@@ -106,8 +106,9 @@ pub(crate) fn doubts(a: &Document, b: &Document) -> Vec<String> {
     let mut doubts = Vec::new();
     for (which, document) in [("first", a), ("second", b)] {
         if !document.crawl.complete {
-            doubts
-                .push(format!("the {which} crawl was stopped early: who is missing may be there"));
+            doubts.push(format!(
+                "the {which} crawl was stopped early: missing peers may still be up"
+            ));
         }
         if document.edges_left_out > 0 {
             let n = document.edges_left_out;
@@ -115,7 +116,7 @@ pub(crate) fn doubts(a: &Document, b: &Document) -> Vec<String> {
         }
     }
     if a.crawl.source != b.crawl.source || a.crawl.depth != b.crawl.depth {
-        doubts.push("the crawls looked in different ways: source or depth differ".to_owned());
+        doubts.push("the crawls differ in source or depth".to_owned());
     }
     if a.edges.is_some() != b.edges.is_some() {
         doubts.push("only one crawl was made with --edges; edges are not compared".to_owned());

@@ -82,9 +82,8 @@ pub(crate) fn read(path: &Path) -> Result<Document, CliError> {
     let said = |what: String| CliError::usage(format!("{}: {what}", path.display()));
     let bytes = read_capped(path, MAX_FILE_LEN).map_err(|error| said(error.to_string()))?;
     let bytes = text::without_mark(bytes).map_err(|error| said(error.to_string()))?;
-    parse(&bytes).map_err(|what| {
-        said(what).with_hint("two documents that `id-cli peers --json` wrote are compared")
-    })
+    parse(&bytes)
+        .map_err(|what| said(what).with_hint("expected the output of `id-cli peers --json`"))
 }
 
 /// Reads no more than `max`, whatever the file says of its length.
@@ -101,12 +100,12 @@ fn read_capped(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 
 fn parse(bytes: &[u8]) -> Result<Document, String> {
     let Version { format_version } =
-        serde_json::from_slice(bytes).map_err(|error| format!("no such document: {error}"))?;
+        serde_json::from_slice(bytes).map_err(|error| format!("invalid document: {error}"))?;
     if format_version.split('.').next() != Some("1") {
-        return Err(format!("its format_version is {format_version}, and 1.x is understood"));
+        return Err(format!("unsupported format_version {format_version}: expected 1.x"));
     }
     let document: Document =
-        serde_json::from_slice(bytes).map_err(|error| format!("no such document: {error}"))?;
+        serde_json::from_slice(bytes).map_err(|error| format!("invalid document: {error}"))?;
     debug_assert_eq!(document.format_version, format_version);
     Ok(document)
 }
@@ -125,10 +124,10 @@ fn by_id<'de, D: serde::Deserializer<'de>>(
     let mut by_id = BTreeMap::new();
     for peer in peers {
         if peer.node_id.len() != 64 || !peer.node_id.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(D::Error::custom("a peer's node_id is none"));
+            return Err(D::Error::custom("invalid node_id"));
         }
         if let Some(twice) = by_id.insert(peer.node_id.clone(), peer) {
-            return Err(D::Error::custom(format_args!("{} is there twice", twice.node_id)));
+            return Err(D::Error::custom(format_args!("duplicate peer {}", twice.node_id)));
         }
     }
     Ok(by_id)
@@ -180,10 +179,7 @@ pub(crate) mod tests {
         sample["peers"][0]["new_field"] = json!([{}]);
         assert!(document(&sample).is_ok());
         let later = json!({"format_version": "2.0"});
-        assert_eq!(
-            document(&later).unwrap_err(),
-            "its format_version is 2.0, and 1.x is understood"
-        );
+        assert_eq!(document(&later).unwrap_err(), "unsupported format_version 2.0: expected 1.x");
     }
 
     #[cfg(unix)]
@@ -200,7 +196,7 @@ pub(crate) mod tests {
         let mut no_id = sample();
         no_id["peers"][0]["node_id"] = "../../etc".into();
         for wrong in [twice, no_id, json!({}), json!([]), json!({"format_version": "1.0"})] {
-            assert!(document(&wrong).unwrap_err().starts_with("no such document"), "{wrong}");
+            assert!(document(&wrong).unwrap_err().starts_with("invalid document"), "{wrong}");
         }
         let lines = samples::rendered(Format::Jsonl, &samples::partial());
         assert!(parse(lines.as_bytes()).is_err());

@@ -1,7 +1,8 @@
 //! Help layout: `-h` fits one screen, and `--help` has the rest.
 
-use clap::{Arg, ArgAction, ArgMatches, Command, error::ErrorKind};
 use std::ffi::OsString;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, error::ErrorKind};
 
 use super::{NETWORK, NODE_SETTINGS};
 
@@ -21,7 +22,11 @@ pub(super) fn shorten(command: Command) -> Command {
 /// Returns `command` for display, with each `--flag[=true|false]` as a plain `--flag`.
 pub(crate) fn with_plain_switches(command: Command) -> Command {
     let plain = |arg: Arg| match arg.is_require_equals_set() {
-        true => arg.require_equals(false).num_args(0).action(ArgAction::SetTrue).value_name(None),
+        true => {
+            let arg =
+                arg.require_equals(false).hide_possible_values(false).hide_default_value(false);
+            arg.num_args(0).action(ArgAction::SetTrue).value_name(None)
+        }
         false => arg,
     };
     command.mut_args(plain).mut_subcommands(with_plain_switches)

@@ -57,7 +57,7 @@ where
             answer => return answer,
         }
     }
-    Err(first.unwrap_or_else(|| AskError::new(FailKind::NotFound, "nothing is asked for")))
+    Err(first.unwrap_or_else(|| AskError::new(FailKind::NotFound, "no name given")))
 }
 
 fn start(json: bool) -> Result<Listing<Stdout>> {

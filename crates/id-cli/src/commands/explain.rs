@@ -47,10 +47,10 @@ pub(crate) async fn run(args: ExplainArgs, host: &CommandContext) -> Result<Exit
     }
     fit::print(&text, fit::behind_key)?;
     if is_shut_out {
-        stderr::note("`id-cli secret exclude` has shut it out of this network");
+        stderr::note("the peer was revoked by `id-cli secret exclude`");
     }
     if !wants_all {
-        stderr::note("-v shows how the node came to know it, and what it may still announce");
+        stderr::note("-v adds the peer's source, introducer and rate limit");
     }
     Ok(Exit::Ok)
 }

@@ -122,7 +122,7 @@ where
 /// What to say when the only node that could be asked, or the first of them, failed.
 fn not_reached(node_id: &str, kind: FailKind, message: &str) -> CliError {
     let short_id = crate::output::short_id(node_id);
-    let stop = CliError::no_source(format!("{short_id} could not be asked: {kind} ({message})"));
+    let stop = CliError::no_source(format!("cannot query {short_id}: {kind} ({message})"));
     match hint(kind.as_str()) {
         Some(hint) => stop.with_hint(hint),
         None => stop,
@@ -133,18 +133,18 @@ fn not_reached(node_id: &str, kind: FailKind, message: &str) -> CliError {
 fn hint(error: &str) -> Option<&'static str> {
     Some(match error {
         "no_address" => "give its address too (id@ip:port), or a ticket",
-        "forbidden_address" => "give its address yourself (id@ip:port) if you trust it",
-        "timeout" => "is it running, is the address right, does a firewall drop UDP?",
-        "refused" => {
-            "what runs there is no id node, one that doesn't admit you, or one about to stop"
+        "forbidden_address" => "if you trust the address, give it explicitly (id@ip:port)",
+        "timeout" => {
+            "check that the node runs, that the address is right, and that no firewall drops UDP"
         }
-        "handshake" => "another node runs at that address: is the id right?",
+        "refused" => "the peer denies you access, is shutting down, or is not an id node",
+        "handshake" => "another node runs at that address: check the id",
         "not_member" => "its network is private: give its --topic and --topic-secret-file",
-        "not_operator" => "its operator names by --operator who may",
-        "not_writer" => "its operator names by --allow-write who may",
-        "not_found" => "`ls` and `find` say what there is",
-        "name_taken" => "--force takes the name all the same",
-        "unsupported" => "it runs another release, or keeps no blobs",
+        "not_operator" => "the node's operator must add your id to --operator",
+        "not_writer" => "the node's operator must add your id to --allow-write",
+        "not_found" => "`ls` and `find` list the existing names",
+        "name_taken" => "--force overwrites the name",
+        "unsupported" => "the node runs another release, or doesn't store files",
         "busy" => "try again later",
         _ => return None,
     })
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn node_that_failed_is_named_with_what_it_said() {
         let stop = not_reached(&"ab".repeat(32), FailKind::NoAddress, "nowhere");
-        assert_eq!(stop.to_string(), "ababababab could not be asked: no_address (nowhere)");
+        assert_eq!(stop.to_string(), "cannot query ababababab: no_address (nowhere)");
         assert_eq!(stop.exit, Exit::NoSource);
         assert!(stop.hint.is_some());
     }

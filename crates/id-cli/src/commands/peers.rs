@@ -92,7 +92,11 @@ fn resumed(settings: &PeersSettings, header: &Header) -> Result<Option<(Journal,
     };
     let (journal, past) = Journal::open(path, header, &frame, SystemTime::now())?;
     if settings.progress.is_chatty() && past.n_answers() > 0 {
-        stderr::note(&format!("{} answers are in {}", past.n_answers(), path.display()));
+        stderr::note(&format!(
+            "resuming with {} responses from {}",
+            past.n_answers(),
+            path.display()
+        ));
     }
     Ok(Some((journal, past)))
 }
@@ -104,8 +108,7 @@ fn fallback(settings: &PeersSettings) -> Option<String> {
     let (topic, secs) = (settings.network.topic(), settings.limits.timeout.as_secs_f64());
     is_fallback.then(|| {
         format!(
-            "no node runs on this machine; listening in the topic `{topic}` instead, for {secs} s at most (Ctrl-C \
-             ends it, and prints who was heard)"
+            "no node runs on this machine; listening in the topic `{topic}` instead, for {secs} s at most (Ctrl-C stops and prints the peers found)"
         )
     })
 }

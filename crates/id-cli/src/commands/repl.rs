@@ -68,7 +68,7 @@ impl Session {
     /// Reads lines from a terminal, until the user has had enough.
     async fn converse(&self) -> Result<Exit> {
         let mut editor = Editor::open(Arc::clone(&self.nodes), !self.args.no_history)?;
-        stderr::note("`help` lists the commands, `quit` ends");
+        stderr::note("`help` lists the commands, `quit` exits");
         if self.args.node.is_none() {
             self.missing()?.iter().for_each(stderr::stop);
         }
@@ -97,7 +97,7 @@ impl Session {
                     first_failure.get_or_insert(exit);
                 }
                 Done::Command(exit) => {
-                    stderr::note(&format!("the script ends at line {}", script.line_number()));
+                    stderr::note(&format!("the script stopped at line {}", script.line_number()));
                     return Ok(exit);
                 }
                 Done::Unheard | Done::Quit => break,

@@ -61,7 +61,7 @@ pub(crate) async fn run(args: SecretArgs, host: &CommandContext) -> Result<Exit>
             change.add(args.new_secret_file.as_deref()).await?;
             let exit = change.wait_for_all().await?;
             if exit == Exit::Ok {
-                said::note("next: `id-cli secret use`, and tickets carry the new secret");
+                said::note("next: `id-cli secret use` puts the new secret into tickets");
             }
             Ok(exit)
         }
@@ -70,7 +70,7 @@ pub(crate) async fn run(args: SecretArgs, host: &CommandContext) -> Result<Exit>
             change.make(SecretChange::Use).await?;
             said::note("tickets carry the new secret; the old one still works");
             said::note(
-                "next: `id-cli secret remove`, once `id-cli secret status` says that all have the new one",
+                "next: `id-cli secret remove`, once `id-cli secret status` shows that all nodes have the new one",
             );
             Ok(Exit::Ok)
         }
@@ -141,7 +141,7 @@ impl Change {
             *of == SecretState::Used && Some(network.invitation().secret) == secret
         };
         if secrets.networks.iter().any(is_same) {
-            return Err(CliError::usage("that secret is used already: take a new one").into());
+            return Err(CliError::usage("that secret is already in use: choose a new one").into());
         }
         if secret.is_none() && secrets.keyring.is_some() && !secrets.is_newest_used() {
             said::note("a new secret was added before, and isn't used yet");
@@ -169,7 +169,7 @@ impl Change {
                 Ok(secrets) if is_over || secrets.lacking().is_empty() => break secrets,
                 Err(error) if is_over => {
                     said::note(
-                        "the secret is changed; `id-cli secret status` says later who has the new one",
+                        "the secret is changed; run `id-cli secret status` later to see which nodes have it",
                     );
                     return Err(error);
                 }
@@ -181,7 +181,7 @@ impl Change {
         let n = secrets.members.values().filter(|it| it.networks.contains(&newest)).count();
         let lacking = secrets.reasons(&self.client).await;
         if lacking.is_empty() {
-            said::note(&format!("all {n} nodes that are there have the new secret"));
+            said::note(&format!("all {n} live nodes have the new secret"));
             secrets.who_is_off().iter().for_each(|who| said::note(who));
             return Ok(Exit::Ok);
         }
@@ -198,27 +198,25 @@ impl Change {
         if !secrets.is_newest_used() {
             if !is_sure {
                 said::warning(
-                    "this gives the new secret up; to remove the old one, `id-cli secret use` comes first",
+                    "this discards the new secret; to remove the old one, run `id-cli secret use` first",
                 );
-                confirm("Give the new secret up, and keep the old one?")?;
+                confirm("Discard the new secret and keep the old one?")?;
             }
             self.make(SecretChange::Remove).await?;
-            said::note("the new secret is given up");
+            said::note("the new secret is discarded");
             return Ok(Exit::Ok);
         }
         let lacking = secrets.lacking();
         if !lacking.is_empty() && !is_sure {
             let names: Vec<_> = lacking.iter().map(|id| secrets.called(id)).collect();
             said::warning(&format!(
-                "these lack the new secret, and are left behind: {}",
+                "these nodes lack the new secret, and will be left behind: {}",
                 names.join(", ")
             ));
-            confirm("Remove the old secret all the same?")?;
+            confirm("Remove the old secret anyway?")?;
         }
         self.remove_old().await?;
-        said::note(
-            "the old secret is removed; nodes that were off are told the new one when they come back",
-        );
+        said::note("the old secret is removed; offline nodes receive the new one when they return");
         Ok(Exit::Ok)
     }
 
@@ -264,7 +262,7 @@ impl Change {
         if !distrusting.is_empty() && !is_trusted {
             let error = CliError {
                 exit: Exit::Failure,
-                message: "nothing is changed: no other node trusts this machine's operator, so that only this one would change its secret".to_owned(),
+                message: "nothing is changed: no other node trusts this machine's operator, so only this node would change its secret".to_owned(),
                 hint: None,
             };
             return Err(error
@@ -290,7 +288,7 @@ impl Change {
             said::warning(&format!("not kept, and left behind in the old network: {names}"));
         }
         if !args.yes {
-            said::note("these nodes are told the new secret:");
+            said::note("these nodes will receive the new secret:");
             let line = |id: &PublicKey| {
                 let is_gone = secrets.members.get(id).is_none_or(|it| !it.is_there());
                 let note = match () {
@@ -306,7 +304,9 @@ impl Change {
             lines.sort();
             lines.iter().for_each(|line| said::note(line));
             if kept.is_empty() {
-                said::note("a thief may have made up some of them; `--keep` names yours alone");
+                said::note(
+                    "an attacker with the secret may have added some of them; list yours with `--keep`",
+                );
             }
             confirm("Are all of them yours?")?;
         }
@@ -314,13 +314,13 @@ impl Change {
         let exit = self.wait_for_all().await?;
         if exit != Exit::Ok {
             said::warning(
-                "who lacks the new secret stays in the old network, with whom you shut out",
+                "nodes that lack the new secret stay in the old network, with the revoked nodes",
             );
         }
         self.make(SecretChange::Use).await?;
         self.remove_old().await?;
         let names: Vec<_> = excluded.iter().map(|id| secrets.called(id)).collect();
-        said::note(&format!("shut out: {}", names.join(", ")));
+        said::note(&format!("revoked: {}", names.join(", ")));
         Ok(exit)
     }
 }
@@ -330,9 +330,8 @@ fn confirm(question: &str) -> Result<(), CliError> {
     let stop =
         |message: &str| CliError { exit: Exit::Failure, message: message.to_owned(), hint: None };
     if !stdin().is_terminal() {
-        return Err(
-            stop("nothing is changed: nobody is there to confirm").with_hint("--yes confirms")
-        );
+        return Err(stop("nothing is changed: confirmation needs a terminal")
+            .with_hint("pass --yes to confirm"));
     }
     let _ = write!(stderr(), "{question} [y/N] ");
     let mut answer = String::new();

@@ -47,15 +47,15 @@ pub(crate) async fn run(args: StatusArgs, host: &CommandContext) -> Result<Exit>
             let mut text = Vec::new();
             document.render_summary(&settings.network, &mut text)?;
             fit::print(&text, fit::behind_key)?;
-            stderr::note("-v shows how it finds peers, who brought them, and what it has counted");
+            stderr::note("-v adds discovery channels, introducers and counters");
         }
     }
     if let Err(error) = &answers.status {
-        stderr::warning(&format!("the node doesn't say how it is doing: {error}"));
+        stderr::warning(&format!("the node didn't report its status: {error}"));
         hint(error.kind.as_str()).into_iter().for_each(stderr::hint);
     }
     if let Some(Err(error)) = &answers.introducers {
-        stderr::warning(&format!("the node doesn't say who brought its peers: {error}"));
+        stderr::warning(&format!("the node didn't report its introducers: {error}"));
         hint(error.kind.as_str()).into_iter().for_each(stderr::hint);
     }
     Ok(Exit::Ok)

@@ -41,7 +41,7 @@ pub(crate) async fn run(args: TicketArgs, host: &CommandContext) -> Result<Exit>
     };
     writeln!(stdout(), "{ticket}")?;
     if ticket.invitation.is_some() {
-        stderr::warning("this ticket holds the secret: whoever sees it is let in");
+        stderr::warning("this ticket contains the secret: anyone who has it can join");
     }
     Ok(Exit::Ok)
 }

@@ -95,7 +95,7 @@ impl Watch<'_> {
                 () = self.interrupt.asked() => return Ok(Exit::Interrupted),
             }
         }
-        unreachable!("nobody lives to see the last round")
+        unreachable!("the round counter can't overflow")
     }
 
     /// `None` if the user has had enough.
@@ -143,7 +143,7 @@ impl Watch<'_> {
         };
         if number == 1 && !self.settings.json {
             let Summary { known, answered, .. } = document.summary;
-            stderr::note(&format!("{known} known, {answered} answered; what changes is printed"));
+            stderr::note(&format!("{known} known, {answered} answered; watching for changes"));
         }
         Ok(self.printer.round(&news, &absence, &round, SystemTime::now())?)
     }
@@ -162,15 +162,17 @@ impl Watch<'_> {
     fn warn(&mut self, report: &CrawlReport, reached: Reached) {
         let doubts = match report.stopped_by {
             _ if reached == Reached::Nobody => {
-                Some("no node to start from answers: what changes isn't seen".to_owned())
+                Some("no start node responds: changes can't be detected".to_owned())
             }
             Some(StopReason::MaxPeers) => {
                 let max = self.settings.limits.max_peers;
-                Some(format!("there are more than --max-peers {max}: some come and go unseen"))
+                Some(format!("there are more than --max-peers {max}: some changes are missed"))
             }
             Some(_) => {
                 let secs = self.settings.limits.timeout.as_secs_f64();
-                Some(format!("the round took longer than --timeout {secs}: nobody has gone in it"))
+                Some(format!(
+                    "the round took longer than --timeout {secs}: no peer is removed in it"
+                ))
             }
             None => None,
         };

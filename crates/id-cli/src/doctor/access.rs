@@ -26,12 +26,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 "this node's own lists exclude all peers that were found: {}",
                 listed(&excluded)
             ),
-            "take them out of --deny and --deny-file, or into --allow and --allow-file, and send the node SIGHUP",
+            "remove them from --deny and --deny-file, or add them to --allow or --allow-file; then send the node SIGHUP",
         ),
         (n, _, 0) => Finding::ok(STEP, format!("none of {n} peers refuses this node")),
         (n, _, n_refusing) => {
             let seen = format!("{n_refusing} of {n} peers refuse this node: {}", listed(&refusing));
-            let advice = "their operators deny it, or allow only others: ask them to look into --deny and --allow there";
+            let advice = "ask their operators to check --deny and --allow";
             match is_alone {
                 true => Finding::fault(STEP, seen, advice),
                 false => Finding::warning(STEP, seen, advice),

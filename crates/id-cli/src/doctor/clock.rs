@@ -27,19 +27,18 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (1..=MAX_OFFSET_SECS, _) => Finding::warning(
             STEP,
             format!("differs by about {} s from {whose}", median.unsigned_abs()),
-            "let the system set the clock (NTP): `timedatectl` says whether it does",
+            "enable NTP; `timedatectl` shows whether it is on",
         ),
         (secs, is_ahead) => {
             let direction = if is_ahead { "ahead of" } else { "behind" };
             Finding::fault(
                 STEP,
                 format!(
-                    "this clock is about {} {direction} {whose}, so nobody believes what this node says, \
-                     nor it them{}",
+                    "this clock is about {} {direction} {whose}, so this node and its peers may reject each other's announcements{}",
                     in_words(secs),
                     refused(facts)
                 ),
-                "set the clock, best by NTP: `timedatectl` says whether the system does",
+                "set the clock, preferably by NTP; `timedatectl` shows whether NTP is on",
             )
         }
     }
@@ -81,6 +80,6 @@ fn refused(facts: &Facts) -> String {
     if n == 0 {
         String::new()
     } else {
-        format!("; it has refused {n} announcements for their date")
+        format!("; it has refused {n} announcements for their timestamp")
     }
 }

@@ -11,22 +11,22 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     match &facts.data_dir {
         DataDir::Unused => Finding::skipped(STEP, "nothing is kept on disk (--ephemeral)"),
         DataDir::Missing(path) => {
-            Finding::ok(STEP, format!("{} will be made at the first start", path.display()))
+            Finding::ok(STEP, format!("{} will be created at the first start", path.display()))
         }
-        DataDir::Usable(path) => Finding::ok(STEP, format!("{} can be written to", path.display())),
+        DataDir::Usable(path) => Finding::ok(STEP, format!("{} is writable", path.display())),
         DataDir::Full(path, error) => Finding::fault(
             STEP,
-            format!("there is no room in {}: {error}", path.display()),
-            "make room on that file system, or give another --data-dir",
+            format!("no space left in {}: {error}", path.display()),
+            "free space on that file system, or give another --data-dir",
         ),
         DataDir::Unusable(path, error) => Finding::fault(
             STEP,
-            format!("{} can't be written to: {error}", path.display()),
-            "let the node's user own the directory, or give another --data-dir",
+            format!("{} is not writable: {error}", path.display()),
+            "make the node's user the directory's owner, or give another --data-dir",
         ),
         DataDir::Foreign(path) => Finding::skipped(
             STEP,
-            format!("{} is another user's: run this as the node's user", path.display()),
+            format!("{} belongs to another user: run this as the node's user", path.display()),
         ),
     }
 }

@@ -11,27 +11,26 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     if dht.n_bootstrap == 0 {
         return Finding::fault(
             STEP,
-            "no node through which to enter it has an address",
-            "look at the names (see dns), or at --dht-bootstrap",
+            "no bootstrap node of the DHT resolves",
+            "check the step dns, and --dht-bootstrap",
         );
     }
     if !dht.has_answered {
         return Finding::fault(
             STEP,
-            format!("the DHT doesn't answer: {} nodes to enter it were asked", dht.n_bootstrap),
-            "peers must come by another way meanwhile: --bootstrap, mDNS, --bootstrap-dns. If it stays \
-             so, does a firewall drop UDP to port 6881?",
+            format!("the DHT doesn't respond: {} bootstrap nodes were queried", dht.n_bootstrap),
+            "check whether a firewall drops UDP to port 6881. Meanwhile use --bootstrap, --bootstrap-dns or mDNS",
         );
     }
     match (&dht.written, dht.read_back) {
         (Err(error), _) => Finding::fault(
             STEP,
-            format!("the DHT answers, but keeps nothing: {error}"),
-            "others can't find this node by it; name it by --bootstrap there",
+            format!("the DHT responds, but stores nothing: {error}"),
+            "peers can't find this node through the DHT: add it to their --bootstrap",
         ),
         (Ok(()), false) => Finding::warning(
             STEP,
-            "what was written wasn't found again",
+            "the test record couldn't be read back",
             "try again in a minute: DHT nodes come and go",
         ),
         (Ok(()), true) => Finding::ok(
@@ -46,9 +45,9 @@ pub(super) fn judge(facts: &Facts) -> Finding {
 fn records(facts: &Facts, authors: &[id_client::id_proto::iroh_base::PublicKey]) -> String {
     let own = facts.own_status().is_some_and(|own| authors.contains(&own.node_id));
     match (authors.len(), own) {
-        (0, _) => "no record of this network is there".to_owned(),
-        (1, true) => "this node's own record is there".to_owned(),
-        (n, true) => format!("{n} records of this network are there, this node's among them"),
-        (n, false) => format!("{n} records of this network are there, all of others"),
+        (0, _) => "no record of this network was found".to_owned(),
+        (1, true) => "this node's own record was found".to_owned(),
+        (n, true) => format!("{n} records of this network were found, including this node's"),
+        (n, false) => format!("{n} records of this network were found, all from other nodes"),
     }
 }

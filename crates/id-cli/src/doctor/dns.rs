@@ -16,12 +16,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         ([], bad) => Finding::fault(
             STEP,
             format!("none of {} names resolves: {}", bad.len(), listed(bad)),
-            "look at /etc/resolv.conf and at the server it names: `getent hosts example.org` must work",
+            "check /etc/resolv.conf and its name server: `getent hosts example.org` must work",
         ),
         (_, bad) => Finding::warning(
             STEP,
             format!("{} of {} names don't resolve: {}", bad.len(), facts.names.len(), listed(bad)),
-            "are the names right, and does the resolver know them?",
+            "check the spelling of the names, and their DNS records",
         ),
     }
 }

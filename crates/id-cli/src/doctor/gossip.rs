@@ -8,7 +8,7 @@ use super::{
 const STEP: Step = Step::Gossip;
 /// Part of the status of the channel `gossip` while the node refuses neighbours, or is refused.
 const NEIGHBOUR_LIMIT: &str = "neighbour limit reached";
-const ADVICE: &str = "is another node of this network running? Name one by --bootstrap";
+const ADVICE: &str = "check that another node of this network runs, and add it to --bootstrap";
 
 pub(super) fn judge(facts: &Facts) -> Finding {
     if !facts.config.gossip {
@@ -33,14 +33,14 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 own.neighbours.len(),
                 n_unheard(own)
             ),
-            "is it running, and can it be reached? `id-cli explain NODE` says how the last dial ended",
+            "check that it runs and is reachable; `id-cli explain NODE` shows the result of the last dial",
         ),
         (Own::Answers(own), _) => Finding::ok(
             STEP,
             format!("{} neighbours, {} peers in its table", own.neighbours.len(), own.table_size),
         ),
         (_, Some(TopicPeers { n_neighbours: 0, .. })) => {
-            Finding::warning(STEP, "nobody was met in the topic", ADVICE)
+            Finding::warning(STEP, "no neighbour was found in the topic", ADVICE)
         }
         (_, Some(heard)) => Finding::ok(
             STEP,
@@ -49,7 +49,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 heard.n_neighbours, heard.n_peers
             ),
         ),
-        (_, None) => Finding::skipped(STEP, "nobody could be asked"),
+        (_, None) => Finding::skipped(STEP, "no node could be queried"),
     }
 }
 

@@ -10,7 +10,7 @@ const STEP: Step = Step::Ip;
 
 pub(super) fn judge(facts: &Facts) -> Finding {
     if facts.config.is_local {
-        return Finding::skipped(STEP, "the node is to listen to this machine only (--bind)");
+        return Finding::skipped(STEP, "the node listens on loopback only (--bind)");
     }
     match facts.ways_out {
         WaysOut { v4: Some(v4), v6: Some(v6) } => {
@@ -24,14 +24,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         ),
         WaysOut { v4: None, v6: None } if reaches_somebody(facts) => Finding::warning(
             STEP,
-            "there is no default route, neither by IPv4 nor by IPv6: only the local network is reached",
-            "nothing, if that is meant: members on the local network need no more",
+            "no default route for IPv4 or IPv6: only the local network is reachable",
+            "no action is needed if all members are on the local network",
         ),
-        WaysOut { v4: None, v6: None } => Finding::fault(
-            STEP,
-            "there is no way out, neither by IPv4 nor by IPv6",
-            "connect this machine to a network",
-        ),
+        WaysOut { v4: None, v6: None } => {
+            Finding::fault(STEP, "no route for IPv4 or IPv6", "connect this machine to a network")
+        }
     }
 }
 

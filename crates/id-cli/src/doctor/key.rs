@@ -13,13 +13,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         return Finding::fault(
             STEP,
             other.clone(),
-            "one of the two data directories is a copy: stop the node that runs on the copy, delete `identity` there, and start \
-             it: it becomes another node",
+            "one of the two data directories is a copy: stop the node that runs on the copy, delete `identity` there, and restart it to get a new identity",
         );
     }
     match &facts.key {
         Key::Unused => Finding::skipped(STEP, "a new one at each start (--ephemeral)"),
-        Key::Missing => Finding::ok(STEP, "will be made at the first start"),
+        Key::Missing => Finding::ok(STEP, "will be created at the first start"),
         Key::Good(id) => Finding::ok(STEP, format!("that of node {id}")),
         Key::Loose { path, mode } => Finding::fault(
             STEP,
@@ -27,13 +26,15 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 "{} may be read by others (mode {mode:04o}), so the node doesn't start",
                 path.display()
             ),
-            format!("run `chmod 600 {}`, and consider the key known", path.display()),
+            format!("run `chmod 600 {}`, and consider the key compromised", path.display()),
         ),
         Key::Bad(error) => Finding::fault(
             STEP,
             error.clone(),
-            "restore it from a backup, or move it away to become another node",
+            "restore it from a backup, or move it away to get a new identity",
         ),
-        Key::Foreign => Finding::skipped(STEP, "it is another user's: run this as the node's user"),
+        Key::Foreign => {
+            Finding::skipped(STEP, "it belongs to another user: run this as the node's user")
+        }
     }
 }

@@ -14,23 +14,22 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     match (&mdns.bound, mdns.way_out, mdns.n_found) {
         (Err(error), ..) => Finding::warning(
             STEP,
-            format!("no socket can be bound for it: {error}"),
-            "another program may hold port 5353 for itself; --no-mdns says that it isn't wanted",
+            format!("can't bind the mDNS socket: {error}"),
+            "check whether another program holds port 5353 exclusively, or pass --no-mdns",
         ),
         (Ok(()), None, _) => Finding::warning(
             STEP,
-            "there is no local network to ask",
-            "connect this machine to one; --no-mdns says that it isn't wanted",
+            "no local network was found",
+            "connect this machine to one, or pass --no-mdns",
         ),
         (Ok(()), Some(ip), 0) if !hears_itself => Finding::fault(
             STEP,
             format!(
-                "a firewall of this machine drops what comes to UDP port 5353: not even its own question came in at {ip}"
+                "a firewall of this machine drops packets to UDP port 5353: even its own query didn't arrive at {ip}"
             ),
-            "let it in: `ufw allow 5353/udp`, `firewall-cmd --add-service=mdns`; or --no-mdns, if the local network isn't \
-             to be asked",
+            "open the port (`ufw allow 5353/udp`, `firewall-cmd --add-service=mdns`), or pass --no-mdns",
         ),
-        (Ok(()), Some(ip), 0) => Finding::ok(STEP, format!("nobody answers by {ip}")),
-        (Ok(()), Some(ip), n) => Finding::ok(STEP, format!("{n} members answer by {ip}")),
+        (Ok(()), Some(ip), 0) => Finding::ok(STEP, format!("no member responds on {ip}")),
+        (Ok(()), Some(ip), n) => Finding::ok(STEP, format!("{n} members respond on {ip}")),
     }
 }

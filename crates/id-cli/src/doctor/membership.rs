@@ -29,15 +29,14 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 own.tag,
                 own.topic
             ),
-            "topic or secret is another one there: `network` in `id-cli status` has the same digits on both if they agree",
+            "topic or secret differs: compare `network` in `id-cli status` on both machines",
         ),
     }
 }
 
 /// Nobody of this network is there. Nodes of another one on the local network may be those that are missed.
 fn alone(facts: &Facts) -> Finding {
-    const ADVICE: &str = "if these are the nodes that should be found, topic or secret is another one there: `network` in `id-cli \
-                          status` has the same digits on both if they agree";
+    const ADVICE: &str = "if those are the expected peers, topic or secret differs: compare `network` in `id-cli status` on both machines";
     let near = facts.mdns.as_ref().filter(|_| facts.n_peers() == 0);
     match near.map_or((0, false), |near| (near.n_other_private, near.has_public)) {
         (0, false) => Finding::skipped(STEP, "no peer answered"),

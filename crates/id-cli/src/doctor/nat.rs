@@ -9,31 +9,33 @@ const STEP: Step = Step::Nat;
 
 pub(super) fn judge(facts: &Facts) -> Finding {
     let Some(outside) = &facts.outside else {
-        return Finding::skipped(STEP, "no relay in use tells how this machine looks from outside");
+        return Finding::skipped(STEP, "no relay in use reports this machine's public address");
     };
     if outside.captive_portal {
         return Finding::fault(
             STEP,
-            "a captive portal answers in place of the internet",
-            "log in to the network by a browser",
+            "a captive portal intercepts internet traffic",
+            "log in to the network in a browser",
         );
     }
     let addrs = listed(outside);
     match outside.mapping_varies {
         Some(true) => Finding::warning(
             STEP,
-            format!("the router takes another port for each destination; from outside: {addrs}"),
-            "peers behind such a router too are reached through a relay only; forward a UDP port and \
+            format!(
+                "symmetric NAT: the router maps a new port for each destination; public addresses: {addrs}"
+            ),
+            "two peers behind symmetric NAT connect only through a relay; forward a UDP port and \
              give --bind, or keep a relay",
         ),
         Some(false) => Finding::ok(
             STEP,
-            format!("peers can be reached directly through the router; from outside: {addrs}"),
+            format!("peers can be reached directly through the router; public addresses: {addrs}"),
         ),
         None if outside.addrs.is_empty() => {
-            Finding::skipped(STEP, "no relay could tell how this machine looks from outside")
+            Finding::skipped(STEP, "no relay reported this machine's public address")
         }
-        None => Finding::ok(STEP, format!("from outside: {addrs}")),
+        None => Finding::ok(STEP, format!("public addresses: {addrs}")),
     }
 }
 

@@ -36,19 +36,20 @@ fn judge_named(facts: &Facts) -> Finding {
         (0, _) if facts.peers.is_empty() => {
             Finding::skipped(STEP, "no peer is named, by --bootstrap or here, and none was found")
         }
-        (0, _) => {
-            Finding::ok(STEP, format!("{n_answered} of {} found ones answer", facts.peers.len()))
-        }
+        (0, _) => Finding::ok(
+            STEP,
+            format!("{n_answered} of {} discovered peers answer", facts.peers.len()),
+        ),
         (_, 0) => Finding::ok(STEP, format!("{n_answered} of {} answer", facts.peers.len())),
         (n_told, n_silent) if n_told == n_silent || wants_named => Finding::fault(
             STEP,
             format!("{n_silent} of {n_told} named peers don't answer: {}", listed(&silent, seeds)),
-            "do they run, are id and address right, does a firewall there drop UDP?",
+            "check that they run, that id and address are right, and that no firewall drops UDP",
         ),
         (n_told, n_silent) => Finding::warning(
             STEP,
             format!("{n_silent} of {n_told} named peers don't answer: {}", listed(&silent, seeds)),
-            "take those out of --bootstrap that are gone for good",
+            "remove retired peers from --bootstrap",
         ),
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (Some(home), failed) => Finding::warning(
             STEP,
             format!("connected to {}, but not to {}", home.url, failed.join(", ")),
-            "take out what is gone for good",
+            "remove retired relays from --relay",
         ),
         (None, failed) => Finding::fault(
             STEP,

@@ -16,7 +16,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         Own::Answers(status) => Finding::ok(
             STEP,
             format!(
-                "node {} answers; it runs for {} s and knows {} peers",
+                "node {} answers; it has run for {} s and knows {} peers",
                 status.node_id.fmt_short(),
                 status.uptime_secs,
                 status.table_size
@@ -24,8 +24,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         ),
         Own::Fails { kind, message } => Finding::fault(
             STEP,
-            format!("the node runs, and doesn't answer: {kind} ({message})"),
-            "look into its log; if it hangs, restart it and report the log",
+            format!("the node runs, but doesn't respond: {kind} ({message})"),
+            "check its log; if it hangs, restart it and report the log",
         ),
     }
 }

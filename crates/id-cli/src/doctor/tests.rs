@@ -418,7 +418,7 @@ fn nobody_there_is_no_fault_and_the_question_is_whether_others_run() {
     assert_eq!(faults(&facts), []);
     let cause = Diagnosis::of(&facts).cause;
     assert!(
-        cause.contains("nobody else in network") && cause.ends_with("same topic and secret?"),
+        cause.contains("no peer in network") && cause.ends_with("same topic and secret?"),
         "{cause}"
     );
 }

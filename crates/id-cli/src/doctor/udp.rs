@@ -25,17 +25,17 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (false, 1..) if is_deaf(facts) => Finding::fault(
             STEP,
             format!(
-                "a firewall of this machine drops incoming UDP: {} didn't answer, and not even its own multicast came in",
+                "a firewall of this machine drops incoming UDP: {} didn't answer, and even its own multicast didn't arrive",
                 names(false)
             ),
-            "let UDP in, at least answers to what this machine sends (`nft list ruleset`, `ufw status`)",
+            "allow incoming UDP, at least replies to outgoing packets (`nft list ruleset`, `ufw status`)",
         ),
-        (_, 0) => Finding::skipped(STEP, "nobody outside this machine was asked by UDP"),
+        (_, 0) => Finding::skipped(STEP, "no remote host was probed by UDP"),
         (true, _) => Finding::ok(STEP, format!("{} answered by UDP", names(true))),
         (false, 1) => Finding::warning(
             STEP,
-            format!("{} didn't answer by UDP, and nobody else was asked", names(false)),
-            "name a NODE that is known to run, to tell whether it is they or UDP",
+            format!("{} didn't answer by UDP, and no other host was probed", names(false)),
+            "name a NODE that is known to run, to check whether UDP is blocked",
         ),
         (false, _) => Finding::fault(
             STEP,
@@ -43,9 +43,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 "UDP doesn't get through: neither {} answered",
                 names(false).replace(" and ", " nor ")
             ),
-            "let UDP out of this machine and its answers in, here (`nft list ruleset`) and on the way \
-             (router, provider, container); without it peers are reached by relays only, and the DHT \
-             not at all",
+            "allow outgoing UDP and its replies, on this machine (`nft list ruleset`) and along the path (router, provider, container); without UDP, peers need a relay and the DHT is unreachable",
         ),
     }
 }

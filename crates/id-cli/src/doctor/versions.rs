@@ -12,7 +12,7 @@ use super::{
 
 const STEP: Step = Step::Versions;
 const UPGRADE: &str =
-    "upgrade this node (CHANGELOG.md says what has changed on the wire), or downgrade theirs";
+    "upgrade this node (CHANGELOG.md lists the wire changes), or downgrade the peers";
 
 pub(super) fn judge(facts: &Facts) -> Finding {
     let foreign: Vec<String> = facts.peers.iter().filter_map(in_other_versions).collect();

@@ -197,29 +197,31 @@ impl ExplainDocument {
                 format!("{name} is up{}.", heard.unwrap_or_default())
             }
             (Some("suspected"), _) => {
-                format!("{name} may be down: peers that were connected to it don't hear it.")
+                format!("{name} may be down: its neighbours no longer hear from it.")
             }
             (Some("out_of_reach"), _) => format!(
-                "{name} has been out of reach for {for_so_long}: the node that was asked hears nobody, and may be cut off itself."
+                "{name} has been out of reach for {for_so_long}: the queried node hears no peers, and may itself be isolated."
             ),
             (Some("left"), _) => {
-                format!("{name} has been gone for {for_so_long}: it said goodbye.")
+                format!("{name} has been gone for {for_so_long}: it left the network.")
             }
             (Some(_), _) => {
-                format!("{name} has been gone for {for_so_long}: it fell silent without a goodbye.")
+                format!(
+                    "{name} has been gone for {for_so_long}: it stopped responding without leaving."
+                )
             }
             (None, Some("refused_expired")) => {
                 format!(
-                    "{name} isn't listed: by the clock of the node that was asked, its announcements are too old."
+                    "{name} isn't listed: its announcements are expired by the queried node's clock."
                 )
             }
             (None, Some("refused_future_dated")) => {
                 format!(
-                    "{name} isn't listed: by the clock of the node that was asked, its announcements are of the future."
+                    "{name} isn't listed: its announcements are future-dated by the queried node's clock."
                 )
             }
             (None, Some(_)) => format!("{name} isn't listed: its last announcement was refused."),
-            (None, None) => format!("{name} isn't known to the node that was asked."),
+            (None, None) => format!("{name} is unknown to the queried node."),
         }
     }
 
@@ -227,7 +229,7 @@ impl ExplainDocument {
         let announcement = self.announcement.as_ref();
         vec![
             ("peer", self.node_id.clone()),
-            ("asked", format!("{}, which says all that follows", self.answered_by)),
+            ("asked", format!("{} (the source of everything below)", self.answered_by)),
             ("state", self.state_text()),
             ("in its table", if self.listed { "yes" } else { "no" }.to_owned()),
             ("known by", self.source_text()),
@@ -257,8 +259,8 @@ impl ExplainDocument {
 
     fn source_text(&self) -> String {
         match (self.source, &self.told_by) {
-            (Some("own"), _) => "itself: it is the node that was asked".to_owned(),
-            (_, Some(by)) => format!("what {} told", text::short_id(by)),
+            (Some("own"), _) => "itself: it is the queried node".to_owned(),
+            (_, Some(by)) => format!("report from {}", text::short_id(by)),
             (source, _) => text::string(source),
         }
     }
@@ -325,9 +327,9 @@ impl NextDial {
     fn sentence(&self) -> String {
         let why = match self.why.as_str() {
             "under_way" => return "now, it is under way".to_owned(),
-            "verify" => "to see whether it is there, in its turn",
+            "verify" => "to verify it",
             "silent" => "if it stays silent",
-            "lost" => "to see whether it is back",
+            "lost" => "to reconnect",
             other => other,
         };
         format!("{} at the earliest, {why}", after(self.in_secs))
@@ -344,7 +346,7 @@ impl LastRefusal {
     }
 
     fn sentence(&self) -> String {
-        let by = self.by.as_deref().map(|by| format!(", brought by {}", text::short_id(by)));
+        let by = self.by.as_deref().map(|by| format!(", delivered by {}", text::short_id(by)));
         format!("{}: {}{}", ago(self.age_secs), self.reason, by.unwrap_or_default())
     }
 }
@@ -361,7 +363,7 @@ impl Departed {
 
     fn sentence(&self) -> String {
         format!(
-            "{}: {}; what it said up to sequence number {} is refused for another {}",
+            "{}: {}; announcements up to sequence number {} are refused for another {}",
             ago(self.age_secs),
             self.reason,
             self.seq,
@@ -377,7 +379,7 @@ impl Lost {
 
     fn sentence(&self) -> String {
         let (since, left) = (ago(self.age_secs), duration(self.given_up_in_secs));
-        format!("{since}; it is looked for another {left}")
+        format!("{since}; redialled for another {left}")
     }
 }
 

@@ -88,7 +88,7 @@ impl Introducers {
             self.largest.iter().map(|it| ("introducer", sentence(it))).collect();
         let n_more = self.count.saturating_sub(self.largest.len() as u64);
         if n_more > 0 {
-            lines.push(("introducers", format!("{n_more} more, who brought less")));
+            lines.push(("introducers", format!("{n_more} more, with fewer peers")));
         }
         lines
     }

@@ -215,7 +215,7 @@ impl About {
             let keys = misplaced.join(", ");
             (
                 "tags",
-                format!("{keys}: named like settings, and set nothing; those stand above [tag]"),
+                format!("{keys}: named like settings, but have no effect as tags; move settings above [tag]"),
             )
         })
     }
@@ -261,14 +261,14 @@ impl Status {
     /// What its operator should look at.
     fn troubles(&self) -> Vec<(&'static str, String)> {
         let isolated = match self.neighbours.len() {
-            0 => "it has no neighbour: `id-cli doctor` says why".to_owned(),
-            n => format!("it hears none of its {n} neighbours: `id-cli doctor` says why"),
+            0 => "it has no neighbour: run `id-cli doctor`".to_owned(),
+            n => format!("it hears none of its {n} neighbours: run `id-cli doctor`"),
         };
         let isolated = self.isolated.then_some(("isolated", isolated));
         let count = |name| self.counters.get(name).copied().unwrap_or(0);
         let n_dated = count("refused_expired") + count("refused_future_dated");
         let clock = format!(
-            "{n_dated} announcements were refused for their date, and none is believed: is this clock right?"
+            "{n_dated} announcements were refused for their timestamp, and none accepted: check this machine's clock"
         );
         let is_clock_wrong = n_dated > 0 && self.table_size == 0 && count("believed") == 0;
         let clock = is_clock_wrong.then_some(("clock", clock));
@@ -402,7 +402,7 @@ peers: 2
 neighbours: 8139770ea8
 introducer: 8139770ea8 (neighbour) brought 300 peers (88.0 % of the table), 41 of them unverified (quota 4096); may bring 4055 more, 64 into a full table; 16 dials may fail
 introducer: ed4928c628 brought 40 peers (11.7 % of the table), 41 of them unverified (quota 4096); may bring 4055 more, 64 into a full table; 16 dials may fail
-introducers: 1 more, who brought less
+introducers: 1 more, with fewer peers
 channel: dht: found�2
 counter: believed 7
 

@@ -13,6 +13,8 @@ use id_render::{Document, Extras, GonePeer, Peer, text};
 
 /// Spaces between two columns.
 const GAP: u16 = 2;
+/// Width beyond which the default table omits commits from VERSION.
+const WIDTH: usize = 80;
 
 /// How much of each peer is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +40,14 @@ pub(crate) fn render(
     detail: Detail,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let columns = columns(extras, detail);
+    let mut table = lines(document, extras, &columns(extras, detail, true));
+    if detail == Detail::Usual && table.iter().any(|line| line.chars().count() > WIDTH) {
+        table = lines(document, extras, &columns(extras, detail, false));
+    }
+    table.iter().try_for_each(|line| writeln!(out, "{line}"))
+}
+
+fn lines(document: &Document, extras: &Extras, columns: &[Column<'_>]) -> Vec<String> {
     let mut peers = document.peers.clone();
     prefer_distinct_addresses(&mut peers);
     peers.sort_by(|a, b| by_name((&a.name, &a.node_id), (&b.name, &b.node_id)));
@@ -61,7 +70,7 @@ pub(crate) fn render(
             cells.set_cell_alignment(CellAlignment::Right);
         }
     }
-    table.lines().try_for_each(|line| writeln!(out, "{}", line.trim_end()))
+    table.lines().map(|line| line.trim_end().to_owned()).collect()
 }
 
 /// Moves addresses that many peers announce, such as docker0's, to the end of each list.
@@ -76,7 +85,7 @@ fn prefer_distinct_addresses(peers: &mut [Peer]) {
     }
 }
 
-fn columns(extras: &Extras, detail: Detail) -> Vec<Column<'_>> {
+fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'_>> {
     let column = |title, peer, gone| Column { title, is_number: false, peer, gone };
     let number =
         |title, peer| Column { title, is_number: true, peer, gone: |_| text::string(None) };
@@ -101,9 +110,16 @@ fn columns(extras: &Extras, detail: Detail) -> Vec<Column<'_>> {
         column("SEEN", Box::new(|peer| text::age(peer.age_secs)), |peer| {
             text::age(Some(peer.gone_secs))
         }),
-        column("VERSION", Box::new(|peer| text::string(peer.shown_version())), |peer| {
-            text::string(peer.shown_version())
-        }),
+        match shows_commits {
+            true => {
+                column("VERSION", Box::new(|peer| text::string(peer.shown_version())), |peer| {
+                    text::string(peer.shown_version())
+                })
+            }
+            false => column("VERSION", Box::new(|peer| release(peer.shown_version())), |peer| {
+                release(peer.shown_version())
+            }),
+        },
     ]);
     if detail == Detail::All {
         columns.extend([
@@ -129,6 +145,11 @@ fn columns(extras: &Extras, detail: Detail) -> Vec<Column<'_>> {
 fn name(name: &Option<String>, node_id: &str) -> String {
     let named = name.as_deref().filter(|name| !name.trim().is_empty());
     named.map_or_else(|| text::short_id(node_id).to_owned(), |name| text::string(Some(name)))
+}
+
+/// Returns a version without its `+commit`.
+fn release(version: Option<&str>) -> String {
+    text::string(version.and_then(|version| version.split('+').next()))
 }
 
 fn by_name(a: (&Option<String>, &String), b: (&Option<String>, &String)) -> Ordering {
@@ -177,12 +198,15 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
     }
 
     #[test]
-    fn version_with_commit_fits_eighty_columns() {
+    fn commit_is_omitted_only_to_fit_eighty_columns() {
         let mut document = samples::partial();
         document.peers[0].agent = Some("id-node/0.1.1+05d117e".to_owned());
-        let shown = shown(&document, Detail::Usual);
-        assert!(shown.contains(" 0.1.1+05d117e ") && shown.contains(" 0.1.0 "), "{shown}");
-        assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
+        let narrow = shown(&document, Detail::Usual);
+        assert!(narrow.contains(" 0.1.1 ") && narrow.contains(" 0.1.0 "), "{narrow}");
+        assert!(narrow.lines().all(|line| line.chars().count() <= WIDTH), "{narrow}");
+        assert!(shown(&document, Detail::All).contains(" 0.1.1+05d117e "));
+        document.peers.truncate(1);
+        assert!(shown(&document, Detail::Usual).contains(" 0.1.1+05d117e "));
     }
 
     #[test]

@@ -57,7 +57,7 @@ impl AskSettings {
 
 fn given_key(path: &Path) -> Result<SecretKey> {
     let read = read_key(path).context("--key")?;
-    Ok(read.ok_or_else(|| CliError::usage(format!("--key: there is no {}", path.display())))?)
+    Ok(read.ok_or_else(|| CliError::usage(format!("--key: {} doesn't exist", path.display())))?)
 }
 
 fn operators(local: &LocalNode) -> Result<SecretKey, CliError> {
@@ -65,9 +65,10 @@ fn operators(local: &LocalNode) -> Result<SecretKey, CliError> {
     match local.operator_key() {
         Ok(Some(key)) => Ok(key),
         Ok(None) => Err(failed("this machine's node has no operator-key".to_owned())
-            .with_hint("it runs an earlier release: start it again with this one")),
-        Err(error) => Err(failed(error.to_string())
-            .with_hint("whoever runs the node can change what it keeps; others need a --key")),
+            .with_hint("it runs an earlier release: upgrade and restart it")),
+        Err(error) => Err(failed(error.to_string()).with_hint(
+            "run this as the node's user, or pass a --key that the node allows to write",
+        )),
     }
 }
 
@@ -113,7 +114,7 @@ pub(super) fn to_put(text: &OsStr, is_there: impl Fn(&Path) -> bool) -> Result<T
     let whole = Path::new(text);
     match path_and_name(text) {
         Some((path, name)) if !is_there(whole) => {
-            let no_name = |error| CliError::usage(format!("`{name}` is no name: {error}"));
+            let no_name = |error| CliError::usage(format!("invalid name `{name}`: {error}"));
             Ok(ToPut { path, name: BlobName::new(&name).map_err(no_name)? })
         }
         _ => Ok(ToPut { path: whole.to_owned(), name: own_name(whole)? }),
@@ -146,8 +147,8 @@ fn split_bytes(_: &OsStr) -> Option<(PathBuf, String)> {
 pub(super) fn own_name(path: &Path) -> Result<BlobName, CliError> {
     let name = path.file_name().and_then(OsStr::to_str);
     let name = name.and_then(|name| BlobName::new(name).ok());
-    let unnamed = || CliError::usage(format!("{} can't be a blob's name", path.display()));
-    name.ok_or_else(|| unnamed().with_hint("give it one: FILE:NAME"))
+    let unnamed = || CliError::usage(format!("can't derive a blob name from {}", path.display()));
+    name.ok_or_else(|| unnamed().with_hint("give a name: FILE:NAME"))
 }
 
 /// Where a blob goes.
@@ -209,13 +210,13 @@ impl GetSettings {
 
 /// That a file isn't replaced.
 pub(crate) fn there_already(path: &Path) -> CliError {
-    CliError::usage(format!("{} is there already", path.display()))
-        .with_hint("--force writes over it; `NAME:PATH` writes elsewhere")
+    CliError::usage(format!("{} already exists", path.display()))
+        .with_hint("--force overwrites it; `NAME:PATH` writes elsewhere")
 }
 
 /// What a text may call, the most likely first: a hash, which may also be a file's name, or else a name.
 pub(crate) fn blob_keys(text: &str) -> Result<Vec<BlobKey>, CliError> {
-    let no_name = |error| CliError::usage(format!("`{text}` is no name: {error}"));
+    let no_name = |error| CliError::usage(format!("invalid name `{text}`: {error}"));
     let name = BlobName::new(text).map_err(no_name)?;
     let hash = text.parse::<BlobHash>().ok().map(BlobKey::Hash);
     Ok(hash.into_iter().chain(spellings(&name).into_iter().map(BlobKey::Name)).collect())
@@ -245,8 +246,10 @@ fn to_get(text: &str, is_dir: impl Fn(&Path) -> bool) -> Result<(Vec<BlobKey>, T
 fn file_name(key: &BlobKey) -> Result<String, CliError> {
     let name = key.to_string();
     match name.rsplit('/').next() {
-        None | Some("" | "." | "..") => Err(CliError::usage(format!("`{name}` is no file's name"))
-            .with_hint("say where to write it: NAME:PATH")),
+        None | Some("" | "." | "..") => {
+            Err(CliError::usage(format!("`{name}` is not a valid file name"))
+                .with_hint("give a destination: NAME:PATH"))
+        }
         Some(last) => Ok(last.to_owned()),
     }
 }

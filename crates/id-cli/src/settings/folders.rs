@@ -69,7 +69,7 @@ fn prefix(folder: &str) -> Result<String, CliError> {
     match folder.trim_end_matches('/') {
         "" | "." => Ok(String::new()),
         name => {
-            let no_name = |error| CliError::usage(format!("`{name}/` is no name: {error}"));
+            let no_name = |error| CliError::usage(format!("invalid name `{name}/`: {error}"));
             BlobName::new(&format!("{name}/")).map(|name| name.to_string()).map_err(no_name)
         }
     }
@@ -94,9 +94,9 @@ impl GetFolderSettings {
             Some(From::Node(node)) => Some(node),
             Some(From::Any) => {
                 return Err(CliError::usage(
-                    "a folder comes from one node: names differ between nodes",
+                    "-r needs a single source node, because names differ between nodes",
                 )
-                .with_hint("--from NODE; `id-cli peers` shows who keeps how much")
+                .with_hint("give --from NODE; `id-cli peers -v` shows each peer's blob count")
                 .into());
             }
         };
@@ -113,8 +113,8 @@ fn folder_to_get(text: &str) -> Result<(Vec<String>, PathBuf), CliError> {
         ("-", _) => return Err(CliError::usage("a folder can't be written to stdout")),
         ("", "") => PathBuf::from("."),
         ("", "..") => {
-            return Err(CliError::usage(format!("`{folder}` is no folder's name"))
-                .with_hint("say where to write it: NAME:PATH"));
+            return Err(CliError::usage(format!("`{folder}` is not a valid folder name"))
+                .with_hint("give a destination: NAME:PATH"));
         }
         ("", last) => PathBuf::from(last),
         (path, _) => PathBuf::from(path),

@@ -66,7 +66,7 @@ pub(super) fn local_key(local: &LocalNode) -> Result<SecretKey, CliError> {
     match local.operator_key() {
         Ok(Some(key)) => Ok(key),
         Ok(None) => Err(failed("this machine's node has no operator-key".to_owned())
-            .with_hint("it runs an earlier release: start it again with this one")),
+            .with_hint("it runs an earlier release: upgrade and restart it")),
         Err(error) => Err(failed(error.to_string())
             .with_hint("only users who can read the node's data directory may do this")),
     }
@@ -83,8 +83,9 @@ fn to_node(node: &PeerRef, key: &Path, relay: Relay, network: &Network) -> Resul
         return Err(CliError::usage("--discover-to: the ticket must name one peer").into());
     };
     let read = read_key(key).context("--operator-key")?;
-    let key = read
-        .ok_or_else(|| CliError::usage(format!("--operator-key: there is no {}", key.display())))?;
+    let key = read.ok_or_else(|| {
+        CliError::usage(format!("--operator-key: {} doesn't exist", key.display()))
+    })?;
     let whose = short_id(&node.id.to_string()).to_owned();
     Ok(Handover { whose, to: Ok(Receiver { node: node.clone(), key, relay }) })
 }

@@ -60,7 +60,7 @@ impl Part {
         let file = file.with_context(|| format!("can't write {}", path.display()))?;
         // Whoever held the lock until now has moved the file to its place.
         let is_ours = file.try_lock().is_ok() && path.exists();
-        ensure!(is_ours, "{} is being fetched already", target.display());
+        ensure!(is_ours, "{} is already being fetched", target.display());
         Ok(Self { path, file, hash })
     }
 
@@ -128,7 +128,7 @@ pub(crate) fn is_part(name: &str) -> bool {
 }
 
 fn path_of_part(target: &Path, hash: &BlobHash) -> Result<PathBuf> {
-    let own = target.file_name().context("a directory is no file")?;
+    let own = target.file_name().context("expected a file, not a directory")?;
     let mut name = OsString::from(".");
     match own.len() {
         0..=MAX_SHOWN => name.push(own),
@@ -167,7 +167,7 @@ mod tests {
         };
         fs::write(&target, "mine").unwrap();
         let refused = fetched().finish(&target, IfTaken::Refuse).unwrap_err();
-        assert!(refused.to_string().contains("is there already"), "{refused}");
+        assert!(refused.to_string().contains("already exists"), "{refused}");
         assert_eq!(fs::read_to_string(&target).unwrap(), "mine");
         let part = fetched();
         assert!(part.path.exists(), "what was fetched is kept");

@@ -79,7 +79,7 @@ impl Meter {
 
     /// So many bytes are there.
     pub(crate) fn at(&mut self, n_bytes: u64) {
-        self.show(n_bytes, "there");
+        self.show(n_bytes, "transferred");
     }
 
     fn show(&mut self, n_bytes: u64, what: &str) {
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_line_says_how_much_of_what_is_there() {
-        assert_eq!(line("a", 1536, 1 << 30, "there"), "a: 1.50 KiB of 1.00 GiB there");
+        assert_eq!(line("a", 1536, 1 << 30, "transferred"), "a: 1.50 KiB of 1.00 GiB transferred");
     }
     #[test]
     fn parts_are_counted_together_also_when_one_begins_again() {

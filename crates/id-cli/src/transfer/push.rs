@@ -59,7 +59,7 @@ impl Uploads {
     /// Reads a file.
     pub(crate) async fn read(&self, path: &Path, meter: &mut Meter) -> Result<Outgoing> {
         let path = fs::canonicalize(path).await.context("can't find the file")?;
-        let size = fs::metadata(&path).await.context("can't look at the file")?.len();
+        let size = fs::metadata(&path).await.context("can't read the file's metadata")?.len();
         let store = match size {
             // One for each, so that its memory is free when it was sent.
             0..=MAX_IN_MEMORY => MemStore::new().into(),
@@ -84,7 +84,7 @@ impl Uploads {
 
 impl Scratch {
     async fn new() -> Result<Self> {
-        let dir = tempfile::tempdir().context("can't make a directory")?;
+        let dir = tempfile::tempdir().context("can't create a temporary directory")?;
         let store = FsStore::load(dir.path()).await;
         let store = store.map_err(|error| here("can't open a store", format!("{error:#}")))?;
         Ok(Self { store, _dir: dir })
@@ -116,7 +116,7 @@ async fn hashed(store: &Store, path: &Path, meter: &mut Meter) -> Result<TempTag
             _ => {}
         }
     }
-    Err(here("can't read the file", "the store ended"))
+    Err(here("can't read the file", "the store shut down"))
 }
 
 async fn send(store: &Store, peer: &Peer, hash: Hash, size: u64, meter: &mut Meter) -> Result<u64> {
@@ -142,7 +142,7 @@ async fn send(store: &Store, peer: &Peer, hash: Hash, size: u64, meter: &mut Met
             PushProgressItem::Progress(n_bytes) => meter.at(size - n_missing + n_bytes),
             PushProgressItem::Done(_) => break,
             PushProgressItem::Error(error) => {
-                return Err(peer.failed("didn't take all of it", &format!("{error:#}")).into());
+                return Err(peer.failed("aborted the upload", &format!("{error:#}")).into());
             }
         }
     }
@@ -166,8 +166,8 @@ async fn there(
     let mut observed = pin!(store.remote().observe(connection.clone(), request));
     match peer.patiently(observed.next()).await? {
         Some(Ok(bitfield)) => Ok(bitfield.ranges & all(size)),
-        Some(Err(error)) => Err(peer.failed("doesn't say what it has", &error).into()),
-        None => Err(peer.failed("doesn't say what it has", &"no answer").into()),
+        Some(Err(error)) => Err(peer.failed("didn't report its stored ranges", &error).into()),
+        None => Err(peer.failed("didn't report its stored ranges", &"no response").into()),
     }
 }
 
@@ -186,9 +186,9 @@ async fn arrived(
         match peer.patiently(observed.next()).await? {
             Some(Ok(bitfield)) => there |= bitfield.ranges,
             Some(Err(error)) => {
-                return Err(peer.failed("doesn't have all of it", &error).into());
+                return Err(peer.failed("didn't confirm the upload", &error).into());
             }
-            None => return Err(peer.failed("doesn't have all of it", &"no word").into()),
+            None => return Err(peer.failed("didn't confirm the upload", &"no response").into()),
         }
     }
     Ok(())

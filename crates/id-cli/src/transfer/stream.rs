@@ -31,7 +31,7 @@ pub(crate) async fn stream(
 ) -> Result<u64> {
     meter.begin_at(from);
     let connection = peer.connection().await?;
-    let failed = |error: GetError| peer.failed("didn't send all of it", &format!("{error:#}"));
+    let failed = |error: GetError| peer.failed("aborted the download", &format!("{error:#}"));
     let asked = peer.patiently(ask(connection, hash, from)).await?;
     let mut content = asked.map_err(failed)?;
     let mut n_bytes = 0;

@@ -57,7 +57,7 @@ async fn what_was_put_is_listed_found_and_got_back() {
     assert_eq!(names(&put), ["big", "notes/small talk", "empty"]);
     assert_eq!(put["blobs"][0]["sent_bytes"], 160_000);
     let again = document(&ok(nodes.id_cli(&["put", "--json", &big])));
-    assert_eq!(again["blobs"][0]["sent_bytes"], 0, "it is there already");
+    assert_eq!(again["blobs"][0]["sent_bytes"], 0, "it already exists");
 
     let listed = ok(nodes.id_cli(&["ls"]));
     let lines: Vec<_> = listed.lines().collect();
@@ -203,7 +203,7 @@ async fn a_node_that_keeps_no_blobs_says_so() {
     let nodes = Nodes::start(1, &id_proto::Network::public()).await;
     let refused = nodes.id_cli(&["ls", "--timeout", "5"]);
     assert_eq!(refused.code, Some(1), "{}", refused.err);
-    assert!(refused.err.contains("keeps no blobs"), "{}", refused.err);
+    assert!(refused.err.contains("doesn't store files"), "{}", refused.err);
     tokio::time::timeout(Duration::from_secs(20), nodes.stop()).await.unwrap();
 }
 

@@ -41,7 +41,7 @@ fn bad_arguments_are_usage_errors() {
         (&["peers", "--timeout", "0"], "--timeout"),
         (&["peers", "--concurrency", "none"], "--concurrency"),
         (&["peers", "--format", "xml"], "xml"),
-        (&["peers", "--edges"], "the format has no place for edges"),
+        (&["peers", "--edges"], "this format has no edges"),
         (&["peers", "--check", "--gossip"], "cannot be used with"),
         (&["peers", "--rpc", "--gossip"], "cannot be used with"),
         (&["peers", "--relay", "maybe"], "`maybe` is no relay"),
@@ -155,7 +155,7 @@ fn unreachable_node_is_exit_code_5_and_still_a_result() {
         assert_eq!(ended.code, Some(5), "{format}: {}", ended.err);
         let id = &nobody()[..10];
         assert!(ended.out.contains(id), "{format}: {}", ended.out);
-        assert!(ended.err.contains("error: no node could be asked"), "{}", ended.err);
+        assert!(ended.err.contains("error: no node responded"), "{}", ended.err);
     }
 }
 

@@ -120,7 +120,7 @@ fn trouble_is_code_2_and_names_the_file() {
         ("dir.json", "dir.json"),
         ("torn.json", "torn.json"),
         ("lines.json", "lines.json"),
-        ("later.json", "format_version is 2.0"),
+        ("later.json", "unsupported format_version 2.0"),
         ("elsewhere.json", "different networks"),
     ];
     for (file, says) in cases {

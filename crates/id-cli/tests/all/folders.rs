@@ -104,7 +104,7 @@ async fn nothing_is_put_if_a_name_is_impossible_and_what_is_left_out_is_said() {
     assert!(refused.err.contains("two\u{fffd}lines"), "{}", refused.err);
     write(&nodes.home.path().join("other/photos/z"), b"other");
     let refused = run(&nodes, &["put", "-r", "~/photos/a:new", "~/photos/a:new"]);
-    assert!(refused.err.contains("would both be called new/b/deep"), "{}", refused.err);
+    assert!(refused.err.contains("would both be named new/b/deep"), "{}", refused.err);
     assert_eq!(ok(run(&nodes, &["ls", "new"])), "", "nothing was put");
     nodes.stop().await;
 }
@@ -132,7 +132,7 @@ async fn get_loses_no_file_that_is_there_and_fetches_nothing_before_it_has_looke
     assert!(refused.err.contains("back/a is a symbolic link"), "{}", refused.err);
     assert_eq!(fs::read_dir(&elsewhere).unwrap().count(), 0);
     let into_file = run(&nodes, &["get", "-r", "--force", "photos:~/photos/z"]);
-    assert!(into_file.err.contains("photos/z is no folder"), "{}", into_file.err);
+    assert!(into_file.err.contains("photos/z is not a folder"), "{}", into_file.err);
     let any = run(&nodes, &["get", "-r", "photos", "--from", "any"]);
     assert_eq!(any.code, Some(2), "{}", any.err);
     nodes.stop().await;

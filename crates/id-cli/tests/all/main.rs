@@ -8,7 +8,7 @@ mod container;
 mod diff;
 mod doctor;
 mod folders;
-mod handing;
+mod import;
 mod nodes;
 mod put_secrets;
 mod real_nodes;

@@ -406,7 +406,7 @@ async fn ticket_with_the_secret_lets_its_holder_in_by_itself() {
     let peers = |ticket: &str| nodes.id_cli(&["peers", ticket, "--format", "tsv"]);
 
     let invites = ticket(&["--with-secret"]);
-    assert!(invites.err.contains("holds the secret"), "{}", invites.err);
+    assert!(invites.err.contains("contains the secret"), "{}", invites.err);
     assert_eq!(peers(invites.out.trim()).out.lines().count(), 2);
 
     let plain = ticket(&[]);
@@ -438,7 +438,7 @@ async fn node_explains_a_peer_that_it_knows_and_one_that_it_never_heard_of() {
     let at = nodes.nodes[1].ticket().to_string();
     let of_another = nodes.id_cli(&["explain", &peer, "--at", &at]);
     assert_eq!(of_another.code, Some(0), "{}", of_another.err);
-    assert!(of_another.out.contains("itself: it is the node that was asked"), "{}", of_another.out);
+    assert!(of_another.out.contains("itself: it is the queried node"), "{}", of_another.out);
 
     let stranger = SecretKey::from_bytes(&[7; 32]).public().to_string();
     let unknown = nodes.id_cli(&["explain", &stranger]);

@@ -60,7 +60,7 @@ async fn script_ends_at_the_first_failure_unless_it_is_to_go_on() {
     assert_eq!(ended.code, Some(5), "{}", ended.err);
     assert_eq!(ended.out.lines().count(), 1, "{}", ended.out);
     assert!(ended.err.contains("could not be asked: timeout"), "{}", ended.err);
-    assert!(ended.err.ends_with("the script ends at line 2\n"), "{}", ended.err);
+    assert!(ended.err.ends_with("the script stopped at line 2\n"), "{}", ended.err);
 
     let ended = feed(home, &["--keep-going"], &script);
     assert_eq!(ended.code, Some(5), "that of the first failure: {}", ended.err);
@@ -75,7 +75,7 @@ fn what_is_no_command_is_a_usage_error() {
     for (line, says) in [
         ("peers --depth x", "--depth"),
         ("nonsense", "nonsense"),
-        ("peers 'a", "a quote is opened"),
+        ("peers 'a", "unclosed quote"),
         ("ping @nobody", "no node is known as @nobody"),
         ("repl", "repl"),
         ("completions bash", "completions"),
@@ -208,7 +208,7 @@ mod terminal {
 
         // It goes on until it is interrupted; the session goes on behind it.
         session.send_line("watch --every 0.1").unwrap();
-        session.exp_string("what changes is printed").unwrap();
+        session.exp_string("watching for changes").unwrap();
         interrupt(&mut session, PROMPT);
 
         session.send_line("peers --topic-secret hunter2").unwrap();

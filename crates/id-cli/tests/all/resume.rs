@@ -110,7 +110,7 @@ async fn all_that_is_known_is_printed_in_every_format_and_files_of_others_are_re
     let first = nodes.id_cli(&resume);
     assert_eq!(first.code, Some(0), "{}", first.err);
     let again = nodes.id_cli(&resume);
-    assert!(again.err.starts_with("3 answers are in "), "{}", again.err);
+    assert!(again.err.starts_with("resuming with 3 responses from "), "{}", again.err);
     let n_peers = |out: &str| out.matches("\"type\":\"peer\"").count();
     assert_eq!((n_peers(&first.out), n_peers(&again.out)), (3, 3));
 

@@ -123,7 +123,7 @@ async fn given_number_of_rounds_is_looked_and_then_it_ends() {
 
     let for_people = nodes.id_cli(&["watch", "--times", "2", "--every", "0.1"]);
     assert_eq!((for_people.code, &*for_people.out), (Some(0), ""), "nothing has changed");
-    assert_eq!(for_people.err, "2 known, 2 answered; what changes is printed\n");
+    assert_eq!(for_people.err, "2 known, 2 answered; watching for changes\n");
     nodes.stop().await;
 }
 

@@ -57,12 +57,12 @@ pub(super) async fn locate(
 
 fn nobody(key: &BlobKey, n_keepers: usize) -> CliError {
     let message = match n_keepers {
-        0 => "no peer says that it keeps anything".to_owned(),
-        1 => format!("the one peer that keeps something has no {key}, or doesn't answer"),
-        n => format!("none of the {n} peers that keep something has {key} and answers"),
+        0 => "no peer announces any blobs".to_owned(),
+        1 => format!("the only peer with blobs lacks {key}, or doesn't respond"),
+        n => format!("none of the {n} peers with blobs responded with {key}"),
     };
     let stop = CliError { exit: Exit::Failure, message, hint: None };
-    stop.with_hint("`id-cli peers` shows who keeps how much")
+    stop.with_hint("`id-cli peers -v` shows each peer's blob count")
 }
 
 /// Those of whom a node knows that keep something, the node itself first; and some others, for who has just begun to isn't

@@ -74,7 +74,7 @@ pub(super) async fn run(args: &GetArgs, host: &CommandContext) -> Result<Option<
 async fn blobs(node: &BlobNode, prefixes: &[String]) -> Result<Vec<NamedBlob>> {
     let names = node.names_below(prefixes.to_vec(), None, MAX_BLOBS + 1);
     let blobs: Result<Vec<_>, _> = names.try_collect().await;
-    let blobs = blobs.map_err(|error| node.refused("its names", &error))?;
+    let blobs = blobs.map_err(|error| node.refused("listing names", &error))?;
     ensure!(blobs.len() <= MAX_BLOBS as usize, "the node lists more than {MAX_BLOBS} such names");
     Ok(blobs)
 }
@@ -127,7 +127,7 @@ fn plan(
         }
     }
     if settings.target.exists() && !settings.target.is_dir() {
-        obstacles = vec![format!("{} is no folder", settings.target.display())];
+        obstacles = vec![format!("{} is not a folder", settings.target.display())];
     }
     obstacles.dedup();
     if !obstacles.is_empty() {
@@ -136,9 +136,9 @@ fn plan(
     }
     if !taken.is_empty() {
         let taken = some_of(&taken, host);
-        let message = format!("nothing was fetched: there are already other files: {taken}");
+        let message = format!("nothing was fetched: these files exist with other content: {taken}");
         return Err(CliError::usage(message)
-            .with_hint("--force writes over them; NAME:PATH writes elsewhere")
+            .with_hint("--force overwrites them; NAME:PATH writes elsewhere")
             .into());
     }
     Ok(plan)
@@ -171,7 +171,8 @@ fn found(path: &Path, blob: &NamedBlob) -> Result<Found> {
         // A file is in the place of a folder.
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(Found::Nothing),
         Err(error) => {
-            return Err(error).with_context(|| format!("can't look at {}", path.display()));
+            return Err(error)
+                .with_context(|| format!("can't read the metadata of {}", path.display()));
         }
     };
     if found.is_dir() {

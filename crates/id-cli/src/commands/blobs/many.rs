@@ -45,7 +45,7 @@ const MAX_NAMED: usize = 10;
 pub(super) fn some_of(things: &[String], host: &CommandContext) -> String {
     let (named, n_more) = named(things, host);
     let more =
-        if n_more > 0 { format!("; and {n_more} more, which -v names") } else { String::new() };
+        if n_more > 0 { format!("; and {n_more} more (-v lists all)") } else { String::new() };
     format!("{}{more}", named.join("; "))
 }
 
@@ -54,7 +54,7 @@ pub(super) fn warn_left_out(things: &[String], host: &CommandContext) {
     let (named, n_more) = named(things, host);
     named.iter().for_each(|thing| stderr::warning(&format!("left out {thing}")));
     if n_more > 0 {
-        stderr::warning(&format!("left out {n_more} more, which -v names"));
+        stderr::warning(&format!("left out {n_more} more (-v lists all)"));
     }
 }
 

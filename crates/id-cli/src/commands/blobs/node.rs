@@ -139,7 +139,7 @@ impl BlobNode {
                 match named {
                     Ok(named) => listing.item(&Named::from(&named))?,
                     Err(error) => {
-                        let mut stop = self.refused("its names", &error);
+                        let mut stop = self.refused("listing names", &error);
                         listing.end(Some(error.kind.as_str()))?;
                         if n_listed > 0 {
                             stop.exit = Exit::StoppedEarly;
@@ -178,20 +178,20 @@ fn in_portions(
 fn refused(node: &PublicKey, me: Option<&PublicKey>, about: &str, error: &AskError) -> CliError {
     let node = node.to_string();
     let why = match error.kind {
-        FailKind::NotWriter => "doesn't let us change what it keeps",
-        FailKind::NotFound => "has nothing called that",
-        FailKind::NameTaken => "has another blob called that",
-        FailKind::NoBlob => "doesn't have all of it",
-        FailKind::Full => "has no room for it",
-        FailKind::Unsupported => "keeps no blobs",
+        FailKind::NotWriter => "denies write access",
+        FailKind::NotFound => "has no such name",
+        FailKind::NameTaken => "already has another blob with that name",
+        FailKind::NoBlob => "doesn't have the complete blob",
+        FailKind::Full => "is full",
+        FailKind::Unsupported => "doesn't store files",
         _ => return not_reached(&node, error.kind, &error.message),
     };
     let message = format!("{about}: {} {why} ({})", short_id(&node), error.message);
     let stop = CliError { exit: Exit::Failure, message, hint: None };
     match error.kind {
         FailKind::NotWriter => stop.with_hint(match me {
-            Some(me) => format!("its operator can allow you to: --allow-write {me}"),
-            None => "make a key that can be allowed to, `(umask 077; openssl rand -hex 32 >my.key)`, and give it as --key my.key"
+            Some(me) => format!("the node's operator can grant access with --allow-write {me}"),
+            None => "create a key with `(umask 077; openssl rand -hex 32 >my.key)`, and pass --key my.key"
                 .to_owned(),
         }),
         kind => match hint(kind.as_str()) {

@@ -13,7 +13,7 @@ pub(super) struct Placed {
 }
 
 /// Why a blob has no place.
-pub(super) const NAMESAKE: &str = "there is a folder of that name, too";
+pub(super) const NAMESAKE: &str = "a folder has the same name";
 
 /// Which names can't be files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,10 +52,10 @@ fn path_below(name: &str, system: System) -> Result<PathBuf, &'static str> {
     let mut path = PathBuf::new();
     for part in name.split('/') {
         match part {
-            "" => return Err("a part of the name is empty"),
-            "." | ".." => return Err("a part of the name leads elsewhere"),
+            "" => return Err("the name has an empty component"),
+            "." | ".." => return Err("the name has a `.` or `..` component"),
             _ if system == System::Windows && !is_name_on_windows(part) => {
-                return Err("Windows has no files of that name");
+                return Err("invalid file name on Windows");
             }
             part => path.push(part),
         }
@@ -91,7 +91,7 @@ pub(super) fn obstacle(root: &Path, path: &Path) -> Option<String> {
             Ok(found) if found.is_symlink() => {
                 return Some(format!("{} is a symbolic link", folder.display()));
             }
-            Ok(_) => return Some(format!("{} is no folder", folder.display())),
+            Ok(_) => return Some(format!("{} is not a folder", folder.display())),
             // Nothing is below what isn't there.
             Err(_) => break,
         }
@@ -161,6 +161,6 @@ mod tests {
         assert_eq!(obstacle("a/b/c"), None);
         assert_eq!(obstacle("new/b/c"), None);
         assert!(obstacle("a/link/b").unwrap().contains("link"));
-        assert!(obstacle("file/b").unwrap().contains("no folder"));
+        assert!(obstacle("file/b").unwrap().contains("not a folder"));
     }
 }

@@ -120,11 +120,11 @@ fn readable(path: &Path) -> Result<()> {
     let file = std::fs::metadata(path).with_context(cant_read)?;
     if file.is_dir() {
         let dir = path.display();
-        return Err(CliError::usage(format!("{dir} is a directory, and files are put"))
+        return Err(CliError::usage(format!("{dir} is a directory"))
             .with_hint(format!("-r puts all files below it: id-cli put -r {dir}"))
             .into());
     }
-    anyhow::ensure!(file.is_file(), "{} is no file", path.display());
+    anyhow::ensure!(file.is_file(), "{} is not a regular file", path.display());
     File::open(path).map(drop).with_context(cant_read)
 }
 
@@ -134,7 +134,7 @@ fn distinct(files: &[ToPut]) -> Result<(), CliError> {
     for file in files {
         if let Some(other) = by_name.insert(&file.name, &file.path) {
             let (a, b) = (other.display(), file.path.display());
-            return Err(CliError::usage(format!("{a} and {b} would both be called {}", file.name))
+            return Err(CliError::usage(format!("{a} and {b} would both be named {}", file.name))
                 .with_hint("give one of them another name: FILE:NAME"));
         }
     }

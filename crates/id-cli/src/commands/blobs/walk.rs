@@ -50,7 +50,9 @@ impl Found {
         let path = entry.path();
         let kind = entry.file_type();
         if kind.is_file() && is_part(&entry.file_name().to_string_lossy()) {
-            return self.left_out.push(format!("{}: what an interrupted get left", path.display()));
+            return self
+                .left_out
+                .push(format!("{}: partial file of an interrupted get", path.display()));
         }
         if kind.is_file() {
             match name(path.strip_prefix(folder).unwrap_or(path), prefix) {
@@ -68,7 +70,7 @@ impl Found {
         } else if kind.is_symlink() {
             "a symbolic link"
         } else {
-            "no file"
+            "not a regular file"
         };
         self.left_out.push(format!("{}: {what}", path.display()));
     }
@@ -112,7 +114,9 @@ mod tests {
         assert_eq!(names, ["photos/a/a b", "photos/a/b/c", "photos/z"]);
         assert_eq!(found.faults, [""; 0]);
         let left_out = found.left_out.join("\n");
-        for what in ["empty: an empty folder", "link: a sym", "loop: a sym", "socket: no file"] {
+        for what in
+            ["empty: an empty folder", "link: a sym", "loop: a sym", "socket: not a regular file"]
+        {
             assert!(left_out.contains(what), "{left_out}");
         }
         assert_eq!(found.left_out.len(), 4, "{left_out}");

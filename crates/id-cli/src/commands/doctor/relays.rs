@@ -88,7 +88,7 @@ fn last_error(endpoint: &Endpoint) -> Option<String> {
 async fn tcp_error(url: &RelayUrl) -> Option<String> {
     let (host, port) = (url.host_str()?, url.port_or_known_default()?);
     match timeout(TCP_TIMEOUT, TcpStream::connect((host, port))).await {
-        Err(_) => Some("no answer to TCP".to_owned()),
+        Err(_) => Some("TCP connection timed out".to_owned()),
         Ok(Err(error)) => Some(error.to_string()),
         Ok(Ok(_)) => None,
     }

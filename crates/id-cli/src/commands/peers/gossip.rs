@@ -89,10 +89,9 @@ fn leads_anywhere(config: &NodeConfig) -> bool {
 
 fn nobody_named() -> CliError {
     CliError::no_source(
-        "nobody is named to join through, and a private network contacts no third party",
+        "no bootstrap peer is given, and a private network contacts no third party",
     )
     .with_hint(
-        "name a NODE or --bootstrap PEER,…, look on the local network (without --no-mdns), or allow \
-         third parties by --relay default",
+        "name a NODE or --bootstrap PEER,…, omit --no-mdns to search the local network, or allow third parties with --relay default",
     )
 }

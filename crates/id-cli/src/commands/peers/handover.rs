@@ -41,7 +41,7 @@ pub(super) async fn perform(
                 // What was interrupted before isn't begun.
                 biased;
                 () = interrupt.asked() => Err(failed("interrupted")),
-                () = sleep(settings.limits.timeout) => Err(failed("it takes longer than --timeout")),
+                () = sleep(settings.limits.timeout) => Err(failed("exceeded --timeout")),
                 ended = handing => ended,
             };
             ended.map_err(|stop| about(stop, &handover.whose, handed.handed, n_found))
@@ -68,7 +68,7 @@ async fn hand(
         return Ok(());
     }
     let endpoint = host.endpoint(to.relay.clone(), Some(to.key.clone())).await;
-    let endpoint = endpoint.context("can't hand anything over");
+    let endpoint = endpoint.context("can't import the peers");
     let client = Client::new(endpoint.map_err(|error| failed(format!("{error:#}")))?);
     let asked: Result<(), AskError> = async {
         let session = client.with_network(network.clone()).connect(to.node.clone()).await?;
@@ -86,7 +86,7 @@ fn refused(error: &AskError, to: &Receiver) -> CliError {
     let stop = failed(format!("{} ({})", error.kind, error.message));
     match error.kind {
         FailKind::NotOperator => stop.with_hint(format!(
-            "its operator names by --operator who may; this key's id is {}",
+            "the node's operator must add this key's id: --operator {}",
             to.key.public()
         )),
         kind => match hint(kind.as_str()) {
@@ -107,8 +107,8 @@ fn copy(stop: &CliError) -> CliError {
 /// The same with what wasn't done.
 fn about(stop: CliError, whose: &str, n_handed: u64, n_found: u64) -> CliError {
     let message = match n_handed {
-        0 => format!("nothing was handed to {whose}: {}", stop.message),
-        n => format!("only {n} of {n_found} were handed to {whose}: {}", stop.message),
+        0 => format!("nothing was imported into {whose}: {}", stop.message),
+        n => format!("only {n} of {n_found} were imported into {whose}: {}", stop.message),
     };
     CliError { message, ..stop }
 }
@@ -157,9 +157,9 @@ mod tests {
     #[test]
     fn what_was_not_handed_over_is_said_with_how_far_it_was() {
         let stop = about(failed("lost"), "x", 0, 41);
-        assert_eq!(stop.to_string(), "nothing was handed to x: lost");
+        assert_eq!(stop.to_string(), "nothing was imported into x: lost");
         let stop = about(failed("lost").with_hint("look"), "x", 20, 41);
-        assert_eq!(stop.to_string(), "only 20 of 41 were handed to x: lost");
+        assert_eq!(stop.to_string(), "only 20 of 41 were imported into x: lost");
         assert_eq!((stop.exit, stop.hint.as_deref()), (Exit::Failure, Some("look")));
     }
 }

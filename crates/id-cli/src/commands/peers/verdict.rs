@@ -80,9 +80,7 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, expected }: Wanted<'_>) -> Vec<S
     let missing = expected.iter().filter_map(|name| missing(name, outcome));
     let disagreed = match &document.check {
         Check::Known(agreement) if agreement.split => Some(split(agreement)),
-        Check::Unknown => {
-            Some("views can't be compared: there are more peers or edges than are kept".to_owned())
-        }
+        Check::Unknown => Some("views can't be compared: too many peers or edges".to_owned()),
         Check::Known(_) | Check::NotWanted => None,
     };
     too_few.into_iter().chain(missing).chain(disagreed).collect()
@@ -108,7 +106,7 @@ fn missing(called: &str, Outcome { document, extras, .. }: &Outcome) -> Option<S
         (None, Some(peer)) => {
             format!("{} {} ago", peer.presence(), short_duration(peer.gone_secs as u64))
         }
-        (None, None) => "nobody knows it".to_owned(),
+        (None, None) => "unknown peer".to_owned(),
     };
     Some(format!("`{called}` is missing: {how}"))
 }
@@ -178,12 +176,12 @@ fn disbelieved(summary: &Summary) -> Option<String> {
         .iter()
         .filter_map(|reason| summary.rejected.get(reason).map(|n| format!("{n} {reason}")));
     let faults: Vec<String> = faults.collect();
-    (!faults.is_empty()).then(|| format!("not believed, and not listed: {}", faults.join(", ")))
+    (!faults.is_empty()).then(|| format!("rejected announcements: {}", faults.join(", ")))
 }
 
 fn left_out(document: &Document) -> Option<String> {
     let n = document.n_edges_left_out();
-    (n > 0).then(|| format!("{n} edges more than could be kept are left out"))
+    (n > 0).then(|| format!("{n} edges over the limit are left out"))
 }
 
 /// Most peers that are warned of by name. Origin: what one reads.
@@ -199,8 +197,7 @@ fn barren(document: &Document) -> Vec<String> {
     barren.sort_by_key(|(_, alone)| std::cmp::Reverse(alone.failed));
     let said = |(id, Alone { known, asked, failed, .. }): &(String, Alone)| {
         format!(
-            "{id} named {known} peers that nobody else named; {failed} of the {asked} that were \
-             asked failed"
+            "{id} listed {known} peers that no other node listed; {failed} of the {asked} queried failed"
         )
     };
     let rest = barren.len().saturating_sub(MAX_NAMED);
@@ -213,16 +210,15 @@ fn complain(document: &Document) {
         Some(peer) => {
             let (error, why) = (peer.error.unwrap_or("?"), peer.error_message.as_deref());
             let id = short_id(&peer.node_id);
-            stderr::failure(&format!(
-                "no node could be asked; {id}: {error} ({})",
-                why.unwrap_or("?")
-            ));
+            stderr::failure(&format!("no node responded; {id}: {error} ({})", why.unwrap_or("?")));
             hint(error).into_iter().for_each(stderr::hint);
         }
         None => {
             let time = short_duration(document.crawl.duration_ms / 1000);
-            stderr::failure(&format!("nobody announced itself within {time}"));
-            stderr::hint("start `id-node`, name a NODE or a --bootstrap peer, or listen longer");
+            stderr::failure(&format!("no announcement received within {time}"));
+            stderr::hint(
+                "start `id-node`, name a NODE or a --bootstrap peer, or increase --timeout",
+            );
         }
     }
 }
@@ -296,7 +292,7 @@ mod tests {
         );
         let gone = &outcome.extras.absence.as_ref().unwrap().gone[0].node_id[..8];
         assert_eq!(missed(gone), format!("`{gone}` is missing: lost 1h00m ago"));
-        assert_eq!(missed("attic"), "`attic` is missing: nobody knows it");
+        assert_eq!(missed("attic"), "`attic` is missing: unknown peer");
     }
 
     #[test]
@@ -351,15 +347,15 @@ mod tests {
     #[test]
     fn only_what_is_somebodys_fault_is_warned_of() {
         let warning = disbelieved(&samples::partial().summary);
-        assert_eq!(warning.unwrap(), "not believed, and not listed: 3 bad_signature");
+        assert_eq!(warning.unwrap(), "rejected announcements: 3 bad_signature");
         assert_eq!(disbelieved(&samples::complete().summary), None);
     }
 
     #[test]
     fn who_alone_named_many_that_failed_is_named() {
         let said = barren(&samples::partial());
-        let expected = "8139770ea8 named 17 peers that nobody else named; 16 of the 16 that were \
-                        asked failed";
+        let expected =
+            "8139770ea8 listed 17 peers that no other node listed; 16 of the 16 queried failed";
         assert_eq!(said, [expected]);
         assert!(barren(&samples::complete()).is_empty());
     }

@@ -121,7 +121,7 @@ fn prepare(file: &Path) -> io::Result<()> {
     match file.metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
-        Ok(it) if !it.is_file() => Err(io::Error::other("it is no file")),
+        Ok(it) if !it.is_file() => Err(io::Error::other("not a regular file")),
         Ok(it) if it.len() > MAX_HISTORY_BYTES => Err(io::Error::other("it is longer than 1 MiB")),
         Ok(it) => close_to_others(file, it.permissions()),
     }

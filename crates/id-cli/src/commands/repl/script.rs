@@ -33,7 +33,7 @@ impl<R: Read> Script<R> {
             return Err(CliError::usage(format!("line {number} is longer than 64 KiB")).into());
         }
         let line = String::from_utf8(line)
-            .map_err(|_| CliError::usage(format!("line {number} is no text in UTF-8")))?;
+            .map_err(|_| CliError::usage(format!("line {number} is not valid UTF-8")))?;
         // As Windows saves it.
         let line = line.strip_prefix('\u{feff}').unwrap_or(&line);
         Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()))
@@ -72,6 +72,6 @@ mod tests {
         assert!(endless.next_line().unwrap_err().to_string().contains("longer than 64 KiB"));
         let mut binary = Script::new(&b"ok\n\xff\n"[..]);
         assert!(binary.next_line().is_ok());
-        assert!(binary.next_line().unwrap_err().to_string().contains("line 2 is no text"));
+        assert!(binary.next_line().unwrap_err().to_string().contains("line 2 is not valid UTF-8"));
     }
 }

@@ -5,7 +5,7 @@ use crate::exit::CliError;
 /// Splits a line into words; none if it is blank or a comment.
 pub(super) fn split(line: &str) -> Result<Vec<String>, CliError> {
     shlex::split(line).ok_or_else(|| {
-        CliError::usage("a quote is opened and not closed, or a backslash ends the line")
+        CliError::usage("unclosed quote or trailing backslash")
             .with_hint("quote as in a shell: 'my node'")
     })
 }

@@ -129,7 +129,7 @@ impl Secrets {
     /// Who wasn't there when the newest secret was added, in words; `None` if nobody.
     pub(super) fn who_is_off(&self) -> Option<String> {
         let names = self.names(|id, member| !member.is_there() && self.may_know(id))?;
-        Some(format!("off, and told the new secret when they come back: {names}"))
+        Some(format!("offline, and will receive the new secret when they return: {names}"))
     }
 
     /// Who lets nodes in by an older secret than the one in use, in words; `None` if nobody.
@@ -206,7 +206,7 @@ fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> Str
             "it doesn't trust this machine's operator: start it with --secret-operator {operator}"
         ),
         (Ok(_), None) => "add accept-secret-file to its settings, and reload it".to_owned(),
-        (Ok(_), Some(_)) => "it is about to take it over".to_owned(),
+        (Ok(_), Some(_)) => "it hasn't received it yet".to_owned(),
     }
 }
 

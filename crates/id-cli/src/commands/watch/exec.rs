@@ -47,7 +47,9 @@ pub(super) async fn run(command: &str, args: &WatchArgs, host: &CommandContext) 
             if let Some(http) = http
                 && let Err(error) = follower.follow(http).await
             {
-                stderr::warning(&format!("this machine's node can't be heard: {error:#}"));
+                stderr::warning(&format!(
+                    "can't read the events of this machine's node: {error:#}"
+                ));
             }
             sleep(RETRY_GAP).await;
             http = node(args).ok().flatten();
@@ -65,7 +67,8 @@ fn node(args: &WatchArgs) -> Result<Option<SocketAddr>> {
     if !local.runs() {
         return Err(local.missing().into());
     }
-    let off = || CliError::usage("this machine's node serves no HTTP, by which it tells of events");
+    let off =
+        || CliError::usage("this machine's node serves no HTTP, which --exec needs for events");
     Ok(Some(local.http().ok_or_else(|| off().with_hint("start it without --http off"))?))
 }
 
@@ -86,7 +89,7 @@ impl Follower<'_> {
         let request =
             Request::get(format!("/events?after={after}")).header("host", http.to_string());
         let response = sender.send_request(request.body(String::new())?).await?;
-        ensure!(response.status().is_success(), "it answers {}", response.status());
+        ensure!(response.status().is_success(), "HTTP status {}", response.status());
         let mut body = response.into_body();
         let mut rest = Vec::new();
         while let Some(piece) = next(&mut body).await? {
@@ -95,13 +98,13 @@ impl Follower<'_> {
                 let line: Vec<u8> = rest.drain(..=end).collect();
                 self.handle(&line).await?;
             }
-            ensure!(rest.len() <= MAX_LINE_LEN, "an event is longer than it can be");
+            ensure!(rest.len() <= MAX_LINE_LEN, "event too long");
         }
         Ok(())
     }
 
     async fn handle(&mut self, line: &[u8]) -> Result<()> {
-        let event: Value = serde_json::from_slice(line).context("it says what is no event")?;
+        let event: Value = serde_json::from_slice(line).context("invalid event")?;
         if event["event"] == "start" {
             // Scripts wait for this line before they cause an event.
             stderr::note("ready: waiting for events of this machine's node");

@@ -107,10 +107,10 @@ fn listed_peer_is_explained_line_by_line_and_nothing_is_hostile() {
         snapbox::str![[r#"
 oak�[31m is up, heard 4s ago.
 peer:          8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c
-asked:         8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394, which says all that follows
+asked:         8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394 (the source of everything below)
 state:         here
 in its table:  yes
-known by:      what ed4928c628 told
+known by:      report from ed4928c628
 name:          oak�[31m
 agent:         id-node/0.1.0
 announced:     2025-11-20T10:00:00Z
@@ -138,10 +138,9 @@ fn peer_that_is_gone_is_explained_by_what_is_remembered() {
         "known by:      -",
         "protected:     no",
         "author budget: no announcement now, the next in 4s",
-        "last refusal:  2s ago: refused_departed, brought by ed4928c628",
-        "departed:      10s ago: left; what it said up to sequence number 1763632805000 is \
-         refused for another 11m50s",
-        "lost:          12s ago; it is looked for another 59m48s",
+        "last refusal:  2s ago: refused_departed, delivered by ed4928c628",
+        "departed:      10s ago: left; announcements up to sequence number 1763632805000 are refused for another 11m50s",
+        "lost:          12s ago; redialled for another 59m48s",
     ] {
         assert!(shown.contains(&format!("\n{line}\n")), "{line}\n{shown}");
     }

@@ -122,7 +122,7 @@ impl Journal {
         if n > 0 {
             let path = self.path.display();
             stderr::warning(&format!(
-                "{path} has no room for {n} answers, which will be asked for again"
+                "{path} has no room for {n} responses; those peers will be queried again"
             ));
         }
         if document.crawl.complete {
@@ -228,7 +228,7 @@ fn open(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
     if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is no ordinary file"));
+        return Err(io::Error::other("not a regular file"));
     }
     let deadline = Instant::now() + LOCK_OUTLIVES;
     loop {
@@ -236,7 +236,7 @@ fn open(path: &Path) -> io::Result<File> {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => sleep(LOOK_AGAIN),
             Err(TryLockError::WouldBlock) => {
-                return Err(io::Error::other("another crawl writes to it"));
+                return Err(io::Error::other("in use by another crawl"));
             }
             Err(TryLockError::Error(error)) => return Err(error),
         }

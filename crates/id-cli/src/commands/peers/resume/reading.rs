@@ -24,7 +24,7 @@ use super::{
 /// How every file begins.
 const BEGINNING: &[u8] = br#"{"type":"version","#;
 
-const NOT_OURS: &str = "it is no file that --resume wrote";
+const NOT_OURS: &str = "not a file written by --resume";
 
 /// What is in a file.
 #[derive(Debug, Default)]
@@ -106,8 +106,7 @@ fn check_half(line: &[u8], number: u32) -> Result<(), String> {
     match number {
         1 if !begins_alike => Err(NOT_OURS.to_owned()),
         _ if line.contains(&b'\r') => {
-            Err("its lines end otherwise than --resume writes them: an editor has changed it"
-                .to_owned())
+            Err("invalid line endings: an editor has changed it".to_owned())
         }
         _ => Ok(()),
     }
@@ -127,7 +126,7 @@ fn next_line(file: &mut impl BufRead) -> io::Result<Vec<u8>> {
 fn check_first(line: &[u8], frame: &Frame) -> Result<(), String> {
     let Version { format_version } = parse(line)?;
     if format_version.split('.').next() != Some("1") {
-        return Err(format!("its format_version is {format_version}, and 1.x is understood"));
+        return Err(format!("unsupported format_version {format_version}: expected 1.x"));
     }
     let First { network, resume } = parse(line)?;
     let Some(resume) = resume else {
@@ -135,14 +134,14 @@ fn check_first(line: &[u8], frame: &Frame) -> Result<(), String> {
     };
     let own_tag = frame.network_tag.to_string();
     if network.tag != own_tag {
-        return Err(format!("it is of network {}, not of {own_tag}", network.tag));
+        return Err(format!("it belongs to network {}, not {own_tag}", network.tag));
     }
     if resume.seeds != frame.seeds.iter().map(PublicKey::to_string).collect() {
         return Err("its crawl started from other nodes".to_owned());
     }
     if resume.max_peers < frame.max_peers {
         let max = resume.max_peers;
-        return Err(format!("its crawl had no room for more than --max-peers {max}"));
+        return Err(format!("its crawl was limited to --max-peers {max}"));
     }
     Ok(())
 }
@@ -169,7 +168,7 @@ impl Noted {
             return Err("an announcement of another network".to_owned());
         }
         if announcement.timestamp_secs > now_unix_secs.saturating_add(MAX_CLOCK_SKEW.as_secs()) {
-            return Err("an announcement of the future: is the clock right?".to_owned());
+            return Err("a future-dated announcement: check the clock".to_owned());
         }
         let number = u32::try_from(self.authors.len()).expect("a file isn't that long");
         self.authors.push(node_id);
@@ -179,8 +178,7 @@ impl Noted {
     }
 
     fn recall(&mut self, line: AnsweredLine) -> Result<(), String> {
-        let peer: PublicKey =
-            line.node_id.parse().map_err(|_| "a peer's node_id is none".to_owned())?;
+        let peer: PublicKey = line.node_id.parse().map_err(|_| "invalid node_id".to_owned())?;
         self.peers.insert(line.node_id);
         let usage = match line.status.as_str() {
             "answered" => Use::InsteadOfAsking,
@@ -191,7 +189,7 @@ impl Noted {
         let named = named.into_iter().map(|(number, age, verified_age)| {
             let author = self.authors.get(number as usize);
             Ok(Named {
-                peer: *author.ok_or_else(|| format!("there is no announcement {number}"))?,
+                peer: *author.ok_or_else(|| format!("unknown announcement {number}"))?,
                 age: Duration::from_millis(age),
                 verified_age: verified_age.map(Duration::from_millis),
             })
@@ -214,14 +212,14 @@ impl Noted {
 }
 
 fn parse<T: DeserializeOwned>(line: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(line).map_err(|error| format!("no such line: {error}"))
+    serde_json::from_slice(line).map_err(|error| format!("invalid line: {error}"))
 }
 
 fn verified(hex: &str) -> Result<SignedAnnouncement, String> {
-    let bytes = unhex(hex).ok_or("an announcement that is no hex, or too long")?;
+    let bytes = unhex(hex).ok_or("invalid announcement: not hex, or too long")?;
     let announcement = UnverifiedAnnouncement::decode(&bytes);
-    let announcement = announcement.map_err(|error| format!("no announcement: {error}"))?;
-    announcement.verify().map_err(|_| "an announcement that its author didn't sign".to_owned())
+    let announcement = announcement.map_err(|error| format!("invalid announcement: {error}"))?;
+    announcement.verify().map_err(|_| "invalid announcement signature".to_owned())
 }
 
 fn unhex(hex: &str) -> Option<Vec<u8>> {

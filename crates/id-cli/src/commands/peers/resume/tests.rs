@@ -177,14 +177,14 @@ async fn crawl_of_something_else_is_refused() {
     let own = frame(&network);
     let other = Network::derive("office", "hunter2").unwrap();
     let elsewhere = Frame { network_tag: other.tag(), ..own.clone() };
-    assert!(refusal(&path, &elsewhere).contains("it is of network "));
+    assert!(refusal(&path, &elsewhere).contains("it belongs to network "));
     let from_another = Frame { seeds: BTreeSet::from([network.id(1)]), ..own.clone() };
     assert!(refusal(&path, &from_another).contains("started from other nodes"));
     let larger = Frame { max_peers: own.max_peers + 1, ..own.clone() };
     assert!(refusal(&path, &larger).contains("more than --max-peers 1000"));
     let later = [vec![lines[0].replace("\"1.3\"", "\"2.0\"")], lines[1..].to_vec()].concat();
     write(&path, &later);
-    assert!(refusal(&path, &own).contains("its format_version is 2.0, and 1.x is understood"));
+    assert!(refusal(&path, &own).contains("unsupported format_version 2.0: expected 1.x"));
     let minor = [vec![lines[0].replace("\"1.3\"", "\"1.9\"")], lines[1..].to_vec()].concat();
     write(&path, &[minor, vec!["{\"type\":\"news\"}".to_owned()]].concat());
     assert!(open(&path, &own).is_ok());
@@ -199,7 +199,7 @@ async fn what_is_no_file_of_ours_is_refused_and_left_as_it_is() {
         fs::write(&path, content).unwrap();
         let refusal = refusal(&path, &frame(&network));
         let is_clear =
-            refusal.contains("no such line") || refusal.contains("no file that --resume");
+            refusal.contains("invalid line") || refusal.contains("not a file written by --resume");
         assert!(is_clear, "{content:?}: {refusal}");
         assert_eq!(fs::read_to_string(&path).unwrap(), content);
     }
@@ -208,7 +208,7 @@ async fn what_is_no_file_of_ours_is_refused_and_left_as_it_is() {
         damaged[at] = line.to_owned();
         write(&path, &damaged);
         assert!(
-            refusal(&path, &frame(&network)).contains(&format!("line {}: no such line", at + 1))
+            refusal(&path, &frame(&network)).contains(&format!("line {}: invalid line", at + 1))
         );
     }
     assert!(refusal(dir.path(), &frame(&network)).starts_with(dir.path().to_str().unwrap()));
@@ -230,7 +230,7 @@ async fn nothing_is_believed_that_its_author_did_not_sign() {
     assert!(with(&hex(&altered)).contains("line 2: "), "{}", with(&hex(&altered)));
     let mut forged = original.bytes().to_vec();
     forged[0] ^= 1;
-    assert!(with(&hex(&forged)).contains("that its author didn't sign"));
+    assert!(with(&hex(&forged)).contains("invalid announcement signature"));
     let key = SecretKey::from_bytes(&[9; 32]);
     let signed = |change: fn(&mut id_proto::PeerAnnouncement)| {
         let mut announcement = original.statement().clone();
@@ -241,7 +241,7 @@ async fn nothing_is_believed_that_its_author_did_not_sign() {
     let foreign = signed(|it| it.network_tag = NetworkTag([7; 16]));
     assert!(with(&foreign).contains("of another network"));
     let early = signed(|it| it.timestamp_secs += 3600);
-    assert!(with(&early).contains("of the future"));
+    assert!(with(&early).contains("future-dated"));
     for wrong in ["0", "zz", &"00".repeat(513), "\u{e9}\u{e9}"] {
         assert!(with(wrong).contains("line 2: "), "{wrong}");
     }
@@ -254,7 +254,7 @@ async fn answer_that_names_an_announcement_that_is_not_there_is_refused() {
     let at = lines.iter().position(|line| line.contains("\"answer\"")).unwrap();
     lines[at] = lines[at].replace("\"named\":[[0,", "\"named\":[[77,");
     write(&path, &lines);
-    assert!(refusal(&path, &frame(&network)).contains("there is no announcement 77"));
+    assert!(refusal(&path, &frame(&network)).contains("unknown announcement 77"));
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn two_crawls_do_not_write_to_one_file() {
     let network = MemoryNetwork::star(1);
     let (_dir, path) = file();
     let first = open(&path, &frame(&network)).unwrap();
-    assert!(refusal(&path, &frame(&network)).contains("another crawl writes to it"));
+    assert!(refusal(&path, &frame(&network)).contains("in use by another crawl"));
     drop(first);
     assert!(open(&path, &frame(&network)).is_ok());
 }
@@ -358,7 +358,7 @@ fn largest_numbers_in_a_file_overflow_nothing() {
     // Nor are lines out of their bounds taken for smaller ones.
     let too_large = extreme.iter().map(|line| line.replace("4294967295", "4294967296"));
     write(&path, &too_large.collect::<Vec<_>>());
-    assert!(refusal(&path, &frame(&network)).contains("no such line"));
+    assert!(refusal(&path, &frame(&network)).contains("invalid line"));
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -101,7 +101,10 @@ async fn whoever_has_no_key_of_the_node_hands_nothing_over_and_is_told_why() {
         }
     };
     // A node of a release that makes no such key.
-    refused(&["--discover"], &["error: nothing was handed to this machine's node", "operator-key"]);
+    refused(
+        &["--discover"],
+        &["error: nothing was imported into this machine's node", "operator-key"],
+    );
     // Its own key, but the node hasn't been told of it.
     mine.data_dir.make_operator_key().unwrap();
     refused(&["--discover"], &["not_operator", "hint: ", "--operator"]);
@@ -139,7 +142,7 @@ async fn where_no_node_runs_what_was_found_is_printed_and_that_is_said() {
     let ended = support::run(id_cli(home.path(), args));
     assert_eq!(ended.code, Some(1), "{}", ended.err);
     assert_eq!(listed(&ended), (2, Value::Null));
-    let says = "error: nothing was handed to this machine's node: no node runs on this machine";
+    let says = "error: nothing was imported into this machine's node: no node runs on this machine";
     assert!(ended.err.contains(says) && ended.err.contains("hint: "), "{}", ended.err);
     others.stop().await;
 }
