@@ -1,4 +1,4 @@
-//! What is different between two crawls: `diff` compares documents, `watch` one round with the last.
+//! Differences between crawls: `diff` compares documents, `watch` compares rounds.
 
 mod difference;
 mod document;
@@ -10,21 +10,21 @@ pub(crate) use self::{
     document::{Document, Peer, read},
 };
 
-/// What is to be told.
+/// A change to report.
 #[derive(Debug, Clone)]
 pub(crate) enum News {
     /// Known in the first round.
     Known(Box<model::Peer>),
-    /// It is new, or has come back.
+    /// A new or returning peer.
     Came(Box<model::Peer>),
     Went {
-        /// As it was.
+        /// Its last known state.
         peer: Peer,
-        /// Why it doesn't answer; `None` if nobody names it any more.
+        /// The error of its query; `None` if no node lists it any more.
         error: Option<&'static str>,
     },
     Changed {
-        /// As it is now.
+        /// Its current state.
         peer: Peer,
         changes: Vec<Change>,
     },

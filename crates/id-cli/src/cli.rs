@@ -20,8 +20,8 @@ use id_node::{config::parse_dns_names, endpoint::Relay};
 
 #[cfg(feature = "blobs")]
 pub(crate) use self::blobs::{
-    AtArgs, BlobCommand, CatArgs, CpArgs, FindArgs, From, FromTo, GetArgs, KeeperArgs, LsArgs,
-    MvArgs, PutArgs, RmArgs,
+    AtArgs, BlobCommand, CatArgs, CpArgs, FindArgs, From, FromTo, GetArgs, LsArgs, MvArgs, PutArgs,
+    RmArgs, StoreArgs,
 };
 pub(crate) use self::{
     crawl::CrawlArgs,
@@ -31,10 +31,6 @@ pub(crate) use self::{
     secret::{SecretArgs, SecretExcludeArgs, SecretStep},
     watch::WatchArgs,
 };
-
-/// Help headings of the options that [`help`] mostly hides from `-h`.
-const NETWORK: &str = "Network";
-const NODE_SETTINGS: &str = "Node settings";
 
 const AFTER_HELP: &str = "\
 NODE and PEER: a node id, [id@]host:port, id@ip:port[,ip:port], a ticket, or the name or id prefix
@@ -294,7 +290,7 @@ pub(crate) struct CompletionsArgs {
 
 /// Arguments that select the network and how to reach it.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = NETWORK)]
+#[command(next_help_heading = "Network")]
 pub(crate) struct NetworkArgs {
     /// Topic of the network
     ///

@@ -1,4 +1,4 @@
-//! What a command is given by whoever runs it: the program, once, or a session, line by line.
+//! State shared by commands: for a single command, or for all lines of a REPL session.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -17,27 +17,27 @@ use id_render::Document;
 
 use crate::interrupt::Interrupts;
 
-/// How long closing an endpoint may take. Origin: those who were asked are told at once that we go;
-/// the rest is waiting for those who no longer listen, and `--timeout` is to be kept.
+/// Timeout for closing an endpoint. Origin: live peers receive the close at once; waiting longer
+/// only serves unresponsive ones, and would exceed `--timeout`.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Most endpoints that are kept for later lines. Origin: lines differ in their relays and in the key as
-/// which they ask; nobody goes back and forth between more.
+/// Maximum number of cached endpoints. Origin: commands differ in relays and key, and a session
+/// rarely alternates between more combinations.
 const MAX_KEPT: usize = 4;
 
-/// What commands work with. Whoever makes one closes it.
+/// The environment of a command. Its creator must call [`Self::close`].
 #[derive(Debug)]
 pub(crate) struct CommandContext {
-    /// Whether the user wants to be told more.
+    /// Whether `-v` was given.
     pub(crate) is_verbose: bool,
     pub(crate) interrupts: Interrupts,
-    /// Told what `peers` found.
+    /// Receives the results of `peers`.
     learn: Option<Learn>,
-    /// In the order in which they were bound.
+    /// Oldest first.
     bound: Mutex<Vec<Bound>>,
 }
 
-/// What takes in what `peers` found, and in which network.
+/// A callback for the results of `peers`.
 struct Learn(Box<Learner>);
 
 type Learner = dyn Fn(&Network, &Document) + Send + Sync;
@@ -51,12 +51,12 @@ impl std::fmt::Debug for Learn {
 #[derive(Debug)]
 struct Bound {
     endpoint: Endpoint,
-    /// What it is made of, if another command may have it too.
+    /// The cache key, if later commands may reuse the endpoint.
     kept: Option<(Relay, Option<SecretKey>)>,
 }
 
 impl CommandContext {
-    /// For one command.
+    /// Creates the context of a single command.
     pub(crate) fn once(is_verbose: bool) -> Self {
         Self {
             is_verbose,
@@ -66,7 +66,7 @@ impl CommandContext {
         }
     }
 
-    /// For many. `learn` is told what `peers` finds.
+    /// Creates the context of a REPL session. `learn` receives the results of `peers`.
     pub(crate) fn session(
         is_verbose: bool,
         learn: impl Fn(&Network, &Document) + Send + Sync + 'static,
@@ -76,15 +76,15 @@ impl CommandContext {
         Ok(Self { is_verbose, interrupts, learn, bound: Mutex::default() })
     }
 
-    /// Takes note of what `peers` found in `network`.
+    /// Records the peers that `peers` found in `network`.
     pub(crate) fn learn(&self, network: &Network, found: &Document) {
         if let Some(Learn(learn)) = &self.learn {
             learn(network, found);
         }
     }
 
-    /// An endpoint to ask from, with a key of its own if none is given; the one that an earlier command
-    /// had, if there is one like it. Not to be closed by whoever is lent it.
+    /// Returns a client endpoint, reusing a cached one with the same relays and key. Without `key`,
+    /// it has a random one. The caller must not close it.
     pub(crate) async fn endpoint(&self, relay: Relay, key: Option<SecretKey>) -> Result<Endpoint> {
         let is_like = |bound: &&Bound| match &bound.kept {
             Some((its_relay, its_key)) => {
@@ -95,7 +95,7 @@ impl CommandContext {
         let kept = self.bound().iter().find(is_like).map(|bound| bound.endpoint.clone());
         match kept {
             Some(endpoint) => {
-                // Between two lines, the machine may have joined another network.
+                // The machine may have changed networks since the last command.
                 if let Ok(resolver) = endpoint.dns_resolver() {
                     resolver.reset();
                 }
@@ -105,7 +105,7 @@ impl CommandContext {
         }
     }
 
-    /// An endpoint that nobody else gets: for whoever listens as well.
+    /// Binds an unshared endpoint, for commands that accept connections.
     pub(crate) async fn own_endpoint(
         &self,
         relay: Relay,
@@ -126,7 +126,8 @@ impl CommandContext {
         Ok(endpoint)
     }
 
-    /// Closes, between two commands, what the next one won't have: also what a command that was ended left.
+    /// Closes the endpoints that the next command can't reuse, including those of an aborted
+    /// command.
     pub(crate) async fn tidy(&self) {
         let mut kept = 0;
         let unwanted: Vec<Bound> = {
@@ -160,7 +161,7 @@ fn bytes(key: Option<&SecretKey>) -> Option<[u8; 32]> {
     key.map(SecretKey::to_bytes)
 }
 
-/// A peer that doesn't hear of it will notice by itself.
+/// Closes endpoints within a timeout; peers that miss the close time out by themselves.
 async fn close(bound: Vec<Bound>) {
     let all = bound.iter().map(|bound| bound.endpoint.close());
     let _ = timeout(CLOSE_TIMEOUT, futures::future::join_all(all)).await;
@@ -171,42 +172,42 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn endpoint_is_bound_once_for_commands_that_want_the_same() {
-        let host = CommandContext::once(false);
-        let [a, again] = [host.endpoint(Relay::Disabled, None).await.unwrap(), {
-            host.tidy().await;
-            host.endpoint(Relay::Disabled, None).await.unwrap()
+    async fn matching_endpoint_is_reused() {
+        let ctx = CommandContext::once(false);
+        let [a, again] = [ctx.endpoint(Relay::Disabled, None).await.unwrap(), {
+            ctx.tidy().await;
+            ctx.endpoint(Relay::Disabled, None).await.unwrap()
         }];
         assert_eq!(a.id(), again.id());
         let key = SecretKey::from_bytes(&[7; 32]);
-        let other = host.endpoint(Relay::Disabled, Some(key.clone())).await.unwrap();
+        let other = ctx.endpoint(Relay::Disabled, Some(key.clone())).await.unwrap();
         assert_eq!(other.id(), key.public());
-        host.close().await;
+        ctx.close().await;
         assert!(a.is_closed() && other.is_closed());
     }
 
     #[tokio::test]
-    async fn endpoint_of_one_command_alone_is_closed_behind_it() {
-        let host = CommandContext::once(false);
-        let own = host.own_endpoint(Relay::Disabled, None).await.unwrap();
-        let shared = host.endpoint(Relay::Disabled, None).await.unwrap();
+    async fn unshared_endpoint_is_closed_after_command() {
+        let ctx = CommandContext::once(false);
+        let own = ctx.own_endpoint(Relay::Disabled, None).await.unwrap();
+        let shared = ctx.endpoint(Relay::Disabled, None).await.unwrap();
         assert_ne!(own.id(), shared.id());
-        host.tidy().await;
+        ctx.tidy().await;
         assert!(own.is_closed() && !shared.is_closed());
-        host.close().await;
+        ctx.close().await;
     }
 
     #[tokio::test]
     async fn only_the_newest_endpoints_are_kept() {
-        let host = CommandContext::once(false);
+        let ctx = CommandContext::once(false);
         let mut bound = Vec::new();
         for n in 0..=MAX_KEPT {
             let key = SecretKey::from_bytes(&[n as u8 + 1; 32]);
-            bound.push(host.endpoint(Relay::Disabled, Some(key)).await.unwrap());
+            bound.push(ctx.endpoint(Relay::Disabled, Some(key)).await.unwrap());
         }
-        host.tidy().await;
+        ctx.tidy().await;
         let closed: Vec<_> = bound.iter().map(Endpoint::is_closed).collect();
         assert_eq!(closed, [true, false, false, false, false]);
-        host.close().await;
+        ctx.close().await;
     }
 }

@@ -1,4 +1,4 @@
-//! How the program ends: every exit code, and what an error means for it.
+//! Exit codes, and the mapping from errors to them.
 
 use std::{fmt, io, process::ExitCode};
 
@@ -7,26 +7,26 @@ use anyhow::Error;
 /// The exit codes. Scripts rely on them; docs/errors.md lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// What was asked for was done. An empty result is a result.
+    /// Success, also with an empty result.
     Ok,
-    /// Something failed that is none of the below.
+    /// Any failure not listed below.
     Failure,
-    /// `diff` compared, and there is a difference; as diff(1) says it.
+    /// `diff` found a difference, as in diff(1).
     Different,
-    /// The arguments, the environment or what they refer to make no sense.
+    /// Invalid arguments, variables, or files that they name.
     Usage,
-    /// It worked, but a condition of the caller's doesn't hold: `--min-peers`, `--check`.
+    /// The command ran, but a condition such as `--min-peers` or `--check` is not met.
     Unmet,
-    /// It ended before it was done; what there was is printed.
+    /// Stopped at a limit; partial results are printed.
     StoppedEarly,
-    /// Nobody could be asked.
+    /// No node could be queried.
     NoSource,
-    /// Ctrl-C or SIGTERM; what there was is printed.
+    /// Ctrl-C or SIGTERM; partial results are printed.
     Interrupted,
 }
 
 impl Exit {
-    /// The number.
+    /// Returns the numeric code.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::Ok => 0,
@@ -39,7 +39,7 @@ impl Exit {
         }
     }
 
-    /// What `error` means.
+    /// Returns the exit code for `error`.
     pub(crate) fn of(error: &Error) -> Self {
         match error.downcast_ref::<CliError>() {
             _ if is_closed_pipe(error) => Self::Ok,
@@ -55,36 +55,37 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Whether whoever read our output has had enough: `| head -1`. That is no failure of ours.
+/// Returns whether the reader closed stdout, as `| head -1` does. That is not a failure.
 ///
-/// Only errors of stdout are passed on as they are; all others have a context or a type of ours.
+/// Only stdout errors propagate as a bare [`io::Error`]; all others have a context or their own
+/// type.
 pub(crate) fn is_closed_pipe(error: &Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
 
-/// An end that was foreseen: one line of what is wrong, perhaps one of what to try next.
+/// An expected error, with an exit code and an optional hint.
 #[derive(Debug)]
 pub(crate) struct CliError {
     /// The exit code.
     pub(crate) exit: Exit,
-    /// What is wrong.
+    /// The error message.
     pub(crate) message: String,
-    /// What to try next.
+    /// A suggested remedy.
     pub(crate) hint: Option<String>,
 }
 
 impl CliError {
-    /// The caller's mistake.
+    /// Creates a usage error.
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
         Self { exit: Exit::Usage, message: message.to_string(), hint: None }
     }
 
-    /// Nobody could be asked.
+    /// Creates an error for an unreachable node.
     pub(crate) fn no_source(message: impl fmt::Display) -> Self {
         Self { exit: Exit::NoSource, message: message.to_string(), hint: None }
     }
 
-    /// Adds what to try next.
+    /// Adds a suggested remedy.
     pub(crate) fn with_hint(self, hint: impl fmt::Display) -> Self {
         Self { hint: Some(hint.to_string()), ..self }
     }
@@ -105,14 +106,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_those_that_scripts_rely_on() {
+    fn exit_codes_are_stable() {
         use Exit::*;
         let all = [Ok, Failure, Different, Usage, Unmet, StoppedEarly, NoSource, Interrupted];
         assert_eq!(all.map(Exit::code), [0, 1, 1, 2, 3, 4, 5, 130]);
     }
 
     #[test]
-    fn foreseen_end_has_its_own_code_and_any_other_error_is_a_failure() {
+    fn errors_map_to_exit_codes() {
         assert_eq!(Exit::of(&CliError::usage("x").into()), Exit::Usage);
         assert_eq!(Exit::of(&CliError::no_source("x").with_hint("y").into()), Exit::NoSource);
         assert_eq!(Exit::of(&anyhow::anyhow!("x")), Exit::Failure);
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn reader_that_has_had_enough_is_no_failure() {
+    fn broken_pipe_is_success() {
         let closed = io::Error::from(io::ErrorKind::BrokenPipe);
         assert_eq!(Exit::of(&closed.into()), Exit::Ok);
         let full = io::Error::from(io::ErrorKind::StorageFull);

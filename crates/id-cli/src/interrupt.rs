@@ -1,5 +1,5 @@
-//! Ctrl-C and SIGTERM: the first asks a command for what there is, the second ends it at once; and with
-//! it the program, unless that is a session, which goes on with the next line.
+//! Ctrl-C and SIGTERM. The first signal asks the command to stop and print partial results; the
+//! second aborts it. That exits the program, except in a REPL session.
 
 use std::{
     io,
@@ -10,49 +10,50 @@ use tokio::{sync::watch, task::AbortHandle};
 
 use crate::exit::Exit;
 
-/// Who is told of the first signal, if anybody listens.
+/// The receiver of the first signal, if a command listens.
 type Listener = Arc<Mutex<Option<watch::Sender<bool>>>>;
 
-/// Where signals go: to a command that listens, and once it has been told, to what ends it.
+/// The signal dispatcher.
 #[derive(Debug)]
 pub(crate) struct Interrupts {
     listener: Listener,
-    /// `None`: the program runs one command, and ends with it.
+    /// `None` if the program runs a single command.
     session: Option<Session>,
 }
 
 #[derive(Debug)]
 struct Session {
-    /// Changes with each signal that ends a command.
-    enough: watch::Sender<()>,
+    /// Notified by each signal that aborts a command.
+    abort: watch::Sender<()>,
     task: AbortHandle,
 }
 
-/// Tells a command when the user has had enough. Once it is dropped, the next signal ends the command.
+/// A command's subscription to the first signal. After it is dropped, a signal aborts the command.
 #[derive(Debug)]
 pub(crate) struct Interrupt {
     asked: watch::Receiver<bool>,
 }
 
 impl Interrupts {
-    /// For a program that runs one command: the second signal ends it. Until a command listens, the
-    /// first does.
+    /// Creates the dispatcher for a single command. Until that listens, the first signal exits the
+    /// program.
     pub(crate) fn of_program() -> Self {
         Self { listener: Listener::default(), session: None }
     }
 
-    /// For a program that runs many commands: Ctrl-C never ends it. Listens from now on.
+    /// Creates the dispatcher for a REPL session, which Ctrl-C never exits. Installs the handler at
+    /// once.
     pub(crate) fn of_session() -> io::Result<Self> {
-        let (listener, (enough, _)) = (Listener::default(), watch::channel(()));
-        let ends = enough.clone();
+        let (listener, (abort, _)) = (Listener::default(), watch::channel(()));
+        let ends = abort.clone();
         let deliver =
             deliver(Signals::of_session()?, Arc::clone(&listener), move || ends.send_replace(()));
         let task = tokio::spawn(deliver).abort_handle();
-        Ok(Self { listener, session: Some(Session { enough, task }) })
+        Ok(Self { listener, session: Some(Session { abort, task }) })
     }
 
-    /// Lets a command listen, from now on. In a program that runs one command, the task that does so
-    /// ends with the runtime.
+    /// Subscribes a command to the first signal. For a single command, this spawns a task that ends
+    /// with the runtime.
     pub(crate) fn listen(&self) -> io::Result<Interrupt> {
         let (sender, asked) = watch::channel(false);
         *lock(&self.listener) = Some(sender);
@@ -63,11 +64,11 @@ impl Interrupts {
         Ok(Interrupt { asked })
     }
 
-    /// Waits for the signal that ends the command that runs from now on. Cancel safe.
+    /// Waits for the next signal that aborts a command. Cancel safe.
     pub(crate) async fn ended(&self) {
         if let Some(session) = &self.session {
-            // We hold the sender, so there is always another one to come.
-            let _ = session.enough.subscribe().changed().await;
+            // We hold the sender, so this can't fail.
+            let _ = session.abort.subscribe().changed().await;
         } else {
             std::future::pending().await
         }
@@ -92,19 +93,19 @@ impl Interrupt {
     }
 }
 
-async fn deliver<T>(mut signals: Signals, listener: Listener, enough: impl Fn() -> T) {
+async fn deliver<T>(mut signals: Signals, listener: Listener, abort: impl Fn() -> T) {
     loop {
         signals.next().await;
-        if !tell(&listener) {
-            enough();
+        if !notify(&listener) {
+            abort();
         }
     }
 }
 
-/// Whether somebody listens who hadn't been told yet.
-fn tell(listener: &Listener) -> bool {
+/// Notifies the listener. Returns false if there is none, or if it was already notified.
+fn notify(listener: &Listener) -> bool {
     match &*lock(listener) {
-        // Before we tell: whoever is told may be done and gone at once.
+        // Check first: a notified listener may finish and drop its receiver at once.
         Some(sender) => !sender.is_closed() && !sender.send_replace(true),
         None => false,
     }
@@ -117,7 +118,7 @@ fn lock(listener: &Listener) -> std::sync::MutexGuard<'_, Option<watch::Sender<b
 #[cfg(unix)]
 struct Signals {
     interrupt: tokio::signal::unix::Signal,
-    /// `None`: SIGTERM does what it does by default.
+    /// `None` leaves SIGTERM its default action.
     terminate: Option<tokio::signal::unix::Signal>,
 }
 
@@ -129,7 +130,7 @@ impl Signals {
         Ok(Self { terminate, ..Self::of_session()? })
     }
 
-    /// Ctrl-C alone: whoever wants the whole session to end is obeyed at once.
+    /// Handles only Ctrl-C, so that SIGTERM ends the session at once.
     fn of_session() -> io::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: None })
@@ -178,25 +179,25 @@ mod tests {
     use super::*;
 
     fn session() -> Interrupts {
-        let (enough, _) = watch::channel(());
+        let (abort, _) = watch::channel(());
         let task = tokio::spawn(std::future::pending::<()>()).abort_handle();
-        Interrupts { listener: Listener::default(), session: Some(Session { enough, task }) }
+        Interrupts { listener: Listener::default(), session: Some(Session { abort, task }) }
     }
 
-    /// What the delivering task does upon a signal.
+    /// Simulates the delivery of a signal.
     fn signal(interrupts: &Interrupts) {
-        if !tell(&interrupts.listener) {
-            interrupts.session.as_ref().unwrap().enough.send_replace(());
+        if !notify(&interrupts.listener) {
+            interrupts.session.as_ref().unwrap().abort.send_replace(());
         }
     }
 
     async fn comes(future: impl Future) -> bool {
-        // It is there already or never comes; nothing else runs that could bring it.
+        // Nothing else runs, so the future is ready now or never.
         timeout(Duration::from_millis(10), future).await.is_ok()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn first_signal_is_for_the_command_that_listens_and_the_second_ends_it() {
+    async fn first_signal_notifies_second_aborts() {
         let interrupts = session();
         let mut interrupt = interrupts.listen().unwrap();
         let mut ended = std::pin::pin!(interrupts.ended());
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn command_that_doesnt_listen_or_has_stopped_listening_is_ended_by_the_first() {
+    async fn first_signal_aborts_without_listener() {
         let interrupts = session();
         let mut ended = std::pin::pin!(interrupts.ended());
         assert!(!comes(&mut ended).await);

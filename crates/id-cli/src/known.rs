@@ -1,4 +1,4 @@
-//! What nodes are called: those that the last `peers` of a session found, or that this machine's node knows.
+//! An index of node names and ids, from the last `peers` of a session or from the local node.
 
 use std::collections::BTreeMap;
 
@@ -14,33 +14,33 @@ use id_render::{Document, Peer, sanitize};
 
 use crate::{exit::CliError, output::short_id};
 
-/// With this a word begins that stands for a node.
+/// The prefix of a node reference in the REPL.
 pub(crate) const MARK: char = '@';
 
-/// Fewest digits of an id that stand for a node. Origin: git takes four.
+/// Minimum length of an id prefix. Origin: git's.
 const MIN_DIGITS: usize = 4;
 
-/// Most nodes that are remembered. Origin: ten times as many as `peers` finds by default.
+/// Maximum number of indexed nodes. Origin: ten times the default of `--max-peers`.
 const MAX_KNOWN: usize = 10_000;
 
-/// The nodes that were found last.
+/// The most recently found nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
-    /// By their ids in hex.
+    /// Keyed by hex id.
     nodes: BTreeMap<String, Node>,
 }
 
 #[derive(Debug)]
 struct Node {
-    /// What it calls itself: a stranger's word.
+    /// The announced name; untrusted.
     name: Option<String>,
-    /// Where it may be dialled, and in which network it was found.
+    /// The addresses that may be dialled.
     addr: EndpointAddr,
     network_tag: NetworkTag,
 }
 
 impl Known {
-    /// Takes in what `peers` found, and forgets what it found before.
+    /// Replaces the index by the results of `peers`.
     pub(crate) fn learn(&mut self, network: &Network, found: &Document) {
         let (network_tag, policy) = (network.tag(), AddressPolicy::new(network));
         // Peers that weren't dialled may be in the local networks of the start nodes.
@@ -54,8 +54,8 @@ impl Known {
         self.nodes = nodes.collect();
     }
 
-    /// Those that a node of this machine knows, and itself. As in a crawl, they may be where that node announces itself: in its
-    /// local network, too.
+    /// Indexes the local node and its peers. As in a crawl, peers may be dialled in the local
+    /// networks that the node announces.
     pub(crate) fn of_node(
         network: &Network,
         node: &EndpointAddr,
@@ -74,20 +74,20 @@ impl Known {
         Self { nodes: nodes.collect() }
     }
 
-    /// The node with this id, name or first digits of the id, as it can be given to a command, or why not if there are
-    /// several.
+    /// Returns the node with this id, id prefix or name as a command argument, or an error if
+    /// several match.
     pub(crate) fn find(&self, called: &str) -> Option<Result<String, CliError>> {
         let is_it = |(id, node): &(&String, &Node)| is_called(id, node.name.as_deref(), called);
         let mut found = self.nodes.iter().filter(is_it);
         match (found.next(), found.next()) {
-            (Some((_, node)), None) => Some(Ok(node.written())),
+            (Some((_, node)), None) => Some(Ok(node.to_argument())),
             (Some((a, _)), Some((b, _))) => Some(Err(ambiguous(called, a, b))),
             (None, _) => None,
         }
     }
 
-    /// The words, with the nodes in place of those that stand for one.
-    pub(crate) fn stand_for(&self, words: Vec<String>) -> Result<Vec<String>, CliError> {
+    /// Replaces each `@` reference among `words` by its node.
+    pub(crate) fn resolve_references(&self, words: Vec<String>) -> Result<Vec<String>, CliError> {
         let of = |word: String| match word.strip_prefix(MARK) {
             Some(node) => self.node(node),
             None => Ok(word),
@@ -99,16 +99,16 @@ impl Known {
         let is_it = |(id, node): &(&String, &Node)| is_called(id, node.name.as_deref(), named);
         let mut found = self.nodes.iter().filter(is_it);
         match (found.next(), found.next()) {
-            (Some((_, node)), None) => Ok(node.written()),
+            (Some((_, node)), None) => Ok(node.to_argument()),
             (Some((a, _)), Some((b, _))) => Err(ambiguous(named, a, b)),
-            // An address, a ticket, or an id that `peers` didn't find: as without the mark.
+            // An address, a ticket or an unknown id is used as is.
             (None, _) if named.parse::<PeerRef>().is_ok() => Ok(named.to_owned()),
             (None, _) => Err(unknown(named)),
         }
     }
 
-    /// What stands for each node, as it is typed and as it is shown. A name only if nobody else has
-    /// it, and if it can be typed and can't look like something else.
+    /// Returns each node's reference, as typed and as displayed. A name is used only if it is
+    /// unique and needs no quoting.
     pub(crate) fn words(&self) -> impl Iterator<Item = (String, String)> {
         let mut n_called: BTreeMap<&str, usize> = BTreeMap::new();
         for name in self.nodes.values().filter_map(|node| node.name.as_deref()) {
@@ -127,14 +127,14 @@ impl Known {
     }
 }
 
-/// Whether a node of this id and name is meant.
+/// Returns whether `called` is the node's name or a prefix of its id.
 pub(crate) fn is_called(id: &str, name: Option<&str>, called: &str) -> bool {
     name == Some(called) || (called.len() >= MIN_DIGITS && id.starts_with(&called.to_lowercase()))
 }
 
 impl Node {
-    /// As it can be given to a command. Only a ticket has a place for relays, and says in which network the node is.
-    fn written(&self) -> String {
+    /// Formats the node as a command argument. Only a ticket can carry relays and the network.
+    fn to_argument(&self) -> String {
         if self.addr.is_empty() {
             return self.addr.id.to_string();
         }
@@ -143,8 +143,8 @@ impl Node {
     }
 }
 
-/// Where the peer may be dialled: where the search dialled it, which knows what its seeds opened; else
-/// where strangers may send us.
+/// Returns the addresses that the crawl dialled, which passed its policy; else the announced ones
+/// that `policy` allows.
 fn addr(peer: &Peer, policy: &AddressPolicy) -> Option<EndpointAddr> {
     let id: PublicKey = peer.node_id.parse().ok()?;
     let dialled = peer.dialled.iter().filter(|it| it.outcome != "forbidden_address");
@@ -171,7 +171,7 @@ fn transport(addr: &str) -> Option<TransportAddr> {
     ip.or_else(|| addr.parse().map(TransportAddr::Relay).ok())
 }
 
-/// Whether it can be typed as it is, in any shell and here.
+/// Returns whether `name` needs no quoting, in a shell or the REPL.
 fn is_plain(name: &str) -> bool {
     !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
@@ -199,14 +199,14 @@ mod tests {
     }
 
     fn one(known: &Known, word: &str) -> Result<String, CliError> {
-        known.stand_for(vec![word.to_owned()]).map(|mut words| words.remove(0))
+        known.resolve_references(vec![word.to_owned()]).map(|mut words| words.remove(0))
     }
 
     #[test]
-    fn name_and_digits_of_the_id_stand_for_a_node_that_was_found() {
+    fn name_and_id_prefix_resolve() {
         let known = known(&samples::partial());
         let birch = one(&known, "@birch").unwrap();
-        // It has a relay, for which only a ticket has room.
+        // Only a ticket can carry its relay.
         let PeerRef::Ticket(ticket) = birch.parse().unwrap() else { panic!("{birch}") };
         assert!(ticket.peers[0].id.to_string().starts_with("8139770ea8"), "{ticket:?}");
         assert_eq!(ticket.network_tag, Network::public().tag());
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_for_none_or_for_several_is_refused() {
+    fn unknown_and_ambiguous_references_fail() {
         let known = known(&samples::partial());
         assert!(one(&known, "@nobody").unwrap_err().to_string().contains("no node is known"));
         assert!(one(&known, "@813").is_err(), "three digits are too few");
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn address_or_id_behind_the_mark_is_itself() {
+    fn marked_address_is_passed_through() {
         let known = Known::default();
         let id = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
         for word in [id.to_owned(), format!("{id}@192.0.2.7:4433")] {
@@ -240,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn later_search_replaces_what_an_earlier_one_found() {
+    fn new_results_replace_the_index() {
         let mut known = known(&samples::partial());
         known.learn(&Network::public(), &samples::empty());
         assert!(one(&known, "@birch").is_err());
     }
 
     #[test]
-    fn hostile_name_is_shown_harmless_and_typed_by_its_id() {
+    fn hostile_name_is_completed_by_id() {
         let known = known(&samples::hostile());
         let words: Vec<_> = known.words().collect();
         assert_eq!(words.len(), 1);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn stranger_sends_nobody_to_addresses_of_this_site() {
+    fn announced_private_addresses_are_dropped() {
         let mut found = samples::partial();
         for peer in &mut found.peers {
             peer.dialled.clear();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_in_the_nodes_own_local_network_is_named_with_its_address() {
+    fn local_network_addresses_are_kept() {
         let announced = |seed, ip: [u8; 4]| {
             let key = id_client::id_proto::iroh_base::SecretKey::from_bytes(&[seed; 32]);
             let mut it = samples::announcement(seed, Some("db")).statement().clone();
@@ -289,6 +289,6 @@ mod tests {
         };
         let PeerRef::Ticket(ticket) = named(near).parse().unwrap() else { panic!("no address") };
         assert!(ticket.peers[0].ip_addrs().any(|addr| addr.ip().to_string() == "10.0.0.2"));
-        assert!(!named(far).contains("ticket"), "strangers send nobody into other networks");
+        assert!(!named(far).contains("ticket"), "other private networks are not dialled");
     }
 }

@@ -1,8 +1,8 @@
-//! `id-cli`: lists, asks and crawls id nodes.
+//! `id-cli`: lists, queries and crawls id nodes.
 //!
-//! Arguments ([`cli`]) become settings once ([`settings`]); a command ([`commands`]) does its work
-//! with the libraries below, and renders one model ([`output`]). What `doctor` decides is in [`doctor`]. stdout is data, stderr is for messages
-//! ([`stderr`]), and the exit code is decided in one place ([`exit`]).
+//! Arguments ([`cli`]) are resolved once into [`settings`]. A command ([`commands`]) does its work
+//! through the libraries and renders one model ([`output`]); [`doctor`] holds the diagnosis logic.
+//! stdout carries data, [`stderr`] carries messages, and [`exit`] defines the exit codes.
 
 mod changes;
 mod cli;
@@ -31,10 +31,11 @@ use crate::{
     exit::{CliError, Exit},
 };
 
-/// How long the end waits for what can't be cancelled, such as a name lookup of the system's.
+/// How long shutdown waits for tasks that can't be cancelled, such as system DNS lookups.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Windows gives the first thread of a program a stack of 1 MiB, and unoptimised builds need more.
+/// Runs on a separate thread: Windows gives the main thread 1 MiB of stack, and debug builds need
+/// more.
 #[cfg(windows)]
 fn main() -> ExitCode {
     const STACK: usize = 8 * 1024 * 1024;
@@ -50,17 +51,17 @@ fn main() -> ExitCode {
 fn parse_and_run() -> ExitCode {
     let exit = match named::parse(std::env::args_os().collect()) {
         Ok(cli) => run(cli),
-        Err(Misunderstood::Words(stop)) => stderr::outcome(Err(stop.into())),
-        Err(Misunderstood::Clap(usage)) => explain(&usage),
+        Err(ParseError::Words(stop)) => stderr::outcome(Err(stop.into())),
+        Err(ParseError::Clap(usage)) => explain(&usage),
     };
     exit.into()
 }
 
-/// Why arguments, or a line of a session, can't be carried out.
-enum Misunderstood {
-    /// A word in them stands for nothing.
+/// An error in the command line or in a REPL line.
+enum ParseError {
+    /// A word can't be resolved.
     Words(CliError),
-    /// The words are no command. Or they ask for help.
+    /// The syntax is invalid, or help was requested.
     Clap(clap::Error),
 }
 
@@ -76,7 +77,7 @@ fn perform(cli: Cli) -> Result<Exit> {
     outcome
 }
 
-/// Prints a usage error, or the help or version that was asked for.
+/// Prints a usage error, or the requested help or version.
 fn explain(usage: &clap::Error) -> Exit {
     stderr::usage(usage);
     if names_a_node(usage) {
@@ -87,7 +88,7 @@ fn explain(usage: &clap::Error) -> Exit {
     if usage.use_stderr() { Exit::Usage } else { Exit::Ok }
 }
 
-/// Whether it is a node that is named wrongly.
+/// Returns whether the error is about an invalid NODE or PEER argument.
 fn names_a_node(usage: &clap::Error) -> bool {
     let Some(ContextValue::String(arg)) = usage.get(ContextKind::InvalidArg) else {
         return false;

@@ -1,5 +1,5 @@
-//! Nodes that are named on the command line by what this machine's node calls them: a name, the first digits of an id, or an
-//! id without an address.
+//! Resolution of node arguments through the local node: a name, an id prefix, or an id without an
+//! address.
 
 use std::{
     collections::BTreeSet,
@@ -26,7 +26,7 @@ use id_node::{
 };
 
 use crate::{
-    Misunderstood,
+    ParseError,
     cli::{self, Cli, NetworkArgs, help, leading},
     exit::CliError,
     known::Known,
@@ -35,40 +35,43 @@ use crate::{
     source::LocalNode,
 };
 
-/// How long this machine's node may take to say whom it knows.
+/// Timeout of the query to the local node.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The arguments that name a node to ask. The one that `explain` or `forget` is about, and those that `doctor` looks for, are no such.
+/// The arguments that name a node to query. The subjects of `explain`, `forget` and `doctor` are
+/// not among them.
 const ASKED: [&str; 5] = ["node", "at", "from", "to", "discover_to"];
 
-/// What a node is known as, looked up: `None` if there is nobody to ask.
+/// The result of a name lookup; `None` if there is no node to query.
 type Found = Option<Result<String, CliError>>;
 
-/// Parses the command line. A word that should name a node, and doesn't by itself, is looked up.
-pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, Misunderstood> {
+/// Parses the command line, resolving node names.
+pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, ParseError> {
     let command = heed_no_empty_variable(cli::command());
     let words = leading::move_after_subcommand(&command, words);
     let matches_of = |words: &[OsString]| help::matches(command.clone(), words);
     let mut known = LocalKnown::new(data_dir(&words));
     let mut matches = look_up(words, &matches_of, None, |name| known.find(name))?;
     let cli = Cli::from_arg_matches_mut(&mut matches);
-    cli.map_err(|error| Misunderstood::Clap(error.format(&mut cli::command())))
+    cli.map_err(|error| ParseError::Clap(error.format(&mut cli::command())))
 }
 
-/// Parses words, with the nodes in place of those that only name one.
+/// Parses `words`, replacing node names by addresses.
 pub(crate) fn look_up(
     mut words: Vec<OsString>,
     matches_of: &dyn Fn(&[OsString]) -> Result<ArgMatches, clap::Error>,
     session: Option<&NetworkArgs>,
     mut find: impl FnMut(&str) -> Found,
-) -> Result<ArgMatches, Misunderstood> {
+) -> Result<ArgMatches, ParseError> {
     let mut seeds = Vec::new();
     let matches = loop {
         let usage = match matches_of(&words) {
             Ok(matches) => break matches,
             Err(usage) => usage,
         };
-        let Some(name) = refused_name(&usage) else { return Err(Misunderstood::Clap(usage)) };
-        let Some(place) = place_of(&words, &name) else { return Err(Misunderstood::Clap(usage)) };
+        let Some(name) = refused_name(&usage) else { return Err(ParseError::Clap(usage)) };
+        let Some(position) = position_of(&words, &name) else {
+            return Err(ParseError::Clap(usage));
+        };
         // Without a port, a peer's name takes precedence over a host of the same name.
         let seed = hosts::seed(&name);
         let has_port = seed.as_ref().is_some_and(|seed| seed.host.port().is_some());
@@ -76,33 +79,33 @@ pub(crate) fn look_up(
         let node = match (found, seed) {
             (Some(Ok(node)), _) => node,
             (_, Some(seed)) => {
-                seeds.push((place, seed));
+                seeds.push((position, seed));
                 hosts::PLACEHOLDER.to_owned()
             }
-            (Some(Err(error)), None) => return Err(Misunderstood::Words(error)),
-            (None, None) => return Err(Misunderstood::Clap(usage)),
+            (Some(Err(error)), None) => return Err(ParseError::Words(error)),
+            (None, None) => return Err(ParseError::Clap(usage)),
         };
-        // What is found is a node, and isn't refused again.
-        put(&mut words[place], &name, &node);
+        // The replacement is a valid node, so the loop ends.
+        put(&mut words[position], &name, &node);
     };
     let mut has_more = !seeds.is_empty();
-    for (place, seed) in seeds {
-        let node = hosts::resolve_node(&seed, &matches, session).map_err(Misunderstood::Words)?;
-        put(&mut words[place], hosts::PLACEHOLDER, &node);
+    for (position, seed) in seeds {
+        let node = hosts::resolve_node(&seed, &matches, session).map_err(ParseError::Words)?;
+        put(&mut words[position], hosts::PLACEHOLDER, &node);
     }
     for (word, id) in bare_ids(&matches) {
-        // Where nobody knows an address, the id alone may do.
-        if let Some(place) = place_of(&words, &word)
+        // Without a known address, the id alone may suffice.
+        if let Some(position) = position_of(&words, &word)
             && let Some(Ok(node)) = find(&id.to_string())
         {
-            put(&mut words[place], &word, &node);
+            put(&mut words[position], &word, &node);
             has_more = true;
         }
     }
-    if has_more { matches_of(&words).map_err(Misunderstood::Clap) } else { Ok(matches) }
+    if has_more { matches_of(&words).map_err(ParseError::Clap) } else { Ok(matches) }
 }
 
-/// The nodes to ask that are named by their ids alone, as they were typed.
+/// Returns the nodes to query that are given by bare id, as typed and as parsed.
 fn bare_ids(matches: &ArgMatches) -> Vec<(String, PublicKey)> {
     let Some((command, matches)) = matches.subcommand() else { return Vec::new() };
     let is_asked = |arg: &&str| !matches!((command, *arg), ("explain" | "forget", "node"));
@@ -117,8 +120,9 @@ fn bare_ids(matches: &ArgMatches) -> Vec<(String, PublicKey)> {
     typed.filter_map(bare_id).collect()
 }
 
-/// Where this value stands, by itself or behind its flag. A command may be called like a node, and comes first.
-fn place_of(words: &[OsString], value: &str) -> Option<usize> {
+/// Returns the index of the word that is `value` or `--flag=value`. Searches from the end, because
+/// a subcommand may have the same name as a node.
+fn position_of(words: &[OsString], value: &str) -> Option<usize> {
     let is_it = |word: &OsString| {
         let before = word.to_str().and_then(|word| word.strip_suffix(value));
         before.is_some_and(|before| {
@@ -134,7 +138,7 @@ fn place_of(words: &[OsString], value: &str) -> Option<usize> {
     (1..words.len()).rfind(|at| is_it(&words[*at]) && !is_other_value(*at))
 }
 
-/// Puts the node where its name was.
+/// Replaces `name` at the end of `word` by `node`.
 fn put(word: &mut OsString, name: &str, node: &str) {
     let before = word.to_str().and_then(|word| word.strip_suffix(name)).unwrap_or_default();
     *word = format!("{before}{node}").into();
@@ -152,7 +156,7 @@ fn is_name(word: &str) -> bool {
     !word.is_empty() && !word.contains(['@', ',']) && !word.to_lowercase().contains("idticket")
 }
 
-/// What this machine's node knows, once somebody wants to know it.
+/// The local node's peers, queried on first use.
 pub(crate) struct LocalKnown {
     data_dir: Option<PathBuf>,
     known: Option<Known>,
@@ -176,7 +180,7 @@ impl LocalKnown {
     }
 }
 
-/// Asks this machine's node whom it knows.
+/// Queries the local node for its peers.
 fn ask(data_dir: Option<&Path>) -> Result<Known, CliError> {
     let local = LocalNode::find(data_dir).map_err(CliError::no_source)?;
     let node = local.addr().ok_or_else(|| local.missing())?;
@@ -197,7 +201,7 @@ fn ask(data_dir: Option<&Path>) -> Result<Known, CliError> {
         let entries = entries
             .try_collect::<Vec<_>>()
             .await
-            .map(with(gone(&client, &node).await))
+            .map(with_gone(gone(&client, &node).await))
             .map_err(|error| CliError::no_source(error.message));
         let _ = tokio::time::timeout(crate::context::CLOSE_TIMEOUT, endpoint.close()).await;
         entries
@@ -205,15 +209,15 @@ fn ask(data_dir: Option<&Path>) -> Result<Known, CliError> {
     Ok(Known::of_node(&network, &node, asked?))
 }
 
-/// The peers that are gone. A node of an earlier release doesn't say.
+/// Returns the gone peers. Earlier releases report none.
 async fn gone(client: &Client, node: &EndpointAddr) -> Vec<SignedAnnouncement> {
     let states = async { client.connect(node.clone()).await?.states().await };
     let gone = states.await.unwrap_or_default().into_iter().filter(|it| !it.state.is_present());
     gone.map(|it| it.entry.announcement).collect()
 }
 
-/// Adds those who are gone, unless a peer that is there has the same name: it may have taken the place.
-fn with(
+/// Adds the gone peers, except those whose name a live peer has taken over.
+fn with_gone(
     gone: Vec<SignedAnnouncement>,
 ) -> impl FnOnce(Vec<SignedAnnouncement>) -> Vec<SignedAnnouncement> {
     move |mut there| {
@@ -225,11 +229,11 @@ fn with(
     }
 }
 
-/// The data directory that the words name: they couldn't be parsed yet.
+/// Finds `--data-dir` before the words can be parsed.
 fn data_dir(words: &[OsString]) -> Option<PathBuf> {
     const FLAG: &str = "--data-dir";
-    let named = words.iter().enumerate().find_map(|(place, word)| match word.to_str()? {
-        FLAG => words.get(place + 1).map(PathBuf::from),
+    let named = words.iter().enumerate().find_map(|(position, word)| match word.to_str()? {
+        FLAG => words.get(position + 1).map(PathBuf::from),
         word => word.strip_prefix(FLAG)?.strip_prefix('=').map(PathBuf::from),
     });
     named.or_else(|| variable("ID_CLI_DATA_DIR").map(PathBuf::from))
@@ -246,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_looked_up_wherever_a_node_to_ask_is_named() {
+    fn bare_ids_are_found_in_node_arguments() {
         let pasted = format!("<{}>.", ID.to_uppercase());
         for (line, named) in [
             (format!("id-cli ping {ID}"), Some(ID)),
@@ -264,17 +268,17 @@ mod tests {
     }
 
     #[test]
-    fn node_that_is_called_like_a_command_is_not_mistaken_for_it() {
-        assert_eq!(place_of(&words("id-cli ping ping"), "ping"), Some(2));
-        assert_eq!(place_of(&words("id-cli ping a --data-dir a --topic=a"), "a"), Some(2));
+    fn node_may_be_named_like_a_command() {
+        assert_eq!(position_of(&words("id-cli ping ping"), "ping"), Some(2));
+        assert_eq!(position_of(&words("id-cli ping a --data-dir a --topic=a"), "a"), Some(2));
         let mut line = words("id-cli explain a --at=b");
-        let place = place_of(&line, "b").unwrap();
-        put(&mut line[place], "b", "node");
+        let position = position_of(&line, "b").unwrap();
+        put(&mut line[position], "b", "node");
         assert_eq!(line[3], "--at=node");
     }
 
     #[test]
-    fn data_dir_is_known_before_the_words_are_understood() {
+    fn data_dir_is_found_before_parsing() {
         for line in ["id-cli ping cellar --data-dir /d", "id-cli --data-dir=/d ping cellar"] {
             assert_eq!(data_dir(&words(line)), Some("/d".into()), "{line}");
         }

@@ -37,7 +37,7 @@ pub(crate) enum ProgressMode {
 
 impl ProgressMode {
     /// Returns whether informational messages are printed.
-    pub(crate) fn is_chatty(self) -> bool {
+    pub(crate) fn prints_notes(self) -> bool {
         self != Self::None
     }
 }

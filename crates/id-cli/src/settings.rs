@@ -1,5 +1,5 @@
-//! What the arguments, the environment and this machine's node amount to. Nobody looks at flags
-//! after this.
+//! Settings resolved from the arguments, the environment and the local node. Later code reads no
+//! flags.
 
 #[cfg(feature = "blobs")]
 mod blobs;
@@ -47,8 +47,8 @@ use crate::{
 #[cfg(feature = "blobs")]
 pub(crate) use self::{
     blobs::{
-        GetSettings, Purpose, PutSettings, Sources, Target, ToPut, blob_keys, if_taken, spellings,
-        there_already,
+        GetSettings, Purpose, PutSettings, Sources, Target, ToPut, already_exists, blob_keys,
+        if_taken, spellings,
     },
     folders::{GetFolderSettings, PutSource},
 };
@@ -57,7 +57,7 @@ pub(crate) use self::{
     watch::WatchSettings,
 };
 
-/// How many peers are asked at the same time at most, as long as more are faster. Origin: each takes 0.35 MB meanwhile.
+/// Upper bound of the adaptive concurrency. Origin: each query takes 0.35 MB.
 const MAX_CONCURRENCY: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 
 /// Settings of `peers`.
@@ -67,39 +67,39 @@ pub(crate) struct PeersSettings {
     pub(crate) source: Source,
     pub(crate) network: Network,
     pub(crate) relay: Relay,
-    /// As whom to ask; as somebody new, if there is none.
+    /// The client's key; ephemeral if `None`.
     pub(crate) key: Option<SecretKey>,
-    /// Whether a listener looks for nodes on the local network.
+    /// Whether the gossip listener uses mDNS.
     pub(crate) mdns: bool,
-    /// Names that a listener asks the DNS for.
+    /// DNS names through which the gossip listener bootstraps.
     pub(crate) bootstrap_dns: Vec<String>,
     pub(crate) limits: Limits,
     pub(crate) max_concurrency: NonZeroUsize,
     pub(crate) min_peers: usize,
-    /// Names, and first digits of ids, of peers that must be up.
+    /// Names or id prefixes of peers that must be up.
     pub(crate) expected: Vec<String>,
     /// Whether to compare views.
     pub(crate) check: bool,
-    /// Whether who named whom is printed.
+    /// Whether edges are printed.
     pub(crate) shows_edges: bool,
-    /// Where what is found is noted, and was noted by a crawl that was killed.
+    /// The journal file of `--resume`.
     pub(crate) resume: Option<PathBuf>,
-    /// Whom what is found is handed to.
+    /// The node that imports the results.
     pub(crate) handover: Option<Handover>,
     pub(crate) format: Format,
-    /// Which peers to print; all, if there is none.
+    /// The peers to print.
     pub(crate) only: PeerFilter,
     pub(crate) progress: ProgressMode,
 }
 
-/// Settings of the commands that ask one node.
+/// Settings of the commands that query one node.
 #[derive(Debug)]
 pub(crate) struct AskSettings {
-    /// The node, or those that its ticket names: the first that answers is meant.
+    /// Candidate addresses, several for a ticket; the first node that responds is used.
     pub(crate) nodes: Vec<EndpointAddr>,
     pub(crate) network: Network,
     pub(crate) relay: Relay,
-    /// As whom to ask; as somebody new, if there is none.
+    /// The client's key; ephemeral if `None`.
     pub(crate) key: Option<SecretKey>,
     pub(crate) timeout: Duration,
 }
@@ -176,7 +176,7 @@ impl AskSettings {
     }
 }
 
-/// Where the peers are looked for that are named: also at all relays that we use, as nodes do it.
+/// Returns the peers' addresses, extended by our relays as a node does.
 fn named(peers: &PeerRef, relay: &Relay) -> Vec<EndpointAddr> {
     let relays = relay.urls();
     peers.addrs().iter().cloned().map(|peer| at_relays(peer, &relays)).collect()
@@ -185,10 +185,10 @@ fn named(peers: &PeerRef, relay: &Relay) -> Vec<EndpointAddr> {
 /// Settings of `explain`.
 #[derive(Debug)]
 pub(crate) struct ExplainSettings {
-    /// Whom it is about.
+    /// The peer to explain.
     pub(crate) peer: PublicKey,
-    /// Whether this machine's node has nothing to do with it, because of the network's keyring.
-    pub(crate) is_shut_out: bool,
+    /// Whether the local node's keyring revokes the peer.
+    pub(crate) is_revoked: bool,
     pub(crate) ask: AskSettings,
 }
 
@@ -198,13 +198,13 @@ impl ExplainSettings {
             At::Local => None,
             At::Node(node) => Some(node),
         };
-        // Only a ticket says in which network the peer is that is asked about.
+        // Of the peer to explain, only a ticket selects the network.
         let about = Some(&args.node).filter(|node| ticket(node).is_some());
         let network = network(&args.network, at.into_iter().chain(about))?;
         let peer = only_one(&args.node)?;
         let local = LocalNode::find(args.network.data_dir.as_deref());
         Ok(Self {
-            is_shut_out: local.is_ok_and(|local| local.has_shut_out(&peer)),
+            is_revoked: local.is_ok_and(|local| local.has_revoked(&peer)),
             ask: AskSettings::in_network(network, at, args.timeout, &args.network)?,
             peer,
         })
@@ -270,7 +270,7 @@ fn only_one(peer: &PeerRef) -> Result<PublicKey, CliError> {
 #[derive(Debug)]
 pub(crate) struct TicketSettings {
     pub(crate) ask: AskSettings,
-    /// What the ticket also holds, if it is to let its holder in by itself.
+    /// The topic and secret to include in the ticket.
     pub(crate) invitation: Option<Invitation>,
 }
 
@@ -312,8 +312,8 @@ impl TryFrom<&PingArgs> for AskSettings {
 }
 
 impl AskSettings {
-    /// Whether a node is there it tells anybody, so its network needn't be known; and nobody else is
-    /// contacted to ask one on this machine.
+    /// Returns settings for pinging the local node. A ping needs no membership, so the network is
+    /// irrelevant, and relays are off unless requested.
     fn of_this_machine(args: &PingArgs) -> Result<Self> {
         let local = LocalNode::find(args.network.data_dir.as_deref())?;
         let has_relay = args.network.relay.is_some() || variable("ID_CLI_RELAY").is_some();
@@ -328,8 +328,8 @@ impl AskSettings {
     }
 }
 
-/// Most edges that are kept and printed. Origin: a thousand peers, the default of --max-peers, that all
-/// know each other; as JSON it is 160 MB.
+/// Maximum number of edges kept and printed. Origin: a full mesh of 1,000 peers, the default of
+/// `--max-peers`; 160 MB as JSON.
 const MAX_EDGES: usize = 1_000_000;
 
 fn only(status: Vec<Only>, tags: Vec<TagFilter>, format: Format) -> Result<PeerFilter, CliError> {
@@ -378,18 +378,17 @@ fn limits(args: &CrawlArgs) -> Limits {
     }
 }
 
-/// How many peers may be asked at the same time, if nobody said how many are to be.
+/// Returns the upper bound of the crawl's concurrency.
 fn max_concurrency(args: &CrawlArgs) -> NonZeroUsize {
     args.concurrency.unwrap_or(MAX_CONCURRENCY)
 }
 
-/// The argument's parser lets nothing below -1 through.
+/// Converts `--depth`, which the parser limits to -1 and above.
 fn depth(depth: i32) -> Depth {
     u32::try_from(depth).map_or(Depth::Unlimited, Depth::Hops)
 }
 
-/// The network of the arguments, else that of a ticket that invites, else the public one. All
-/// tickets must be for it.
+/// Returns the network selected by [`names`], and checks that all tickets belong to it.
 fn network<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Result<Network> {
     let peers: Vec<&PeerRef> = peers.collect();
     let network = names(args, peers.iter().copied())?.network().map_err(CliError::usage)?;
@@ -403,8 +402,9 @@ fn network<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> 
     }
 }
 
-/// How to ask a node that is named by address alone, where this machine's node is in a private network: it may be in the public one.
-pub(crate) fn of_unsaid_network(
+/// Returns settings for probing a node given by bare address while the local node is in a private
+/// network. That node may be in the public one.
+pub(crate) fn network_probe(
     node: Option<&PeerRef>,
     args: &NetworkArgs,
     timeout: Duration,
@@ -417,7 +417,7 @@ pub(crate) fn of_unsaid_network(
     Ok(Some(ask).filter(|ask| ask.network.is_private()))
 }
 
-/// The topic and the secret that are meant: those of the arguments, of a ticket that invites, or of this machine's node.
+/// Returns the topic and secret from the arguments, an invitation, or the local node.
 fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Result<Invitation> {
     let (peers, secret) = (peers.collect::<Vec<_>>(), secret(args)?);
     let invites = |ticket: &Ticket| ticket.invitation.is_some();
@@ -435,9 +435,9 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
     Ok(Invitation::choose(topic.as_deref(), secret.as_deref(), peers))
 }
 
-/// Whether peers are meant that are in this network. An address says nothing of networks: this machine's is meant.
+/// Returns whether all `peers` belong to `network`. A bare address is assumed to.
 fn concerns(local: &LocalNode, network: &Invitation, peers: &[&PeerRef]) -> bool {
-    // A ticket may be older than the secret.
+    // A ticket may predate the current secret.
     let tags = network.network().map(|it| local.with_other_secrets(it).tags()).unwrap_or_default();
     peers.iter().all(|peer| ticket(peer).is_none_or(|ticket| tags.contains(&ticket.network_tag)))
 }
@@ -486,12 +486,12 @@ fn relay(args: &NetworkArgs, network: &Network) -> Result<Relay> {
     }
 }
 
-/// A private network contacts no third party unless it is told to.
+/// Returns the default relays. A private network contacts no third party by default.
 fn default_relay(network: &Network) -> Relay {
     if network.is_private() { Relay::Disabled } else { Relay::Default }
 }
 
-/// One that is empty is as good as none.
+/// Returns an environment variable without its line end; an empty one counts as unset.
 pub(crate) fn variable(name: &str) -> Option<OsString> {
     env::var_os(name).map(without_line_end).filter(|value| !value.is_empty())
 }
@@ -505,7 +505,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peer_whose_relay_is_gone_is_looked_for_at_all_relays_of_ours() {
+    fn peers_are_dialled_at_all_our_relays() {
         let id = SecretKey::from_bytes(&[1; 32]).public();
         let old = EndpointAddr::new(id).with_relay_url("https://old.example".parse().unwrap());
         let relay: Relay = "https://a.example,https://b.example".parse().unwrap();
@@ -516,6 +516,6 @@ mod tests {
         assert_eq!(urls(old), ["a.example", "b.example", "old.example"]);
         assert_eq!(urls(EndpointAddr::new(id)), ["a.example", "b.example"]);
         let near = EndpointAddr::new(id).with_ip_addr("192.0.2.1:1".parse().unwrap());
-        assert!(urls(near).is_empty(), "it is where it says");
+        assert!(urls(near).is_empty(), "a direct address gets no relay");
     }
 }

@@ -1,4 +1,4 @@
-//! Whom to ask: the nodes that were named, this machine's own, or the topic.
+//! Selection of the peer source: given nodes, the local node, or the gossip topic.
 
 use std::{
     io::ErrorKind,
@@ -26,32 +26,30 @@ use id_node::{
 
 use crate::exit::CliError;
 
-/// Where peers come from.
+/// The source of peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// Ask these nodes.
+    /// Query these nodes.
     Rpc(Vec<EndpointAddr>),
-    /// Listen in the topic, joined through these nodes, or found in the DHT if there are none.
+    /// Listen in the topic, joining through these nodes, or through the DHT if there are none.
     Gossip(Vec<EndpointAddr>),
 }
 
-/// Which of the two the caller wants.
+/// The source that the caller requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// To ask if there is somebody to ask, else to listen.
+    /// RPC if there is a node to query, else gossip.
     Either,
-    /// To ask.
     Rpc,
-    /// To listen.
     Gossip,
 }
 
-/// How long a node may take from locking its data directory to saying there where it is. Origin: a guess; it takes some milliseconds,
-/// and longer on a busy machine.
+/// How long a starting node may take from locking its data directory to writing `node.json`.
+/// Origin: a guess; it takes milliseconds, and longer on a busy machine.
 const STARTS_WITHIN: Duration = Duration::from_secs(2);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The node that runs on this machine, if one does.
+/// The node on this machine, which may not be running.
 #[derive(Debug)]
 pub(crate) struct LocalNode {
     data_dir: Option<PathBuf>,
@@ -59,8 +57,8 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    /// Looks into `data_dir`; or where a node's data is by default, where that of the packages' service is, and where that tells
-    /// other users of itself.
+    /// Looks in `data_dir` if given, else in the default data directory, the service's data
+    /// directory and the service's runtime directory.
     pub(crate) fn find(data_dir: Option<&Path>) -> Result<Self> {
         let own =
             Self::in_dir(data_dir.map(|dir| as_created(dir.to_owned())).or_else(default_data_dir))?;
@@ -68,17 +66,17 @@ impl LocalNode {
             return Ok(own);
         }
         let service = Self::in_dir(Some(SERVICE_DIR.into())).ok().filter(Self::runs);
-        let told = || Self::told(Path::new(SERVICE_RUNTIME_DIR), Path::new(SERVICE_DIR));
-        Ok(service.or_else(told).unwrap_or(own))
+        let published = || Self::published(Path::new(SERVICE_RUNTIME_DIR), Path::new(SERVICE_DIR));
+        Ok(service.or_else(published).unwrap_or(own))
     }
 
-    /// The service that has told all users of itself; its manager removes what it said as soon as it ends.
-    fn told(runtime_dir: &Path, data_dir: &Path) -> Option<Self> {
+    /// Reads the service's world-readable runtime file. The service manager removes it on exit.
+    fn published(runtime_dir: &Path, data_dir: &Path) -> Option<Self> {
         let runtime = RuntimeFile::read(runtime_dir).ok()??;
         Some(Self { data_dir: Some(data_dir.to_owned()), runtime: Some(runtime) })
     }
 
-    /// Looks into a data directory. A node that has just been started is waited for.
+    /// Looks in a data directory, waiting for a node that is starting.
     fn in_dir(data_dir: Option<PathBuf>) -> Result<Self> {
         let deadline = Instant::now() + STARTS_WITHIN;
         loop {
@@ -87,7 +85,7 @@ impl LocalNode {
             if !is_starting || Instant::now() >= deadline {
                 return Ok(local);
             }
-            thread::sleep(LOOK_AGAIN);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -103,11 +101,9 @@ impl LocalNode {
         Ok(Self { data_dir, runtime })
     }
 
-    /// Its address, if it runs and is in `network`.
+    /// Returns the node's address if it is running.
     ///
-    /// # Errors
-    ///
-    /// If it runs in another network: then asking it would only look like finding nobody.
+    /// Fails if it runs in another network, since a query would only appear to find no peers.
     pub(crate) fn in_network(&self, network: &Network) -> Result<Option<EndpointAddr>> {
         let Some(runtime) = &self.runtime else {
             return Ok(None);
@@ -119,7 +115,8 @@ impl LocalNode {
         Ok(Some(runtime.endpoint_addr()))
     }
 
-    /// Whether it runs in `network`, be it by another secret: it may not have noted yet that it uses a new one.
+    /// Returns whether the node runs in `network`, under any live secret: its runtime file may
+    /// still name the previous one.
     fn is_in(&self, network: &Network) -> bool {
         let Some(RuntimeFile { network_tag: noted, .. }) = &self.runtime else { return false };
         let keyring = || self.data_dir.as_deref().and_then(|dir| keyring(dir).ok()?);
@@ -134,19 +131,20 @@ impl LocalNode {
             || keyring().and_then(|it| it.networks().ok()).is_some_and(knows_both)
     }
 
-    /// The network in which it is, or was last, if we may know that.
+    /// Returns the node's current or last network, if readable.
     pub(crate) fn network(&self) -> Option<Invitation> {
         self.data_dir.as_deref().and_then(|dir| last_network(dir).ok()?)
     }
 
-    /// The network as this machine's node knows it: with its other secrets, and by the one that is used now.
+    /// Returns `network` with the other secrets that the node knows, and with the one in use as
+    /// primary.
     pub(crate) fn with_other_secrets(&self, network: Network) -> Network {
         let keyring = self.data_dir.as_deref().and_then(|dir| keyring(dir).ok()?);
         let Some(keyring) = keyring.filter(|it| it.topic == network.topic()) else {
             return self.with_unsigned(network);
         };
         let secret = network.invitation().secret;
-        // Who names one that was removed wants to see who is left behind.
+        // A caller that gives a removed secret wants to see the nodes left behind.
         let is_live = keyring
             .secrets
             .iter()
@@ -155,7 +153,8 @@ impl LocalNode {
         self.with_unsigned(all.unwrap_or(network))
     }
 
-    /// With what no keyring has: the secret that the node accepts by its settings alone, and all that were replaced.
+    /// Adds the secrets that no keyring has: the one accepted through settings, and the replaced
+    /// ones.
     fn with_unsigned(&self, network: Network) -> Network {
         let dir = self.data_dir.as_deref().filter(|_| self.is_in(&network));
         let network = network.formerly(dir.map(secret_history).unwrap_or_default().removed());
@@ -165,18 +164,18 @@ impl LocalNode {
         accepted.filter(is_new).into_iter().fold(network, Network::accepting)
     }
 
-    /// The secrets that it has had, if we may read that.
+    /// Returns the node's secret history, if readable.
     pub(crate) fn secret_history(&self) -> SecretHistory {
         self.data_dir.as_deref().map(secret_history).unwrap_or_default()
     }
 
-    /// Who has made the last change of its secrets, if we may read that.
+    /// Returns the operator of the last secret change, if readable.
     pub(crate) fn last_operator(&self) -> Option<PublicKey> {
         Some(keyring(self.data_dir.as_deref()?).ok()??.operator)
     }
 
-    /// That a node of this machine may be in another network than the public one, and we may not know in which: then nobody is taken
-    /// to strangers instead.
+    /// Returns an error if the local node may be in a private network that we can't read. Commands
+    /// must not fall back to the public network then.
     pub(crate) fn hidden_network(&self) -> Option<CliError> {
         let public = Network::public().tag().to_string();
         let stop = match &self.runtime {
@@ -195,53 +194,50 @@ impl LocalNode {
         )))
     }
 
-    /// Whether the keyring of its network shuts the peer out, if we may read that.
-    pub(crate) fn has_shut_out(&self, peer: &PublicKey) -> bool {
+    /// Returns whether the keyring, if readable, revokes `peer`.
+    pub(crate) fn has_revoked(&self, peer: &PublicKey) -> bool {
         let keyring = self.data_dir.as_deref().and_then(|dir| keyring(dir).ok()?);
         keyring.is_some_and(|keyring| keyring.excluded.contains(peer))
     }
 
-    /// The relays that it uses, if it runs in `network`. A node of an earlier release doesn't note them.
+    /// Returns the node's relays if it runs in `network`. Earlier releases don't record them.
     pub(crate) fn relay(&self, network: &Network) -> Option<Relay> {
         let dir = self.data_dir.as_deref().filter(|_| self.is_in(network))?;
         Some(running(dir)?.relay?.with_token(saved_token(dir).as_deref()))
     }
 
-    /// Its data directory.
     pub(crate) fn data_dir(&self) -> Option<&Path> {
         self.data_dir.as_deref()
     }
 
-    /// Its address, if it runs, in whichever network.
+    /// Returns the node's address if it is running, in any network.
     pub(crate) fn addr(&self) -> Option<EndpointAddr> {
         self.runtime.as_ref().map(RuntimeFile::endpoint_addr)
     }
 
-    /// Where it serves HTTP, if it runs and does.
+    /// Returns the node's HTTP address, if it serves HTTP.
     pub(crate) fn http(&self) -> Option<SocketAddr> {
         self.runtime.as_ref()?.http
     }
 
-    /// Its address, which must be there.
+    /// Returns the node's address, or an error if it isn't running in `network`.
     pub(crate) fn required(&self, network: &Network) -> Result<EndpointAddr> {
         self.in_network(network)?.ok_or_else(|| self.missing().into())
     }
 
-    /// The key as which it answers us, if it answers only some and we may read its data directory.
+    /// Returns the key that a node with an allow list admits, if readable.
     pub(crate) fn key(&self) -> Option<SecretKey> {
         self.data_dir.as_deref().filter(|_| self.runtime.is_some()).and_then(cli_key)
     }
 
-    /// The key that shows its operator. `None` if it is of a release that makes none.
+    /// Returns the operator key, or `None` if the node's release creates none.
     ///
-    /// # Errors
-    ///
-    /// If we may not read its data directory, or others may.
+    /// Fails if the key is unreadable, or readable by other users.
     pub(crate) fn operator_key(&self) -> Result<Option<SecretKey>, DataDirError> {
         self.data_dir.as_deref().map_or(Ok(None), operator_key)
     }
 
-    /// Whether it runs.
+    /// Returns whether the node is running.
     pub(crate) fn runs(&self) -> bool {
         self.runtime.is_some()
     }
@@ -259,7 +255,7 @@ impl LocalNode {
 }
 
 impl Source {
-    /// Decides. `node` and `more` are the peers that were named as the one to start from, and others.
+    /// Chooses the source. `node` is the start node's argument, and `more` are the bootstrap peers.
     pub(crate) fn choose(
         wanted: Wanted,
         node: Option<&[EndpointAddr]>,
@@ -287,14 +283,15 @@ impl Source {
     }
 }
 
-/// What to say when `whose` network isn't the one that the arguments make.
+/// Returns the error for a node or ticket, `whose`, that is in another network than the selected
+/// one.
 pub(crate) fn other_network(whose: &str, tag: &str, network: &Network) -> CliError {
     let (topic, own_tag): (_, NetworkTag) = (network.topic(), network.tag());
     CliError::usage(format!("{whose} is in network {tag}, not in {own_tag} (topic `{topic}`)"))
         .with_hint("give the --topic and --topic-secret-file of that network")
 }
 
-/// What to say of a data directory that can't be read: it may be another user's.
+/// Converts a read error, with a hint if the directory belongs to another user.
 fn hidden(error: RuntimeFileError) -> anyhow::Error {
     let is_hidden = matches!(
         &error,
@@ -308,12 +305,13 @@ fn hidden(error: RuntimeFileError) -> anyhow::Error {
     }
 }
 
-/// Whether there is a directory into which we may not look.
+/// Returns whether `dir` can't be read for lack of permission.
 fn may_hide(dir: &Path) -> bool {
     dir.read_dir().is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
-/// Whether the process is seen to run. Only Linux tells; others may be hidden or in a container.
+/// Returns whether the process is visible in `/proc`. It may run even if not: on other platforms,
+/// or in a container.
 fn is_visible(pid: u32) -> bool {
     Path::new("/proc").join(pid.to_string()).exists()
 }
@@ -329,7 +327,7 @@ mod tests {
         SecretKey::from_bytes(&[seed; 32]).public().into()
     }
 
-    /// This machine with a node of the public network, whose address is the first.
+    /// Returns a local node in the public network, with the id of `addr(1)`.
     fn running() -> Result<LocalNode> {
         let runtime = RuntimeFile {
             node_id: addr(1).id,
@@ -346,8 +344,8 @@ mod tests {
         Ok(LocalNode { data_dir: None, runtime: None })
     }
 
-    fn unasked() -> Result<LocalNode> {
-        panic!("who names a node doesn't mean this machine's")
+    fn unused() -> Result<LocalNode> {
+        panic!("the local node is not consulted")
     }
 
     fn choose(
@@ -362,16 +360,16 @@ mod tests {
     }
 
     #[test]
-    fn node_that_is_named_is_asked_unless_listening_is_wanted() {
+    fn given_node_is_queried_by_default() {
         use Wanted::{Either, Gossip, Rpc};
         let both = vec![addr(2), addr(3)];
-        assert_eq!(choose(Either, Some(2), &[3], unasked).unwrap(), Source::Rpc(both.clone()));
-        assert_eq!(choose(Rpc, Some(2), &[3], unasked).unwrap(), Source::Rpc(both.clone()));
-        assert_eq!(choose(Gossip, Some(2), &[3], unasked).unwrap(), Source::Gossip(both));
+        assert_eq!(choose(Either, Some(2), &[3], unused).unwrap(), Source::Rpc(both.clone()));
+        assert_eq!(choose(Rpc, Some(2), &[3], unused).unwrap(), Source::Rpc(both.clone()));
+        assert_eq!(choose(Gossip, Some(2), &[3], unused).unwrap(), Source::Gossip(both));
     }
 
     #[test]
-    fn without_a_name_this_machines_node_is_meant() {
+    fn local_node_is_the_default() {
         use Wanted::{Either, Gossip, Rpc};
         let both = vec![addr(1), addr(3)];
         assert_eq!(choose(Either, None, &[3], running).unwrap(), Source::Rpc(both.clone()));
@@ -380,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn where_no_node_runs_the_topic_is_listened_to_unless_asking_is_wanted() {
+    fn falls_back_to_gossip_without_local_node() {
         use Wanted::{Either, Gossip, Rpc};
         assert_eq!(choose(Either, None, &[], idle).unwrap(), Source::Gossip(vec![]));
         assert_eq!(choose(Gossip, None, &[3], idle).unwrap(), Source::Gossip(vec![addr(3)]));
@@ -389,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn relays_are_those_of_the_node_that_runs_in_the_network() {
+    fn relays_default_to_local_node() {
         let dir = tempfile::tempdir().unwrap();
         let runtime =
             RuntimeFile { pid: std::process::id(), ..running().unwrap().runtime.unwrap() };
@@ -404,23 +402,26 @@ mod tests {
     }
 
     #[test]
-    fn service_of_another_user_is_known_by_what_it_says_and_nobody_is_taken_elsewhere() {
+    fn private_service_prevents_public_fallback() {
         let dir = tempfile::tempdir().unwrap();
-        let told = || LocalNode::told(dir.path(), &dir.path().join("unreadable"));
-        assert!(told().is_none());
+        let published = || LocalNode::published(dir.path(), &dir.path().join("unreadable"));
+        assert!(published().is_none());
         let public = running().unwrap().runtime.unwrap();
         public.publish(dir.path()).unwrap();
-        assert!(told().unwrap().hidden_network().is_none());
-        assert_eq!(told().unwrap().in_network(&Network::public()).unwrap().unwrap().id, addr(1).id);
+        assert!(published().unwrap().hidden_network().is_none());
+        assert_eq!(
+            published().unwrap().in_network(&Network::public()).unwrap().unwrap().id,
+            addr(1).id
+        );
         let office = Network::derive("office", "secret").unwrap().tag().to_string();
         RuntimeFile { network_tag: office, ..public }.publish(dir.path()).unwrap();
-        let error = told().unwrap().hidden_network().unwrap();
+        let error = published().unwrap().hidden_network().unwrap();
         assert_eq!(error.exit, Exit::Usage);
         assert!(error.hint.unwrap().contains("--topic"));
     }
 
     #[test]
-    fn local_node_of_another_network_is_a_mistake_to_be_told() {
+    fn local_node_in_other_network_is_usage_error() {
         let other = Network::derive("office", "secret").unwrap();
         let error = running().unwrap().in_network(&other).unwrap_err();
         assert_eq!(Exit::of(&error), Exit::Usage);

@@ -1,6 +1,6 @@
-//! What the program says on stderr. stdout carries data only.
+//! Messages on stderr. stdout carries data only.
 //!
-//! `eprintln!` panics when nobody reads stderr; these don't mind.
+//! Unlike `eprintln!`, these functions don't panic if stderr is closed.
 
 use std::io::{Write, stderr};
 
@@ -16,9 +16,8 @@ use id_render::sanitize;
 
 use crate::exit::{CliError, Exit, is_closed_pipe};
 
-/// What is logged unless `-v` or `RUST_LOG` say otherwise. The network stack reports as errors what
-/// is an everyday event for us, such as a peer that is gone; so only our own crates are heard,
-/// and the warning of a relay's rate limit.
+/// Log filters by verbosity. The network stack logs routine events, such as a dead peer, as errors,
+/// so the default shows only our crates and the relay's rate limit warning.
 const FILTERS: [&str; 4] = [
     "off,id_cli=warn,id_client=warn,id_node=warn,id_discovery=warn,\
      iroh::socket::transports::relay::actor=warn",
@@ -45,7 +44,7 @@ pub(crate) fn init_logs(verbosity: u8) {
         .init();
 }
 
-/// Says why a command ended without having done what was asked for, if it did.
+/// Prints the error of a failed command, and returns the exit code.
 pub(crate) fn outcome(outcome: Result<Exit>) -> Exit {
     outcome.unwrap_or_else(|failed| {
         error(&failed);
@@ -61,7 +60,7 @@ fn error(error: &Error) {
     error.downcast_ref::<CliError>().into_iter().for_each(advise);
 }
 
-/// Says what a session can't do now, and what to try next.
+/// Prints a non-fatal error of a REPL session, with its hint.
 pub(crate) fn stop(stop: &CliError) {
     note(&stop.message);
     advise(stop);
@@ -71,30 +70,30 @@ fn advise(stop: &CliError) {
     stop.hint.iter().for_each(|text| hint(text));
 }
 
-/// Says what is wrong.
+/// Prints an error.
 pub(crate) fn failure(text: &str) {
     line("error", text);
 }
 
-/// Says what is not as the caller may think.
+/// Prints a warning.
 pub(crate) fn warning(text: &str) {
     line("warning", text);
 }
 
-/// Says what to try next.
+/// Prints a suggested remedy.
 pub(crate) fn hint(text: &str) {
     line("hint", text);
 }
 
-/// Says something that is neither wrong nor data.
+/// Prints a line, with tickets redacted and control characters replaced.
 pub(crate) fn note(text: &str) {
     let _ = writeln!(stderr(), "{}", sanitize::text(&without_tickets(text)));
 }
 
-/// Says what is wrong with the arguments, or prints the help that was asked for.
+/// Prints a usage error, or the requested help.
 pub(crate) fn usage(usage: &clap::Error) {
     let rendered = usage.render();
-    // Nobody may be reading; the exit code says it too.
+    // A write error is ignored; the exit code still reports the result.
     let _ = match (usage.use_stderr(), is_coloured(&stderr())) {
         (false, _) => usage.print(),
         (true, true) => write!(stderr(), "{}", without_tickets(&rendered.ansi().to_string())),

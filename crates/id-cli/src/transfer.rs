@@ -1,5 +1,4 @@
-//! A blob on its way, by iroh-blobs: what is there already isn't sent again, and what comes is checked
-//! against its hash as it comes.
+//! Blob transfer through iroh-blobs. Transfers resume, and data is verified as it arrives.
 
 mod fetch;
 mod meter;
@@ -23,14 +22,14 @@ use crate::{
     output::short_id,
 };
 
-/// A node on the other end. Cheap to clone.
+/// The remote node of a transfer. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     pub(crate) addr: EndpointAddr,
     endpoint: Endpoint,
-    /// How long it may be silent.
+    /// The inactivity timeout.
     silence: Duration,
-    /// The last one, which all blobs share.
+    /// The current connection, shared by all blobs.
     connection: Arc<Mutex<Option<Connection>>>,
 }
 
@@ -39,7 +38,7 @@ impl Peer {
         Self { addr, endpoint, silence, connection: Arc::default() }
     }
 
-    /// An open connection: the node closes one on which nothing was asked for a while.
+    /// Returns an open connection, reconnecting if the node has closed an idle one.
     async fn connection(&self) -> Result<Connection> {
         let mut last = self.connection.lock().await;
         if let Some(connection) = last.as_ref().filter(|it| it.close_reason().is_none()) {
@@ -51,14 +50,14 @@ impl Peer {
             iroh_blobs::ALPN,
             Default::default(),
         );
-        let connected = self.patiently(connecting).await?;
+        let connected = self.with_timeout(connecting).await?;
         let connection =
             connected.map_err(|error| self.failed("can't be reached for blobs", &error))?;
         Ok(last.insert(connection).clone())
     }
 
-    /// The outcome of what should show some progress within a while.
-    async fn patiently<T>(&self, step: impl Future<Output = T>) -> Result<T> {
+    /// Awaits `step` within the inactivity timeout.
+    async fn with_timeout<T>(&self, step: impl Future<Output = T>) -> Result<T> {
         let silent = |_| {
             let secs = self.silence.as_secs_f64();
             self.failed("timed out", &format_args!("no data for {secs} s"))
@@ -66,7 +65,7 @@ impl Peer {
         Ok(timeout(self.silence, step).await.map_err(silent)?)
     }
 
-    /// An end for which this node is to blame, or the way to it.
+    /// Builds the error for a failure of the node or the path.
     fn failed(&self, what: &str, cause: &dyn fmt::Display) -> CliError {
         let id = self.addr.id.to_string();
         let message = format!("{} {what}: {cause}", short_id(&id));
@@ -75,7 +74,7 @@ impl Peer {
     }
 }
 
-/// An end for which this machine is to blame.
+/// Builds the error for a local failure.
 fn here(what: &str, cause: impl fmt::Display) -> anyhow::Error {
     anyhow::anyhow!("{what}: {cause}")
 }

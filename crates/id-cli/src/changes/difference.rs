@@ -1,4 +1,4 @@
-//! What came, what went, what is different now.
+//! Added, removed and changed peers and edges.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +7,18 @@ use serde_json::{Value, json};
 
 use super::document::{Document, Peer};
 
-/// What is in one document and not in the other. `a` is the older one.
+/// The difference between an older document `a` and a newer one `b`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Difference<'a> {
     pub(crate) came: Vec<&'a Peer>,
     pub(crate) went: Vec<&'a Peer>,
-    /// In both, but not the same; as it is in the newer one.
+    /// Peers in both documents that differ, in their newer state.
     pub(crate) changed: Vec<(&'a Peer, Vec<Change>)>,
-    /// `None` if not both know of edges.
+    /// `None` unless both documents have edges.
     pub(crate) edges: Option<EdgeDifference<'a>>,
 }
 
-/// A field of a peer that has another value.
+/// A changed field of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) field: &'static str,
@@ -26,7 +26,7 @@ pub(crate) struct Change {
     pub(crate) to: Value,
 }
 
-/// Who names whom, or doesn't any more.
+/// Added and removed edges.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct EdgeDifference<'a> {
     pub(crate) came: Vec<(&'a str, &'a str)>,
@@ -38,7 +38,7 @@ impl<'a> Difference<'a> {
         Self { edges: EdgeDifference::of(a, b), ..Self::of_peers(&a.peers, &b.peers) }
     }
 
-    /// The difference between peers of which no edges are known.
+    /// Compares peers, without edges.
     pub(crate) fn of_peers(a: &'a BTreeMap<String, Peer>, b: &'a BTreeMap<String, Peer>) -> Self {
         let missing_in = |other: &'a BTreeMap<String, Peer>| {
             move |(id, peer)| (!other.contains_key::<String>(id)).then_some(peer)
@@ -77,10 +77,10 @@ fn set(edges: &[(String, String)]) -> BTreeSet<(&str, &str)> {
     edges.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect()
 }
 
-/// The fields that are compared, in the order in which they are told.
+/// Returns the compared fields, in output order.
 fn fields(peer: &Peer) -> [(&'static str, Value); 9] {
     let mut addrs = peer.addrs.clone();
-    // Their order means nothing.
+    // Their order is irrelevant.
     addrs.iter_mut().for_each(|addrs| addrs.sort());
     [
         ("status", json!(peer.status)),
@@ -101,7 +101,7 @@ fn changes(before: &Peer, now: &Peer) -> Vec<Change> {
     changed.map(|((field, from), (_, to))| Change { field, from, to }).collect()
 }
 
-/// What makes a difference mean less than it seems to.
+/// Returns warnings about documents that aren't fully comparable.
 pub(crate) fn doubts(a: &Document, b: &Document) -> Vec<String> {
     let mut doubts = Vec::new();
     for (which, document) in [("first", a), ("second", b)] {
@@ -132,7 +132,7 @@ mod tests {
     use crate::changes::document::tests::{document, sample};
 
     #[test]
-    fn what_is_the_same_is_no_difference_whatever_the_time_and_who_named_it() {
+    fn volatile_fields_are_ignored() {
         let mut later = sample();
         later["generated_at"] = "2026-01-01T00:00:00Z".into();
         later["peers"][0]["age_secs"] = 77.into();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_difference_is_told() {
+    fn all_kinds_of_difference_are_found() {
         let mut later = sample();
         let gone = later["peers"].as_array_mut().unwrap().remove(0);
         later["peers"][0]["name"] = "oak".into();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn edges_alone_are_a_difference_and_with_one_side_unknown_they_are_none() {
+    fn edges_are_compared_only_if_both_have_them() {
         let mut fewer = sample();
         fewer["edges"].as_array_mut().unwrap().pop();
         let mut none = sample();
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn crawls_that_cant_be_compared_well_are_doubted() {
+    fn incomparable_crawls_cause_warnings() {
         let mut whole = sample();
         whole["crawl"]["complete"] = true.into();
         whole["crawl"]["depth"] = 1.into();
@@ -198,7 +198,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_came_one_way_went_the_other(
+        fn difference_is_symmetric(
             a in btree_map(0u8..20, "[ab]", 0..12),
             b in btree_map(0u8..20, "[ab]", 0..12),
         ) {

@@ -1,4 +1,4 @@
-//! A document that `peers --json` wrote, perhaps somebody else's, as far as it is compared.
+//! The reader for untrusted `peers --json` documents.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use crate::exit::CliError;
 /// Largest file that is read. Origin: twice what a million edges take.
 pub(crate) const MAX_FILE_LEN: u64 = 320 << 20;
 
-/// The part of `docs/peers.schema.json` that matters here. What is unknown is ignored.
+/// The compared part of `docs/peers.schema.json`. Unknown fields are ignored.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Document {
     format_version: String,
@@ -43,7 +43,7 @@ pub(crate) struct Crawl {
     pub(crate) complete: bool,
 }
 
-/// A peer, without what is different each time that one looks: times, who was first to name it.
+/// A peer, without the fields that vary between crawls, such as times and `via`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Peer {
     pub(crate) node_id: String,
@@ -77,7 +77,7 @@ impl From<&model::Peer> for Peer {
     }
 }
 
-/// Reads a file, or says what is wrong with it.
+/// Reads and validates a document.
 pub(crate) fn read(path: &Path) -> Result<Document, CliError> {
     let said = |what: String| CliError::usage(format!("{}: {what}", path.display()));
     let bytes = read_capped(path, MAX_FILE_LEN).map_err(|error| said(error.to_string()))?;
@@ -86,7 +86,7 @@ pub(crate) fn read(path: &Path) -> Result<Document, CliError> {
         .map_err(|what| said(what).with_hint("expected the output of `id-cli peers --json`"))
 }
 
-/// Reads no more than `max`, whatever the file says of its length.
+/// Reads at most `max` bytes, regardless of the file's reported length.
 fn read_capped(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let too_long = || io::Error::other(format!("it is longer than {} MiB", max >> 20));
     let file = File::open(path)?;
@@ -110,7 +110,7 @@ fn parse(bytes: &[u8]) -> Result<Document, String> {
     Ok(document)
 }
 
-/// What is looked at first: of another version nothing else needs to be readable.
+/// The version, parsed first because other major versions may have other fields.
 #[derive(Deserialize)]
 struct Version {
     format_version: String,
@@ -150,7 +150,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_peers_writes_is_read() {
+    fn peers_output_round_trips() {
         for (name, sample) in samples::all() {
             let written = samples::rendered(Format::Json, &sample);
             let document = parse(written.as_bytes()).unwrap_or_else(|e| panic!("{name}: {e}"));
@@ -162,7 +162,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn document_that_was_saved_by_windows_is_read() {
+    fn bom_and_utf16_are_read() {
         let home = tempfile::tempdir().unwrap();
         let (path, written) = (home.path().join("a.json"), sample().to_string());
         let utf16 = [0xfeff].into_iter().chain(written.encode_utf16()).flat_map(u16::to_le_bytes);
@@ -173,7 +173,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn later_minor_version_is_read_and_another_major_one_is_not() {
+    fn only_major_version_must_match() {
         let mut sample = sample();
         sample["format_version"] = "1.7".into();
         sample["peers"][0]["new_field"] = json!([{}]);
@@ -184,13 +184,13 @@ pub(crate) mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn file_without_an_end_is_read_no_further_than_allowed() {
+    fn endless_file_is_capped() {
         let error = read_capped(Path::new("/dev/zero"), 3 << 20).unwrap_err();
         assert_eq!(error.to_string(), "it is longer than 3 MiB");
     }
 
     #[test]
-    fn what_is_no_document_is_refused() {
+    fn invalid_documents_are_rejected() {
         let mut twice = sample();
         twice["peers"][1] = twice["peers"][0].clone();
         let mut no_id = sample();

@@ -143,7 +143,7 @@ pub(crate) struct PutArgs {
     pub(crate) progress: ProgressMode,
 
     #[command(flatten)]
-    pub(crate) ask: KeeperArgs,
+    pub(crate) ask: StoreArgs,
 }
 
 /// Arguments of `get`.
@@ -177,7 +177,7 @@ pub(crate) struct GetArgs {
     pub(crate) progress: ProgressMode,
 
     #[command(flatten)]
-    pub(crate) ask: KeeperArgs,
+    pub(crate) ask: StoreArgs,
 }
 
 /// Arguments of `cat`.
@@ -193,7 +193,7 @@ pub(crate) struct CatArgs {
     pub(crate) from: Option<From>,
 
     #[command(flatten)]
-    pub(crate) ask: KeeperArgs,
+    pub(crate) ask: StoreArgs,
 }
 
 /// Arguments of `ls`.
@@ -291,12 +291,12 @@ pub(crate) struct AtArgs {
     pub(crate) json: bool,
 
     #[command(flatten)]
-    pub(crate) ask: KeeperArgs,
+    pub(crate) ask: StoreArgs,
 }
 
 /// Connection arguments of the file store commands.
 #[derive(Debug, Args)]
-pub(crate) struct KeeperArgs {
+pub(crate) struct StoreArgs {
     /// Authenticate with the secret key in this file
     ///
     /// The file has 64 hex digits, and only you may read it. Defaults to the operator key of this

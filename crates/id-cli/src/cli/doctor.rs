@@ -35,6 +35,6 @@ pub(crate) struct DoctorArgs {
     #[arg(long, value_name = "FILE", env = "ID_NODE_CONFIG")]
     pub(crate) config: Option<PathBuf>,
 
-    #[command(flatten, next_help_heading = super::NODE_SETTINGS)]
+    #[command(flatten, next_help_heading = "Node settings")]
     pub(crate) node: Options,
 }

@@ -4,17 +4,14 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, error::ErrorKind};
 
-use super::{NETWORK, NODE_SETTINGS};
-
-/// The network options and node settings that a subcommand's `-h` shows.
+/// The options under a heading that a subcommand's `-h` shows.
 const COMMON: [&str; 3] = ["data_dir", "topic", "topic_secret_file"];
 
-/// Hides the less common network options and node settings from the `-h` of all subcommands.
+/// Hides the less common options under a heading, such as "Network", from each `-h`.
 pub(super) fn shorten(command: Command) -> Command {
     let hide = |arg: Arg| {
-        let is_shared = matches!(arg.get_help_heading(), Some(NETWORK | NODE_SETTINGS));
         let is_common = COMMON.contains(&arg.get_id().as_str());
-        if is_shared { arg.hide_short_help(!is_common) } else { arg }
+        if arg.get_help_heading().is_some() { arg.hide_short_help(!is_common) } else { arg }
     };
     command.mut_subcommands(|subcommand| shorten(subcommand.mut_args(hide)))
 }

@@ -1,4 +1,4 @@
-//! What the commands about blobs have in common.
+//! The file store commands, and their shared helpers.
 
 mod find;
 mod from_any;
@@ -30,20 +30,20 @@ use crate::{
 };
 
 /// Performs a command.
-pub(super) async fn perform(command: BlobCommand, host: &CommandContext) -> Result<Exit> {
+pub(super) async fn perform(command: BlobCommand, ctx: &CommandContext) -> Result<Exit> {
     match command {
-        BlobCommand::Put(args) => put::run(args, host).await,
-        BlobCommand::Get(args) => get::run(args, host).await,
-        BlobCommand::Cat(args) => get::cat(args, host).await,
-        BlobCommand::Ls(args) => ls::run(args, host).await,
-        BlobCommand::Rm(args) => names::rm(args, host).await,
-        BlobCommand::Mv(args) => names::mv(args, host).await,
-        BlobCommand::Cp(args) => names::cp(args, host).await,
-        BlobCommand::Find(args) => find::run(args, host).await,
+        BlobCommand::Put(args) => put::run(args, ctx).await,
+        BlobCommand::Get(args) => get::run(args, ctx).await,
+        BlobCommand::Cat(args) => get::cat(args, ctx).await,
+        BlobCommand::Ls(args) => ls::run(args, ctx).await,
+        BlobCommand::Rm(args) => names::rm(args, ctx).await,
+        BlobCommand::Mv(args) => names::mv(args, ctx).await,
+        BlobCommand::Cp(args) => names::cp(args, ctx).await,
+        BlobCommand::Find(args) => find::run(args, ctx).await,
     }
 }
 
-/// Asks about one after the other, until one is found; the first error counts.
+/// Queries the keys in order until one is found. Returns the first error if none is.
 async fn first_found<'a, K, T, F>(keys: &'a [K], ask: impl Fn(&'a K) -> F) -> Result<T, AskError>
 where
     F: Future<Output = Result<T, AskError>>,
@@ -64,7 +64,7 @@ fn start(json: bool) -> Result<Listing<Stdout>> {
     Ok(Listing::start(stdout(), Form::of_stdout(json), SystemTime::now())?)
 }
 
-/// Prints what was done, as far as it was done.
+/// Prints the completed items, and the error that stopped the rest.
 fn print<I: Item>(json: bool, done: &[I], failed: Option<&anyhow::Error>) -> Result<()> {
     let mut listing = start(json)?;
     done.iter().try_for_each(|item| listing.item(item))?;

@@ -10,15 +10,15 @@ use crate::{
 };
 
 pub(crate) fn run(args: &CompletionsArgs) -> Result<Exit> {
-    // Into memory first: the generator panics if nobody reads its output.
+    // Buffered, because the generator panics on a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut with_plain_switches(command()), "id-cli", &mut script);
     stdout().write_all(consistent(&String::from_utf8(script)?).as_bytes())?;
     Ok(Exit::Ok)
 }
 
-/// clap_complete 4.6 spells a hyphen of the program's name in two ways in its script for bash, which then
-/// completes nothing behind a command (clap's issue 6421). Where it doesn't, this changes nothing.
+/// Works around clap issue 6421: clap_complete 4.6 encodes a hyphen in the program's name in two
+/// ways for bash, which breaks completion after a subcommand. Other scripts are unchanged.
 fn consistent(script: &str) -> String {
     script.replace("id__subcmd__cli", "id__cli")
 }

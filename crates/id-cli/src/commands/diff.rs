@@ -1,4 +1,4 @@
-//! `diff`: what is different between two crawls.
+//! `diff`: compares two crawls.
 
 use std::{
     io::{self, BufWriter, Write, stdout},
@@ -25,7 +25,7 @@ pub(crate) fn run(args: &DiffArgs) -> Result<Exit> {
     }
     changes::doubts(&a, &b).iter().for_each(|doubt| stderr::warning(doubt));
     let difference = Difference::of(&a, &b);
-    print(args, &a, &b, &difference).or_else(excuse)?;
+    print(args, &a, &b, &difference).or_else(ignore_closed_pipe)?;
     Ok(if difference.is_empty() { Exit::Ok } else { Exit::Different })
 }
 
@@ -43,8 +43,9 @@ fn print(
     out.flush()
 }
 
-/// Whoever has read enough still gets the exit code; any other failure is trouble.
-fn excuse(error: io::Error) -> Result<()> {
+/// Ignores a closed pipe, so that the exit code still reports the difference. Other write errors
+/// exit with 2, as in diff(1).
+fn ignore_closed_pipe(error: io::Error) -> Result<()> {
     let error = Error::from(error);
     match is_closed_pipe(&error) {
         true => Ok(()),

@@ -1,4 +1,4 @@
-//! `doctor`: why has this node no peers?
+//! `doctor`: gathers the facts for a diagnosis.
 
 mod listed;
 mod local;
@@ -47,28 +47,29 @@ use crate::{
     stderr,
 };
 
-/// How long one probe may take. Origin: the whole run is to end within 15 s, and all probes run at once.
+/// Timeout of a probe. Origin: all probes run concurrently, and the run must end within 15 s.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(13);
-/// How long the local network is listened to. Origin: it is asked after half a second, and twice a second.
+/// How long to listen for mDNS. Origin: queries start after half a second, and repeat twice a
+/// second.
 const MDNS_TIME: Duration = Duration::from_millis(1_600);
-/// How long closing the endpoint may take. Origin: as everywhere here.
+/// Timeout for closing the endpoints. Origin: as for the other commands.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// What is looked at.
+/// The state of a run.
 struct DoctorRun {
     settings: Settings,
-    /// Named on the command line.
+    /// The peers given on the command line.
     named: Vec<EndpointAddr>,
     endpoint: Endpoint,
     client: Client,
     as_node: OnceLock<AsNode>,
 }
 
-/// What asks as the node would, if its key may be read.
+/// A client with the node's own identity, if its key is readable.
 struct AsNode {
     endpoint: Endpoint,
     client: Client,
-    /// The node's own, who aren't asked.
+    /// The node's neighbours, which this client must not dial.
     neighbours: BTreeSet<PublicKey>,
 }
 
@@ -83,10 +84,10 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     let token =
         settings.data_dir.as_deref().filter(has_same_relays).and_then(endpoint::saved_token);
     settings.relay = settings.relay.with_token(token.as_deref());
-    let patient = DoctorRun::new(settings, named).await?;
-    let facts = patient.examine().await;
-    let as_node = patient.as_node.get().map(|it| it.endpoint.clone());
-    let endpoints = [Some(patient.endpoint.clone()), as_node].into_iter().flatten();
+    let doctor = DoctorRun::new(settings, named).await?;
+    let facts = doctor.examine().await;
+    let as_node = doctor.as_node.get().map(|it| it.endpoint.clone());
+    let endpoints = [Some(doctor.endpoint.clone()), as_node].into_iter().flatten();
     let closed = join_all(endpoints.map(|endpoint| async move { endpoint.close().await }));
     let _ = timeout(CLOSE_TIMEOUT, closed).await;
 
@@ -103,7 +104,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     Ok(diagnosis.fault().map_or(Exit::Ok, |_| Exit::Unmet))
 }
 
-/// The settings that are given; if none are, those of the node that runs, or ran until it crashed.
+/// Returns the given settings, else those of the running or crashed node.
 fn options(args: &DoctorArgs) -> Result<Options> {
     let is_given = |(key, value): (&String, &Value)| key != "data-dir" && !value.is_null();
     if args.config.is_some() || args.node.values().iter().any(is_given) {
@@ -113,22 +114,22 @@ fn options(args: &DoctorArgs) -> Result<Options> {
     let local = LocalNode::find(named.as_deref())?;
     let has_noted = |dir: &&Path| RuntimeFile::read(dir).is_ok_and(|runtime| runtime.is_some());
     let Some(dir) = local.data_dir().filter(has_noted) else {
-        // To look at the public network instead would help nobody.
+        // Diagnosing the public network instead would mislead.
         return match local.hidden_network() {
             Some(stop) => Err(stop.into()),
             None => Ok(Options { data_dir: named, ..args.node.clone() }),
         };
     };
-    // A node of an earlier release doesn't note its settings.
+    // Earlier releases don't record their settings.
     let only_dir = || Options { data_dir: Some(dir.to_owned()), ..Options::default() };
     Ok(running(dir).unwrap_or_else(only_dir))
 }
 
 impl DoctorRun {
-    /// Binds an endpoint as the node's settings say, but as somebody else, on another port.
+    /// Binds an endpoint with the node's settings, but with another identity and port.
     async fn new(settings: Settings, named: Vec<EndpointAddr>) -> Result<Self> {
         let options = EndpointOptions {
-            // A node that answers only some knows this one.
+            // A node with an allow list admits this key.
             secret_key: settings.data_dir.as_deref().and_then(cli_key),
             bind: settings.bind.map(|addr| (addr.ip(), 0).into()),
             preferred_port: None,
@@ -141,8 +142,8 @@ impl DoctorRun {
         Ok(Self { settings, named, endpoint, client, as_node: OnceLock::new() })
     }
 
-    /// Gets ready to ask as the node. Its peers take a second endpoint for a move of the first, so it has no relay, and asks
-    /// nobody to whom the node is connected.
+    /// Binds a client with the node's identity. Peers would mistake it for an address change of the
+    /// node, so it uses no relay and avoids the node's neighbours.
     async fn become_node(&self, neighbours: BTreeSet<PublicKey>) {
         let Some(dir) = &self.settings.data_dir else { return };
         let Ok(Some(key)) = read_key(&dir.join("identity")) else { return };
@@ -216,7 +217,7 @@ impl DoctorRun {
             key: local::key(&self.settings),
             instance,
             own,
-            ways_out: network::ways_out(),
+            routes: network::routes(),
             names: names.unwrap_or_default(),
             outside,
             relays,
@@ -229,8 +230,8 @@ impl DoctorRun {
         }
     }
 
-    /// Asks those whom the node is told of, and at the same time finds others: those `near`, and those that the node knows or, if
-    /// none runs, that are heard in its place.
+    /// Queries the configured peers, and concurrently discovered ones: from `near`, and from the
+    /// node's table or, if no node runs, from gossip.
     async fn meet(
         &self,
         own_id: Option<PublicKey>,
@@ -244,7 +245,7 @@ impl DoctorRun {
                 (None, false) => (Vec::new(), None),
             }
         };
-        let told = within("named peers", peers::told(self));
+        let configured = within("named peers", peers::configured(self));
         let found = async {
             let found = async { tokio::join!(found, near) };
             let ((mut found, heard), near) = within("other peers", found).await.unwrap_or_default();
@@ -253,12 +254,12 @@ impl DoctorRun {
             found.extend(new);
             (peers::found(self, own_id, found).await, heard)
         };
-        let (told, (found, heard)) = tokio::join!(told, found);
-        (told.into_iter().flatten().chain(found).collect(), heard)
+        let (configured, (found, heard)) = tokio::join!(configured, found);
+        (configured.into_iter().flatten().chain(found).collect(), heard)
     }
 }
 
-/// What `probe` saw, if it saw it in time; says so on stderr.
+/// Runs `probe` within the timeout, and reports progress on a terminal.
 async fn within<T>(what: &str, probe: impl Future<Output = T>) -> Option<T> {
     let started = Instant::now();
     let seen = timeout(PROBE_TIMEOUT, probe).await.ok();

@@ -1,4 +1,4 @@
-//! `explain`: what a node knows of a peer, and why.
+//! `explain`: a node's knowledge of one peer.
 
 use std::{
     io::{IsTerminal, stdout},
@@ -27,9 +27,9 @@ use crate::{
     stderr,
 };
 
-pub(crate) async fn run(args: ExplainArgs, host: &CommandContext) -> Result<Exit> {
-    let ExplainSettings { peer, is_shut_out, ask } = ExplainSettings::new(&args)?;
-    let endpoint = host.endpoint(ask.relay.clone(), ask.key.clone()).await?;
+pub(crate) async fn run(args: ExplainArgs, ctx: &CommandContext) -> Result<Exit> {
+    let ExplainSettings { peer, is_revoked, ask } = ExplainSettings::new(&args)?;
+    let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network.clone()).with_timeout(ask.timeout);
     let answer = ask_first(&ask.nodes, |node| explain(client.clone(), node, peer)).await?;
     let document = ExplainDocument::new(&answer, SystemTime::now());
@@ -37,16 +37,16 @@ pub(crate) async fn run(args: ExplainArgs, host: &CommandContext) -> Result<Exit
         document.render_json(&mut stdout().lock())?;
         return Ok(Exit::Ok);
     }
-    // Scripts read all of it.
-    let wants_all = host.is_verbose || !stdout().is_terminal();
+    // Scripts get all fields.
+    let wants_all = ctx.is_verbose || !stdout().is_terminal();
     let mut text = Vec::new();
     if wants_all {
         document.render_text(&mut text)?
     } else {
         document.render_summary(&mut text)?
     }
-    fit::print(&text, fit::behind_key)?;
-    if is_shut_out {
+    fit::print(&text, fit::value_column)?;
+    if is_revoked {
         stderr::note("the peer was revoked by `id-cli secret exclude`");
     }
     if !wants_all {
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: ExplainArgs, host: &CommandContext) -> Result<Exit
 async fn explain(client: Client, node: EndpointAddr, peer: PublicKey) -> Result<Answer, AskError> {
     let session = client.connect(node).await?;
     let explanation = session.explain(peer).await?;
-    // A node of an earlier release doesn't say.
+    // Earlier releases don't report states.
     let states = session.states().await.unwrap_or_default();
     let stated = states.into_iter().find(|it| it.entry.announcement.node_id == peer);
     let state = match stated {

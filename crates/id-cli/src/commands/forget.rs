@@ -13,9 +13,9 @@ use crate::{
     stderr,
 };
 
-pub(crate) async fn run(args: ForgetArgs, host: &CommandContext) -> Result<Exit> {
+pub(crate) async fn run(args: ForgetArgs, ctx: &CommandContext) -> Result<Exit> {
     let ForgetSettings { peer, ask } = ForgetSettings::new(&args)?;
-    let endpoint = host.endpoint(ask.relay.clone(), ask.key.clone()).await?;
+    let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network.clone()).with_timeout(ask.timeout);
     let forgotten = ask_first(&ask.nodes, |node| {
         let session = client.connect(node);

@@ -1,4 +1,4 @@
-//! `man`: the manual pages of this program, one for each command, for whoever packages it.
+//! `man`: writes a manual page for each subcommand, for packaging.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! One command, one file, each with a `run` that takes its arguments and says how it ended.
+//! The subcommands: one module each, with a `run` that returns the exit code.
 
 #[cfg(feature = "blobs")]
 mod blobs;
@@ -32,10 +32,10 @@ use crate::{
     cli::{Command, Invocation, NetworkArgs},
     context::CommandContext,
     exit::{CliError, Exit},
-    settings::of_unsaid_network,
+    settings::network_probe,
 };
 
-/// Does what the program was started for.
+/// Runs a subcommand.
 pub(crate) async fn run(invocation: Invocation, is_verbose: bool) -> Result<Exit> {
     match invocation {
         Invocation::Command(command) => once(command, is_verbose).await,
@@ -46,42 +46,42 @@ pub(crate) async fn run(invocation: Invocation, is_verbose: bool) -> Result<Exit
 }
 
 async fn once(command: Command, is_verbose: bool) -> Result<Exit> {
-    let host = CommandContext::once(is_verbose);
-    let outcome = perform(command, &host).await;
-    host.close().await;
+    let ctx = CommandContext::once(is_verbose);
+    let outcome = perform(command, &ctx).await;
+    ctx.close().await;
     outcome
 }
 
 /// Performs a command.
-async fn perform(command: Command, host: &CommandContext) -> Result<Exit> {
+async fn perform(command: Command, ctx: &CommandContext) -> Result<Exit> {
     match command {
-        Command::Peers(args) => peers::run(args, host).await,
-        Command::Status(args) => status::run(args, host).await,
-        Command::Explain(args) => explain::run(args, host).await,
-        Command::Forget(args) => forget::run(args, host).await,
-        Command::Ping(args) => ping::run(args, host).await,
+        Command::Peers(args) => peers::run(args, ctx).await,
+        Command::Status(args) => status::run(args, ctx).await,
+        Command::Explain(args) => explain::run(args, ctx).await,
+        Command::Forget(args) => forget::run(args, ctx).await,
+        Command::Ping(args) => ping::run(args, ctx).await,
         Command::Doctor(args) => doctor::run(*args).await,
-        Command::Ticket(args) => ticket::run(args, host).await,
-        Command::Secret(args) => secret::run(args, host).await,
+        Command::Ticket(args) => ticket::run(args, ctx).await,
+        Command::Secret(args) => secret::run(args, ctx).await,
         Command::Diff(args) => diff::run(&args),
-        Command::Watch(args) => watch::run(&args, host).await,
+        Command::Watch(args) => watch::run(&args, ctx).await,
         #[cfg(feature = "blobs")]
-        Command::Blobs(command) => blobs::perform(command, host).await,
+        Command::Blobs(command) => blobs::perform(command, ctx).await,
     }
 }
 
-/// Takes a crawl into the public network if the node to start from, named by address alone, says that it is there.
+/// Selects the public network if a start node given by bare address reports being in it.
 async fn find_network(
     node: Option<&PeerRef>,
     args: &mut NetworkArgs,
     timeout: Duration,
-    host: &CommandContext,
+    ctx: &CommandContext,
 ) -> Result<()> {
-    let Some(ask) = of_unsaid_network(node, args, timeout)? else { return Ok(()) };
-    let endpoint = host.endpoint(ask.relay.clone(), ask.key.clone()).await?;
+    let Some(ask) = network_probe(node, args, timeout)? else { return Ok(()) };
+    let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network).with_timeout(ask.timeout);
     let asked = ask_first(&ask.nodes, |node| client.whoami(node)).await;
-    // Why it doesn't answer is said by the crawl.
+    // The crawl reports a failure itself.
     let about = asked.ok().and_then(|whoami| whoami.about);
     if about.is_some_and(|about| about.network_tag == Network::public().tag()) {
         args.topic = Some(DEFAULT_TOPIC.to_owned());
@@ -89,7 +89,7 @@ async fn find_network(
     Ok(())
 }
 
-/// Which peers are suspected or gone, as the node says.
+/// Queries a node for its suspected and gone peers.
 async fn absence(client: Client, node: EndpointAddr) -> Result<Absence, AskError> {
     let (states, now) = (client.connect(node).await?.states().await?, SystemTime::now());
     let mut absence = Absence::default();
@@ -99,7 +99,7 @@ async fn absence(client: Client, node: EndpointAddr) -> Result<Absence, AskError
     Ok(absence)
 }
 
-/// Asks one node after the other until one answers.
+/// Queries the nodes in order until one responds.
 async fn ask_first<T, F>(nodes: &[EndpointAddr], ask: impl Fn(EndpointAddr) -> F) -> Result<T>
 where
     F: Future<Output = Result<T, AskError>>,
@@ -119,7 +119,7 @@ where
     })
 }
 
-/// What to say when the only node that could be asked, or the first of them, failed.
+/// Builds the error for a failed query, with a hint.
 fn not_reached(node_id: &str, kind: FailKind, message: &str) -> CliError {
     let short_id = crate::output::short_id(node_id);
     let stop = CliError::no_source(format!("cannot query {short_id}: {kind} ({message})"));
@@ -129,7 +129,7 @@ fn not_reached(node_id: &str, kind: FailKind, message: &str) -> CliError {
     }
 }
 
-/// What to try after an error of [`id_client::FailKind`]'s list.
+/// Returns the hint for an [`id_client::FailKind`] name.
 fn hint(error: &str) -> Option<&'static str> {
     Some(match error {
         "no_address" => "give its address too (id@ip:port), or a ticket",
@@ -155,13 +155,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_hint_belongs_to_an_error_that_exists() {
+    fn hints_match_existing_error_kinds() {
         let hints = FailKind::ALL.iter().filter_map(|kind| hint(kind.as_str()));
         assert_eq!(hints.count(), 12);
     }
 
     #[test]
-    fn node_that_failed_is_named_with_what_it_said() {
+    fn failure_names_node_and_cause() {
         let stop = not_reached(&"ab".repeat(32), FailKind::NoAddress, "nowhere");
         assert_eq!(stop.to_string(), "cannot query ababababab: no_address (nowhere)");
         assert_eq!(stop.exit, Exit::NoSource);

@@ -1,4 +1,4 @@
-//! `peers`: the peers that nodes know, or that announce themselves.
+//! `peers`: lists peers by crawling nodes or by listening to gossip.
 
 mod gossip;
 mod handover;
@@ -27,10 +27,10 @@ use crate::{
 };
 use id_render::{Document, Extras, Header};
 
-pub(crate) async fn run(mut args: PeersArgs, host: &CommandContext) -> Result<Exit> {
-    find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, host).await?;
+pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
+    find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, ctx).await?;
     // The node knows which peers are up. Dialling would only add the wait for peers behind firewalls.
-    let is_listing = args.is_plain_table() && !host.is_verbose;
+    let is_listing = args.is_plain_table() && !ctx.is_verbose;
     let is_local = args.node.is_none();
     let mut settings = PeersSettings::new(args)?;
     if is_listing && matches!(settings.source, Source::Rpc(_)) {
@@ -39,15 +39,15 @@ pub(crate) async fn run(mut args: PeersArgs, host: &CommandContext) -> Result<Ex
             settings.relay = Relay::Disabled;
         }
     }
-    if settings.progress.is_chatty() {
+    if settings.progress.prints_notes() {
         fallback(&settings).iter().for_each(|text| stderr::note(text));
     }
-    let interrupt = host.interrupts.listen()?;
+    let interrupt = ctx.interrupts.listen()?;
     let header = Header::new(TOOL, &settings.network, SystemTime::now());
     let resumed = resumed(&settings, &header)?;
-    let detail = if host.is_verbose { Detail::All } else { Detail::Usual };
+    let detail = if ctx.is_verbose { Detail::All } else { Detail::Usual };
     let mut search = Search {
-        endpoint: endpoint(&settings, host).await?,
+        endpoint: endpoint(&settings, ctx).await?,
         printer: Printer::start(settings.format, settings.only.clone(), detail, &header)?,
         progress: Progress::start(settings.progress),
         settings: &settings,
@@ -59,28 +59,28 @@ pub(crate) async fn run(mut args: PeersArgs, host: &CommandContext) -> Result<Ex
         Source::Gossip(bootstrap) => search.listen(header, bootstrap).await?,
     };
     let Search { printer, progress, mut interrupt, .. } = search;
-    // The bar goes before data comes.
+    // Clear the progress bar before printing data.
     drop(progress);
     if let Some(handover) = &settings.handover {
-        handover::perform(handover, &settings, host, &mut outcome, &mut interrupt).await;
+        handover::perform(handover, &settings, ctx, &mut outcome, &mut interrupt).await;
     }
-    // From here on Ctrl-C ends us at once.
+    // From here on, Ctrl-C exits at once.
     drop(interrupt);
     printer.finish(&outcome.document, &outcome.extras)?;
-    host.learn(&settings.network, &outcome.document);
+    ctx.learn(&settings.network, &outcome.document);
     Ok(verdict::report_outcome(&outcome, &settings))
 }
 
-/// Who listens in a topic takes in connections too, and leaves its endpoint so.
-async fn endpoint(settings: &PeersSettings, host: &CommandContext) -> Result<Endpoint> {
+/// Returns the endpoint. A gossip listener accepts connections, so it can't share one.
+async fn endpoint(settings: &PeersSettings, ctx: &CommandContext) -> Result<Endpoint> {
     let (relay, key) = (settings.relay.clone(), settings.key.clone());
     match settings.source {
-        Source::Rpc(_) => host.endpoint(relay, key).await,
-        Source::Gossip(_) => host.own_endpoint(relay, key).await,
+        Source::Rpc(_) => ctx.endpoint(relay, key).await,
+        Source::Gossip(_) => ctx.own_endpoint(relay, key).await,
     }
 }
 
-/// Opens the file that is to be gone on from, if there is to be one.
+/// Opens the `--resume` journal, if requested.
 fn resumed(settings: &PeersSettings, header: &Header) -> Result<Option<(Journal, Past)>> {
     let (Some(path), Source::Rpc(seeds)) = (&settings.resume, &settings.source) else {
         return Ok(None);
@@ -91,7 +91,7 @@ fn resumed(settings: &PeersSettings, header: &Header) -> Result<Option<(Journal,
         network_tag: settings.network.tag(),
     };
     let (journal, past) = Journal::open(path, header, &frame, SystemTime::now())?;
-    if settings.progress.is_chatty() && past.n_answers() > 0 {
+    if settings.progress.prints_notes() && past.n_answers() > 0 {
         stderr::note(&format!(
             "resuming with {} responses from {}",
             past.n_answers(),
@@ -101,7 +101,7 @@ fn resumed(settings: &PeersSettings, header: &Header) -> Result<Option<(Journal,
     Ok(Some((journal, past)))
 }
 
-/// What to say when nobody can be asked, and nobody has said that that is wanted.
+/// Returns the notice for an implicit fallback to gossip.
 fn fallback(settings: &PeersSettings) -> Option<String> {
     let is_fallback =
         settings.wanted == Wanted::Either && matches!(settings.source, Source::Gossip(_));
@@ -113,33 +113,33 @@ fn fallback(settings: &PeersSettings) -> Option<String> {
     })
 }
 
-/// What a search for peers works with. `rpc` and `gossip` are the two ways to search.
+/// The state of a search, by crawl (`rpc`) or by listening (`gossip`).
 struct Search<'a> {
     settings: &'a PeersSettings,
     endpoint: Endpoint,
     interrupt: Interrupt,
     progress: Progress,
     printer: Printer,
-    /// What a crawl that was killed has noted, and where this one is to.
+    /// The `--resume` journal, and the responses already in it.
     resumed: Option<(Journal, Past)>,
 }
 
-/// What came of a search.
+/// The result of a search.
 #[derive(Debug)]
 struct Outcome {
     document: Document,
     extras: Extras,
     stopped_by: Option<StopReason>,
     reached: Reached,
-    /// What may be handed to a node.
+    /// The announcements to import.
     found: Vec<SignedAnnouncement>,
-    /// Why it wasn't handed over, or not all of it.
+    /// The error of a failed or partial import.
     not_handed: Option<CliError>,
 }
 
-/// Whether anybody was there to tell of peers.
+/// Whether any node responded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reached {
-    Somebody,
-    Nobody,
+    SomeNode,
+    NoNode,
 }

@@ -1,4 +1,4 @@
-//! `ping`: whether a node is there, how it is reached, and how long that takes.
+//! `ping`: a node's reachability, path and latency.
 
 use std::io::{Write, stdout};
 
@@ -10,13 +10,13 @@ use crate::{
     settings::AskSettings,
 };
 
-pub(crate) async fn run(args: PingArgs, host: &CommandContext) -> Result<Exit> {
+pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
     let settings = AskSettings::try_from(&args)?;
-    let endpoint = host.endpoint(settings.relay.clone(), settings.key.clone()).await?;
+    let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
     let client =
         Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
     for _ in 0..args.count.get() {
-        // `ask` has to know whom it asked, for the answer may be from any of a ticket's nodes.
+        // Any of a ticket's nodes may respond, so return the id too.
         let ping = |node: id_client::iroh::EndpointAddr| {
             let id = node.id.to_string();
             let pong = client.ping(node);

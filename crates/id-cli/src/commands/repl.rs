@@ -1,5 +1,4 @@
-//! `repl`: commands line by line, from a terminal or a pipe, in one session: with the endpoint that the
-//! first question needed, the next ones cost no bind.
+//! `repl`: runs commands from a terminal or a pipe in one session, reusing endpoints.
 
 mod completing;
 mod editor;
@@ -19,7 +18,7 @@ use self::{
 };
 use super::perform;
 use crate::{
-    Misunderstood,
+    ParseError,
     cli::{Command, Line, LineCommand, PeersArgs, ReplArgs},
     context::CommandContext,
     exit::{CliError, Exit},
@@ -31,42 +30,42 @@ use crate::{
 
 const UNAVAILABLE: &str = "no node running, peers unavailable";
 
-/// What nodes are called, as the session knows it: its commands learn it, its editor completes it.
+/// The session's known nodes: updated by commands, read by completion.
 type Nodes = Arc<Mutex<Known>>;
 
 pub(crate) async fn run(args: ReplArgs, is_verbose: bool) -> Result<Exit> {
     let nodes = Nodes::default();
     let learned = Arc::clone(&nodes);
     let learn = move |network: &_, found: &_| lock(&learned).learn(network, found);
-    let session = Session { host: CommandContext::session(is_verbose, learn)?, nodes, args };
+    let session = Session { ctx: CommandContext::session(is_verbose, learn)?, nodes, args };
     let ended = match stdin().is_terminal() && stdout().is_terminal() {
-        true => session.converse().await,
-        false => session.obey().await,
+        true => session.run_interactive().await,
+        false => session.run_script().await,
     };
-    session.host.close().await;
+    session.ctx.close().await;
     ended
 }
 
 struct Session {
     args: ReplArgs,
-    host: CommandContext,
+    ctx: CommandContext,
     nodes: Nodes,
 }
 
-/// What became of a line.
+/// The outcome of a line.
 #[derive(Debug, PartialEq, Eq)]
 enum Done {
-    /// It asked for nothing.
+    /// The line had no command.
     Nothing,
     Command(Exit),
-    /// Nobody reads what we print.
-    Unheard,
+    /// stdout is closed.
+    StdoutClosed,
     Quit,
 }
 
 impl Session {
-    /// Reads lines from a terminal, until the user has had enough.
-    async fn converse(&self) -> Result<Exit> {
+    /// Runs lines from a terminal until the user quits.
+    async fn run_interactive(&self) -> Result<Exit> {
         let mut editor = Editor::open(Arc::clone(&self.nodes), !self.args.no_history)?;
         stderr::note("`help` lists the commands, `quit` exits");
         if self.args.node.is_none() {
@@ -74,7 +73,7 @@ impl Session {
         }
         let prompt = editor::prompt(self.args.node.as_ref());
         loop {
-            // It blocks, on a thread that may; the endpoint's tasks go on meanwhile.
+            // The endpoint's tasks keep running on other threads while this blocks.
             let done = match tokio::task::block_in_place(|| editor.read(&prompt))? {
                 Read::Line(line) => self.perform(&line).await,
                 Read::Abandoned => Done::Nothing,
@@ -86,8 +85,8 @@ impl Session {
         }
     }
 
-    /// Reads lines from a pipe or a file, up to the first that fails, unless that is to be ignored.
-    async fn obey(&self) -> Result<Exit> {
+    /// Runs lines from a pipe or a file, up to the first failure unless `--keep-going` is set.
+    async fn run_script(&self) -> Result<Exit> {
         let mut script = Script::new(stdin());
         let mut first_failure = None;
         while let Some(line) = tokio::task::block_in_place(|| script.next_line())? {
@@ -100,74 +99,74 @@ impl Session {
                     stderr::note(&format!("the script stopped at line {}", script.line_number()));
                     return Ok(exit);
                 }
-                Done::Unheard | Done::Quit => break,
+                Done::StdoutClosed | Done::Quit => break,
             }
         }
         Ok(first_failure.unwrap_or(Exit::Ok))
     }
 
-    /// Does what a line says, and says why if it can't.
+    /// Runs a line, and prints any error.
     async fn perform(&self, line: &str) -> Done {
-        match self.understand(line) {
+        match self.parse_line(line) {
             Ok(None) => Done::Nothing,
             Ok(Some(LineCommand::Quit)) => Done::Quit,
-            Ok(Some(LineCommand::Command(command))) => self.carry_out(command).await,
-            Err(Misunderstood::Clap(usage)) => {
+            Ok(Some(LineCommand::Command(command))) => self.run_command(command).await,
+            Err(ParseError::Clap(usage)) => {
                 let exit = crate::explain(&usage);
                 if exit == Exit::Ok { Done::Nothing } else { Done::Command(exit) }
             }
-            Err(Misunderstood::Words(stop)) => Done::Command(stderr::outcome(Err(stop.into()))),
+            Err(ParseError::Words(stop)) => Done::Command(stderr::outcome(Err(stop.into()))),
         }
     }
 
-    /// What a line wants; `None` if nothing.
-    fn understand(&self, line: &str) -> Result<Option<LineCommand>, Misunderstood> {
-        let words = words::split(line).map_err(Misunderstood::Words)?;
+    /// Parses a line. Returns `None` if it is blank or a comment.
+    fn parse_line(&self, line: &str) -> Result<Option<LineCommand>, ParseError> {
+        let words = words::split(line).map_err(ParseError::Words)?;
         if words.is_empty() {
             return Ok(None);
         }
-        let words = lock(&self.nodes).stand_for(words).map_err(Misunderstood::Words)?;
+        let words = lock(&self.nodes).resolve_references(words).map_err(ParseError::Words)?;
         let words = words.into_iter().map(Into::into).collect();
         let mut local = LocalKnown::new(self.args.network.data_dir.clone());
         let find = |name: &str| {
             let found = lock(&self.nodes).find(name);
             found.or_else(|| local.find(name))
         };
-        // It may ask this machine's node, and blocks meanwhile.
+        // Name resolution may block on a query to the local node.
         let matches = tokio::task::block_in_place(|| {
             named::look_up(words, &Line::matches_of, Some(&self.args.network), find)
         })?;
-        let line = Line::new(matches, &self.args).map_err(Misunderstood::Clap)?;
+        let line = Line::new(matches, &self.args).map_err(ParseError::Clap)?;
         Ok(Some(line.command))
     }
 
-    async fn carry_out(&self, command: Command) -> Done {
+    async fn run_command(&self, command: Command) -> Done {
         let outcome = tokio::select! {
-            outcome = self.try_to(command) => outcome,
-            () = self.host.interrupts.ended() => {
+            outcome = self.try_run(command) => outcome,
+            () = self.ctx.interrupts.ended() => {
                 stderr::note("interrupted");
                 Ok(Exit::Interrupted)
             }
         };
-        self.host.tidy().await;
-        let is_unheard = outcome.as_ref().is_err_and(crate::exit::is_closed_pipe);
+        self.ctx.tidy().await;
+        let is_closed = outcome.as_ref().is_err_and(crate::exit::is_closed_pipe);
         match stderr::outcome(outcome) {
-            _ if is_unheard => Done::Unheard,
+            _ if is_closed => Done::StdoutClosed,
             exit => Done::Command(exit),
         }
     }
 
-    async fn try_to(&self, command: Command) -> Result<Exit> {
-        if asks_this_machine(&command)
+    async fn try_run(&self, command: Command) -> Result<Exit> {
+        if queries_local_node(&command)
             && let Some(stop) = self.missing()?
         {
             return Err(stop.into());
         }
-        perform(command, &self.host).await
+        perform(command, &self.ctx).await
     }
 
-    /// Why there is nobody to ask, if this machine's node is meant and doesn't run. Looked at each time:
-    /// it may have been started, or stopped.
+    /// Returns an error if the local node isn't running. Not cached, because the node may start or
+    /// stop during the session.
     fn missing(&self) -> Result<Option<CliError>> {
         let local = LocalNode::find(self.args.network.data_dir.as_deref())?;
         let stop = || CliError { message: UNAVAILABLE.to_owned(), ..local.missing() };
@@ -175,9 +174,9 @@ impl Session {
     }
 }
 
-/// Whether it is `peers`, and means this machine's node. In a session it doesn't listen in the topic
-/// instead, which would take long and isn't what was asked.
-fn asks_this_machine(command: &Command) -> bool {
+/// Returns whether the command is `peers` on the local node. A session doesn't fall back to the
+/// slow gossip listener.
+fn queries_local_node(command: &Command) -> bool {
     matches!(command, Command::Peers(PeersArgs { node: None, gossip: false, crawl, .. }) if crawl.bootstrap.is_empty())
 }
 

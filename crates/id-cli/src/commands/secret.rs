@@ -1,4 +1,4 @@
-//! `secret`: changes the secret of a private network, step by step, and shows who has it.
+//! `secret`: rotates the secret of a private network, and shows its progress.
 
 mod members;
 
@@ -32,22 +32,22 @@ use crate::{
     output::TOOL,
     settings::SecretSettings,
     source::LocalNode,
-    stderr as said,
+    stderr as messages,
 };
 
-/// How often to look whether all nodes have a secret.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// How long this machine's node may take to answer.
+/// Polling interval while a change spreads.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout of requests to the local node.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const FORMAT_VERSION: &str = "1.0";
 
-pub(crate) async fn run(args: SecretArgs, host: &CommandContext) -> Result<Exit> {
+pub(crate) async fn run(args: SecretArgs, ctx: &CommandContext) -> Result<Exit> {
     let common = args.step.common().clone();
     let SecretSettings { node, key, network, local } = SecretSettings::new(&common.network)?;
     let (relay, operator) = (id_node::endpoint::Relay::Disabled, key.public());
-    let endpoint = host.endpoint(relay, Some(key)).await?;
+    let endpoint = ctx.endpoint(relay, Some(key)).await?;
     let client = Client::new(endpoint).with_timeout(TIMEOUT);
-    let mut change = Change { client, operator, node, local, network, patience: common.timeout };
+    let mut change = Change { client, operator, node, local, network, timeout: common.timeout };
     match args.step {
         SecretStep::Status(args) => change.status(args.json).await,
         SecretStep::Show(_) => {
@@ -61,15 +61,15 @@ pub(crate) async fn run(args: SecretArgs, host: &CommandContext) -> Result<Exit>
             change.add(args.new_secret_file.as_deref()).await?;
             let exit = change.wait_for_all().await?;
             if exit == Exit::Ok {
-                said::note("next: `id-cli secret use` puts the new secret into tickets");
+                messages::note("next: `id-cli secret use` puts the new secret into tickets");
             }
             Ok(exit)
         }
         SecretStep::Use(_) => {
             change.check_takeover().await?;
             change.make(SecretChange::Use).await?;
-            said::note("tickets carry the new secret; the old one still works");
-            said::note(
+            messages::note("tickets carry the new secret; the old one still works");
+            messages::note(
                 "next: `id-cli secret remove`, once `id-cli secret status` shows that all nodes have the new one",
             );
             Ok(Exit::Ok)
@@ -79,16 +79,16 @@ pub(crate) async fn run(args: SecretArgs, host: &CommandContext) -> Result<Exit>
     }
 }
 
-/// A change that is made through this machine's node.
+/// A secret change, made through the local node.
 struct Change {
     client: Client,
-    /// The id as which it signs.
+    /// The id of the signing operator.
     operator: PublicKey,
     node: EndpointAddr,
     local: LocalNode,
     network: Network,
-    /// How long to wait for others.
-    patience: Duration,
+    /// How long to wait for the other nodes.
+    timeout: Duration,
 }
 
 impl Change {
@@ -119,18 +119,19 @@ impl Change {
     }
 
     async fn make(&mut self, change: SecretChange) -> Result<(), CliError> {
-        // In a large network, every node has much to do at once, and ours answers when it has done it.
-        let patient = self.client.clone().with_timeout(TIMEOUT.max(self.patience));
-        let client = patient.with_network(self.network.clone());
+        // In a large network the change causes a burst of work, which delays the local node's
+        // response.
+        let client = self.client.clone().with_timeout(TIMEOUT.max(self.timeout));
+        let client = client.with_network(self.network.clone());
         let made = async { client.connect(self.node.clone()).await?.change_secrets(change).await };
-        let told = made.await.map_err(|error| self.failed(&error))?;
-        // The network of before may be left soon.
-        let network = told.keyring.as_deref().map(Network::of_keyring);
+        let response = made.await.map_err(|error| self.failed(&error))?;
+        // The node may soon leave the previous network.
+        let network = response.keyring.as_deref().map(Network::of_keyring);
         network.into_iter().flatten().for_each(|network| self.network = network);
         Ok(())
     }
 
-    /// Adds the secret of this file, or a new one; none if the last one isn't used yet.
+    /// Adds the secret in `file`, or else a random one unless an unused one is pending.
     async fn add(&mut self, file: Option<&Path>) -> Result<()> {
         let secret = file.map(|file| {
             read_secret(file).with_context(|| format!("--new-secret-file {}", file.display()))
@@ -144,7 +145,7 @@ impl Change {
             return Err(CliError::usage("that secret is already in use: choose a new one").into());
         }
         if secret.is_none() && secrets.keyring.is_some() && !secrets.is_newest_used() {
-            said::note("a new secret was added before, and isn't used yet");
+            messages::note("a new secret was added before, and isn't used yet");
             return Ok(());
         }
         Ok(self.make(SecretChange::Add(secret)).await?)
@@ -160,34 +161,34 @@ impl Change {
         Ok(if lacking.is_empty() { Exit::Ok } else { Exit::Unmet })
     }
 
-    /// Waits until all nodes that are there have the newest secret, and says who hasn't.
+    /// Waits until all live nodes have the newest secret, and reports those that lack it.
     async fn wait_for_all(&self) -> Result<Exit> {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.timeout;
         let secrets = loop {
             let is_over = Instant::now() >= deadline;
             match self.ask().await {
                 Ok(secrets) if is_over || secrets.lacking().is_empty() => break secrets,
                 Err(error) if is_over => {
-                    said::note(
+                    messages::note(
                         "the secret is changed; run `id-cli secret status` later to see which nodes have it",
                     );
                     return Err(error);
                 }
-                // The change is made, and may keep the node too busy to answer in time.
-                _ => sleep(LOOK_AGAIN).await,
+                // The change is made, but may keep the node too busy to respond in time.
+                _ => sleep(POLL_INTERVAL).await,
             }
         };
         let newest = secrets.newest().tag();
         let n = secrets.members.values().filter(|it| it.networks.contains(&newest)).count();
         let lacking = secrets.reasons(&self.client).await;
         if lacking.is_empty() {
-            said::note(&format!("all {n} live nodes have the new secret"));
-            secrets.who_is_off().iter().for_each(|who| said::note(who));
+            messages::note(&format!("all {n} live nodes have the new secret"));
+            secrets.offline_notice().iter().for_each(|notice| messages::note(notice));
             return Ok(Exit::Ok);
         }
-        said::failure(&format!("{n} nodes have the new secret; {} lack it", lacking.len()));
+        messages::failure(&format!("{n} nodes have the new secret; {} lack it", lacking.len()));
         for (id, why) in &lacking {
-            said::note(&format!("{}: {why}", secrets.called(id)));
+            messages::note(&format!("{}: {why}", secrets.label(id)));
         }
         Ok(Exit::Unmet)
     }
@@ -197,26 +198,28 @@ impl Change {
         let secrets = self.ask().await?;
         if !secrets.is_newest_used() {
             if !is_sure {
-                said::warning(
+                messages::warning(
                     "this discards the new secret; to remove the old one, run `id-cli secret use` first",
                 );
                 confirm("Discard the new secret and keep the old one?")?;
             }
             self.make(SecretChange::Remove).await?;
-            said::note("the new secret is discarded");
+            messages::note("the new secret is discarded");
             return Ok(Exit::Ok);
         }
         let lacking = secrets.lacking();
         if !lacking.is_empty() && !is_sure {
-            let names: Vec<_> = lacking.iter().map(|id| secrets.called(id)).collect();
-            said::warning(&format!(
+            let names: Vec<_> = lacking.iter().map(|id| secrets.label(id)).collect();
+            messages::warning(&format!(
                 "these nodes lack the new secret, and will be left behind: {}",
                 names.join(", ")
             ));
             confirm("Remove the old secret anyway?")?;
         }
         self.remove_old().await?;
-        said::note("the old secret is removed; offline nodes receive the new one when they return");
+        messages::note(
+            "the old secret is removed; offline nodes receive the new one when they return",
+        );
         Ok(Exit::Ok)
     }
 
@@ -227,7 +230,7 @@ impl Change {
         let used = self.network.tag();
         let old: Vec<_> =
             old.accepted().iter().chain([&old]).filter(|it| it.tag() != used).collect();
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.timeout;
         while Instant::now() < deadline {
             let whoami = old.iter().map(async |network| {
                 let client = self.client.clone().with_network(only(network));
@@ -237,12 +240,12 @@ impl Change {
             if answers.into_iter().all(|it| it.is_ok_and(|whoami| whoami.about.is_none())) {
                 return Ok(());
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Fails if this machine would go on alone with a change that another one has begun.
+    /// Fails if continuing another operator's change would affect only this node.
     async fn check_takeover(&self) -> Result<()> {
         if self.local.last_operator().is_some_and(|last| last != self.operator) {
             let secrets = self.ask().await?;
@@ -251,7 +254,8 @@ impl Change {
         Ok(())
     }
 
-    /// Those of `members` that don't trust this machine's operator. Fails if all say so that answer.
+    /// Returns the `members` that don't trust the local operator. Fails if no responding member
+    /// does.
     async fn check_trust(
         &self,
         secrets: &Secrets,
@@ -285,12 +289,12 @@ impl Change {
         let distrusting = self.check_trust(&secrets, &members).await?;
         let is_named = |id: &PublicKey| members.contains(id) || excluded.contains(id);
         if let Some(names) = secrets.names(|id, _| !is_named(id) && *id != self.node.id) {
-            said::warning(&format!("not kept, and left behind in the old network: {names}"));
+            messages::warning(&format!("not kept, and left behind in the old network: {names}"));
         }
         if !args.yes {
-            said::note("these nodes will receive the new secret:");
+            messages::note("these nodes will receive the new secret:");
             let line = |id: &PublicKey| {
-                let is_gone = secrets.members.get(id).is_none_or(|it| !it.is_there());
+                let is_gone = secrets.members.get(id).is_none_or(|it| !it.is_live());
                 let note = match () {
                     () if is_gone => ", gone",
                     () if distrusting.contains(id) => {
@@ -298,13 +302,13 @@ impl Change {
                     }
                     () => "",
                 };
-                format!("  {}{note}", secrets.called(id))
+                format!("  {}{note}", secrets.label(id))
             };
             let mut lines: Vec<_> = members.iter().map(line).collect();
             lines.sort();
-            lines.iter().for_each(|line| said::note(line));
+            lines.iter().for_each(|line| messages::note(line));
             if kept.is_empty() {
-                said::note(
+                messages::note(
                     "an attacker with the secret may have added some of them; list yours with `--keep`",
                 );
             }
@@ -313,19 +317,19 @@ impl Change {
         self.make(SecretChange::Exclude(Exclusion::new(&excluded, &members))).await?;
         let exit = self.wait_for_all().await?;
         if exit != Exit::Ok {
-            said::warning(
+            messages::warning(
                 "nodes that lack the new secret stay in the old network, with the revoked nodes",
             );
         }
         self.make(SecretChange::Use).await?;
         self.remove_old().await?;
-        let names: Vec<_> = excluded.iter().map(|id| secrets.called(id)).collect();
-        said::note(&format!("revoked: {}", names.join(", ")));
+        let names: Vec<_> = excluded.iter().map(|id| secrets.label(id)).collect();
+        messages::note(&format!("revoked: {}", names.join(", ")));
         Ok(exit)
     }
 }
 
-/// Asks at the terminal. Where there is none, nothing is done.
+/// Prompts for confirmation. Fails without a terminal.
 fn confirm(question: &str) -> Result<(), CliError> {
     let stop =
         |message: &str| CliError { exit: Exit::Failure, message: message.to_owned(), hint: None };
@@ -351,20 +355,20 @@ fn state(state: SecretState) -> &'static str {
 }
 
 fn to_text(secrets: &Secrets, lacking: &[(PublicKey, String)]) -> String {
-    let n_there = secrets.members.values().filter(|it| it.is_there()).count();
+    let n_live = secrets.members.values().filter(|it| it.is_live()).count();
     let mut text = format!("{:<12}{:<10}NODES\n", "SECRET OF", "STATE");
     for (network, of) in &secrets.networks {
         let tag = network.tag();
         let n = secrets.members.values().filter(|it| it.networks.contains(&tag)).count();
         let short = &tag.to_string()[..10];
-        text += &format!("{short:<12}{:<10}{n} of {n_there}\n", state(*of));
+        text += &format!("{short:<12}{:<10}{n} of {n_live}\n", state(*of));
     }
     for (id, why) in lacking {
-        text += &format!("{} lacks the newest: {why}\n", secrets.called(id));
+        text += &format!("{} lacks the newest: {why}\n", secrets.label(id));
     }
-    text.extend(secrets.who_accepts_old().map(|who| who + "\n"));
+    text.extend(secrets.old_secret_notice().map(|notice| notice + "\n"));
     for id in secrets.keyring.iter().flat_map(|keyring| &keyring.excluded) {
-        text += &format!("{} is shut out\n", secrets.called(id));
+        text += &format!("{} is shut out\n", secrets.label(id));
     }
     for operator in &secrets.operators {
         text += &format!("trusted operator: {operator}\n");
@@ -394,9 +398,9 @@ struct SecretInfo {
 struct NodeInfo<'a> {
     node_id: String,
     name: Option<&'a str>,
-    /// None, if it is gone.
+    /// Empty if the node is gone.
     network_tags: Vec<String>,
-    /// Why it lacks the newest secret, if it does.
+    /// The reason why it lacks the newest secret.
     lacks_newest: Option<&'a str>,
 }
 

@@ -1,4 +1,4 @@
-//! `status`, also called `whoami`: who a node is and how it is doing.
+//! `status`, also called `whoami`: a node's identity and health.
 
 use std::{
     collections::BTreeMap,
@@ -23,30 +23,31 @@ use crate::{
     stderr,
 };
 
-/// Most peers whose names are looked up. Origin: neighbours are few, and the table of a large network is long.
+/// Maximum number of peers listed to find the neighbours' names. Origin: neighbours are few, and
+/// large tables are slow to list.
 const MAX_NAMED: usize = 1000;
 
-pub(crate) async fn run(args: StatusArgs, host: &CommandContext) -> Result<Exit> {
+pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> {
     let settings = AskSettings::try_from(&args)?;
-    let endpoint = host.endpoint(settings.relay.clone(), settings.key.clone()).await?;
+    let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
     let client =
         Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
     let answers =
-        ask_first(&settings.nodes, |node| ask(client.clone(), node, host.is_verbose)).await?;
+        ask_first(&settings.nodes, |node| ask(client.clone(), node, ctx.is_verbose)).await?;
     let document = StatusDocument::new(&answers, SystemTime::now());
     match args.json {
         true => document.render_json(&mut stdout().lock())?,
-        false if host.is_verbose => {
+        false if ctx.is_verbose => {
             let mut text = Vec::new();
             document.render_all(&settings.network, &mut text)?;
-            fit::print(&text, fit::behind_key)?;
+            fit::print(&text, fit::value_column)?;
         }
-        // Scripts read all of it.
+        // Scripts get all fields.
         false if !stdout().is_terminal() => document.render_text(&mut stdout().lock())?,
         false => {
             let mut text = Vec::new();
             document.render_summary(&settings.network, &mut text)?;
-            fit::print(&text, fit::behind_key)?;
+            fit::print(&text, fit::value_column)?;
             stderr::note("-v adds discovery channels, introducers and counters");
         }
     }
@@ -61,7 +62,7 @@ pub(crate) async fn run(args: StatusArgs, host: &CommandContext) -> Result<Exit>
     Ok(Exit::Ok)
 }
 
-/// A node that says who it is has answered, even if it says no more to strangers.
+/// Queries a node. Only `whoami` must succeed, since non-members are refused the rest.
 async fn ask(client: Client, node: EndpointAddr, wants_names: bool) -> Result<Answers, AskError> {
     let session = client.connect(node.clone()).await?;
     let whoami = session.whoami().await?;
@@ -82,7 +83,7 @@ async fn ask(client: Client, node: EndpointAddr, wants_names: bool) -> Result<An
     })
 }
 
-/// What the peers of a node call themselves, by node id.
+/// Returns the names of a node's peers, by id.
 async fn names_of_peers(client: &Client, node: EndpointAddr) -> BTreeMap<String, String> {
     let entries = client.list_peers(node).take(MAX_NAMED).filter_map(async |entry| {
         let announcement = entry.ok()?.announcement;

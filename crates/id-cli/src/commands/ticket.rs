@@ -1,4 +1,4 @@
-//! `ticket`: what to hand to somebody who shall find a node's network.
+//! `ticket`: prints a ticket for joining a node's network.
 
 use std::io::{Write, stdout};
 
@@ -17,12 +17,12 @@ use crate::{
     stderr,
 };
 
-pub(crate) async fn run(args: TicketArgs, host: &CommandContext) -> Result<Exit> {
+pub(crate) async fn run(args: TicketArgs, ctx: &CommandContext) -> Result<Exit> {
     let settings = TicketSettings::new(&args)?;
     let ask = &settings.ask;
-    let endpoint = host.endpoint(ask.relay.clone(), ask.key.clone()).await?;
+    let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network.clone()).with_timeout(ask.timeout);
-    // The node is asked, because it knows best where it can be reached.
+    // The node itself knows its reachable addresses best.
     let answer = |node: EndpointAddr| {
         let whoami = client.whoami(node.clone());
         async move { whoami.await.map(|whoami| (node, whoami)) }
@@ -46,7 +46,7 @@ pub(crate) async fn run(args: TicketArgs, host: &CommandContext) -> Result<Exit>
     Ok(Exit::Ok)
 }
 
-/// Where the node says it can be dialled; where we dialled it, if it announces nothing.
+/// Returns the node's announced addresses, or the dialled ones if it announces none.
 fn announced_addr(node: &EndpointAddr, whoami: &Whoami) -> Result<EndpointAddr, CliError> {
     let Some(about) = &whoami.about else {
         let why = "this network is private";

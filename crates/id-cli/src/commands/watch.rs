@@ -1,6 +1,6 @@
-//! `watch`: who comes, goes and changes.
+//! `watch`: reports added, removed and changed peers.
 //!
-//! [`rounds`] decides, without any I/O: what a round stands on, whom it asks, and what is news.
+//! [`rounds`] decides, without I/O, which peers to query and which changes to report.
 
 mod exec;
 mod rounds;
@@ -38,18 +38,18 @@ use crate::{
 };
 use id_render::{Absence, Document, Header, model::Summary};
 
-/// How long a node may take to say how peers went. Origin: a guess; it answered a moment ago.
+/// Timeout of the query for gone peers. Origin: a guess; the node has just responded.
 const GONE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) async fn run(args: &WatchArgs, host: &CommandContext) -> Result<Exit> {
+pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> {
     if let Some(command) = &args.exec {
-        return exec::run(command, args, host).await;
+        return exec::run(command, args, ctx).await;
     }
     let mut args = args.clone();
-    find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, host).await?;
+    find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, ctx).await?;
     let settings = WatchSettings::new(&args)?;
-    let interrupt = host.interrupts.listen()?;
-    let endpoint = host.endpoint(settings.relay.clone(), settings.key.clone()).await?;
+    let interrupt = ctx.interrupts.listen()?;
+    let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
     let header = Header::new(TOOL, &settings.network, SystemTime::now());
     let seeds = settings.seeds.iter().map(|seed| seed.id);
     let watch = Watch {
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &WatchArgs, host: &CommandContext) -> Result<Exit>
     watch.run(&header).await
 }
 
-/// What watching works with.
+/// The state of a running watch.
 struct Watch<'a> {
     settings: &'a WatchSettings,
     endpoint: Endpoint,
@@ -72,7 +72,7 @@ struct Watch<'a> {
     printer: Printer,
     rounds: Rounds,
     started: Instant,
-    /// What was warned of last, so that it isn't said in each round.
+    /// The last warning, to avoid repeating it in each round.
     doubts: Option<String>,
 }
 
@@ -81,14 +81,14 @@ impl Watch<'_> {
         for number in 1.. {
             let Some(report) = self.crawl().await else { return Ok(Exit::Interrupted) };
             let reached = reached(&report);
-            if number == 1 && reached == Reached::Nobody {
-                return Err(nobody(&report));
+            if number == 1 && reached == Reached::NoNode {
+                return Err(no_source(&report));
             }
-            self.tell(header, number, &report, reached).await?;
+            self.report_round(header, number, &report, reached).await?;
             if self.settings.times.is_some_and(|times| times.get() <= number) {
                 return Ok(ended(&report, reached));
             }
-            // Unlike a moment, a time may be as long as it likes.
+            // A `Duration` can't overflow here, as an `Instant` could.
             let pause = self.rounds.next().saturating_sub(self.started.elapsed());
             tokio::select! {
                 () = sleep(pause) => {}
@@ -98,7 +98,7 @@ impl Watch<'_> {
         unreachable!("the round counter can't overflow")
     }
 
-    /// `None` if the user has had enough.
+    /// Runs one crawl. Returns `None` if interrupted.
     async fn crawl(&mut self) -> Option<CrawlReport> {
         let mut crawl = Crawler::builder(self.endpoint.clone())
             .seeds(self.settings.seeds.iter().cloned())
@@ -119,8 +119,8 @@ impl Watch<'_> {
         }
     }
 
-    /// Takes in a round, and prints what is new.
-    async fn tell(
+    /// Processes a round, and prints its changes.
+    async fn report_round(
         &mut self,
         header: &Header,
         number: u64,
@@ -131,11 +131,11 @@ impl Watch<'_> {
         let document = Document::of_crawl(header.clone(), report);
         let news = self.rounds.end(report, &document, reached);
         let has_gone = news.iter().any(|news| matches!(news, News::Went { .. }));
-        let absence = if has_gone { self.who_is_gone().await } else { Absence::default() };
+        let absence = if has_gone { self.gone_peers().await } else { Absence::default() };
         let Tally { n_asked, n_recalled, .. } = *self.rounds.tally();
         let round = Round {
             number,
-            reached: reached == Reached::Somebody,
+            reached: reached == Reached::SomeNode,
             asked: n_asked,
             recalled: n_recalled,
             crawl: &document.crawl,
@@ -148,8 +148,8 @@ impl Watch<'_> {
         Ok(self.printer.round(&news, &absence, &round, SystemTime::now())?)
     }
 
-    /// How peers went, as the first node says. One of an earlier release doesn't.
-    async fn who_is_gone(&self) -> Absence {
+    /// Queries the first seed for gone peers. Earlier releases report none.
+    async fn gone_peers(&self) -> Absence {
         let client = Client::new(self.endpoint.clone());
         let client = client.with_network(self.settings.network.clone()).with_timeout(GONE_TIMEOUT);
         match self.settings.seeds.first() {
@@ -158,10 +158,10 @@ impl Watch<'_> {
         }
     }
 
-    /// Says what makes the round mean less than it seems to, unless the last one had the same fault.
+    /// Warns of an incomplete round, unless the previous one had the same warning.
     fn warn(&mut self, report: &CrawlReport, reached: Reached) {
         let doubts = match report.stopped_by {
-            _ if reached == Reached::Nobody => {
+            _ if reached == Reached::NoNode => {
                 Some("no start node responds: changes can't be detected".to_owned())
             }
             Some(StopReason::MaxPeers) => {
@@ -183,16 +183,16 @@ impl Watch<'_> {
     }
 }
 
-/// How the last of a given number of rounds ended.
+/// Returns the exit code for the last round of `--times`.
 fn ended(report: &CrawlReport, reached: Reached) -> Exit {
     match report.stopped_by {
-        _ if reached == Reached::Nobody => Exit::NoSource,
+        _ if reached == Reached::NoNode => Exit::NoSource,
         Some(_) => Exit::StoppedEarly,
         None => Exit::Ok,
     }
 }
 
-fn nobody(report: &CrawlReport) -> anyhow::Error {
+fn no_source(report: &CrawlReport) -> anyhow::Error {
     let failure = report.peers.iter().find_map(|peer| match &peer.status {
         PeerStatus::Failed { kind, message } => Some((peer.node_id, *kind, message)),
         _ => None,

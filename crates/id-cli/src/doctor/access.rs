@@ -1,4 +1,4 @@
-//! Do the peers let this node in, and it them?
+//! Step `access`: the allow and deny lists of this node and its peers.
 
 use id_client::FailKind;
 

@@ -1,9 +1,9 @@
-//! Which of the faults is it, most likely?
+//! Selection of the most likely cause.
 
 use super::{Facts, Finding, Step, Verdict};
 
-/// What keeps a node from running comes first, then what keeps packets from travelling, then what keeps
-/// nodes from believing each other, then single ways to find them.
+/// The priority of causes: startup, then connectivity, then validation between nodes, then
+/// individual discovery channels.
 const ORDER: &[Step] = &[
     Step::DataDir,
     Step::Key,
@@ -25,12 +25,12 @@ const ORDER: &[Step] = &[
     Step::ThirdParties,
 ];
 
-/// The fault that comes first among the causes.
+/// Returns the fault with the highest priority.
 pub(super) fn first_fault(findings: &[Finding]) -> Option<&Finding> {
     first(findings, Verdict::Fault)
 }
 
-/// One sentence.
+/// Summarizes the diagnosis in one sentence.
 pub(super) fn sentence(findings: &[Finding], facts: &Facts) -> String {
     if let Some(fault) = first_fault(findings) {
         return format!("Most likely the cause is {}: {}.", fault.step.as_str(), fault.seen);

@@ -1,4 +1,4 @@
-//! Is this machine's clock that of the others?
+//! Step `clock`: the clock offset from the peers.
 
 use super::{
     Finding, Step,
@@ -7,11 +7,10 @@ use super::{
 
 const STEP: Step = Step::Clock;
 
-/// From which difference, in seconds, nodes don't meet. Origin: records in the DHT are looked for in this
-/// minute and the last; and an announcement counts for four intervals, which are 120 s.
+/// The offset beyond which nodes don't meet, in seconds. Origin: DHT lookups cover this minute and
+/// the last, and an announcement is valid for four intervals, 120 s.
 const MAX_OFFSET_SECS: u64 = 120;
-/// How much of a difference may be the way of the answer, in seconds. Origin: the longest time-out of a
-/// question.
+/// The allowance for response latency, in seconds. Origin: the longest query timeout.
 const SLACK_SECS: u64 = 10;
 
 pub(super) fn judge(facts: &Facts) -> Finding {
@@ -44,8 +43,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     }
 }
 
-/// How many seconds our clock is ahead of the peer's; 0 if it can be right. A peer's newest announcement is
-/// up to one interval old.
+/// Returns how many seconds our clock is ahead of the peer's, or 0 if they may agree. A peer's
+/// newest announcement is up to one interval old.
 fn offset(answer: &Answer, announced: Announced) -> i64 {
     let earliest = announced.timestamp_secs.saturating_sub(SLACK_SECS);
     let latest = announced
@@ -73,7 +72,7 @@ fn in_words(secs: u64) -> String {
     }
 }
 
-/// What the running node has counted that says the same.
+/// Describes the node's counters that corroborate a clock error.
 fn refused(facts: &Facts) -> String {
     let count = |name| facts.own_status().and_then(|own| own.counters.get(name)).copied();
     let n: u64 = ["refused_expired", "refused_future_dated"].into_iter().filter_map(count).sum();

@@ -1,4 +1,4 @@
-//! Can the node keep what it must remember?
+//! Step `data_dir`: whether the data directory is writable.
 
 use super::{
     Finding, Step,

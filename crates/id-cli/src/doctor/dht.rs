@@ -1,4 +1,4 @@
-//! Can records be left in the DHT, and read?
+//! Step `dht`: whether records can be stored and read.
 
 use super::{Finding, Step, facts::Facts};
 
@@ -40,8 +40,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     }
 }
 
-/// Whose records are there. This node's own may be missing: others may have left enough, or have
-/// overwritten it.
+/// Describes the network's records. This node's may be missing: there may be enough others, or it
+/// was overwritten.
 fn records(facts: &Facts, authors: &[id_client::id_proto::iroh_base::PublicKey]) -> String {
     let own = facts.own_status().is_some_and(|own| authors.contains(&own.node_id));
     match (authors.len(), own) {

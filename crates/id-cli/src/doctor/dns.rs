@@ -1,4 +1,4 @@
-//! Do the names resolve that this configuration needs?
+//! Step `dns`: whether the configured names resolve.
 
 use super::{
     Finding, Step,
@@ -26,7 +26,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     }
 }
 
-/// The first few.
+/// Lists the first two names, with their errors.
 fn listed(names: &[&Name]) -> String {
     let one = |name: &&Name| {
         let error = name.resolved.as_ref().err().map_or("", String::as_str);

@@ -1,4 +1,4 @@
-//! What the probes have seen. Text may be a peer's: hostile in a terminal.
+//! The probes' results. Text may come from peers, and must be sanitized for a terminal.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,82 +12,82 @@ use id_client::{
 };
 use id_node::checkup::{DhtCheck, MdnsCheck};
 
-/// Everything.
+/// The results of all probes.
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(crate) config: Config,
     pub(crate) data_dir: DataDir,
     pub(crate) key: Key,
     pub(crate) instance: Instance,
-    /// What this machine's node answers.
+    /// The local node's response.
     pub(crate) own: Own,
-    pub(crate) ways_out: WaysOut,
+    pub(crate) routes: Routes,
     /// Every name that the configuration needs.
     pub(crate) names: Vec<Name>,
-    /// `None`: no relay tells how we look from outside.
+    /// `None` if no relay reports our public address.
     pub(crate) outside: Option<Outside>,
-    /// Empty: no relay is configured.
+    /// Empty if no relay is configured.
     pub(crate) relays: Vec<Relay>,
-    /// `None`: not used.
+    /// `None` if the DHT is disabled.
     pub(crate) dht: Option<DhtCheck>,
-    /// `None`: not used.
+    /// `None` if mDNS is disabled.
     pub(crate) mdns: Option<LocalNetwork>,
     pub(crate) peers: Vec<Peer>,
     /// Bootstrap hosts at which no node responds, each with the reason.
     pub(crate) silent_seeds: Vec<String>,
     /// The running node and its live peers.
     pub(crate) listed: Vec<Listed>,
-    /// What was heard in the topic, where no node could be asked for it.
+    /// The gossip listener's result, if no node runs.
     pub(crate) heard: Option<TopicPeers>,
 }
 
-/// What came of asking the local network.
+/// The result of the mDNS probe.
 #[derive(Debug)]
 pub(crate) struct LocalNetwork {
     pub(crate) check: MdnsCheck,
-    /// Whether this machine's own question came in again.
+    /// Whether our own multicast query was looped back.
     pub(crate) hears_itself: bool,
-    /// How many other private networks have nodes there, and whether the public one has.
+    /// The number of other private networks on the LAN.
     pub(crate) n_other_private: usize,
     pub(crate) has_public: bool,
 }
 
-/// What of the settings matters here. No secret is among it.
+/// The relevant settings, without secrets.
 #[derive(Debug)]
 pub(crate) struct Config {
     pub(crate) topic: String,
     pub(crate) tag: String,
     pub(crate) is_private: bool,
     pub(crate) gossip: bool,
-    /// Whether the node listens to this machine only.
+    /// Whether the node is bound to loopback.
     pub(crate) is_local: bool,
-    /// Whom this configuration contacts besides peers.
+    /// The third parties that this configuration contacts.
     pub(crate) third_parties: Vec<String>,
 }
 
 /// The data directory.
 #[derive(Debug)]
 pub(crate) enum DataDir {
-    /// Nothing is kept on disk.
+    /// The node is ephemeral.
     Unused,
-    /// It will be made at the first start.
+    /// It will be created at the first start.
     Missing(PathBuf),
-    /// It can be written to.
+    /// It is writable.
     Usable(PathBuf),
-    /// There is no room.
+    /// The file system is full.
     Full(PathBuf, String),
     /// Another error.
     Unusable(PathBuf, String),
-    /// It is another user's, and we may not look into it.
+    /// It belongs to another user, and is inaccessible.
     Foreign(PathBuf),
 }
 
 /// The node's key.
 #[derive(Debug)]
 pub(crate) enum Key {
-    /// A new one at each start.
+    /// The node is ephemeral.
     Unused,
-    /// It will be made at the first start.
+    /// It will be created at the first start.
     Missing,
     Good(PublicKey),
     /// Others can read it.
@@ -95,31 +95,35 @@ pub(crate) enum Key {
         path: PathBuf,
         mode: u32,
     },
-    /// It is no key, or can't be read.
+    /// It is invalid or unreadable.
     Bad(String),
-    /// It is another user's.
+    /// It belongs to another user.
     Foreign,
 }
 
-/// Who runs on the data directory.
+/// The process that owns the data directory.
 #[derive(Debug)]
 pub(crate) enum Instance {
-    /// Nobody.
     None,
-    /// Nobody any more: the last one ended without removing what it had noted.
-    Crashed { pid: u32 },
-    /// A node, which says in which network it is.
-    Node { pid: u32, topic: String, tag: String },
-    /// Somebody holds the lock and doesn't say who it is.
+    /// The last node exited without removing its runtime file.
+    Crashed {
+        pid: u32,
+    },
+    /// A running node.
+    Node {
+        pid: u32,
+        topic: String,
+        tag: String,
+    },
+    /// An unidentified process holds the lock.
     Unknown(PathBuf),
 }
 
-/// What this machine's node says of itself.
+/// The result of querying the local node.
 #[derive(Debug)]
 pub(crate) enum Own {
-    /// None runs.
     NotRunning,
-    /// The one that runs is in another network.
+    /// The running node is in another network.
     OtherNetwork,
     Fails {
         kind: FailKind,
@@ -128,7 +132,7 @@ pub(crate) enum Own {
     Answers(Box<OwnStatus>),
 }
 
-/// How it is doing.
+/// The local node's status.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnStatus {
     pub(crate) node_id: PublicKey,
@@ -142,9 +146,9 @@ pub(crate) struct OwnStatus {
     pub(crate) counters: BTreeMap<String, u64>,
 }
 
-/// By which of this machine's addresses packets would leave it.
+/// The source addresses of the default routes.
 #[derive(Debug, Default)]
-pub(crate) struct WaysOut {
+pub(crate) struct Routes {
     pub(crate) v4: Option<IpAddr>,
     pub(crate) v6: Option<IpAddr>,
 }
@@ -153,18 +157,18 @@ pub(crate) struct WaysOut {
 #[derive(Debug)]
 pub(crate) struct Name {
     pub(crate) name: String,
-    /// What for.
+    /// The use of the name.
     pub(crate) purpose: &'static str,
     pub(crate) resolved: Result<(), String>,
 }
 
-/// How this machine looks from outside, as relays say.
+/// This machine's public addresses and NAT behaviour, as relays report them.
 #[derive(Debug)]
 pub(crate) struct Outside {
     pub(crate) udp_v4: bool,
     pub(crate) udp_v6: bool,
     pub(crate) addrs: Vec<SocketAddr>,
-    /// Whether the router takes another port for each destination.
+    /// Whether the NAT is symmetric: it maps a new port for each destination.
     pub(crate) mapping_varies: Option<bool>,
     pub(crate) captive_portal: bool,
 }
@@ -176,25 +180,25 @@ pub(crate) struct Relay {
     pub(crate) state: RelayState,
 }
 
-/// What came of connecting to it.
+/// The state of the connection to a relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RelayState {
     Connected,
-    /// It is spare: another one is the home.
+    /// Unused, because another relay is the home relay.
     Spare,
     Failed(String),
 }
 
-/// A peer that was asked who it is.
+/// A queried peer.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) node_id: PublicKey,
     pub(crate) why: Why,
-    /// Whether it is on this machine, so that reaching it says nothing of the network.
+    /// Whether it is on this machine, so that reaching it proves nothing about the network.
     pub(crate) is_here: bool,
     /// Whether the lists in this node's settings admit it.
     pub(crate) is_admitted: bool,
-    /// Whether it refuses the node itself, if not others; `None` if that wasn't tried.
+    /// Whether it refuses the node's own identity; `None` if untested.
     pub(crate) refuses_node: Option<bool>,
     pub(crate) outcome: Result<Answer, Failure>,
 }
@@ -217,18 +221,18 @@ pub(crate) enum Dial {
     Failed(FailKind),
 }
 
-/// Why it was asked.
+/// The reason for querying a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Why {
     /// It was named on the command line.
     Named,
-    /// The node joins through it.
+    /// It is a bootstrap peer.
     Bootstrap,
-    /// It was found.
+    /// It was discovered.
     Found,
 }
 
-/// What a peer answered.
+/// A peer's response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) versions: Vec<u16>,
@@ -236,9 +240,9 @@ pub(crate) struct Answer {
     pub(crate) agent: Option<String>,
     pub(crate) standing: NetworkMatch,
     pub(crate) path: PathKind,
-    /// Our clock when it answered, in unix seconds.
+    /// Our time of the response, in Unix seconds.
     pub(crate) asked_at: u64,
-    /// When its newest announcement was made, by its clock, and for how long it is the newest.
+    /// The timestamp and interval of its newest announcement.
     pub(crate) announced: Option<Announced>,
 }
 
@@ -249,24 +253,24 @@ pub(crate) struct Announced {
     pub(crate) interval_secs: u32,
 }
 
-/// What we are to a peer.
+/// The relation between a peer's network and ours.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NetworkMatch {
     Member,
-    /// Its network is private, and we didn't prove to be in it.
+    /// Its network is private, and our membership proof failed.
     Stranger,
     /// It is in the network of this tag.
     Elsewhere(String),
 }
 
-/// Why a peer didn't answer.
+/// The error of a failed query.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) kind: FailKind,
     pub(crate) message: String,
 }
 
-/// What an observer heard.
+/// The gossip listener's counts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TopicPeers {
     pub(crate) n_peers: usize,
@@ -274,19 +278,19 @@ pub(crate) struct TopicPeers {
 }
 
 impl Peer {
-    /// How people see it.
+    /// Returns the abbreviated id.
     pub(crate) fn short_id(&self) -> String {
         self.node_id.fmt_short().to_string()
     }
 }
 
 impl Facts {
-    /// Who answered.
+    /// Returns the peers that responded.
     pub(super) fn answers(&self) -> impl Iterator<Item = (&Peer, &Answer)> {
         self.peers.iter().filter_map(|peer| Some((peer, peer.outcome.as_ref().ok()?)))
     }
 
-    /// How many peers this node has, or would have.
+    /// Returns the number of peers that the node has, or would have if it ran.
     pub(super) fn n_peers(&self) -> u64 {
         match (&self.own, &self.heard) {
             (Own::Answers(own), _) => own.table_size,

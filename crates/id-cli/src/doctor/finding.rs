@@ -1,22 +1,21 @@
-//! What a step came to.
+//! The result of a step.
 
 use super::Step;
 
-/// How it is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// As it should be.
     Ok,
-    /// Not as it could be; nodes may find each other all the same.
+    /// Degraded, but nodes may still find each other.
     Warning,
     /// Broken.
     Fault,
-    /// Not looked at, or what was seen follows from another step's fault.
+    /// Not checked, or a consequence of another step's fault.
     Skipped,
 }
 
 impl Verdict {
-    /// The stable name.
+    /// Returns the stable name.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -32,9 +31,9 @@ impl Verdict {
 pub(crate) struct Finding {
     pub(crate) step: Step,
     pub(crate) verdict: Verdict,
-    /// What was seen, or why nothing was looked at.
+    /// The observation, or the reason for skipping.
     pub(crate) seen: String,
-    /// What to do about it.
+    /// The remedy.
     pub(crate) advice: Option<String>,
 }
 
@@ -55,7 +54,7 @@ impl Finding {
         Self { step, verdict: Verdict::Skipped, seen: why.into(), advice: None }
     }
 
-    /// The same, blamed on another step.
+    /// Marks the finding as a consequence of the step `blamed`.
     pub(super) fn because_of(self, blamed: Step) -> Self {
         let seen = format!("{}; see {}", self.seen, blamed.as_str());
         Self { verdict: Verdict::Skipped, seen, advice: None, ..self }

@@ -1,4 +1,4 @@
-//! Has the node neighbours in its topic?
+//! Step `gossip`: whether the node has neighbours.
 
 use super::{
     Finding, Step,

@@ -1,4 +1,4 @@
-//! Is the data directory this configuration's alone?
+//! Step `instance`: which process owns the data directory.
 
 use super::{
     Finding, Step,

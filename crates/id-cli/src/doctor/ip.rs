@@ -1,8 +1,8 @@
-//! Is there a network at all?
+//! Step `ip`: whether there is a default route.
 
 use super::{
     Finding, Step,
-    facts::{Facts, WaysOut},
+    facts::{Facts, Routes},
     udp,
 };
 
@@ -12,29 +12,29 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     if facts.config.is_local {
         return Finding::skipped(STEP, "the node listens on loopback only (--bind)");
     }
-    match facts.ways_out {
-        WaysOut { v4: Some(v4), v6: Some(v6) } => {
+    match facts.routes {
+        Routes { v4: Some(v4), v6: Some(v6) } => {
             Finding::ok(STEP, format!("IPv4 by {v4}, IPv6 by {v6}"))
         }
-        WaysOut { v4: Some(v4), v6: None } => Finding::ok(STEP, format!("IPv4 by {v4}, no IPv6")),
-        WaysOut { v4: None, v6: Some(v6) } => Finding::warning(
+        Routes { v4: Some(v4), v6: None } => Finding::ok(STEP, format!("IPv4 by {v4}, no IPv6")),
+        Routes { v4: None, v6: Some(v6) } => Finding::warning(
             STEP,
             format!("IPv6 by {v6}, no IPv4"),
             "peers and DHT nodes without IPv6 can only be reached through a relay",
         ),
-        WaysOut { v4: None, v6: None } if reaches_somebody(facts) => Finding::warning(
+        Routes { v4: None, v6: None } if has_local_network(facts) => Finding::warning(
             STEP,
             "no default route for IPv4 or IPv6: only the local network is reachable",
             "no action is needed if all members are on the local network",
         ),
-        WaysOut { v4: None, v6: None } => {
+        Routes { v4: None, v6: None } => {
             Finding::fault(STEP, "no route for IPv4 or IPv6", "connect this machine to a network")
         }
     }
 }
 
-/// Whether there are others although no route leads to the internet.
-fn reaches_somebody(facts: &Facts) -> bool {
+/// Returns whether other hosts are reachable despite the missing default route.
+fn has_local_network(facts: &Facts) -> bool {
     let by_multicast = facts.mdns.as_ref().is_some_and(|mdns| mdns.check.way_out.is_some());
     by_multicast || udp::has_answer(facts)
 }

@@ -1,4 +1,4 @@
-//! Is there a key that only the node can read?
+//! Step `key`: whether the identity key is valid, private and unique.
 
 use super::{
     Finding, Step,
@@ -8,7 +8,7 @@ use super::{
 const STEP: Step = Step::Key;
 
 pub(super) fn judge(facts: &Facts) -> Finding {
-    // The node says so only if there is another.
+    // The node reports this channel only if another node uses its identity.
     if let Some(other) = facts.own_status().and_then(|status| status.channels.get("identity")) {
         return Finding::fault(
             STEP,

@@ -1,4 +1,4 @@
-//! Can members be found on the local network?
+//! Step `mdns`: whether discovery on the local network works.
 
 use super::{
     Finding, Step,

@@ -1,4 +1,4 @@
-//! Are the peers in the network that topic and secret make?
+//! Step `membership`: whether the peers are in the configured network.
 
 use super::{
     Finding, Step,
@@ -13,11 +13,11 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         facts.answers().map(|(peer, answer)| (peer, &answer.standing)).collect();
     let outside: Vec<&(&Peer, &NetworkMatch)> =
         answers.iter().filter(|(_, standing)| **standing != NetworkMatch::Member).collect();
-    let is_told = |(peer, _): &&&(&Peer, &NetworkMatch)| peer.why != Why::Found;
+    let is_configured = |(peer, _): &&&(&Peer, &NetworkMatch)| peer.why != Why::Found;
     match (answers.len(), outside.first()) {
         (0, _) => alone(facts),
         (n, None) => Finding::ok(STEP, format!("{n} peers are in network {}", own.tag)),
-        (n, Some(_)) if outside.len() < n && !outside.iter().any(|it| is_told(&it)) => {
+        (n, Some(_)) if outside.len() < n && !outside.iter().any(|it| is_configured(&it)) => {
             Finding::ok(STEP, format!("{} peers are in network {}", n - outside.len(), own.tag))
         }
         (_, Some((peer, standing))) => Finding::fault(
@@ -34,7 +34,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     }
 }
 
-/// Nobody of this network is there. Nodes of another one on the local network may be those that are missed.
+/// Judges a node without responding peers. Nodes of another network on the LAN may be the expected
+/// ones.
 fn alone(facts: &Facts) -> Finding {
     const ADVICE: &str = "if those are the expected peers, topic or secret differs: compare `network` in `id-cli status` on both machines";
     let near = facts.mdns.as_ref().filter(|_| facts.n_peers() == 0);

@@ -1,7 +1,7 @@
-//! Why has this node no peers? Facts in, findings out: nothing in here does any I/O or reads a clock.
+//! The diagnosis of `doctor`: a pure function from facts to findings, without I/O or clock.
 //!
-//! [`facts`] is what the probes have seen (`commands/doctor/` gathers it), one file a step judges it, and
-//! [`Diagnosis::of`] drops what only follows from another fault and names the most likely cause.
+//! `commands/doctor/` gathers the [`facts`], one module per step judges them, and [`Diagnosis::of`]
+//! suppresses consequential faults and names the most likely cause.
 
 mod access;
 mod cause;
@@ -36,7 +36,7 @@ pub(crate) use self::{
     step::Step,
 };
 
-/// What was found, step by step.
+/// The findings of all steps.
 #[derive(Debug)]
 pub(crate) struct Diagnosis {
     /// One for each step, in the order of [`Step::ALL`].
@@ -54,7 +54,7 @@ impl Diagnosis {
         Self { findings, cause }
     }
 
-    /// The step at fault that comes first among the causes, if there is a fault.
+    /// Returns the faulty step with the highest priority, if any.
     pub(crate) fn fault(&self) -> Option<Step> {
         cause::first_fault(&self.findings).map(|finding| finding.step)
     }
@@ -83,14 +83,14 @@ fn judge(step: Step, facts: &Facts) -> Finding {
     }
 }
 
-/// A fault that another one explains is none of its own.
+/// Marks findings that another step's fault explains as skipped.
 fn without_consequences(judged: Vec<Finding>) -> Vec<Finding> {
     let faulty: Vec<Step> =
         judged.iter().filter(|it| it.verdict == Verdict::Fault).map(|it| it.step).collect();
     let explained = |finding: Finding| {
         let blamed = finding
             .step
-            .rests_on()
+            .depends_on()
             .iter()
             .find(|step| **step != finding.step && faulty.contains(step));
         match (finding.verdict, blamed) {

@@ -1,4 +1,4 @@
-//! What is between this machine and the internet?
+//! Step `nat`: the NAT type, and captive portals.
 
 use super::{
     Finding, Step,

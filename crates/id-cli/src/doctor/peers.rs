@@ -1,4 +1,4 @@
-//! Do the peers answer that this node is told of?
+//! Step `peers`: whether configured and listed peers respond.
 
 use super::{
     Finding, Step, Verdict,
@@ -26,13 +26,13 @@ pub(super) fn judge(facts: &Facts) -> Finding {
 }
 
 fn judge_named(facts: &Facts) -> Finding {
-    let told: Vec<&Peer> = facts.peers.iter().filter(|peer| peer.why != Why::Found).collect();
+    let configured: Vec<&Peer> = facts.peers.iter().filter(|peer| peer.why != Why::Found).collect();
     let silent: Vec<(&Peer, &Failure)> =
-        told.iter().filter_map(|peer| Some((*peer, peer.outcome.as_ref().err()?))).collect();
+        configured.iter().filter_map(|peer| Some((*peer, peer.outcome.as_ref().err()?))).collect();
     let n_answered = facts.answers().count();
     let wants_named = silent.iter().any(|(peer, _)| peer.why == Why::Named);
     let seeds = &facts.silent_seeds;
-    match (told.len() + seeds.len(), silent.len() + seeds.len()) {
+    match (configured.len() + seeds.len(), silent.len() + seeds.len()) {
         (0, _) if facts.peers.is_empty() => {
             Finding::skipped(STEP, "no peer is named, by --bootstrap or here, and none was found")
         }
@@ -41,14 +41,20 @@ fn judge_named(facts: &Facts) -> Finding {
             format!("{n_answered} of {} discovered peers answer", facts.peers.len()),
         ),
         (_, 0) => Finding::ok(STEP, format!("{n_answered} of {} answer", facts.peers.len())),
-        (n_told, n_silent) if n_told == n_silent || wants_named => Finding::fault(
+        (n_configured, n_silent) if n_configured == n_silent || wants_named => Finding::fault(
             STEP,
-            format!("{n_silent} of {n_told} named peers don't answer: {}", listed(&silent, seeds)),
+            format!(
+                "{n_silent} of {n_configured} named peers don't answer: {}",
+                listed(&silent, seeds)
+            ),
             "check that they run, that id and address are right, and that no firewall drops UDP",
         ),
-        (n_told, n_silent) => Finding::warning(
+        (n_configured, n_silent) => Finding::warning(
             STEP,
-            format!("{n_silent} of {n_told} named peers don't answer: {}", listed(&silent, seeds)),
+            format!(
+                "{n_silent} of {n_configured} named peers don't answer: {}",
+                listed(&silent, seeds)
+            ),
             "remove retired peers from --bootstrap",
         ),
     }

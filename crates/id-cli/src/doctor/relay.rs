@@ -1,4 +1,4 @@
-//! Is there a relay to be reached through?
+//! Step `relay`: whether a relay is connected.
 
 use super::{
     Finding, Step,

@@ -1,4 +1,4 @@
-//! Does this machine's node answer?
+//! Step `rpc`: whether the local node responds.
 
 use super::{
     Finding, Step,

@@ -1,6 +1,6 @@
-//! The steps, their names, and what each rests on.
+//! The steps, their names and their dependencies.
 
-/// One thing that is looked at.
+/// One check of the diagnosis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     DataDir,
@@ -46,7 +46,7 @@ impl Step {
         Self::ThirdParties,
     ];
 
-    /// The stable name.
+    /// Returns the stable name.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::DataDir => "data_dir",
@@ -70,8 +70,8 @@ impl Step {
         }
     }
 
-    /// The steps whose fault explains one of this step's, the most likely first.
-    pub(super) fn rests_on(self) -> &'static [Self] {
+    /// Returns the steps whose fault explains a fault of this one, the most likely first.
+    pub(super) fn depends_on(self) -> &'static [Self] {
         match self {
             Self::DataDir
             | Self::Key
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_step_has_a_name_of_its_own() {
+    fn step_names_are_unique() {
         let names: BTreeSet<_> = Step::ALL.iter().map(|step| step.as_str()).collect();
         assert_eq!(names.len(), Step::ALL.len());
     }

@@ -1,4 +1,4 @@
-//! What is found where one thing is broken, and that nothing else is blamed.
+//! Each injected fault is blamed on its own step, and on no other.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ use super::{
     Diagnosis, Facts, Step, Verdict,
     facts::{
         Announced, Answer, Config, DataDir, Dial, Failure, Instance, Key, Listed, LocalNetwork,
-        Name, NetworkMatch, Own, OwnStatus, Peer, Relay, RelayState, TopicPeers, WaysOut, Why,
+        Name, NetworkMatch, Own, OwnStatus, Peer, Relay, RelayState, Routes, TopicPeers, Why,
     },
 };
 
@@ -70,7 +70,7 @@ fn own() -> OwnStatus {
     }
 }
 
-/// A machine on which all is well.
+/// Returns the facts of a healthy machine.
 fn well() -> Facts {
     Facts {
         config: Config {
@@ -85,7 +85,7 @@ fn well() -> Facts {
         key: Key::Good(id(1)),
         instance: Instance::Node { pid: 7, topic: "office".to_owned(), tag: "ab".repeat(16) },
         own: Own::Answers(Box::new(own())),
-        ways_out: WaysOut { v4: Some(Ipv4Addr::new(10, 0, 0, 1).into()), v6: None },
+        routes: Routes { v4: Some(Ipv4Addr::new(10, 0, 0, 1).into()), v6: None },
         names: vec![name(Ok(()))],
         outside: None,
         relays: vec![relay(RelayState::Connected)],
@@ -98,7 +98,7 @@ fn well() -> Facts {
     }
 }
 
-/// Nobody else is there.
+/// Returns a local network without other nodes.
 fn local_network(way_out: Option<IpAddr>) -> LocalNetwork {
     LocalNetwork {
         check: MdnsCheck { way_out, bound: Ok(()), n_found: 0 },
@@ -131,7 +131,7 @@ fn dead_dht() -> DhtCheck {
     DhtCheck { has_answered: false, written, read_back: false, authors: Vec::new(), ..dht() }
 }
 
-/// The steps at fault, in the order in which they are shown.
+/// Returns the faulty steps, in output order.
 fn faults(facts: &Facts) -> Vec<Step> {
     let findings = Diagnosis::of(facts).findings.into_iter();
     findings.filter(|it| it.verdict == Verdict::Fault).map(|it| it.step).collect()
@@ -150,7 +150,7 @@ fn assert_blamed(facts: &Facts, step: Step) {
 }
 
 #[test]
-fn where_all_is_well_nothing_is_found() {
+fn healthy_machine_has_no_findings() {
     let diagnosis = Diagnosis::of(&well());
     let steps: Vec<Step> = diagnosis.findings.iter().map(|it| it.step).collect();
     assert_eq!(steps, Step::ALL);
@@ -162,13 +162,13 @@ fn where_all_is_well_nothing_is_found() {
 }
 
 #[test]
-fn every_fault_and_warning_says_what_to_do() {
+fn faults_and_warnings_have_advice() {
     let facts = Facts {
         data_dir: DataDir::Full("/data".into(), "full".to_owned()),
         key: Key::Loose { path: "/data/identity".into(), mode: 0o644 },
         instance: Instance::Unknown("/data/lock".into()),
         own: Own::NotRunning,
-        ways_out: WaysOut::default(),
+        routes: Routes::default(),
         dht: Some(dead_dht()),
         peers: vec![silent(2)],
         ..well()
@@ -181,7 +181,7 @@ fn every_fault_and_warning_says_what_to_do() {
 }
 
 #[test]
-fn full_data_dir_comes_before_everything_else() {
+fn full_data_dir_has_top_priority() {
     let facts = Facts {
         data_dir: DataDir::Full("/data".into(), "no space left".to_owned()),
         key: Key::Missing,
@@ -194,7 +194,7 @@ fn full_data_dir_comes_before_everything_else() {
 }
 
 #[test]
-fn key_that_others_may_read_is_told_with_its_mode_and_the_cure() {
+fn loose_key_reports_mode_and_chmod() {
     let path = PathBuf::from("/data/identity");
     let facts = Facts { key: Key::Loose { path, mode: 0o644 }, ..well() };
     assert_blamed(&facts, Step::Key);
@@ -205,7 +205,7 @@ fn key_that_others_may_read_is_told_with_its_mode_and_the_cure() {
 }
 
 #[test]
-fn second_node_of_another_network_on_the_directory_is_told() {
+fn foreign_instance_is_a_fault() {
     let other = Instance::Node { pid: 7, topic: "cellar".to_owned(), tag: "cd".repeat(16) };
     let facts = Facts { instance: other, own: Own::OtherNetwork, ..well() };
     assert_blamed(&facts, Step::Instance);
@@ -216,13 +216,13 @@ fn second_node_of_another_network_on_the_directory_is_told() {
 }
 
 #[test]
-fn node_that_runs_and_doesnt_answer_is_told() {
+fn unresponsive_node_is_a_fault() {
     let own = Own::Fails { kind: FailKind::Timeout, message: "no answer".to_owned() };
     assert_blamed(&Facts { own, ..well() }, Step::Rpc);
 }
 
 #[test]
-fn without_names_neither_the_dht_nor_relays_are_blamed() {
+fn dns_fault_explains_dht_and_relay() {
     let failed = || Err("no answer in time".to_owned());
     let facts = Facts {
         names: vec![name(failed()), name(failed())],
@@ -235,7 +235,7 @@ fn without_names_neither_the_dht_nor_relays_are_blamed() {
 }
 
 #[test]
-fn name_that_fails_beside_one_that_resolves_is_a_warning() {
+fn partial_dns_failure_is_a_warning() {
     let names = vec![name(Ok(())), name(Err("no address".to_owned()))];
     let facts = Facts { names, ..well() };
     assert_eq!(faults(&facts), []);
@@ -243,7 +243,7 @@ fn name_that_fails_beside_one_that_resolves_is_a_warning() {
 }
 
 #[test]
-fn udp_is_blamed_if_nobody_of_several_kinds_answers_by_it() {
+fn two_failed_udp_probes_blame_udp() {
     let facts = Facts { dht: Some(dead_dht()), peers: vec![silent(2)], ..well() };
     assert_blamed(&facts, Step::Udp);
     let mut relayed = peer(2);
@@ -252,26 +252,26 @@ fn udp_is_blamed_if_nobody_of_several_kinds_answers_by_it() {
 }
 
 #[test]
-fn dead_dht_is_blamed_if_others_answer_by_udp_or_nobody_else_was_asked() {
+fn dht_failure_alone_blames_dht() {
     assert_blamed(&Facts { dht: Some(dead_dht()), ..well() }, Step::Dht);
     assert_blamed(&Facts { dht: Some(dead_dht()), peers: Vec::new(), ..well() }, Step::Dht);
 }
 
 #[test]
-fn peer_on_this_machine_says_nothing_of_udp() {
+fn loopback_peer_is_not_a_udp_probe() {
     let here = Peer { is_here: true, ..peer(2) };
     let facts = Facts { dht: None, peers: vec![here], ..well() };
     assert_eq!(verdict(&facts, Step::Udp), Verdict::Skipped);
 }
 
 #[test]
-fn relay_that_is_down_is_told_although_all_else_works() {
+fn dead_relay_is_a_fault() {
     let failed = RelayState::Failed("Connection refused".to_owned());
     assert_blamed(&Facts { relays: vec![relay(failed)], ..well() }, Step::Relay);
 }
 
 #[test]
-fn peer_of_another_secret_is_told_apart_from_one_that_is_silent() {
+fn wrong_secret_differs_from_timeout() {
     let standing = |standing| {
         let mut peer = peer(2);
         let answer = peer.outcome.as_mut().unwrap();
@@ -284,7 +284,7 @@ fn peer_of_another_secret_is_told_apart_from_one_that_is_silent() {
 }
 
 #[test]
-fn peer_that_speaks_no_version_of_ours_is_told_and_not_taken_for_a_stranger() {
+fn version_mismatch_explains_membership() {
     let mut newer = peer(2);
     let answer = newer.outcome.as_mut().unwrap();
     (answer.versions, answer.standing) = (vec![1_000], NetworkMatch::Stranger);
@@ -295,7 +295,7 @@ fn peer_that_speaks_no_version_of_ours_is_told_and_not_taken_for_a_stranger() {
 }
 
 #[test]
-fn peer_that_speaks_a_newer_version_too_is_no_fault() {
+fn newer_compatible_peer_is_a_warning() {
     let mut newer = peer(2);
     newer.outcome.as_mut().unwrap().versions.push(1_000);
     let facts = Facts { peers: vec![newer], ..well() };
@@ -327,7 +327,7 @@ fn releases_are_compared_by_number() {
     }
 }
 
-/// Peers whose clocks are behind ours by so many seconds.
+/// Returns facts with peers whose clocks lag ours by `offsets` seconds.
 fn behind(offsets: &[i64]) -> Facts {
     let peers = offsets.iter().zip(2..).map(|(secs, seed)| {
         let mut peer = peer(seed);
@@ -339,7 +339,7 @@ fn behind(offsets: &[i64]) -> Facts {
 }
 
 #[test]
-fn clock_is_told_with_its_direction() {
+fn clock_fault_reports_direction() {
     for (secs, word) in [(7_200, "ahead of"), (-7_200, "behind")] {
         let facts = behind(&[secs, secs]);
         assert_blamed(&facts, Step::Clock);
@@ -349,13 +349,13 @@ fn clock_is_told_with_its_direction() {
 }
 
 #[test]
-fn one_wrong_clock_among_several_isnt_ours() {
+fn median_ignores_one_wrong_clock() {
     assert_eq!(faults(&behind(&[3_600, 0, 0])), []);
     assert_eq!(verdict(&behind(&[3_600, 0, 0]), Step::Clock), Verdict::Ok);
 }
 
 #[test]
-fn announcement_within_its_interval_is_no_difference_and_a_minute_is_a_warning() {
+fn clock_tolerates_announce_interval() {
     assert_eq!(verdict(&behind(&[17, 17]), Step::Clock), Verdict::Ok);
     assert_eq!(verdict(&behind(&[90, 90]), Step::Clock), Verdict::Warning);
     assert_eq!(verdict(&behind(&[]), Step::Clock), Verdict::Skipped);
@@ -372,9 +372,9 @@ fn hostile_timestamps_are_survived() {
 }
 
 #[test]
-fn without_a_network_nothing_else_is_blamed() {
+fn missing_route_explains_other_faults() {
     let facts = Facts {
-        ways_out: WaysOut::default(),
+        routes: Routes::default(),
         names: vec![name(Err("no answer".to_owned()))],
         dht: Some(DhtCheck { n_bootstrap: 0, ..dead_dht() }),
         relays: vec![relay(RelayState::Failed("unreachable".to_owned()))],
@@ -386,11 +386,11 @@ fn without_a_network_nothing_else_is_blamed() {
 }
 
 #[test]
-fn local_network_without_a_way_to_the_internet_is_no_fault() {
+fn lan_without_default_route_is_a_warning() {
     let verdict = |way_out: Option<Ipv4Addr>, peers| {
         let way_out = way_out.map(Into::into);
         let facts = Facts {
-            ways_out: WaysOut::default(),
+            routes: Routes::default(),
             names: Vec::new(),
             dht: None,
             relays: Vec::new(),
@@ -407,7 +407,7 @@ fn local_network_without_a_way_to_the_internet_is_no_fault() {
 }
 
 #[test]
-fn nobody_there_is_no_fault_and_the_question_is_whether_others_run() {
+fn empty_network_is_not_a_fault() {
     let facts = Facts {
         instance: Instance::None,
         own: Own::NotRunning,
@@ -424,14 +424,14 @@ fn nobody_there_is_no_fault_and_the_question_is_whether_others_run() {
 }
 
 #[test]
-fn node_that_crashed_is_told_with_its_process() {
+fn crash_reports_pid() {
     let facts = Facts { instance: Instance::Crashed { pid: 7 }, own: Own::NotRunning, ..well() };
     assert_blamed(&facts, Step::Instance);
     assert!(Diagnosis::of(&facts).cause.contains("process 7"));
 }
 
 #[test]
-fn firewall_that_drops_multicast_is_told_unless_somebody_is_heard() {
+fn blocked_multicast_is_a_fault() {
     let way_out = Some(Ipv4Addr::new(10, 0, 0, 1).into());
     let deaf = || LocalNetwork { hears_itself: false, ..local_network(way_out) };
     assert_blamed(&Facts { mdns: Some(deaf()), ..well() }, Step::Mdns);
@@ -441,7 +441,7 @@ fn firewall_that_drops_multicast_is_told_unless_somebody_is_heard() {
 }
 
 #[test]
-fn peers_that_refuse_the_node_are_at_fault_if_it_has_no_neighbour() {
+fn refusal_is_a_fault_without_neighbours() {
     let refusing = |seed| Peer { refuses_node: Some(true), ..peer(seed) };
     let peers = || vec![refusing(2), peer(3)];
     let lonely = OwnStatus { neighbours: BTreeSet::new(), ..own() };
@@ -453,14 +453,14 @@ fn peers_that_refuse_the_node_are_at_fault_if_it_has_no_neighbour() {
 }
 
 #[test]
-fn own_lists_are_at_fault_if_they_exclude_everybody() {
+fn denying_all_peers_is_a_fault() {
     let excluded = |seed| Peer { is_admitted: false, ..peer(seed) };
     assert_blamed(&Facts { peers: vec![excluded(2), excluded(3)], ..well() }, Step::Access);
     assert!(faults(&Facts { peers: vec![excluded(2), peer(3)], ..well() }).is_empty());
 }
 
 #[test]
-fn nodes_of_another_network_nearby_are_told_to_one_that_is_alone() {
+fn isolated_node_reports_other_lan_networks() {
     let way_out = Some(Ipv4Addr::new(10, 0, 0, 1).into());
     let lonely = OwnStatus { neighbours: BTreeSet::new(), table_size: 0, ..own() };
     let alone = |mdns| Facts {
@@ -474,7 +474,7 @@ fn nodes_of_another_network_nearby_are_told_to_one_that_is_alone() {
         Step::Membership,
     );
     let public = alone(LocalNetwork { has_public: true, ..local_network(way_out) });
-    assert!(faults(&public).is_empty(), "it may be anybody's");
+    assert!(faults(&public).is_empty(), "it may be unrelated");
     assert_eq!(verdict(&public, Step::Membership), Verdict::Warning);
     let others = LocalNetwork { n_other_private: 1, ..local_network(way_out) };
     assert!(faults(&Facts { mdns: Some(others), ..well() }).is_empty());

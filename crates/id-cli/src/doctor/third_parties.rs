@@ -1,4 +1,4 @@
-//! Whom does this configuration contact besides peers?
+//! Step `third_parties`: the services that this configuration contacts.
 
 use super::{Finding, Step, facts::Facts};
 

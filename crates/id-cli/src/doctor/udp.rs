@@ -1,4 +1,4 @@
-//! Do packets get out, and answers in?
+//! Step `udp`: whether UDP works in both directions.
 
 use id_client::PathKind;
 
@@ -9,16 +9,16 @@ use super::{
 
 const STEP: Step = Step::Udp;
 
-/// Somebody outside who was asked by UDP.
-struct Asked {
-    who: &'static str,
+/// A kind of remote host that was probed over UDP.
+struct Probe {
+    target: &'static str,
     has_answered: bool,
 }
 
 pub(super) fn judge(facts: &Facts) -> Finding {
     let asked = asked(facts);
     let names = |answered: bool| -> String {
-        let of = asked.iter().filter(|it| it.has_answered == answered).map(|it| it.who);
+        let of = asked.iter().filter(|it| it.has_answered == answered).map(|it| it.target);
         of.collect::<Vec<_>>().join(" and ")
     };
     match (has_answer(facts), asked.len()) {
@@ -48,7 +48,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     }
 }
 
-/// Whether a packet of this machine's didn't come back that must.
+/// Returns whether our own multicast query failed to loop back.
 fn is_deaf(facts: &Facts) -> bool {
     let has_asked = |it: &&LocalNetwork| it.check.bound.is_ok() && it.check.way_out.is_some();
     facts
@@ -58,20 +58,21 @@ fn is_deaf(facts: &Facts) -> bool {
         .is_some_and(|it| it.check.n_found == 0 && !it.hears_itself)
 }
 
-/// Whether anybody outside answered.
+/// Returns whether any remote host responded.
 pub(super) fn has_answer(facts: &Facts) -> bool {
     asked(facts).iter().any(|it| it.has_answered)
 }
 
-/// Multicast isn't among it: it comes in where nothing gets out.
-fn asked(facts: &Facts) -> Vec<Asked> {
+/// Returns the remote probes. Multicast is excluded, because it loops back even if outgoing UDP is
+/// blocked.
+fn asked(facts: &Facts) -> Vec<Probe> {
     let mut asked = Vec::new();
     if let Some(outside) = facts.outside.as_ref() {
         let has_answered = outside.udp_v4 || outside.udp_v6;
-        asked.push(Asked { who: "relays", has_answered });
+        asked.push(Probe { target: "relays", has_answered });
     }
     if let Some(dht) = facts.dht.as_ref().filter(|dht| dht.n_bootstrap > 0) {
-        asked.push(Asked { who: "the DHT", has_answered: dht.has_answered });
+        asked.push(Probe { target: "the DHT", has_answered: dht.has_answered });
     }
     let dialled: Vec<_> = facts
         .peers
@@ -83,13 +84,13 @@ fn asked(facts: &Facts) -> Vec<Asked> {
     let is_heard = facts.relays.is_empty()
         && facts.listed.iter().any(|peer| matches!(peer.dial, Dial::Failed(_)));
     if !dialled.is_empty() {
-        asked.push(Asked { who: "peers", has_answered: is_heard || dialled.contains(&true) });
+        asked.push(Probe { target: "peers", has_answered: is_heard || dialled.contains(&true) });
     }
     asked
 }
 
 impl Peer {
-    /// Whether it answered by UDP; `None` if that can't be said, as when it wasn't dialled.
+    /// Returns whether the peer responded over UDP, or `None` if it wasn't dialled.
     fn was_asked_by_udp(&self) -> Option<bool> {
         use id_client::FailKind::{ForbiddenAddress, NoAddress, Timeout};
         match &self.outcome {
@@ -97,7 +98,7 @@ impl Peer {
             Err(failure) => match failure.kind {
                 NoAddress | ForbiddenAddress => None,
                 Timeout => Some(false),
-                // Somebody answered, if not as was hoped.
+                // Any other error implies a response.
                 _ => Some(true),
             },
         }

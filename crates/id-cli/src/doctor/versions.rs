@@ -1,4 +1,4 @@
-//! Does this release speak what the others speak?
+//! Step `versions`: protocol versions and releases.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const UPGRADE: &str =
 
 pub(super) fn judge(facts: &Facts) -> Finding {
     let foreign: Vec<String> = facts.peers.iter().filter_map(in_other_versions).collect();
-    let is_told = |peer: &Peer| peer.why != Why::Found && in_other_versions(peer).is_some();
+    let is_configured = |peer: &Peer| peer.why != Why::Found && in_other_versions(peer).is_some();
     let n_heard = facts.answers().count() + foreign.len();
     let newer = facts.answers().find_map(|(peer, answer)| {
         let newest = answer.versions.iter().max().filter(|newest| **newest > ours().max)?;
@@ -28,7 +28,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     });
     let newer = newer.or_else(|| newer_release(facts));
     match (foreign.is_empty(), newer, own_mismatch(facts)) {
-        (false, ..) if facts.peers.iter().any(is_told) || foreign.len() == n_heard => {
+        (false, ..) if facts.peers.iter().any(is_configured) || foreign.len() == n_heard => {
             let seen = format!("{}; this release speaks {}", foreign.join(", "), ours().text);
             Finding::fault(STEP, seen, UPGRADE)
         }
@@ -46,7 +46,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     }
 }
 
-/// What a peer speaks that we don't, if that is all it speaks.
+/// Describes a peer that has no protocol version in common with us.
 fn in_other_versions(peer: &Peer) -> Option<String> {
     let id = peer.short_id();
     match &peer.outcome {

@@ -1,4 +1,4 @@
-//! What the commands about blobs print: a line each as text, one document as JSON, as they come.
+//! The streaming output of the file store commands: lines of text, or one JSON document.
 
 use std::{
     fmt::Display,
@@ -13,21 +13,21 @@ use serde::Serialize;
 
 use crate::output::TOOL;
 
-/// Of the document that docs/blobs.schema.json describes.
+/// The version of the document described by `docs/blobs.schema.json`.
 const FORMAT_VERSION: &str = "1.0";
 
-/// What is printed of one blob.
+/// The output record of one blob.
 pub(crate) trait Item: Serialize {
-    /// The line for programs; harmless on a terminal.
+    /// Returns the sanitized line for scripts.
     fn line(&self) -> String;
 
-    /// The line for people.
+    /// Returns the line for terminals.
     fn line_for_people(&self) -> String {
         self.line()
     }
 }
 
-/// In which form blobs are printed.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
     Json,
@@ -38,7 +38,7 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    /// What suits the reader of stdout.
+    /// Chooses the format for stdout.
     pub(crate) fn of_stdout(json: bool) -> Self {
         match json {
             true => Self::Json,
@@ -48,7 +48,7 @@ impl Form {
     }
 }
 
-/// A blob that a name leads to.
+/// A name and its blob.
 #[derive(Debug, Serialize)]
 pub(crate) struct Named {
     name: String,
@@ -56,17 +56,17 @@ pub(crate) struct Named {
     size: u64,
 }
 
-/// What became of a name.
+/// The result of a name change.
 #[derive(Debug, Serialize)]
 pub(crate) struct Changed {
     name: String,
     hash: String,
     size: u64,
-    /// How many names lead to the blob now.
+    /// The number of names that now refer to the blob.
     n_names: u64,
-    /// What the name led to before.
+    /// The hash that the name referred to before.
     replaced: Option<String>,
-    /// How much of the file had to be sent; `None` if there was no file.
+    /// The number of bytes uploaded; `None` except for `put`.
     sent_bytes: Option<u64>,
 }
 
@@ -76,11 +76,11 @@ pub(crate) struct Fetched {
     pub(crate) name: String,
     pub(crate) hash: String,
     pub(crate) size: u64,
-    /// Where it is now.
+    /// The path of the written file.
     pub(crate) path: String,
-    /// Who sent it.
+    /// The node that sent it.
     pub(crate) node_id: String,
-    /// How much of it had to be fetched.
+    /// The number of bytes downloaded.
     pub(crate) fetched_bytes: u64,
 }
 
@@ -127,12 +127,12 @@ impl Item for Fetched {
     }
 }
 
-/// The name is last: it may have spaces in it.
+/// Formats a line. The name is last, because it may contain spaces.
 fn line(hash: &str, size: u64, name: &str) -> String {
     format!("{hash} {size:>12} {}", sanitize::text(name))
 }
 
-/// Prints blobs as they come.
+/// A streaming printer of blobs.
 #[derive(Debug)]
 pub(crate) struct Listing<W: Write> {
     out: BufWriter<W>,
@@ -149,13 +149,13 @@ struct Header {
 
 #[derive(Serialize)]
 struct Footer<'a> {
-    /// Whether these are all that were asked for.
+    /// Whether the list is complete.
     complete: bool,
     error: Option<&'a str>,
 }
 
 impl<W: Write> Listing<W> {
-    /// Prints what can be said before the first blob.
+    /// Prints the JSON header, if any.
     pub(crate) fn start(out: W, form: Form, now: SystemTime) -> io::Result<Self> {
         let mut listing = Self { out: BufWriter::new(out), form, n_items: 0 };
         if form == Form::Json {
@@ -171,7 +171,7 @@ impl<W: Write> Listing<W> {
         Ok(listing)
     }
 
-    /// Prints one.
+    /// Prints one blob.
     pub(crate) fn item(&mut self, item: &impl Item) -> io::Result<()> {
         self.n_items += 1;
         match self.form {
@@ -184,12 +184,12 @@ impl<W: Write> Listing<W> {
         }
     }
 
-    /// Lets whoever reads have what was printed.
+    /// Flushes the output.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }
 
-    /// Prints the end, and why it comes early if it does.
+    /// Prints the JSON footer, if any, with the error that ended the list early.
     pub(crate) fn end(mut self, error: Option<&str>) -> io::Result<()> {
         if self.form == Form::Json {
             let footer = encode(&Footer { complete: error.is_none(), error })?;
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_a_line_a_blob_and_no_name_moves_the_cursor() {
+    fn text_has_one_sanitized_line_per_blob() {
         for (form, start) in [
             (Form::Lines, format!("{}            7 a b\n", "ab".repeat(32))),
             (Form::People, "        7 B  a b\n".to_owned()),
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn document_is_one_whether_it_holds_none_or_many_or_ends_early() {
+    fn json_is_valid_for_any_length_or_error() {
         for (names, error) in [(&[][..], None), (&["a"], None), (&["a", "b\""], Some("lost"))] {
             let document: serde_json::Value =
                 serde_json::from_str(&printed(Form::Json, names, error)).unwrap();

@@ -1,4 +1,4 @@
-//! What is different between two crawls: lines for eyes, a document for programs.
+//! The output of `diff`, as text and as JSON.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ use crate::{
     output::TOOL,
 };
 
-/// One line for each difference: `+` came, `-` went, `~` changed.
+/// Writes one line per difference: `+` added, `-` removed, `~` changed.
 pub(crate) fn text(difference: &Difference<'_>, out: &mut impl Write) -> io::Result<()> {
     let Difference { came, went, changed, edges } = difference;
     went.iter().try_for_each(|peer| writeln!(out, "- {}", named(peer)))?;
@@ -56,7 +56,7 @@ fn arrow((from, to): &(&str, &str)) -> String {
     format!("{} -> {}", short(from), short(to))
 }
 
-/// The same as one document.
+/// Writes the difference as a JSON document.
 pub(crate) fn json(
     [a, b]: [&Document; 2],
     difference: &Difference<'_>,
@@ -82,7 +82,7 @@ pub(crate) fn json(
     pretty(&report, out)
 }
 
-/// By field.
+/// Returns the old and new value of each changed field.
 pub(super) fn ends(changes: &[Change]) -> BTreeMap<&'static str, Ends> {
     let ends = |change: &Change| Ends { from: change.from.clone(), to: change.to.clone() };
     changes.iter().map(|change| (change.field, ends(change))).collect()

@@ -1,4 +1,4 @@
-//! What `doctor` prints, as text and as JSON.
+//! The output of `doctor`, as text and as JSON.
 
 use std::{
     io::{self, Write},
@@ -13,10 +13,10 @@ use crate::{
     output::TOOL,
 };
 
-/// A minor number grows when a field or a step is added; a major one when a reader must change.
+/// The document's version. Additions raise the minor number, breaking changes the major one.
 const FORMAT_VERSION: &str = "1.1";
 
-/// The document: the structs are the JSON, field by field. `docs/doctor.schema.json` describes it.
+/// The JSON document, described by `docs/doctor.schema.json`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Document {
     format_version: &'static str,
@@ -68,14 +68,14 @@ impl Document {
         out.flush()
     }
 
-    /// Where the text of a step begins.
+    /// Returns the indent for continuation lines of `line`.
     pub(crate) fn indent(line: &str) -> usize {
         let is_step =
             ["ok ", "warning ", "fault ", "skipped ", " "].iter().any(|it| line.starts_with(it));
         if is_step { 24 } else { 0 }
     }
 
-    /// A line for each step, what to do below it, and the cause at the end.
+    /// Writes a line per step, its advice below it, and the cause at the end.
     pub(crate) fn render_text(&self, out: &mut impl Write) -> io::Result<()> {
         for Step { step, verdict, seen, advice } in &self.steps {
             writeln!(out, "{verdict:<8} {step:<14} {}", sanitize::text(seen))?;

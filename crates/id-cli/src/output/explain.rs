@@ -1,4 +1,4 @@
-//! What `explain` prints, as text and as JSON. Unknown is `None`.
+//! The output of `explain`, as text and as JSON. Unknown values are `None`.
 
 use std::{
     io::{self, Write},
@@ -21,37 +21,37 @@ use id_render::{
 
 use crate::output::{TOOL, introducers::Introducer};
 
-/// What a node answered.
+/// A node's response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) by: PublicKey,
     pub(crate) route: Route,
     pub(crate) explanation: Explanation<SignedAnnouncement>,
-    /// Where the peer is, and for how long it is gone.
+    /// The peer's state, and how long it has been gone.
     pub(crate) state: Option<(PeerState, Duration)>,
 }
 
-/// The document: the structs are the JSON, field by field.
+/// The JSON document.
 #[derive(Debug, Serialize)]
 pub(crate) struct ExplainDocument {
     format_version: &'static str,
     generated_at: String,
     tool: Tool,
-    /// Whom it is about.
+    /// The explained peer.
     node_id: String,
-    /// Whose knowledge it is. Its word, but for the announcement.
+    /// The queried node. Everything but the announcement is its unverified claim.
     answered_by: String,
     path: &'static str,
     rtt_ms: f64,
-    /// Where the peer is, as far as the node knows.
+    /// The peer's state according to the node.
     state: Option<&'static str>,
-    /// For how long it is gone; `None` of a peer that is there.
+    /// How long the peer has been gone; `None` if it is present.
     gone_secs: Option<f64>,
     /// Whether the peer is in the table.
     listed: bool,
-    /// What the peer says of itself; its signature was checked here.
+    /// The peer's announcement, with its signature verified by us.
     announcement: Option<Announcement>,
-    /// How the node knows it.
+    /// How the node learned of the peer.
     source: Option<&'static str>,
     told_by: Option<String>,
     /// How long ago the node last heard of it.
@@ -161,7 +161,7 @@ impl ExplainDocument {
         json::pretty(self, out)
     }
 
-    /// How it is, and where, in a few lines.
+    /// Writes the peer's state and addresses in a few lines.
     pub(crate) fn render_summary(&self, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "{}", self.sentence())?;
         let of_summary = ["addresses", "last dial", "next dial", "last refusal"];
@@ -170,7 +170,7 @@ impl ExplainDocument {
         self.print([("node id", self.node_id.clone())].into_iter().chain(lines).collect(), out)
     }
 
-    /// How it is, then one `key: value` a line, the values below each other.
+    /// Writes the peer's state, then all fields as aligned `key: value` lines.
     pub(crate) fn render_text(&self, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "{}", self.sentence())?;
         self.print(self.lines(), out)
@@ -184,7 +184,7 @@ impl ExplainDocument {
         out.flush()
     }
 
-    /// What people want to know first.
+    /// Summarizes the peer's state in one sentence.
     fn sentence(&self) -> String {
         let name = self.announcement.as_ref().and_then(|it| it.name.as_deref());
         let name = name

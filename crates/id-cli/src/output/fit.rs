@@ -1,11 +1,12 @@
-//! Text for a terminal: lines that are too long go on below their beginning, not at the edge.
+//! Word wrapping with a hanging indent, for terminals.
 
 use std::io::{self, IsTerminal, Write, stdout};
 
-/// How long lines may be. Origin: the usual width of a terminal.
+/// The maximum line width. Origin: the usual width of a terminal.
 const WIDTH: usize = 80;
 
-/// Prints to stdout. What goes to a terminal fits it: a line goes on at the column that `indent` says.
+/// Prints to stdout. On a terminal, wraps each line and continues it at the column that `indent`
+/// returns.
 pub(crate) fn print(text: &[u8], indent: impl Fn(&str) -> usize) -> io::Result<()> {
     let mut out = stdout().lock();
     if !stdout().is_terminal() {
@@ -18,15 +19,15 @@ pub(crate) fn print(text: &[u8], indent: impl Fn(&str) -> usize) -> io::Result<(
     out.flush()
 }
 
-/// Where the value of a line `key: value` begins.
-pub(crate) fn behind_key(line: &str) -> usize {
+/// Returns the column of the value in a `key: value` line.
+pub(crate) fn value_column(line: &str) -> usize {
     let Some((key, rest)) = line.split_once(':').filter(|(key, _)| key.len() < WIDTH / 4) else {
         return 0;
     };
     key.len() + 1 + rest.len() - rest.trim_start().len()
 }
 
-/// Breaks a line between words. A word that is too long stays whole, for it may be an id.
+/// Wraps a line between words. An overlong word, such as an id, stays whole.
 fn fit(line: &str, indent: usize) -> String {
     let (mut fitted, mut width) = (String::new(), 0);
     for word in line.split_inclusive(' ') {
@@ -48,10 +49,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_line_goes_on_below_its_value_and_an_id_stays_whole() {
+    fn wraps_with_indent_and_keeps_ids_whole() {
         let id = "ab".repeat(32);
         let line = format!("last refusal:  {} {id} and more", "word ".repeat(12).trim_end());
-        let indent = behind_key(&line);
+        let indent = value_column(&line);
         assert_eq!(indent, 15);
         let fitted = fit(&line, indent);
         let lines: Vec<_> = fitted.lines().collect();

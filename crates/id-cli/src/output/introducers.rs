@@ -1,4 +1,4 @@
-//! Who brought peers into a node's table: a part of what `status` and `explain` print.
+//! Introducers, the sources of a node's table entries, as `status` and `explain` print them.
 
 use id_client::id_proto::{self, IntroducersReport};
 use id_render::text;
@@ -10,35 +10,35 @@ pub(crate) struct Introducer {
     node_id: String,
     /// Whether it is a neighbour in gossip now.
     neighbour: bool,
-    /// How many peers of the table it brought.
+    /// The number of table entries that it introduced.
     entries: u64,
-    /// How many of them never answered the node's own dial.
+    /// The number of those that never responded to the node's dial.
     unverified: u64,
-    /// How many such it may have before each more costs it `squeeze`.
+    /// The number of unverified entries beyond which each new one is charged to `squeeze`.
     quota: u64,
-    /// How many such it may add now, while the table has room.
+    /// The unverified entries that it may add now, while the table has room.
     room: u64,
-    /// How many it may add now, when the table is full or its quota used up.
+    /// The entries that it may add now, if the table is full or its quota is used up.
     squeeze: u64,
-    /// How many more dials on its word may fail.
+    /// The number of dials to its entries that may still fail.
     dials: u64,
 }
 
-/// An introducer, and how much of the table it brought.
+/// An introducer, with its share of the table.
 #[derive(Debug, Serialize)]
-pub(crate) struct Shareholder {
+pub(crate) struct IntroducerShare {
     #[serde(flatten)]
     introducer: Introducer,
     share_percent: f64,
 }
 
-/// All introducers that a node tells of.
+/// The introducers that a node reports.
 #[derive(Debug, Serialize)]
 pub(crate) struct Introducers {
-    /// How many there are, those that the node leaves out included.
+    /// The total, including those that the node omits.
     count: u64,
-    /// Whoever brought most first.
-    largest: Vec<Shareholder>,
+    /// In descending order of entries.
+    largest: Vec<IntroducerShare>,
 }
 
 impl Introducer {
@@ -55,7 +55,7 @@ impl Introducer {
         }
     }
 
-    /// What it brought, in words.
+    /// Describes the introducer in one sentence.
     pub(crate) fn sentence(&self, share: &str) -> String {
         let Self { entries, unverified, quota, room, squeeze, dials, .. } = self;
         let neighbour = if self.neighbour { " (neighbour)" } else { "" };
@@ -69,7 +69,7 @@ impl Introducer {
 
 impl Introducers {
     pub(crate) fn new(report: &IntroducersReport) -> Self {
-        let share = |introducer: &id_proto::Introducer| Shareholder {
+        let share = |introducer: &id_proto::Introducer| IntroducerShare {
             introducer: Introducer::new(introducer),
             share_percent: percent(introducer.n_entries, report.table_size),
         };
@@ -79,9 +79,9 @@ impl Introducers {
         }
     }
 
-    /// One line each, and one for those that are left out.
+    /// Returns a line for each introducer, and one for the omitted ones.
     pub(crate) fn lines(&self) -> Vec<(&'static str, String)> {
-        let sentence = |it: &Shareholder| {
+        let sentence = |it: &IntroducerShare| {
             it.introducer.sentence(&format!(" ({:.1} % of the table)", it.share_percent))
         };
         let mut lines: Vec<_> =
@@ -94,7 +94,7 @@ impl Introducers {
     }
 }
 
-/// Rounded to a tenth.
+/// Returns a percentage, rounded to a tenth.
 fn percent(part: u64, whole: u64) -> f64 {
     (part as f64 * 1000.0 / whole.max(1) as f64).round() / 10.0
 }

@@ -1,4 +1,4 @@
-//! Documents to render in tests, and what they look like.
+//! Sample documents for rendering tests.
 
 pub(crate) use id_render::samples::*;
 

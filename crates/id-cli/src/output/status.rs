@@ -1,4 +1,4 @@
-//! What `status` prints, as text and as JSON. Unknown is `None`.
+//! The output of `status`, as text and as JSON. Unknown values are `None`.
 
 use std::{
     collections::BTreeMap,
@@ -23,21 +23,21 @@ use id_render::{
 
 use crate::output::{TOOL, introducers::Introducers};
 
-/// What a node answered.
+/// A node's responses.
 #[derive(Debug)]
 pub(crate) struct Answers {
     pub(crate) node_id: PublicKey,
     pub(crate) route: Route,
     pub(crate) whoami: Whoami,
-    /// A node may say who it is and no more.
+    /// A node may identify itself but refuse this request.
     pub(crate) status: Result<StatusReport, AskError>,
-    /// Of an earlier release, it doesn't say; `None` if it wasn't asked.
+    /// An error with earlier releases; `None` if not requested.
     pub(crate) introducers: Option<Result<IntroducersReport, AskError>>,
-    /// What peers are called, if that was asked.
+    /// The peers' names by id, if requested.
     pub(crate) names: BTreeMap<String, String>,
 }
 
-/// The document: the structs are the JSON, field by field.
+/// The JSON document.
 #[derive(Debug, Serialize)]
 pub(crate) struct StatusDocument {
     format_version: &'static str,
@@ -47,14 +47,14 @@ pub(crate) struct StatusDocument {
     path: &'static str,
     rtt_ms: f64,
     protocol_versions: Vec<u16>,
-    /// What it says of itself; `None` if its network is private and we are no member.
+    /// The node's description; `None` if we aren't a member of its private network.
     about: Option<About>,
-    /// How it is doing; `None` if it doesn't say.
+    /// The node's status; `None` if the request failed.
     status: Option<Status>,
-    /// Why it doesn't say.
+    /// The error of the status request.
     error: Option<&'static str>,
     error_message: Option<String>,
-    /// By node id.
+    /// The peers' names by id.
     #[serde(skip)]
     names: BTreeMap<String, String>,
 }
@@ -74,15 +74,15 @@ struct About {
 #[derive(Debug, Serialize)]
 struct Status {
     uptime_secs: u64,
-    /// How many peers its table holds, itself not counted.
+    /// The number of peers in the table, excluding the node itself.
     table_size: u64,
     isolated: bool,
     neighbours: Vec<String>,
-    /// Who brought the peers of its table; `None` if it doesn't say.
+    /// The introducers of those peers; `None` if not reported.
     introducers: Option<Introducers>,
-    /// What each way of finding peers last did.
+    /// The latest status of each discovery channel.
     channels: BTreeMap<String, String>,
-    /// What was counted since the start.
+    /// The counters since the start.
     counters: BTreeMap<String, u64>,
 }
 
@@ -113,7 +113,7 @@ impl StatusDocument {
         json::pretty(self, out)
     }
 
-    /// Who it is, where, and what is wrong, in a few lines.
+    /// Writes identity, network, peer counts and problems in a few lines.
     pub(crate) fn render_summary(&self, network: &Network, out: &mut impl Write) -> io::Result<()> {
         let (Some(about), Some(status)) = (&self.about, &self.status) else {
             return self.render_text(out);
@@ -126,12 +126,12 @@ impl StatusDocument {
             ("uptime", text::short_duration(status.uptime_secs)),
             ("peers", status.reach()),
         ];
-        lines.extend(status.troubles());
-        lines.extend(about.troubles());
+        lines.extend(status.problems());
+        lines.extend(about.problems());
         print(lines, out)
     }
 
-    /// The same as [`Self::render_text`], with names beside the digits.
+    /// Like [`Self::render_text`], but adds names to the network and the neighbours.
     pub(crate) fn render_all(&self, network: &Network, out: &mut impl Write) -> io::Result<()> {
         let mut lines = self.lines();
         for (key, value) in &mut lines {
@@ -144,7 +144,7 @@ impl StatusDocument {
         print(lines, out)
     }
 
-    /// One `key: value` a line.
+    /// Writes all fields as `key: value` lines.
     pub(crate) fn render_text(&self, out: &mut impl Write) -> io::Result<()> {
         print(self.lines(), out)
     }
@@ -199,7 +199,7 @@ impl About {
 }
 
 impl About {
-    /// Its topic, who can join, and as much of the tag as `tag` says: two secrets make two tags.
+    /// Describes the network by topic, privacy and `tag`, which tells two secrets apart.
     fn network(&self, network: &Network, tag: &str) -> String {
         let kind = if network.is_private() { "private" } else { "public" };
         match network.tag().to_string() == self.network_tag {
@@ -208,8 +208,8 @@ impl About {
         }
     }
 
-    /// What its operator may have meant otherwise.
-    fn troubles(&self) -> Option<(&'static str, String)> {
+    /// Warns of tags that look like misplaced settings.
+    fn problems(&self) -> Option<(&'static str, String)> {
         let misplaced = named_like_settings(self.tags.keys().map(String::as_str));
         (!misplaced.is_empty()).then(|| {
             let keys = misplaced.join(", ");
@@ -239,7 +239,8 @@ impl Status {
         }
     }
 
-    /// How many are up and gone, in the words of `peers`, which lists the node itself, too. One that is cut off reaches nobody.
+    /// Counts the peers as `peers` does, including the node itself. An isolated node reaches no
+    /// others.
     fn reach(&self) -> String {
         let n_up = 1 + self.counters.get("reachable").map_or(self.table_size, |n| *n);
         let n_neighbours = self.neighbours.len();
@@ -258,8 +259,8 @@ impl Status {
         listed(&named.collect::<Vec<_>>())
     }
 
-    /// What its operator should look at.
-    fn troubles(&self) -> Vec<(&'static str, String)> {
+    /// Returns the problems that need the operator's attention.
+    fn problems(&self) -> Vec<(&'static str, String)> {
         let isolated = match self.neighbours.len() {
             0 => "it has no neighbour: run `id-cli doctor`".to_owned(),
             n => format!("it hears none of its {n} neighbours: run `id-cli doctor`"),
@@ -381,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn text_has_a_line_for_everything_and_nothing_hostile() {
+    fn text_is_complete_and_sanitized() {
         let shown = text_of(&document(Ok(report()), true));
         snapbox::assert_data_eq!(
             shown,
@@ -411,7 +412,7 @@ counter: believed 7
     }
 
     #[test]
-    fn neighbours_and_network_are_named_where_people_want_all() {
+    fn verbose_text_adds_names() {
         let mut out = Vec::new();
         document(Ok(report()), true).render_all(&Network::public(), &mut out).unwrap();
         let shown = String::from_utf8(out).unwrap();
@@ -420,7 +421,7 @@ counter: believed 7
     }
 
     #[test]
-    fn summary_says_who_where_how_many_and_what_is_wrong() {
+    fn summary_shows_counts_and_problems() {
         let summary = |report| {
             let mut out = Vec::new();
             document(Ok(report), true).render_summary(&Network::public(), &mut out).unwrap();
@@ -447,7 +448,7 @@ peers: 3 up; 1 neighbours
     }
 
     #[test]
-    fn introducers_are_listed_with_their_share_and_not_among_the_channels() {
+    fn introducers_have_their_own_field() {
         let json = serde_json::to_value(document(Ok(report()), true)).unwrap();
         let introducers = &json["status"]["introducers"];
         assert_eq!(introducers["count"], 3);
@@ -458,7 +459,7 @@ peers: 3 up; 1 neighbours
     }
 
     #[test]
-    fn node_of_an_earlier_release_is_shown_without_its_introducers() {
+    fn introducers_are_optional() {
         let mut answers = answers(Ok(report()), true);
         answers.introducers = Some(Err(AskError::new(FailKind::Unsupported, "request 3")));
         let document = StatusDocument::new(&answers, UNIX_EPOCH + NOW);
@@ -469,7 +470,7 @@ peers: 3 up; 1 neighbours
     }
 
     #[test]
-    fn stranger_sees_who_it_is_and_nothing_else() {
+    fn non_member_sees_only_identity() {
         let refused = AskError::new(FailKind::NotMember, "this network is private");
         let document = document(Err(refused), false);
         assert_eq!(text_of(&document).lines().count(), 3);

@@ -1,4 +1,4 @@
-//! The table for eyes: what people know of a machine first. Plain text, as wide as it needs to be: never wrapped, cut or coloured.
+//! The `peers` table: plain text that is never wrapped, truncated or coloured.
 
 use std::{
     cmp::Ordering,
@@ -16,16 +16,16 @@ const GAP: u16 = 2;
 /// Width beyond which the default table omits commits from VERSION.
 const WIDTH: usize = 80;
 
-/// How much of each peer is shown.
+/// The selection of columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
-    /// Who it is, where, and how it is.
+    /// Name, address, status, age, version and tags.
     Usual,
-    /// How it was found and reached, too.
+    /// Also id, path, RTT, depth, source and blob count.
     All,
 }
 
-/// A column, and what it has for those who are there and those who are gone.
+/// A column, with its cell for a listed peer and for a gone one.
 struct Column<'a> {
     title: &'static str,
     is_number: bool,
@@ -33,7 +33,7 @@ struct Column<'a> {
     gone: fn(&GonePeer) -> String,
 }
 
-/// Sorted by name. Those who are gone stand below the others.
+/// Writes the table, sorted by name, with gone peers last.
 pub(crate) fn render(
     document: &Document,
     extras: &Extras,
@@ -141,7 +141,7 @@ fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'
     columns
 }
 
-/// Who has no name is called by the first digits of its id, as in other commands.
+/// Returns the name, or the short id of an unnamed peer.
 fn name(name: &Option<String>, node_id: &str) -> String {
     let named = name.as_deref().filter(|name| !name.trim().is_empty());
     named.map_or_else(|| text::short_id(node_id).to_owned(), |name| text::string(Some(name)))
@@ -210,7 +210,7 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
     }
 
     #[test]
-    fn more_detail_says_how_each_was_reached() {
+    fn verbose_table_adds_columns() {
         snapbox::assert_data_eq!(
             shown(&samples::partial(), Detail::All),
             snapbox::str![[r#"
@@ -249,7 +249,7 @@ cellar�     fd1724385a  192.0.2.9  lost             1h00m  0.1.0    -         
     }
 
     #[test]
-    fn no_peers_are_a_header() {
+    fn empty_table_has_a_header() {
         let shown = samples::rendered(crate::output::Format::Table, &samples::empty());
         assert_eq!(shown.lines().count(), 1);
     }

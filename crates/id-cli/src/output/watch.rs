@@ -1,4 +1,4 @@
-//! What `watch` prints: a line for each change, as it is seen.
+//! The output of `watch`: one line per change.
 
 use std::{
     collections::BTreeMap,
@@ -28,16 +28,16 @@ pub(crate) enum Printer<W = Stdout> {
     Json(W),
 }
 
-/// How a round went.
+/// The summary of a round.
 #[derive(Debug, Serialize)]
 pub(crate) struct Round<'a> {
     #[serde(rename = "round")]
     pub(crate) number: u64,
-    /// Whether anybody answered, or counts as having answered.
+    /// Whether any node responded, or had a cached response.
     pub(crate) reached: bool,
-    /// How many were asked.
+    /// The number of peers queried.
     pub(crate) asked: usize,
-    /// How many weren't, or didn't answer, and count as they answered before.
+    /// The number of peers whose cached response was used.
     pub(crate) recalled: usize,
     pub(crate) crawl: &'a Crawl,
     pub(crate) summary: Counts<'a>,
@@ -76,7 +76,7 @@ enum Line<'a> {
 }
 
 impl Printer {
-    /// Prints what can be said before the first round.
+    /// Prints the JSON header, if any.
     pub(crate) fn start(json: bool, header: &Header) -> io::Result<Self> {
         Self::start_on(stdout(), json, header)
     }
@@ -92,7 +92,7 @@ impl<W: Write> Printer<W> {
         Ok(Self::Json(out))
     }
 
-    /// Prints what a round has shown.
+    /// Prints the changes of a round.
     pub(crate) fn round(
         &mut self,
         news: &[News],
@@ -115,7 +115,7 @@ impl<W: Write> Printer<W> {
     }
 }
 
-/// An event as a node tells it.
+/// Prints a node's event as a line of text.
 pub(crate) fn print_event(event: &Value, out: &mut impl Write) -> io::Result<()> {
     let text = |key: &str| sanitize::text(event[key].as_str().unwrap_or("-")).into_owned();
     let (id, kind) = (text("node_id"), text("event"));
@@ -128,7 +128,7 @@ pub(crate) fn print_event(event: &Value, out: &mut impl Write) -> io::Result<()>
     out.flush()
 }
 
-/// Those who are known at first are no news.
+/// Prints a change. Peers of the first round aren't printed.
 fn text(news: &News, absence: &Absence, at: &str, out: &mut impl Write) -> io::Result<()> {
     match news {
         News::Known(_) => Ok(()),
@@ -180,7 +180,7 @@ mod tests {
     use crate::output::samples;
     use id_render::Document;
 
-    /// Everything that can be told, about the peers of a sample.
+    /// Returns every kind of change, for the peers of a sample.
     fn news(document: &Document) -> Vec<News> {
         let peer = |i: usize| changes::Peer::from(&document.peers[i]);
         let change =
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn people_read_one_harmless_line_for_each_change() {
+    fn text_has_one_sanitized_line_per_change() {
         let at = "2025-11-20T10:00:00Z";
         let (first, second) = ("8139770ea8  birch", "8a88e3dd74  ash");
         let expected = [
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_read_a_version_first_then_changes_and_a_round_last() {
+    fn json_has_version_changes_and_round() {
         let printed = printed(true);
         assert!(!printed.contains('\u{202e}'));
         let lines: Vec<Value> =

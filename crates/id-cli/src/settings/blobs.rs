@@ -1,4 +1,4 @@
-//! Which node keeps the blobs that are meant, as whom to ask it, and where blobs come from and go.
+//! Settings of the file store commands: node, key, sources and targets.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -11,25 +11,23 @@ use id_node::{data_dir::read_key, endpoint::Relay, text};
 
 use super::{AskSettings, PutSource, colon, named, network, relay};
 use crate::{
-    cli::{From, GetArgs, KeeperArgs, PutArgs},
+    cli::{From, GetArgs, PutArgs, StoreArgs},
     exit::{CliError, Exit},
     source::LocalNode,
 };
 
-/// What a node is asked to do.
+/// The access that a command needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// To say or send something.
     Read,
-    /// To keep or forget something.
     Write,
 }
 
 impl AskSettings {
-    /// For a node that keeps blobs.
-    pub(crate) fn keeper(
+    /// Returns the settings for a node's file store.
+    pub(crate) fn file_store(
         node: Option<&PeerRef>,
-        args: &KeeperArgs,
+        args: &StoreArgs,
         purpose: Purpose,
     ) -> Result<Self> {
         let network = network(&args.network, node.into_iter())?;
@@ -37,7 +35,7 @@ impl AskSettings {
         let timeout = args.timeout;
         if let Some(node) = node {
             let relay = relay(&args.network, &network)?;
-            // A key that stays the same can be allowed to write.
+            // Writing needs a stable key that the node can allow.
             let operators =
                 || LocalNode::find(args.network.data_dir.as_deref()).ok()?.operator_key().ok()?;
             let key = key.or_else(|| operators().filter(|_| purpose == Purpose::Write));
@@ -50,7 +48,7 @@ impl AskSettings {
             (None, Purpose::Write) => Some(operators(&local)?),
             (None, Purpose::Read) => local.key(),
         };
-        // It is on this machine.
+        // The local node needs no relay.
         Ok(Self { nodes, key, relay: Relay::Disabled, network, timeout })
     }
 }
@@ -72,7 +70,7 @@ fn operators(local: &LocalNode) -> Result<SecretKey, CliError> {
     }
 }
 
-/// A file to put, and what to call it.
+/// A file to put, and its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ToPut {
     pub(crate) path: PathBuf,
@@ -83,7 +81,7 @@ pub(crate) struct ToPut {
 #[derive(Debug)]
 pub(crate) struct PutSettings {
     pub(crate) sources: Vec<PutSource>,
-    /// Whether folders are meant with all that is below.
+    /// Whether `-r` was given.
     pub(crate) is_recursive: bool,
     pub(crate) if_taken: IfTaken,
     pub(crate) ask: AskSettings,
@@ -99,17 +97,17 @@ impl PutSettings {
             sources: args.files.iter().map(source).collect::<Result<_, _>>()?,
             is_recursive: args.recursive,
             if_taken: if_taken(args.force),
-            ask: AskSettings::keeper(args.to.as_ref(), &args.ask, Purpose::Write)?,
+            ask: AskSettings::file_store(args.to.as_ref(), &args.ask, Purpose::Write)?,
         })
     }
 }
 
-/// What `--force` means.
+/// Converts `--force`.
 pub(crate) fn if_taken(force: bool) -> IfTaken {
     if force { IfTaken::Replace } else { IfTaken::Refuse }
 }
 
-/// A file's own name may have a colon in it.
+/// Parses `FILE[:NAME]`. An existing file whose name contains a colon takes precedence.
 pub(super) fn to_put(text: &OsStr, is_there: impl Fn(&Path) -> bool) -> Result<ToPut, CliError> {
     let whole = Path::new(text);
     match path_and_name(text) {
@@ -121,7 +119,7 @@ pub(super) fn to_put(text: &OsStr, is_there: impl Fn(&Path) -> bool) -> Result<T
     }
 }
 
-/// What is before and behind the last colon, if both are something. The path may be no text.
+/// Splits at the last colon, if both sides are non-empty. The path need not be UTF-8.
 pub(super) fn path_and_name(text: &OsStr) -> Option<(PathBuf, String)> {
     let (path, name) = match text.to_str() {
         Some(text) => colon::split(text).map(|(path, name)| (path.into(), name.to_owned()))?,
@@ -151,35 +149,35 @@ pub(super) fn own_name(path: &Path) -> Result<BlobName, CliError> {
     name.ok_or_else(|| unnamed().with_hint("give a name: FILE:NAME"))
 }
 
-/// Where a blob goes.
+/// The destination of a blob.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     Stdout,
     File(PathBuf),
 }
 
-/// Who may have a blob.
+/// The nodes to fetch a blob from.
 #[derive(Debug)]
 pub(crate) enum Sources {
-    /// This node.
+    /// One node.
     BlobNode(AskSettings),
-    /// Whoever this node knows; and the node itself.
+    /// This node, or any of its peers.
     Any(AskSettings),
 }
 
 impl Sources {
-    pub(crate) fn new(from: Option<&From>, args: &KeeperArgs) -> Result<Self> {
+    pub(crate) fn new(from: Option<&From>, args: &StoreArgs) -> Result<Self> {
         match from {
             Some(From::Any) => {
-                let mut ask = AskSettings::keeper(None, args, Purpose::Read)?;
-                // Whom it knows needn't be on this machine.
+                let mut ask = AskSettings::file_store(None, args, Purpose::Read)?;
+                // Its peers may be remote, and need relays.
                 ask.relay = relay(&args.network, &ask.network)?;
                 Ok(Self::Any(ask))
             }
             Some(From::Node(node)) => {
-                AskSettings::keeper(Some(node), args, Purpose::Read).map(Self::BlobNode)
+                AskSettings::file_store(Some(node), args, Purpose::Read).map(Self::BlobNode)
             }
-            None => AskSettings::keeper(None, args, Purpose::Read).map(Self::BlobNode),
+            None => AskSettings::file_store(None, args, Purpose::Read).map(Self::BlobNode),
         }
     }
 }
@@ -187,7 +185,7 @@ impl Sources {
 /// Settings of `get`.
 #[derive(Debug)]
 pub(crate) struct GetSettings {
-    /// What may be meant, the most likely first.
+    /// Candidate keys, the most likely first.
     pub(crate) keys: Vec<BlobKey>,
     pub(crate) target: Target,
     pub(crate) if_taken: IfTaken,
@@ -201,20 +199,21 @@ impl GetSettings {
             && path.exists()
             && !args.force
         {
-            return Err(there_already(path).into());
+            return Err(already_exists(path).into());
         }
         let sources = Sources::new(args.from.as_ref(), &args.ask)?;
         Ok(Self { keys, target, if_taken: if_taken(args.force), sources })
     }
 }
 
-/// That a file isn't replaced.
-pub(crate) fn there_already(path: &Path) -> CliError {
+/// Returns the error for an existing file without `--force`.
+pub(crate) fn already_exists(path: &Path) -> CliError {
     CliError::usage(format!("{} already exists", path.display()))
         .with_hint("--force overwrites it; `NAME:PATH` writes elsewhere")
 }
 
-/// What a text may call, the most likely first: a hash, which may also be a file's name, or else a name.
+/// Returns the keys that `text` may denote, the most likely first. 64 hex digits may be a hash or a
+/// name.
 pub(crate) fn blob_keys(text: &str) -> Result<Vec<BlobKey>, CliError> {
     let no_name = |error| CliError::usage(format!("invalid name `{text}`: {error}"));
     let name = BlobName::new(text).map_err(no_name)?;
@@ -222,7 +221,7 @@ pub(crate) fn blob_keys(text: &str) -> Result<Vec<BlobKey>, CliError> {
     Ok(hash.into_iter().chain(spellings(&name).into_iter().map(BlobKey::Name)).collect())
 }
 
-/// The names that look like this one, itself first: a letter with its accents may be one character or several.
+/// Returns `name`, followed by its other Unicode normalization forms.
 pub(crate) fn spellings(name: &BlobName) -> Vec<BlobName> {
     let others = text::spellings(name.as_str());
     let others = others.iter().filter_map(|text| BlobName::new(text).ok());
@@ -242,7 +241,7 @@ fn to_get(text: &str, is_dir: impl Fn(&Path) -> bool) -> Result<(Vec<BlobKey>, T
     Ok((keys, target))
 }
 
-/// What the caller calls the blob, never what a node does.
+/// Derives the file name from the caller's key, never from a node's response.
 fn file_name(key: &BlobKey) -> Result<String, CliError> {
     let name = key.to_string();
     match name.rsplit('/').next() {
@@ -269,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn file_is_called_as_it_is_or_as_it_is_said() {
+    fn put_name_defaults_to_file_name() {
         assert_eq!(put("dir/a.pdf", &[]).unwrap(), pair("dir/a.pdf", "a.pdf"));
         assert_eq!(put("dir/a.pdf:b/c", &[]).unwrap(), pair("dir/a.pdf", "b/c"));
         assert_eq!(put("a:b", &["a:b"]).unwrap(), pair("a:b", "a:b"), "a file with a colon");
@@ -280,7 +279,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn file_whose_name_is_no_text_can_be_given_one() {
+    fn non_utf8_file_needs_explicit_name() {
         use std::os::unix::ffi::OsStrExt;
         assert!(to_put(OsStr::from_bytes(b"b\xfcro.pdf"), |_| true).unwrap_err().hint.is_some());
         let put = to_put(OsStr::from_bytes(b"b\xfcro.pdf:buero.pdf"), |_| false).unwrap();
@@ -289,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn blob_goes_where_it_is_said_or_into_a_file_of_its_name() {
+    fn get_target_defaults_to_blob_name() {
         let get = |text: &str| to_get(text, |path| path == Path::new("/tmp"));
         let file = |path: &str| Target::File(path.into());
         assert_eq!(get("a.pdf").unwrap().1, file("a.pdf"));

@@ -1,18 +1,19 @@
-//! `FILE:NAME` and `NAME:PATH`, where a path of Windows has a colon of its own.
+//! Splitting of `FILE:NAME` and `NAME:PATH`, aware of Windows drive letters.
 
-/// What is before and behind the last colon that belongs to no drive.
+/// Splits at the last colon that doesn't belong to a drive.
 pub(super) fn split(text: &str) -> Option<(&str, &str)> {
     split_of(text, cfg!(windows))
 }
 
 fn split_of(text: &str, has_drives: bool) -> Option<(&str, &str)> {
     let mut colons = text.rmatch_indices(':').map(|(at, _)| at);
-    let at = colons.find(|at| !has_drives || !is_drives(text, *at))?;
+    let at = colons.find(|at| !has_drives || !is_drive_colon(text, *at))?;
     Some((&text[..at], &text[at + 1..]))
 }
 
-/// Whether a colon is that of `C:\`, which begins the text or follows another colon.
-fn is_drives(text: &str, at: usize) -> bool {
+/// Returns whether the colon at `at` belongs to a drive such as `C:\`, at the start of the text or
+/// after another colon.
+fn is_drive_colon(text: &str, at: usize) -> bool {
     let (before, behind) = (&text.as_bytes()[..at], &text[at + 1..]);
     let is_letter = before.last().is_some_and(u8::is_ascii_alphabetic);
     let begins = before.len() == 1 || before.len() > 1 && before[before.len() - 2] == b':';

@@ -1,4 +1,4 @@
-//! Folders that are put and got: whose files, under which names, and where they go.
+//! Settings of `put -r` and `get -r`.
 
 use std::{
     ffi::OsStr,
@@ -18,14 +18,14 @@ use crate::{
     exit::CliError,
 };
 
-/// What is put.
+/// An argument of `put`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PutSource {
     File(ToPut),
     /// All files below.
     Folder {
         path: PathBuf,
-        /// What their names begin with: nothing, or something that ends in `/`.
+        /// The prefix of the names: empty, or ending in `/`.
         prefix: String,
     },
 }
@@ -45,13 +45,14 @@ impl PutSource {
     }
 }
 
-/// The folder that `text` names, if it is one. A folder's own name may have a colon in it.
+/// Parses `FOLDER[:NAME]`, if it names a folder. An existing folder whose name contains a colon
+/// takes precedence.
 fn folder(text: &OsStr, is_dir: impl Fn(&Path) -> bool) -> Result<Option<PutSource>, CliError> {
     let whole = Path::new(text);
     if is_dir(whole) {
         let prefix = match whole.file_name() {
             Some(_) => format!("{}/", own_name(whole)?),
-            // `.`, `..` or `/`: what is in it has names, it has none.
+            // `.`, `..` and `/` have no name to use as a prefix.
             None => String::new(),
         };
         return Ok(Some(PutSource::Folder { path: whole.to_owned(), prefix }));
@@ -64,7 +65,7 @@ fn folder(text: &OsStr, is_dir: impl Fn(&Path) -> bool) -> Result<Option<PutSour
     }
 }
 
-/// What names below `folder` begin with: nothing if it is `.`.
+/// Returns the prefix of names below `folder`, which is empty for `.`.
 fn prefix(folder: &str) -> Result<String, CliError> {
     match folder.trim_end_matches('/') {
         "" | "." => Ok(String::new()),
@@ -78,9 +79,9 @@ fn prefix(folder: &str) -> Result<String, CliError> {
 /// Settings of `get -r`.
 #[derive(Debug)]
 pub(crate) struct GetFolderSettings {
-    /// What the names begin with, in each spelling: nothing, or something that ends in `/`.
+    /// The prefix in each Unicode normalization form: empty, or ending in `/`.
     pub(crate) prefixes: Vec<String>,
-    /// The folder that they go to.
+    /// The target folder.
     pub(crate) target: PathBuf,
     pub(crate) if_taken: IfTaken,
     pub(crate) ask: AskSettings,
@@ -100,7 +101,7 @@ impl GetFolderSettings {
                 .into());
             }
         };
-        let ask = AskSettings::keeper(node, &args.ask, Purpose::Read)?;
+        let ask = AskSettings::file_store(node, &args.ask, Purpose::Read)?;
         Ok(Self { prefixes, target, if_taken: if_taken(args.force), ask })
     }
 }
@@ -125,7 +126,7 @@ fn folder_to_get(text: &str) -> Result<(Vec<String>, PathBuf), CliError> {
 fn prefix_spellings(prefix: &str) -> Vec<String> {
     match BlobName::new(prefix) {
         Ok(name) => spellings(&name).iter().map(ToString::to_string).collect(),
-        // It is empty.
+        // The prefix is empty.
         Err(_) => vec![String::new()],
     }
 }
@@ -135,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_of_a_folder_are_called_after_it_or_as_it_is_said() {
+    fn prefix_defaults_to_folder_name() {
         let there = ["photos", "a/photos/", ".", "..", "a:b"];
         let is_dir = |path: &Path| there.iter().any(|it| Path::new(it) == path);
         let prefix = |text: &str| match folder(OsStr::new(text), is_dir).unwrap() {
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn folder_goes_where_it_is_said_or_into_one_of_its_name() {
+    fn target_defaults_to_folder_name() {
         let get = |text: &str| folder_to_get(text).unwrap();
         let pair = |prefix: &str, path: &str| (vec![prefix.to_owned()], PathBuf::from(path));
         assert_eq!(get("photos"), pair("photos/", "photos"));

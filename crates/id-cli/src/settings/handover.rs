@@ -1,4 +1,4 @@
-//! Whom what is found is handed to, and as whom.
+//! Settings of `--discover` and `--discover-to`.
 
 use std::path::Path;
 
@@ -17,29 +17,25 @@ use crate::{
     source::{LocalNode, other_network},
 };
 
-/// Where what is found goes.
+/// The import of a crawl's results into a node.
 #[derive(Debug)]
 pub(crate) struct Handover {
-    /// Whose node it is, for people.
+    /// The node's description in messages.
     pub(crate) whose: String,
-    /// The node; or why there is none to hand anything to. What is found is printed all the same.
+    /// The node, or the reason why it is unavailable. The results are printed either way.
     pub(crate) to: Result<Receiver, CliError>,
 }
 
-/// A node that is handed what is found.
+/// The importing node.
 #[derive(Debug)]
 pub(crate) struct Receiver {
     pub(crate) node: EndpointAddr,
-    /// As whom to hand over.
+    /// The operator's key.
     pub(crate) key: SecretKey,
     pub(crate) relay: Relay,
 }
 
-/// What the arguments say.
-///
-/// # Errors
-///
-/// If they make no sense.
+/// Returns the requested import, if any. Fails if the arguments are invalid.
 pub(super) fn handover(args: &PeersArgs, network: &Network) -> Result<Option<Handover>> {
     match (&args.discover_to, &args.operator_key) {
         (Some(node), Some(key)) => {
@@ -54,7 +50,7 @@ pub(super) fn handover(args: &PeersArgs, network: &Network) -> Result<Option<Han
 fn to_local(data_dir: Option<&Path>, network: &Network) -> Result<Handover> {
     let local = LocalNode::find(data_dir)?;
     let to = match local.in_network(network)? {
-        // It is on this machine.
+        // The local node needs no relay.
         Some(node) => local_key(&local).map(|key| Receiver { node, key, relay: Relay::Disabled }),
         None => Err(local.missing()),
     };

@@ -27,13 +27,13 @@ pub(crate) struct WatchSettings {
     pub(crate) seeds: Vec<EndpointAddr>,
     pub(crate) network: Network,
     pub(crate) relay: Relay,
-    /// As whom to ask; as somebody new, if there is none.
+    /// The client's key; ephemeral if `None`.
     pub(crate) key: Option<SecretKey>,
-    /// Of each round.
+    /// The limits of each round.
     pub(crate) limits: Limits,
     pub(crate) max_concurrency: NonZeroUsize,
     pub(crate) every: Duration,
-    /// How many rounds; for ever, if that isn't said.
+    /// The number of rounds; unlimited if `None`.
     pub(crate) times: Option<NonZeroU64>,
     pub(crate) json: bool,
 }

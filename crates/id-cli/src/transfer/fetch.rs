@@ -1,4 +1,4 @@
-//! From a node into a file.
+//! Downloads to files.
 
 use std::{
     ffi::OsString,
@@ -14,10 +14,10 @@ use tempfile::TempPath;
 use tokio::task::spawn_blocking;
 
 use super::{Meter, Peer, stream, stream::GROUP};
-use crate::settings::there_already;
+use crate::settings::already_exists;
 
-/// Fetches a blob into the file `target`, which comes into being whole or not at all, also if the power fails. Returns how
-/// many of its bytes had to be fetched: what an earlier attempt has fetched, however it ended, is in a file beside `target`.
+/// Fetches a blob into `target` atomically, even across a power failure, and returns the number of
+/// bytes fetched. Resumes from the partial file that an earlier attempt left beside `target`.
 pub(crate) async fn fetch(
     peer: &Peer,
     hash: BlobHash,
@@ -28,22 +28,23 @@ pub(crate) async fn fetch(
     let mut part = Part::open(target, hash)?;
     let n_there = part.keep_groups()?;
     let mut n_fetched = stream(peer, hash, n_there, &mut part.file, meter).await?;
-    // What comes is checked as it comes; what was there may have been written to since, or lost with the power.
+    // New data is verified on arrival, but the partial file may have been modified or lost in a
+    // power failure.
     if n_there > 0 && !part.is_whole()? {
         part.file.set_len(0)?;
         part.file.rewind()?;
         n_fetched += stream(peer, hash, 0, &mut part.file, meter).await?;
     }
-    // The disk takes its time, which others use.
+    // Syncing blocks, and other downloads continue meanwhile.
     let target = target.to_owned();
     spawn_blocking(move || part.finish(&target, if_taken)).await??;
     Ok(n_fetched)
 }
 
-/// How long a file's name may be if there shall be room for more behind it. Origin: file systems take 255 bytes.
+/// Longest file name that leaves room for the suffix. Origin: file systems allow 255 bytes.
 const MAX_SHOWN: usize = 200;
 
-/// The beginning of a blob, in a file beside the one that it is to become.
+/// A partial download, beside its target.
 #[derive(Debug)]
 struct Part {
     path: PathBuf,
@@ -52,34 +53,34 @@ struct Part {
 }
 
 impl Part {
-    /// Nobody else writes to it until this is dropped.
+    /// Opens the partial file, and locks it until dropped.
     fn open(target: &Path, hash: BlobHash) -> Result<Self> {
         let path = path_of_part(target, &hash)?;
         ensure!(!path.is_symlink(), "{} is a symbolic link", path.display());
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
         let file = file.with_context(|| format!("can't write {}", path.display()))?;
-        // Whoever held the lock until now has moved the file to its place.
+        // The previous lock holder may have renamed the file to its target.
         let is_ours = file.try_lock().is_ok() && path.exists();
         ensure!(is_ours, "{} is already being fetched", target.display());
         Ok(Self { path, file, hash })
     }
 
-    /// Forgets what is behind the last whole group, and goes there. At least one group is left to fetch, whose proof
-    /// says how long the blob is. Returns how much is kept.
+    /// Truncates to whole groups, seeks to the end, and returns the length. At least one group is
+    /// left to fetch, because its proof verifies the blob's size.
     fn keep_groups(&mut self) -> io::Result<u64> {
         let n_there = self.file.metadata()?.len().saturating_sub(1) / GROUP * GROUP;
         self.file.set_len(n_there)?;
         self.file.seek(io::SeekFrom::End(0))
     }
 
-    /// Brings the file to disk, and to its place. Somebody may have put another one there meanwhile.
+    /// Syncs the file and renames it to `target`, which may have been created meanwhile.
     fn finish(&self, target: &Path, if_taken: IfTaken) -> Result<()> {
         let moved = self.file.sync_all().and_then(|()| match if_taken {
             IfTaken::Replace => fs::rename(&self.path, target),
             IfTaken::Refuse => {
                 let part = TempPath::try_from_path(&self.path)?;
                 part.persist_noclobber(target).map_err(|failed| {
-                    // It is kept for another try.
+                    // Keep it for a retry.
                     let _ = failed.path.keep();
                     failed.error
                 })
@@ -87,7 +88,7 @@ impl Part {
         });
         match moved.and_then(|()| sync_dir(target)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                Err(there_already(target).into())
+                Err(already_exists(target).into())
             }
             moved => moved.with_context(|| format!("can't write {}", target.display())),
         }
@@ -99,7 +100,7 @@ impl Part {
     }
 }
 
-/// Whether the file holds this blob.
+/// Returns whether the file's content has this hash.
 pub(crate) fn holds(path: &Path, hash: &BlobHash) -> io::Result<bool> {
     has_hash(&mut File::open(path)?, hash)
 }
@@ -110,7 +111,7 @@ fn has_hash(file: &mut File, hash: &BlobHash) -> io::Result<bool> {
     Ok(*hasher.finalize().as_bytes() == hash.0)
 }
 
-/// Brings the name of a file to disk. Other systems do so by themselves.
+/// Syncs the file's directory entry. Other platforms need no such step.
 #[cfg(unix)]
 fn sync_dir(file: &Path) -> io::Result<()> {
     File::open(std::path::absolute(file)?.parent().unwrap_or(Path::new("/")))?.sync_all()
@@ -121,7 +122,7 @@ fn sync_dir(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a file of this name is what an interrupted fetch has left.
+/// Returns whether `name` is that of a partial download.
 pub(crate) fn is_part(name: &str) -> bool {
     let hash = name.strip_prefix('.').and_then(|name| name.rsplit_once(".part-"));
     hash.is_some_and(|(_, hash)| hash.len() == 16 && hash.bytes().all(|it| it.is_ascii_hexdigit()))
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn part_is_beside_the_file_and_of_one_blob() {
+    fn part_path_names_target_and_hash() {
         let hash: BlobHash = "ab".repeat(32).parse().unwrap();
         let beside = |target: &str| path_of_part(Path::new(target), &hash).unwrap();
         assert_eq!(beside("a.pdf"), Path::new(".a.pdf.part-abababababababab"));
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn file_that_came_meanwhile_is_replaced_only_if_that_is_asked_for() {
+    fn concurrently_created_target_needs_force() {
         let home = tempfile::tempdir().unwrap();
         let target = home.path().join("a");
         let fetched = || {
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_groups_are_kept_but_for_the_last_and_one_writes_at_a_time() {
+    fn resume_keeps_whole_groups_under_a_lock() {
         let home = tempfile::tempdir().unwrap();
         let target = home.path().join("a");
         let hash = BlobHash([7; 32]);

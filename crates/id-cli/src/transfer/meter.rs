@@ -1,4 +1,4 @@
-//! What is said on stderr while blobs are on their way.
+//! Transfer progress on stderr.
 
 use std::{
     io::stderr,
@@ -11,18 +11,18 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
 use crate::{progress::ProgressMode, stderr};
 
-/// How often a plain line is said at most.
+/// Minimum interval between plain lines.
 const PLAIN_EVERY: Duration = Duration::from_secs(5);
-/// How often the bar is drawn anew.
+/// Redraw interval of the bar.
 const BAR_EVERY: Duration = Duration::from_millis(100);
 
 const BAR: &str = "{spinner} {bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta} {wide_msg}";
 
-/// How much of a blob has come, alone or as a part of several that are counted together.
+/// The progress of one blob, alone or as part of a shared total.
 #[derive(Debug)]
 pub(crate) struct Meter {
     total: Arc<Mutex<Total>>,
-    /// How much of the total is this blob's.
+    /// This blob's share of the total.
     n_counted: u64,
 }
 
@@ -42,7 +42,7 @@ enum Display {
 }
 
 impl Meter {
-    /// Nothing has come yet of so many bytes.
+    /// Creates a meter for `size` bytes.
     pub(crate) fn new(mode: ProgressMode, name: &str, size: u64) -> Self {
         let is_terminal = takes_escapes(&stderr());
         let display = match mode {
@@ -55,29 +55,29 @@ impl Meter {
         Self { total: Arc::new(Mutex::new(total)), n_counted: 0 }
     }
 
-    /// For one blob of those whose names and sizes this meter was made for.
+    /// Returns a meter for one blob of this total.
     pub(crate) fn part(&self) -> Self {
         Self { total: self.total.clone(), n_counted: 0 }
     }
 
-    /// So many bytes of a file that is to be sent have been read and hashed.
+    /// Sets the number of bytes hashed before an upload.
     pub(crate) fn hashed(&mut self, n_bytes: u64) {
         self.show(n_bytes, "hashed");
     }
 
-    /// So many bytes are there already.
+    /// Sets the offset at which a transfer resumes.
     pub(crate) fn begin_at(&mut self, n_bytes: u64) {
         let total = self.count(n_bytes);
         if let Display::Bar(bar) = &total.display {
             bar.set_position(total.n_bytes);
             if total.n_bytes == n_bytes {
-                // There is nothing else from which to tell the speed.
+                // Resumed bytes would distort the speed estimate.
                 bar.reset_eta();
             }
         }
     }
 
-    /// So many bytes are there.
+    /// Sets the number of bytes transferred.
     pub(crate) fn at(&mut self, n_bytes: u64) {
         self.show(n_bytes, "transferred");
     }
@@ -88,7 +88,7 @@ impl Meter {
 
     fn count(&mut self, n_bytes: u64) -> MutexGuard<'_, Total> {
         let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
-        // The sizes are somebody's word.
+        // The sizes are untrusted.
         total.n_bytes = (total.n_bytes - self.n_counted).saturating_add(n_bytes);
         self.n_counted = n_bytes;
         total
@@ -133,11 +133,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_how_much_of_what_is_there() {
+    fn plain_line_shows_progress() {
         assert_eq!(line("a", 1536, 1 << 30, "transferred"), "a: 1.50 KiB of 1.00 GiB transferred");
     }
     #[test]
-    fn parts_are_counted_together_also_when_one_begins_again() {
+    fn total_survives_a_restarted_part() {
         let all = Meter::new(ProgressMode::None, "photos", 30);
         let (mut a, mut b) = (all.part(), all.part());
         a.hashed(10);

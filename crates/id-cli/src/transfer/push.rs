@@ -1,4 +1,4 @@
-//! From files into a node.
+//! Uploads.
 
 use std::{path::Path, pin::pin};
 
@@ -23,17 +23,18 @@ use tokio::{
 
 use super::{Meter, Peer, here, stream::GROUP};
 
-/// Longest file that is read into memory. Origin: a guess; a store on disk takes longer to make than this to read.
+/// Largest file that is read into memory. Origin: a guess; creating a store on disk takes longer
+/// than reading this much.
 const MAX_IN_MEMORY: u64 = 256 << 10;
-/// How many files are sent at once. Origin: a node answers eight requests of a connection at once. The one that asks for the
-/// arrival of a file must not keep the file itself waiting.
+/// Concurrent uploads. Origin: a node serves eight requests per connection at once, and a request
+/// that awaits a file's arrival must not block the upload itself.
 const SENT_AT_ONCE: usize = 7;
 
-/// Files on their way to a node.
+/// The shared state of all uploads.
 #[derive(Debug)]
 pub(crate) struct Uploads {
     slots: Semaphore,
-    /// Of the files that are too long for memory: they stay where they are, and what is stored are the trees of their hashes.
+    /// The store for large files. It references them in place, and holds only their hash trees.
     scratch: OnceCell<Scratch>,
 }
 
@@ -43,7 +44,7 @@ struct Scratch {
     _dir: TempDir,
 }
 
-/// A file that is to be sent.
+/// A hashed file, ready to send.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     store: Store,
@@ -56,12 +57,12 @@ impl Uploads {
         Self { slots: Semaphore::new(SENT_AT_ONCE), scratch: OnceCell::new() }
     }
 
-    /// Reads a file.
+    /// Reads and hashes a file.
     pub(crate) async fn read(&self, path: &Path, meter: &mut Meter) -> Result<Outgoing> {
         let path = fs::canonicalize(path).await.context("can't find the file")?;
         let size = fs::metadata(&path).await.context("can't read the file's metadata")?.len();
         let store = match size {
-            // One for each, so that its memory is free when it was sent.
+            // One store per file, so that its memory is freed after the upload.
             0..=MAX_IN_MEMORY => MemStore::new().into(),
             _ => self.scratch.get_or_try_init(Scratch::new).await?.store.clone().into(),
         };
@@ -69,8 +70,8 @@ impl Uploads {
         Ok(Outgoing { store, tag, size })
     }
 
-    /// Sends what the node doesn't have of a file, and returns once the node has all of it: how many bytes
-    /// were sent.
+    /// Sends the ranges that the node lacks, and waits until it has the whole blob. Returns the
+    /// number of bytes sent.
     pub(crate) async fn send(
         &self,
         file: &Outgoing,
@@ -121,11 +122,11 @@ async fn hashed(store: &Store, path: &Path, meter: &mut Meter) -> Result<TempTag
 
 async fn send(store: &Store, peer: &Peer, hash: Hash, size: u64, meter: &mut Meter) -> Result<u64> {
     if size == 0 {
-        // Everybody holds nothing.
+        // Every node has the empty blob.
         return Ok(0);
     }
     let connection = peer.connection().await?;
-    // Who has a part of a blob has whole groups of it.
+    // A partial blob consists of whole groups, so a blob of one group can't be partial.
     let missing = match size {
         0..=GROUP => all(size),
         _ => all(size) - there(store, peer, &connection, hash, size).await?,
@@ -137,7 +138,7 @@ async fn send(store: &Store, peer: &Peer, hash: Hash, size: u64, meter: &mut Met
     }
     let request = PushRequest::new(hash, ChunkRangesSeq::from_ranges([missing]));
     let mut progress = pin!(store.remote().execute_push(connection.clone(), request).stream());
-    while let Some(item) = peer.patiently(progress.next()).await? {
+    while let Some(item) = peer.with_timeout(progress.next()).await? {
         match item {
             PushProgressItem::Progress(n_bytes) => meter.at(size - n_missing + n_bytes),
             PushProgressItem::Done(_) => break,
@@ -154,7 +155,7 @@ fn all(size: u64) -> ChunkRanges {
     ChunkRanges::bytes(0..size)
 }
 
-/// What the node has of it.
+/// Returns the ranges that the node already has.
 async fn there(
     store: &Store,
     peer: &Peer,
@@ -164,14 +165,14 @@ async fn there(
 ) -> Result<ChunkRanges> {
     let request = ObserveRequest::new(hash);
     let mut observed = pin!(store.remote().observe(connection.clone(), request));
-    match peer.patiently(observed.next()).await? {
+    match peer.with_timeout(observed.next()).await? {
         Some(Ok(bitfield)) => Ok(bitfield.ranges & all(size)),
         Some(Err(error)) => Err(peer.failed("didn't report its stored ranges", &error).into()),
         None => Err(peer.failed("didn't report its stored ranges", &"no response").into()),
     }
 }
 
-/// Waits until the node has all of it: what was sent may still be on its way.
+/// Waits until the node has the whole blob; sent data may still be in flight.
 async fn arrived(
     store: &Store,
     peer: &Peer,
@@ -183,7 +184,7 @@ async fn arrived(
     let mut observed = pin!(store.remote().observe(connection.clone(), request));
     let mut there = ChunkRanges::empty();
     while !all(size).is_subset(&there) {
-        match peer.patiently(observed.next()).await? {
+        match peer.with_timeout(observed.next()).await? {
             Some(Ok(bitfield)) => there |= bitfield.ranges,
             Some(Err(error)) => {
                 return Err(peer.failed("didn't confirm the upload", &error).into());
@@ -194,7 +195,7 @@ async fn arrived(
     Ok(())
 }
 
-/// How many bytes are in the chunks, which are 1 KiB but for the last.
+/// Returns the number of bytes in `chunks`. All chunks but the last are 1 KiB.
 fn bytes(chunks: &ChunkRanges, size: u64) -> u64 {
     let ends = chunks.boundaries().chunks(2).map(|pair| {
         let start = pair[0].to_bytes().min(size);

@@ -1,4 +1,4 @@
-//! From a node to whoever takes bytes in order.
+//! Verified streaming downloads.
 
 use std::io::Write;
 
@@ -16,12 +16,12 @@ use iroh_blobs::{
 
 use super::{Meter, Peer};
 
-/// What a node sends, and proves, at once. Origin: iroh-blobs' groups of chunks.
+/// The unit of verification. Origin: iroh-blobs' chunk groups.
 pub(super) const GROUP: u64 = 16 << 10;
 
-/// Writes a blob to `out` as it comes, from this byte on, which must be the first of a [`GROUP`]. Each part is
-/// checked before it is written, so that what was written is the blob, or its beginning if this ends in an error.
-/// Returns how many bytes that were.
+/// Streams a blob to `out`, starting at `from`, which must be a multiple of [`GROUP`]. Returns the
+/// number of bytes written. Each group is verified before it is written, so after an error `out`
+/// holds a valid prefix.
 pub(crate) async fn stream(
     peer: &Peer,
     hash: BlobHash,
@@ -32,11 +32,11 @@ pub(crate) async fn stream(
     meter.begin_at(from);
     let connection = peer.connection().await?;
     let failed = |error: GetError| peer.failed("aborted the download", &format!("{error:#}"));
-    let asked = peer.patiently(ask(connection, hash, from)).await?;
+    let asked = peer.with_timeout(ask(connection, hash, from)).await?;
     let mut content = asked.map_err(failed)?;
     let mut n_bytes = 0;
     let end = loop {
-        match peer.patiently(content.next()).await? {
+        match peer.with_timeout(content.next()).await? {
             BlobContentNext::More((next, item)) => {
                 if let BaoContentItem::Leaf(leaf) = item.map_err(|error| failed(error.into()))? {
                     out.write_all(&leaf.data)?;
@@ -49,13 +49,13 @@ pub(crate) async fn stream(
         }
     };
     if let EndBlobNext::Closing(closing) = end.next() {
-        peer.patiently(closing.next()).await?.map_err(|error| failed(error.into()))?;
+        peer.with_timeout(closing.next()).await?.map_err(|error| failed(error.into()))?;
     }
     out.flush()?;
     Ok(n_bytes)
 }
 
-/// Asks for all behind `from`, and returns what reads the answer.
+/// Requests the bytes starting at `from`, and returns the response reader.
 async fn ask(connection: Connection, hash: BlobHash, from: u64) -> Result<AtBlobContent, GetError> {
     let request = GetRequest::blob_ranges(Hash::from(hash.0), ChunkRanges::bytes(from..));
     let asked = fsm::start(connection, request, Default::default()).next().await?;
@@ -89,7 +89,8 @@ mod tests {
         connection.closed().await;
     }
 
-    /// What is written of a blob that holds `abc`, if somebody answers so who asks for it.
+    /// Downloads the blob `abc` from a server that responds with `said`. Returns success and
+    /// output.
     async fn written(said: Vec<u8>) -> (bool, Vec<u8>) {
         let (node, endpoint) = (endpoint().await, endpoint().await);
         node.set_alpns(vec![iroh_blobs::ALPN.to_vec()]);
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn neither_a_length_nor_a_byte_is_believed_that_the_hash_does_not_prove() {
+    async fn unverified_data_is_never_written() {
         let said = |size: u64, data: &[u8]| [&size.to_le_bytes(), data].concat();
         assert_eq!(written(said(3, b"abc")).await, (true, b"abc".to_vec()));
         for lie in [said(0, b""), said(2, b"ab"), said(3, b"abd"), said(4, b"abcd"), said(3, b"ab")]

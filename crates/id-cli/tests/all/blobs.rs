@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::nodes::{LIMIT, Nodes};
 use crate::support::Ended;
 
-/// What two chunk groups and a bit hold.
+/// Returns content that spans several chunk groups.
 pub(crate) fn large() -> Vec<u8> {
     (0..40_000_u32).flat_map(u32::to_le_bytes).collect()
 }
@@ -48,7 +48,7 @@ pub(crate) async fn one() -> Nodes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_put_is_listed_found_and_got_back() {
+async fn put_ls_find_get_round_trip() {
     let nodes = one().await;
     let (big, small) = (file(&nodes, "big", &large()), file(&nodes, "small", b"hello\n"));
     let empty = file(&nodes, "empty", b"");
@@ -87,7 +87,7 @@ async fn what_was_put_is_listed_found_and_got_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_put_takes_get_gives_back_whatever_it_is_called() {
+async fn unusual_names_round_trip() {
     let nodes = one().await;
     let (long, hex) = ("a".repeat(255), "ab".repeat(32));
     for name in [&long, &hex, "bu\u{308}ro", "b\u{fc}ro 2", "two  words"] {
@@ -108,7 +108,7 @@ async fn what_put_takes_get_gives_back_whatever_it_is_called() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn get_goes_on_behind_what_an_earlier_one_left_and_believes_none_of_it() {
+async fn get_resumes_and_verifies_partial_file() {
     let nodes = one().await;
     let put = document(&ok(nodes.id_cli(&["put", "--json", &file(&nodes, "big", &large())])));
     let hash = put["blobs"][0]["hash"].as_str().unwrap();
@@ -131,7 +131,7 @@ async fn get_goes_on_behind_what_an_earlier_one_left_and_believes_none_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_change_and_none_is_taken_unasked() {
+async fn existing_names_need_force() {
     let nodes = one().await;
     let (a, b) = (file(&nodes, "a", b"a"), file(&nodes, "b", b"b"));
     ok(nodes.id_cli(&["put", &a, &b]));
@@ -154,7 +154,7 @@ async fn names_change_and_none_is_taken_unasked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_whoever_is_allowed_to_puts_into_somebody_elses_node() {
+async fn remote_put_needs_write_access() {
     let nodes = one().await;
     let node = &nodes.nodes[0];
     let there = format!("{}@{}", node.id(), node.endpoint().bound_sockets()[0]);
@@ -175,7 +175,7 @@ async fn only_whoever_is_allowed_to_puts_into_somebody_elses_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_has_it_is_found_among_the_peers() {
+async fn from_any_locates_provider() {
     let nodes = Nodes::keepers(3).await;
     let keeper = &nodes.nodes[2];
     let key = SecretKey::from_bytes(&[7; 32]);
@@ -199,7 +199,7 @@ async fn whoever_has_it_is_found_among_the_peers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_keeps_no_blobs_says_so() {
+async fn disabled_store_is_reported() {
     let nodes = Nodes::start(1, &id_proto::Network::public()).await;
     let refused = nodes.id_cli(&["ls", "--timeout", "5"]);
     assert_eq!(refused.code, Some(1), "{}", refused.err);
@@ -211,7 +211,7 @@ fn data(key: &SecretKey) -> String {
     key.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// For its owner only.
+/// Only its owner can read it.
 fn restrict(path: &str) {
     use std::os::unix::fs::PermissionsExt;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();

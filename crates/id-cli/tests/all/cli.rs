@@ -1,4 +1,4 @@
-//! The real binary, without any node: what scripts rely on when things are wrong.
+//! The real binary without a node: the error behaviour that scripts rely on.
 
 use std::{
     fs,
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::support::{self, Ended, id_cli};
 
-/// A valid node id at whose address nobody is.
+/// Returns a valid node address at which no node runs.
 fn nobody() -> String {
     format!("{}@127.0.0.1:9", SecretKey::from_bytes(&[7; 32]).public())
 }
@@ -25,7 +25,7 @@ fn run(args: &[&str]) -> Ended {
     support::run(id_cli(home().path(), args))
 }
 
-/// One line that says what is wrong, and nothing on stdout.
+/// Asserts the exit code, the first line of the error, and an empty stdout.
 fn assert_error(ended: &Ended, code: i32, says: &str) {
     assert_eq!(ended.code, Some(code), "{}", ended.err);
     assert_eq!(ended.out, "");
@@ -56,7 +56,7 @@ fn bad_arguments_are_usage_errors() {
 }
 
 #[test]
-fn what_names_no_node_is_a_usage_error() {
+fn invalid_node_is_usage_error() {
     let id = SecretKey::from_bytes(&[7; 32]).public().to_string();
     let cases = [
         ("nonsense", "`nonsense` is no node id"),
@@ -101,7 +101,7 @@ fn ticket(invitation: Option<Invitation>) -> Ticket {
 }
 
 #[test]
-fn without_any_node_there_is_nobody_to_ask() {
+fn missing_local_node_exits_5() {
     for args in
         [&["peers", "--rpc"][..], &["peers", "--check"], &["status"], &["whoami"], &["ping"]]
     {
@@ -132,7 +132,7 @@ fn damaged_runtime_file_is_named_and_stays() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn runtime_file_of_a_node_that_was_killed_is_no_node() {
+fn stale_runtime_file_is_ignored() {
     let home = home();
     let runtime = serde_json::json!({
         "node_id": SecretKey::from_bytes(&[7; 32]).public().to_string(),
@@ -169,7 +169,7 @@ fn timeout_bounds_the_whole_run() {
 }
 
 #[test]
-fn ping_and_status_of_nobody_are_exit_code_5() {
+fn unreachable_ping_and_status_exit_5() {
     for command in ["ping", "status"] {
         let ended = run(&[command, &nobody(), "--no-relay", "--timeout", "0.3"]);
         assert_error(&ended, 5, "timeout");
@@ -177,7 +177,7 @@ fn ping_and_status_of_nobody_are_exit_code_5() {
 }
 
 #[test]
-fn peer_is_explained_by_one_node_and_about_one_peer() {
+fn explain_needs_one_node_and_one_peer() {
     let id = SecretKey::from_bytes(&[7; 32]).public().to_string();
     assert_error(&run(&["explain", &id]), 5, "no node runs on this machine");
     let at = ["explain", &id, "--at", &nobody(), "--no-relay", "--timeout", "0.3"];
@@ -264,7 +264,7 @@ fn has(program: &str) -> bool {
 }
 
 #[test]
-fn bash_knows_what_is_completed() {
+fn bash_completion_works() {
     if !has("bash") {
         return eprintln!("SKIPPED: there is no bash");
     }
@@ -315,7 +315,7 @@ fn every_command_has_a_manual_page_with_its_examples() {
 
 #[cfg(unix)]
 #[test]
-fn reader_that_leaves_early_is_no_error() {
+fn closed_pipe_is_success() {
     let home = home();
     for args in ["completions bash", "peers --help", "peers NODE --timeout 0.2 --json"] {
         let args = args.replace("NODE", &format!("{} --no-relay", nobody()));
@@ -331,13 +331,13 @@ fn reader_that_leaves_early_is_no_error() {
 
 #[cfg(unix)]
 #[test]
-fn interrupted_crawl_prints_what_there_is() {
+fn interrupt_prints_partial_results() {
     for signal in ["INT", "TERM"] {
         let home = home();
         let args = ["peers", &nobody(), "--no-relay", "--format", "jsonl"];
         let mut command = id_cli(home.path(), args);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        // The first line says that the crawl has started, and that signals are listened to.
+        // The first line shows that the crawl has started and handles signals.
         let mut out = std::io::BufReader::new(child.stdout.take().unwrap());
         let mut lines = String::new();
         std::io::BufRead::read_line(&mut out, &mut lines).unwrap();
@@ -360,7 +360,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn private_network_is_not_looked_for_among_third_parties() {
+fn private_network_contacts_no_third_party() {
     let home = tempfile::tempdir().unwrap();
     let args = ["peers", "--topic", "office", "--topic-secret", "hunter2", "--timeout", "600"];
     let ended = support::run(support::id_cli(home.path(), args));

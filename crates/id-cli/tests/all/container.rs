@@ -1,4 +1,4 @@
-//! What packaging/Dockerfile says, as far as that can be checked without a container engine.
+//! Checks of packaging/Dockerfile that need no container engine.
 
 use std::path::{Path, PathBuf};
 
@@ -40,7 +40,7 @@ fn health_check(instructions: &[Instruction]) -> Vec<String> {
 }
 
 #[test]
-fn an_image_is_built_of_what_is_there_and_of_nothing_secret() {
+fn image_copies_existing_files_and_no_secrets() {
     let instructions = instructions();
     let known = [
         "FROM",
@@ -83,7 +83,7 @@ fn an_image_is_built_of_what_is_there_and_of_nothing_secret() {
 }
 
 #[test]
-fn whoever_runs_it_is_not_root_by_number_and_is_asked_to_stop_as_the_node_expects() {
+fn image_has_numeric_user_and_stop_signal() {
     let instructions = instructions();
     let user = *all(&instructions, "USER").last().unwrap();
     let (uid, gid) = user.split_once(':').unwrap();
@@ -100,7 +100,7 @@ fn whoever_runs_it_is_not_root_by_number_and_is_asked_to_stop_as_the_node_expect
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_health_check_finds_a_node_healthy_in_whichever_network_and_its_absence_not() {
+async fn health_check_detects_node_in_any_network() {
     let check = health_check(&instructions());
     let [program, args @ ..] = &check[..] else { panic!("{check:?}") };
     assert_eq!(program, "id-cli");

@@ -59,13 +59,13 @@ fn two() -> Files {
 }
 
 #[test]
-fn same_crawl_is_code_0_and_says_nothing() {
+fn identical_crawls_exit_0() {
     let ended = two().diff(&["a.json", "a.json"]);
     assert_eq!((ended.code, &*ended.out, &*ended.err), (Some(0), "", ""));
 }
 
 #[test]
-fn difference_is_code_1_and_a_line_each() {
+fn differences_exit_1() {
     let ended = two().diff(&["a.json", "b.json"]);
     assert_eq!((ended.code, &*ended.err), (Some(1), ""));
     let expected = "\
@@ -79,7 +79,7 @@ fn difference_is_code_1_and_a_line_each() {
 }
 
 #[test]
-fn json_says_the_same_with_whole_ids() {
+fn json_has_full_ids() {
     let ended = two().diff(&["a.json", "b.json", "--json"]);
     assert_eq!(ended.code, Some(1), "{}", ended.err);
     assert!(!ended.out.contains(['\x1b', '\u{202e}']), "{}", ended.out);
@@ -103,7 +103,7 @@ fn json_says_the_same_with_whole_ids() {
 }
 
 #[test]
-fn trouble_is_code_2_and_names_the_file() {
+fn invalid_file_exits_2() {
     let files = two();
     files.write("torn.json", &document(&[], &[]).to_string()[..40]);
     files.write(
@@ -134,7 +134,7 @@ fn trouble_is_code_2_and_names_the_file() {
 }
 
 #[test]
-fn crawl_that_was_stopped_is_warned_of_and_compared_all_the_same() {
+fn partial_crawl_is_compared_with_warning() {
     let files = two();
     let mut stopped = document(&[], &[]);
     stopped["crawl"]["complete"] = false.into();
@@ -147,7 +147,7 @@ fn crawl_that_was_stopped_is_warned_of_and_compared_all_the_same() {
 #[test]
 fn file_that_is_too_long_is_not_read() {
     let files = two();
-    // It takes no room on the disk.
+    // The file is sparse.
     let long = files.write("long.json", "");
     fs::File::options().write(true).open(long).unwrap().set_len(400 << 20).unwrap();
     let ended = files.diff(&["a.json", "long.json"]);
@@ -157,7 +157,7 @@ fn file_that_is_too_long_is_not_read() {
 
 #[cfg(unix)]
 #[test]
-fn reader_that_leaves_early_still_gets_the_code() {
+fn closed_pipe_keeps_exit_code() {
     let files = two();
     let path = |name: &str| files.0.path().join(name).to_str().unwrap().to_owned();
     let mut command = id_cli(files.0.path(), ["diff".to_owned(), path("a.json"), path("b.json")]);

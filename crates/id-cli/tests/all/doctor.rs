@@ -1,4 +1,4 @@
-//! `id-cli doctor` with real nodes on loopback. What needs a broken network is shown in the lab.
+//! `id-cli doctor` with real nodes on loopback. The lab covers broken networks.
 
 use std::{fs, path::Path};
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::nodes::Nodes;
 use crate::support::{Ended, id_cli, run};
 
-/// Contacts nobody but this machine.
+/// Flags that keep all traffic on this machine.
 const QUIET: [&str; 6] =
     ["doctor", "--json", "--no-dht", "--no-relay", "--no-mdns", "--bind=127.0.0.1:0"];
 
@@ -34,7 +34,7 @@ fn verdict<'a>(document: &'a Value, step: &str) -> &'a str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn running_node_with_peers_is_well() {
+async fn healthy_node_has_no_fault() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let ended = nodes.id_cli(&QUIET);
     let document = document(&ended);
@@ -56,7 +56,7 @@ async fn running_node_with_peers_is_well() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn variable_of_the_other_commands_names_the_node_as_well() {
+async fn cli_data_dir_variable_applies() {
     let network = Network::derive("office", "blue").unwrap();
     let nodes = Nodes::start(2, &network).await;
     nodes.data_dir.save_network(&network).unwrap();
@@ -71,7 +71,7 @@ async fn variable_of_the_other_commands_names_the_node_as_well() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_of_another_network_on_the_directory_of_a_running_node_are_a_fault() {
+async fn network_mismatch_with_running_node_is_a_fault() {
     let nodes = Nodes::start(1, &Network::public()).await;
     let ended = nodes.id_cli(&[&QUIET[..], &["--topic", "another"]].concat());
     assert_eq!((ended.code, &document(&ended)["fault"]), (Some(3), &"instance".into()));
@@ -79,7 +79,7 @@ async fn settings_of_another_network_on_the_directory_of_a_running_node_are_a_fa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_is_named_and_in_a_private_network_is_told_from_one_that_is_gone() {
+async fn private_peer_differs_from_dead_peer() {
     let nodes = Nodes::start(1, &Network::derive("office", "blue").unwrap()).await;
     let addr = nodes.nodes[0].endpoint().bound_sockets()[0];
     let reference = format!("{}@{addr}", nodes.nodes[0].id());
@@ -98,7 +98,7 @@ async fn node_that_is_named_and_in_a_private_network_is_told_from_one_that_is_go
 
 #[cfg(unix)]
 #[test]
-fn key_that_others_may_read_is_named_without_being_shown() {
+fn loose_key_is_reported_but_not_printed() {
     use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().unwrap();
     let key = home.path().join("identity");
@@ -112,7 +112,7 @@ fn key_that_others_may_read_is_named_without_being_shown() {
 }
 
 #[test]
-fn settings_that_make_no_sense_are_a_mistake_of_usage() {
+fn invalid_settings_are_usage_errors() {
     let home = tempfile::tempdir().unwrap();
     let config = home.path().join("node.toml");
     fs::write(&config, "nmae = \"n\"\n").unwrap();

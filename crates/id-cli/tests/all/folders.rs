@@ -49,7 +49,7 @@ fn fetched(document: &Value) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn folder_that_was_put_comes_back_with_its_names() {
+async fn folder_round_trip() {
     let nodes = one().await;
     let photos = photos(&nodes);
     let note = file(&nodes, "note", b"note");
@@ -90,7 +90,7 @@ async fn folder_that_was_put_comes_back_with_its_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_put_if_a_name_is_impossible_and_what_is_left_out_is_said() {
+async fn invalid_name_aborts_put_and_skips_are_reported() {
     let nodes = one().await;
     let photos = photos(&nodes);
     symlink("z", photos.join("link")).unwrap();
@@ -110,7 +110,7 @@ async fn nothing_is_put_if_a_name_is_impossible_and_what_is_left_out_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn get_loses_no_file_that_is_there_and_fetches_nothing_before_it_has_looked() {
+async fn get_checks_conflicts_before_fetching() {
     let nodes = one().await;
     photos(&nodes);
     ok(run(&nodes, &["put", "-r", "~/photos"]));
@@ -139,7 +139,7 @@ async fn get_loses_no_file_that_is_there_and_fetches_nothing_before_it_has_looke
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hostile_names_lead_nowhere_and_none_is_lost_in_silence() {
+async fn hostile_names_are_skipped_and_reported() {
     let nodes = one().await;
     let path = file(&nodes, "a", b"a");
     let hostile = ["p/../../evil", "p//etc", "p/.", "p/x", "p"];
@@ -159,7 +159,7 @@ async fn hostile_names_lead_nowhere_and_none_is_lost_in_silence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ls_lists_what_begins_with_a_prefix_and_shows_people_no_hashes() {
+async fn ls_filters_by_prefix_and_hides_hashes_on_terminals() {
     let nodes = one().await;
     let path = file(&nodes, "a", b"a");
     for name in ["a", "p", "p-2", "p/", "p/1", "p/2", "q"] {

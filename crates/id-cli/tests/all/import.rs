@@ -1,4 +1,4 @@
-//! The real binary hands what it found to real nodes, which run in this process.
+//! `peers --discover`: the real binary imports peers into real nodes.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -36,7 +36,7 @@ fn schema_faults(instance: &Value) -> Vec<String> {
     validator.iter_errors(instance).map(|fault| fault.to_string()).collect()
 }
 
-/// The crawl's result is printed whatever comes of the handover.
+/// The crawl's result is printed even if the import fails.
 fn listed(ended: &Ended) -> (usize, Value) {
     let document: Value = serde_json::from_str(&ended.out).unwrap();
     assert_eq!(schema_faults(&document), [""; 0]);
@@ -50,7 +50,7 @@ async fn stop(nodes: [Nodes; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_crawl_found_is_handed_to_this_machines_node() {
+async fn crawl_is_imported_into_local_node() {
     let (mine, others) = mine_and_others(2).await;
     mine.with_operator_key().await;
     let start = others.nodes[0].ticket().to_string();
@@ -62,7 +62,7 @@ async fn what_a_crawl_found_is_handed_to_this_machines_node() {
     assert_eq!(listed(&ended), (2, handed));
     until_it_knows(&mine.nodes[0], &others).await;
 
-    // Started from itself, a crawl has nothing new for it, and doesn't hand it over to itself.
+    // A crawl from the node itself finds nothing new, and doesn't import the node into itself.
     let again = mine.id_cli(&["peers", "--format", "jsonl", "--depth", "-1", "--discover"]);
     assert_eq!(again.code, Some(0), "{}", again.err);
     let summary: Value = serde_json::from_str(again.out.lines().last().unwrap()).unwrap();
@@ -75,7 +75,7 @@ async fn what_a_crawl_found_is_handed_to_this_machines_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_heard_is_handed_over_as_well() {
+async fn gossip_results_are_imported() {
     let (mine, others) = mine_and_others(2).await;
     mine.with_operator_key().await;
     let start = others.nodes[0].ticket().to_string();
@@ -88,7 +88,7 @@ async fn what_was_heard_is_handed_over_as_well() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_has_no_key_of_the_node_hands_nothing_over_and_is_told_why() {
+async fn import_needs_operator_key() {
     let (mine, others) = mine_and_others(2).await;
     let start = others.nodes[0].ticket().to_string();
     let crawl = ["peers", &start, "--json"];
@@ -100,12 +100,12 @@ async fn whoever_has_no_key_of_the_node_hands_nothing_over_and_is_told_why() {
             assert!(ended.err.contains(what), "{what}: {}", ended.err);
         }
     };
-    // A node of a release that makes no such key.
+    // Earlier releases create no operator key.
     refused(
         &["--discover"],
         &["error: nothing was imported into this machine's node", "operator-key"],
     );
-    // Its own key, but the node hasn't been told of it.
+    // The key exists, but the node doesn't authorize it.
     mine.data_dir.make_operator_key().unwrap();
     refused(&["--discover"], &["not_operator", "hint: ", "--operator"]);
 
@@ -122,7 +122,7 @@ async fn whoever_has_no_key_of_the_node_hands_nothing_over_and_is_told_why() {
     refused(&to, &["not_operator", &key.public().to_string()]);
     assert!(mine.nodes[0].view().entries.is_empty());
 
-    // Once it is named, it may.
+    // Once authorized, it may import.
     let access = AccessList { operators: [key.public()].into(), ..AccessList::default() };
     mine.nodes[0].set_access(access).await;
     let ended = mine.id_cli(&[&crawl[..], &to].concat());
@@ -134,7 +134,7 @@ async fn whoever_has_no_key_of_the_node_hands_nothing_over_and_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_no_node_runs_what_was_found_is_printed_and_that_is_said() {
+async fn missing_node_fails_import_but_prints_peers() {
     let others = Nodes::start(2, &Network::public()).await;
     let home = tempfile::tempdir().unwrap();
     let start = others.nodes[0].ticket().to_string();
@@ -148,7 +148,7 @@ async fn where_no_node_runs_what_was_found_is_printed_and_that_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_makes_no_sense_is_said_before_anybody_is_asked() {
+async fn invalid_arguments_fail_before_crawl() {
     let mine = Nodes::start(1, &Network::public()).await;
     let node = mine.nodes[0].ticket().to_string();
     for (args, says) in [

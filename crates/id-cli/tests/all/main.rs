@@ -1,6 +1,6 @@
-//! What `id-cli` does, as its users see it.
+//! End-to-end tests of `id-cli`.
 //!
-//! One program, because each that has a node in it takes half a minute to build.
+//! They form one binary, because each binary that links a node takes half a minute to build.
 
 mod blobs;
 mod cli;

@@ -1,5 +1,5 @@
-//! The real binary against real nodes. They run in this process, on loopback, so that none can
-//! outlive it; what they speak and what is printed is as between processes.
+//! The real binary against real nodes on loopback. The nodes run in this process, so that none
+//! outlives it.
 
 use std::{
     collections::BTreeSet,
@@ -67,7 +67,7 @@ async fn every_format_lists_the_same_peers_in_the_same_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn crawl_tells_what_is_true_of_every_peer() {
+async fn crawl_reports_each_peer() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let document = nodes.json(&[]);
     assert_eq!(document["crawl"]["complete"], true);
@@ -86,7 +86,7 @@ async fn crawl_tells_what_is_true_of_every_peer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_with_an_allow_list_answers_whoever_may_read_its_data_directory() {
+async fn allow_list_admits_local_cli_key() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let access = |own| {
         let allow = Some(BTreeSet::from([nodes.nodes[1].id()]));
@@ -103,7 +103,7 @@ async fn node_with_an_allow_list_answers_whoever_may_read_its_data_directory() {
     assert_eq!(answered.code, Some(0), "{}", answered.err);
     assert!(answered.out.contains("channel: access: only 1\n"), "{}", answered.out);
     assert_eq!(listed(&nodes.json(&[])).len(), 2);
-    // Whoever names the node is somebody else.
+    // A caller that names the node uses an ephemeral key.
     let named = nodes.id_cli(&["ping", &nodes.nodes[0].ticket().to_string()]);
     assert_eq!(named.code, Some(5), "{}", named.err);
     nodes.stop().await;
@@ -127,7 +127,7 @@ async fn depth_zero_asks_only_the_node_that_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn edges_say_who_named_whom_in_every_format_that_has_them() {
+async fn edges_appear_in_all_graph_formats() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let ids: Vec<String> = nodes.ids().into_iter().collect();
     let all = ids.iter().flat_map(|a| ids.iter().map(move |b| (a.clone(), b.clone())));
@@ -153,7 +153,7 @@ async fn edges_say_who_named_whom_in_every_format_that_has_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_tells_one_network_from_two() {
+async fn check_detects_split() {
     let (whole, other) =
         (Nodes::start(3, &Network::public()).await, Nodes::start(2, &Network::public()).await);
     let document = whole.json(&["--check"]);
@@ -182,7 +182,7 @@ async fn check_tells_one_network_from_two() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cap_stops_the_crawl_early_and_prints_what_there_is() {
+async fn max_peers_prints_partial_results() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let ended = nodes.id_cli(&["peers", "--max-peers", "2", "--json"]);
     assert_eq!(ended.code, Some(4), "{}", ended.err);
@@ -206,7 +206,7 @@ async fn too_few_peers_are_a_condition_unmet() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn this_machines_node_is_pinged_without_a_word_on_its_network() {
+async fn local_ping_needs_no_network_settings() {
     let nodes = Nodes::start(1, &Network::derive("office", "hunter2-hunter2").unwrap()).await;
     let pong = nodes.id_cli(&["ping"]);
     assert_eq!(pong.code, Some(0), "{}", pong.err);
@@ -218,7 +218,7 @@ async fn this_machines_node_is_pinged_without_a_word_on_its_network() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_may_read_the_data_directory_needs_no_other_setting() {
+async fn data_dir_supplies_network_settings() {
     let office = Network::derive("office", "hunter2-hunter2").unwrap();
     let nodes = Nodes::start(3, &office).await;
     nodes.data_dir.save_network(&office).unwrap();
@@ -233,7 +233,7 @@ async fn who_may_read_the_data_directory_needs_no_other_setting() {
             assert!(ended.out.contains(&second[..10]), "{}", ended.out);
         }
     }
-    // An address says nothing of networks, and leads into this machine's.
+    // A bare address implies the local node's network.
     let addr = format!("{second}@{}", nodes.nodes[1].endpoint().bound_sockets()[0]);
     for args in [&["peers", &addr][..], &["peers", "--bootstrap", &addr]] {
         let ended = nodes.id_cli(&[args, &["--expect", "node 0,node 2"]].concat());
@@ -245,7 +245,7 @@ async fn who_may_read_the_data_directory_needs_no_other_setting() {
     let ticket = nodes.id_cli(&["ticket", "--with-secret"]);
     let PeerRef::Ticket(ticket) = ticket.out.parse().unwrap() else { panic!("{}", ticket.out) };
     assert_eq!(ticket.invitation, Some(office.invitation()));
-    // What may hold a secret isn't repeated.
+    // Arguments that may contain a secret aren't echoed.
     let ticket = ticket.to_string();
     for args in
         [&[&*format!("x{ticket}")][..], &["ping", &format!("x{ticket}")], &["ping", "-x", &ticket]]
@@ -258,7 +258,7 @@ async fn who_may_read_the_data_directory_needs_no_other_setting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn local_node_says_who_it_is_and_answers_pings() {
+async fn local_node_answers_status_and_ping() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let id = nodes.nodes[0].id().to_string();
     let status = nodes.id_cli(&["status", "--json"]);
@@ -279,7 +279,7 @@ async fn local_node_says_who_it_is_and_answers_pings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn listening_hears_who_can_be_asked() {
+async fn gossip_finds_same_peers_as_crawl() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let document = nodes.json(&["--gossip", "--min-peers", "3"]);
     assert_eq!(listed(&document), nodes.ids().into_iter().collect::<Vec<_>>());
@@ -287,7 +287,7 @@ async fn listening_hears_who_can_be_asked() {
     assert_eq!(document["crawl"]["complete"], true);
     assert_eq!(document["summary"]["not_asked"], 3);
     assert_eq!(faults(&schema(), &document), [""; 0]);
-    // Who only listened is in nobody's table.
+    // A listener appears in no table.
     assert!(nodes.nodes.iter().all(|node| node.view().entries.len() == 2));
     nodes.stop().await;
 }
@@ -325,7 +325,7 @@ async fn private_network_answers_members_only() {
     let member = ["--topic", "office", "--topic-secret", "hunter2"];
     assert_eq!(listed(&nodes.json(&member)), nodes.ids().into_iter().collect::<Vec<_>>());
 
-    // Without the secret, the local node is in another network, and that is said.
+    // Without the secret, the network mismatch is reported.
     let ended = nodes.id_cli(&["peers"]);
     assert_eq!(ended.code, Some(2));
     assert!(ended.err.contains("(topic `office`)"), "{}", ended.err);
@@ -333,9 +333,9 @@ async fn private_network_answers_members_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lines_come_while_the_crawl_runs() {
+async fn jsonl_streams_during_crawl() {
     let nodes = Nodes::start(2, &Network::public()).await;
-    // Nobody is at this address, so the crawl goes on until its time is up.
+    // No node is at this address, so the crawl runs until its timeout.
     let nobody = format!("{}@127.0.0.1:9", SecretKey::from_bytes(&[7; 32]).public());
     let args = ["peers", "--format", "jsonl", "--no-relay", "--bootstrap", &nobody];
     let mut command = id_cli(nodes.home.path(), args.iter().chain(&["--timeout", "600"]));
@@ -346,7 +346,7 @@ async fn lines_come_while_the_crawl_runs() {
         .map(|line: Value| line["type"].clone())
         .collect();
     assert_eq!(types, ["version", "peer", "peer"]);
-    // It hasn't ended: only then is there a summary.
+    // Only a finished crawl prints a summary.
     assert!(child.try_wait().unwrap().is_none());
     child.kill().unwrap();
     child.wait().unwrap();
@@ -371,7 +371,7 @@ async fn dead_peer_is_listed_as_failed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reader_of_the_first_line_only_is_no_error() {
+async fn closed_pipe_is_success() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let mut command = id_cli(nodes.home.path(), ["peers", "--format", "tsv", "--no-relay"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -397,7 +397,7 @@ async fn printed_ticket_leads_to_the_network() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ticket_with_the_secret_lets_its_holder_in_by_itself() {
+async fn invitation_needs_no_other_settings() {
     let nodes = Nodes::start(2, &Network::derive("office", "hunter2").unwrap()).await;
     let secret = nodes.home.path().join("secret");
     std::fs::write(&secret, "hunter2\n").unwrap();
@@ -420,7 +420,7 @@ async fn ticket_with_the_secret_lets_its_holder_in_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_explains_a_peer_that_it_knows_and_one_that_it_never_heard_of() {
+async fn explain_covers_known_and_unknown_peers() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let peer = nodes.nodes[1].id().to_string();
     let explained = nodes.id_cli(&["explain", &peer, "--json"]);
@@ -476,7 +476,7 @@ async fn peer_that_said_goodbye_is_explained_as_departed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_lists_who_brought_the_peers_and_not_among_the_channels() {
+async fn status_lists_introducers() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let status = nodes.id_cli(&["status", "--json"]);
     assert_eq!((status.code, &*status.err), (Some(0), ""));

@@ -11,7 +11,7 @@ use id_proto::{Network, iroh_base::SecretKey};
 use crate::nodes::Nodes;
 use crate::support::{self, Ended, id_cli};
 
-/// Somebody at whose address nobody is.
+/// Returns a valid node address at which no node runs.
 fn nobody() -> String {
     format!("{}@127.0.0.1:9", SecretKey::from_bytes(&[7; 32]).public())
 }
@@ -22,13 +22,13 @@ fn feed(home: &Path, args: &[&str], script: &str) -> Ended {
     command.env("ID_CLI_RELAY", "disabled");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    // Whoever stops at an error doesn't read on.
+    // The session may stop reading at an error.
     let _ = child.stdin.take().unwrap().write_all(script.as_bytes());
     support::ended(child.wait_with_output().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn script_prints_what_its_commands_print_and_nothing_else() {
+async fn script_prints_only_command_output() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let home = nodes.home.path();
     let tsv = nodes.id_cli(&["peers", "--format", "tsv"]);
@@ -49,7 +49,7 @@ async fn script_prints_what_its_commands_print_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn script_ends_at_the_first_failure_unless_it_is_to_go_on() {
+async fn script_stops_at_failure_without_keep_going() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let home = nodes.home.path();
     let script = format!(
@@ -59,7 +59,7 @@ async fn script_ends_at_the_first_failure_unless_it_is_to_go_on() {
     let ended = feed(home, &[], &script);
     assert_eq!(ended.code, Some(5), "{}", ended.err);
     assert_eq!(ended.out.lines().count(), 1, "{}", ended.out);
-    assert!(ended.err.contains("could not be asked: timeout"), "{}", ended.err);
+    assert!(ended.err.contains(": timeout ("), "{}", ended.err);
     assert!(ended.err.ends_with("the script stopped at line 2\n"), "{}", ended.err);
 
     let ended = feed(home, &["--keep-going"], &script);
@@ -70,7 +70,7 @@ async fn script_ends_at_the_first_failure_unless_it_is_to_go_on() {
 }
 
 #[test]
-fn what_is_no_command_is_a_usage_error() {
+fn invalid_line_is_usage_error() {
     let home = tempfile::tempdir().unwrap();
     for (line, says) in [
         ("peers --depth x", "--depth"),
@@ -87,7 +87,7 @@ fn what_is_no_command_is_a_usage_error() {
 }
 
 #[test]
-fn without_a_running_node_each_line_says_so_and_tries_again() {
+fn missing_node_is_checked_per_line() {
     let home = tempfile::tempdir().unwrap();
     let ended = feed(home.path(), &["--keep-going"], "peers\npeers --depth 0\nstatus\n");
     assert_eq!((ended.code, &*ended.out), (Some(5), ""));
@@ -105,7 +105,7 @@ fn help_is_about_lines_and_about_one_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_was_found_is_named_by_its_name_or_by_the_first_digits_of_its_id() {
+async fn found_nodes_resolve_by_name_and_prefix() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let last = nodes.nodes[2].id().to_string();
     let script = format!(
@@ -130,7 +130,7 @@ async fn node_that_was_found_is_named_by_its_name_or_by_the_first_digits_of_its_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn network_of_the_session_is_that_of_its_lines() {
+async fn lines_inherit_session_network() {
     let network = Network::derive("office", "hunter2").unwrap();
     let nodes = Nodes::start(2, &network).await;
     let secret = nodes.home.path().join("secret");
@@ -144,7 +144,7 @@ async fn network_of_the_session_is_that_of_its_lines() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn blobs_are_put_named_found_and_fetched_by_the_words_of_the_command_line() {
+async fn file_commands_work_in_session() {
     let nodes = Nodes::keepers(1).await;
     nodes.with_operator_key().await;
     let path = |name: &str| nodes.home.path().join(name).display().to_string();
@@ -168,7 +168,7 @@ async fn blobs_are_put_named_found_and_fetched_by_the_words_of_the_command_line(
 }
 
 #[test]
-fn script_that_is_no_text_is_refused() {
+fn binary_script_is_rejected() {
     let home = tempfile::tempdir().unwrap();
     let ended = feed(home.path(), &[], &"a".repeat(70 * 1024));
     assert_eq!(ended.code, Some(2), "{}", ended.err);
@@ -206,7 +206,7 @@ mod terminal {
         session.exp_string("\tnode 1\t").unwrap();
         session.exp_string(PROMPT).unwrap();
 
-        // It goes on until it is interrupted; the session goes on behind it.
+        // The command runs until interrupted, and the session continues.
         session.send_line("watch --every 0.1").unwrap();
         session.exp_string("watching for changes").unwrap();
         interrupt(&mut session, PROMPT);
@@ -223,7 +223,7 @@ mod terminal {
     }
 
     #[test]
-    fn command_that_listens_to_no_signal_is_ended_by_it_and_the_session_is_not() {
+    fn ctrl_c_aborts_command_but_not_session() {
         let home = tempfile::tempdir().unwrap();
         let mut session = start(home.path(), &[&nobody()]);
         let prompt = format!("{}> ", &nobody()[..10]);
@@ -236,7 +236,8 @@ mod terminal {
         session.exp_eof().unwrap();
     }
 
-    /// Presses Ctrl-C until this is shown: a key that is pressed before the command runs ends nothing.
+    /// Presses Ctrl-C until the text appears, because a press before the command starts has no
+    /// effect.
     fn interrupt(session: &mut PtySession, until: &str) {
         let (deadline, mut shown) = (Instant::now() + LIMIT, String::new());
         while !shown.contains(until) {
@@ -257,7 +258,7 @@ mod terminal {
     }
 
     #[test]
-    fn session_without_a_node_says_so_and_stays() {
+    fn session_survives_missing_node() {
         let home = tempfile::tempdir().unwrap();
         let mut session = start(home.path(), &["--no-history"]);
         session.exp_string("no node running, peers unavailable").unwrap();

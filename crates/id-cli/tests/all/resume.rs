@@ -17,7 +17,7 @@ use crate::support::{self, id_cli};
 
 const N_NODES: usize = 6;
 
-/// Nobody is at this address, so a crawl that starts from there too goes on for seconds.
+/// Returns an address without a node, which keeps a crawl running for seconds.
 fn nobody() -> String {
     format!("{}@127.0.0.1:9", SecretKey::from_bytes(&[7; 32]).public())
 }
@@ -60,7 +60,7 @@ fn by_id(document: &Value) -> BTreeMap<String, (Value, Value, Value)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn crawl_that_was_killed_goes_on_and_finds_what_an_uninterrupted_one_finds() {
+async fn killed_crawl_resumes_to_same_result() {
     let nodes = Nodes::start(N_NODES, &Network::public()).await;
     let file = nodes.home.path().join("crawl.jsonl");
     let mut noted = Vec::new();
@@ -69,7 +69,7 @@ async fn crawl_that_was_killed_goes_on_and_finds_what_an_uninterrupted_one_finds
         noted.push(n_noted(&file));
     }
     assert!(noted.is_sorted() && noted[2] == N_NODES, "{noted:?}");
-    // What a kill in the middle of a line leaves.
+    // A kill may leave a partial line.
     let mut text = fs::read_to_string(&file).unwrap();
     text.push_str("{\"type\":\"announcement\",\"signed\":\"01");
     fs::write(&file, &text).unwrap();
@@ -92,7 +92,7 @@ async fn crawl_that_was_killed_goes_on_and_finds_what_an_uninterrupted_one_finds
     assert_eq!(resumed["edges"], uninterrupted["edges"]);
     assert_eq!((&resumed["crawl"]["complete"], by_id(&resumed).len()), (&true.into(), N_NODES + 1));
 
-    // Who had answered wasn't asked again, and only nobody was.
+    // Only the dead address was queried again.
     let text = fs::read_to_string(&file).unwrap();
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let answered = lines.iter().filter(|line| line["status"] == "answered").count();
@@ -103,7 +103,7 @@ async fn crawl_that_was_killed_goes_on_and_finds_what_an_uninterrupted_one_finds
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_that_is_known_is_printed_in_every_format_and_files_of_others_are_refused() {
+async fn resume_prints_all_formats_and_rejects_foreign_files() {
     let nodes = Nodes::start(3, &Network::public()).await;
     let file = nodes.home.path().join("crawl.jsonl");
     let resume = ["peers", "--resume", file.to_str().unwrap(), "--format", "jsonl"];

@@ -15,7 +15,7 @@ use crate::{
     support::{Ended, id_cli, run},
 };
 
-/// A member that trusts `operator`, as one that was invited does.
+/// Starts a member that trusts `operator`, as an invited node does.
 async fn member(dir: Arc<DataDir>, operator: PublicKey, through: Option<&Node>) -> Node {
     let network = Network::derive("office", "old").unwrap();
     let own = dir.make_operator_key().unwrap().public();
@@ -37,7 +37,7 @@ async fn member(dir: Arc<DataDir>, operator: PublicKey, through: Option<&Node>) 
     Node::spawn_in(endpoint.await.unwrap(), config, Tags::default(), secrets).await.unwrap()
 }
 
-/// Says where the node runs, as `id-node` does.
+/// Writes the runtime file, as `id-node` does.
 fn note(node: &Node, dir: &DataDir) {
     let runtime = RuntimeFile {
         node_id: node.id(),
@@ -57,7 +57,7 @@ fn ask(home: &Path, args: &[&str]) -> Ended {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_was_invited_with_the_old_secret_is_well_with_the_new_one() {
+async fn invited_node_is_healthy_after_rotation() {
     let homes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let dirs = [0, 1]
         .map(|at: usize| Arc::new(DataDir::open(homes[at].path().join("share/id-node")).unwrap()));
@@ -107,7 +107,7 @@ async fn node_that_was_invited_with_the_old_secret_is_well_with_the_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_trusted_by_nobody_can_shut_nobody_out_and_finish_no_change() {
+async fn untrusted_operator_cannot_rotate_or_revoke() {
     let homes = [0; 3].map(|_| tempfile::tempdir().unwrap());
     let dirs = homes
         .each_ref()

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::nodes::{Nodes, spawn};
 use crate::support::{id_cli, run};
 
-/// A watch under way, whose lines are read as they come. It ends with the test.
+/// A running watch, read line by line. It ends with the test.
 struct Watch {
     child: Child,
     out: Option<BufReader<ChildStdout>>,
@@ -39,7 +39,7 @@ impl Watch {
         }
     }
 
-    /// Interrupts it, and says how it ended, and what it said on stderr.
+    /// Interrupts the watch, and returns its exit code and stderr.
     #[cfg(unix)]
     fn interrupt(self) -> (Option<i32>, String) {
         let id = self.child.id().to_string();
@@ -68,7 +68,7 @@ impl Drop for Watch {
 
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]
-async fn who_comes_and_who_says_goodbye_is_told_until_the_user_has_had_enough() {
+async fn joins_and_leaves_are_reported_until_interrupt() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let mut watch = Watch::start(&nodes, &["--json", "--every", "0.2", "--depth", "-1"]);
     assert_eq!(watch.next(true)["type"], "version");
@@ -111,7 +111,7 @@ async fn who_comes_and_who_says_goodbye_is_told_until_the_user_has_had_enough() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn given_number_of_rounds_is_looked_and_then_it_ends() {
+async fn times_limits_rounds() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let args = ["watch", "--json", "--times", "3", "--every", "0.1"];
     let ended = nodes.id_cli(&args);
@@ -128,18 +128,18 @@ async fn given_number_of_rounds_is_looked_and_then_it_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reader_of_the_first_line_only_ends_the_watch_and_is_no_error() {
+async fn closed_pipe_ends_watch() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let mut watch = Watch::start(&nodes, &["--json", "--every", "0.1"]);
     assert_eq!(watch.next(true)["type"], "version");
-    // What `head -1` does. It is noticed when the next line is written.
+    // Close the pipe as `head -1` does. The next write notices it.
     watch.out = None;
     assert_eq!(watch.ended(), (Some(0), String::new()));
     nodes.stop().await;
 }
 
 #[test]
-fn without_anybody_to_ask_it_ends_at_once() {
+fn missing_node_fails_at_once() {
     let home = tempfile::tempdir().unwrap();
     let nobody = run(id_cli(home.path(), ["watch", "--no-relay"]));
     assert_eq!((nobody.code, &*nobody.out), (Some(5), ""));
@@ -149,12 +149,12 @@ fn without_anybody_to_ask_it_ends_at_once() {
     let args = ["watch", &dead, "--no-relay", "--timeout", "0.5"];
     let unreached = run(id_cli(home.path(), args));
     assert_eq!((unreached.code, &*unreached.out), (Some(5), ""), "{}", unreached.err);
-    assert!(unreached.err.contains("could not be asked: timeout"), "{}", unreached.err);
+    assert!(unreached.err.contains(": timeout ("), "{}", unreached.err);
 }
 
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]
-async fn watch_that_waits_for_ever_is_interrupted_all_the_same() {
+async fn long_pause_is_interruptible() {
     let nodes = Nodes::start(2, &Network::public()).await;
     let mut watch = Watch::start(&nodes, &["--json", "--every", "1e19"]);
     while watch.next(true)["type"] != "round" {}

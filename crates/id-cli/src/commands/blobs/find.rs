@@ -1,4 +1,4 @@
-//! `find`: the names with a text in them.
+//! `find`: searches names for a substring.
 
 use anyhow::Result;
 
@@ -10,9 +10,9 @@ use crate::{
     settings::{AskSettings, Purpose},
 };
 
-pub(crate) async fn run(args: FindArgs, host: &CommandContext) -> Result<Exit> {
-    let ask = AskSettings::keeper(args.at.at.as_ref(), &args.at.ask, Purpose::Read)?;
-    let keeper = BlobNode::reach(&ask, host).await?;
-    let names = keeper.session().find_names(&args.query, args.limit);
-    keeper.list(names, args.at.json).await
+pub(crate) async fn run(args: FindArgs, ctx: &CommandContext) -> Result<Exit> {
+    let ask = AskSettings::file_store(args.at.at.as_ref(), &args.at.ask, Purpose::Read)?;
+    let node = BlobNode::reach(&ask, ctx).await?;
+    let names = node.session().find_names(&args.query, args.limit);
+    node.list(names, args.at.json).await
 }

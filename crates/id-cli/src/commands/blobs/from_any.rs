@@ -1,4 +1,4 @@
-//! `--from any`: who has a blob, of the peers that a node knows.
+//! `--from any`: locates a blob among a node's peers.
 
 use std::time::Duration;
 
@@ -19,26 +19,27 @@ use crate::{
     transfer::Peer,
 };
 
-/// How many peers are asked at the same time. Origin: as many saturate two cores.
+/// Concurrent queries. Origin: enough to saturate two cores.
 const CONCURRENCY: usize = 16;
-/// Most peers that are asked although they keep nothing, as far as is known. Origin: a guess.
+/// Maximum number of queried peers that announce no blobs. Origin: a guess.
 const MAX_OTHERS: usize = 64;
-/// How long to look for somebody who has it. Origin: as long as a crawl takes by default.
+/// Timeout of the search. Origin: the default timeout of a crawl.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The first that says it has the blob. A name means what that peer says it means; a hash is a proof.
+/// Returns the first peer that reports having the blob. A name is that peer's claim; a hash can be
+/// verified.
 pub(super) async fn locate(
     keys: &[BlobKey],
     ask: &AskSettings,
-    host: &CommandContext,
+    ctx: &CommandContext,
 ) -> Result<(NamedBlob, Peer)> {
     let deadline = Instant::now() + TIMEOUT;
-    let endpoint = host.endpoint(ask.relay.clone(), ask.key.clone()).await?;
-    let (keepers, others) = keepers(&endpoint, ask).await?;
-    let n_keepers = keepers.len();
+    let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
+    let (providers, others) = providers(&endpoint, ask).await?;
+    let n_providers = providers.len();
     let client = Client::new(endpoint.clone()).with_network(ask.network.clone());
     let client = client.with_timeout(ask.timeout);
-    let mut answers = stream::iter(keepers.into_iter().chain(others))
+    let mut answers = stream::iter(providers.into_iter().chain(others))
         .map(|addr| {
             let client = &client;
             async move {
@@ -52,11 +53,11 @@ pub(super) async fn locate(
             return Ok((blob, Peer::new(endpoint, addr, ask.timeout)));
         }
     }
-    Err(nobody(&keys[0], n_keepers).into())
+    Err(not_found(&keys[0], n_providers).into())
 }
 
-fn nobody(key: &BlobKey, n_keepers: usize) -> CliError {
-    let message = match n_keepers {
+fn not_found(key: &BlobKey, n_providers: usize) -> CliError {
+    let message = match n_providers {
         0 => "no peer announces any blobs".to_owned(),
         1 => format!("the only peer with blobs lacks {key}, or doesn't respond"),
         n => format!("none of the {n} peers with blobs responded with {key}"),
@@ -65,9 +66,9 @@ fn nobody(key: &BlobKey, n_keepers: usize) -> CliError {
     stop.with_hint("`id-cli peers -v` shows each peer's blob count")
 }
 
-/// Those of whom a node knows that keep something, the node itself first; and some others, for who has just begun to isn't
-/// known for it yet.
-async fn keepers(
+/// Returns the peers that announce blobs, the queried node first, and some that don't, since their
+/// announcement may be stale.
+async fn providers(
     endpoint: &Endpoint,
     ask: &AskSettings,
 ) -> Result<(Vec<EndpointAddr>, Vec<EndpointAddr>)> {
@@ -81,7 +82,7 @@ async fn keepers(
     peers.sort_by_key(|peer| peer.depth);
     let announced: Vec<_> = peers.into_iter().filter_map(|peer| peer.announcement).collect();
     let seed = |it: &SignedAnnouncement| ask.nodes.iter().find(|seed| seed.id == it.node_id);
-    // As in a crawl: where a seed's peers may be, it says itself.
+    // As in a crawl, a seed's announced addresses widen the address policy.
     let policy = AddressPolicy::of_crawl(&ask.network, &endpoint.addr(), &ask.nodes);
     let said = announced.iter().filter(|it| seed(it).is_some());
     let policy = said.fold(policy, |policy, it| policy.open(&it.endpoint_addr()));
@@ -99,10 +100,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_found_is_said_with_how_many_were_asked() {
+    fn not_found_counts_providers() {
         let key = crate::settings::blob_keys("a.pdf").unwrap().remove(0);
-        assert!(nobody(&key, 0).message.starts_with("no peer"));
-        assert!(nobody(&key, 7).message.contains("none of the 7 peers"));
-        assert_eq!(nobody(&key, 1).exit, Exit::Failure);
+        assert!(not_found(&key, 0).message.starts_with("no peer"));
+        assert!(not_found(&key, 7).message.contains("none of the 7 peers"));
+        assert_eq!(not_found(&key, 1).exit, Exit::Failure);
     }
 }

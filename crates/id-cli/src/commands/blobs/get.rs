@@ -1,4 +1,4 @@
-//! `get` and `cat`: what a node keeps, into a file or to stdout.
+//! `get` and `cat`: download a blob to a file or to stdout.
 
 use std::{
     io::stdout,
@@ -19,14 +19,14 @@ use crate::{
     transfer::{Meter, Peer, fetch, stream},
 };
 
-pub(crate) async fn run(args: GetArgs, host: &CommandContext) -> Result<Exit> {
+pub(crate) async fn run(args: GetArgs, ctx: &CommandContext) -> Result<Exit> {
     if args.recursive
-        && let Some(exit) = get_folder::run(&args, host).await?
+        && let Some(exit) = get_folder::run(&args, ctx).await?
     {
         return Ok(exit);
     }
     let settings = GetSettings::new(&args)?;
-    let (blob, peer) = located(&settings.keys, &settings.sources, host).await?;
+    let (blob, peer) = located(&settings.keys, &settings.sources, ctx).await?;
     match &settings.target {
         Target::Stdout => to_stdout(&blob, &peer, args.progress).await?,
         Target::File(path) => {
@@ -38,27 +38,27 @@ pub(crate) async fn run(args: GetArgs, host: &CommandContext) -> Result<Exit> {
     Ok(Exit::Ok)
 }
 
-pub(crate) async fn cat(args: CatArgs, host: &CommandContext) -> Result<Exit> {
+pub(crate) async fn cat(args: CatArgs, ctx: &CommandContext) -> Result<Exit> {
     let sources = Sources::new(args.from.as_ref(), &args.ask)?;
-    let (blob, peer) = located(&blob_keys(&args.blob)?, &sources, host).await?;
+    let (blob, peer) = located(&blob_keys(&args.blob)?, &sources, ctx).await?;
     to_stdout(&blob, &peer, ProgressMode::None).await?;
     Ok(Exit::Ok)
 }
 
-/// What the first of the keys calls that calls anything, and who has it.
+/// Returns the blob of the first matching key, and the peer that has it.
 async fn located(
     keys: &[BlobKey],
     sources: &Sources,
-    host: &CommandContext,
+    ctx: &CommandContext,
 ) -> Result<(NamedBlob, Peer)> {
     match sources {
         Sources::BlobNode(ask) => {
-            let keeper = BlobNode::reach(ask, host).await?;
-            let found = first_found(keys, |key| keeper.session().get_name(key)).await;
-            let blob = found.map_err(|error| keeper.refused(&keys[0].to_string(), &error))?;
-            Ok((blob, keeper.peer))
+            let node = BlobNode::reach(ask, ctx).await?;
+            let found = first_found(keys, |key| node.session().get_name(key)).await;
+            let blob = found.map_err(|error| node.refused(&keys[0].to_string(), &error))?;
+            Ok((blob, node.peer))
         }
-        Sources::Any(ask) => from_any::locate(keys, ask, host).await,
+        Sources::Any(ask) => from_any::locate(keys, ask, ctx).await,
     }
 }
 
@@ -78,14 +78,14 @@ pub(super) async fn to_file(
     fetched(blob, peer, path, fetched_bytes)
 }
 
-/// What is said of a blob that is in a file.
+/// Builds the output record of a fetched blob.
 pub(super) fn fetched(
     blob: &NamedBlob,
     peer: &Peer,
     path: &Path,
     fetched_bytes: u64,
 ) -> Result<Fetched> {
-    // What the node said of the size was its word; the file is proven.
+    // The node's size is only a claim; the file is verified.
     let size = std::fs::metadata(path)?.len();
     Ok(Fetched {
         name: blob.name.to_string(),

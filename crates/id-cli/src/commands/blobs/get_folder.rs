@@ -1,4 +1,4 @@
-//! `get -r`: all blobs whose names begin with that of a folder, into files.
+//! `get -r`: downloads all blobs under a prefix into a folder.
 
 use std::{
     fs, io,
@@ -24,12 +24,12 @@ use crate::{
     transfer::{Meter, holds},
 };
 
-/// How many blobs are fetched at once. Origin: a node answers as many requests of one connection at once.
+/// Concurrent downloads. Origin: the number of requests that a node serves at once per connection.
 const AT_ONCE: usize = 8;
-/// Most blobs of a folder. Origin: a node has no more names.
+/// Maximum number of blobs in a folder. Origin: a node's limit on names.
 const MAX_BLOBS: u32 = 1 << 18;
 
-/// A blob, and what is to become of its file.
+/// A blob, and the action for its file.
 #[derive(Debug)]
 struct Planned {
     blob: NamedBlob,
@@ -44,24 +44,24 @@ enum Action {
     Fetch(IfTaken),
 }
 
-/// Returns nothing if there is no such folder.
-pub(super) async fn run(args: &GetArgs, host: &CommandContext) -> Result<Option<Exit>> {
+/// Fetches a folder. Returns `None` if no name has its prefix.
+pub(super) async fn run(args: &GetArgs, ctx: &CommandContext) -> Result<Option<Exit>> {
     let settings = GetFolderSettings::new(args)?;
-    let mut node = BlobNode::reach(&settings.ask, host).await?;
+    let mut node = BlobNode::reach(&settings.ask, ctx).await?;
     let blobs = blobs(&node, &settings.prefixes).await?;
     if blobs.is_empty() {
         return Ok(None);
     }
     let (placed, mut left_out) = placing::place(blobs, &settings.prefixes);
     left_out.extend(namesake(&node, &settings.prefixes).await);
-    warn_left_out(&left_out, host);
-    // The sizes are the node's word.
+    warn_left_out(&left_out, ctx);
+    // The sizes are untrusted.
     let size = placed.iter().fold(0_u64, |size, it| size.saturating_add(it.blob.size));
     let meter = Meter::new(args.progress, &format!("{} files", placed.len()), size);
-    let plan = plan(placed, &settings, &meter, host)?;
+    let plan = plan(placed, &settings, &meter, ctx)?;
     if plan.iter().any(|it| it.action != Action::Keep) {
-        // It may have taken long to read what is there, and a node forgets who may ask.
-        node = BlobNode::reach(&settings.ask, host).await?;
+        // Hashing the existing files may have outlasted the membership proof.
+        node = BlobNode::reach(&settings.ask, ctx).await?;
     }
     let fetch = |planned| fetch(&node, planned, meter.part());
     let (done, failed) = in_order(&plan, AT_ONCE, fetch).await;
@@ -79,7 +79,7 @@ async fn blobs(node: &BlobNode, prefixes: &[String]) -> Result<Vec<NamedBlob>> {
     Ok(blobs)
 }
 
-/// A blob that is called as the folder is: there is no place for both.
+/// Reports a blob named like the folder itself, since both can't exist on disk.
 async fn namesake(node: &BlobNode, prefixes: &[String]) -> Option<String> {
     for prefix in prefixes {
         let name = prefix.strip_suffix('/').and_then(|name| BlobName::new(name).ok());
@@ -101,12 +101,12 @@ fn incomplete(n_left_out: usize) -> Option<anyhow::Error> {
     Some(stop.with_hint("without -r, each can be fetched into another file: NAME:PATH").into())
 }
 
-/// Looks at all files before any is fetched: none is lost that isn't to be replaced.
+/// Checks all target files before the first download, so that none is overwritten unintentionally.
 fn plan(
     placed: Vec<Placed>,
     settings: &GetFolderSettings,
     meter: &Meter,
-    host: &CommandContext,
+    ctx: &CommandContext,
 ) -> Result<Vec<Planned>> {
     let (mut plan, mut taken, mut obstacles) = (Vec::new(), Vec::new(), Vec::new());
     for Placed { blob, path } in placed {
@@ -131,11 +131,11 @@ fn plan(
     }
     obstacles.dedup();
     if !obstacles.is_empty() {
-        let message = format!("nothing was fetched: {}", some_of(&obstacles, host));
+        let message = format!("nothing was fetched: {}", some_of(&obstacles, ctx));
         return Err(CliError::usage(message).with_hint("NAME:PATH writes elsewhere").into());
     }
     if !taken.is_empty() {
-        let taken = some_of(&taken, host);
+        let taken = some_of(&taken, ctx);
         let message = format!("nothing was fetched: these files exist with other content: {taken}");
         return Err(CliError::usage(message)
             .with_hint("--force overwrites them; NAME:PATH writes elsewhere")
@@ -144,7 +144,7 @@ fn plan(
     Ok(plan)
 }
 
-/// What is where a blob goes.
+/// The current content of a target path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Found {
     Nothing,
@@ -158,7 +158,7 @@ impl From<Found> for Action {
         match found {
             Found::Blob => Self::Keep,
             Found::Other => Self::Fetch(IfTaken::Replace),
-            // Two names may be one file, where upper and lower case are the same.
+            // On a case-insensitive file system, two names may be one file.
             Found::Nothing | Found::Folder => Self::Fetch(IfTaken::Refuse),
         }
     }
@@ -168,7 +168,7 @@ fn found(path: &Path, blob: &NamedBlob) -> Result<Found> {
     let found = match path.symlink_metadata() {
         Ok(found) => found,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
-        // A file is in the place of a folder.
+        // A parent is a file; `obstacle` reports that.
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(Found::Nothing),
         Err(error) => {
             return Err(error)

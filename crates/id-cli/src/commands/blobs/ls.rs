@@ -1,4 +1,4 @@
-//! `ls`: the names of what a node keeps.
+//! `ls`: lists a node's blob names.
 
 use anyhow::Result;
 
@@ -10,13 +10,13 @@ use crate::{
     settings::{AskSettings, Purpose, spellings},
 };
 
-pub(crate) async fn run(args: LsArgs, host: &CommandContext) -> Result<Exit> {
-    let ask = AskSettings::keeper(args.at.at.as_ref(), &args.at.ask, Purpose::Read)?;
-    let keeper = BlobNode::reach(&ask, host).await?;
+pub(crate) async fn run(args: LsArgs, ctx: &CommandContext) -> Result<Exit> {
+    let ask = AskSettings::file_store(args.at.at.as_ref(), &args.at.ask, Purpose::Read)?;
+    let node = BlobNode::reach(&ask, ctx).await?;
     let prefixes = match &args.prefix {
         Some(prefix) => spellings(prefix).iter().map(ToString::to_string).collect(),
         None => vec![String::new()],
     };
-    let names = keeper.names_below(prefixes, args.after.as_ref(), args.limit);
-    keeper.list(names, args.at.json).await
+    let names = node.names_below(prefixes, args.after.as_ref(), args.limit);
+    node.list(names, args.at.json).await
 }

@@ -1,4 +1,4 @@
-//! Many files: worked on at once, and named without flooding a terminal.
+//! Concurrent processing of many files, and abbreviated lists for messages.
 
 use std::{
     pin::pin,
@@ -10,8 +10,8 @@ use futures::{FutureExt, StreamExt, future::ready, stream};
 
 use crate::{context::CommandContext, stderr};
 
-/// Does `work` with each item, so much at once, and begins nothing more when something has failed. Returns what was done, in
-/// the order of the items, and the first error.
+/// Runs `work` on up to `n_at_once` items concurrently, and starts no more after a failure. Returns
+/// the results in item order, and the first error.
 pub(super) async fn in_order<'a, I, T, F>(
     items: &'a [I],
     n_at_once: usize,
@@ -38,28 +38,28 @@ where
     (done, failed)
 }
 
-/// How many of many things are named. `-v` names all.
+/// Maximum number of items listed without `-v`.
 const MAX_NAMED: usize = 10;
 
-/// Names things in one line.
-pub(super) fn some_of(things: &[String], host: &CommandContext) -> String {
-    let (named, n_more) = named(things, host);
+/// Joins items into one abbreviated line.
+pub(super) fn some_of(things: &[String], ctx: &CommandContext) -> String {
+    let (named, n_more) = named(things, ctx);
     let more =
         if n_more > 0 { format!("; and {n_more} more (-v lists all)") } else { String::new() };
     format!("{}{more}", named.join("; "))
 }
 
-/// Says what isn't put or got although it was meant.
-pub(super) fn warn_left_out(things: &[String], host: &CommandContext) {
-    let (named, n_more) = named(things, host);
+/// Warns of skipped files.
+pub(super) fn warn_left_out(things: &[String], ctx: &CommandContext) {
+    let (named, n_more) = named(things, ctx);
     named.iter().for_each(|thing| stderr::warning(&format!("left out {thing}")));
     if n_more > 0 {
         stderr::warning(&format!("left out {n_more} more (-v lists all)"));
     }
 }
 
-fn named<'a>(things: &'a [String], host: &CommandContext) -> (&'a [String], usize) {
-    let n_named = if host.is_verbose { things.len() } else { things.len().min(MAX_NAMED) };
+fn named<'a>(things: &'a [String], ctx: &CommandContext) -> (&'a [String], usize) {
+    let n_named = if ctx.is_verbose { things.len() } else { things.len().min(MAX_NAMED) };
     (&things[..n_named], things.len() - n_named)
 }
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_goes_on_in_order_up_to_the_first_failure() {
+    async fn first_failure_stops_new_work() {
         let begun = Mutex::new(Vec::new());
         let work = |n: &'static u32| {
             begun.lock().unwrap().push(*n);

@@ -1,4 +1,4 @@
-//! A node that is asked about its blobs.
+//! A session with a node's file store.
 
 use std::{
     pin::pin,
@@ -25,24 +25,24 @@ use crate::{
     transfer::Peer,
 };
 
-/// Most names that are printed before the reader gets them. Origin: a page's worth.
+/// Maximum number of names printed between flushes. Origin: about one page.
 const MAX_AT_ONCE: usize = 256;
 
-/// How many names are asked for first if a prefix may end the listing. Origin: a page holds about as many of usual length.
-const PORTION: u32 = 512;
+/// Size of the first request of a prefix listing. Origin: about one page of typical names.
+const FIRST_PAGE_LEN: u32 = 512;
 
-/// A node that keeps blobs, and has been reached.
+/// A connected node with a file store.
 pub(super) struct BlobNode {
     pub(super) peer: Peer,
     client: Client,
     session: Mutex<Session>,
-    /// As whom it is asked; `None` if the key is of this call only.
+    /// Our id; `None` if the key is ephemeral.
     me: Option<PublicKey>,
 }
 
 impl BlobNode {
-    pub(super) async fn reach(ask: &AskSettings, host: &CommandContext) -> Result<Self> {
-        let endpoint = host.endpoint(ask.relay.clone(), ask.key.clone()).await?;
+    pub(super) async fn reach(ask: &AskSettings, ctx: &CommandContext) -> Result<Self> {
+        let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
         let me = ask.key.as_ref().map(|key| key.public());
         let client = Client::new(endpoint.clone());
         let client = client.with_network(ask.network.clone()).with_timeout(ask.timeout);
@@ -70,8 +70,8 @@ impl BlobNode {
         self.session.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Has a name lead to a blob. The node closes a connection on which nothing was asked for a minute, and reading or
-    /// sending a file may take longer: then it is asked on another one.
+    /// Points a name at a blob. Reconnects if necessary: the node closes a connection after an idle
+    /// minute, and hashing or sending a file may take longer.
     pub(super) async fn put_name(
         &self,
         name: &BlobName,
@@ -88,8 +88,8 @@ impl BlobNode {
         }
     }
 
-    /// The names that begin with one of `prefixes`, none of which begins with another, in order: at most `limit` of those
-    /// behind `after`.
+    /// Lists, in order, at most `limit` names after `after` that start with one of `prefixes`. No
+    /// prefix may start with another.
     pub(super) fn names_below(
         &self,
         mut prefixes: Vec<String>,
@@ -101,7 +101,7 @@ impl BlobNode {
         let (session, after) = (self.session(), after.cloned());
         let listed = stream::iter(prefixes).flat_map(move |prefix| {
             let first = BlobName::new(&prefix).ok().filter(|first| after.as_ref() < Some(first));
-            // The listing begins behind a name, and there may be one that is the prefix.
+            // A listing starts after a name, so a name equal to the prefix needs its own request.
             let exact = first.clone().map(|first| session.get_name(&BlobKey::Name(first)));
             let exact = stream::iter(exact).then(|exact| exact).filter(|found| {
                 let is_none = matches!(found, Err(error) if error.kind == FailKind::NotFound);
@@ -110,7 +110,7 @@ impl BlobNode {
             let behind = first.or_else(|| after.clone());
             let names = match prefix.is_empty() {
                 true => session.list_names(behind.as_ref(), limit).left_stream(),
-                false => in_portions(session.clone(), behind, limit).right_stream(),
+                false => paged(session.clone(), behind, limit).right_stream(),
             };
             exact.chain(names).take_while(move |named| {
                 let is_below = |named: &NamedBlob| named.name.as_str().starts_with(&prefix);
@@ -120,12 +120,12 @@ impl BlobNode {
         listed.take(limit as usize)
     }
 
-    /// What an error of this node's means. `about` is what was asked about.
+    /// Converts the node's error about the subject `about`.
     pub(super) fn refused(&self, about: &str, error: &AskError) -> CliError {
         refused(&self.peer.addr.id, self.me.as_ref(), about, error)
     }
 
-    /// Prints names as they come.
+    /// Prints names as they arrive.
     pub(super) async fn list(
         &self,
         names: impl Stream<Item = Result<NamedBlob, AskError>>,
@@ -156,16 +156,16 @@ impl BlobNode {
     }
 }
 
-/// The names behind `after`, of which perhaps only the first are wanted: the others are asked for when it comes to them.
-fn in_portions(
+/// Lists the names after `after`, requesting those beyond the first page only when polled.
+fn paged(
     session: Session,
     after: Option<BlobName>,
     limit: u32,
 ) -> impl Stream<Item = Result<NamedBlob, AskError>> {
-    let first = session.list_names(after.as_ref(), limit.min(PORTION));
+    let first = session.list_names(after.as_ref(), limit.min(FIRST_PAGE_LEN));
     stream::once(first.collect::<Vec<_>>()).flat_map(move |first| {
         let last = match first.last() {
-            Some(Ok(last)) if first.len() == PORTION as usize => Some(last.name.clone()),
+            Some(Ok(last)) if first.len() == FIRST_PAGE_LEN as usize => Some(last.name.clone()),
             _ => None,
         };
         let session = session.clone();
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_says_what_to_try_and_is_a_failure() {
+    fn refusals_have_hints() {
         let id = |byte| SecretKey::from_bytes(&[byte; 32]).public();
         for kind in [FailKind::NotWriter, FailKind::NotFound, FailKind::NameTaken] {
             let stop = refused(&id(1), Some(&id(2)), "a.pdf", &AskError::new(kind, "no"));
@@ -225,12 +225,12 @@ mod tests {
         let lost = refused(&id(1), Some(&id(2)), "a.pdf", &AskError::new(FailKind::Lost, "gone"));
         assert_eq!(lost.exit, Exit::NoSource);
         let stop = refused(&id(1), Some(&id(2)), "a", &AskError::new(FailKind::NotWriter, ""));
-        assert!(stop.hint.unwrap().contains(&id(2).to_string()), "whom to allow");
+        assert!(stop.hint.unwrap().contains(&id(2).to_string()), "names the id to allow");
         let stop = refused(&id(1), None, "a", &AskError::new(FailKind::NotWriter, ""));
-        assert!(stop.hint.unwrap().contains("--key"), "nobody can allow a key that is gone");
+        assert!(stop.hint.unwrap().contains("--key"), "an ephemeral key can't be allowed");
     }
 
-    /// A node that lets us write, and how to ask it.
+    /// Starts a node that allows our key to write.
     async fn writable() -> (Node, AskSettings, CommandContext) {
         let key = SecretKey::from_bytes(&[7; 32]);
         let options = || EndpointOptions {
@@ -255,24 +255,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn name_is_put_also_if_the_node_has_closed_the_connection_meanwhile() {
-        let (node, ask, host) = writable().await;
-        let there = BlobNode::reach(&ask, &host).await.unwrap();
+    async fn put_name_reconnects() {
+        let (node, ask, ctx) = writable().await;
+        let there = BlobNode::reach(&ask, &ctx).await.unwrap();
         there.session().close();
         let name = BlobName::new("a").unwrap();
         let put = there.put_name(&name, BlobHash([7; 32]), IfTaken::Refuse).await;
         assert_eq!(put.unwrap_err().kind, FailKind::NoBlob, "it was asked");
-        host.close().await;
+        ctx.close().await;
         node.shutdown().await;
     }
 
     #[tokio::test]
-    async fn all_names_below_a_prefix_are_listed_and_no_others() {
-        let (node, ask, host) = writable().await;
-        let there = BlobNode::reach(&ask, &host).await.unwrap();
-        // Everybody holds the blob without a byte.
+    async fn prefix_listing_spans_pages() {
+        let (node, ask, ctx) = writable().await;
+        let there = BlobNode::reach(&ask, &ctx).await.unwrap();
+        // Every node has the empty blob.
         let nothing = BlobHash(*iroh_blobs::Hash::EMPTY.as_bytes());
-        let below: Vec<_> = (0..2 * PORTION + 1).map(|n| format!("b/{n:05}")).collect();
+        let below: Vec<_> = (0..2 * FIRST_PAGE_LEN + 1).map(|n| format!("b/{n:05}")).collect();
         let names = ["a", "b", "b/", "c"].into_iter().chain(below.iter().map(String::as_str));
         let put = |name: &str| {
             let (there, name) = (&there, BlobName::new(name).unwrap());
@@ -286,9 +286,9 @@ mod tests {
         };
         let all = list(None, u32::MAX).await;
         assert!(all[0] == "b/" && all[1..] == below, "{}", all.len());
-        assert_eq!(list(None, PORTION + 2).await, all[..PORTION as usize + 2]);
+        assert_eq!(list(None, FIRST_PAGE_LEN + 2).await, all[..FIRST_PAGE_LEN as usize + 2]);
         assert_eq!(list(Some(&below[0]), u32::MAX).await, below[1..]);
-        host.close().await;
+        ctx.close().await;
         node.shutdown().await;
     }
 }

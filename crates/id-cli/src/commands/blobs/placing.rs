@@ -1,21 +1,21 @@
-//! Where the blobs below a name go in a folder. The names come from a node, which may be hostile: none leads out of the folder.
+//! Mapping of blob names to paths. Names are untrusted, and none may escape the target folder.
 
 use std::path::{Path, PathBuf};
 
 use id_client::id_proto::NamedBlob;
 
-/// A blob, and the file that it becomes.
+/// A blob and its target file.
 #[derive(Debug)]
 pub(super) struct Placed {
     pub(super) blob: NamedBlob,
-    /// Below the target folder; never empty.
+    /// Relative to the target folder; never empty.
     pub(super) path: PathBuf,
 }
 
-/// Why a blob has no place.
+/// The reason for skipping a blob that is named like a folder.
 pub(super) const NAMESAKE: &str = "a folder has the same name";
 
-/// Which names can't be files.
+/// The platform whose file name rules apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum System {
     Unix,
@@ -24,8 +24,8 @@ enum System {
 
 const HERE: System = if cfg!(windows) { System::Windows } else { System::Unix };
 
-/// Gives each blob its place, and says of the others why they have none. `blobs` are in the order of their names, and these begin
-/// with one of `prefixes`.
+/// Returns the path of each blob, and the reasons for the skipped ones. `blobs` must be sorted by
+/// name, and each name must start with one of `prefixes`.
 pub(super) fn place(blobs: Vec<NamedBlob>, prefixes: &[String]) -> (Vec<Placed>, Vec<String>) {
     let names: Vec<_> = blobs.iter().map(|blob| blob.name.clone()).collect();
     let is_folder = |name: &str| {
@@ -63,8 +63,8 @@ fn path_below(name: &str, system: System) -> Result<PathBuf, &'static str> {
     Ok(path)
 }
 
-/// Names that mean something else there: devices, drives, streams of a file. Origin: Microsoft's "Naming Files, Paths, and
-/// Namespaces".
+/// Returns whether Windows treats `part` as a plain file name, not as a device, drive or stream.
+/// Origin: Microsoft's "Naming Files, Paths, and Namespaces".
 fn is_name_on_windows(part: &str) -> bool {
     const DEVICES: [&str; 6] = ["CON", "PRN", "AUX", "NUL", "CONIN$", "CONOUT$"];
     const NUMBERED: [&str; 2] = ["COM", "LPT"];
@@ -79,7 +79,7 @@ fn is_name_on_windows(part: &str) -> bool {
         && !NUMBERED.iter().any(|device| stem.strip_prefix(device).is_some_and(is_number))
 }
 
-/// What is in the way of `path` below `root`: a folder that is none, or that leads elsewhere.
+/// Describes a parent of `path` below `root` that is a symbolic link or not a folder.
 pub(super) fn obstacle(root: &Path, path: &Path) -> Option<String> {
     let folders = path.parent()?.iter().scan(root.to_owned(), |folder, part| {
         folder.push(part);
@@ -92,7 +92,7 @@ pub(super) fn obstacle(root: &Path, path: &Path) -> Option<String> {
                 return Some(format!("{} is a symbolic link", folder.display()));
             }
             Ok(_) => return Some(format!("{} is not a folder", folder.display())),
-            // Nothing is below what isn't there.
+            // A missing folder has no children to check.
             Err(_) => break,
         }
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn names_lead_nowhere_but_into_the_folder() {
+    fn names_cannot_escape_the_folder() {
         for name in ["..", "a/../../b", "/etc/passwd", "a//b", "a/", "", ".", "a/./b"] {
             for system in [System::Unix, System::Windows] {
                 assert!(path_below(name, system).is_err(), "{name}");
@@ -132,7 +132,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn path_has_only_parts_that_are_names(name in "[./\\\\a:]{0,12}") {
+        fn paths_have_only_normal_components(name in "[./\\\\a:]{0,12}") {
             if let Ok(path) = path_below(&name, HERE) {
                 let all_normal =
                     path.components().all(|it| matches!(it, std::path::Component::Normal(_)));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_file_and_a_folder_with_one_name_the_file_is_said_to_be_left_out() {
+    fn file_named_like_a_folder_is_skipped() {
         let names = ["p/a", "p/a-b", "p/a/b", "p/a/b/c", "p/d"];
         let (placed, left_out) = place(names.map(blob).into(), &["p/".to_owned()]);
         let paths: Vec<_> = placed.iter().map(|placed| placed.path.to_str().unwrap()).collect();
@@ -152,7 +152,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn link_to_elsewhere_is_in_the_way_and_so_is_a_file() {
+    fn symlink_or_file_parent_is_an_obstacle() {
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(home.path().join("a/b")).unwrap();
         std::os::unix::fs::symlink("/tmp", home.path().join("a/link")).unwrap();

@@ -1,4 +1,4 @@
-//! `put`: sends files to a node, and has it give them names.
+//! `put`: uploads files to a node and names them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,18 +26,18 @@ use crate::{
     transfer::{Meter, Uploads},
 };
 
-/// How many files of folders are put at once. Origin: a node brings names to disk together that come together, and takes 32
-/// requests of a connection at once.
+/// Concurrent puts with `-r`. Origin: a node batches concurrent name writes into one sync, and
+/// accepts 32 concurrent requests per connection.
 const AT_ONCE: usize = 32;
 
 const PUBLIC_WARNING: &str = "the node is in a public network: anyone can list and read its files, \
                               unless it has an allow list";
 
-/// Puts files up to the first that can't be put.
-pub(crate) async fn run(args: PutArgs, host: &CommandContext) -> Result<Exit> {
+/// Puts files, stopping at the first failure.
+pub(crate) async fn run(args: PutArgs, ctx: &CommandContext) -> Result<Exit> {
     let settings = PutSettings::new(&args)?;
-    let (files, n_withheld) = files(&settings, &args, host)?;
-    let node = BlobNode::reach(&settings.ask, host).await?;
+    let (files, n_withheld) = files(&settings, &args, ctx)?;
+    let node = BlobNode::reach(&settings.ask, ctx).await?;
     if !files.is_empty() && node.is_public(&settings.ask.network).await {
         stderr::warning(PUBLIC_WARNING);
     }
@@ -48,7 +48,7 @@ pub(crate) async fn run(args: PutArgs, host: &CommandContext) -> Result<Exit> {
     };
     let meter = Meter::new(args.progress, &label, files.iter().map(size).sum());
     let uploads = Uploads::new();
-    // Without folders, one after the other: what comes later may replace what came before.
+    // Without `-r`, puts are sequential, because a later file may replace an earlier name.
     let n_at_once = if settings.is_recursive { AT_ONCE } else { 1 };
     let put = |file| put(&node, &uploads, file, settings.if_taken, meter.part());
     let (done, failed) = in_order(&files, n_at_once, put).await;
@@ -67,7 +67,7 @@ pub(crate) async fn run(args: PutArgs, host: &CommandContext) -> Result<Exit> {
 fn files(
     settings: &PutSettings,
     args: &PutArgs,
-    host: &CommandContext,
+    ctx: &CommandContext,
 ) -> Result<(Vec<ToPut>, usize)> {
     let mut found = Found { includes_secrets: args.include_secrets, ..Found::default() };
     let mut withheld = Vec::new();
@@ -103,14 +103,14 @@ fn files(
         stderr::hint("--include-secrets stores them too, readable by every member of the network");
     }
     if !found.faults.is_empty() {
-        let message = format!("nothing was put: {}", some_of(&found.faults, host));
+        let message = format!("nothing was put: {}", some_of(&found.faults, ctx));
         return Err(CliError::usage(message).into());
     }
     found.files.iter().try_for_each(|file| readable(&file.path))?;
     if settings.is_recursive {
         distinct(&found.files)?;
     }
-    warn_left_out(&found.left_out, host);
+    warn_left_out(&found.left_out, ctx);
     let named: BTreeSet<_> = settings.sources.iter().map(PutSource::path).collect();
     Ok((found.files, withheld.iter().filter(|(path, _)| named.contains(path.as_path())).count()))
 }
@@ -128,7 +128,7 @@ fn readable(path: &Path) -> Result<()> {
     File::open(path).map(drop).with_context(cant_read)
 }
 
-/// Of two files with one name, one would be lost.
+/// Rejects duplicate names, which would lose a file.
 fn distinct(files: &[ToPut]) -> Result<(), CliError> {
     let mut by_name = BTreeMap::new();
     for file in files {
@@ -141,7 +141,8 @@ fn distinct(files: &[ToPut]) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether the node lets us, and has it already, is asked before anything is sent.
+/// Puts one file. Tries to name it first, so that nothing is sent without permission or if the node
+/// already has the blob.
 async fn put(
     node: &BlobNode,
     uploads: &Uploads,

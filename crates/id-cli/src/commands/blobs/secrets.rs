@@ -17,7 +17,7 @@ use id_node::{
 };
 use serde_json::Value;
 
-use crate::{cli::KeeperArgs, settings::variable};
+use crate::{cli::StoreArgs, settings::variable};
 
 /// Largest file that is inspected. Origin: the largest file that a node reads secrets from.
 const MAX_LEN: u64 = MAX_CONFIG_LEN as u64;
@@ -43,7 +43,7 @@ pub(super) struct Secrets(BTreeMap<String, &'static str>);
 
 impl Secrets {
     /// Collects the secrets in the arguments, the environment, and the settings of local nodes.
-    pub(super) fn configured(args: &KeeperArgs, network: &Network) -> Self {
+    pub(super) fn configured(args: &StoreArgs, network: &Network) -> Self {
         let mut secrets = Self::default();
         let path = |name: &str| variable(name).map(PathBuf::from);
         secrets.add(&network.invitation().secret, TOPIC_SECRET);
@@ -73,6 +73,7 @@ impl Secrets {
     pub(super) fn add_data_dir(&mut self, dir: &Path) {
         self.add_files(KEY_FILES.map(|name| dir.join(name)), KEY);
         self.add_files([dir.join("relay-token")], RELAY_TOKEN);
+        self.add_files([dir.join("network"), dir.join("keyring")], TOPIC_SECRET);
         if let Ok(Some(network)) = last_network(dir) {
             self.add(&network.secret, TOPIC_SECRET);
         }

@@ -1,4 +1,4 @@
-//! The files below a folder, with the names that they get on a node.
+//! Folder traversal for `put -r`.
 
 use std::{
     fs,
@@ -11,13 +11,13 @@ use walkdir::{DirEntry, WalkDir};
 use super::secrets::is_data_dir;
 use crate::{settings::ToPut, transfer::is_part};
 
-/// What is below folders.
+/// The result of walking folders.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     pub(super) files: Vec<ToPut>,
-    /// What a node can't store, and why.
+    /// Entries that can't be stored, each with the reason.
     pub(super) left_out: Vec<String>,
-    /// What stands in the way of storing the rest.
+    /// Errors that abort the whole `put`.
     pub(super) faults: Vec<String>,
     /// Whether to enter data directories.
     pub(super) includes_secrets: bool,
@@ -26,8 +26,8 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// Adds what is below `folder`, in the order of its names. Symbolic links are left out: what they lead to may be outside
-    /// of the folder, or around it.
+    /// Adds the files below `folder`, sorted by name. Skips symbolic links, which may leave the
+    /// folder or form a cycle.
     pub(super) fn walk(&mut self, folder: &Path, prefix: &str) {
         let mut entries = WalkDir::new(folder).sort_by_file_name().into_iter();
         while let Some(entry) = entries.next() {
@@ -76,12 +76,12 @@ impl Found {
     }
 }
 
-/// Why a folder can't be read is said when it is entered.
+/// Returns whether `folder` is empty. The walk itself reports read errors.
 fn is_empty(folder: &Path) -> bool {
     fs::read_dir(folder).is_ok_and(|mut inside| inside.next().is_none())
 }
 
-/// The parts of the path with `/` between them, on every system.
+/// Joins the path's components with `/`, on every platform.
 fn name(path: &Path, prefix: &str) -> Result<BlobName, String> {
     let parts = path.iter().map(|part| part.to_str().ok_or("its name isn't UTF-8"));
     let parts = parts.collect::<Result<Vec<_>, _>>()?;
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_have_names_and_all_else_is_said_to_be_left_out() {
+    fn only_regular_files_are_stored() {
         let home = tempfile::tempdir().unwrap();
         let root = home.path().join("photos");
         fs::create_dir_all(root.join("a/b/empty")).unwrap();
@@ -123,11 +123,11 @@ mod tests {
 
         let mut through_link = Found::default();
         through_link.walk(&root.join("loop"), "");
-        assert_eq!(through_link.files.len(), 3, "who names a link means what it leads to");
+        assert_eq!(through_link.files.len(), 3, "a named link is followed");
     }
 
     #[test]
-    fn file_that_can_have_no_name_is_a_fault() {
+    fn invalid_file_name_is_a_fault() {
         let home = tempfile::tempdir().unwrap();
         for name in [&b"b\xfcro"[..], b"a\nb", &[b'a'; 250]] {
             fs::write(home.path().join(OsStr::from_bytes(name)), "").unwrap();

@@ -1,4 +1,4 @@
-//! What can be seen on this machine: settings, data directory, key, lock.
+//! Local probes: settings, data directory, key and lock.
 
 use std::{
     fs::{File, TryLockError},
@@ -17,12 +17,13 @@ use tokio::time::sleep;
 
 use crate::doctor::facts::{Config, DataDir, Instance, Key};
 
-/// How much room there must be. Origin: what a node writes when it remembers a few hundred peers.
+/// Required free space. Origin: the size of a few hundred saved peers.
 const NEEDED_ROOM: usize = 64 * 1024;
-/// How long a node that starts may hold the lock before it says who it is. Origin: it takes a tenth of that.
+/// How long a starting node may hold the lock before it writes `node.json`. Origin: ten times the
+/// usual.
 const START_TIME: Duration = Duration::from_secs(1);
 
-/// The settings, without secrets.
+/// Returns the relevant settings, without secrets.
 pub(super) fn config(settings: &Settings) -> Config {
     let network = &settings.network;
     Config {
@@ -58,7 +59,7 @@ fn third_parties(settings: &Settings) -> Vec<String> {
     all
 }
 
-/// Whether the directory can be written to. What is written has no name, and is gone at once.
+/// Checks that the directory is writable, using an unnamed temporary file.
 pub(super) fn data_dir(settings: &Settings) -> DataDir {
     let Some(dir) = &settings.data_dir else {
         return DataDir::Unused;
@@ -94,7 +95,7 @@ fn is_anothers(_: &Path) -> bool {
     false
 }
 
-/// The key's file, as a node that starts would see it.
+/// Reads the identity key as a starting node would.
 pub(super) fn key(settings: &Settings) -> Key {
     let Some(dir) = &settings.data_dir else {
         return Key::Unused;
@@ -112,7 +113,7 @@ pub(super) fn key(settings: &Settings) -> Key {
     }
 }
 
-/// Who runs on the directory, and what it says of itself.
+/// Returns the process that owns the data directory, and its runtime file.
 pub(super) async fn instance(settings: &Settings) -> (Instance, Option<RuntimeFile>) {
     let Some(dir) = &settings.data_dir else {
         return (Instance::None, None);
@@ -125,7 +126,7 @@ pub(super) async fn instance(settings: &Settings) -> (Instance, Option<RuntimeFi
     match (lock(dir), runtime) {
         (Lock::Held, None) => (Instance::Unknown(dir.join("lock")), None),
         (Lock::Held, Some(runtime)) => (node(&runtime), Some(runtime)),
-        // Another user's: its process is all that can be seen of it.
+        // Another user's lock is unreadable, so rely on the process id.
         (Lock::Unknown, Some(runtime)) if is_visible(runtime.pid) => {
             (node(&runtime), Some(runtime))
         }
@@ -147,7 +148,7 @@ fn node(runtime: &RuntimeFile) -> Instance {
 enum Lock {
     Held,
     Free,
-    /// We may not look.
+    /// The lock file is unreadable.
     Unknown,
 }
 

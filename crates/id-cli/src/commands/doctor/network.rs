@@ -1,4 +1,4 @@
-//! Ways out of this machine, and names.
+//! Probes of routes and DNS.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -10,26 +10,27 @@ use id_node::{check_names, checkup, endpoint::configured_proxy};
 use tokio::{net::lookup_host, time::timeout};
 
 use super::DoctorRun;
-use crate::doctor::facts::{Name, WaysOut};
+use crate::doctor::facts::{Name, Routes};
 
-/// How long a name may take. Origin: a resolver's own first time-out.
+/// Timeout of a lookup. Origin: a resolver's first timeout.
 const NAME_TIMEOUT: Duration = Duration::from_secs(5);
-/// Somewhere outside, to which nothing is sent. Origin: RFC 5737 and RFC 3849, addresses for examples.
+/// Destinations for route lookups; nothing is sent. Origin: the documentation ranges of RFC 5737
+/// and RFC 3849.
 const OUTSIDE_V4: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const OUTSIDE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
-/// The port that is named there.
+/// The port for route lookups.
 const ANY_PORT: u16 = 4433;
 
-pub(super) fn ways_out() -> WaysOut {
-    WaysOut {
+pub(super) fn routes() -> Routes {
+    Routes {
         v4: checkup::way_out((OUTSIDE_V4, ANY_PORT).into()),
         v6: checkup::way_out((OUTSIDE_V6, ANY_PORT).into()),
     }
 }
 
-/// Asks for every name that the configuration needs.
-pub(super) async fn names(patient: &DoctorRun) -> Vec<Name> {
-    let settings = &patient.settings;
+/// Resolves every name that the configuration needs.
+pub(super) async fn names(doctor: &DoctorRun) -> Vec<Name> {
+    let settings = &doctor.settings;
     let dht = settings.dht.as_ref().filter(|_| settings.gossip).map(checkup::dht_names);
     let hosts = dht.unwrap_or_default().into_iter().map(|name| (name, "the DHT"));
     let relays = settings.relay.urls().into_iter().filter_map(|url| {
@@ -43,19 +44,19 @@ pub(super) async fn names(patient: &DoctorRun) -> Vec<Name> {
     let hosts = join_all(hosts.map(|(host, purpose)| resolve(host, purpose)));
     let config = settings.hosts();
     let records =
-        check_names(&patient.endpoint, &settings.network, &settings.bootstrap_dns, &config);
+        check_names(&doctor.endpoint, &settings.network, &settings.bootstrap_dns, &config);
     let (hosts, records) = futures::future::join(hosts, records).await;
     let records =
         records.into_iter().map(|(name, resolved)| Name { name, purpose: "bootstrap", resolved });
     hosts.into_iter().chain(records).collect()
 }
 
-/// Whether it isn't an address already.
+/// Returns whether the host is a name rather than an IP address.
 fn is_name(host_port: &str) -> bool {
     host_port.parse::<std::net::SocketAddr>().is_err()
 }
 
-/// By the system's resolver, as the node does it.
+/// Resolves a name with the system's resolver, as the node does.
 async fn resolve(host_port: String, purpose: &'static str) -> Name {
     let resolved = match timeout(NAME_TIMEOUT, lookup_host(&host_port)).await {
         Err(_) => Err("no answer in time".to_owned()),

@@ -1,4 +1,4 @@
-//! Asking peers who they are, this machine's node first.
+//! Queries to the local node and to peers.
 
 use std::{
     collections::BTreeSet,
@@ -21,25 +21,25 @@ use crate::doctor::facts::{
     Announced, Answer, Failure, Instance, NetworkMatch, Own, OwnStatus, Peer, Why,
 };
 
-/// How long a peer may take. Origin: two attempts to reach it, each with QUIC's first repetitions.
+/// Timeout per peer. Origin: two dial attempts, each with QUIC's first retransmissions.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most peers that are asked of those that were found. Origin: a guess; a median wants a few.
+/// Maximum number of discovered peers to query. Origin: a guess; enough for a median.
 const MAX_FOUND: usize = 8;
-/// How long a path through a relay may take to become a direct one. Origin: a few round trips.
+/// How long a relayed path may take to become direct. Origin: a few round trips.
 const DIRECT_TIME: Duration = Duration::from_secs(2);
-/// Rest between two looks at what costs nothing to look at.
-const REST: Duration = Duration::from_millis(50);
+/// Polling interval for local state.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Asks this machine's node how it is doing.
+/// Queries the local node's status.
 pub(super) async fn own(
-    patient: &DoctorRun,
+    doctor: &DoctorRun,
     instance: &Instance,
     runtime: Option<&RuntimeFile>,
 ) -> Own {
-    let tag = patient.settings.network.tag().to_string();
+    let tag = doctor.settings.network.tag().to_string();
     match (instance, runtime) {
         (_, Some(runtime)) if runtime.network_tag != tag => Own::OtherNetwork,
-        (Instance::Node { .. }, Some(runtime)) => match status(patient, runtime).await {
+        (Instance::Node { .. }, Some(runtime)) => match status(doctor, runtime).await {
             Ok(status) => Own::Answers(Box::new(status)),
             Err(AskError { kind, message }) => Own::Fails { kind, message },
         },
@@ -47,8 +47,8 @@ pub(super) async fn own(
     }
 }
 
-async fn status(patient: &DoctorRun, runtime: &RuntimeFile) -> Result<OwnStatus, AskError> {
-    let session = patient.client.connect(runtime.endpoint_addr()).await?;
+async fn status(doctor: &DoctorRun, runtime: &RuntimeFile) -> Result<OwnStatus, AskError> {
+    let session = doctor.client.connect(runtime.endpoint_addr()).await?;
     let whoami = session.whoami().await?;
     let report = session.status().await?;
     Ok(OwnStatus {
@@ -63,18 +63,18 @@ async fn status(patient: &DoctorRun, runtime: &RuntimeFile) -> Result<OwnStatus,
     })
 }
 
-/// Asks those that were named, and those that the node joins through.
-pub(super) async fn told(patient: &DoctorRun) -> Vec<Peer> {
-    let named: BTreeSet<PublicKey> = patient.named.iter().map(|peer| peer.id).collect();
-    let bootstrap = patient.settings.live.bootstrap.iter().filter(|peer| !named.contains(&peer.id));
-    let named = patient.named.iter().map(|peer| (peer, Why::Named));
+/// Queries the peers given on the command line, and the bootstrap peers.
+pub(super) async fn configured(doctor: &DoctorRun) -> Vec<Peer> {
+    let named: BTreeSet<PublicKey> = doctor.named.iter().map(|peer| peer.id).collect();
+    let bootstrap = doctor.settings.live.bootstrap.iter().filter(|peer| !named.contains(&peer.id));
+    let named = doctor.named.iter().map(|peer| (peer, Why::Named));
     let all = named.chain(bootstrap.map(|peer| (peer, Why::Bootstrap)));
-    join_all(all.map(|(peer, why)| ask(patient, peer.clone(), why))).await
+    join_all(all.map(|(peer, why)| ask(doctor, peer.clone(), why))).await
 }
 
 /// Queries the bootstrap peers that are given by host. An error names a host at which no node responds.
-pub(super) async fn seeds(patient: &DoctorRun) -> Vec<Result<Peer, String>> {
-    let hosts = patient.settings.hosts();
+pub(super) async fn seeds(doctor: &DoctorRun) -> Vec<Result<Peer, String>> {
+    let hosts = doctor.settings.hosts();
     // Any node will do here: the step `membership` reports a wrong secret.
     let network = Network::public();
     let queries = hosts.seeds.iter().map(async |seed| {
@@ -82,62 +82,62 @@ pub(super) async fn seeds(patient: &DoctorRun) -> Vec<Result<Peer, String>> {
         if let (None, Some(port)) = (seed.host.port(), hosts.default_port) {
             seed.host = format!("{}:{port}", seed.host).parse().unwrap_or(seed.host);
         }
-        let peer = timeout(PEER_TIMEOUT, resolve_seed(&patient.endpoint, &network, &seed)).await;
+        let peer = timeout(PEER_TIMEOUT, resolve_seed(&doctor.endpoint, &network, &seed)).await;
         match peer.unwrap_or_else(|_| Err("no response".to_owned())) {
-            Ok(peer) => Ok(ask(patient, peer, Why::Bootstrap).await),
+            Ok(peer) => Ok(ask(doctor, peer, Why::Bootstrap).await),
             Err(why) => Err(format!("{} ({why})", seed.host)),
         }
     });
     join_all(queries).await
 }
 
-/// Asks some of those that were found, but nobody whom [`told`] asks.
+/// Queries a sample of the discovered peers, except those that [`configured`] covers.
 pub(super) async fn found(
-    patient: &DoctorRun,
+    doctor: &DoctorRun,
     own: Option<PublicKey>,
     found: Vec<EndpointAddr>,
 ) -> Vec<Peer> {
-    let told: BTreeSet<PublicKey> =
-        patient.named.iter().chain(&patient.settings.live.bootstrap).map(|peer| peer.id).collect();
-    let is_new = |peer: &EndpointAddr| !told.contains(&peer.id) && Some(peer.id) != own;
+    let configured: BTreeSet<PublicKey> =
+        doctor.named.iter().chain(&doctor.settings.live.bootstrap).map(|peer| peer.id).collect();
+    let is_new = |peer: &EndpointAddr| !configured.contains(&peer.id) && Some(peer.id) != own;
     let some: Vec<_> = found.into_iter().filter(is_new).take(MAX_FOUND).collect();
     if some.is_empty() {
         return Vec::new();
     }
-    let asked = join_all(some.into_iter().map(|peer| ask(patient, peer, Why::Found)));
+    let asked = join_all(some.into_iter().map(|peer| ask(doctor, peer, Why::Found)));
     within("found peers", asked).await.unwrap_or_default()
 }
 
-/// Those that this machine's node knows.
-pub(super) async fn known_to_node(patient: &DoctorRun) -> Vec<EndpointAddr> {
-    let Some(dir) = &patient.settings.data_dir else {
+/// Returns a sample of the local node's peers.
+pub(super) async fn known_to_node(doctor: &DoctorRun) -> Vec<EndpointAddr> {
+    let Some(dir) = &doctor.settings.data_dir else {
         return Vec::new();
     };
     let Ok(Some(runtime)) = RuntimeFile::read(dir) else {
         return Vec::new();
     };
-    let entries = patient.client.list_peers(runtime.endpoint_addr());
+    let entries = doctor.client.list_peers(runtime.endpoint_addr());
     let peers = entries.map_ok(|entry| entry.announcement.endpoint_addr());
     let dialable = peers.filter_map(async |peer| peer.ok().filter(|peer| !peer.is_empty()));
-    // One more than is asked, for the node names itself.
+    // One extra, because the node lists itself.
     dialable.take(MAX_FOUND + 1).collect().await
 }
 
-async fn ask(patient: &DoctorRun, peer: EndpointAddr, why: Why) -> Peer {
+async fn ask(doctor: &DoctorRun, peer: EndpointAddr, why: Why) -> Peer {
     let node_id = peer.id;
     let is_here = peer.relay_urls().next().is_none()
         && peer.ip_addrs().next().is_some()
         && peer.ip_addrs().all(|addr| addr.ip().is_loopback());
     let (outcome, refuses_node) =
-        tokio::join!(answer(patient, peer.clone()), refuses_node(patient, peer));
+        tokio::join!(answer(doctor, peer.clone()), refuses_node(doctor, peer));
     let outcome = outcome.map_err(|AskError { kind, message }| Failure { kind, message });
-    let is_admitted = patient.settings.live.access.admits(&node_id);
+    let is_admitted = doctor.settings.live.access.admits(&node_id);
     Peer { node_id, why, is_here, is_admitted, refuses_node, outcome }
 }
 
-/// Whether a peer refuses the node itself, which isn't asked about its neighbours.
-async fn refuses_node(patient: &DoctorRun, peer: EndpointAddr) -> Option<bool> {
-    let AsNode { client, neighbours, .. } = patient.as_node.get()?;
+/// Returns whether a peer refuses the node's own identity. Neighbours aren't tested.
+async fn refuses_node(doctor: &DoctorRun, peer: EndpointAddr) -> Option<bool> {
+    let AsNode { client, neighbours, .. } = doctor.as_node.get()?;
     if neighbours.contains(&peer.id) {
         return None;
     }
@@ -149,12 +149,12 @@ async fn refuses_node(patient: &DoctorRun, peer: EndpointAddr) -> Option<bool> {
     }
 }
 
-async fn answer(patient: &DoctorRun, peer: EndpointAddr) -> Result<Answer, AskError> {
-    let session = patient.client.connect(peer).await?;
+async fn answer(doctor: &DoctorRun, peer: EndpointAddr) -> Result<Answer, AskError> {
+    let session = doctor.client.connect(peer).await?;
     let whoami = session.whoami().await?;
     let asked_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     Ok(Answer {
-        standing: standing(patient, &whoami),
+        standing: standing(doctor, &whoami),
         announced: whoami.about.as_ref().map(|about| Announced {
             timestamp_secs: about.announcement.timestamp_secs,
             interval_secs: about.announcement.interval_secs,
@@ -166,17 +166,17 @@ async fn answer(patient: &DoctorRun, peer: EndpointAddr) -> Result<Answer, AskEr
     })
 }
 
-fn standing(patient: &DoctorRun, whoami: &Whoami) -> NetworkMatch {
+fn standing(doctor: &DoctorRun, whoami: &Whoami) -> NetworkMatch {
     match &whoami.about {
         None => NetworkMatch::Stranger,
-        Some(about) if about.network_tag != patient.settings.network.tag() => {
+        Some(about) if about.network_tag != doctor.settings.network.tag() => {
             NetworkMatch::Elsewhere(about.network_tag.to_string())
         }
         Some(_) => NetworkMatch::Member,
     }
 }
 
-/// By what the peer is reached, once it had the time to be reached directly.
+/// Returns the path type, after allowing time for hole punching.
 async fn path(session: &Session) -> PathKind {
     let started = Instant::now();
     loop {
@@ -184,6 +184,6 @@ async fn path(session: &Session) -> PathKind {
         if path == PathKind::Direct || started.elapsed() > DIRECT_TIME {
             return path;
         }
-        sleep(REST).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

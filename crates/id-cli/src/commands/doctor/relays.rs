@@ -1,4 +1,4 @@
-//! Relays, and how this machine looks to them.
+//! Probes of the relays and of the public address.
 
 use std::time::Duration;
 
@@ -13,30 +13,30 @@ use tokio::{
 use super::{DoctorRun, within};
 use crate::doctor::facts::{Outside, Relay, RelayState};
 
-/// How long a relay may take. Origin: iroh probes relays for 3 s before it chooses one, and gives a report
-/// up after 5 s.
+/// Timeout for the relays. Origin: iroh probes relays for 3 s before choosing one, and abandons a
+/// report after 5 s.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long a TCP handshake with a relay may take. Origin: SYN is sent three times by then.
+/// Timeout of a TCP handshake with a relay. Origin: three SYNs.
 const TCP_TIMEOUT: Duration = Duration::from_secs(4);
-/// Rest between two looks at what costs nothing to look at.
-const REST: Duration = Duration::from_millis(50);
+/// Polling interval for local state.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) async fn look(patient: &DoctorRun) -> (Vec<Relay>, Option<Outside>) {
-    let relay = &patient.settings.relay;
+pub(super) async fn look(doctor: &DoctorRun) -> (Vec<Relay>, Option<Outside>) {
+    let relay = &doctor.settings.relay;
     if *relay == Chosen::Disabled {
         return (Vec::new(), None);
     }
     let (urls, proxy) = (relay.urls(), configured_proxy(relay));
     within("relays", async {
-        tokio::join!(states(&patient.endpoint, &urls, proxy), outside(&patient.endpoint, relay))
+        tokio::join!(states(&doctor.endpoint, &urls, proxy), outside(&doctor.endpoint, relay))
     })
     .await
     .unwrap_or_default()
 }
 
-/// What became of each relay.
+/// Returns the state of each relay.
 async fn states(endpoint: &Endpoint, urls: &[RelayUrl], proxy: Option<String>) -> Vec<Relay> {
-    // Whom TCP doesn't reach needn't be waited for.
+    // Fail early if no relay is reachable over TCP.
     let hopeless = async {
         let errors = join_all(urls.iter().map(tcp_error)).await;
         if proxy.is_some() || errors.iter().any(Option::is_none) {
@@ -66,7 +66,7 @@ fn named(url: &RelayUrl, state: RelayState) -> Relay {
     Relay { url: url.to_string(), state }
 }
 
-/// The home relay, once it is connected.
+/// Waits until the home relay is connected.
 async fn connected(endpoint: &Endpoint) -> RelayUrl {
     let mut statuses = endpoint.home_relay_status();
     loop {
@@ -74,7 +74,7 @@ async fn connected(endpoint: &Endpoint) -> RelayUrl {
             return home.url().clone();
         }
         if statuses.updated().await.is_err() {
-            sleep(REST).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -84,7 +84,7 @@ fn last_error(endpoint: &Endpoint) -> Option<String> {
     statuses.iter().find_map(RelayStatus::last_error).map(|error| format!("{error:#}"))
 }
 
-/// Why TCP doesn't reach it; `None` if it does.
+/// Returns the error of a TCP connection to the relay, if any.
 async fn tcp_error(url: &RelayUrl) -> Option<String> {
     let (host, port) = (url.host_str()?, url.port_or_known_default()?);
     match timeout(TCP_TIMEOUT, TcpStream::connect((host, port))).await {
@@ -94,7 +94,7 @@ async fn tcp_error(url: &RelayUrl) -> Option<String> {
     }
 }
 
-/// What iroh's own report says. Relays of one's own may not tell anything by UDP.
+/// Returns iroh's net report. Self-hosted relays may not support UDP address discovery.
 async fn outside(endpoint: &Endpoint, relay: &Chosen) -> Option<Outside> {
     let mut watcher = endpoint.net_report();
     let report = timeout(RELAY_TIMEOUT, watcher.initialized()).await.ok()?;

@@ -1,4 +1,4 @@
-//! Listening in the topic in place of a node that doesn't run: as somebody new, who says nothing.
+//! A passive gossip listener that stands in for a node that isn't running.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use tokio::time::timeout;
 
 use crate::doctor::facts::TopicPeers;
 
-/// How long to wait for somebody. Origin: nodes meet in the DHT within 5 s.
+/// How long to wait for peers. Origin: nodes meet through the DHT within 5 s.
 const LISTEN_TIME: Duration = Duration::from_secs(7);
-/// How long leaving may take. Origin: nobody waits for a listener's goodbye.
+/// Timeout for leaving. Origin: no peer depends on a listener's goodbye.
 const LEAVE_TIME: Duration = Duration::from_millis(300);
 
-/// Who is there. Nobody, if it can't be listened at all.
+/// Returns the peers heard in the topic; none if it can't be joined.
 pub(super) async fn listen(settings: &Settings) -> (Vec<EndpointAddr>, Option<TopicPeers>) {
     let Some(observer) = join(settings).await else {
         return (Vec::new(), None);

@@ -12,12 +12,12 @@ use id_render::{Document, Extras, Header, model::Heard};
 
 use crate::exit::CliError;
 
-/// How often we look whether there are more peers than wanted, and show how many there are.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Interval for checking `--max-peers` and updating the progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Search<'_> {
-    /// Listens until nobody new announces itself, a limit is met or the user has had enough. With
-    /// `--min-peers`, goes on until so many are known.
+    /// Listens until no new peers appear and `--min-peers` is met, or until a limit or an
+    /// interrupt.
     pub(super) async fn listen(
         &mut self,
         header: Header,
@@ -31,8 +31,8 @@ impl Search<'_> {
             bootstrap_dns: settings.bootstrap_dns.clone(),
             ..NodeConfig::observer(settings.network.clone())
         };
-        if !leads_anywhere(&config) {
-            return Err(nobody_named().into());
+        if !can_bootstrap(&config) {
+            return Err(no_bootstrap().into());
         }
         let hosts = HostConfig { uses_system_dns: true, ..HostConfig::default() };
         let observer = Observer::join_with_hosts(self.endpoint.clone(), config, hosts);
@@ -42,7 +42,7 @@ impl Search<'_> {
         entries.truncate(settings.limits.max_peers.get());
         let heard =
             Heard { entries, stopped_by, duration: started.elapsed(), limits: &settings.limits };
-        let reached = if heard.entries.is_empty() { Reached::Nobody } else { Reached::Somebody };
+        let reached = if heard.entries.is_empty() { Reached::NoNode } else { Reached::SomeNode };
         let document = Document::of_gossip(header, &heard);
         let extras =
             Extras::of_announcements(heard.entries.iter().map(|entry| &entry.announcement));
@@ -50,11 +50,11 @@ impl Search<'_> {
         Ok(Outcome { document, extras, stopped_by, reached, found, not_handed: None })
     }
 
-    /// Waits, and says why it didn't wait to the end.
+    /// Waits for the table to settle. Returns the reason if it stops early.
     async fn hear(&mut self, observer: &Observer, deadline: Instant) -> Option<StopReason> {
         let max_peers = self.settings.limits.max_peers.get();
         let mut settled = pin!(observer.settled());
-        let mut looks = interval(LOOK_EVERY);
+        let mut polls = interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 () = &mut settled => match observer.entries().len() {
@@ -62,7 +62,7 @@ impl Search<'_> {
                     n if n >= self.settings.min_peers => return None,
                     _ => settled.set(observer.settled()),
                 },
-                _ = looks.tick() => match observer.entries().len() {
+                _ = polls.tick() => match observer.entries().len() {
                     n if n > max_peers => return Some(StopReason::MaxPeers),
                     n => self.progress.on_known(n),
                 },
@@ -73,21 +73,21 @@ impl Search<'_> {
         }
     }
 
-    /// On the public network, the DHT is the only way in if nobody is named. Else it is a third party,
-    /// and used only by who uses others, relays, too.
+    /// Returns whether to use the DHT. It is a third party, so it is used only with relays enabled,
+    /// or on the public network without a bootstrap peer.
     fn may_use_dht(&self, bootstrap: &[EndpointAddr]) -> bool {
         let is_only_way = bootstrap.is_empty() && !self.settings.network.is_private();
         is_only_way || self.settings.relay != Relay::Disabled
     }
 }
 
-/// Whether there is any way to find somebody.
-fn leads_anywhere(config: &NodeConfig) -> bool {
+/// Returns whether any bootstrap mechanism is enabled.
+fn can_bootstrap(config: &NodeConfig) -> bool {
     let is_named = !config.bootstrap.is_empty() || !config.bootstrap_dns.is_empty();
     is_named || config.dht.is_some() || config.mdns
 }
 
-fn nobody_named() -> CliError {
+fn no_bootstrap() -> CliError {
     CliError::no_source(
         "no bootstrap peer is given, and a private network contacts no third party",
     )

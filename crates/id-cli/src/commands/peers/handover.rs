@@ -1,4 +1,4 @@
-//! Handing what was found to a node.
+//! Import of the found peers into a node (`--discover`).
 
 use std::{fmt, pin::pin};
 
@@ -21,12 +21,12 @@ use crate::{
 };
 use id_render::{Handed, HandedOver};
 
-/// Hands over what `outcome` holds, and notes in it what came of that. A failure is noted, too: what was
-/// found is printed in any case.
+/// Imports the peers in `outcome`, and records the result there. A failure is recorded too, because
+/// the peers are printed either way.
 pub(super) async fn perform(
     handover: &Handover,
     settings: &PeersSettings,
-    host: &CommandContext,
+    ctx: &CommandContext,
     outcome: &mut Outcome,
     interrupt: &mut Interrupt,
 ) {
@@ -36,9 +36,9 @@ pub(super) async fn perform(
         Ok(to) => {
             let found: Vec<_> = found.into_iter().filter(|it| it.node_id != to.node.id).collect();
             let n_found = found.len() as u64;
-            let handing = hand(to, &settings.network, host, found, &mut handed);
+            let handing = hand(to, &settings.network, ctx, found, &mut handed);
             let ended = tokio::select! {
-                // What was interrupted before isn't begun.
+                // Don't start after an earlier interrupt.
                 biased;
                 () = interrupt.asked() => Err(failed("interrupted")),
                 () = sleep(settings.limits.timeout) => Err(failed("exceeded --timeout")),
@@ -48,26 +48,26 @@ pub(super) async fn perform(
         }
         Err(stop) => Err(about(copy(stop), &handover.whose, 0, found.len() as u64)),
     };
-    if settings.progress.is_chatty() && (ended.is_ok() || handed.handed > 0) {
-        stderr::note(&said(&handed, &handover.whose));
+    if settings.progress.prints_notes() && (ended.is_ok() || handed.handed > 0) {
+        stderr::note(&summary(&handed, &handover.whose));
     }
     let none = ended.is_err() && handed.handed == 0;
     outcome.document.discover = if none { HandedOver::Nothing } else { HandedOver::Done(handed) };
     outcome.not_handed = ended.err();
 }
 
-/// Hands over all of `found`; `handed` tells how far it is.
+/// Imports `found`, tracking progress in `handed`.
 async fn hand(
     to: &Receiver,
     network: &Network,
-    host: &CommandContext,
+    ctx: &CommandContext,
     found: Vec<SignedAnnouncement>,
     handed: &mut Handed,
 ) -> Result<(), CliError> {
     if found.is_empty() {
         return Ok(());
     }
-    let endpoint = host.endpoint(to.relay.clone(), Some(to.key.clone())).await;
+    let endpoint = ctx.endpoint(to.relay.clone(), Some(to.key.clone())).await;
     let endpoint = endpoint.context("can't import the peers");
     let client = Client::new(endpoint.map_err(|error| failed(format!("{error:#}")))?);
     let asked: Result<(), AskError> = async {
@@ -104,7 +104,7 @@ fn copy(stop: &CliError) -> CliError {
     CliError { exit: Exit::Failure, message: stop.message.clone(), hint: stop.hint.clone() }
 }
 
-/// The same with what wasn't done.
+/// Prefixes the error with the number of imported peers.
 fn about(stop: CliError, whose: &str, n_handed: u64, n_found: u64) -> CliError {
     let message = match n_handed {
         0 => format!("nothing was imported into {whose}: {}", stop.message),
@@ -113,8 +113,8 @@ fn about(stop: CliError, whose: &str, n_handed: u64, n_found: u64) -> CliError {
     CliError { message, ..stop }
 }
 
-/// What came of it, for people.
-fn said(handed: &Handed, whose: &str) -> String {
+/// Formats the result of an import.
+fn summary(handed: &Handed, whose: &str) -> String {
     let Handed { handed, new, known, refused } = handed;
     let n_refused: u64 = refused.values().sum();
     let reasons: Vec<_> = refused.iter().map(|(reason, n)| format!("{reason} {n}")).collect();
@@ -132,9 +132,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_came_of_it_is_said_in_one_line() {
+    fn summary_counts_by_outcome() {
         let mut handed = Handed::default();
-        assert_eq!(said(&handed, "x"), "handed 0 to x: 0 new, 0 known, 0 refused");
+        assert_eq!(summary(&handed, "x"), "handed 0 to x: 0 new, 0 known, 0 refused");
         let word = |reason| Word::new(reason).unwrap();
         let report = DiscoverReport {
             n_new: 12,
@@ -149,13 +149,13 @@ mod tests {
             ..DiscoverReport::default()
         });
         assert_eq!(
-            said(&handed, "this machine's node"),
+            summary(&handed, "this machine's node"),
             "handed 44 to this machine's node: 13 new, 27 known, 4 refused (expired 2, strange 2)"
         );
     }
 
     #[test]
-    fn what_was_not_handed_over_is_said_with_how_far_it_was() {
+    fn error_reports_partial_import() {
         let stop = about(failed("lost"), "x", 0, 41);
         assert_eq!(stop.to_string(), "nothing was imported into x: lost");
         let stop = about(failed("lost").with_hint("look"), "x", 20, 41);

@@ -1,8 +1,8 @@
-//! `--resume FILE`: what a crawl finds, noted line by line, so that another one can go on from there.
+//! `--resume FILE`: an append-only journal from which a crawl can continue.
 //!
-//! The file is as `--format jsonl`, and has besides what it takes to go on: in the first line what crawl
-//! it is, lines of announcements, and in the line of each peer what it answered. Only complete lines
-//! count, and nothing is believed that isn't signed by its author.
+//! The format extends `--format jsonl`: the first line identifies the crawl, announcements have
+//! their own lines, and each peer's line includes its response. Only complete lines are read, and
+//! every signature is verified again.
 
 mod journal;
 mod reading;
@@ -17,17 +17,18 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::journal::Journal;
 use id_render::{Header, model};
 
-/// Of how many cases of who named whom the answers are noted. Origin: as many as edges are printed; whose
-/// answer has no room is asked again.
+/// Maximum number of edges in journaled responses. Origin: the limit on printed edges. A peer whose
+/// response doesn't fit is queried again.
 pub(super) const MAX_NAMED: usize = 1_000_000;
 
-/// Longest file. Origin: twice what [`MAX_NAMED`] take, at 32 bytes each.
+/// Maximum file size. Origin: twice the size of [`MAX_NAMED`] edges of 32 bytes.
 const MAX_FILE_LEN: u64 = 64 << 20;
 
-/// Longest line. Origin: an answer of as many entries as are asked for, at 32 bytes each, and then some.
+/// Maximum line length. Origin: the largest requested response at 32 bytes per entry, plus a
+/// margin.
 const MAX_LINE_LEN: u64 = 5 << 20;
 
-/// What has to be the same when a crawl goes on.
+/// The parameters that must match when a crawl resumes.
 #[derive(Debug, Clone)]
 pub(super) struct Frame {
     pub(super) seeds: BTreeSet<PublicKey>,
@@ -44,14 +45,14 @@ struct VersionLine<'a> {
     resume: ResumeInfo,
 }
 
-/// What crawl the file is of, besides the network.
+/// The crawl's parameters other than the network.
 #[derive(Debug, Serialize, Deserialize)]
 struct ResumeInfo {
     seeds: BTreeSet<String>,
     max_peers: usize,
 }
 
-/// A signed original. They are numbered from 0, in the order of their lines.
+/// A signed announcement. Announcements are numbered from 0 in file order.
 #[derive(Debug, Serialize, Deserialize)]
 struct AnnouncementLine {
     #[serde(skip_deserializing)]
@@ -60,7 +61,7 @@ struct AnnouncementLine {
     signed: String,
 }
 
-/// A peer whose fate is known.
+/// A peer whose query has finished.
 #[derive(Debug, Serialize)]
 struct PeerLine<'a> {
     r#type: &'static str,
@@ -70,7 +71,7 @@ struct PeerLine<'a> {
     answer: Option<AnswerInfo>,
 }
 
-/// The same, as far as it is needed to go on.
+/// The fields of a [`PeerLine`] that resuming needs.
 #[derive(Debug, Deserialize)]
 struct AnsweredLine {
     node_id: String,
@@ -81,19 +82,19 @@ struct AnsweredLine {
     answer: Option<AnswerInfo>,
 }
 
-/// What a peer answered.
+/// A peer's response.
 #[derive(Debug, Serialize, Deserialize)]
 struct AnswerInfo {
-    /// When, in unix seconds.
+    /// The time of the response, in Unix seconds.
     at_secs: u64,
-    /// Whom it named: the number of the announcement, how long ago it had been heard of, and how long
-    /// ago it had answered a dial, in milliseconds.
+    /// The listed peers: announcement number, age, and age of the last successful dial, in
+    /// milliseconds.
     named: Vec<(u32, u64, Option<u64>)>,
-    /// How many more it named for whom there was no room.
+    /// The number of listed peers that didn't fit.
     left_out: u32,
 }
 
-/// The last line of a crawl that wasn't stopped.
+/// The last line of a completed crawl.
 #[derive(Debug, Serialize)]
 struct SummaryLine<'a> {
     r#type: &'static str,

@@ -1,4 +1,4 @@
-//! Asking nodes, and those whom they name, and so on.
+//! The breadth-first crawl over RPC.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -14,11 +14,12 @@ use tokio::{task::JoinSet, time::timeout};
 use super::{Outcome, Reached, Search, resume::MAX_NAMED};
 use crate::{commands::absence, context::CLOSE_TIMEOUT, settings::PeersSettings};
 
-/// How long a crawl that is over waits for who is gone. Origin: a guess; it was asked at the start.
+/// How long a finished crawl waits for the list of gone peers. Origin: a guess; it was requested at
+/// the start.
 const GONE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Search<'_> {
-    /// Crawls from `seeds` until it is done, a limit is met or the user has had enough.
+    /// Crawls from `seeds` until it finishes, reaches a limit or is interrupted.
     pub(super) async fn crawl(
         &mut self,
         header: Header,
@@ -34,7 +35,7 @@ impl Search<'_> {
         if let Some(past) = past {
             crawler = crawler.past(past).keep_answers(MAX_NAMED);
         }
-        let mut asked = self.ask_who_is_gone(seeds);
+        let mut asked = self.query_gone_peers(seeds);
         let mut crawl = crawler.start();
         loop {
             tokio::select! {
@@ -50,13 +51,13 @@ impl Search<'_> {
             }
         }
         let report = crawl.finish().await;
-        // Of a peer that didn't answer, the node may know more by now.
+        // The node may since have detected the failure of a peer that didn't respond.
         if report.peers.iter().any(is_missed) {
-            asked = self.ask_who_is_gone(seeds);
+            asked = self.query_gone_peers(seeds);
         }
         let absence = timeout(GONE_TIMEOUT, asked.join_next()).await;
         let absence = absence.ok().flatten().and_then(|asked| asked.ok()?.ok());
-        // A peer that doesn't hear of it will notice by itself.
+        // Peers that miss the close time out by themselves.
         let _ = timeout(CLOSE_TIMEOUT, endpoints.close()).await;
         let mut document = Document::of_crawl(header, &report);
         let mut extras = Extras::of_crawl(&report);
@@ -74,8 +75,8 @@ impl Search<'_> {
         Ok(Outcome { document, extras, stopped_by, reached, found, not_handed: None })
     }
 
-    /// Asks the first node who is gone, while the crawl begins.
-    fn ask_who_is_gone(&self, seeds: &[EndpointAddr]) -> JoinSet<Result<Absence, AskError>> {
+    /// Queries the first seed for gone peers, in the background.
+    fn query_gone_peers(&self, seeds: &[EndpointAddr]) -> JoinSet<Result<Absence, AskError>> {
         let mut asked = JoinSet::new();
         let client = Client::new(self.endpoint.clone()).with_network(self.settings.network.clone());
         if let Some(seed) = seeds.first() {
@@ -84,7 +85,7 @@ impl Search<'_> {
         asked
     }
 
-    /// The endpoint, and more where it has asked its share of a large network.
+    /// Returns the endpoint pool, which binds further endpoints for large networks.
     fn endpoints(&self) -> Arc<Endpoints> {
         let PeersSettings { relay, key, .. } = self.settings;
         let options = EndpointOptions {
@@ -96,7 +97,7 @@ impl Search<'_> {
         Arc::new(Endpoints::new(self.endpoint.clone(), bind))
     }
 
-    /// Shows how far the crawl is, and prints a peer whose fate is known.
+    /// Updates the progress, and prints a peer whose query has finished.
     fn on_event(&mut self, crawl: &Crawl, event: &CrawlEvent) -> io::Result<()> {
         self.progress.on_event(event);
         let (CrawlEvent::Answered { peer, .. }
@@ -116,8 +117,8 @@ fn is_missed(peer: &CrawledPeer) -> bool {
     peer.announcement.is_some() && matches!(peer.status, PeerStatus::Failed { .. })
 }
 
-/// What those who are known say of themselves: first those who answered, last those who failed, for a
-/// node takes in only so many at once.
+/// Returns the announcements, those of responding peers first and of failed peers last, because a
+/// node imports only a limited number at once.
 fn announcements(report: CrawlReport) -> Vec<SignedAnnouncement> {
     let mut peers = report.peers;
     peers.sort_by_key(|peer| match peer.status {
@@ -128,12 +129,12 @@ fn announcements(report: CrawlReport) -> Vec<SignedAnnouncement> {
     peers.into_iter().filter_map(|peer| peer.announcement).collect()
 }
 
-/// Somebody was there unless all that came of it is failed seeds.
+/// Returns whether the crawl found anything but failed seeds.
 pub(in crate::commands) fn reached(report: &CrawlReport) -> Reached {
     let is_failed_seed =
         |status: &PeerStatus, depth| depth == 0 && matches!(status, PeerStatus::Failed { .. });
     match report.peers.iter().all(|peer| is_failed_seed(&peer.status, peer.depth)) {
-        true => Reached::Nobody,
-        false => Reached::Somebody,
+        true => Reached::NoNode,
+        false => Reached::SomeNode,
     }
 }

@@ -1,4 +1,4 @@
-//! What a search amounts to: the exit code, and what is said on stderr besides the data.
+//! The exit code of a search, and its messages on stderr.
 
 use id_client::StopReason;
 
@@ -16,10 +16,10 @@ use id_render::{
     model::{Alone, LimitsInfo, SourceKind, Summary},
 };
 
-/// Says what is to be said, and decides how the command ended.
+/// Prints the summary, warnings and errors, and returns the exit code.
 pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exit {
     let document = &outcome.document;
-    if settings.format == Format::Table && settings.progress.is_chatty() {
+    if settings.format == Format::Table && settings.progress.prints_notes() {
         stderr::note(&counts(document, &outcome.extras));
         views(document).iter().for_each(|said| stderr::note(said));
     }
@@ -29,15 +29,14 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
         stderr::failure(&stop.message);
         stop.hint.iter().for_each(|hint| stderr::hint(hint));
     }
-    // Who reached nobody needn't be told that it took all the time there was.
+    // If no node responded, the timeout needs no separate warning.
     let stopped = outcome.stopped_by.filter(|_| exit != Exit::NoSource);
     let stopped = stopped.map(|reason| early_end(reason, &document.crawl.limits));
-    let warnings =
-        stopped.into_iter().chain(disbelieved(&document.summary)).chain(barren(document));
+    let warnings = stopped.into_iter().chain(rejections(&document.summary)).chain(barren(document));
     let warnings = warnings.chain(left_out(document));
     warnings.for_each(|warning| stderr::warning(&warning));
     match exit {
-        Exit::NoSource => complain(document),
+        Exit::NoSource => report_no_source(document),
         Exit::Unmet => {
             unmet(outcome, wanted).iter().for_each(|unmet| stderr::failure(unmet));
         }
@@ -46,19 +45,20 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
     exit
 }
 
-/// The conditions of the caller's.
+/// The caller's conditions.
 #[derive(Debug, Clone, Copy, Default)]
 struct Wanted<'a> {
     min_peers: usize,
-    /// Names and first digits of ids.
+    /// Names and id prefixes.
     expected: &'a [String],
 }
 
-/// What the user did comes first, then what makes the rest meaningless, then what was asked for.
+/// Returns the exit code. An interrupt takes precedence over failures, and failures over unmet
+/// conditions.
 fn decide(outcome: &Outcome, wanted: Wanted<'_>) -> Exit {
     match outcome.stopped_by {
         Some(StopReason::Interrupted) => Exit::Interrupted,
-        _ if outcome.reached == Reached::Nobody => Exit::NoSource,
+        _ if outcome.reached == Reached::NoNode => Exit::NoSource,
         _ if outcome.not_handed.is_some() => Exit::Failure,
         _ if !unmet(outcome, wanted).is_empty() => Exit::Unmet,
         Some(_) => Exit::StoppedEarly,
@@ -66,7 +66,7 @@ fn decide(outcome: &Outcome, wanted: Wanted<'_>) -> Exit {
     }
 }
 
-/// The conditions that don't hold.
+/// Describes each unmet condition.
 fn unmet(outcome: &Outcome, Wanted { min_peers, expected }: Wanted<'_>) -> Vec<String> {
     let Outcome { document, extras, .. } = outcome;
     let known = document.summary.known;
@@ -86,13 +86,13 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, expected }: Wanted<'_>) -> Vec<S
     too_few.into_iter().chain(missing).chain(disagreed).collect()
 }
 
-/// What is known of a peer that should be up, and isn't.
+/// Describes an expected peer that isn't up.
 fn missing(called: &str, Outcome { document, extras, .. }: &Outcome) -> Option<String> {
     let is_it = |name: &Option<String>, id: &str| is_called(id, name.as_deref(), called);
     let mut listed =
         document.peers.iter().filter(|peer| is_it(&peer.name, &peer.node_id)).peekable();
     let first = listed.peek().copied();
-    // Who listens asks nobody, and hears only those who are there.
+    // A listener queries no peers, and hears only live ones.
     let is_heard = document.crawl.source == SourceKind::Gossip;
     if listed.any(|peer| is_heard || peer.is_up(extras)) {
         return None;
@@ -130,7 +130,7 @@ fn split(agreement: &Agreement) -> String {
     }
 }
 
-/// How far those who answered agree.
+/// Summarizes how well the peers' views agree.
 fn views(document: &Document) -> Option<String> {
     let Check::Known(agreement) = &document.check else { return None };
     let poorest = agreement.views.iter().max_by(|a, b| a.missing.cmp(&b.missing))?;
@@ -169,8 +169,8 @@ fn early_end(reason: StopReason, limits: &LimitsInfo) -> String {
     }
 }
 
-/// Entries that are late, new or foreign are everyday; these are somebody's fault.
-fn disbelieved(summary: &Summary) -> Option<String> {
+/// Warns of rejections that indicate a faulty peer. Expired, newer and foreign entries are routine.
+fn rejections(summary: &Summary) -> Option<String> {
     let faults = ["bad_signature", "malformed", "future_dated"];
     let faults = faults
         .iter()
@@ -184,12 +184,12 @@ fn left_out(document: &Document) -> Option<String> {
     (n > 0).then(|| format!("{n} edges over the limit are left out"))
 }
 
-/// Most peers that are warned of by name. Origin: what one reads.
+/// Maximum number of peers named in warnings. Origin: readability.
 const MAX_NAMED: usize = 5;
 
-/// Peers that named others of whom nearly all failed, and whom nobody else named, the most first.
+/// Warns of peers whose exclusively listed peers nearly all failed, the worst first.
 ///
-/// It says what was seen, and no more: an honest node whose network died looks the same.
+/// This is not proof of forgery: an honest node whose network died looks the same.
 fn barren(document: &Document) -> Vec<String> {
     let alone = |peer: &Peer| Some((short_id(&peer.node_id).to_owned(), peer.told?.alone?));
     let mut barren: Vec<_> =
@@ -205,7 +205,7 @@ fn barren(document: &Document) -> Vec<String> {
     barren.iter().take(MAX_NAMED).map(said).chain(rest).collect()
 }
 
-fn complain(document: &Document) {
+fn report_no_source(document: &Document) {
     match document.peers.iter().find(|peer| peer.status == Status::Failed) {
         Some(peer) => {
             let (error, why) = (peer.error.unwrap_or("?"), peer.error_message.as_deref());
@@ -241,20 +241,20 @@ mod tests {
     }
 
     #[test]
-    fn exit_code_is_decided_in_this_order() {
-        use Reached::{Nobody, Somebody};
+    fn exit_code_precedence() {
+        use Reached::{NoNode, SomeNode};
         use StopReason::{Interrupted, MaxPeers, Timeout};
         let too_many = samples::complete().summary.known + 1;
         let cases = [
-            (None, Somebody, 0, Exit::Ok),
-            (None, Somebody, too_many - 1, Exit::Ok),
-            (Some(MaxPeers), Somebody, 0, Exit::StoppedEarly),
-            (Some(Timeout), Somebody, 0, Exit::StoppedEarly),
-            (Some(Timeout), Somebody, too_many, Exit::Unmet),
-            (None, Somebody, too_many, Exit::Unmet),
-            (Some(Timeout), Nobody, too_many, Exit::NoSource),
-            (None, Nobody, 0, Exit::NoSource),
-            (Some(Interrupted), Nobody, too_many, Exit::Interrupted),
+            (None, SomeNode, 0, Exit::Ok),
+            (None, SomeNode, too_many - 1, Exit::Ok),
+            (Some(MaxPeers), SomeNode, 0, Exit::StoppedEarly),
+            (Some(Timeout), SomeNode, 0, Exit::StoppedEarly),
+            (Some(Timeout), SomeNode, too_many, Exit::Unmet),
+            (None, SomeNode, too_many, Exit::Unmet),
+            (Some(Timeout), NoNode, too_many, Exit::NoSource),
+            (None, NoNode, 0, Exit::NoSource),
+            (Some(Interrupted), NoNode, too_many, Exit::Interrupted),
         ];
         for (stopped_by, reached, min_peers, exit) in cases {
             let outcome = outcome(stopped_by, reached);
@@ -267,7 +267,7 @@ mod tests {
     fn peers_that_failed_do_not_count() {
         let document = samples::partial();
         let Summary { known, failed, .. } = document.summary;
-        let outcome = Outcome { document, ..outcome(None, Reached::Somebody) };
+        let outcome = Outcome { document, ..outcome(None, Reached::SomeNode) };
         let unmet = |min_peers| super::unmet(&outcome, Wanted { min_peers, ..Wanted::default() });
         assert_ne!(failed, 0);
         assert_eq!(unmet(known - failed), [""; 0]);
@@ -277,9 +277,9 @@ mod tests {
     }
 
     #[test]
-    fn machine_that_is_expected_is_missed_by_name_and_by_id() {
+    fn expect_matches_name_and_id() {
         let (document, extras) = (samples::partial(), samples::extras());
-        let outcome = Outcome { document, extras, ..outcome(None, Reached::Somebody) };
+        let outcome = Outcome { document, extras, ..outcome(None, Reached::SomeNode) };
         let missed = |called: &str| {
             unmet(&outcome, Wanted { expected: &[called.to_owned()], ..Wanted::default() })
                 .join("; ")
@@ -296,24 +296,24 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_handed_over_is_a_failure_unless_nothing_was_found_at_all() {
-        use Reached::{Nobody, Somebody};
+    fn failed_import_is_failure_unless_no_source() {
+        use Reached::{NoNode, SomeNode};
         let exit = |stopped_by, reached, min_peers| {
             let not_handed = Some(CliError::no_source("no node runs"));
             let outcome = Outcome { not_handed, ..outcome(stopped_by, reached) };
             decide(&outcome, Wanted { min_peers, ..Wanted::default() })
         };
-        assert_eq!(exit(None, Somebody, 0), Exit::Failure);
-        assert_eq!(exit(Some(StopReason::Timeout), Somebody, 1000), Exit::Failure);
-        assert_eq!(exit(None, Nobody, 0), Exit::NoSource);
-        assert_eq!(exit(Some(StopReason::Interrupted), Somebody, 0), Exit::Interrupted);
+        assert_eq!(exit(None, SomeNode, 0), Exit::Failure);
+        assert_eq!(exit(Some(StopReason::Timeout), SomeNode, 1000), Exit::Failure);
+        assert_eq!(exit(None, NoNode, 0), Exit::NoSource);
+        assert_eq!(exit(Some(StopReason::Interrupted), SomeNode, 0), Exit::Interrupted);
     }
 
     #[test]
-    fn split_network_is_a_condition_unmet_and_so_is_one_of_which_it_cant_be_said() {
+    fn split_or_unknown_check_is_unmet() {
         let verdict = |check| {
             let document = samples::checked(check);
-            let outcome = Outcome { document, ..outcome(None, Reached::Somebody) };
+            let outcome = Outcome { document, ..outcome(None, Reached::SomeNode) };
             let wanted = Wanted::default();
             (decide(&outcome, wanted), unmet(&outcome, wanted).join("; "))
         };
@@ -345,14 +345,14 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_somebodys_fault_is_warned_of() {
-        let warning = disbelieved(&samples::partial().summary);
+    fn routine_rejections_cause_no_warning() {
+        let warning = rejections(&samples::partial().summary);
         assert_eq!(warning.unwrap(), "rejected announcements: 3 bad_signature");
-        assert_eq!(disbelieved(&samples::complete().summary), None);
+        assert_eq!(rejections(&samples::complete().summary), None);
     }
 
     #[test]
-    fn who_alone_named_many_that_failed_is_named() {
+    fn sole_source_of_failed_peers_is_reported() {
         let said = barren(&samples::partial());
         let expected =
             "8139770ea8 listed 17 peers that no other node listed; 16 of the 16 queried failed";
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_who_named_such_only_the_first_are_named() {
+    fn sole_source_warnings_are_capped() {
         let mut document = samples::partial();
         let barren_peer = document.peers[0].clone();
         document.peers.extend(std::iter::repeat_n(barren_peer, 9));
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_said_in_the_words_of_the_output() {
+    fn counts_use_table_words() {
         let said = counts(&samples::partial(), &Extras::default());
         assert_eq!(said, "2 up, 2 not reached (0.8 s)");
     }

@@ -1,48 +1,47 @@
-//! What a line can go on with, as a function of what is typed, of the commands' definitions and of the
-//! nodes that are known.
+//! Tab completion: a pure function of the line, the command definitions and the known nodes.
 
 use clap::{Arg, Command};
 
 use crate::known::{Known, MARK};
 
-/// Between words, as shlex splits them.
+/// The word separators of shlex.
 const SEPARATORS: [char; 2] = [' ', '\t'];
 
-/// What may stand where the cursor is.
+/// A completion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Candidate {
-    /// As it is shown; harmless in a terminal.
+    /// The display text, sanitized for a terminal.
     pub(super) shown: String,
-    /// As it is typed.
+    /// The inserted text.
     pub(super) typed: String,
 }
 
-/// What the word at the end of `line` can be, and where it begins. None inside quotes: there nothing
-/// that we complete belongs.
-pub(super) fn complete(line: &str, line_is: &Command, known: &Known) -> (usize, Vec<Candidate>) {
+/// Returns the start of the last word of `line`, and its completions. There are none inside quotes.
+pub(super) fn complete(line: &str, grammar: &Command, known: &Known) -> (usize, Vec<Candidate>) {
     let start = line.rfind(SEPARATORS).map_or(0, |at| at + 1);
     let (before, word) = line.split_at(start);
     let is_comment = before.split(SEPARATORS).any(|word| word.starts_with('#'));
     let found = match shlex::split(before).filter(|_| !is_comment) {
         Some(words) if !word.contains(['\'', '"', '\\', '#']) => {
-            candidates(&words, word, line_is, known)
+            candidates(&words, word, grammar, known)
         }
         _ => Vec::new(),
     };
     (start, found)
 }
 
-fn candidates(words: &[String], word: &str, line_is: &Command, known: &Known) -> Vec<Candidate> {
+fn candidates(words: &[String], word: &str, grammar: &Command, known: &Known) -> Vec<Candidate> {
     let Some((first, rest)) = words.split_first() else {
-        return plain(commands(line_is), word);
+        return plain(commands(grammar), word);
     };
     if first == "help" {
-        return plain(commands(line_is), word);
+        return plain(commands(grammar), word);
     }
-    let Some(command) = line_is.find_subcommand(first) else {
+    let Some(command) = grammar.find_subcommand(first) else {
         return Vec::new();
     };
-    let awaited = rest.last().and_then(|flag| flag_of(command, flag)).filter(|flag| takes(flag));
+    let awaited =
+        rest.last().and_then(|flag| flag_of(command, flag)).filter(|flag| takes_value(flag));
     match awaited {
         Some(flag) if is_node(flag) => nodes(known, word),
         Some(flag) => plain(values(flag), word),
@@ -52,8 +51,8 @@ fn candidates(words: &[String], word: &str, line_is: &Command, known: &Known) ->
     }
 }
 
-fn commands(line_is: &Command) -> impl Iterator<Item = String> {
-    let shown = line_is.get_subcommands().filter(|command| !command.is_hide_set());
+fn commands(grammar: &Command) -> impl Iterator<Item = String> {
+    let shown = grammar.get_subcommands().filter(|command| !command.is_hide_set());
     shown
         .flat_map(|command| [command.get_name()].into_iter().chain(command.get_visible_aliases()))
         .map(str::to_owned)
@@ -75,8 +74,8 @@ fn flag_of<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     })
 }
 
-/// Whether its value is a word of its own.
-fn takes(flag: &Arg) -> bool {
+/// Returns whether the flag takes_value the next word as its value.
+fn takes_value(flag: &Arg) -> bool {
     flag.get_action().takes_values() && !flag.is_require_equals_set()
 }
 
@@ -89,7 +88,7 @@ fn is_node(arg: &Arg) -> bool {
     names.iter().any(|name| ["NODE", "NODE|local", "PEER,…"].contains(&name.as_str()))
 }
 
-/// Nodes are typed with their mark, but are found without it, too.
+/// Completes node references, with or without a leading [`MARK`].
 fn nodes(known: &Known, word: &str) -> Vec<Candidate> {
     let bare = word.strip_prefix(MARK).unwrap_or(word);
     let all = known.words().map(|(typed, shown)| Candidate { shown, typed });
@@ -134,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_those_of_the_command() {
+    fn flags_depend_on_the_command() {
         assert_eq!(typed("peers --max"), ["--max-peers"]);
         assert_eq!(typed("whoami --js"), ["--json"]);
         assert_eq!(typed("status --max"), [""; 0]);
@@ -142,12 +141,12 @@ mod tests {
     }
 
     #[test]
-    fn value_of_a_flag_is_one_that_the_flag_takes() {
+    fn flag_values_are_completed() {
         assert_eq!(typed("peers --format js"), ["json", "jsonl"]);
         assert_eq!(typed("peers --progress "), ["auto", "bar", "none", "plain"]);
         assert_eq!(typed("peers --depth "), [""; 0]);
         assert_eq!(typed("peers --bootstrap @b"), ["@birch"]);
-        // A switch takes no value, so here may be a node.
+        // A switch takes_value no value, so a node may follow.
         assert_eq!(typed("peers --edges @b"), ["@birch"]);
     }
 
@@ -169,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn word_begins_where_it_is_replaced() {
+    fn replacement_starts_at_last_word() {
         let known = Known::default();
         assert_eq!(complete("peers --for", &Line::command(), &known).0, 6);
         assert_eq!(complete("größe", &Line::command(), &known).0, 0);

@@ -1,4 +1,4 @@
-//! The line that a user edits: completed, and remembered from one session to the next.
+//! The line editor, with completion and persistent history.
 
 use std::{
     io,
@@ -21,20 +21,20 @@ use rustyline::{
 use super::{Nodes, completing, lock, words};
 use crate::{cli::Line, output::short_id, stderr};
 
-/// Most lines that are remembered. Origin: bash takes half as many by default.
+/// Maximum number of history lines. Origin: twice bash's default.
 const MAX_HISTORY: usize = 1000;
 
-/// Most bytes of a history that is read. Origin: room for a ticket in each line.
+/// Maximum size of the history file. Origin: room for a ticket in each line.
 const MAX_HISTORY_BYTES: u64 = 1024 * 1024;
 
 /// Reads lines from a terminal.
 pub(super) struct Editor {
-    editor: rustyline::Editor<Completing, FileHistory>,
-    /// Where lines are remembered, if they are.
+    editor: rustyline::Editor<LineHelper, FileHistory>,
+    /// The history file, if enabled.
     history: Option<PathBuf>,
 }
 
-/// What was read.
+/// The result of reading a line.
 pub(super) enum Read {
     Line(String),
     /// Ctrl-C.
@@ -44,7 +44,8 @@ pub(super) enum Read {
 }
 
 impl Editor {
-    /// Reads what earlier sessions remember, if this one is to. If it can't, that is said.
+    /// Opens the editor and, if `remembers`, loads the history. An unusable history is only a
+    /// warning.
     pub(super) fn open(nodes: Nodes, remembers: bool) -> Result<Self> {
         let config = Config::builder()
             .max_history_size(MAX_HISTORY)
@@ -53,14 +54,14 @@ impl Editor {
             .auto_add_history(false)
             .build();
         let mut editor = rustyline::Editor::with_config(config).context("can't edit lines")?;
-        editor.set_helper(Some(Completing { line_is: Line::command(), nodes }));
+        editor.set_helper(Some(LineHelper { grammar: Line::command(), nodes }));
         let history = history_file().filter(|_| remembers);
         let mut editor = Self { editor, history };
         editor.recall();
         Ok(editor)
     }
 
-    /// Waits for the user. Blocks.
+    /// Blocks until the user has entered a line.
     pub(super) fn read(&mut self, prompt: &str) -> Result<Read> {
         match self.editor.readline(prompt) {
             Ok(line) => {
@@ -90,7 +91,7 @@ impl Editor {
         if line.trim().is_empty() || words::may_be_secret(line) {
             return;
         }
-        // Neither is worth a word while somebody types.
+        // History errors aren't worth interrupting the user.
         let _ = self.editor.add_history_entry(line.trim());
         if let Some(file) = &self.history {
             let _ = self.editor.append_history(file);
@@ -98,7 +99,7 @@ impl Editor {
     }
 }
 
-/// `id> `, with the node that is asked, if one was named.
+/// Returns the prompt: the short id of the session's node, or `id> `.
 pub(super) fn prompt(node: Option<&PeerRef>) -> String {
     match node.map(PeerRef::addrs) {
         Some([first, ..]) => format!("{}> ", short_id(&first.id.to_string())),
@@ -106,14 +107,14 @@ pub(super) fn prompt(node: Option<&PeerRef>) -> String {
     }
 }
 
-/// In the user's directory for what programs remember; `None` for somebody without a home.
+/// Returns the history's path in the user's state directory, or `None` without a home.
 fn history_file() -> Option<PathBuf> {
     let dirs = directories::ProjectDirs::from("", "", "id-cli")?;
     let dir = dirs.state_dir().unwrap_or_else(|| dirs.data_local_dir());
     Some(dir.join("history"))
 }
 
-/// Makes the directory; refuses what was never written by us, and keeps it from others' eyes.
+/// Creates the directory, rejects an implausible history file, and makes it private.
 fn prepare(file: &Path) -> io::Result<()> {
     if let Some(dir) = file.parent() {
         private_dir(dir)?;
@@ -150,13 +151,13 @@ fn close_to_others(_: &Path, _: std::fs::Permissions) -> io::Result<()> {
     Ok(())
 }
 
-/// Completes commands, flags, and the nodes that are known.
-struct Completing {
-    line_is: clap::Command,
+/// The completer for commands, flags and known nodes.
+struct LineHelper {
+    grammar: clap::Command,
     nodes: Nodes,
 }
 
-impl Completer for Completing {
+impl Completer for LineHelper {
     type Candidate = Pair;
 
     fn complete(
@@ -165,16 +166,16 @@ impl Completer for Completing {
         pos: usize,
         _: &Context<'_>,
     ) -> rustyline::Result<(usize, Vec<Pair>)> {
-        let (start, found) = completing::complete(&line[..pos], &self.line_is, &lock(&self.nodes));
+        let (start, found) = completing::complete(&line[..pos], &self.grammar, &lock(&self.nodes));
         let pair =
             |it: completing::Candidate| Pair { display: it.shown, replacement: it.typed + " " };
         Ok((start, found.into_iter().map(pair).collect()))
     }
 }
 
-impl Helper for Completing {}
-impl Highlighter for Completing {}
-impl Validator for Completing {}
-impl Hinter for Completing {
+impl Helper for LineHelper {}
+impl Highlighter for LineHelper {}
+impl Validator for LineHelper {}
+impl Hinter for LineHelper {
     type Hint = String;
 }

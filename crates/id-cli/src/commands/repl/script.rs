@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 
 use crate::exit::CliError;
 
-/// Most bytes of a line. Origin: room for a dozen of the longest tickets.
+/// Maximum line length in bytes. Origin: room for a dozen of the longest tickets.
 const MAX_LINE: u64 = 64 * 1024;
 
-/// Where lines come from, one after the other.
+/// A line reader for scripts.
 pub(super) struct Script<R> {
     lines: BufReader<R>,
     number: u64,
@@ -20,7 +20,7 @@ impl<R: Read> Script<R> {
         Self { lines: BufReader::new(from), number: 0 }
     }
 
-    /// The next line; `None` at the end.
+    /// Returns the next line, or `None` at the end.
     pub(super) fn next_line(&mut self) -> Result<Option<String>> {
         let mut line = Vec::new();
         let read = self.lines.by_ref().take(MAX_LINE + 1).read_until(b'\n', &mut line);
@@ -34,12 +34,12 @@ impl<R: Read> Script<R> {
         }
         let line = String::from_utf8(line)
             .map_err(|_| CliError::usage(format!("line {number} is not valid UTF-8")))?;
-        // As Windows saves it.
+        // Windows editors add a byte order mark.
         let line = line.strip_prefix('\u{feff}').unwrap_or(&line);
         Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()))
     }
 
-    /// The number of the last line that was read, from 1.
+    /// Returns the number of the last line read, starting at 1.
     pub(super) fn line_number(&self) -> u64 {
         self.number
     }
@@ -60,14 +60,14 @@ mod tests {
     }
 
     #[test]
-    fn script_of_windows_is_the_same_script() {
+    fn bom_and_crlf_are_ignored() {
         let mut script = Script::new("\u{feff}cat a\r\nquit\r\n".as_bytes());
         assert_eq!(script.next_line().unwrap().as_deref(), Some("cat a"));
         assert_eq!(script.next_line().unwrap().as_deref(), Some("quit"));
     }
 
     #[test]
-    fn line_without_end_and_line_that_is_no_text_are_refused() {
+    fn overlong_and_binary_lines_are_rejected() {
         let mut endless = Script::new(std::io::repeat(b'a'));
         assert!(endless.next_line().unwrap_err().to_string().contains("longer than 64 KiB"));
         let mut binary = Script::new(&b"ok\n\xff\n"[..]);

@@ -1,4 +1,4 @@
-//! The words of a line, as a shell would see them.
+//! Shell-style word splitting.
 
 use crate::exit::CliError;
 
@@ -10,9 +10,9 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, CliError> {
     })
 }
 
-/// Whether a line may hold a secret, so that it must not be kept.
+/// Returns whether a line may contain a secret, and so must stay out of the history.
 ///
-/// Rather one too many: a flag may be misspelt, and a ticket may be damaged and still hold one.
+/// Errs on the safe side: a misspelt flag or a damaged ticket may still carry one.
 pub(super) fn may_be_secret(line: &str) -> bool {
     let line = line.to_lowercase();
     let harmless = line.replace("--topic-secret-file", "").replace("--with-secret", "");
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_split_as_in_a_shell_and_comments_are_none() {
+    fn splits_like_a_shell() {
         assert_eq!(split("explain '@my node'  # why?").unwrap(), ["explain", "@my node"]);
         for blank in ["", "  \t", "# peers", "   # peers"] {
             assert!(split(blank).unwrap().is_empty(), "{blank}");
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn line_with_a_secret_is_known_even_if_it_is_misspelt() {
+    fn secrets_are_detected_despite_typos() {
         let network_tag = Network::public().tag();
         let ticket = |invitation| Ticket { network_tag, peers: vec![], invitation }.to_string();
         let invites =

@@ -1,4 +1,5 @@
-//! Which nodes know which secret: by the announcements that they signed for the network of each.
+//! The secrets of each node, derived from the announcements that it signed in each secret's
+//! network.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,43 +17,43 @@ use id_render::sanitize;
 
 use crate::output::short_id;
 
-/// Most nodes that are asked why they lack a secret. Origin: nobody reads more reasons.
+/// Maximum number of nodes queried for their keyring. Origin: readability of the reasons.
 const MAX_ASKED: usize = 16;
 
-/// Most nodes that are named in one sentence. Origin: a line of a terminal, or two.
+/// Maximum number of nodes named in one sentence. Origin: one or two terminal lines.
 const MAX_NAMED: usize = 5;
 
 /// A node, and the secrets that it knows.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) name: Option<String>,
-    /// Where it says it is.
+    /// Its announced addresses.
     addr: EndpointAddr,
-    /// By the networks in which it is; none, if it is gone.
+    /// The networks that it announces itself in; empty if it is gone.
     pub(super) networks: BTreeSet<NetworkTag>,
 }
 
 impl Member {
-    pub(super) fn is_there(&self) -> bool {
+    pub(super) fn is_live(&self) -> bool {
         !self.networks.is_empty()
     }
 }
 
-/// What this machine's node knows of the secrets.
+/// The local node's view of the secrets.
 #[derive(Debug)]
 pub(super) struct Secrets {
-    /// The operators whom it trusts.
+    /// The operators that it trusts.
     pub(super) operators: BTreeSet<PublicKey>,
-    /// None, if they were never changed.
+    /// `None` if the secret was never changed.
     pub(super) keyring: Option<SignedKeyring>,
     /// The network of each secret that isn't removed, the oldest first.
     pub(super) networks: Vec<(Network, SecretState)>,
-    /// All nodes that are known, those that are gone, too.
+    /// All known nodes, including gone ones.
     pub(super) members: BTreeMap<PublicKey, Member>,
 }
 
 impl Secrets {
-    /// Asks this machine's node, as a member of `network`.
+    /// Queries the local node, as a member of `network`.
     pub(super) async fn ask(
         client: &Client,
         node: &EndpointAddr,
@@ -82,7 +83,8 @@ impl Secrets {
             secrets.note(&peer.entry.announcement, None);
         }
         for (network, _) in secrets.networks.clone() {
-            // One by one: who proves one secret is told nothing of the others.
+            // Query each network separately: a proof of one secret reveals nothing about the
+            // others.
             let listed = client.clone().with_network(only(&network)).list_peers(node.clone());
             let listed: Vec<_> = listed.map_ok(|entry| entry.announcement).try_collect().await?;
             listed.iter().for_each(|peer| secrets.note(peer, Some(network.tag())));
@@ -100,49 +102,49 @@ impl Secrets {
         member.networks.extend(network);
     }
 
-    /// The network of the newest secret.
+    /// Returns the network of the newest secret.
     pub(super) fn newest(&self) -> &Network {
         &self.networks[self.networks.len() - 1].0
     }
 
-    /// Whether the newest secret is the one that tickets carry.
+    /// Returns whether tickets carry the newest secret.
     pub(super) fn is_newest_used(&self) -> bool {
         self.networks.last().is_some_and(|(_, state)| *state == SecretState::Used)
     }
 
-    /// The nodes that are there and don't know the newest secret, although they may.
+    /// Returns the live nodes that are entitled to the newest secret but lack it.
     pub(super) fn lacking(&self) -> Vec<PublicKey> {
         let newest = self.newest().tag();
         let lacks = |(id, member): &(&PublicKey, &Member)| {
-            member.is_there() && !member.networks.contains(&newest) && self.may_know(id)
+            member.is_live() && !member.networks.contains(&newest) && self.may_know(id)
         };
         self.members.iter().filter(lacks).map(|(id, _)| *id).collect()
     }
 
-    /// Whether a node may be told the newest secret.
+    /// Returns whether a node is entitled to the newest secret.
     fn may_know(&self, id: &PublicKey) -> bool {
         self.keyring.as_ref().is_none_or(|it| {
             !it.excluded.contains(id) && (it.n_stolen == 0 || it.members.contains(id))
         })
     }
 
-    /// Who wasn't there when the newest secret was added, in words; `None` if nobody.
-    pub(super) fn who_is_off(&self) -> Option<String> {
-        let names = self.names(|id, member| !member.is_there() && self.may_know(id))?;
+    /// Describes the entitled nodes that are offline, if any.
+    pub(super) fn offline_notice(&self) -> Option<String> {
+        let names = self.names(|id, member| !member.is_live() && self.may_know(id))?;
         Some(format!("offline, and will receive the new secret when they return: {names}"))
     }
 
-    /// Who lets nodes in by an older secret than the one in use, in words; `None` if nobody.
-    pub(super) fn who_accepts_old(&self) -> Option<String> {
+    /// Describes the nodes that still accept an older secret than the one in use, if any.
+    pub(super) fn old_secret_notice(&self) -> Option<String> {
         let old = || self.networks.iter().take_while(|(_, state)| *state != SecretState::Used);
         let names = self.names(|_, it| old().any(|(old, _)| it.networks.contains(&old.tag())))?;
         Some(format!("the old secret is still accepted by: {names}"))
     }
 
-    /// The first few of those that are meant; `None` if nobody is.
+    /// Lists the first few matching members, if any.
     pub(super) fn names(&self, is_meant: impl Fn(&PublicKey, &Member) -> bool) -> Option<String> {
         let meant = self.members.iter().filter(|(id, member)| is_meant(id, member));
-        let mut names: Vec<_> = meant.map(|(id, _)| self.called(id)).collect();
+        let mut names: Vec<_> = meant.map(|(id, _)| self.label(id)).collect();
         names.sort();
         let n_more = names.len().saturating_sub(MAX_NAMED);
         names.truncate(MAX_NAMED);
@@ -150,8 +152,8 @@ impl Secrets {
         (!names.is_empty()).then(|| names.join(", "))
     }
 
-    /// What people call a node.
-    pub(super) fn called(&self, id: &PublicKey) -> String {
+    /// Returns a node's name and short id.
+    pub(super) fn label(&self, id: &PublicKey) -> String {
         let text = id.to_string();
         let name = self.members.get(id).and_then(|member| member.name.as_deref());
         match name {
@@ -160,14 +162,14 @@ impl Secrets {
         }
     }
 
-    /// Those of `nodes` that are there and say that they don't trust `operator`, and whether any of them does.
+    /// Returns the live `nodes` that don't trust `operator`, and whether any node does.
     pub(super) async fn distrusting(
         &self,
         client: &Client,
         operator: PublicKey,
         nodes: &BTreeSet<PublicKey>,
     ) -> (BTreeSet<PublicKey>, bool) {
-        let there = self.members.iter().filter(|(id, it)| nodes.contains(*id) && it.is_there());
+        let there = self.members.iter().filter(|(id, it)| nodes.contains(*id) && it.is_live());
         let asked = there.take(MAX_ASKED).map(async |(id, member)| {
             Some((*id, self.ask_member(client, member).await.ok()?.operators.contains(&operator)))
         });
@@ -176,7 +178,7 @@ impl Secrets {
         (distrusting, told.iter().any(|(_, trusts)| *trusts))
     }
 
-    /// Why nodes lack the newest secret, as far as they say so.
+    /// Queries the nodes that lack the newest secret for the reason.
     pub(super) async fn reasons(&self, client: &Client) -> Vec<(PublicKey, String)> {
         let keyring = self.keyring.as_deref().filter(|it| holds(Some(it), self.newest()));
         let operator = keyring.map(|keyring| keyring.operator);
@@ -186,7 +188,8 @@ impl Secrets {
         join_all(asked).await
     }
 
-    /// Asks by the newest secret that it has: to an older one, it answers only nodes that it knows.
+    /// Queries a member under its newest secret, because under an older one it responds only to
+    /// known nodes.
     async fn ask_member(&self, client: &Client, member: &Member) -> Result<ToldKeyring, AskError> {
         let mut networks = self.networks.iter().map(|(network, _)| network);
         let network = networks.rfind(|it| member.networks.contains(&it.tag()));
@@ -195,7 +198,7 @@ impl Secrets {
     }
 }
 
-/// `operator` has added the secret; nobody, if the settings have.
+/// Explains a missing secret. `operator` added the secret; `None` if it came from the settings.
 fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> String {
     match (told, operator) {
         (Err(error), _) if error.kind == FailKind::Unsupported => {
@@ -210,12 +213,12 @@ fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> Str
     }
 }
 
-/// The network as one that knows no other secret.
+/// Returns the network without its other secrets.
 pub(super) fn only(network: &Network) -> Network {
     network.invitation().network().expect("it is one already")
 }
 
-/// Whether there is a keyring with the secret of this network, in any state.
+/// Returns whether the keyring has this network's secret, in any state.
 fn holds(keyring: Option<&Keyring>, network: &Network) -> bool {
     let secret = network.invitation().secret;
     keyring.is_some_and(|keyring| keyring.secrets.iter().any(|it| it.secret == secret))

@@ -1,6 +1,6 @@
-//! `watch --exec`: a command for each event of this machine's node, as soon as that notices it.
+//! `watch --exec`: runs a command for each event of the local node.
 //!
-//! What peers say of themselves reaches the command on its stdin and in variables, and never in its command line.
+//! Peer-supplied text reaches the command only through stdin and variables, never its command line.
 
 use std::{future::poll_fn, io::Write, net::SocketAddr, pin::Pin, process::Stdio, time::Duration};
 
@@ -29,17 +29,17 @@ use crate::{
     stderr,
 };
 
-/// How often to look for a node that has stopped. Origin: a service is started again after two seconds.
+/// Interval for reconnecting to a stopped node. Origin: the service restarts after two seconds.
 const RETRY_GAP: Duration = Duration::from_secs(1);
-/// Longest event. Origin: ten times the longest that a node writes.
+/// Maximum event size. Origin: ten times the largest that a node writes.
 const MAX_LINE_LEN: usize = 64 * 1024;
-/// How long a command may take. Origin: a guess; the events behind it wait.
+/// Timeout of a command. Origin: a guess; later events wait meanwhile.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs until interrupted.
-pub(super) async fn run(command: &str, args: &WatchArgs, host: &CommandContext) -> Result<Exit> {
-    let mut interrupt = host.interrupts.listen()?;
-    // A node that doesn't run at first is a mistake; later, it is being started again.
+pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> {
+    let mut interrupt = ctx.interrupts.listen()?;
+    // A node that is down at the start is an error; later it is assumed to be restarting.
     let mut http = node(args)?;
     let mut follower = Follower { command, json: args.json, last: None };
     let following = async {
@@ -61,7 +61,7 @@ pub(super) async fn run(command: &str, args: &WatchArgs, host: &CommandContext) 
     }
 }
 
-/// Where this machine's node serves HTTP.
+/// Returns the local node's HTTP address.
 fn node(args: &WatchArgs) -> Result<Option<SocketAddr>> {
     let local = LocalNode::find(args.network.data_dir.as_deref())?;
     if !local.runs() {
@@ -80,7 +80,7 @@ struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    /// Handles events until the node ends.
+    /// Handles events until the node closes the stream.
     async fn follow(&mut self, http: SocketAddr) -> Result<()> {
         let stream = TcpStream::connect(http).await?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
@@ -152,7 +152,7 @@ async fn run_command(command: &str, line: &[u8], event: &Value) -> Result<()> {
     Ok(())
 }
 
-/// The command line as it was typed, and nothing besides.
+/// Builds the shell invocation of the unmodified command.
 fn shell(command: &str) -> Command {
     #[cfg(unix)]
     let mut shell = Command::new("/bin/sh");
@@ -165,7 +165,8 @@ fn shell(command: &str) -> Command {
     shell
 }
 
-/// What a command is told in its environment. No control character is in it, and nothing that settings of ours are called.
+/// Returns the command's variables. Values have no control characters, and no name collides with
+/// our settings.
 fn variables(event: &Value) -> Vec<(&'static str, String)> {
     let text = |key: &str| sanitize::text(event[key].as_str().unwrap_or_default()).into_owned();
     let joined = |values: Vec<String>| sanitize::text(&values.join(",")).into_owned();
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn command_gets_the_event_and_no_text_of_a_peer_is_run() {
+    async fn peer_text_is_passed_but_never_executed() {
         let dir = tempfile::tempdir().unwrap();
         let out = dir.path().join("out");
         let name =

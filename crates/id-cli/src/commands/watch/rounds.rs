@@ -1,4 +1,4 @@
-//! Rounds: crawls and the time in, whom to ask next and what is new out. No I/O, no clock.
+//! The sans-IO core of `watch`: takes crawl results and times, and yields schedules and changes.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{changes::News, commands::peers::Reached};
 
-/// Everything that is remembered from one round to the next. Moments are times since the start.
+/// The state kept between rounds. Times are relative to the start.
 #[derive(Debug)]
 pub(super) struct Rounds {
     schedule: Schedule,
@@ -22,13 +22,13 @@ pub(super) struct Rounds {
     tally: Tally,
 }
 
-/// What happened in a round so far.
+/// The counts of the current round.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     began: Duration,
     failed: Vec<PublicKey>,
     pub(super) n_asked: usize,
-    /// How many weren't asked, or failed, and count as they answered before.
+    /// The number of peers whose cached response was used.
     pub(super) n_recalled: usize,
 }
 
@@ -41,13 +41,13 @@ impl Rounds {
         }
     }
 
-    /// What the round that begins now stands on.
+    /// Starts a round, and returns the cached responses that it may use.
     pub(super) fn begin(&mut self, now: Duration) -> Past {
         self.tally = Tally { began: now, ..Tally::default() };
         self.schedule.past(now)
     }
 
-    /// Takes in what happens in a round; `answer` gets what a peer answered.
+    /// Processes a crawl event. `answer` returns a peer's response.
     pub(super) fn on_event(
         &mut self,
         event: &CrawlEvent,
@@ -66,7 +66,7 @@ impl Rounds {
         }
     }
 
-    /// The round has ended. One that reached nobody says nothing, and is no news.
+    /// Ends the round, and returns its changes. A round that reached no node has none.
     pub(super) fn end(
         &mut self,
         report: &CrawlReport,
@@ -75,9 +75,9 @@ impl Rounds {
     ) -> Vec<News> {
         let is_cut_short = report.stopped_by == Some(StopReason::Timeout);
         let (failures, extent) = match (reached, is_cut_short) {
-            (Reached::Nobody, _) => (Failures::SayNothing, None),
-            (Reached::Somebody, true) => (Failures::SayNothing, Some(Extent::CutShort)),
-            (Reached::Somebody, false) => (Failures::Count, Some(Extent::Whole)),
+            (Reached::NoNode, _) => (Failures::Inconclusive, None),
+            (Reached::SomeNode, true) => (Failures::Inconclusive, Some(Extent::CutShort)),
+            (Reached::SomeNode, false) => (Failures::Count, Some(Extent::Whole)),
         };
         let Tally { began, failed, .. } = &self.tally;
         self.schedule.on_round(report, failed, failures, *began);
@@ -89,7 +89,7 @@ impl Rounds {
         &self.tally
     }
 
-    /// When the next round begins.
+    /// Returns the start time of the next round.
     pub(super) fn next(&self) -> Duration {
         self.schedule.next_round(self.tally.began)
     }

@@ -1,7 +1,7 @@
-//! Who is asked again, and when: a function of what came of asking, and of the time.
+//! The polling schedule of `watch`.
 //!
-//! A round is a crawl. Who isn't due yet isn't asked in it: its last answer stands. So a round finds what
-//! a whole crawl would find, and costs as much as there are peers that are due.
+//! Each round is a crawl that uses the cached response of every peer that isn't due. It so covers
+//! the whole network, at a cost proportional to the number of due peers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,21 +14,21 @@ use id_client::{
     id_proto::{SignedAnnouncement, iroh_base::PublicKey},
 };
 
-/// How much longer than the last time a peer that answers is left alone. Origin: Nebula's.
+/// Growth factor of a responsive peer's polling interval. Origin: Nebula's.
 const GROWTH: f64 = 1.2;
 
-/// How long a peer is left alone at most, unless the rounds are farther apart. Origin: Nebula's.
+/// Maximum polling interval, unless `--every` is longer. Origin: Nebula's.
 const MAX_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
-/// How soon a peer that didn't answer is asked again, unless the next round comes first. Origin: as long
-/// as a question may take, so that one lost for the same reason isn't counted twice.
+/// Retry delay after a failure, unless the next round is sooner. Origin: the query timeout, so that
+/// one outage isn't counted twice.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// Of how many cases of who named whom the answers are kept. Origin: as many as `peers` prints edges,
-/// 64 MB; whose answer has no room is asked in each round.
+/// Maximum number of edges in cached responses. Origin: the limit on printed edges, 64 MB. A peer
+/// whose response doesn't fit is queried in each round.
 pub(super) const MAX_NAMED: usize = 1_000_000;
 
-/// Moments are times since the start.
+/// The per-peer schedule. Times are relative to the start.
 #[derive(Debug)]
 pub(super) struct Schedule {
     every: Duration,
@@ -38,7 +38,7 @@ pub(super) struct Schedule {
     n_named: usize,
 }
 
-/// A peer that answered, and hasn't failed since, or only once.
+/// A peer that has responded, and failed at most once since.
 #[derive(Debug)]
 struct Up {
     answer: Arc<Answer>,
@@ -47,13 +47,13 @@ struct Up {
     has_missed: bool,
 }
 
-/// What became of the peers that failed in a round.
+/// The treatment of a round's failures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Failures {
-    /// They didn't answer.
+    /// The peers count as failed.
     Count,
-    /// None of the seeds answered, or the round was cut short: it says nothing of them.
-    SayNothing,
+    /// The failures are inconclusive: no seed responded, or the round timed out.
+    Inconclusive,
 }
 
 impl Schedule {
@@ -67,7 +67,8 @@ impl Schedule {
         }
     }
 
-    /// What a round that begins at `now` stands on. Whoever isn't in it is asked, and fails if it fails.
+    /// Returns the cached responses for a round that starts at `now`. Peers without one are
+    /// queried, and have no fallback.
     pub(super) fn past(&self, now: Duration) -> Past {
         let mut past = Past::default();
         self.announcements.values().for_each(|announcement| past.learn(announcement.clone()));
@@ -83,12 +84,12 @@ impl Schedule {
         past
     }
 
-    /// A peer that was asked in the round that began at `now` has answered.
+    /// Records a response in the round that started at `now`.
     pub(super) fn on_answered(&mut self, answer: Answer, now: Duration) {
         let peer = answer.peer;
         let before = self.forget(&peer);
         if let Some(before) = &before {
-            self.doubt(&before.answer, &answer, now);
+            self.recheck_unlisted(&before.answer, &answer, now);
         }
         if self.n_named + size(&answer) > MAX_NAMED {
             return;
@@ -99,7 +100,7 @@ impl Schedule {
         self.peers.insert(peer, up);
     }
 
-    /// A peer that answered before hasn't this time.
+    /// Records the failure of a previously responsive peer, and schedules a retry.
     pub(super) fn on_missed(&mut self, peer: &PublicKey, now: Duration) {
         let due = now + RETRY_AFTER.min(self.every);
         if let Some(up) = self.peers.get_mut(peer) {
@@ -107,7 +108,7 @@ impl Schedule {
         }
     }
 
-    /// The round that began at `now` has ended; these have failed.
+    /// Ends the round that started at `now`.
     pub(super) fn on_round(
         &mut self,
         report: &CrawlReport,
@@ -118,7 +119,7 @@ impl Schedule {
         for peer in failed {
             match failures {
                 Failures::Count => drop(self.forget(peer)),
-                Failures::SayNothing => self.on_missed(peer, now),
+                Failures::Inconclusive => self.on_missed(peer, now),
             }
         }
         let known: BTreeSet<_> = report.peers.iter().map(|peer| peer.node_id).collect();
@@ -128,7 +129,8 @@ impl Schedule {
         }
         let shown = report.peers.iter().filter_map(|peer| peer.announcement.clone());
         self.announcements.extend(shown.map(|shown| (shown.node_id, shown)));
-        // A round that says nothing of others shows nobody's but theirs, and there may be many of these.
+        // An inconclusive round doesn't show which announcements are obsolete, so prune only to
+        // bound memory.
         if failures == Failures::Count
             || self.announcements.len() > 2 * (known.len() + self.peers.len())
         {
@@ -137,14 +139,15 @@ impl Schedule {
         }
     }
 
-    /// When the next round begins, if the last one began at `last`.
+    /// Returns the start of the round after the one that started at `last`.
     pub(super) fn next_round(&self, last: Duration) -> Duration {
         let missed = self.peers.values().filter(|up| up.has_missed).map(|up| up.due);
         let regular = last.saturating_add(self.every);
         missed.min().map_or(regular, |due| due.min(regular))
     }
 
-    /// Through the seeds newcomers become known, so they are asked in each round.
+    /// Returns a peer's next polling interval. Seeds are queried in each round, because they reveal
+    /// new peers.
     fn interval(&self, peer: &PublicKey, before: Option<&Up>, now: Duration) -> Duration {
         match before {
             Some(before) if !before.has_missed && !self.seeds.contains(peer) => {
@@ -155,8 +158,8 @@ impl Schedule {
         }
     }
 
-    /// Whom an answer names no more may have gone: it is asked in the next round.
-    fn doubt(&mut self, before: &Answer, after: &Answer, now: Duration) {
+    /// Schedules the peers that a response no longer lists for the next round.
+    fn recheck_unlisted(&mut self, before: &Answer, after: &Answer, now: Duration) {
         let named: BTreeSet<_> = after.named.iter().map(|named| named.peer).collect();
         for lost in before.named.iter().filter(|before| !named.contains(&before.peer)) {
             if let Some(up) = self.peers.get_mut(&lost.peer) {
@@ -172,7 +175,7 @@ impl Schedule {
     }
 }
 
-/// An answer that names nobody takes room too.
+/// Returns the cache cost of a response, which is 1 even if it is empty.
 fn size(answer: &Answer) -> usize {
     1 + answer.named.len()
 }

@@ -1,4 +1,4 @@
-//! Rounds through networks in memory, at any time of ours.
+//! Rounds over in-memory networks, in virtual time.
 
 use std::{
     collections::BTreeSet,
@@ -22,14 +22,14 @@ use crate::{changes::News, commands::peers::rpc::reached, output::TOOL};
 
 const EVERY: Duration = Duration::from_secs(30);
 
-/// A watch from peer 0, and what the time is.
+/// A watch from peer 0, with its virtual clock.
 struct Watcher {
     rounds: Rounds,
     now: Duration,
     limits: Limits,
 }
 
-/// What a round came to.
+/// The result of a round.
 struct Seen {
     news: Vec<String>,
     asked: BTreeSet<usize>,
@@ -41,7 +41,7 @@ impl Watcher {
         Self { rounds: Rounds::new(EVERY, [network.id(0)]), now: Duration::ZERO, limits }
     }
 
-    /// Looks at the network now, and goes on to when the next look is due.
+    /// Runs a round, and advances the clock to the next one.
     async fn round(&mut self, network: &MemoryNetwork) -> Seen {
         let n_before = network.asked().len();
         let past = self.rounds.begin(self.now);
@@ -84,7 +84,7 @@ fn set<T: Ord>(items: impl IntoIterator<Item = T>) -> BTreeSet<T> {
 }
 
 #[tokio::test]
-async fn still_network_is_no_news_after_the_first_round() {
+async fn stable_network_reports_no_changes() {
     let network = MemoryNetwork::star(5);
     let mut watcher = Watcher::new(&network);
     let first = watcher.round(&network).await;
@@ -95,7 +95,7 @@ async fn still_network_is_no_news_after_the_first_round() {
 }
 
 #[tokio::test]
-async fn who_keeps_answering_is_asked_more_and_more_rarely_within_bounds() {
+async fn interval_grows_up_to_its_limit() {
     let network = MemoryNetwork::star(3);
     let mut watcher = Watcher::new(&network);
     let mut asked_at = Vec::new();
@@ -113,7 +113,7 @@ async fn who_keeps_answering_is_asked_more_and_more_rarely_within_bounds() {
 }
 
 #[tokio::test]
-async fn pause_may_be_as_long_as_time_itself() {
+async fn huge_interval_does_not_overflow() {
     let network = MemoryNetwork::star(3);
     let mut watcher = Watcher::new(&network);
     watcher.rounds = Rounds::new(Duration::MAX, [network.id(0)]);
@@ -123,7 +123,7 @@ async fn pause_may_be_as_long_as_time_itself() {
 }
 
 #[tokio::test]
-async fn newcomer_is_seen_in_the_next_round_however_rarely_the_others_are_asked() {
+async fn new_peer_appears_in_next_round() {
     let network = MemoryNetwork::new(4, [(0, 1), (0, 2), (1, 0), (2, 0)]);
     let larger = MemoryNetwork::star(4);
     let mut watcher = Watcher::new(&network);
@@ -134,7 +134,7 @@ async fn newcomer_is_seen_in_the_next_round_however_rarely_the_others_are_asked(
 }
 
 #[tokio::test]
-async fn one_missed_answer_is_no_news_and_is_asked_again_sooner() {
+async fn single_failure_is_retried_silently() {
     let network = MemoryNetwork::star(3);
     let deaf = network.clone().with(0, Behaviour::Honest).with(1, Behaviour::Refuses);
     let mut watcher = Watcher::new(&network);
@@ -148,7 +148,7 @@ async fn one_missed_answer_is_no_news_and_is_asked_again_sooner() {
 }
 
 #[tokio::test]
-async fn who_misses_two_answers_has_gone_and_comes_back_when_it_answers() {
+async fn two_failures_remove_peer_until_it_responds() {
     let network = MemoryNetwork::star(3);
     let deaf = network.clone().with(1, Behaviour::Refuses);
     let mut watcher = Watcher::new(&network);
@@ -163,7 +163,7 @@ async fn who_misses_two_answers_has_gone_and_comes_back_when_it_answers() {
 }
 
 #[tokio::test]
-async fn who_is_named_no_more_has_gone_although_others_are_not_asked_for_long() {
+async fn unlisted_peer_is_removed_despite_cache() {
     // 1 and 2 know each other, so 2 is named by an answer of the past.
     let network = MemoryNetwork::new(3, [(0, 1), (0, 2), (1, 2), (2, 1), (1, 0), (2, 0)]);
     let left = MemoryNetwork::new(3, [(0, 1), (1, 0)]).with(2, Behaviour::Refuses);
@@ -189,7 +189,7 @@ async fn peer_that_never_answered_comes_as_failed_and_changes_when_it_answers() 
 }
 
 #[tokio::test]
-async fn rounds_in_which_no_start_answers_say_nothing_of_anybody() {
+async fn round_without_seeds_changes_nothing() {
     let network = MemoryNetwork::star(4);
     let deaf = network.clone().with(0, Behaviour::Refuses);
     let mut watcher = Watcher::new(&network);
@@ -201,7 +201,7 @@ async fn rounds_in_which_no_start_answers_say_nothing_of_anybody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_goes_in_a_round_that_was_cut_short() {
+async fn timed_out_round_removes_no_peer() {
     let network = MemoryNetwork::star(4);
     let slow = network.clone().with(0, Behaviour::Honest).with(1, Behaviour::Silent);
     let mut watcher = Watcher::new(&network);
@@ -219,7 +219,7 @@ async fn nobody_goes_in_a_round_that_was_cut_short() {
 }
 
 #[test]
-fn another_tag_is_news() {
+fn tag_change_is_reported() {
     let (document, tags) = (samples::partial_with_edges(), samples::extras());
     let mut view = View::default();
     view.on_round(&document, &Extras::default(), Extent::Whole);

@@ -1,4 +1,4 @@
-//! What is known, and what is news: a function of what each round found.
+//! The merged view of all rounds, from which changes are derived.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,26 +6,26 @@ use id_render::{Document, Extras, Status, model};
 
 use crate::changes::{Difference, News, Peer};
 
-/// What the rounds so far have shown.
+/// The peers known from earlier rounds.
 #[derive(Debug, Default)]
 pub(super) struct View {
     peers: Option<BTreeMap<String, Peer>>,
-    /// Who answered, and doesn't any more, but is named still. Isn't in `peers`.
+    /// Peers that stopped responding but are still listed. Disjoint from `peers`.
     gone: BTreeSet<String>,
 }
 
-/// How much a round says.
+/// The completeness of a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// Who isn't in it isn't there.
+    /// A peer missing from the round is gone.
     Whole,
-    /// Its time was up: of whoever didn't answer it says nothing.
+    /// The round timed out, so it is inconclusive for peers that didn't respond.
     CutShort,
 }
 
 impl View {
-    /// Takes in what a round found, and says what is new. Somebody who answered before and is `failed`
-    /// in it has gone; a single missed answer is the crawl's business, and not seen here.
+    /// Merges a round, and returns its changes. A previously responsive peer that is `failed` is
+    /// gone; the crawl has already absorbed a single failure.
     pub(super) fn on_round(
         &mut self,
         found: &Document,

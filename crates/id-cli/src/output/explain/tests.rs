@@ -101,7 +101,7 @@ fn text_of(explanation: Explanation<SignedAnnouncement>) -> String {
 }
 
 #[test]
-fn listed_peer_is_explained_line_by_line_and_nothing_is_hostile() {
+fn listed_peer_text_is_sanitized() {
     snapbox::assert_data_eq!(
         text_of(listed()),
         snapbox::str![[r#"
@@ -131,7 +131,7 @@ lost:          -
 }
 
 #[test]
-fn peer_that_is_gone_is_explained_by_what_is_remembered() {
+fn gone_peer_text_shows_history() {
     let shown = text_of(gone());
     for line in [
         "in its table:  no",

@@ -15,14 +15,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{self, Ended, id_cli};
 
-/// How long nodes may take to know each other. They take well under a second.
+/// Timeout for nodes to converge. They take well under a second.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
-/// Nodes that know each other; the first is the one that runs on "this machine".
+/// Converged nodes. The first is the local node.
 pub(crate) struct Nodes {
     pub(crate) nodes: Vec<Node>,
     pub(crate) home: TempDir,
-    // Held for its lock, by which id-cli knows that a node runs there.
+    // Held for its lock, from which id-cli detects a running node.
     pub(crate) data_dir: DataDir,
 }
 
@@ -31,7 +31,7 @@ impl Nodes {
         Self::start_as(n_nodes, || NodeConfig::new(network.clone())).await
     }
 
-    /// Nodes that keep blobs, as long as they run.
+    /// Starts nodes with an in-memory file store.
     pub(crate) async fn keepers(n_nodes: usize) -> Self {
         let config =
             || NodeConfig { blobs: Some(BlobStore::Memory), ..NodeConfig::new(Network::public()) };
@@ -57,7 +57,7 @@ impl Nodes {
         nodes
     }
 
-    /// Makes who can read the data directory the operator of its node, as `id-node` does.
+    /// Creates the operator key and authorizes it, as `id-node` does.
     pub(crate) async fn with_operator_key(&self) {
         let key = self.data_dir.make_operator_key().unwrap().public();
         let access =

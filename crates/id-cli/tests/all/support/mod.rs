@@ -1,4 +1,4 @@
-//! The real binary, run away from the settings of whoever runs the tests.
+//! Runs the real binary, isolated from the developer's settings.
 
 use std::{
     path::Path,
@@ -23,11 +23,11 @@ pub(crate) fn isolate(command: &mut Command, home: &Path) {
     }
     command.env_remove("STATE_DIRECTORY").env_remove("CREDENTIALS_DIRECTORY");
     command.env("HOME", home).env("XDG_DATA_HOME", home.join("share"));
-    // The local network is nobody's business who tests.
+    // Tests must not touch the local network.
     command.env("ID_CLI_NO_MDNS", "true");
 }
 
-/// How a command ended.
+/// The result of a command.
 pub(crate) struct Ended {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,

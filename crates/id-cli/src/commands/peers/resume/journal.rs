@@ -1,4 +1,4 @@
-//! Noting what a crawl finds.
+//! Writing the journal.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,28 +24,28 @@ use super::{
 use crate::{exit::CliError, stderr};
 use id_render::{Document, Header, Peer, json};
 
-/// How long a lock may outlive the crawl that had it: a program that is being started has it, too, until it runs. Origin: a
-/// guess; that takes a millisecond.
+/// How long to wait for the lock. A forked process holds an inherited lock until it calls exec.
+/// Origin: a guess; that takes a millisecond.
 const LOCK_OUTLIVES: Duration = Duration::from_millis(200);
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The file, to which lines are added as peers answer or fail. Nobody else writes to it meanwhile.
+/// The locked journal file, appended to as queries finish.
 #[derive(Debug)]
 pub(in crate::commands::peers) struct Journal {
     file: File,
     path: PathBuf,
     len: u64,
-    /// How many announcements are in it.
+    /// The number of announcements in the file.
     n_announcements: u32,
-    /// The number and the `seq` of the last one of each author.
+    /// The number and `seq` of each author's last announcement.
     newest: BTreeMap<PublicKey, (u32, u64)>,
-    /// Who has a line.
+    /// The ids of the peers that have a line.
     peers: BTreeSet<String>,
-    /// How many answers had no room.
+    /// The number of responses that didn't fit.
     n_unnoted: usize,
 }
 
-/// Lines to be written, and the announcements among them.
+/// Pending lines, and the announcements among them.
 #[derive(Debug, Default)]
 struct Draft {
     lines: Vec<u8>,
@@ -53,23 +53,22 @@ struct Draft {
 }
 
 impl Journal {
-    /// Opens the file, makes it if there is none, and reads what is noted in it. Half a line at its end
-    /// is cut off.
+    /// Opens or creates the file, and reads it. A trailing partial line is truncated.
     pub(in crate::commands::peers) fn open(
         path: &Path,
         header: &Header,
         frame: &Frame,
         now: SystemTime,
     ) -> Result<(Self, Past), CliError> {
-        let said = |what: String| CliError::usage(format!("{}: {what}", path.display()));
-        let opened = open(path).map_err(|error| said(error.to_string()))?;
+        let invalid = |what: String| CliError::usage(format!("{}: {what}", path.display()));
+        let opened = open(path).map_err(|error| invalid(error.to_string()))?;
         if opened.metadata().is_ok_and(|file| file.len() > MAX_FILE_LEN) {
             let too_long = format!("it is longer than {} MiB", MAX_FILE_LEN >> 20);
-            return Err(said(too_long).with_hint("give another file, or remove this one"));
+            return Err(invalid(too_long).with_hint("give another file, or remove this one"));
         }
         let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         let noted = reading::read(BufReader::new(&opened), frame, now)
-            .map_err(|what| said(what).with_hint("give another file, or remove this one"))?;
+            .map_err(|what| invalid(what).with_hint("give another file, or remove this one"))?;
         let Noted { past, authors, newest, peers, len } = noted;
         let mut journal = Self {
             file: opened,
@@ -80,11 +79,11 @@ impl Journal {
             peers,
             n_unnoted: 0,
         };
-        journal.begin(header, frame).map_err(|error| said(error.to_string()))?;
+        journal.begin(header, frame).map_err(|error| invalid(error.to_string()))?;
         Ok((journal, past))
     }
 
-    /// Cuts half a line off, and writes the first, if it isn't there.
+    /// Truncates a partial line, and writes the header if the file is empty.
     fn begin(&mut self, header: &Header, frame: &Frame) -> io::Result<()> {
         self.file.set_len(self.len)?;
         self.file.seek(io::SeekFrom::End(0))?;
@@ -98,7 +97,7 @@ impl Journal {
         self.append(&first)
     }
 
-    /// Notes a peer that has answered or failed.
+    /// Records a peer that has responded or failed.
     pub(in crate::commands::peers) fn on_event(
         &mut self,
         crawl: &mut Crawl,
@@ -116,7 +115,7 @@ impl Journal {
             .map_err(|error| self.cant_write(&error))
     }
 
-    /// Notes the rest of a crawl that ended by itself, and says what couldn't be noted.
+    /// Records the remaining peers of a completed crawl, and warns of responses that didn't fit.
     pub(in crate::commands::peers) fn finish(mut self, document: &Document) -> Result<()> {
         let n = self.n_unnoted;
         if n > 0 {
@@ -164,7 +163,7 @@ impl Journal {
         Ok(())
     }
 
-    /// An answer, with those announcements before it that aren't in the file yet.
+    /// Converts a response, adding its new announcements to `draft`.
     fn answer<'a>(
         &self,
         answer: &Answer,
@@ -172,7 +171,7 @@ impl Journal {
         draft: &mut Draft,
     ) -> io::Result<AnswerInfo> {
         let mut named = Vec::with_capacity(answer.named.len());
-        // Whoever had to give way to others has none any more.
+        // An evicted peer has no announcement any more.
         let mut n_left_out = answer.n_left_out;
         for it in &answer.named {
             let Some(announcement) = announcement(&it.peer) else {
@@ -197,21 +196,21 @@ impl Journal {
         Ok(fits)
     }
 
-    /// The file isn't buffered: what is written survives our end.
+    /// Appends unbuffered, so that the lines survive a kill.
     fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         self.file.write_all(lines)?;
         self.len += lines.len() as u64;
         Ok(())
     }
 
-    /// Not to be taken for a failure of stdout.
+    /// Wraps an error, so that it isn't mistaken for a closed stdout.
     fn cant_write(&self, error: &io::Error) -> anyhow::Error {
         anyhow!("can't write {}: {error}", self.path.display())
     }
 }
 
 impl Draft {
-    /// Adds an announcement, and says its number. `n_noted` are in the file.
+    /// Adds an announcement, and returns its number. The file already has `n_noted`.
     fn announcement(&mut self, announcement: &SignedAnnouncement, n_noted: u32) -> io::Result<u32> {
         let number = n_noted + u32::try_from(self.newest.len()).expect("an answer isn't that long");
         self.line(&AnnouncementLine { r#type: "announcement", signed: hex(announcement.bytes()) })?;
@@ -234,7 +233,7 @@ fn open(path: &Path) -> io::Result<File> {
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) if Instant::now() < deadline => sleep(LOOK_AGAIN),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => sleep(POLL_INTERVAL),
             Err(TryLockError::WouldBlock) => {
                 return Err(io::Error::other("in use by another crawl"));
             }

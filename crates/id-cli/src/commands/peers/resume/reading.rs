@@ -1,4 +1,4 @@
-//! Reading what was noted. The file may be anybody's: it is capped, and signatures are checked.
+//! Reading the journal. The file is untrusted: sizes are capped, and signatures are verified.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,32 +21,32 @@ use super::{
     AnnouncementLine, AnswerInfo, AnsweredLine, Frame, MAX_FILE_LEN, MAX_LINE_LEN, ResumeInfo,
 };
 
-/// How every file begins.
+/// The prefix of every journal.
 const BEGINNING: &[u8] = br#"{"type":"version","#;
 
 const NOT_OURS: &str = "not a file written by --resume";
 
-/// What is in a file.
+/// The content of a journal.
 #[derive(Debug, Default)]
 pub(super) struct Noted {
     pub(super) past: Past,
     /// The authors of the announcements, by number.
     pub(super) authors: Vec<PublicKey>,
-    /// The number and the `seq` of the last announcement of each author.
+    /// The number and `seq` of each author's last announcement.
     pub(super) newest: BTreeMap<PublicKey, (u32, u64)>,
-    /// Who has a line.
+    /// The ids of the peers that have a line.
     pub(super) peers: BTreeSet<String>,
-    /// How long all complete lines are; behind them may be half of one.
+    /// The length of all complete lines; a partial one may follow.
     pub(super) len: u64,
 }
 
-/// The beginning of every line.
+/// The type tag of a line.
 #[derive(Deserialize)]
 struct Kind {
     r#type: String,
 }
 
-/// What of the first line is looked at first.
+/// The version in the first line, parsed before the rest.
 #[derive(Deserialize)]
 struct Version {
     format_version: String,
@@ -63,7 +63,7 @@ struct NetworkName {
     tag: String,
 }
 
-/// Reads a file of the crawl that `frame` describes, or says what is wrong with it.
+/// Reads a journal, and checks that it matches `frame`.
 pub(super) fn read(
     mut file: impl BufRead,
     frame: &Frame,
@@ -90,7 +90,7 @@ pub(super) fn read(
     Ok(noted)
 }
 
-/// The line without the mark that some editors put before text in UTF-8.
+/// Strips a UTF-8 byte order mark, and rejects UTF-16.
 fn without_mark(line: &[u8]) -> Result<&[u8], String> {
     match line {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
@@ -100,7 +100,7 @@ fn without_mark(line: &[u8]) -> Result<&[u8], String> {
     }
 }
 
-/// What is behind the last complete line will be cut off. It had better be ours.
+/// Checks that a trailing partial line is ours, because it will be truncated.
 fn check_half(line: &[u8], number: u32) -> Result<(), String> {
     let begins_alike = line.iter().zip(BEGINNING).all(|(a, b)| a == b);
     match number {
@@ -112,7 +112,7 @@ fn check_half(line: &[u8], number: u32) -> Result<(), String> {
     }
 }
 
-/// The next line; without its end, if the file ends before.
+/// Reads a line with its line feed, which the last line may lack.
 fn next_line(file: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
     file.by_ref().take(MAX_LINE_LEN + 1).read_until(b'\n', &mut line)?;
@@ -151,7 +151,7 @@ impl Noted {
         match parse::<Kind>(line)?.r#type.as_str() {
             "announcement" => self.learn(&parse::<AnnouncementLine>(line)?, frame, now_unix_secs),
             "peer" => self.recall(parse(line)?),
-            // Of a later version, or nothing to go on from.
+            // Unknown, or irrelevant for resuming.
             _ => Ok(()),
         }
     }

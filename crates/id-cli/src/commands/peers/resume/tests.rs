@@ -1,4 +1,4 @@
-//! Crawls of networks in memory that are killed anywhere, and files that aren't what they seem.
+//! Resuming killed crawls of in-memory networks, and reading invalid journals.
 
 use std::{
     fs,
@@ -23,7 +23,7 @@ use super::*;
 use crate::{exit::CliError, output::TOOL};
 use id_render::Document;
 
-/// Everything that a peer may do, except to be slow.
+/// Returns a network with every kind of peer behaviour except slowness.
 fn motley() -> MemoryNetwork {
     MemoryNetwork::random(16, 3, 7)
         .with_page_len(2)
@@ -57,7 +57,7 @@ fn refusal(path: &Path, frame: &Frame) -> String {
     open(path, frame).unwrap_err().message
 }
 
-/// Crawls as `peers --resume` does; `n_events` later it is killed.
+/// Crawls as `peers --resume` does, and aborts after `n_events`.
 async fn crawl_until(network: &MemoryNetwork, path: &Path, n_events: usize) -> Document {
     let (mut journal, past) = open(path, &frame(network)).unwrap();
     let crawler = Crawler::with_transport(network.clone()).seeds([network.addr(0)]);
@@ -77,7 +77,7 @@ async fn crawl_until(network: &MemoryNetwork, path: &Path, n_events: usize) -> D
     document
 }
 
-/// What a document says, without how long it took, in which order answers came, and who was dialled in it.
+/// Returns a document without its timings, response order and dial records.
 fn said(document: &Document) -> Value {
     let mut said = serde_json::to_value(document).unwrap();
     said["crawl"]["duration_ms"] = 0.into();
@@ -99,7 +99,7 @@ fn file() -> (TempDir, PathBuf) {
     (dir, path)
 }
 
-/// The lines of a whole crawl of `network`.
+/// Returns the journal of a complete crawl of `network`.
 async fn noted(network: &MemoryNetwork) -> (TempDir, PathBuf, Vec<String>) {
     let (dir, path) = file();
     crawl_until(network, &path, usize::MAX).await;
@@ -112,7 +112,7 @@ fn write(path: &Path, lines: &[String]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn crawl_that_is_killed_after_any_event_and_goes_on_prints_what_an_uninterrupted_one_does() {
+async fn resume_after_any_event_matches_full_crawl() {
     let network = motley();
     let (_dir, path, _) = noted(&network).await;
     fs::remove_file(&path).unwrap();
@@ -125,7 +125,7 @@ async fn crawl_that_is_killed_after_any_event_and_goes_on_prints_what_an_uninter
 }
 
 #[tokio::test(start_paused = true)]
-async fn file_that_is_cut_anywhere_is_read_as_far_as_its_lines_are_whole() {
+async fn truncated_file_keeps_complete_lines() {
     let network = motley();
     let (_dir, path, lines) = noted(&network).await;
     let expected = said(&crawl_until(&network, &path, usize::MAX).await);
@@ -140,7 +140,7 @@ async fn file_that_is_cut_anywhere_is_read_as_far_as_its_lines_are_whole() {
 }
 
 #[tokio::test]
-async fn who_answered_is_not_asked_again() {
+async fn responders_are_not_queried_again() {
     let network = MemoryNetwork::ring(9);
     let (_dir, path) = file();
     crawl_until(&network, &path, 12).await;
@@ -149,14 +149,14 @@ async fn who_answered_is_not_asked_again() {
     let (_journal, past) = open(&path, &frame(&network)).unwrap();
     assert_eq!(past.n_answers(), 9);
     let again = network.asked().split_off(before.len());
-    // The last of them may have been killed before it could answer.
+    // The last one may have been aborted before it responded.
     let n_answered = before.len() - again.iter().filter(|id| before.contains(id)).count();
     assert!(n_answered > 2 && n_answered < 9, "{n_answered}");
     assert_eq!(again.len(), 9 - n_answered);
 }
 
 #[tokio::test]
-async fn file_holds_the_lines_of_jsonl_and_each_signed_original_once() {
+async fn journal_extends_jsonl_without_duplicates() {
     let network = MemoryNetwork::star(5);
     let (_dir, path, lines) = noted(&network).await;
     let lines: Vec<Value> = lines.iter().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -171,7 +171,7 @@ async fn file_holds_the_lines_of_jsonl_and_each_signed_original_once() {
 }
 
 #[tokio::test]
-async fn crawl_of_something_else_is_refused() {
+async fn mismatched_crawl_is_rejected() {
     let network = MemoryNetwork::star(3);
     let (_dir, path, lines) = noted(&network).await;
     let own = frame(&network);
@@ -181,7 +181,7 @@ async fn crawl_of_something_else_is_refused() {
     let from_another = Frame { seeds: BTreeSet::from([network.id(1)]), ..own.clone() };
     assert!(refusal(&path, &from_another).contains("started from other nodes"));
     let larger = Frame { max_peers: own.max_peers + 1, ..own.clone() };
-    assert!(refusal(&path, &larger).contains("more than --max-peers 1000"));
+    assert!(refusal(&path, &larger).contains("limited to --max-peers 1000"));
     let later = [vec![lines[0].replace("\"1.3\"", "\"2.0\"")], lines[1..].to_vec()].concat();
     write(&path, &later);
     assert!(refusal(&path, &own).contains("unsupported format_version 2.0: expected 1.x"));
@@ -191,7 +191,7 @@ async fn crawl_of_something_else_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_no_file_of_ours_is_refused_and_left_as_it_is() {
+async fn foreign_file_is_rejected_unchanged() {
     let network = MemoryNetwork::star(3);
     let (dir, path, lines) = noted(&network).await;
     let jsonl = r#"{"type":"version","format_version":"1.0","network":{"tag":"0"}}"#;
@@ -215,7 +215,7 @@ async fn what_is_no_file_of_ours_is_refused_and_left_as_it_is() {
 }
 
 #[tokio::test]
-async fn nothing_is_believed_that_its_author_did_not_sign() {
+async fn invalid_announcements_are_rejected() {
     let network = MemoryNetwork::star(3);
     let (_dir, path, lines) = noted(&network).await;
     let frame = frame(&network);
@@ -248,7 +248,7 @@ async fn nothing_is_believed_that_its_author_did_not_sign() {
 }
 
 #[tokio::test]
-async fn answer_that_names_an_announcement_that_is_not_there_is_refused() {
+async fn dangling_announcement_number_is_rejected() {
     let network = MemoryNetwork::star(3);
     let (_dir, path, mut lines) = noted(&network).await;
     let at = lines.iter().position(|line| line.contains("\"answer\"")).unwrap();
@@ -258,7 +258,7 @@ async fn answer_that_names_an_announcement_that_is_not_there_is_refused() {
 }
 
 #[test]
-fn lines_and_files_have_a_length_behind_which_they_are_not_read() {
+fn line_and_file_sizes_are_capped() {
     let network = MemoryNetwork::star(1);
     let (_dir, path) = file();
     drop(open(&path, &frame(&network)).unwrap());
@@ -272,7 +272,7 @@ fn lines_and_files_have_a_length_behind_which_they_are_not_read() {
 }
 
 #[test]
-fn two_crawls_do_not_write_to_one_file() {
+fn journal_is_locked() {
     let network = MemoryNetwork::star(1);
     let (_dir, path) = file();
     let first = open(&path, &frame(&network)).unwrap();
@@ -282,7 +282,7 @@ fn two_crawls_do_not_write_to_one_file() {
 }
 
 #[tokio::test]
-async fn answers_are_as_old_as_they_are() {
+async fn resume_preserves_answer_age() {
     let network = MemoryNetwork::star(2);
     let (_dir, path, lines) = noted(&network).await;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
@@ -302,7 +302,7 @@ async fn answers_are_as_old_as_they_are() {
     assert_eq!(document.summary.answered, 2);
 }
 
-/// Whom a crawl knows that goes on from `bytes`; `None` if they are refused.
+/// Returns the peers of a crawl resumed from `bytes`, or `None` if they are rejected.
 fn known(network: &MemoryNetwork, bytes: &[u8]) -> Option<Vec<String>> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     let past = reading::read(bytes, &frame(network), now).ok()?.past;
@@ -315,7 +315,7 @@ fn known(network: &MemoryNetwork, bytes: &[u8]) -> Option<Vec<String>> {
 }
 
 #[test]
-fn damaged_file_neither_panics_nor_makes_anybody_up() {
+fn corruption_adds_no_peers() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let network = MemoryNetwork::star(4);
     let (_dir, path, _) = runtime.block_on(noted(&network));
@@ -355,7 +355,7 @@ fn largest_numbers_in_a_file_overflow_nothing() {
     let extreme: Vec<String> = lines.iter().map(extreme).collect();
     write(&path, &extreme);
     assert_eq!(known(&network, &fs::read(&path).unwrap()).unwrap().len(), 2);
-    // Nor are lines out of their bounds taken for smaller ones.
+    // Out-of-range numbers must not wrap around either.
     let too_large = extreme.iter().map(|line| line.replace("4294967295", "4294967296"));
     write(&path, &too_large.collect::<Vec<_>>());
     assert!(refusal(&path, &frame(&network)).contains("invalid line"));
@@ -366,7 +366,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn file_that_an_editor_has_saved_is_read_or_refused_for_what_it_did() {
+async fn edited_encodings_are_read_or_explained() {
     let network = motley();
     let (_dir, path, lines) = noted(&network).await;
     let expected = said(&crawl_until(&network, &path, usize::MAX).await);
