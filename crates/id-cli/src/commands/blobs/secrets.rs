@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use id_client::id_proto::{Network, Ticket};
+use id_client::id_proto::{DEFAULT_SECRET, Network, Ticket};
 use id_node::{
     config_file::MAX_CONFIG_LEN,
     data_dir::{SERVICE_DIR, default_data_dir, keyring, last_network, running_settings},
@@ -104,7 +104,7 @@ impl Secrets {
     }
 
     fn add(&mut self, secret: &str, kind: &'static str) {
-        if !secret.trim().is_empty() {
+        if !["", DEFAULT_SECRET].contains(&secret.trim()) {
             self.0.insert(secret.trim().to_owned(), kind);
         }
     }
@@ -158,7 +158,7 @@ fn has_invitation(text: &str) -> bool {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric());
     let mut tickets =
         words.filter_map(|word| word[word.find("idticket")?..].parse::<Ticket>().ok());
-    tickets.any(|ticket| ticket.invitation.is_some_and(|it| !it.secret.is_empty()))
+    tickets.any(|ticket| ticket.invitation.is_some_and(|it| it.secret != DEFAULT_SECRET))
 }
 
 #[cfg(test)]
@@ -183,12 +183,13 @@ mod tests {
     #[test]
     fn short_secret_matches_only_a_whole_file() {
         let mut secrets = Secrets::default();
-        for secret in ["", "office", "correct-horse-battery"] {
+        for secret in ["", DEFAULT_SECRET, "office", "correct-horse-battery"] {
             secrets.add(secret, TOPIC_SECRET);
         }
         let file = tempfile::NamedTempFile::new().unwrap();
         for (text, is_secret) in [
             ("", false),
+            (DEFAULT_SECRET, false),
             ("office\r\n", true),
             ("the office", false),
             ("id-node --topic-secret correct-horse-battery &", true),
