@@ -156,7 +156,8 @@ fn addr(peer: &Peer, policy: &AddressPolicy) -> Option<EndpointAddr> {
     Some(policy.select(EndpointAddr::from_parts(id, announced)))
 }
 
-/// Returns the addresses at which a start node was dialled, or those that it announces if it runs on this machine.
+/// Returns the addresses at which a start node was dialled, or those that it announces if it runs
+/// on this machine.
 fn seed_addr(peer: &Peer) -> Option<EndpointAddr> {
     let id = peer.node_id.parse().ok().filter(|_| peer.depth == Some(0))?;
     let dialled = peer.dialled.iter().filter_map(|it| transport(&it.addr));

@@ -181,7 +181,8 @@ impl LocalNode {
         let stop = match &self.runtime {
             Some(runtime) if runtime.network_tag == public => return None,
             Some(runtime) if self.network().is_none() => CliError::usage(format!(
-                "this machine's node is in another network (topic `{}`), and you may not read its secret",
+                "this machine's node is in another network (topic `{}`), and you may not read its \
+                 secret",
                 runtime.topic
             )),
             None if may_hide(Path::new(SERVICE_DIR)) => CliError::no_source(format!(
@@ -190,7 +191,8 @@ impl LocalNode {
             _ => return None,
         };
         Some(stop.with_hint(format!(
-            "run this as root, or give --topic and --topic-secret-file; --topic {DEFAULT_TOPIC} is the public network"
+            "run this as root, or give --topic and --topic-secret-file; --topic {DEFAULT_TOPIC} is \
+             the public network"
         )))
     }
 

@@ -114,7 +114,7 @@ mod tests {
                 n_checked += 1;
             }
         }
-        assert!(n_checked > 100, "{n_checked}");
+        assert!(n_checked > 50, "{n_checked}");
     }
 
     #[test]

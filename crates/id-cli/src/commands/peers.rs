@@ -29,7 +29,8 @@ use id_render::{Document, Extras, Header};
 
 pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, ctx).await?;
-    // The node knows which peers are up. Dialling would only add the wait for peers behind firewalls.
+    // The node knows which peers are up. Dialling would only add the wait for peers behind
+    // firewalls.
     let is_listing = args.is_plain_table() && !ctx.is_verbose;
     let is_local = args.node.is_none();
     let mut settings = PeersSettings::new(args)?;
@@ -108,7 +109,8 @@ fn fallback(settings: &PeersSettings) -> Option<String> {
     let (topic, secs) = (settings.network.topic(), settings.limits.timeout.as_secs_f64());
     is_fallback.then(|| {
         format!(
-            "no node runs on this machine; listening in the topic `{topic}` instead, for {secs} s at most (Ctrl-C stops and prints the peers found)"
+            "no node runs on this machine; listening in the topic `{topic}` instead, for {secs} s \
+             at most (Ctrl-C stops and prints the peers found)"
         )
     })
 }

@@ -70,7 +70,8 @@ pub(crate) async fn run(args: SecretArgs, ctx: &CommandContext) -> Result<Exit> 
             change.make(SecretChange::Use).await?;
             messages::note("tickets carry the new secret; the old one still works");
             messages::note(
-                "next: `id-cli secret remove`, once `id-cli secret status` shows that all nodes have the new one",
+                "next: `id-cli secret remove`, once `id-cli secret status` shows that all nodes \
+                 have the new one",
             );
             Ok(Exit::Ok)
         }
@@ -170,7 +171,8 @@ impl Change {
                 Ok(secrets) if is_over || secrets.lacking().is_empty() => break secrets,
                 Err(error) if is_over => {
                     messages::note(
-                        "the secret is changed; run `id-cli secret status` later to see which nodes have it",
+                        "the secret is changed; run `id-cli secret status` later to see which \
+                         nodes have it",
                     );
                     return Err(error);
                 }
@@ -199,7 +201,8 @@ impl Change {
         if !secrets.is_newest_used() {
             if !is_sure {
                 messages::warning(
-                    "this discards the new secret; to remove the old one, run `id-cli secret use` first",
+                    "this discards the new secret; to remove the old one, run `id-cli secret use` \
+                     first",
                 );
                 confirm("Discard the new secret and keep the old one?")?;
             }
@@ -271,7 +274,8 @@ impl Change {
             };
             return Err(error
                 .with_hint(format!(
-                    "run this on the operator's machine, or start the others with --secret-operator {operator}"
+                    "run this on the operator's machine, or start the others with \
+                     --secret-operator {operator}"
                 ))
                 .into());
         }
@@ -309,7 +313,8 @@ impl Change {
             lines.iter().for_each(|line| messages::note(line));
             if kept.is_empty() {
                 messages::note(
-                    "an attacker with the secret may have added some of them; list yours with `--keep`",
+                    "an attacker with the secret may have added some of them; list yours with \
+                     `--keep`",
                 );
             }
             confirm("Are all of them yours?")?;

@@ -29,7 +29,8 @@ pub(crate) async fn run(args: TicketArgs, ctx: &CommandContext) -> Result<Exit> 
     };
     let (node, whoami) = ask_first(&ask.nodes, answer).await?;
     let mut addr = announced_addr(&node, &whoami)?;
-    // A node that has just started announces no relay yet. On a private network, nothing else can look it up.
+    // A node that has just started announces no relay yet. On a private network, nothing else can
+    // look it up.
     let lacks_relay = addr.relay_urls().next().is_none() && addr.addrs.len() < MAX_ADDRS;
     if lacks_relay && args.node.is_none() && ask.network.is_private() {
         addr = ask.relay.urls().into_iter().take(1).fold(addr, EndpointAddr::with_relay_url);

@@ -26,7 +26,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 "this node's own lists exclude all peers that were found: {}",
                 listed(&excluded)
             ),
-            "remove them from --deny and --deny-file, or add them to --allow or --allow-file; then send the node SIGHUP",
+            "remove them from --deny and --deny-file, or add them to --allow or --allow-file; then \
+             send the node SIGHUP",
         ),
         (n, _, 0) => Finding::ok(STEP, format!("none of {n} peers refuses this node")),
         (n, _, n_refusing) => {

@@ -42,7 +42,8 @@ pub(super) fn sentence(findings: &[Finding], facts: &Facts) -> String {
         .unwrap_or_default();
     match n_peers {
         0 => format!(
-            "No fault was found, and no peer in network {} (topic `{}`): are other nodes running, with the same topic and secret{but}?",
+            "No fault was found, and no peer in network {} (topic `{}`): are other nodes running, \
+             with the same topic and secret{but}?",
             config.tag, config.topic
         ),
         1 => format!("No fault was found: 1 peer is known{but}."),

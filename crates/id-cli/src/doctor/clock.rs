@@ -33,7 +33,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             Finding::fault(
                 STEP,
                 format!(
-                    "this clock is about {} {direction} {whose}, so this node and its peers may reject each other's announcements{}",
+                    "this clock is about {} {direction} {whose}, so this node and its peers may \
+                     reject each other's announcements{}",
                     in_words(secs),
                     refused(facts)
                 ),

@@ -19,7 +19,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         return Finding::fault(
             STEP,
             format!("the DHT doesn't respond: {} bootstrap nodes were queried", dht.n_bootstrap),
-            "check whether a firewall drops UDP to port 6881. Meanwhile use --bootstrap, --bootstrap-dns or mDNS",
+            "check whether a firewall drops UDP to port 6881. Meanwhile use --bootstrap, \
+             --bootstrap-dns or mDNS",
         );
     }
     match (&dht.written, dht.read_back) {

@@ -33,7 +33,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 own.neighbours.len(),
                 n_unheard(own)
             ),
-            "check that it runs and is reachable; `id-cli explain NODE` shows the result of the last dial",
+            "check that it runs and is reachable; `id-cli explain NODE` shows the result of the \
+             last dial",
         ),
         (Own::Answers(own), _) => Finding::ok(
             STEP,

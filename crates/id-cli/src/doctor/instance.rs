@@ -14,7 +14,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         Instance::Crashed { pid } => Finding::fault(
             STEP,
             format!("no node runs: the last one (process {pid}) crashed or was killed"),
-            "start it again; for the cause, see its log (`journalctl -u id-node`, or `docker logs`), or `dmesg` if it was killed",
+            "start it again; for the cause, see its log (`journalctl -u id-node`, or `docker \
+             logs`), or `dmesg` if it was killed",
         ),
         Instance::Node { pid, tag, .. } if *tag == own.tag => {
             Finding::ok(STEP, format!("one node runs on the data directory (process {pid})"))
@@ -22,15 +23,18 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         Instance::Node { pid, topic, tag } => Finding::fault(
             STEP,
             format!(
-                "process {pid} already runs on this data directory, in another network ({tag}, topic `{topic}`) than these settings select ({}, topic `{}`)",
+                "process {pid} already runs on this data directory, in another network ({tag}, \
+                 topic `{topic}`) than these settings select ({}, topic `{}`)",
                 own.tag, own.topic
             ),
-            "give the second node its own --data-dir; or, to diagnose the running node, pass its --topic and --topic-secret-file",
+            "give the second node its own --data-dir; or, to diagnose the running node, pass its \
+             --topic and --topic-secret-file",
         ),
         Instance::Unknown(path) => Finding::fault(
             STEP,
             format!("another process holds {}", path.display()),
-            "a second node is starting, stopping or stuck: find it with `fuser` on that file, or give this node its own --data-dir",
+            "a second node is starting, stopping or stuck: find it with `fuser` on that file, or \
+             give this node its own --data-dir",
         ),
     }
 }

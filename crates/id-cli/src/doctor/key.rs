@@ -13,7 +13,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         return Finding::fault(
             STEP,
             other.clone(),
-            "one of the two data directories is a copy: stop the node that runs on the copy, delete `identity` there, and restart it to get a new identity",
+            "one of the two data directories is a copy: stop the node that runs on the copy, \
+             delete `identity` there, and restart it to get a new identity",
         );
     }
     match &facts.key {

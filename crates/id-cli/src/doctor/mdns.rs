@@ -25,9 +25,11 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (Ok(()), Some(ip), 0) if !hears_itself => Finding::fault(
             STEP,
             format!(
-                "a firewall of this machine drops packets to UDP port 5353: even its own query didn't arrive at {ip}"
+                "a firewall of this machine drops packets to UDP port 5353: even its own query \
+                 didn't arrive at {ip}"
             ),
-            "open the port (`ufw allow 5353/udp`, `firewall-cmd --add-service=mdns`), or pass --no-mdns",
+            "open the port (`ufw allow 5353/udp`, `firewall-cmd --add-service=mdns`), or pass \
+             --no-mdns",
         ),
         (Ok(()), Some(ip), 0) => Finding::ok(STEP, format!("no member responds on {ip}")),
         (Ok(()), Some(ip), n) => Finding::ok(STEP, format!("{n} members respond on {ip}")),

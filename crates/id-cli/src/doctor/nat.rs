@@ -23,7 +23,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         Some(true) => Finding::warning(
             STEP,
             format!(
-                "symmetric NAT: the router maps a new port for each destination; public addresses: {addrs}"
+                "symmetric NAT: the router maps a new port for each destination; public addresses: \
+                 {addrs}"
             ),
             "two peers behind symmetric NAT connect only through a relay; forward a UDP port and \
              give --bind, or keep a relay",

@@ -43,7 +43,8 @@ pub(super) fn judge(facts: &Facts) -> Option<Finding> {
     let seen = format!("{n_failed} of {n_dialled} listed peers can't be dialled. {reasons}");
     let mut advice: Vec<_> = failed.keys().map(|reason| reason.advice()).collect();
     advice.dedup();
-    // Peers behind NAT are a supported set-up, and the settings of strangers aren't the operator's fault.
+    // Peers behind NAT are a supported set-up, and the settings of strangers aren't the operator's
+    // fault.
     Some(match first <= Reason::SharedAddresses && facts.config.is_private {
         true => Finding::fault(Step::Peers, seen, advice.join("; ")),
         false => Finding::warning(Step::Peers, seen, advice.join("; ")),
@@ -60,7 +61,8 @@ impl Reason {
             _ if peer.addr.relay_urls().next().is_some() => Self::Relay,
             _ if answers => Self::Unannounced,
             _ if n_shared == peer.addr.addrs.len() => Self::SharedAddresses,
-            // Another node at a shared address, such as docker0's, doesn't explain the silence at the others.
+            // Another node at a shared address, such as docker0's, doesn't explain the silence at
+            // the others.
             FailKind::Handshake if n_shared == 0 => Self::OtherNode,
             _ => Self::Filtered,
         }

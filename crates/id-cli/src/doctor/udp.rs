@@ -25,10 +25,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (false, 1..) if is_deaf(facts) => Finding::fault(
             STEP,
             format!(
-                "a firewall of this machine drops incoming UDP: {} didn't answer, and even its own multicast didn't arrive",
+                "a firewall of this machine drops incoming UDP: {} didn't answer, and even its own \
+                 multicast didn't arrive",
                 names(false)
             ),
-            "allow incoming UDP, at least replies to outgoing packets (`nft list ruleset`, `ufw status`)",
+            "allow incoming UDP, at least replies to outgoing packets (`nft list ruleset`, `ufw \
+             status`)",
         ),
         (_, 0) => Finding::skipped(STEP, "no remote host was probed by UDP"),
         (true, _) => Finding::ok(STEP, format!("{} answered by UDP", names(true))),
@@ -43,7 +45,9 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                 "UDP doesn't get through: neither {} answered",
                 names(false).replace(" and ", " nor ")
             ),
-            "allow outgoing UDP and its replies, on this machine (`nft list ruleset`) and along the path (router, provider, container); without UDP, peers need a relay and the DHT is unreachable",
+            "allow outgoing UDP and its replies, on this machine (`nft list ruleset`) and along \
+             the path (router, provider, container); without UDP, peers need a relay and the DHT \
+             is unreachable",
         ),
     }
 }

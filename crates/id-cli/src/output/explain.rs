@@ -200,7 +200,8 @@ impl ExplainDocument {
                 format!("{name} may be down: its neighbours no longer hear from it.")
             }
             (Some("out_of_reach"), _) => format!(
-                "{name} has been out of reach for {for_so_long}: the queried node hears no peers, and may itself be isolated."
+                "{name} has been out of reach for {for_so_long}: the queried node hears no peers, \
+                 and may itself be isolated."
             ),
             (Some("left"), _) => {
                 format!("{name} has been gone for {for_so_long}: it left the network.")
@@ -212,12 +213,14 @@ impl ExplainDocument {
             }
             (None, Some("refused_expired")) => {
                 format!(
-                    "{name} isn't listed: its announcements are expired by the queried node's clock."
+                    "{name} isn't listed: its announcements are expired by the queried node's \
+                     clock."
                 )
             }
             (None, Some("refused_future_dated")) => {
                 format!(
-                    "{name} isn't listed: its announcements are future-dated by the queried node's clock."
+                    "{name} isn't listed: its announcements are future-dated by the queried node's \
+                     clock."
                 )
             }
             (None, Some(_)) => format!("{name} isn't listed: its last announcement was refused."),

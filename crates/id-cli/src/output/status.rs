@@ -269,7 +269,8 @@ impl Status {
         let count = |name| self.counters.get(name).copied().unwrap_or(0);
         let n_dated = count("refused_expired") + count("refused_future_dated");
         let clock = format!(
-            "{n_dated} announcements were refused for their timestamp, and none accepted: check this machine's clock"
+            "{n_dated} announcements were refused for their timestamp, and none accepted: check \
+             this machine's clock"
         );
         let is_clock_wrong = n_dated > 0 && self.table_size == 0 && count("believed") == 0;
         let clock = is_clock_wrong.then_some(("clock", clock));

@@ -21,7 +21,8 @@ pub(crate) fn seed(word: &str) -> Option<Seed> {
     seeds.pop().filter(|_| peers.is_empty() && seeds.is_empty())
 }
 
-/// Resolves a NODE argument of the command in `matches` to `id@ip:port`. `session` has the defaults of a REPL.
+/// Resolves a NODE argument of the command in `matches` to `id@ip:port`. `session` has the defaults
+/// of a REPL.
 pub(crate) fn resolve_node(
     seed: &Seed,
     matches: &ArgMatches,
@@ -42,7 +43,8 @@ pub(crate) fn resolve_node(
     Ok(format!("{}@{}", peer.id, addrs.join(",")))
 }
 
-/// Appends the nodes behind `seeds` to `peers`. A seed that fails is only reported, unless no peer is left to start from.
+/// Appends the nodes behind `seeds` to `peers`. A seed that fails is only reported, unless no peer
+/// is left to start from.
 pub(super) fn extend(
     peers: &mut Vec<PeerRef>,
     seeds: &[Seed],
@@ -73,7 +75,8 @@ fn network_of(command: &ArgMatches, session: Option<&NetworkArgs>) -> Result<Net
     super::network(&args, peers.iter())
 }
 
-/// Returns one result per seed. Uses its own thread, because callers are synchronous both inside and outside the runtime.
+/// Returns one result per seed. Uses its own thread, because callers are synchronous both inside
+/// and outside the runtime.
 fn resolve(
     seeds: &[Seed],
     network: &Network,

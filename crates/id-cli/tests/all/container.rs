@@ -73,7 +73,7 @@ fn image_copies_existing_files_and_no_secrets() {
             assert!(let_through.contains(source), ".dockerignore keeps {source} out");
         }
     }
-    // What cargo needs of a workspace.
+    // The files that cargo needs in a workspace.
     for needed in ["Cargo.toml", "Cargo.lock", "crates", "testing", "xtask"] {
         assert!(let_through.contains(&needed), "{needed}");
     }

@@ -72,7 +72,8 @@ pub(super) async fn configured(doctor: &DoctorRun) -> Vec<Peer> {
     join_all(all.map(|(peer, why)| ask(doctor, peer.clone(), why))).await
 }
 
-/// Queries the bootstrap peers that are given by host. An error names a host at which no node responds.
+/// Queries the bootstrap peers that are given by host. An error names a host at which no node
+/// responds.
 pub(super) async fn seeds(doctor: &DoctorRun) -> Vec<Result<Peer, String>> {
     let hosts = doctor.settings.hosts();
     // Any node will do here: the step `membership` reports a wrong secret.

@@ -92,6 +92,7 @@ fn no_bootstrap() -> CliError {
         "no bootstrap peer is given, and a private network contacts no third party",
     )
     .with_hint(
-        "name a NODE or --bootstrap PEER,…, omit --no-mdns to search the local network, or allow third parties with --relay default",
+        "name a NODE or --bootstrap PEER,…, omit --no-mdns to search the local network, or allow \
+         third parties with --relay default",
     )
 }

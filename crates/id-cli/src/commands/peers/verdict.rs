@@ -197,7 +197,8 @@ fn barren(document: &Document) -> Vec<String> {
     barren.sort_by_key(|(_, alone)| std::cmp::Reverse(alone.failed));
     let said = |(id, Alone { known, asked, failed, .. }): &(String, Alone)| {
         format!(
-            "{id} listed {known} peers that no other node listed; {failed} of the {asked} queried failed"
+            "{id} listed {known} peers that no other node listed; {failed} of the {asked} queried \
+             failed"
         )
     };
     let rest = barren.len().saturating_sub(MAX_NAMED);
