@@ -1,4 +1,4 @@
-//! What `explain` prints, as text and as JSON. Unknown is `None`.
+//! The output of `explain`, as text and as JSON. Unknown values are `None`.
 
 use std::{
     io::{self, Write},
@@ -21,37 +21,37 @@ use id_render::{
 
 use crate::output::{TOOL, introducers::Introducer};
 
-/// What a node answered.
+/// A node's response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) by: PublicKey,
     pub(crate) route: Route,
     pub(crate) explanation: Explanation<SignedAnnouncement>,
-    /// Where the peer is, and for how long it is gone.
+    /// The peer's state, and how long it has been gone.
     pub(crate) state: Option<(PeerState, Duration)>,
 }
 
-/// The document: the structs are the JSON, field by field.
+/// The JSON document.
 #[derive(Debug, Serialize)]
 pub(crate) struct ExplainDocument {
     format_version: &'static str,
     generated_at: String,
     tool: Tool,
-    /// Whom it is about.
+    /// The explained peer.
     node_id: String,
-    /// Whose knowledge it is. Its word, but for the announcement.
+    /// The queried node. Everything but the announcement is its unverified claim.
     answered_by: String,
     path: &'static str,
     rtt_ms: f64,
-    /// Where the peer is, as far as the node knows.
+    /// The peer's state according to the node.
     state: Option<&'static str>,
-    /// For how long it is gone; `None` of a peer that is there.
+    /// How long the peer has been gone; `None` if it is present.
     gone_secs: Option<f64>,
     /// Whether the peer is in the table.
     listed: bool,
-    /// What the peer says of itself; its signature was checked here.
+    /// The peer's announcement, with its signature verified by us.
     announcement: Option<Announcement>,
-    /// How the node knows it.
+    /// How the node learned of the peer.
     source: Option<&'static str>,
     told_by: Option<String>,
     /// How long ago the node last heard of it.
@@ -161,7 +161,7 @@ impl ExplainDocument {
         json::pretty(self, out)
     }
 
-    /// How it is, and where, in a few lines.
+    /// Writes the peer's state and addresses in a few lines.
     pub(crate) fn render_summary(&self, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "{}", self.sentence())?;
         let of_summary = ["addresses", "last dial", "next dial", "last refusal"];
@@ -170,7 +170,7 @@ impl ExplainDocument {
         self.print([("node id", self.node_id.clone())].into_iter().chain(lines).collect(), out)
     }
 
-    /// How it is, then one `key: value` a line, the values below each other.
+    /// Writes the peer's state, then all fields as aligned `key: value` lines.
     pub(crate) fn render_text(&self, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "{}", self.sentence())?;
         self.print(self.lines(), out)
@@ -184,7 +184,7 @@ impl ExplainDocument {
         out.flush()
     }
 
-    /// What people want to know first.
+    /// Summarizes the peer's state in one sentence.
     fn sentence(&self) -> String {
         let name = self.announcement.as_ref().and_then(|it| it.name.as_deref());
         let name = name
@@ -197,29 +197,34 @@ impl ExplainDocument {
                 format!("{name} is up{}.", heard.unwrap_or_default())
             }
             (Some("suspected"), _) => {
-                format!("{name} may be down: peers that were connected to it don't hear it.")
+                format!("{name} may be down: its neighbours no longer hear from it.")
             }
             (Some("out_of_reach"), _) => format!(
-                "{name} has been out of reach for {for_so_long}: the node that was asked hears nobody, and may be cut off itself."
+                "{name} has been out of reach for {for_so_long}: the queried node hears no peers, \
+                 and may itself be isolated."
             ),
             (Some("left"), _) => {
-                format!("{name} has been gone for {for_so_long}: it said goodbye.")
+                format!("{name} has been gone for {for_so_long}: it left the network.")
             }
             (Some(_), _) => {
-                format!("{name} has been gone for {for_so_long}: it fell silent without a goodbye.")
+                format!(
+                    "{name} has been gone for {for_so_long}: it stopped responding without leaving."
+                )
             }
             (None, Some("refused_expired")) => {
                 format!(
-                    "{name} isn't listed: by the clock of the node that was asked, its announcements are too old."
+                    "{name} isn't listed: its announcements are expired by the queried node's \
+                     clock."
                 )
             }
             (None, Some("refused_future_dated")) => {
                 format!(
-                    "{name} isn't listed: by the clock of the node that was asked, its announcements are of the future."
+                    "{name} isn't listed: its announcements are future-dated by the queried node's \
+                     clock."
                 )
             }
             (None, Some(_)) => format!("{name} isn't listed: its last announcement was refused."),
-            (None, None) => format!("{name} isn't known to the node that was asked."),
+            (None, None) => format!("{name} is unknown to the queried node."),
         }
     }
 
@@ -227,7 +232,7 @@ impl ExplainDocument {
         let announcement = self.announcement.as_ref();
         vec![
             ("peer", self.node_id.clone()),
-            ("asked", format!("{}, which says all that follows", self.answered_by)),
+            ("asked", format!("{} (the source of everything below)", self.answered_by)),
             ("state", self.state_text()),
             ("in its table", if self.listed { "yes" } else { "no" }.to_owned()),
             ("known by", self.source_text()),
@@ -257,8 +262,8 @@ impl ExplainDocument {
 
     fn source_text(&self) -> String {
         match (self.source, &self.told_by) {
-            (Some("own"), _) => "itself: it is the node that was asked".to_owned(),
-            (_, Some(by)) => format!("what {} told", text::short_id(by)),
+            (Some("own"), _) => "itself: it is the queried node".to_owned(),
+            (_, Some(by)) => format!("report from {}", text::short_id(by)),
             (source, _) => text::string(source),
         }
     }
@@ -325,9 +330,9 @@ impl NextDial {
     fn sentence(&self) -> String {
         let why = match self.why.as_str() {
             "under_way" => return "now, it is under way".to_owned(),
-            "verify" => "to see whether it is there, in its turn",
+            "verify" => "to verify it",
             "silent" => "if it stays silent",
-            "lost" => "to see whether it is back",
+            "lost" => "to reconnect",
             other => other,
         };
         format!("{} at the earliest, {why}", after(self.in_secs))
@@ -344,7 +349,7 @@ impl LastRefusal {
     }
 
     fn sentence(&self) -> String {
-        let by = self.by.as_deref().map(|by| format!(", brought by {}", text::short_id(by)));
+        let by = self.by.as_deref().map(|by| format!(", delivered by {}", text::short_id(by)));
         format!("{}: {}{}", ago(self.age_secs), self.reason, by.unwrap_or_default())
     }
 }
@@ -361,7 +366,7 @@ impl Departed {
 
     fn sentence(&self) -> String {
         format!(
-            "{}: {}; what it said up to sequence number {} is refused for another {}",
+            "{}: {}; announcements up to sequence number {} are refused for another {}",
             ago(self.age_secs),
             self.reason,
             self.seq,
@@ -377,7 +382,7 @@ impl Lost {
 
     fn sentence(&self) -> String {
         let (since, left) = (ago(self.age_secs), duration(self.given_up_in_secs));
-        format!("{since}; it is looked for another {left}")
+        format!("{since}; redialled for another {left}")
     }
 }
 

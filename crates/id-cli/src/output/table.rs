@@ -1,4 +1,4 @@
-//! The table for eyes: what people know of a machine first. Plain text, as wide as it needs to be: never wrapped, cut or coloured.
+//! The `peers` table: plain text that is never wrapped, truncated or coloured.
 
 use std::{
     cmp::Ordering,
@@ -13,17 +13,19 @@ use id_render::{Document, Extras, GonePeer, Peer, text};
 
 /// Spaces between two columns.
 const GAP: u16 = 2;
+/// Width beyond which the default table omits commits from VERSION.
+const WIDTH: usize = 80;
 
-/// How much of each peer is shown.
+/// The selection of columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
-    /// Who it is, where, and how it is.
+    /// Name, address, status, age, version and tags.
     Usual,
-    /// How it was found and reached, too.
+    /// Also id, path, RTT, depth, source and blob count.
     All,
 }
 
-/// A column, and what it has for those who are there and those who are gone.
+/// A column, with its cell for a listed peer and for a gone one.
 struct Column<'a> {
     title: &'static str,
     is_number: bool,
@@ -31,14 +33,21 @@ struct Column<'a> {
     gone: fn(&GonePeer) -> String,
 }
 
-/// Sorted by name. Those who are gone stand below the others.
+/// Writes the table, sorted by name, with gone peers last.
 pub(crate) fn render(
     document: &Document,
     extras: &Extras,
     detail: Detail,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let columns = columns(extras, detail);
+    let mut table = lines(document, extras, &columns(extras, detail, true));
+    if detail == Detail::Usual && table.iter().any(|line| line.chars().count() > WIDTH) {
+        table = lines(document, extras, &columns(extras, detail, false));
+    }
+    table.iter().try_for_each(|line| writeln!(out, "{line}"))
+}
+
+fn lines(document: &Document, extras: &Extras, columns: &[Column<'_>]) -> Vec<String> {
     let mut peers = document.peers.clone();
     prefer_distinct_addresses(&mut peers);
     peers.sort_by(|a, b| by_name((&a.name, &a.node_id), (&b.name, &b.node_id)));
@@ -61,7 +70,7 @@ pub(crate) fn render(
             cells.set_cell_alignment(CellAlignment::Right);
         }
     }
-    table.lines().try_for_each(|line| writeln!(out, "{}", line.trim_end()))
+    table.lines().map(|line| line.trim_end().to_owned()).collect()
 }
 
 /// Moves addresses that many peers announce, such as docker0's, to the end of each list.
@@ -76,7 +85,7 @@ fn prefer_distinct_addresses(peers: &mut [Peer]) {
     }
 }
 
-fn columns(extras: &Extras, detail: Detail) -> Vec<Column<'_>> {
+fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'_>> {
     let column = |title, peer, gone| Column { title, is_number: false, peer, gone };
     let number =
         |title, peer| Column { title, is_number: true, peer, gone: |_| text::string(None) };
@@ -101,9 +110,16 @@ fn columns(extras: &Extras, detail: Detail) -> Vec<Column<'_>> {
         column("SEEN", Box::new(|peer| text::age(peer.age_secs)), |peer| {
             text::age(Some(peer.gone_secs))
         }),
-        column("VERSION", Box::new(|peer| text::string(peer.shown_version())), |peer| {
-            text::string(peer.shown_version())
-        }),
+        match shows_commits {
+            true => {
+                column("VERSION", Box::new(|peer| text::string(peer.shown_version())), |peer| {
+                    text::string(peer.shown_version())
+                })
+            }
+            false => column("VERSION", Box::new(|peer| release(peer.shown_version())), |peer| {
+                release(peer.shown_version())
+            }),
+        },
     ]);
     if detail == Detail::All {
         columns.extend([
@@ -125,10 +141,15 @@ fn columns(extras: &Extras, detail: Detail) -> Vec<Column<'_>> {
     columns
 }
 
-/// Who has no name is called by the first digits of its id, as in other commands.
+/// Returns the name, or the short id of an unnamed peer.
 fn name(name: &Option<String>, node_id: &str) -> String {
     let named = name.as_deref().filter(|name| !name.trim().is_empty());
     named.map_or_else(|| text::short_id(node_id).to_owned(), |name| text::string(Some(name)))
+}
+
+/// Returns a version without its `+commit`.
+fn release(version: Option<&str>) -> String {
+    text::string(version.and_then(|version| version.split('+').next()))
 }
 
 fn by_name(a: (&Option<String>, &String), b: (&Option<String>, &String)) -> Ordering {
@@ -177,7 +198,19 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
     }
 
     #[test]
-    fn more_detail_says_how_each_was_reached() {
+    fn commit_is_omitted_only_to_fit_eighty_columns() {
+        let mut document = samples::partial();
+        document.peers[0].agent = Some("id-node/0.1.1+05d117e".to_owned());
+        let narrow = shown(&document, Detail::Usual);
+        assert!(narrow.contains(" 0.1.1 ") && narrow.contains(" 0.1.0 "), "{narrow}");
+        assert!(narrow.lines().all(|line| line.chars().count() <= WIDTH), "{narrow}");
+        assert!(shown(&document, Detail::All).contains(" 0.1.1+05d117e "));
+        document.peers.truncate(1);
+        assert!(shown(&document, Detail::Usual).contains(" 0.1.1+05d117e "));
+    }
+
+    #[test]
+    fn verbose_table_adds_columns() {
         snapbox::assert_data_eq!(
             shown(&samples::partial(), Detail::All),
             snapbox::str![[r#"
@@ -216,7 +249,7 @@ cellar�     fd1724385a  192.0.2.9  lost             1h00m  0.1.0    -         
     }
 
     #[test]
-    fn no_peers_are_a_header() {
+    fn empty_table_has_a_header() {
         let shown = samples::rendered(crate::output::Format::Table, &samples::empty());
         assert_eq!(shown.lines().count(), 1);
     }

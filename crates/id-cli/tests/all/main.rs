@@ -1,6 +1,6 @@
-//! What `id-cli` does, as its users see it.
+//! End-to-end tests of `id-cli`.
 //!
-//! One program, because each that has a node in it takes half a minute to build.
+//! They form one binary, because each binary that links a node takes half a minute to build.
 
 mod blobs;
 mod cli;
@@ -8,8 +8,9 @@ mod container;
 mod diff;
 mod doctor;
 mod folders;
-mod handing;
+mod import;
 mod nodes;
+mod put_secrets;
 mod real_nodes;
 mod released;
 mod repl;

@@ -1,4 +1,4 @@
-//! Handing what was found to a node.
+//! Import of the found peers into a node (`--discover`).
 
 use std::{fmt, pin::pin};
 
@@ -21,12 +21,12 @@ use crate::{
 };
 use id_render::{Handed, HandedOver};
 
-/// Hands over what `outcome` holds, and notes in it what came of that. A failure is noted, too: what was
-/// found is printed in any case.
+/// Imports the peers in `outcome`, and records the result there. A failure is recorded too, because
+/// the peers are printed either way.
 pub(super) async fn perform(
     handover: &Handover,
     settings: &PeersSettings,
-    host: &CommandContext,
+    ctx: &CommandContext,
     outcome: &mut Outcome,
     interrupt: &mut Interrupt,
 ) {
@@ -36,39 +36,39 @@ pub(super) async fn perform(
         Ok(to) => {
             let found: Vec<_> = found.into_iter().filter(|it| it.node_id != to.node.id).collect();
             let n_found = found.len() as u64;
-            let handing = hand(to, &settings.network, host, found, &mut handed);
+            let handing = hand(to, &settings.network, ctx, found, &mut handed);
             let ended = tokio::select! {
-                // What was interrupted before isn't begun.
+                // Don't start after an earlier interrupt.
                 biased;
                 () = interrupt.asked() => Err(failed("interrupted")),
-                () = sleep(settings.limits.timeout) => Err(failed("it takes longer than --timeout")),
+                () = sleep(settings.limits.timeout) => Err(failed("exceeded --timeout")),
                 ended = handing => ended,
             };
             ended.map_err(|stop| about(stop, &handover.whose, handed.handed, n_found))
         }
         Err(stop) => Err(about(copy(stop), &handover.whose, 0, found.len() as u64)),
     };
-    if settings.progress.is_chatty() && (ended.is_ok() || handed.handed > 0) {
-        stderr::note(&said(&handed, &handover.whose));
+    if settings.progress.prints_notes() && (ended.is_ok() || handed.handed > 0) {
+        stderr::note(&summary(&handed, &handover.whose));
     }
     let none = ended.is_err() && handed.handed == 0;
     outcome.document.discover = if none { HandedOver::Nothing } else { HandedOver::Done(handed) };
     outcome.not_handed = ended.err();
 }
 
-/// Hands over all of `found`; `handed` tells how far it is.
+/// Imports `found`, tracking progress in `handed`.
 async fn hand(
     to: &Receiver,
     network: &Network,
-    host: &CommandContext,
+    ctx: &CommandContext,
     found: Vec<SignedAnnouncement>,
     handed: &mut Handed,
 ) -> Result<(), CliError> {
     if found.is_empty() {
         return Ok(());
     }
-    let endpoint = host.endpoint(to.relay.clone(), Some(to.key.clone())).await;
-    let endpoint = endpoint.context("can't hand anything over");
+    let endpoint = ctx.endpoint(to.relay.clone(), Some(to.key.clone())).await;
+    let endpoint = endpoint.context("can't import the peers");
     let client = Client::new(endpoint.map_err(|error| failed(format!("{error:#}")))?);
     let asked: Result<(), AskError> = async {
         let session = client.with_network(network.clone()).connect(to.node.clone()).await?;
@@ -86,7 +86,7 @@ fn refused(error: &AskError, to: &Receiver) -> CliError {
     let stop = failed(format!("{} ({})", error.kind, error.message));
     match error.kind {
         FailKind::NotOperator => stop.with_hint(format!(
-            "its operator names by --operator who may; this key's id is {}",
+            "the node's operator must add this key's id: --operator {}",
             to.key.public()
         )),
         kind => match hint(kind.as_str()) {
@@ -104,17 +104,17 @@ fn copy(stop: &CliError) -> CliError {
     CliError { exit: Exit::Failure, message: stop.message.clone(), hint: stop.hint.clone() }
 }
 
-/// The same with what wasn't done.
+/// Prefixes the error with the number of imported peers.
 fn about(stop: CliError, whose: &str, n_handed: u64, n_found: u64) -> CliError {
     let message = match n_handed {
-        0 => format!("nothing was handed to {whose}: {}", stop.message),
-        n => format!("only {n} of {n_found} were handed to {whose}: {}", stop.message),
+        0 => format!("nothing was imported into {whose}: {}", stop.message),
+        n => format!("only {n} of {n_found} were imported into {whose}: {}", stop.message),
     };
     CliError { message, ..stop }
 }
 
-/// What came of it, for people.
-fn said(handed: &Handed, whose: &str) -> String {
+/// Formats the result of an import.
+fn summary(handed: &Handed, whose: &str) -> String {
     let Handed { handed, new, known, refused } = handed;
     let n_refused: u64 = refused.values().sum();
     let reasons: Vec<_> = refused.iter().map(|(reason, n)| format!("{reason} {n}")).collect();
@@ -132,9 +132,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_came_of_it_is_said_in_one_line() {
+    fn summary_counts_by_outcome() {
         let mut handed = Handed::default();
-        assert_eq!(said(&handed, "x"), "handed 0 to x: 0 new, 0 known, 0 refused");
+        assert_eq!(summary(&handed, "x"), "handed 0 to x: 0 new, 0 known, 0 refused");
         let word = |reason| Word::new(reason).unwrap();
         let report = DiscoverReport {
             n_new: 12,
@@ -149,17 +149,17 @@ mod tests {
             ..DiscoverReport::default()
         });
         assert_eq!(
-            said(&handed, "this machine's node"),
+            summary(&handed, "this machine's node"),
             "handed 44 to this machine's node: 13 new, 27 known, 4 refused (expired 2, strange 2)"
         );
     }
 
     #[test]
-    fn what_was_not_handed_over_is_said_with_how_far_it_was() {
+    fn error_reports_partial_import() {
         let stop = about(failed("lost"), "x", 0, 41);
-        assert_eq!(stop.to_string(), "nothing was handed to x: lost");
+        assert_eq!(stop.to_string(), "nothing was imported into x: lost");
         let stop = about(failed("lost").with_hint("look"), "x", 20, 41);
-        assert_eq!(stop.to_string(), "only 20 of 41 were handed to x: lost");
+        assert_eq!(stop.to_string(), "only 20 of 41 were imported into x: lost");
         assert_eq!((stop.exit, stop.hint.as_deref()), (Exit::Failure, Some("look")));
     }
 }
