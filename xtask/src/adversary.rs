@@ -11,16 +11,19 @@ mod verdict;
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 
 use self::{
     arena::Arena,
     play::{Network, Terms},
-    roles::Scenario,
+    roles::{Demands, Scenario},
     verdict::Row,
 };
-use crate::project::Project;
+use crate::{
+    project::{Binaries, Project},
+    test::Share,
+};
 
 /// Attacks a network of real nodes, role by role, and measures what its users feel of it.
 ///
@@ -47,6 +50,10 @@ pub(crate) struct Adversary {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=60))]
     interval: u64,
 
+    /// Don't fail on response times, whose bounds assume an otherwise idle machine
+    #[arg(long)]
+    no_speed_bounds: bool,
+
     /// Take the programs that an earlier build left
     #[arg(long)]
     no_build: bool,
@@ -67,8 +74,7 @@ impl Adversary {
             return self.play(project, &scenarios);
         }
         if let Some(obstacle) = arena::obstacle() {
-            println!("SKIP     no adversary can be let loose here: {obstacle}");
-            return Ok(());
+            bail!("the adversary can't run here: {obstacle}");
         }
         let binaries = match self.no_build {
             true => project.built_binaries()?,
@@ -84,6 +90,7 @@ impl Adversary {
         for (flag, value) in numbers {
             args.extend([flag.to_owned(), value.to_string()]);
         }
+        args.extend(self.no_speed_bounds.then(|| "--no-speed-bounds".to_owned()));
         args
     }
 
@@ -97,22 +104,29 @@ impl Adversary {
         let company = Network::of(&binaries, terms)?;
         let mut rows = Vec::new();
         for scenario in scenarios {
-            let row = match scenario.obstacle {
-                Some(obstacle) => Row::skipped(scenario, obstacle),
-                None => {
-                    eprintln!("==> {}: {}", scenario.name, scenario.does);
-                    Row::of(scenario, company.play(scenario))
-                }
-            };
+            eprintln!("==> {}: {}", scenario.name, scenario.does);
+            let row = Row::of(scenario, company.play(scenario), !self.no_speed_bounds);
             eprintln!("{}", row.details());
             rows.push(row);
         }
         println!("{}", verdict::table(&rows));
         match rows.iter().filter(|row| row.is_failure()).count() {
             0 => Ok(()),
-            n => bail!("{n} of {} roles got through", rows.len()),
+            n => bail!("{n} of {} roles failed", rows.len()),
         }
     }
+}
+
+/// Plays the roles of one share for `cargo xtask test`, briefly and without bounds on speed.
+pub(crate) fn check(binaries: &Binaries, share: Share) -> Result<()> {
+    for scenario in share.select(roles::ALL) {
+        // A gap between announcements is a fault only after 30 s, so those roles must last longer.
+        let secs = if scenario.demands == Demands::Announcements { "45" } else { "20" };
+        let args = [scenario.name, "--secs", secs, "--no-speed-bounds"].map(str::to_owned);
+        let command = || format!("cargo xtask adversary {}", args.join(" "));
+        Arena::new(binaries)?.run(&args).with_context(command)?;
+    }
+    Ok(())
 }
 
 fn list() -> Result<()> {

@@ -9,7 +9,10 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::Value;
 
-use crate::project::{Project, capture, succeeds};
+use crate::{
+    architecture::WASM,
+    project::{Project, capture, succeeds},
+};
 
 /// The crates that people use, each behind those that it needs.
 const CRATES: [&str; 6] = ["id-proto", "id-client", "id-discovery", "id-ffi", "id-node", "id-cli"];
@@ -35,7 +38,7 @@ const SYSTEMS: [System; 5] = [
     System { name: "ios", target: "aarch64-apple-ios", without: &[] },
     System {
         name: "browsers",
-        target: "wasm32-unknown-unknown",
+        target: WASM,
         without: &[
             ("id-discovery", "a page has no sockets"),
             ("id-ffi", "a page has no sockets"),
@@ -85,6 +88,22 @@ pub(crate) fn check_others(project: &Project) -> Result<Option<String>> {
     compile(project, SYSTEMS.iter().filter(|system| **system != WINDOWS))
 }
 
+/// Returns a message if the standard library for Windows is missing.
+pub(crate) fn missing_windows_target() -> Option<String> {
+    missing_targets([&WINDOWS])
+}
+
+/// Returns a message if the standard library for any other system is missing.
+pub(crate) fn missing_other_target() -> Option<String> {
+    missing_targets(SYSTEMS.iter().filter(|system| **system != WINDOWS))
+}
+
+fn missing_targets<'a>(systems: impl IntoIterator<Item = &'a System>) -> Option<String> {
+    let targets = systems.into_iter().map(|system| system.target);
+    let missing = targets.filter(|target| !is_installed(target)).collect::<Vec<_>>().join(" ");
+    (!missing.is_empty()).then(|| format!("a target is missing (rustup target add {missing})"))
+}
+
 /// Compiles the crates for each system, and prints a table; what is missing for it, if anything is.
 fn compile<'a>(
     project: &Project,
@@ -112,6 +131,12 @@ fn compile<'a>(
             row += &format!(" {verdict} |");
         }
         println!("{row}");
+        if system.target == WASM {
+            // Beside id-client, id-proto would get features that it doesn't enable itself.
+            let mut alone = project.cargo(["check", "--locked", "--quiet", "--target", WASM]);
+            let alone = capture(alone.args(["--package", "id-proto"]));
+            faults.extend(alone.err().map(|error| format!("{error:#}")));
+        }
     }
     match faults.is_empty() {
         true => Ok(None),
@@ -119,12 +144,15 @@ fn compile<'a>(
     }
 }
 
-/// Has rustup fetch the library, where it can.
+/// Returns whether the standard library for `target` is available, after installing it if needed.
 fn has_library(target: &str) -> bool {
-    let sysroot =
-        capture(Command::new("rustc").args(["--print", "target-libdir", "--target", target]));
-    let is_there = || sysroot.as_ref().is_ok_and(|dir| Path::new(dir.trim()).exists());
-    is_there() || succeeds(Command::new("rustup").args(["target", "add", target])) && is_there()
+    is_installed(target)
+        || succeeds(Command::new("rustup").args(["target", "add", target])) && is_installed(target)
+}
+
+fn is_installed(target: &str) -> bool {
+    let dir = capture(Command::new("rustc").args(["--print", "target-libdir", "--target", target]));
+    dir.is_ok_and(|dir| Path::new(dir.trim()).exists())
 }
 
 /// What a system's compiler made of the crates.

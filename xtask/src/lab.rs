@@ -1,11 +1,12 @@
 //! `cargo xtask lab`: real nodes, each in a network namespace of its own, and a real mainline DHT.
 //!
-//! A scenario is run by this very program, started anew inside a sandbox: user, network, mount and
-//! process namespaces that nothing leaves and of which the kernel removes everything, however the
-//! scenario ends. What it found comes back as a line of JSON. See docs/testing.md.
+//! Each scenario runs in a new instance of this program, inside user, network, mount and PID
+//! namespaces. No packet leaves them, and the kernel cleans them up however the scenario ends. The
+//! result is returned as a line of JSON. See docs/testing.md.
 
 mod network;
 mod report;
+mod runner;
 mod runs;
 mod sandbox;
 mod scenarios;
@@ -14,23 +15,25 @@ mod world;
 
 use std::{
     path::{Path, PathBuf},
-    sync::Mutex,
-    thread,
+    process,
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 
+pub(crate) use self::sandbox::obstacle;
 use self::{
-    report::{Finding, Verdict},
+    report::{Figure, Finding, Verdict},
     sandbox::{Programs, Sandbox},
     scenarios::Scenario,
     world::{Tools, World},
 };
 use crate::{
-    project::{Binaries, Project},
-    test::When,
+    namespaces,
+    outcome::{Limit, Outcome, Skip},
+    project::{Binaries, Project, succeeds},
+    test::{Share, When},
 };
 
 /// Runs real nodes in network namespaces, joined by a bridge, beside a real mainline DHT.
@@ -45,7 +48,7 @@ pub(crate) struct Lab {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Says which scenarios there are
+    /// Lists the scenarios
     List,
     /// Runs scenarios, and prints what each shows, its figure and its bound
     Run(Run),
@@ -60,13 +63,13 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Run {
-    /// Their names, `heal-*` for all that begin so, or `all`
+    /// Scenario names, a prefix such as `heal-*`, or `all`
     #[arg(value_name = "SCENARIO", required = true)]
     scenarios: Vec<String>,
-    /// How often each is run; the median counts
+    /// Runs of each scenario; the median time counts, and any violation fails
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=99))]
     times: u8,
-    /// How many run at the same time; each has a network and processes of its own, and all share the processor
+    /// Concurrent scenarios; one that only exceeds a time bound is run again, alone
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
     at_once: u8,
     /// Take the programs that an earlier build left
@@ -120,26 +123,49 @@ impl Lab {
     }
 }
 
-/// How many scenarios run at a time in `cargo xtask test`. Origin: tried on two cores; they mostly wait.
+/// Concurrent scenarios in `cargo xtask test`. Origin: tried on two cores; they mostly wait.
 const AT_ONCE: u8 = 6;
 
-/// Runs the scenarios that belong to `cargo xtask test`. `Some` says why they can't be run here.
-pub(crate) fn run_of(binaries: &Binaries, when: When) -> Result<Option<String>> {
-    if let Some(obstacle) = sandbox::obstacle() {
-        return Ok(Some(obstacle));
+/// Runs the scenarios of a schedule for `cargo xtask test`: all of them, or one share.
+pub(crate) fn check(binaries: &Binaries, when: When, share: Option<Share>) -> Result<Outcome> {
+    let mut scenarios = scenarios::of(when);
+    if let Some(share) = share {
+        scenarios = share.select(scenarios);
     }
-    run_all(&Programs::of_build(binaries), &scenarios::of(when), 1, AT_ONCE)?;
-    Ok(None)
+    let mut outcome = run_all(&Programs::of_build(binaries), &scenarios, 1, AT_ONCE)?;
+    let netem = "tc qdisc add dev lo root netem delay 1ms";
+    if network::no_tap().is_some() && namespaces::obstacle(&[], netem).is_some() {
+        outcome.skip("packet delay", Skip::Machine(Limit::PacketDelay));
+    }
+    Ok(outcome)
 }
 
-/// Runs a scenario, and returns what it found in words.
+/// Returns a message if a tool that only some scenarios need is missing.
+pub(crate) fn missing_helper() -> Option<String> {
+    let has = |program, flag| succeeds(process::Command::new(program).arg(flag));
+    let packages = [
+        (has("nft", "--version"), "nftables"),
+        (has("tc", "-V"), "iproute2"),
+        (network::faketime().is_some(), "libfaketime"),
+        (world::has_libtorrent(), "python3-libtorrent"),
+        (world::has_prometheus(), "prometheus"),
+    ];
+    let missing: Vec<_> = packages.iter().filter(|(has, _)| !has).map(|(_, name)| *name).collect();
+    (!missing.is_empty()).then(|| format!("the lab lacks packages: {}", missing.join(", ")))
+}
+
+/// Runs a scenario, and returns its note.
 pub(crate) fn look(binaries: &Binaries, name: &str) -> Result<String> {
     if let Some(obstacle) = sandbox::obstacle() {
         return Ok(format!("skipped: the lab can't run here: {obstacle}"));
     }
     let scenarios = scenarios::named(&[name.to_owned()])?;
     let scenario = scenarios.first().context("a name is of one scenario")?;
-    Ok(run_in_sandbox(&Programs::of_build(binaries), scenario)?.note)
+    let finding = run_in_sandbox(&Programs::of_build(binaries), scenario)?;
+    Ok(match finding.figure {
+        Figure::Skipped(cause) => format!("skipped: {cause}"),
+        _ => finding.note,
+    })
 }
 
 fn list() -> Result<()> {
@@ -164,8 +190,7 @@ impl Run {
     fn run(&self, project: &Project) -> Result<()> {
         let scenarios = scenarios::named(&self.scenarios)?;
         if let Some(obstacle) = sandbox::obstacle() {
-            println!("SKIP     the lab can't run here: {obstacle}");
-            return Ok(());
+            bail!("the lab can't run here: {obstacle}");
         }
         let build = match self.no_build {
             true => project.built_binaries()?,
@@ -175,7 +200,9 @@ impl Run {
         if let Some(dir) = &self.programs {
             programs.tested = Binaries::in_dir(dir)?;
         }
-        run_all(&programs, &scenarios, self.times, self.at_once)
+        let outcome = run_all(&programs, &scenarios, self.times, self.at_once)?;
+        outcome.remarks().for_each(|remark| println!("{remark}"));
+        Ok(())
     }
 }
 
@@ -192,59 +219,17 @@ impl Up {
     }
 }
 
-/// Runs scenarios, at most `at_once` at the same time, and prints what became of each when it has ended. Bounds are those
-/// of a quiet machine: whatever misses one beside others is run once more, alone.
-fn run_all(programs: &Programs, scenarios: &[&Scenario], times: u8, at_once: u8) -> Result<()> {
-    let mut failed = run_at_once(programs, scenarios, times, at_once)?;
-    if at_once > 1 && !failed.is_empty() {
-        println!("once more, one at a time:");
-        failed = run_at_once(programs, &failed, times, 1)?;
-    }
-    match failed.len() {
-        0 => Ok(()),
-        n => bail!("{n} of {} scenarios failed", scenarios.len()),
-    }
-}
-
-/// Returns those that failed.
-fn run_at_once<'a>(
-    programs: &Programs,
-    scenarios: &[&'a Scenario],
-    times: u8,
-    at_once: u8,
-) -> Result<Vec<&'a Scenario>> {
-    let waiting = Mutex::new(scenarios.iter());
-    let next = || waiting.lock().ok()?.next().copied();
-    let work = || -> Result<Vec<&'a Scenario>> {
-        let mut failed = Vec::new();
-        while let Some(scenario) = next() {
-            if run_times(programs, scenario, times)?.is_failure() {
-                failed.push(scenario);
-            }
-        }
-        Ok(failed)
-    };
-    let failed: Vec<_> = thread::scope(|scope| {
-        let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(work)).collect();
-        let ends = workers.into_iter().map(|worker| worker.join().expect("a worker panics never"));
-        ends.collect::<Result<_>>()
-    })?;
-    Ok(failed.concat())
-}
-
-fn run_times(programs: &Programs, scenario: &Scenario, times: u8) -> Result<Verdict> {
-    let findings: Vec<Finding> =
-        (0..times).map(|_| run_in_sandbox(programs, scenario)).collect::<Result<_>>()?;
-    let verdict = Verdict::of(scenario.bound, &findings);
-    println!("{}", report::lines(scenario, &findings, &verdict));
-    Ok(verdict)
+fn run_all(programs: &Programs, all: &[&Scenario], times: u8, at_once: u8) -> Result<Outcome> {
+    runner::run_all(all, at_once, |scenario| {
+        (0..times).map(|_| run_in_sandbox(programs, scenario).context(scenario.name)).collect()
+    })
 }
 
 fn run_in_sandbox(programs: &Programs, scenario: &Scenario) -> Result<Finding> {
     let sandbox = Sandbox::new(programs)?;
     let answer = sandbox.ask(&["scenario".to_owned(), scenario.name.to_owned()])?;
-    let line = answer.lines().last().context("the sandbox ended without an answer")?;
-    Finding::from_json(line).with_context(|| format!("the sandbox answered {line}"))
+    let line = answer.lines().last().context("the sandbox exited without a result")?;
+    serde_json::from_str(line).with_context(|| format!("invalid result from the sandbox: {line}"))
 }
 
 impl Inside {
@@ -253,7 +238,7 @@ impl Inside {
         match &self.task {
             Task::Scenario { name } => {
                 let finding = run_scenario(tools, &self.scratch, name)?;
-                println!("{}", finding.to_json());
+                println!("{}", serde_json::to_string(&finding)?);
                 Ok(())
             }
             Task::Up(up) => keep_up(tools, &self.scratch, up),
@@ -266,7 +251,8 @@ fn run_scenario(tools: Tools, scratch: &Path, name: &str) -> Result<Finding> {
         bail!("one scenario at a time");
     };
     let mut world = World::new(tools, scratch, scenario.n_hosts)?;
-    let finding = (scenario.run)(&mut world).unwrap_or_else(Finding::broken);
+    let finding =
+        (scenario.run)(&mut world).unwrap_or_else(|error| Finding::failed(format!("{error:#}")));
     if Verdict::of(scenario.bound, std::slice::from_ref(&finding)).is_failure() {
         sandbox::keep_files(scratch, name)?;
     }

@@ -11,6 +11,7 @@ mod demo;
 mod documents;
 mod elsewhere;
 mod examples;
+mod features;
 mod fuzz;
 mod lab;
 mod logs;
@@ -19,6 +20,7 @@ mod manual;
 mod metrics;
 mod namespaces;
 mod numbers;
+mod outcome;
 mod outside;
 mod package;
 mod page;
@@ -66,7 +68,7 @@ enum Command {
     Service(service::Service),
     /// Lets nodes come and go for hours, and watches tables and memory
     Soak(soak::Soak),
-    /// Finds everyday faults; --all also runs long tests and those that need other tools
+    /// Runs the everyday checks; --all adds long tests and those that need other tools
     #[command(visible_alias = "ci")]
     Test(test::Test),
     /// Checks that today's programs and libraries keep what the last release promised

@@ -78,8 +78,8 @@ fn look(project: &Project, binaries: &Binaries, page: &Page) -> Result<()> {
     Ok(())
 }
 
-/// What the example page of `id-client` can't be built without.
-fn crawler_obstacle(project: &Project) -> Option<String> {
+/// Returns the missing prerequisite of `id-client`'s example page, if any.
+pub(crate) fn crawler_obstacle(project: &Project) -> Option<String> {
     let lock = fs::read_to_string(project.root.join("Cargo.lock")).unwrap_or_default();
     let version = lock.split_once("name = \"wasm-bindgen\"\nversion = \"").map(|(_, rest)| rest);
     let version = version.and_then(|rest| rest.split('"').next()).unwrap_or_default();

@@ -154,7 +154,7 @@ pub(crate) fn cargo(dir: &Path) -> Command {
     in_dir(Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())), dir)
 }
 
-fn in_dir(mut command: Command, dir: &Path) -> Command {
+pub(crate) fn in_dir(mut command: Command, dir: &Path) -> Command {
     command.current_dir(dir);
     // `cargo run` tells us about our own package. Passed on, it would look like a change to build
     // scripts that watch these variables, and ring and all of iroh above it be compiled anew.

@@ -1,71 +1,86 @@
-//! `cargo xtask test`: what has to hold before a change is merged.
+//! `cargo xtask test`: the checks that must pass before a change is merged.
 
 mod passed;
 mod programs;
+mod share;
 mod steps;
+mod tools;
 
 use std::{
-    borrow::Cow,
-    fmt,
+    collections::BTreeSet,
+    fs,
+    process::Command,
+    sync::Mutex,
+    thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 
-pub(crate) use self::steps::table;
 use self::{
     passed::Passed,
-    steps::{Input, STEPS, Step},
+    steps::{Input, Lane, STEPS, Step},
 };
-use crate::project::Project;
+pub(crate) use self::{share::Share, steps::table};
+use crate::{
+    outcome::{Outcome, Skip},
+    project::{Project, succeeds},
+};
 
-/// Finds everyday faults: format, lints, architecture, tests, simulated networks, and real nodes.
+/// Runs the everyday checks: format, lints, architecture, tests, simulations and real nodes.
 ///
-/// Needs nothing but Rust; a tool that is missing is named. The first failure ends the run. What passed isn't run again
-/// until something that it depends on has changed.
+/// The first failure ends the run. A check that passed isn't repeated until its inputs change.
+/// Checks that lack a tool are skipped and listed at the end.
 #[derive(Debug, Args)]
 pub(crate) struct Test {
-    /// Also run the long tests, and those that need other tools; CI does
+    /// Also run the long checks, those that need other tools, and one share of the rotation
     #[arg(long)]
     all: bool,
-    /// Also run what passed before and hasn't changed since
+    /// Fail instead of skipping a check, except for the machine limits in docs/testing.md
+    #[arg(long)]
+    strict: bool,
+    /// The share of the rotation to run [default: derived from the commit hash]
+    #[arg(long, value_name = "NUMBER", env = "XTASK_SHARE")]
+    share: Option<Share>,
+    /// Repeat checks that passed and whose inputs are unchanged
     #[arg(long)]
     again: bool,
-    /// List the steps: when each runs, and what it guards
+    /// List the steps
     #[arg(long)]
     list: bool,
-    /// Run these steps only, whatever has changed
+    /// Run only these steps, even if their inputs are unchanged
     #[arg(value_name = "STEP", value_parser = step)]
     steps: Vec<String>,
 }
 
-/// When a check runs.
+/// The schedule of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum When {
-    /// Always.
     Everyday,
     /// With `--all`.
     All,
-    /// When somebody asks for it.
+    /// With `--all`, if it belongs to the run's [`Share`].
+    Rotating,
+    /// Only by name: long measurements and benchmarks.
     ByHand,
 }
 
-/// What became of a step.
-#[derive(Debug)]
-enum Outcome {
-    Passed,
-    /// Passed, with something worth saying: a count, or what is missing.
-    PassedWith(Cow<'static, str>),
-    Skipped(Cow<'static, str>),
-    /// It passed before, and nothing has changed since.
-    Unchanged,
-}
-
-/// What steps share.
+/// The state that steps share.
 struct Run<'a> {
     project: &'a Project,
     passed: Passed,
+    share: Share,
+    is_strict: bool,
+    records: Mutex<Vec<Record>>,
+}
+
+/// A finished step.
+struct Record {
+    name: &'static str,
+    took: Duration,
+    /// `None` if the step failed.
+    outcome: Option<Outcome>,
 }
 
 fn step(name: &str) -> Result<String, String> {
@@ -82,24 +97,31 @@ impl Test {
             return Ok(());
         }
         let started = Instant::now();
-        let is_forced = self.again || !self.steps.is_empty();
-        let run = Run { project, passed: Passed::load(project, is_forced) };
-        let mut summary = String::new();
-        for step in STEPS.iter().filter(|step| self.wants(step)) {
-            println!("==> {}", step.name);
-            let step_started = Instant::now();
-            let outcome = run.step(step);
-            let verdict = verdict(step.name, &outcome, step_started.elapsed());
-            println!("{verdict}\n");
-            summary += &format!("{verdict}\n");
-            if let Err(error) = outcome {
-                eprintln!("{error:#}\n");
-                print!("{summary}");
-                bail!("{} failed", step.name);
-            }
+        let steps: Vec<_> = STEPS.iter().filter(|step| self.wants(step)).collect();
+        if self.strict {
+            ensure_tools(project, &steps)?;
         }
-        print!("{summary}");
-        println!("all passed in {:.1} s", started.elapsed().as_secs_f64());
+        let run = Run {
+            project,
+            passed: Passed::load(project, self.again || !self.steps.is_empty()),
+            share: self.share.unwrap_or_else(|| Share::of_head(&project.root)),
+            is_strict: self.strict,
+            records: Mutex::default(),
+        };
+        let lane = |lane| steps.iter().copied().filter(move |step| step.lane == lane);
+        run.steps(lane(Lane::Alone));
+        let is_concurrent = thread::scope(|scope| {
+            let background = scope
+                .spawn(|| use_idle_priority().then(|| run.steps(lane(Lane::Background))).is_some());
+            run.steps(lane(Lane::Foreground));
+            background.join().expect("a step panicked")
+        });
+        if !is_concurrent {
+            run.steps(lane(Lane::Background));
+        }
+        let records = run.records.into_inner().expect("a step panicked");
+        records.iter().for_each(|record| println!("{}", record.line()));
+        println!("{}", conclusion(&records, started.elapsed())?);
         Ok(())
     }
 
@@ -111,51 +133,123 @@ impl Test {
     }
 }
 
+/// Fails if a tool of any of the steps is missing.
+fn ensure_tools(project: &Project, steps: &[&Step]) -> Result<()> {
+    let tools = steps.iter().flat_map(|step| [step.requires, step.uses]).flatten();
+    let missing: BTreeSet<_> = tools.filter_map(|tool| tool.missing(project)).collect();
+    let missing = Vec::from_iter(missing);
+    ensure!(missing.is_empty(), "--strict needs all tools:\n  {}", missing.join("\n  "));
+    Ok(())
+}
+
+/// Moves this thread and its future children to Linux's `SCHED_IDLE`, where any other task
+/// preempts them. Returns whether that worked.
+fn use_idle_priority() -> bool {
+    let thread = fs::read_link("/proc/thread-self").unwrap_or_default();
+    let chrt = |id| succeeds(Command::new("chrt").args(["--idle", "--pid", "0"]).arg(id));
+    thread.file_name().is_some_and(chrt)
+}
+
 impl Run<'_> {
-    /// Runs a step, unless it passed before with the same programs and files.
+    /// Runs steps in order, until a step fails on any thread.
+    fn steps(&self, steps: impl Iterator<Item = &'static Step>) {
+        let records = || self.records.lock().expect("a step panicked");
+        for step in steps {
+            if records().iter().any(|record| record.outcome.is_none()) {
+                return;
+            }
+            println!("==> {}", step.name);
+            let started = Instant::now();
+            let outcome = self.step(step).inspect_err(|error| eprintln!("{error:#}")).ok();
+            let record = Record { name: step.name, took: started.elapsed(), outcome };
+            println!("{}\n", record.line());
+            records().push(record);
+        }
+    }
+
+    /// Runs a step, unless it passed before with the same inputs.
     fn step(&self, step: &Step) -> Result<Outcome> {
-        if step.input == Input::Sources {
-            return (step.run)(self);
+        let lock = self.project.root.join("Cargo.lock");
+        let key = match step.input {
+            Input::Sources => None,
+            Input::Programs | Input::ProgramsAndShare => Some(self.key_of_programs()),
+            Input::LockFile => Some(self.passed.key(&lock, &lock)),
+        };
+        let name = match step.input {
+            Input::ProgramsAndShare => self.share.to_string(),
+            _ => step.name.to_owned(),
+        };
+        if key.is_some_and(|key| self.passed.has(&name, key)) {
+            return Ok(Outcome::detailed("earlier, with the same inputs"));
         }
-        let key = self.passed.key_of_programs(&self.project.target_dir().join("debug"));
-        if self.passed.has(step.name, key) {
-            return Ok(Outcome::Unchanged);
+        self.passed.remove(&name)?;
+        let outcome = self.with_tools(step)?;
+        if self.is_strict {
+            outcome.ensure_nothing_missing()?;
         }
-        let outcome = (step.run)(self)?;
-        if matches!(outcome, Outcome::Passed) {
-            self.passed.add(step.name, key)?;
+        if let Some(key) = key.filter(|_| outcome.is_clean()) {
+            self.passed.add(&name, key)?;
         }
         Ok(outcome)
     }
-}
 
-fn verdict(name: &str, outcome: &Result<Outcome>, took: Duration) -> String {
-    let seconds = took.as_secs_f64();
-    match outcome {
-        Ok(outcome) => format!("{name:<14}{seconds:>7.1} s  {outcome}"),
-        Err(_) => format!("{name:<14}{seconds:>7.1} s  FAILED"),
-    }
-}
-
-impl fmt::Display for Outcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Passed => f.write_str("passed"),
-            Self::PassedWith(note) => write!(f, "passed ({note})"),
-            Self::Skipped(reason) => write!(f, "SKIPPED: {reason}"),
-            Self::Unchanged => f.write_str("unchanged since it passed"),
+    /// Runs as much of a step as the installed tools allow, and reports the rest as skipped.
+    fn with_tools(&self, step: &Step) -> Result<Outcome> {
+        if let Some(missing) = step.requires.iter().find_map(|tool| tool.missing(self.project)) {
+            return Ok(Outcome::skipped(Skip::Missing(missing)));
         }
+        let mut outcome = (step.run)(self)?;
+        if outcome.skips.is_empty() {
+            for missing in step.uses.iter().filter_map(|tool| tool.missing(self.project)) {
+                outcome.skip("some checks", Skip::Missing(missing));
+            }
+        }
+        Ok(outcome)
     }
+
+    fn key_of_programs(&self) -> u64 {
+        self.passed.key_of_programs(&self.project.target_dir().join("debug"))
+    }
+}
+
+impl Record {
+    fn line(&self) -> String {
+        let verdict = self.outcome.as_ref().map_or("FAILED".to_owned(), Outcome::to_string);
+        format!("{:<14}{:>7.1} s  {verdict}", self.name, self.took.as_secs_f64())
+    }
+}
+
+/// Returns the last lines of a run, or an error if a step failed.
+fn conclusion(records: &[Record], took: Duration) -> Result<String> {
+    let mut remarks = String::new();
+    for Record { name, outcome, .. } in records {
+        let Some(outcome) = outcome else { bail!("{name} failed") };
+        remarks.extend(outcome.remarks().map(|remark| format!("\n  {name}: {remark}")));
+    }
+    let seconds = took.as_secs_f64();
+    Ok(match remarks.is_empty() {
+        true => format!("all passed in {seconds:.1} s"),
+        false => format!("no step failed in {seconds:.1} s, but:{remarks}"),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn conclude(outcome: Option<Outcome>) -> Result<String> {
+        let record = |name, outcome| Record { name, took: Duration::ZERO, outcome };
+        let records = [record("lab", outcome), record("docs", Some(Outcome::default()))];
+        conclusion(&records, Duration::from_secs(2))
+    }
+
     #[test]
-    fn skipped_step_says_what_is_missing() {
-        let line =
-            verdict("docs", &Ok(Outcome::Skipped("no pen".into())), Duration::from_millis(1500));
-        assert_eq!(line, "docs              1.5 s  SKIPPED: no pen");
+    fn all_passed_requires_clean_steps() {
+        assert_eq!(conclude(Some(Outcome::default())).unwrap(), "all passed in 2.0 s");
+        let skipped = conclude(Some(Outcome::unless_missing(Some("no ip")))).unwrap();
+        assert_eq!(skipped, "no step failed in 2.0 s, but:\n  lab: SKIPPED: no ip");
+        let flaky = Outcome { flaky: vec!["mdns: 8 s, then 1 s".into()], ..Outcome::default() };
+        assert!(conclude(Some(flaky)).unwrap().ends_with("but:\n  lab: FLAKY mdns: 8 s, then 1 s"));
+        assert_eq!(conclude(None).unwrap_err().to_string(), "lab failed");
     }
 }

@@ -63,10 +63,11 @@ pub(crate) struct Testnet {
 /// How many nodes [`check_rest`] starts. Origin: churn among neighbours shows only above 45 nodes.
 const MANY: u16 = 100;
 const MANY_LIMIT: Duration = Duration::from_secs(60);
+/// The third minute after the last start, as in docs/benchmarks.md.
 const MANY_WINDOWS: Windows =
-    Windows { settle: Duration::from_secs(20), rest: Duration::from_secs(10) };
-/// Origin: 100 nodes cost 4 kB/s each 20 s after the last start, and 57 kB/s if neighbours keep changing.
-const REST: Bounds = Bounds { kb_per_s: 10.0, changes_per_min: 1.0 };
+    Windows { settle: Duration::from_secs(120), rest: Duration::from_secs(60) };
+/// Origin: 100 nodes send 0.9 kB/s each at rest, and 57 kB/s if neighbours keep changing.
+const REST: Bounds = Bounds { kb_per_s: 1.5, changes_per_min: 1.0 };
 
 impl Testnet {
     /// Builds the programs and measures them.
@@ -76,7 +77,7 @@ impl Testnet {
             None => project.build_binaries()?,
         };
         if self.check {
-            return check_rest(&binaries);
+            return check_rest(&binaries).map(drop);
         }
         let limit = Duration::from_secs(self.seconds);
         let windows = Windows {
@@ -105,12 +106,13 @@ impl Testnet {
     }
 }
 
-/// Fails if a hundred nodes don't know each other, or don't come to rest.
-pub(crate) fn check_rest(binaries: &Binaries) -> Result<()> {
+/// Checks that a hundred nodes converge and come to rest. Returns their cost at rest.
+pub(crate) fn check_rest(binaries: &Binaries) -> Result<String> {
     with_nodes(binaries, |swarm| {
         let ours = settle(swarm, &binaries.cli, MANY, MANY_LIMIT, MANY_WINDOWS)?;
         REST.check(&ours.profile.rest, ours.changes_per_min)?;
-        prove(swarm, &binaries.cli, MANY_LIMIT)
+        prove(swarm, &binaries.cli, MANY_LIMIT)?;
+        Ok(format!("per node: {}", ours.profile.rest))
     })
 }
 

@@ -9,7 +9,10 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
-use crate::project::{Binaries, Project, capture, succeeds};
+use crate::{
+    outcome::{Limit, Outcome, Skip},
+    project::{Binaries, Project, capture, succeeds},
+};
 
 const UNIT: &str = "packaging/systemd/id-node.service";
 /// Where the unit looks for the program.
@@ -25,22 +28,16 @@ pub(crate) struct Unit {}
 impl Unit {
     pub(crate) fn run(&self, project: &Project) -> Result<()> {
         let binaries = project.build_binaries()?;
-        for (what, check) in [("verify", verify as Check), ("live", live as Check)] {
-            match check(project, &binaries)? {
-                None => println!("{what} passed"),
-                Some(obstacle) => println!("SKIP     {what}: {obstacle}"),
-            }
-        }
+        println!("verify: {}", verify(project, &binaries)?);
+        println!("live: {}", live(project, &binaries)?);
         Ok(())
     }
 }
 
-type Check = fn(&Project, &Binaries) -> Result<Option<String>>;
-
-/// Has systemd read the unit, and judge how exposed it is. What keeps it from that, if something does.
-pub(crate) fn verify(project: &Project, binaries: &Binaries) -> Result<Option<String>> {
+/// Verifies the unit file and its exposure score with `systemd-analyze`.
+pub(crate) fn verify(project: &Project, binaries: &Binaries) -> Result<Outcome> {
     if !succeeds(Command::new("systemd-analyze").arg("--version")) {
-        return Ok(Some("systemd-analyze is missing (package systemd)".to_owned()));
+        return Ok(Outcome::unless_missing(Some("systemd-analyze is missing (package systemd)")));
     }
     let dir = tempfile::tempdir()?;
     let unit = dir.path().join("id-node.service");
@@ -59,34 +56,37 @@ pub(crate) fn verify(project: &Project, binaries: &Binaries) -> Result<Option<St
     security.args(["security", "--offline=true", "--no-pager", "--threshold", MAX_EXPOSURE]);
     let judged = capture(security.arg(&unit)).context("the unit is too exposed")?;
     println!("{}", judged.lines().last().unwrap_or_default());
-    Ok(None)
+    Ok(Outcome::default())
 }
 
-/// Boots a systemd in a container that has nothing but a copy of this system in memory, without a network,
-/// and has it run the unit. What keeps it from that, if something does.
-pub(crate) fn live(project: &Project, binaries: &Binaries) -> Result<Option<String>> {
+/// Runs the unit under systemd, in a container with an in-memory copy of this system and no network.
+pub(crate) fn live(project: &Project, binaries: &Binaries) -> Result<Outcome> {
     if !succeeds(Command::new("systemd-nspawn").arg("--version")) {
-        return Ok(Some("systemd-nspawn is missing (package systemd-container)".to_owned()));
+        let missing = "systemd-nspawn is missing (package systemd-container)";
+        return Ok(Outcome::unless_missing(Some(missing)));
     }
     if capture(Command::new("id").arg("-u"))?.trim() != "0" {
-        return Ok(Some("only root may start a systemd".to_owned()));
+        return Ok(no_container("only root can start one"));
     }
     let stage = Stage::set(project, binaries)?;
     let booted = stage.boot()?;
     let report = fs::read_to_string(stage.path("out/report")).unwrap_or_default();
     if !report.starts_with("began\n") {
-        let last = booted.lines().last().unwrap_or_default().to_owned();
-        return Ok(Some(format!("no systemd boots in a container here: {last}")));
+        return Ok(no_container(booted.lines().last().unwrap_or_default()));
     }
     let wrong: Vec<_> = report.lines().filter(|line| line.starts_with("WRONG")).collect();
     print!("{report}");
     match wrong.is_empty() && report.ends_with("done\n") {
-        true => Ok(None),
+        true => Ok(Outcome::default()),
         false => {
             let log = fs::read_to_string(stage.path("out/log")).unwrap_or_default();
             bail!("the node doesn't live under its unit:\n{log}")
         }
     }
+}
+
+fn no_container(cause: &str) -> Outcome {
+    Outcome { detail: Some(cause.to_owned()), ..Outcome::skipped(Skip::Machine(Limit::Container)) }
 }
 
 /// The files of a boot.

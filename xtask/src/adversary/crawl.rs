@@ -21,7 +21,7 @@ const MAX_PEERS: u64 = 1000;
 const GRACE: Duration = Duration::from_secs(3);
 /// When we stop to wait for a crawl that doesn't end.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Most memory, in MiB. Origin: issue 4.
+/// Most memory, in MiB.
 const MAX_RSS_MIB: u64 = 128;
 /// How often its memory is looked at.
 const REST: Duration = Duration::from_millis(5);
@@ -56,12 +56,14 @@ pub(super) fn crawl(swarm: &Swarm, cli: &Path, hostile: &str) -> Result<Crawl> {
 }
 
 impl Crawl {
-    /// What is wrong with it.
+    /// Returns a message if the crawl overran its timeout.
+    pub(super) fn overrun(&self) -> Option<String> {
+        (self.took > TIMEOUT + GRACE).then(|| format!("the crawl took {:.1?}", self.took))
+    }
+
+    /// Returns the faults in its memory use and report.
     pub(super) fn faults(&self, hostile_id: &str, named: Named) -> Vec<String> {
         let mut faults = Vec::new();
-        if self.took > TIMEOUT + GRACE {
-            faults.push(format!("the crawl took {:.1} s", self.took.as_secs_f64()));
-        }
         if self.peak_mib > MAX_RSS_MIB {
             faults.push(format!("the crawl took {} MiB", self.peak_mib));
         }
@@ -197,7 +199,8 @@ mod tests {
         let fat = Crawl { peak_mib: 129, ..crawl_of(&failed("l"), &[]) };
         let mute = Crawl { report: None, ..crawl_of(&failed("l"), &[]) };
         assert!(well.faults("l", Named::Failed).is_empty());
-        for crawl in [late, fat, mute] {
+        assert!(late.overrun().is_some() && well.overrun().is_none());
+        for crawl in [fat, mute] {
             assert_eq!(crawl.faults("l", Named::Failed).len(), 1, "{crawl:?}");
         }
         let many: Vec<Value> = (0..1001).map(|n| failed(&n.to_string())).collect();

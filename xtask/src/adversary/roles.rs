@@ -12,8 +12,6 @@ pub(super) struct Scenario {
     /// How a crawl that begins there must name it, if it answers queries.
     pub(super) crawl: Option<Named>,
     pub(super) demands: Demands,
-    /// Why it can't be played here.
-    pub(super) obstacle: Option<&'static str>,
 }
 
 /// How a crawl's report must name a liar.
@@ -48,10 +46,10 @@ const fn scenario(
     does: &'static str,
     command: &'static [&'static str],
 ) -> Scenario {
-    Scenario { name, does, command, crawl: None, demands: Demands::Nothing, obstacle: None }
+    Scenario { name, does, command, crawl: None, demands: Demands::Nothing }
 }
 
-/// Every scenario, in the order in which `all` plays them.
+/// Every scenario, in the order of `all`. The role `dht-squatter` needs a DHT and runs in the lab.
 pub(super) const ALL: &[Scenario] = &[
     scenario("sybil", "unlimited identities through one connection", &["sybil"]),
     scenario(
@@ -129,10 +127,6 @@ pub(super) const ALL: &[Scenario] = &[
     Scenario {
         demands: Demands::Secrecy,
         ..scenario("topic-guesser", "an outsider of a private network", &["topic-guesser"])
-    },
-    Scenario {
-        obstacle: Some("needs a DHT: the lab has one"),
-        ..scenario("dht-squatter", "overwrites the topic's records in the DHT", &["dht-squatter"])
     },
     Scenario {
         demands: Demands::Announcements,

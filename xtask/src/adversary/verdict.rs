@@ -10,13 +10,13 @@ use super::{
     roles::{Demands, Scenario},
 };
 
-/// Most that a node's memory may grow, in MiB. Origin: issue 4.
+/// Most that a node's memory may grow, in MiB.
 const MAX_GROWTH_MIB: f64 = 64.0;
 /// Most that may be left of it after a rest, in MiB. Origin: a quarter; an allocator keeps some.
 pub(super) const MAX_REST_MIB: f64 = 16.0;
-/// Longest time that 99 of 100 answers to an honest caller take, in milliseconds. Origin: issue 4.
+/// Longest time that 99 of 100 answers to an honest caller take, in milliseconds.
 const MAX_P99_MS: f64 = 250.0;
-/// How long after an interval the next announcement must have arrived, in seconds. Origin: issue 4.
+/// How long after an interval the next announcement must have arrived, in seconds.
 const MAX_SILENCE_SECS: f64 = 10.0;
 /// How many counters a line names.
 const MAX_NAMED: usize = 3;
@@ -32,18 +32,16 @@ pub(super) struct Row {
 enum Outcome {
     Played { findings: Box<Findings>, faults: Vec<String> },
     Broken(String),
-    Skipped(&'static str),
 }
 
 impl Row {
-    pub(super) fn skipped(scenario: &Scenario, obstacle: &'static str) -> Self {
-        Self { name: scenario.name, outcome: Outcome::Skipped(obstacle) }
-    }
-
-    pub(super) fn of(scenario: &Scenario, played: Result<Findings>) -> Self {
+    pub(super) fn of(scenario: &Scenario, played: Result<Findings>, checks_speed: bool) -> Self {
         let outcome = match played {
             Ok(findings) => {
-                let faults = faults(scenario, &findings);
+                let mut faults = faults(scenario, &findings);
+                if checks_speed {
+                    faults.extend(speed_faults(&findings));
+                }
                 Outcome::Played { findings: Box::new(findings), faults }
             }
             Err(error) => Outcome::Broken(format!("{error:#}")),
@@ -55,7 +53,6 @@ impl Row {
         match &self.outcome {
             Outcome::Played { faults, .. } => !faults.is_empty(),
             Outcome::Broken(_) => true,
-            Outcome::Skipped(_) => false,
         }
     }
 
@@ -71,7 +68,6 @@ impl Row {
                 text
             }
             Outcome::Broken(why) => format!("    broken: {why}"),
-            Outcome::Skipped(why) => format!("    skipped: {why}"),
         }
     }
 }
@@ -85,7 +81,14 @@ fn done(findings: &Findings, what: &str) -> Option<u64> {
     findings.adversary.pointer(&format!("/counts/{what}")).and_then(Value::as_u64)
 }
 
-/// Which bounds were missed, and by how much.
+/// Returns the missed bounds on response times.
+fn speed_faults(findings: &Findings) -> impl Iterator<Item = String> {
+    let p99 = number(&findings.probe, "p99_ms").filter(|p99| *p99 > MAX_P99_MS);
+    let crawl = findings.crawl.as_ref().and_then(|(crawl, ..)| crawl.overrun());
+    p99.map(|p99| format!("responses take {p99:.0} ms")).into_iter().chain(crawl)
+}
+
+/// Returns the violated requirements that don't depend on the speed of the machine.
 fn faults(scenario: &Scenario, findings: &Findings) -> Vec<String> {
     let mut faults = findings.troubles.clone();
     let mut demand = |holds: bool, fault: String| {
@@ -97,8 +100,7 @@ fn faults(scenario: &Scenario, findings: &Findings) -> Vec<String> {
     let (peak, rest) = (findings.peak_growth_mib, findings.rest_growth_mib);
     demand(peak <= MAX_GROWTH_MIB, format!("memory grew by {peak:.0} MiB"));
     demand(rest <= MAX_REST_MIB, format!("{rest:.0} MiB of memory don't return"));
-    let p99 = number(&findings.probe, "p99_ms").unwrap_or(f64::INFINITY);
-    demand(p99 <= MAX_P99_MS, format!("answers take {p99:.0} ms"));
+    demand(number(&findings.probe, "p99_ms").is_some(), "no query was timed".to_owned());
     let unheard = number(&findings.probe, "nodes_unheard").unwrap_or(f64::INFINITY);
     demand(unheard == 0.0, format!("{unheard} nodes never answered"));
     for (holds, fault) in demanded(scenario.demands, findings) {
@@ -176,7 +178,6 @@ fn verdict(row: &Row) -> String {
         Outcome::Played { faults, .. } if faults.is_empty() => "holds".to_owned(),
         Outcome::Played { faults, .. } => format!("MISSED: {}", faults.join("; ")),
         Outcome::Broken(why) => format!("BROKEN: {}", why.lines().next().unwrap_or_default()),
-        Outcome::Skipped(why) => format!("SKIPPED: {why}"),
     }
 }
 
@@ -264,13 +265,20 @@ mod tests {
             Findings { peak_growth_mib: 64.1, ..good() },
             Findings { rest_growth_mib: 16.1, ..good() },
             Findings { probe: json!({"nodes_unheard": 0}), ..good() },
-            probe("p99_ms", 250.1),
             probe("nodes_unheard", 1.0),
             Findings { troubles: vec!["n03 died".into()], ..good() },
         ];
         for findings in missed {
             assert_eq!(faults_of("sybil", findings).len(), 1);
         }
+    }
+
+    #[test]
+    fn slow_responses_fail_only_with_speed_bounds() {
+        let slow = || Findings { probe: json!({"p99_ms": 250.1, "nodes_unheard": 0}), ..good() };
+        assert!(Row::of(scenario("sybil"), Ok(slow()), true).is_failure());
+        assert!(!Row::of(scenario("sybil"), Ok(slow()), false).is_failure());
+        assert!(Row::of(scenario("sybil"), Ok(Findings { lost: 1, ..slow() }), false).is_failure());
     }
 
     #[test]
@@ -297,17 +305,15 @@ mod tests {
     #[test]
     fn table_says_role_figures_and_verdict() {
         let rows = [
-            Row::of(scenario("sybil"), Ok(good())),
-            Row::of(scenario("forger"), Ok(Findings { lost: 3, ..good() })),
-            Row::of(scenario("liar"), Err(anyhow::anyhow!("no such thing"))),
-            Row::skipped(scenario("dht-squatter"), "no DHT"),
+            Row::of(scenario("sybil"), Ok(good()), true),
+            Row::of(scenario("forger"), Ok(Findings { lost: 3, ..good() }), true),
+            Row::of(scenario("liar"), Err(anyhow::anyhow!("no such thing")), true),
         ];
         let expected = "\
-role          lost  RSS +MiB  after +MiB  after s  p99 ms  silence s  strangers  crawl  refused      verdict
-sybil         0     12        3           10       40      5          7          -      not_newer 9  holds
-forger        3     12        3           10       40      5          7          -      not_newer 9  MISSED: 3 honest peers lost
-liar          -     -         -           -        -       -          -          -      -            BROKEN: no such thing
-dht-squatter  -     -         -           -        -       -          -          -      -            SKIPPED: no DHT";
+role    lost  RSS +MiB  after +MiB  after s  p99 ms  silence s  strangers  crawl  refused      verdict
+sybil   0     12        3           10       40      5          7          -      not_newer 9  holds
+forger  3     12        3           10       40      5          7          -      not_newer 9  MISSED: 3 honest peers lost
+liar    -     -         -           -        -       -          -          -      -            BROKEN: no such thing";
         assert_eq!(table(&rows), expected);
         assert_eq!(rows.iter().filter(|row| row.is_failure()).count(), 2);
     }

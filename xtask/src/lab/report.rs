@@ -1,165 +1,173 @@
-//! What a scenario found, and whether that is good enough.
+//! The result of a scenario, and its comparison with the scenario's bound.
 
 use std::{fmt, time::Duration};
 
-use anyhow::{Context, Result};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::scenarios::Scenario;
+use crate::outcome::{Limit, Skip};
 
-/// What one run of a scenario found.
-#[derive(Debug, Clone, PartialEq)]
+/// The result of one run of a scenario.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Finding {
-    /// The figure, if there is one.
     pub(crate) figure: Figure,
-    /// What else is worth knowing, for people.
+    /// Secondary times that exceeded their own bounds.
+    overruns: Vec<String>,
+    /// Details for the reader.
     pub(crate) note: String,
 }
 
-/// What was measured.
-#[derive(Debug, Clone, Copy, PartialEq)]
+/// The main measurement of a run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Figure {
-    /// It happened, after so many seconds.
+    /// All checks passed, and the awaited event took this long.
     Seconds(f64),
-    /// So many of what shouldn't be there.
+    /// The number of violations.
     Count(u64),
-    /// It didn't happen; the note says what did.
-    Never,
-    /// It can't be measured here; the note says why.
-    Skipped,
+    /// A wait reached its deadline, which lies well beyond the bound.
+    TimedOut,
+    /// A check was violated, or the scenario couldn't be carried out.
+    Failed,
+    Skipped(Skip),
 }
 
-/// What the issue asks for.
+/// The requirement on a scenario's figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bound {
-    /// It happens within this time.
+    /// The median time is at most this.
     Within(Duration),
-    /// There is none of it.
+    /// No run counts a violation.
     None,
-    /// Nothing: nobody can promise it, but the time is worth knowing.
+    /// The figure is only reported.
     Open,
 }
 
-/// What became of all runs of a scenario.
+/// The judgement of all runs of a scenario, with the figure that decided it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Verdict {
-    /// The median keeps the bound, and no run failed.
     Pass(f64),
-    /// It doesn't. The median, unless there is none.
+    /// The only fault is a measured time above its bound. No other verdict permits a second run.
+    Slow(f64),
     Fail(Option<f64>),
-    /// Whatever it was, nothing is asked for. The median, unless there is none.
+    /// The scenario has no bound.
     Seen(Option<f64>),
-    /// Nothing was measured.
-    Skip,
+    Skip(Skip),
 }
 
 impl Finding {
-    /// It happened after `took`.
+    fn new(figure: Figure, note: impl Into<String>) -> Self {
+        Self { figure, overruns: Vec::new(), note: note.into() }
+    }
+
+    /// Reports that all checks passed, and that the awaited event came after `took`.
     pub(crate) fn took(took: Duration) -> Self {
-        Self { figure: Figure::Seconds(took.as_secs_f64()), note: String::new() }
+        Self::new(Figure::Seconds(took.as_secs_f64()), "")
     }
 
-    /// So many of what shouldn't be there.
+    /// Reports a number of violations.
     pub(crate) fn count(count: usize) -> Self {
-        Self { figure: Figure::Count(count as u64), note: String::new() }
+        Self::new(Figure::Count(count as u64), "")
     }
 
-    /// It didn't happen.
-    pub(crate) fn never(note: impl Into<String>) -> Self {
-        Self { figure: Figure::Never, note: note.into() }
+    /// Reports a wait that reached its deadline.
+    pub(crate) fn timed_out(note: impl Into<String>) -> Self {
+        Self::new(Figure::TimedOut, note)
     }
 
-    /// It can't be measured here.
-    pub(crate) fn skipped(reason: impl Into<String>) -> Self {
-        Self { figure: Figure::Skipped, note: reason.into() }
+    /// Reports a violated check.
+    pub(crate) fn failed(note: impl Into<String>) -> Self {
+        Self::new(Figure::Failed, note)
     }
 
-    /// The scenario itself failed.
-    pub(crate) fn broken(error: anyhow::Error) -> Self {
-        Self::never(format!("{error:#}"))
+    /// Reports a skip for lack of a tool.
+    pub(crate) fn skipped(missing: impl Into<String>) -> Self {
+        Self::new(Figure::Skipped(Skip::Missing(missing.into())), "")
     }
 
-    /// The same, but if it happened, not before `took`.
-    pub(crate) fn at_least(self, took: Duration) -> Self {
-        match self.figure {
-            Figure::Seconds(seconds) => {
-                let seconds = seconds.max(took.as_secs_f64());
-                Self { figure: Figure::Seconds(seconds), ..self }
-            }
-            _ => self,
+    /// Reports a skip for a limit of the machine.
+    pub(crate) fn unsupported(limit: Limit) -> Self {
+        Self::new(Figure::Skipped(Skip::Machine(limit)), "")
+    }
+
+    /// Raises a measured time to at least `took`.
+    pub(crate) fn at_least(mut self, took: Duration) -> Self {
+        if let Figure::Seconds(seconds) = &mut self.figure {
+            *seconds = seconds.max(took.as_secs_f64());
         }
+        self
     }
 
-    /// The same with one more line of note.
+    /// Compares a secondary time with its own bound.
+    pub(crate) fn also_within(mut self, name: &str, took: Duration, bound: Duration) -> Self {
+        if took > bound {
+            self.overruns.push(format!("{name} took {took:.3?}, at most {bound:?}"));
+        }
+        self
+    }
+
+    /// Appends a line to the note.
     pub(crate) fn noting(self, note: impl Into<String>) -> Self {
         let note = format!("{}\n{}", self.note, note.into());
         Self { note: note.trim().to_owned(), ..self }
     }
 
-    /// One line that [`Finding::from_json`] reads.
-    pub(crate) fn to_json(&self) -> String {
-        let (kind, value) = match self.figure {
-            Figure::Seconds(seconds) => ("seconds", json!(seconds)),
-            Figure::Count(count) => ("count", json!(count)),
-            Figure::Never => ("never", Value::Null),
-            Figure::Skipped => ("skipped", Value::Null),
-        };
-        json!({ "kind": kind, "value": value, "note": self.note }).to_string()
-    }
-
-    /// Reads what [`Finding::to_json`] wrote.
-    pub(crate) fn from_json(line: &str) -> Result<Self> {
-        let json: Value = serde_json::from_str(line)?;
-        let value = &json["value"];
-        let figure = match json["kind"].as_str().context("no kind")? {
-            "seconds" => Figure::Seconds(value.as_f64().context("no number")?),
-            "count" => Figure::Count(value.as_u64().context("no number")?),
-            "skipped" => Figure::Skipped,
-            _ => Figure::Never,
-        };
-        Ok(Self { figure, note: json["note"].as_str().unwrap_or_default().to_owned() })
-    }
-
-    /// For the median: what never happened took for ever.
-    fn size(&self) -> f64 {
+    /// Returns the measured time or count.
+    pub(crate) fn value(&self) -> Option<f64> {
         match self.figure {
-            Figure::Seconds(seconds) => seconds,
-            Figure::Count(count) => count as f64,
-            Figure::Never | Figure::Skipped => f64::INFINITY,
+            Figure::Seconds(seconds) => Some(seconds),
+            Figure::Count(count) => Some(count as f64),
+            Figure::TimedOut | Figure::Failed | Figure::Skipped(_) => None,
         }
     }
-}
 
-impl Bound {
-    fn holds(self, size: f64) -> bool {
-        match self {
-            Self::Within(limit) => size <= limit.as_secs_f64(),
-            Self::None => size == 0.0,
-            Self::Open => true,
-        }
+    /// Formats the figure and any overruns.
+    pub(crate) fn summary(&self) -> String {
+        let figure = match self.figure {
+            Figure::Seconds(seconds) => format!("{seconds:.3} s"),
+            Figure::Count(count) => count.to_string(),
+            Figure::TimedOut => "timed out".to_owned(),
+            Figure::Failed => "failed".to_owned(),
+            Figure::Skipped(_) => "skipped".to_owned(),
+        };
+        self.overruns.iter().fold(figure, |text, overrun| format!("{text} ({overrun})"))
     }
 }
 
 impl Verdict {
-    /// The median decides, and one run in which it never happened is one too many.
+    /// Judges times by their median. A violation or timeout in any one run fails the scenario.
     pub(crate) fn of(bound: Bound, findings: &[Finding]) -> Self {
-        if findings.iter().any(|finding| finding.figure == Figure::Skipped) {
-            return Self::Skip;
+        let mut values: Vec<f64> =
+            findings.iter().map(|run| run.value().unwrap_or(f64::INFINITY)).collect();
+        values.sort_by(f64::total_cmp);
+        let value = if bound == Bound::None { values.last() } else { values.get(values.len() / 2) };
+        let value = value.copied().filter(|value| value.is_finite());
+        let is_fault = |run: &Finding| match run.figure {
+            Figure::Failed => true,
+            Figure::TimedOut | Figure::Count(1..) => bound != Bound::Open,
+            Figure::Seconds(_) | Figure::Count(0) | Figure::Skipped(_) => false,
+        };
+        if findings.iter().any(is_fault) {
+            return Self::Fail(value);
         }
-        let mut sizes: Vec<f64> = findings.iter().map(Finding::size).collect();
-        sizes.sort_by(f64::total_cmp);
-        let median = sizes.get(sizes.len() / 2).copied().filter(|median| median.is_finite());
-        let all_happened = sizes.iter().all(|size| size.is_finite());
-        match median {
-            median if bound == Bound::Open => Self::Seen(median),
-            Some(median) if all_happened && bound.holds(median) => Self::Pass(median),
-            median => Self::Fail(median),
+        for run in findings {
+            if let Figure::Skipped(cause) = &run.figure {
+                return Self::Skip(cause.clone());
+            }
+        }
+        let has_overrun = findings.iter().any(|run| !run.overruns.is_empty());
+        match (bound, value) {
+            (Bound::Open, value) => Self::Seen(value),
+            (_, Some(value)) if has_overrun => Self::Slow(value),
+            (Bound::Within(limit), Some(time)) if time > limit.as_secs_f64() => Self::Slow(time),
+            (Bound::Within(_), Some(time)) => Self::Pass(time),
+            (Bound::None, Some(0.0)) => Self::Pass(0.0),
+            (_, value) => Self::Fail(value),
         }
     }
 
-    /// Whether it was measured and isn't good enough.
+    /// Returns whether the scenario missed a requirement.
     pub(crate) fn is_failure(&self) -> bool {
-        matches!(self, Self::Fail(_))
+        matches!(self, Self::Slow(_) | Self::Fail(_))
     }
 }
 
@@ -173,40 +181,32 @@ impl fmt::Display for Bound {
     }
 }
 
-/// The verdict, and what each run says besides.
+/// Formats the verdict, followed by the notes of all runs.
 pub(crate) fn lines(scenario: &Scenario, findings: &[Finding], verdict: &Verdict) -> String {
-    let (word, median) = match verdict {
-        Verdict::Pass(median) => ("PASS", figure(scenario.bound, Some(*median))),
-        Verdict::Fail(median) => ("FAIL", figure(scenario.bound, *median)),
-        Verdict::Seen(median) => ("SEEN", figure(scenario.bound, *median)),
-        Verdict::Skip => ("SKIP", "-".to_owned()),
+    let (word, value) = match *verdict {
+        Verdict::Pass(value) => ("PASS", Some(value)),
+        Verdict::Slow(value) => ("SLOW", Some(value)),
+        Verdict::Fail(value) => ("FAIL", value),
+        Verdict::Seen(value) => ("SEEN", value),
+        Verdict::Skip(_) => ("SKIP", None),
     };
-    let mut lines = format!(
-        "{word} {:<18} {median:>9}  ({})  {}",
-        scenario.name, scenario.bound, scenario.shows
-    );
-    if findings.len() > 1 {
-        let all: Vec<String> = findings
-            .iter()
-            .map(|one| figure(scenario.bound, Some(one.size()).filter(|size| size.is_finite())))
-            .collect();
-        lines += &format!("\n       runs: {}", all.join(", "));
+    let Scenario { name, bound, shows, .. } = scenario;
+    let value = match value {
+        None => "-".to_owned(),
+        Some(count) if *bound == Bound::None => count.to_string(),
+        Some(seconds) => format!("{seconds:.3} s"),
+    };
+    let mut lines = vec![format!("{word} {name:<18} {value:>9}  ({bound})  {shows}")];
+    if let Verdict::Skip(cause) = verdict {
+        lines.push(cause.to_string());
+    } else if findings.len() > 1 || verdict.is_failure() {
+        let runs: Vec<String> = findings.iter().map(Finding::summary).collect();
+        lines.push(format!("runs: {}", runs.join(", ")));
     }
-    // Most runs say the same.
     let mut notes: Vec<&str> = findings.iter().map(|finding| finding.note.as_str()).collect();
     notes.dedup();
-    for note in notes.into_iter().filter(|note| !note.is_empty()) {
-        lines += &format!("\n       {}", note.replace('\n', "\n       "));
-    }
-    lines
-}
-
-fn figure(bound: Bound, size: Option<f64>) -> String {
-    match (bound, size) {
-        (_, None) => "never".to_owned(),
-        (Bound::Within(_) | Bound::Open, Some(seconds)) => format!("{seconds:.3} s"),
-        (Bound::None, Some(count)) => format!("{count}"),
-    }
+    lines.extend(notes.into_iter().flat_map(str::lines).map(str::to_owned));
+    lines.join("\n       ")
 }
 
 #[cfg(test)]
@@ -215,47 +215,45 @@ mod tests {
 
     const BOUND: Bound = Bound::Within(Duration::from_secs(2));
 
-    fn seconds(seconds: f64) -> Finding {
-        Finding { figure: Figure::Seconds(seconds), note: String::new() }
+    fn seconds(seconds: u64) -> Finding {
+        Finding::took(Duration::from_secs(seconds))
     }
 
     #[test]
-    fn the_median_decides() {
-        let runs = [seconds(9.0), seconds(1.0), seconds(2.0)];
-        assert_eq!(Verdict::of(BOUND, &runs), Verdict::Pass(2.0));
-        let runs = [seconds(9.0), seconds(1.0), seconds(2.1)];
-        assert_eq!(Verdict::of(BOUND, &runs), Verdict::Fail(Some(2.1)));
+    fn median_time_decides() {
+        assert_eq!(Verdict::of(BOUND, &[9, 1, 2].map(seconds)), Verdict::Pass(2.0));
+        assert_eq!(Verdict::of(BOUND, &[9, 1, 3].map(seconds)), Verdict::Slow(3.0));
     }
 
     #[test]
-    fn one_run_that_never_ends_well_fails_all() {
-        let runs = [seconds(1.0), seconds(1.0), Finding::never("")];
-        assert_eq!(Verdict::of(BOUND, &runs), Verdict::Fail(Some(1.0)));
-        assert_eq!(Verdict::of(BOUND, &[Finding::never("")]), Verdict::Fail(None));
+    fn secondary_time_above_its_bound_is_slow() {
+        let goodbye = |secs| {
+            seconds(1).also_within("goodbye", Duration::from_secs(secs), Duration::from_secs(1))
+        };
+        assert_eq!(Verdict::of(BOUND, &[goodbye(1)]), Verdict::Pass(1.0));
+        assert_eq!(Verdict::of(BOUND, &[goodbye(2)]), Verdict::Slow(1.0));
     }
 
     #[test]
-    fn what_cant_be_measured_is_no_failure() {
-        assert_eq!(Verdict::of(BOUND, &[Finding::skipped("no nft")]), Verdict::Skip);
-    }
-
-    #[test]
-    fn none_means_none() {
-        assert_eq!(Verdict::of(Bound::None, &[Finding::count(0)]), Verdict::Pass(0.0));
-        assert_eq!(Verdict::of(Bound::None, &[Finding::count(1)]), Verdict::Fail(Some(1.0)));
-    }
-
-    #[test]
-    fn what_nobody_promises_never_fails() {
-        assert_eq!(Verdict::of(Bound::Open, &[Finding::never("")]), Verdict::Seen(None));
-        assert_eq!(Verdict::of(Bound::Open, &[seconds(1.0)]), Verdict::Seen(Some(1.0)));
-        assert!(!Verdict::Seen(None).is_failure());
-    }
-
-    #[test]
-    fn a_finding_survives_its_way_out_of_the_sandbox() {
-        for finding in [seconds(1.5).noting("a\n\"b\""), Finding::count(3), Finding::never("x")] {
-            assert_eq!(Finding::from_json(&finding.to_json()).unwrap(), finding);
+    fn one_timeout_or_violation_fails_all_runs() {
+        for fault in [Finding::timed_out(""), Finding::failed("")] {
+            let runs = [seconds(3), seconds(3), fault.clone()];
+            assert_eq!(Verdict::of(BOUND, &runs), Verdict::Fail(Some(3.0)));
+            assert_eq!(Verdict::of(BOUND, &[Finding::skipped(""), fault]), Verdict::Fail(None));
         }
+    }
+
+    #[test]
+    fn median_does_not_hide_a_counted_violation() {
+        assert_eq!(Verdict::of(Bound::None, &[0, 0].map(Finding::count)), Verdict::Pass(0.0));
+        let runs = [0, 1, 0].map(Finding::count);
+        assert_eq!(Verdict::of(Bound::None, &runs), Verdict::Fail(Some(1.0)));
+    }
+
+    #[test]
+    fn open_bound_tolerates_timeouts_but_not_failures() {
+        assert_eq!(Verdict::of(Bound::Open, &[seconds(9)]), Verdict::Seen(Some(9.0)));
+        assert_eq!(Verdict::of(Bound::Open, &[Finding::timed_out("")]), Verdict::Seen(None));
+        assert_eq!(Verdict::of(Bound::Open, &[Finding::failed("")]), Verdict::Fail(None));
     }
 }

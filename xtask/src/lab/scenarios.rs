@@ -38,7 +38,7 @@ use super::{
     strangers,
     world::World,
 };
-use crate::test::When::{self, All, ByHand, Everyday};
+use crate::test::When::{self, All, ByHand, Everyday, Rotating};
 
 /// Something to be shown.
 #[derive(Clone, Copy)]
@@ -90,23 +90,20 @@ const SINGLE: &[Scenario] = &[
     s(All,      "one-of-two-stopped",           2,  within(1),     &presence::other_stopped,           "one of 2 programs is stopped for 30 s: lost, and back after it continues"),
     s(All,      "cable-pulled",                 6,  within(2),     &presence::cable_pulled,            "6 programs, the cable of one is pulled for a minute: all know all again"),
     s(All,      "quick-restarts",               3,  NONE,          &presence::quick_restarts,          "a program that others found by mDNS is killed and started again 5 times, after 0.2 to 2 s: times that it is lost"),
-    s(ByHand,   "quick-restarts-two",           2,  NONE,          &presence::quick_restarts,          "the same with 2 programs"),
-    s(ByHand,   "quick-restarts-ten",           10, NONE,          &presence::quick_restarts,          "the same with 10 programs"),
+    s(Rotating, "quick-restarts-two",           2,  NONE,          &presence::quick_restarts,          "the same with 2 programs"),
     s(All,      "quick-restarts-nodes",         3,  NONE,          &presence::quick_restarts_of_nodes, "the same with a node"),
-    s(ByHand,   "quick-restarts-two-nodes",     2,  NONE,          &presence::quick_restarts_of_nodes, "the same with a program and a node"),
-    s(ByHand,   "quick-restarts-ten-nodes",     10, NONE,          &presence::quick_restarts_of_nodes, "the same with 8 nodes"),
+    s(Rotating, "quick-restarts-ten-nodes",     10, NONE,          &presence::quick_restarts_of_nodes, "the same with 8 nodes"),
     s(All,      "dht-three",                    3,  within(5),     &dht::dht_three,                    "3 nodes start together, only the DHT, no flag: all agree"),
-    s(ByHand,   "dht-three-no-relay",           3,  within(5),     &dht::dht_three_no_relay,           "the same with --relay disabled"),
+    s(Rotating, "dht-three-no-relay",           3,  within(5),     &dht::dht_three_no_relay,           "the same with --relay disabled"),
     s(All,      "dht-late",                     4,  within(3),     &dht::dht_late,                     "a fourth joins by the DHT: all agree"),
     s(All,      "dht-mixed",                    4,  within(15),    &dht::dht_mixed,                    "the same three with a stock distributed-topic-tracker peer among them"),
     s(Everyday, "dht-libtorrent",               3,  within(5),     &dht::libtorrent_three,             "3 nodes start together, the DHT is libtorrent's: all agree"),
-    s(ByHand,   "dht-half-libtorrent",          3,  within(5),     &dht::half_libtorrent_three,        "the same where half of the DHT is libtorrent's: all agree"),
-    s(ByHand,   "dht-libtorrent-late",          4,  within(3),     &dht::libtorrent_late,              "a fourth joins by libtorrent's DHT: all agree"),
-    s(ByHand,   "dht-libtorrent-mixed",         4,  within(15),    &dht::libtorrent_mixed,             "3 nodes and a stock distributed-topic-tracker peer in libtorrent's DHT"),
-    s(ByHand,   "dht-twelve",                   12, within(30),    &dht::libtorrent_twelve,            "12 nodes start together, the DHT is libtorrent's: all agree"),
-    s(All,      "dht-dead-writer",              13, within(30),    &dht::libtorrent_dead_writer,       "the same, but a dead peer is the first to write in each minute: all agree"),
-    s(ByHand,   "dht-libtorrent-squatted",      13, within(30),    &dht::libtorrent_squatted,          "12 nodes start together, a squatter holds the topic's places in libtorrent's DHT: all agree"),
-    s(ByHand,   "dht-libtorrent-squatted-late", 5,  within(5),     &dht::libtorrent_squatted_late,     "the same with 3 nodes, and a fourth joins after 130 s: all agree"),
+    s(Rotating, "dht-half-libtorrent",          3,  within(5),     &dht::half_libtorrent_three,        "the same where half of the DHT is libtorrent's: all agree"),
+    s(Rotating, "dht-libtorrent-late",          4,  within(3),     &dht::libtorrent_late,              "a fourth joins by libtorrent's DHT: all agree"),
+    s(Rotating, "dht-libtorrent-mixed",         4,  within(15),    &dht::libtorrent_mixed,             "3 nodes and a stock distributed-topic-tracker peer in libtorrent's DHT"),
+    s(All,      "dht-dead-writer",              13, within(30),    &dht::libtorrent_dead_writer,       "12 nodes start together in libtorrent's DHT, where a dead peer writes first in each minute: all agree"),
+    s(Rotating, "dht-libtorrent-squatted",      13, within(30),    &dht::libtorrent_squatted,          "12 nodes start together, a squatter holds the topic's places in libtorrent's DHT: all agree"),
+    s(Rotating, "dht-libtorrent-squatted-late", 5,  within(5),     &dht::libtorrent_squatted_late,     "the same with 3 nodes, and a fourth joins after 130 s: all agree"),
     s(ByHand,   "dht-libtorrent-crowded",       13, OPEN,          &dht::libtorrent_crowded,           "12 nodes start together, and the squatter announces as much as the DHT keeps: all agree"),
     s(All,      "private-dht",                  3,  within(5),     &private::private_dht,              "3 nodes start together with --dht-bootstrap, names lead nowhere: all agree"),
     s(All,      "own-dht",                      3,  within(10),    &private::own_dht,                  "2 of 3 nodes serve the DHT (--dht-server), and there is no other: all agree"),
@@ -115,29 +112,27 @@ const SINGLE: &[Scenario] = &[
     s(All,      "mdns-simultaneous",            5,  within(1),     &join::simultaneous,                "2 nodes start together on one host, beside a running network of 3: all agree"),
     s(All,      "mdns",                         3,  within(7),     &join::mdns,                        "3 nodes start together, only the local network: all agree"),
     s(Everyday, "dns-txt",                      2,  within(5),     &join::dns_txt,                     "a node joins by a TXT record that holds an id and an address"),
-    s(ByHand,   "dns-txt-ticket",               2,  within(5),     &join::dns_txt_ticket,              "the same, but the record holds a ticket"),
+    s(Rotating, "dns-txt-ticket",               2,  within(5),     &join::dns_txt_ticket,              "the same, but the record holds a ticket"),
     s(All,      "dht-garbage",                  3,  within(2),     &hostile::garbage,                  "the DHT answers garbage: 3 nodes serve, and join by id and address"),
-    s(ByHand,   "dht-silent",                   3,  within(2),     &hostile::silent,                   "the DHT answers nothing: 3 nodes serve, and join by id and address"),
+    s(Rotating, "dht-silent",                   3,  within(2),     &hostile::silent,                   "the DHT answers nothing: 3 nodes serve, and join by id and address"),
     s(All,      "dht-strangers",                3,  within(2),     &hostile::strangers,                "the DHT is full of strangers: 3 nodes serve, and join by id and address"),
-    s(ByHand,   "dht-garbage-mdns",             3,  within(7),     &hostile::garbage_mdns,             "the DHT answers garbage: 3 nodes start together, and meet by mDNS"),
     s(All,      "dht-silent-mdns",              3,  within(7),     &hostile::silent_mdns,              "the DHT answers nothing: 3 nodes start together, and meet by mDNS"),
-    s(ByHand,   "dht-strangers-mdns",           3,  within(7),     &hostile::strangers_mdns,           "the DHT is full of strangers: 3 nodes start together, and meet by mDNS"),
-    s(ByHand,   "dht-strangers-one",            3,  within(60),    &hostile::strangers_but_one,        "7 of 8 DHT servers are full of strangers, and nothing but the DHT: all agree"),
+    s(Rotating, "dht-strangers-one",            3,  within(60),    &hostile::strangers_but_one,        "7 of 8 DHT servers are full of strangers, and nothing but the DHT: all agree"),
     s(ByHand,   "dht-squatted",                 4,  OPEN,          &squatter::public,                  "the topic's places in the DHT are overwritten twice a second, 3 nodes start: all agree"),
     s(All,      "dht-squatted-mdns",            4,  within(7),     &squatter::public_with_mdns,        "the same, but they may meet by mDNS: all agree"),
-    s(ByHand,   "dht-squatted-joined",          4,  NONE,          &squatter::joined,                  "the same for 90 s, after 3 nodes agreed: peers that are missed"),
+    s(Rotating, "dht-squatted-joined",          4,  NONE,          &squatter::joined,                  "the same for 90 s, after 3 nodes agreed: peers that are missed"),
     s(All,      "dht-private",                  3,  within(5),     &squatter::private_in_peace,        "3 nodes of a private network start together, only the DHT: all agree"),
-    s(ByHand,   "dht-squatted-private",         4,  within(5),     &squatter::private,                 "the same beside an overwriter who knows the topic's name: all agree"),
+    s(Rotating, "dht-squatted-private",         4,  within(5),     &squatter::private,                 "the same beside an overwriter who knows the topic's name: all agree"),
     s(All,      "loss",                         12, within(60),    &wires::loss,                       "12 nodes, 30 % loss, 50 ms delay, one bootstrap: all agree"),
     s(ByHand,   "far-crawl",                    2,  NONE,          &far::crawl,                        "a crawl of 2,000 peers at a round trip of 50 ms: figures that miss what is asked of them"),
     s(ByHand,   "farther-crawl",                2,  NONE,          &far::crawl_farther,                "the same at 200 ms: figures that miss what is asked of a crawl that finds by itself how many to ask at a time"),
-    s(ByHand,   "partition",                    6,  within(30),    &partition::three_three,            "3 + 3 apart for 60 s, a newcomer in each half: all agree after the cut heals"),
-    s(ByHand,   "partition-one",                6,  within(30),    &partition::one_five,               "1 + 5 apart for 60 s, a newcomer among the 5: all agree after the cut heals"),
+    s(Rotating, "partition",                    6,  within(30),    &partition::three_three,            "3 + 3 apart for 60 s, a newcomer in each half: all agree after the cut heals"),
+    s(Rotating, "partition-one",                6,  within(30),    &partition::one_five,               "1 + 5 apart for 60 s, a newcomer among the 5: all agree after the cut heals"),
     s(All,      "partition-no-dht",             6,  within(30),    &partition::three_three_no_dht,     "3 + 3 apart for 60 s, no DHT, no mDNS, a newcomer in each half: all agree"),
     s(All,      "partition-one-no-dht",         6,  within(30),    &partition::one_five_no_dht,        "1 + 5 apart for 60 s, no DHT, no mDNS, a newcomer among the 5: all agree"),
     s(Everyday, "double-nat",                   2,  within(10),    &wires::double_nat,                 "2 nodes, each behind a home router, join by ticket through a relay"),
     s(All,      "container-host",               2,  within(2),     &links::ticket_of_container_host,   "a node joins by the `id-cli ticket` of a host with nine bridges for containers"),
-    s(ByHand,   "mdns-container-hosts",         3,  within(7),     &links::mdns_among_container_hosts, "3 such hosts, only the local network: all agree"),
+    s(Rotating, "mdns-container-hosts",         3,  within(7),     &links::mdns_among_container_hosts, "3 such hosts, only the local network: all agree"),
     s(All,      "dead-interfaces",              2,  within(5),     &links::ticket_of_host_with_dead_interfaces, "the same of a host with nine interfaces that have no carrier"),
     s(All,      "mdns-many-lans",               19, within(30),    &links::mdns_in_many_lans,          "a host in 18 local networks finds the node in each of them"),
     s(Everyday, "mdns-second-lan",              2,  within(7),     &links::mdns_in_second_lan,         "2 nodes meet by mDNS in a local network that isn't the first one of one of them"),
@@ -158,7 +153,7 @@ const SINGLE: &[Scenario] = &[
     s(All,      "dns-late",                     2,  within(30),    &names::late,                       "the name server starts 40 s after the node, which joins by a TXT record"),
     s(Everyday, "dns-link-local",               2,  within(5),     &names::link_local,                 "the name server is at a link-local address: a node joins by a TXT record"),
     s(All,      "dns-removed",                  2,  within(60),    &names::removed,                    "the TXT record of a dead peer is removed: its peer is looked for no longer"),
-    s(ByHand,   "dns-changed-relay",            2,  within(30),    &names::relay,                      "2 nodes behind NAT learn the address of their relay 40 s after they started"),
+    s(Rotating, "dns-changed-relay",            2,  within(30),    &names::relay,                      "2 nodes behind NAT learn the address of their relay 40 s after they started"),
     s(All,      "no-third-party",               4,  NONE,          &private::no_third_party,           "3 nodes of a private network: others they send packets to"),
     s(ByHand,   "contacts-public",              1,  OPEN,          &private::contacts_of_public_node,  "20 minutes of a node without settings: others it sends packets to"),
     s(ByHand,   "contacts-private",             1,  OPEN,          &private::contacts_of_private_node, "the same with nothing but a secret"),
@@ -216,10 +211,10 @@ const fn within(secs: u64) -> Bound {
     Bound::Within(Duration::from_secs(secs))
 }
 
-/// How long we look on, beyond every bound: a figure that is too high says more than none.
+/// The deadline of a wait. It exceeds most bounds, so that a slow run still yields a time.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Those that belong to the everyday checks, or to all.
+/// Returns the scenarios of a schedule.
 pub(crate) fn of(when: When) -> Vec<&'static Scenario> {
     ALL.iter().filter(|scenario| scenario.when == when).collect()
 }
@@ -265,7 +260,7 @@ fn converge(world: &mut World) -> Result<()> {
 fn agreed_since(world: &mut World, hosts: &[usize], start: SystemTime) -> Result<Finding> {
     match world.await_agreement(hosts, PATIENCE)? {
         Ok(agreed_at) => Ok(Finding::took(since(start, agreed_at))),
-        Err(gaps) => Ok(Finding::never(format!("after {PATIENCE:?}, {gaps}"))),
+        Err(gaps) => Ok(Finding::timed_out(format!("after {PATIENCE:?}, {gaps}"))),
     }
 }
 

@@ -1,7 +1,7 @@
-//! What has passed, and with what: so that nothing is run twice for nothing.
+//! The cache of passed checks.
 //!
-//! Cargo writes a program only if something has changed below it. So a program's time and length say whether its test
-//! could end differently, together with the files that it may read.
+//! Cargo rewrites a program only if one of its inputs has changed. So the program's modification
+//! time and length, with those of the files that it may read, identify the inputs of its tests.
 
 use std::{
     collections::BTreeMap,
@@ -18,23 +18,24 @@ use anyhow::{Context, Result};
 use crate::project::{Project, capture};
 
 /// Programs that the lab, the tests and the demo start.
-const PROGRAMS: [&str; 6] = ["id-node", "id-cli", "id-lab", "id-adversary", "id-browser", "xtask"];
+const PROGRAMS: [&str; 7] =
+    ["id-node", "id-cli", "id-lab", "id-adversary", "id-prober", "id-browser", "xtask"];
 
-/// What passed in this build directory.
+/// The checks that passed in this build directory, with the keys of their inputs.
 #[derive(Debug)]
 pub(super) struct Passed {
     path: PathBuf,
     keys: Mutex<BTreeMap<String, u64>>,
-    /// The project's files but for Rust's, and when each was written; none, if git doesn't say which there are.
+    /// All files except Rust sources. `None` outside a git clone, which disables the cache.
     files: Option<Vec<(PathBuf, Stamp)>>,
     is_forced: bool,
 }
 
-/// When a file was written, and how long it is.
+/// A file's modification time and length.
 type Stamp = (Option<SystemTime>, u64);
 
 impl Passed {
-    /// Reads it. If `is_forced`, nothing counts as passed.
+    /// Loads the cache. If `is_forced`, every lookup misses.
     pub(super) fn load(project: &Project, is_forced: bool) -> Self {
         let path = project.target_dir().join("xtask-passed.json");
         let text = fs::read_to_string(&path).unwrap_or_default();
@@ -42,27 +43,36 @@ impl Passed {
         Self { path, keys, files: files(&project.root).ok(), is_forced }
     }
 
-    /// Whether it has passed with that key.
+    /// Returns whether a check has passed with these inputs.
     pub(super) fn has(&self, name: &str, key: u64) -> bool {
-        let keys = self.keys.lock().expect("nobody panics with it");
+        let keys = self.keys.lock().expect("poisoned");
         !self.is_forced && self.files.is_some() && keys.get(name) == Some(&key)
     }
 
-    /// Writes down that it has passed.
+    /// Records a pass.
     pub(super) fn add(&self, name: &str, key: u64) -> Result<()> {
-        let mut keys = self.keys.lock().expect("nobody panics with it");
-        keys.insert(name.to_owned(), key);
+        self.update(|keys| keys.insert(name.to_owned(), key))
+    }
+
+    /// Forgets a pass, so that it can't hide the failure of a repetition.
+    pub(super) fn remove(&self, name: &str) -> Result<()> {
+        self.update(|keys| keys.remove(name))
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut BTreeMap<String, u64>) -> T) -> Result<()> {
+        let mut keys = self.keys.lock().expect("poisoned");
+        change(&mut keys);
         let text = serde_json::to_string_pretty(&*keys)?;
         fs::write(&self.path, text).with_context(|| self.path.display().to_string())
     }
 
-    /// The key of what depends on `program` and on the files below `dir`.
+    /// Returns the key of `program` and the files below `dir`.
     pub(super) fn key(&self, program: &Path, dir: &Path) -> u64 {
         let files = self.files.iter().flatten().filter(|(path, _)| path.starts_with(dir));
         hash(&(stamp(program), files.collect::<Vec<_>>()))
     }
 
-    /// The key of what depends on all programs that a build left in `dir`, and on all files.
+    /// Returns the key of all programs in `dir` and all files.
     pub(super) fn key_of_programs(&self, dir: &Path) -> u64 {
         hash(&(PROGRAMS.map(|program| stamp(&dir.join(program))), &self.files))
     }
@@ -93,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_passed_counts_until_its_program_or_a_file_changes() {
+    fn pass_is_cached_until_inputs_change() {
         let dir = tempfile::tempdir().unwrap();
         let [program, data] = ["program", "data"].map(|name| dir.path().join(name));
         fs::write(&program, "1").unwrap();
@@ -112,6 +122,9 @@ mod tests {
         assert!(passed.has("a", passed.key(&program, dir.path())));
         assert!(!load("12").has("a", load("12").key(&program, dir.path())));
         assert!(load("12").has("a", key), "it is remembered");
+        passed.add("b", key).unwrap();
+        passed.remove("b").unwrap();
+        assert!(!load("12").has("b", key));
         fs::write(&program, "12").unwrap();
         assert!(!passed.has("a", passed.key(&program, dir.path())));
         drop(data);

@@ -1,4 +1,7 @@
-//! The workspace's test programs: built by one call of cargo, and run several at a time.
+//! The workspace's test programs.
+//!
+//! A full run is plain `cargo test`. Cargo can't run a selection of programs without changing the
+//! features of their dependencies, so changed programs and long tests are started directly.
 
 use std::{
     collections::BTreeSet,
@@ -15,28 +18,33 @@ use anyhow::{Context, Result, bail};
 use id_harness::{Process, poll};
 use serde_json::Value;
 
-use super::{Outcome, Run};
-use crate::project::{Project, stdout_of};
+use super::{Run, steps::DOC_TESTS};
+use crate::{
+    outcome::Outcome,
+    project::{Project, stdout_of},
+};
 
 /// How many programs run at a time, and how many tests in each. Origin: tried on two cores; most tests wait for others.
 const PROGRAMS_AT_ONCE: usize = 4;
 const TESTS_AT_ONCE: &str = "4";
-/// How long a program may run. Origin: the longest takes four minutes.
+/// The number of concurrent tests in `cargo test`, which runs one program at a time.
+const CARGO_TEST_THREADS: &str = "8";
+/// How long a program or `cargo test` may run. Origin: the longest takes four minutes.
 const MAX_TIME: Duration = Duration::from_secs(15 * 60);
 
 /// Which tests run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tests {
-    /// Those that take seconds.
+    /// Tests that are not ignored.
     Short,
-    /// Those that are ignored as long. Some others are for people to run: "by hand".
+    /// Ignored tests, except the measurements named `by_hand`.
     Long,
 }
 
 /// A program with tests.
 #[derive(Debug)]
 struct Program {
-    /// What people call it: its package, and its name if that is another.
+    /// The package, followed by the target if its name differs.
     name: String,
     /// The directory of its package.
     dir: PathBuf,
@@ -67,19 +75,25 @@ pub(super) fn build(project: &Project) -> Result<()> {
     all(project).map(drop)
 }
 
-/// Runs all tests of that kind, but for those of programs that haven't changed since they passed.
+/// Runs the tests of all programs that have changed since they passed.
 pub(super) fn run(run: &Run<'_>, tests: Tests) -> Result<Outcome> {
     let (mut waiting, mut n_unchanged) = (Vec::new(), 0);
     for program in all(run.project)? {
         let key = program.key(run);
-        match run.passed.has(&program.name_of(tests), key) {
-            true => n_unchanged += 1,
-            false => waiting.push((program, key)),
+        if run.passed.has(&program.name_of(tests), key) {
+            n_unchanged += 1;
+        } else {
+            run.passed.remove(&program.name_of(tests))?;
+            waiting.push((program, key));
         }
     }
-    // Those that are built of much tend to run for long, and begin first.
+    let mut count = Count::default();
+    if tests == Tests::Short && n_unchanged == 0 {
+        count = cargo_test(run, &mut waiting)?;
+    }
+    // Large programs tend to run longest, so they start first.
     waiting.sort_by_key(|(program, _)| program.path.metadata().map_or(0, |file| file.len()));
-    let (waiting, count) = (Mutex::new(waiting), Mutex::new(Count::default()));
+    let (waiting, count) = (Mutex::new(waiting), Mutex::new(count));
     let next = || waiting.lock().ok()?.pop();
     let work = || -> Result<()> {
         while let Some((program, key)) = next() {
@@ -87,39 +101,64 @@ pub(super) fn run(run: &Run<'_>, tests: Tests) -> Result<Outcome> {
             if ran.failed == 0 {
                 run.passed.add(&program.name_of(tests), key)?;
             }
-            count.lock().expect("nobody panics with it").add(ran);
+            count.lock().expect("poisoned").add(ran);
         }
         Ok(())
     };
     thread::scope(|scope| {
         let workers: Vec<_> = (0..PROGRAMS_AT_ONCE).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().expect("a worker panics never"))
+        workers.into_iter().try_for_each(|worker| worker.join().expect("worker panicked"))
     })?;
-    let Count { passed, failed } = count.into_inner().expect("nobody panics with it");
+    let Count { passed, failed } = count.into_inner().expect("poisoned");
     println!("{passed} passed, {failed} failed");
     match (failed, n_unchanged) {
-        (0, 0) => Ok(Outcome::PassedWith(format!("{passed} tests").into())),
-        (0, n) => {
-            let note = format!("{passed} tests; {n} programs are unchanged since they passed");
-            Ok(Outcome::PassedWith(note.into()))
-        }
+        (0, 0) => Ok(Outcome::detailed(format!("{passed} tests"))),
+        (0, n) => Ok(Outcome::detailed(format!("{passed} tests; {n} programs are unchanged"))),
         _ => bail!("{failed} tests failed"),
     }
 }
 
-/// Builds everything that tests need, and says which programs have tests.
+/// Runs plain `cargo test`, and removes the programs that it covers from `waiting`. Programs that
+/// differ under `--all-features` remain.
+fn cargo_test(run: &Run<'_>, waiting: &mut Vec<(Program, u64)>) -> Result<Count> {
+    let covered = built_by(run.project.cargo(["test", "--no-run"]))?;
+    run.passed.remove(DOC_TESTS)?;
+    println!("cargo test");
+    let output = output(run.project.cargo(["test"]).env("RUST_TEST_THREADS", CARGO_TEST_THREADS))?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    if !output.status.success() {
+        // Cargo stops at the first program that fails.
+        let last = stdout.rfind("\nrunning ").unwrap_or_default();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("{stderr}{}cargo test failed ({})", &stdout[last..], output.status);
+    }
+    let is_covered = |program: &Program| covered.iter().any(|other| other.path == program.path);
+    for (program, key) in waiting.extract_if(.., |(program, _)| is_covered(program)) {
+        run.passed.add(&program.name_of(Tests::Short), key)?;
+    }
+    if waiting.is_empty() {
+        run.passed.add(DOC_TESTS, run.key_of_programs())?;
+    }
+    Ok(Count::of(&stdout))
+}
+
+/// Builds all programs and tests with all features, and returns the test programs.
 fn all(project: &Project) -> Result<Vec<Program>> {
     let mut build = project.workspace("build");
-    build.args(["--bins", "--tests", "--message-format", "json-render-diagnostics"]);
-    let said = stdout_of(&mut build)?;
+    build.args(["--bins", "--tests"]);
+    built_by(build)
+}
+
+fn built_by(mut cargo: Command) -> Result<Vec<Program>> {
+    let said = stdout_of(cargo.args(["--message-format", "json-render-diagnostics"]))?;
     let messages: Result<Vec<Value>, _> = said.lines().map(serde_json::from_str).collect();
-    let messages = messages.context("cargo says what is no JSON")?;
+    let messages = messages.context("invalid JSON from cargo")?;
     let with_programs: BTreeSet<_> = messages.iter().filter_map(package_of_program).collect();
     Ok(messages.iter().filter_map(|message| Program::of(message, &with_programs)).collect())
 }
 
 impl Program {
-    /// The one that a message of cargo's is about, if it has tests.
+    /// Parses a message from cargo. Returns `None` unless it describes a test program.
     fn of(message: &Value, with_programs: &BTreeSet<&str>) -> Option<Self> {
         let path = message["executable"].as_str()?.into();
         let dir = Path::new(message["manifest_path"].as_str()?).parent()?.to_owned();
@@ -150,14 +189,11 @@ impl Program {
         match self.may {
             May::UseNothing => run.passed.key(&self.path, &self.dir),
             May::ReadFiles => run.passed.key(&self.path, &run.project.root),
-            May::StartPrograms => {
-                let programs = run.project.target_dir().join("debug");
-                run.passed.key(&self.path, &self.dir) ^ run.passed.key_of_programs(&programs)
-            }
+            May::StartPrograms => run.passed.key(&self.path, &self.dir) ^ run.key_of_programs(),
         }
     }
 
-    /// Runs its tests, and prints how they ended; all that they said, if one failed.
+    /// Runs the tests and prints their count, or their whole output if one fails.
     fn run(&self, tests: Tests) -> Result<Count> {
         let started = Instant::now();
         let mut command = Command::new(&self.path);
@@ -181,7 +217,7 @@ impl Program {
     }
 }
 
-/// What a program says until it ends, or has run for too long and is killed: what hangs has failed.
+/// Runs a command and collects its output. Kills it after [`MAX_TIME`].
 fn output(command: &mut Command) -> Result<Output> {
     let (mut said, mut log) = (tempfile::tempfile()?, tempfile::tempfile()?);
     let command = command.stdin(Stdio::null()).stdout(said.try_clone()?).stderr(log.try_clone()?);
@@ -222,7 +258,7 @@ fn failure(output: &Output) -> String {
 }
 
 impl Count {
-    /// What a test program says at its end.
+    /// Sums the `test result` lines of an output.
     fn of(said: &str) -> Self {
         let mut count = Self::default();
         for line in said.lines().filter_map(|line| line.strip_prefix("test result: ")) {

@@ -1,68 +1,94 @@
-//! The steps of `cargo xtask test`, in the order in which they run.
+//! The steps of `cargo xtask test`.
 
 use std::{fmt::Write, process::Command};
 
 use anyhow::{Context, Result};
 
 use super::{
-    Outcome, Run, When,
+    Run, When,
     When::{All, Everyday},
     programs::{self, Tests},
+    tools::*,
 };
 use crate::{
-    architecture, demo, elsewhere, examples, lab, manual, metrics, outside, page,
-    project::{pass, succeeds},
-    python, released, service, testnet, unit,
+    adversary, architecture, demo, elsewhere, examples, features, lab, manual, metrics,
+    outcome::Outcome, outside, page, project::pass, python, released, service, testnet, unit,
 };
 
-/// One check, with what it guards.
+/// One check.
+#[derive(Clone, Copy)]
 pub(super) struct Step {
     pub(super) name: &'static str,
     pub(super) when: When,
     pub(super) input: Input,
+    pub(super) lane: Lane,
+    /// Tools without which the step is skipped.
+    pub(super) requires: &'static [Tool],
+    /// Tools without which parts of the step are skipped.
+    pub(super) uses: &'static [Tool],
     pub(super) run: fn(&Run<'_>) -> Result<Outcome>,
     pub(super) guards: &'static str,
 }
 
-/// What a step depends on.
+/// The inputs whose change makes a step run again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Input {
-    /// The sources. The step itself, or cargo, knows what is old.
+    /// The step always runs; it or cargo tracks changes.
     Sources,
-    /// The programs that the step "build" has left, and files. It runs when one of them has changed.
+    /// The programs of the step "build", and all files other than Rust sources.
     Programs,
+    /// The same, for each share of the rotation.
+    ProgramsAndShare,
+    LockFile,
 }
 
-use Input::{Programs, Sources};
+/// The scheduling of a step. Foreground and background run concurrently, after all other steps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lane {
+    Alone,
+    /// The step mostly waits, and doesn't need cargo's lock on the build directory.
+    Foreground,
+    /// The step only compiles, and runs at idle priority.
+    Background,
+}
 
-/// What fails fastest comes first. `docs/testing.md` has the same table.
+use Input::{LockFile, Programs, ProgramsAndShare, Sources};
+use Lane::{Background, Foreground};
+
+/// The step that a full run of the step "tests" includes.
+pub(super) const DOC_TESTS: &str = "doc tests";
+
+/// All steps; those that fail fastest come first. `docs/testing.md` has the same table.
 #[rustfmt::skip]
 pub(super) const STEPS: &[Step] = &[
-    s("format",       Everyday, Sources,  format,             "rustfmt's format"),
-    s("architecture", Everyday, Sources,  architecture,       "borders between crates, clocks and I/O in the core, unbounded channels, links between pages"),
-    s("lints",        Everyday, Sources,  lints,              "clippy, without warnings; examples and benches compile"),
-    s("build",        Everyday, Sources,  build,              "all programs and tests"),
-    s("tests",        Everyday, Sources,  short_tests,        "units, parsers, simulated networks, nodes in one process, and what the programs do"),
-    s("demo",         Everyday, Programs, short_demo,         "five real nodes meet, are crawled and say goodbye"),
-    s("lab",          Everyday, Programs, short_lab,          "real nodes in real networks: DHT, multicast DNS, name servers, NAT, relays, reload, doctor"),
-    s("long tests",   All,      Sources,  long_tests,         "the same as \"tests\" with hundreds of nodes, full tables, many seeds, and hostile neighbours"),
-    s("doc tests",    All,      Sources,  doc_tests,          "examples in the API's documentation"),
-    s("docs",         All,      Sources,  docs,               "links in the API's documentation"),
-    s("dependencies", All,      Sources,  dependencies,       "licences, sources and versions of dependencies (cargo-deny)"),
-    s("python",       All,      Sources,  check_python,       "lints and types of the Python files (ruff, mypy)"),
-    s("bindings",     All,      Sources,  run_python_package, "the Python package: its tests, and its examples beside those in Rust"),
-    s("metrics",      All,      Programs, metrics,            "/metrics as Prometheus reads it, and the alert rules"),
-    s("rest",         All,      Programs, hundred_at_rest,    "a hundred real nodes agree, and cost little at rest"),
-    s("examples",     All,      Programs, run_examples,       "examples for operators, scripts and programs; the manual's commands parse"),
-    s("outside",      All,      Sources,  build_outside,      "programs outside the workspace build with the packages and find each other"),
-    s("released",     All,      Sources,  compare_releases,   "nodes, examples and public items of earlier releases work with today's"),
-    s("windows",      All,      Sources,  check_windows,      "the crates compile for Windows"),
-    s("elsewhere",    All,      Sources,  check_others,       "the same for macOS, Android, iOS and browsers, when Cargo.lock has changed"),
-    s("page",         All,      Programs, look_at_page,       "the peers page in Chromium, also for people with disabilities (axe-core)"),
-    s("whole lab",    All,      Programs, whole_lab,          "hostile DHTs, packet loss, partitions, and each fault that the doctor names"),
-    s("kills",        All,      Programs, some_kills,         "a node that was killed at any moment starts whole, and has its blobs after a power cut"),
-    s("unit",         All,      Programs, unit,               "the unit file, as systemd reads it"),
-    s("live unit",    All,      Programs, live_unit,          "a node under systemd: start, reload, watchdog, stop"),
+    s("format",       Everyday, Sources,  format,           "formatting (rustfmt)").tools(&[RUSTFMT], &[]),
+    s("architecture", Everyday, Sources,  architecture,     "dependencies between crates and layers, clocks and I/O in the core, unbounded channels, links between pages"),
+    s("lints",        Everyday, Sources,  lints,            "clippy, without warnings; examples and benches compile").tools(&[CLIPPY], &[]),
+    s("build",        Everyday, Sources,  build,            "all programs and tests compile"),
+    s("tests",        Everyday, Sources,  short_tests,      "plain `cargo test`; after a change, only the affected test programs").tools(&[], &[BASH, NAMESPACES]),
+    s("demo",         Everyday, Programs, short_demo,       "five real nodes join, are crawled and leave"),
+    s("lab",          Everyday, Programs, short_lab,        "real nodes in real networks: DHT, mDNS, name servers, NAT, relays, reload, doctor").tools(&[NAMESPACES], &[LAB_HELPERS]),
+    s("long tests",   All,      Sources,  long_tests,       "tests with hundreds of nodes, full tables, many seeds, and hostile neighbours"),
+    s(DOC_TESTS,      All,      Programs, doc_tests,        "examples in the API documentation"),
+    s("docs",         All,      Sources,  docs,             "links in the API documentation"),
+    s("dependencies", All,      Sources,  dependencies,     "licences, sources and versions of dependencies (cargo-deny)").tools(&[DENY], &[]),
+    s("python",       All,      Sources,  check_python,     "lints and types of the Python files (ruff, mypy)").tools(&[GIT_CLONE, RUFF, MYPY], &[]),
+    s("bindings",     All,      Sources,  python_package,   "the Python package: its tests, and its examples beside those in Rust").tools(&[UNIFFI], &[MYPY, NAMESPACES]),
+    s("metrics",      All,      Programs, metrics,          "/metrics as Prometheus parses it, and the alert rules").tools(&[], &[PROMTOOL, PROMETHEUS_CLIENT]),
+    s("examples",     All,      Programs, run_examples,     "examples for operators, scripts and programs; the manual's commands parse").tools(&[BASH], &[JQ, YAML, IROH, BLAKE3]),
+    s("outside",      All,      Sources,  build_outside,    "programs outside the workspace build with the packages and find each other").tools(&[GIT_CLONE], &[NAMESPACES]),
+    s("released",     All,      Sources,  compare_releases, "nodes, examples and public items of earlier releases work with the current code").tools(&[GIT_CLONE], &[JQ, YAML, SEMVER_CHECKS]),
+    s("page",         All,      Programs, check_page,       "the peers page in Chromium, including accessibility (axe-core)").tools(&[BROWSER], &[AXE, WASM]),
+    s("kills",        All,      Programs, some_kills,       "a node restarts intact after a kill at any moment, and keeps its blobs after a power cut"),
+    s("unit",         All,      Programs, unit,             "the unit file, as systemd parses it").tools(&[SYSTEMD], &[]),
+    s("live unit",    All,      Programs, live_unit,        "a node under systemd: start, reload, watchdog, stop").tools(&[NSPAWN], &[]),
+    s("whole lab",    All,      Programs, whole_lab,        "hostile DHTs, packet loss, partitions, and each fault that the doctor names").tools(&[NAMESPACES], &[LAB_HELPERS]).lane(Foreground),
+    s("rotation",     All,      ProgramsAndShare, rotation, "one share of the remaining lab scenarios and of the hostile peers").tools(&[NAMESPACES], &[LAB_HELPERS]).lane(Foreground),
+    s("rest",         All,      Programs, hundred_at_rest,  "a hundred real nodes converge, and send at most 1.5 kB/s each in the third minute").tools(&[NAMESPACES], &[]).lane(Foreground),
+    s("features",     All,      Programs, feature_sets,     "each crate compiles with no feature, with each feature alone, and with its defaults").lane(Background),
+    s("msrv",         All,      Sources,  minimum_rust,     "the workspace compiles with the minimum supported Rust version").tools(&[MINIMUM_RUST], &[]).lane(Background),
+    s("windows",      All,      Sources,  check_windows,    "the crates compile for Windows").tools(&[WINDOWS_TARGET], &[]).lane(Background),
+    s("elsewhere",    All,      LockFile, check_others,     "the same for macOS, Android, iOS and browsers, when Cargo.lock has changed").tools(&[OTHER_TARGETS], &[]).lane(Background),
 ];
 
 const fn s(
@@ -72,10 +98,20 @@ const fn s(
     run: fn(&Run<'_>) -> Result<Outcome>,
     guards: &'static str,
 ) -> Step {
-    Step { name, when, input, run, guards }
+    Step { name, when, input, lane: Lane::Alone, requires: &[], uses: &[], run, guards }
 }
 
-/// The steps as a table in Markdown.
+impl Step {
+    const fn tools(self, requires: &'static [Tool], uses: &'static [Tool]) -> Self {
+        Self { requires, uses, ..self }
+    }
+
+    const fn lane(self, lane: Lane) -> Self {
+        Self { lane, ..self }
+    }
+}
+
+/// Returns the steps as a Markdown table.
 pub(crate) fn table() -> String {
     let mut table = "| step | runs | guards |\n|---|---|---|\n".to_owned();
     for Step { name, when, guards, .. } in STEPS {
@@ -86,35 +122,24 @@ pub(crate) fn table() -> String {
 }
 
 fn format(run: &Run<'_>) -> Result<Outcome> {
-    if !succeeds(&mut run.project.cargo(["fmt", "--version"])) {
-        return Ok(Outcome::Skipped("rustfmt is missing (rustup component add rustfmt)".into()));
-    }
     pass(&mut run.project.cargo(["fmt", "--all", "--check"]))?;
-    // Of the fuzzer's programs no more than this is checked: to build them takes a C++ compiler.
-    passed(&mut run.project.cargo([
-        "fmt",
-        "--manifest-path",
-        "testing/fuzz/libfuzzer/Cargo.toml",
-        "--check",
-    ]))
+    // The fuzz targets are only formatted here: building them needs a C++ compiler.
+    let fuzzers = "testing/fuzz/libfuzzer/Cargo.toml";
+    passed(&mut run.project.cargo(["fmt", "--manifest-path", fuzzers, "--check"]))
 }
 
 fn architecture(run: &Run<'_>) -> Result<Outcome> {
     architecture::check(run.project)?;
-    Ok(Outcome::Passed)
+    Ok(Outcome::default())
 }
 
 fn lints(run: &Run<'_>) -> Result<Outcome> {
-    if !succeeds(&mut run.project.cargo(["clippy", "--version"])) {
-        return Ok(Outcome::Skipped("clippy is missing (rustup component add clippy)".into()));
-    }
-    let mut clippy = run.project.workspace("clippy");
-    passed(clippy.args(["--all-targets", "--", "-D", "warnings"]))
+    passed(run.project.workspace("clippy").args(["--all-targets", "--", "-D", "warnings"]))
 }
 
 fn build(run: &Run<'_>) -> Result<Outcome> {
     programs::build(run.project)?;
-    Ok(Outcome::Passed)
+    Ok(Outcome::default())
 }
 
 fn short_tests(run: &Run<'_>) -> Result<Outcome> {
@@ -136,130 +161,103 @@ fn docs(run: &Run<'_>) -> Result<Outcome> {
 }
 
 fn dependencies(run: &Run<'_>) -> Result<Outcome> {
-    if !succeeds(&mut run.project.cargo(["deny", "--version"])) {
-        return Ok(Outcome::Skipped(
-            "cargo-deny is missing (cargo install cargo-deny --locked)".into(),
-        ));
-    }
-    // No advisories: they come over the network, and change without a change of ours.
+    // Advisories are left out: they need the internet, and change independently of the commit.
     passed(&mut run.project.cargo(["deny", "check", "bans", "licenses", "sources"]))
 }
 
 fn metrics(run: &Run<'_>) -> Result<Outcome> {
-    let missing = metrics::check(run.project)?;
-    Ok(missing.map_or(Outcome::Passed, |missing| Outcome::Skipped(missing.into())))
+    metrics::check(run.project).map(Outcome::unless_missing)
 }
 
 fn hundred_at_rest(run: &Run<'_>) -> Result<Outcome> {
-    testnet::check_rest(&run.project.built_binaries()?)?;
-    Ok(Outcome::Passed)
+    testnet::check_rest(&run.project.built_binaries()?).map(Outcome::detailed)
 }
 
 fn short_demo(run: &Run<'_>) -> Result<Outcome> {
     demo::show(&run.project.built_binaries()?)?;
-    Ok(Outcome::Passed)
+    Ok(Outcome::default())
 }
 
 fn run_examples(run: &Run<'_>) -> Result<Outcome> {
     manual::check(run.project, &run.project.target_dir().join("debug"))?;
-    if !succeeds(Command::new("bash").arg("--version")) {
-        return Ok(Outcome::Skipped("bash is missing".into()));
-    }
     let node = run.project.built_binaries()?.node;
-    let programs = node.parent().context("programs are in a directory")?;
+    let programs = node.parent().context("id-node has no parent directory")?;
     pass(run.project.workspace("build").args(["--bins", "--examples"]))?;
     examples::check(&run.project.root.join("examples"), programs)?;
-    Ok(match examples::check_python(run.project, programs)? {
-        None => Outcome::Passed,
-        Some(missing) => Outcome::PassedWith(missing.into()),
-    })
+    examples::check_python(run.project, programs).map(Outcome::unless_missing)
 }
 
 fn build_outside(run: &Run<'_>) -> Result<Outcome> {
-    if !succeeds(Command::new("git").arg("--version")) || !run.project.root.join(".git").exists() {
-        return Ok(Outcome::Skipped("this is no clone of a git repository".into()));
-    }
     outside::check(run.project, false)?;
-    Ok(Outcome::Passed)
+    Ok(Outcome::default())
 }
 
 fn compare_releases(run: &Run<'_>) -> Result<Outcome> {
-    let missing = released::check(run.project, &run.project.built_binaries()?)?;
-    Ok(missing.map_or(Outcome::Passed, |missing| Outcome::Skipped(missing.into())))
+    released::check(run.project, &run.project.built_binaries()?).map(Outcome::unless_missing)
+}
+
+fn feature_sets(run: &Run<'_>) -> Result<Outcome> {
+    features::check_sets(run.project)?;
+    Ok(Outcome::default())
+}
+
+fn minimum_rust(run: &Run<'_>) -> Result<Outcome> {
+    features::check_minimum_rust(run.project).map(Outcome::detailed)
 }
 
 fn check_windows(run: &Run<'_>) -> Result<Outcome> {
-    let missing = elsewhere::check_windows(run.project)?;
-    Ok(missing.map_or(Outcome::Passed, |missing| Outcome::Skipped(missing.into())))
+    elsewhere::check_windows(run.project).map(Outcome::unless_missing)
 }
 
 fn check_others(run: &Run<'_>) -> Result<Outcome> {
-    let lock = run.project.root.join("Cargo.lock");
-    let key = run.passed.key(&lock, &lock);
-    if run.passed.has("elsewhere", key) {
-        return Ok(Outcome::Unchanged);
-    }
-    let missing = elsewhere::check_others(run.project)?;
-    if missing.is_none() {
-        run.passed.add("elsewhere", key)?;
-    }
-    Ok(missing.map_or(Outcome::Passed, |missing| Outcome::Skipped(missing.into())))
+    elsewhere::check_others(run.project).map(Outcome::unless_missing)
 }
 
-fn look_at_page(run: &Run<'_>) -> Result<Outcome> {
-    if let Some(obstacle) = page::obstacle() {
-        return Ok(Outcome::Skipped(obstacle.into()));
-    }
+fn check_page(run: &Run<'_>) -> Result<Outcome> {
     page::look_at_all(run.project, &run.project.built_binaries()?)?;
-    Ok(match page::axe(run.project) {
-        Some(_) => Outcome::Passed,
-        None => {
-            Outcome::PassedWith("without axe-core: npm install --prefix target/axe axe-core".into())
-        }
-    })
+    Ok(Outcome::default())
 }
 
 fn short_lab(run: &Run<'_>) -> Result<Outcome> {
-    lab_of(run, Everyday)
+    lab::check(&run.project.built_binaries()?, Everyday, None)
 }
 
 fn whole_lab(run: &Run<'_>) -> Result<Outcome> {
-    lab_of(run, All)
+    lab::check(&run.project.built_binaries()?, All, None)
 }
 
-fn lab_of(run: &Run<'_>, when: When) -> Result<Outcome> {
-    let obstacle = lab::run_of(&run.project.built_binaries()?, when)?;
-    Ok(obstacle.map_or(Outcome::Passed, |obstacle| Outcome::Skipped(obstacle.into())))
+fn rotation(run: &Run<'_>) -> Result<Outcome> {
+    let (binaries, share) = (run.project.built_binaries()?, run.share);
+    println!("{share}");
+    let outcome = lab::check(&binaries, When::Rotating, Some(share)).context(share)?;
+    adversary::check(&binaries, share).context(share)?;
+    Ok(Outcome { detail: Some(share.to_string()), ..outcome })
 }
 
 fn check_python(run: &Run<'_>) -> Result<Outcome> {
-    let missing = python::check(run.project)?;
-    Ok(missing.map_or(Outcome::Passed, |missing| Outcome::Skipped(missing.into())))
+    python::check(run.project).map(Outcome::unless_missing)
 }
 
-fn run_python_package(run: &Run<'_>) -> Result<Outcome> {
-    let missing = python::package::check(run.project)?;
-    Ok(missing.map_or(Outcome::Passed, |missing| Outcome::Skipped(missing.into())))
+fn python_package(run: &Run<'_>) -> Result<Outcome> {
+    python::package::check(run.project).map(Outcome::unless_missing)
 }
 
 fn some_kills(run: &Run<'_>) -> Result<Outcome> {
     let binaries = run.project.built_binaries()?;
     service::kill_some(&binaries)?;
     service::cut_power(&binaries)?;
-    Ok(Outcome::Passed)
+    Ok(Outcome::default())
 }
 
 fn unit(run: &Run<'_>) -> Result<Outcome> {
-    let obstacle = unit::verify(run.project, &run.project.built_binaries()?)?;
-    Ok(obstacle.map_or(Outcome::Passed, |obstacle| Outcome::Skipped(obstacle.into())))
+    unit::verify(run.project, &run.project.built_binaries()?)
 }
 
 fn live_unit(run: &Run<'_>) -> Result<Outcome> {
-    let obstacle = unit::live(run.project, &run.project.built_binaries()?)?;
-    Ok(obstacle.map_or(Outcome::Passed, |obstacle| Outcome::Skipped(obstacle.into())))
+    unit::live(run.project, &run.project.built_binaries()?)
 }
 
 fn passed(command: &mut Command) -> Result<Outcome> {
     pass(command)?;
-    Ok(Outcome::Passed)
+    Ok(Outcome::default())
 }

@@ -81,16 +81,16 @@ pub(super) fn mean(figures: impl Iterator<Item = f64>) -> f64 {
 }
 
 impl Bounds {
-    /// An error that says what exceeds them.
+    /// Fails if a bound is exceeded, or if traffic wasn't measured.
     pub(super) fn check(self, rest: &Costs, changes_per_min: f64) -> Result<()> {
         let Self { kb_per_s, changes_per_min: max_changes } = self;
         ensure!(
             changes_per_min <= max_changes,
-            "no rest: each node changes {changes_per_min:.2} neighbours a minute, at most {max_changes} are right"
+            "{changes_per_min:.2} neighbour changes per node and minute, expected at most {max_changes}"
         );
         ensure!(
-            rest.kb_per_s.is_none_or(|actual| actual <= kb_per_s),
-            "no rest: each node costs {rest}, at most {kb_per_s} kB/s are right"
+            rest.kb_per_s.is_some_and(|actual| actual <= kb_per_s),
+            "each node costs {rest} at rest, expected at most {kb_per_s} kB/s"
         );
         Ok(())
     }
@@ -101,12 +101,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_changes_neighbours_or_talks_much_is_not_at_rest() {
+    fn churn_and_high_or_unknown_traffic_fail() {
         let bounds = Bounds { kb_per_s: 2.0, changes_per_min: 1.0 };
         let costs = |kb_per_s| Costs { over: Duration::from_secs(1), kb_per_s, cpu_percent: 9.0 };
         bounds.check(&costs(Some(2.0)), 1.0).unwrap();
-        // Unknown traffic passes.
-        bounds.check(&costs(None), 1.0).unwrap();
+        assert!(bounds.check(&costs(None), 0.0).is_err());
         assert!(bounds.check(&costs(Some(2.1)), 0.0).is_err());
         assert!(bounds.check(&costs(Some(0.0)), 1.1).is_err());
     }

@@ -12,6 +12,7 @@ use crate::{
         report::Finding,
         world::World,
     },
+    outcome::Limit,
     swarm::REST,
 };
 
@@ -51,7 +52,7 @@ pub(super) fn rolling(world: &mut World) -> Result<Finding> {
         let started_at = start_pods(world, &[new])?;
         match world.await_agreement(&pods, PATIENCE)? {
             Ok(at) => slowest = slowest.max(since(started_at, at)),
-            Err(gaps) => return Ok(Finding::never(format!("replacing pod {old}: {gaps}"))),
+            Err(gaps) => return Ok(Finding::timed_out(format!("replacing pod {old}: {gaps}"))),
         }
         let ready =
             poll(Instant::now() + PATIENCE, REST, || Ok(is_ready(world, new)?.then_some(())))?;
@@ -83,7 +84,7 @@ pub(super) fn srv(world: &mut World) -> Result<Finding> {
 /// Nodes join by an AAAA record. The port defaults to their own.
 pub(super) fn aaaa(world: &mut World) -> Result<Finding> {
     if !has_ipv6() {
-        return Ok(Finding::skipped("no IPv6"));
+        return Ok(Finding::unsupported(Limit::Ipv6));
     }
     use_cluster_dns(world)?;
     world.serve_zone(&[format!("--a=peers.{DOMAIN}={}", addr6(1))])?;

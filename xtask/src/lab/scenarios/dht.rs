@@ -57,13 +57,6 @@ pub(super) fn libtorrent_mixed(world: &mut World) -> Result<Finding> {
     where_libtorrent_is(world, |world| beside_stock_peer(world, DhtServers::Libtorrent))
 }
 
-pub(super) fn libtorrent_twelve(world: &mut World) -> Result<Finding> {
-    where_libtorrent_is(world, |world| {
-        enter(world, DhtServers::Libtorrent)?;
-        start_all(world, &TWELVE, &[])
-    })
-}
-
 pub(super) fn libtorrent_dead_writer(world: &mut World) -> Result<Finding> {
     where_libtorrent_is(world, |world| {
         enter(world, DhtServers::Libtorrent)?;
@@ -143,7 +136,7 @@ fn late(world: &mut World, servers: DhtServers) -> Result<Finding> {
 fn join_late(world: &mut World, after: Duration) -> Result<Finding> {
     world.start_together(&THREE, &[])?;
     if let Err(gaps) = world.await_agreement(&THREE, PATIENCE)? {
-        return Ok(Finding::never(format!("the first three never agreed: {gaps}")));
+        return Ok(Finding::timed_out(format!("the first three never agreed: {gaps}")));
     }
     thread::sleep(after);
     world.start(FOURTH, &[])?;
@@ -157,7 +150,7 @@ fn beside_stock_peer(world: &mut World, servers: DhtServers) -> Result<Finding> 
     let started_at = world.start_together(&THREE, &[])?;
     let agreed = agreed_since(world, &THREE, started_at)?;
     let Some(met_at) = world.await_stock_neighbour(PATIENCE)? else {
-        return Ok(Finding::never(format!("nobody met the stock peer; {}", agreed.note)));
+        return Ok(Finding::timed_out(format!("nobody met the stock peer; {}", agreed.note)));
     };
     Ok(agreed
         .at_least(since(started_at, met_at))

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::{Bound, PRIVATE};
@@ -26,6 +26,8 @@ pub(super) fn healthy(world: &mut World) -> Result<Finding> {
     let running = judge(&world.doctor(SICK, &strs(&flags))?, None)?;
     world.stop(&[SICK])?;
     let without = judge(&world.doctor(SICK, &strs(&flags))?, None)?;
+    let took = without.value().with_context(|| format!("without a node: {}", without.note))?;
+    let running = running.at_least(Duration::from_secs_f64(took));
     Ok(running.noting(format!("without a running node: {}", without.note)))
 }
 
@@ -187,7 +189,7 @@ fn judge(report: &Report, fault: Option<&str>) -> Result<Finding> {
     let is_right = faults == expected && json["fault"] == Value::from(fault);
     if !is_right || *exit_code != Some(expected_code) || steps.is_empty() {
         let (faults, warnings) = (of_verdict("fault"), of_verdict("warning"));
-        return Ok(Finding::never(format!(
+        return Ok(Finding::failed(format!(
             "{fault:?} was expected; exit code {exit_code:?}, faults {faults:#?}, warnings {warnings:#?}"
         )));
     }

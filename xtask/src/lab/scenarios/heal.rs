@@ -19,6 +19,7 @@ use self::{
 use super::{Scenario, within};
 use crate::{
     lab::{report::Finding, world::World},
+    outcome::Limit,
     test::When,
 };
 
@@ -41,8 +42,6 @@ const AGREEMENT_LIMIT: Duration = Duration::from_secs(150);
 /// Rest between two looks at a group, each of which may query its nodes. Origin: tables.rs.
 const QUERY_REST: Duration = Duration::from_millis(250);
 
-const TOO_BUSY: &str = "this machine is too busy for fast clocks: a node lost all its neighbours";
-
 /// One scenario for each pair that makes sense. Names and closures are leaked: the list is made once.
 pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
     let pairs = source::ALL.iter().flat_map(|source| cause::ALL.iter().map(move |c| (source, c)));
@@ -63,7 +62,7 @@ fn when(source: Source, cause: Cause) -> When {
     match (cause, source) {
         (Cause::Seed, Source::Reload) => When::Everyday,
         (Cause::Seed, Source::Flag | Source::Dns) => When::All,
-        _ => When::ByHand,
+        _ => When::Rotating,
     }
 }
 
@@ -88,11 +87,11 @@ fn play(world: &mut World, source: Source, cause: Cause) -> Result<Finding> {
     };
     // A node without neighbours looks for others in any case, which isn't what is shown.
     if cause == Cause::LongCut && ALL.iter().any(|host| world.was_isolated(*host)) {
-        return Ok(Finding::skipped(TOO_BUSY));
+        return Ok(Finding::unsupported(Limit::FastClocks));
     }
     match world.await_agreement_since(ended_at, &ALL, MERGE_LIMIT)? {
         Ok(agreement) => Ok(Finding::took(agreement.seen_after)),
-        Err(gaps) => Ok(Finding::never(format!("after {MERGE_LIMIT:?}, {gaps}"))),
+        Err(gaps) => Ok(Finding::timed_out(format!("after {MERGE_LIMIT:?}, {gaps}"))),
     }
 }
 

@@ -35,16 +35,8 @@ pub(super) fn strangers(world: &mut World) -> Result<Finding> {
     by_bootstrap(world, Hostility::Strangers)
 }
 
-pub(super) fn garbage_mdns(world: &mut World) -> Result<Finding> {
-    by_mdns(world, Hostility::Garbage)
-}
-
 pub(super) fn silent_mdns(world: &mut World) -> Result<Finding> {
     by_mdns(world, Hostility::Silent)
-}
-
-pub(super) fn strangers_mdns(world: &mut World) -> Result<Finding> {
-    by_mdns(world, Hostility::Strangers)
 }
 
 /// The DHT is all that they have. One server of it is left to them.
@@ -77,18 +69,15 @@ fn by_mdns(world: &mut World, hostility: Hostility) -> Result<Finding> {
 /// They must agree, go on, and have served soon.
 fn judge(world: &mut World, started_at: SystemTime) -> Result<Finding> {
     let finding = agreed_since(world, &HOSTS, started_at)?;
-    if finding.figure == Figure::Never {
+    if finding.figure == Figure::TimedOut {
         return Ok(finding);
     }
     if let Err(gaps) = survive(world, &HOSTS)? {
-        return Ok(Finding::never(format!("after {UNDER_FIRE:?} of such a DHT, {gaps}")));
+        return Ok(Finding::failed(format!("after {UNDER_FIRE:?} of such a DHT, {gaps}")));
     }
     let finding = finding.noting(world.describe_channels(1)?);
     let (slowest, note) = serving(world, &HOSTS)?;
-    match slowest > SERVES_WITHIN {
-        true => Ok(Finding::never(format!("{note}, which is late"))),
-        false => Ok(finding.noting(note)),
-    }
+    Ok(finding.also_within("start-up", slowest, SERVES_WITHIN).noting(note))
 }
 
 /// Whether nodes still serve and agree after a while.

@@ -55,7 +55,7 @@ pub(super) fn mdns_in_many_lans(world: &mut World) -> Result<Finding> {
     })?;
     Ok(match found {
         Some(at) => Finding::took(since(started_at, at)),
-        None => Finding::never(world.who_misses_whom(&hosts)),
+        None => Finding::timed_out(world.who_misses_whom(&hosts)),
     })
 }
 
@@ -75,7 +75,7 @@ pub(super) fn mdns_with_stock(world: &mut World) -> Result<Finding> {
     world.start_stock_mdns(2)?;
     world.start(1, &["--no-dht"])?;
     let Some(found_at) = world.await_stock_find(1, PATIENCE)? else {
-        return Ok(Finding::never("iroh's lookup doesn't find the node"));
+        return Ok(Finding::timed_out("iroh's lookup doesn't find the node"));
     };
     let deadline = Instant::now() + PATIENCE;
     let found = poll(deadline, REST, || {
@@ -84,7 +84,7 @@ pub(super) fn mdns_with_stock(world: &mut World) -> Result<Finding> {
     })?;
     Ok(match found {
         Some(at) => Finding::took(since(started_at, at.max(found_at))),
-        None => Finding::never("the node doesn't find iroh's lookup"),
+        None => Finding::timed_out("the node doesn't find iroh's lookup"),
     })
 }
 

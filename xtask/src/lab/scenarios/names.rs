@@ -61,7 +61,7 @@ pub(super) fn removed(world: &mut World) -> Result<Finding> {
     publish_first(world)?;
     world.start(2, &["--no-dht", "--bootstrap-dns", PEERS])?;
     if let Err(gaps) = world.await_agreement(&[1, 2], PATIENCE)? {
-        return Ok(Finding::never(gaps));
+        return Ok(Finding::timed_out(gaps));
     }
     world.kill(&[1]);
     world.start_dns("others.lab.example", "nothing")?;
@@ -72,7 +72,7 @@ pub(super) fn removed(world: &mut World) -> Result<Finding> {
     })?;
     Ok(match forgotten {
         Some(at) => Finding::took(since(removed_at, at)),
-        None => Finding::never(world.describe_channels(2)?),
+        None => Finding::timed_out(world.describe_channels(2)?),
     })
 }
 
@@ -112,6 +112,6 @@ pub(super) fn relay(world: &mut World) -> Result<Finding> {
     }
     match world.await_new_neighbours(&[1, 2], changed_at, PATIENCE)? {
         Some(met_at) => Ok(Finding::took(since(changed_at, met_at))),
-        None => Ok(Finding::never(format!("after {PATIENCE:?}"))),
+        None => Ok(Finding::timed_out(format!("after {PATIENCE:?}"))),
     }
 }

@@ -61,7 +61,7 @@ fn partition(world: &mut World, cut: &Cut, flags: &[&str]) -> Result<Finding> {
     let finding = agreed_since(world, &hosts, SystemTime::now())?;
     match lost.is_empty() {
         true => Ok(finding),
-        false => Ok(Finding::never(format!("in its own half, {lost}; {}", finding.note))),
+        false => Ok(Finding::failed(format!("in its own half, {lost}; {}", finding.note))),
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn other_stopped(world: &mut World) -> Result<Finding> {
     world.freeze(&others[0], true)?;
     thread::sleep(Duration::from_secs(30));
     if !is_told(world, "m1", "lost", &others)? {
-        return Ok(Finding::never("it wasn't lost within 30 s"));
+        return Ok(Finding::timed_out("it wasn't lost within 30 s"));
     }
     world.freeze(&others[0], false)?;
     let continued_at = Instant::now();
@@ -187,9 +187,9 @@ fn await_told(world: &World, by: &str, what: &str, peers: &[String]) -> Result<O
 fn finding(world: &World, told: Option<Instant>, since: Instant) -> Result<Finding> {
     let notes = behind(&world.told("m1")?).join("\n");
     Ok(match told {
-        Some(_) if !notes.is_empty() => Finding::never(notes),
+        Some(_) if !notes.is_empty() => Finding::failed(notes),
         Some(at) => Finding::took(at - since),
-        None => Finding::never(format!("it isn't told: {:?}", world.told("m1")?)),
+        None => Finding::timed_out(format!("it isn't told: {:?}", world.told("m1")?)),
     })
 }
 

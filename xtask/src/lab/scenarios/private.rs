@@ -31,7 +31,7 @@ pub(super) fn private(world: &mut World) -> Result<Finding> {
     world.start(4, &[&red[..], &["--bootstrap", &peers]].concat())?;
     for network in [[1, 2], [3, 4]] {
         if let Err(gaps) = world.await_agreement(&network, PATIENCE)? {
-            return Ok(Finding::never(format!("a network of its own isn't found: {gaps}")));
+            return Ok(Finding::timed_out(format!("a network of its own isn't found: {gaps}")));
         }
     }
     thread::sleep(Duration::from_secs(10));
@@ -85,7 +85,7 @@ pub(super) fn moved_dht(world: &mut World) -> Result<Finding> {
     let flags = ["--dht-bootstrap", &format!("{NAME}:6881")];
     world.start_together(&[1, 2], &flags)?;
     if let Err(gaps) = world.await_agreement(&[1, 2], PATIENCE)? {
-        return Ok(Finding::never(gaps));
+        return Ok(Finding::timed_out(gaps));
     }
     world.start_dht_at(std::slice::from_ref(new))?;
     world.start_dns_with(NAME, &ip_of(new))?;
@@ -126,7 +126,7 @@ pub(super) fn no_third_party(world: &mut World) -> Result<Finding> {
     let peer = world.reference(1)?;
     world.start_together(&[2, 3], &[&secret[..], &["--bootstrap", &peer]].concat())?;
     if let Err(gaps) = world.await_agreement(&[1, 2, 3], PATIENCE)? {
-        return Ok(Finding::never(gaps));
+        return Ok(Finding::timed_out(gaps));
     }
     thread::sleep(Duration::from_secs(20));
     let seen = strangers::seen()?;

@@ -52,7 +52,7 @@ fn gone(world: &mut World, end: End) -> Result<Finding> {
     }
     match world.await_new_neighbours(&[1, 2], gone_at, 2 * PATIENCE)? {
         Some(met_at) => Ok(Finding::took(since(gone_at, met_at))),
-        None => Ok(Finding::never(format!("after {:?}", 2 * PATIENCE))),
+        None => Ok(Finding::timed_out(format!("after {:?}", 2 * PATIENCE))),
     }
 }
 
@@ -63,7 +63,7 @@ pub(super) fn own(world: &mut World) -> Result<Finding> {
     let started_at = world.started_at(2)?;
     Ok(match world.await_direct_path(2, 1, PATIENCE)? {
         Some(direct_at) => Finding::took(since(started_at, direct_at)),
-        None => Finding::never("they go on by the relay"),
+        None => Finding::timed_out("they go on by the relay"),
     })
 }
 

@@ -18,7 +18,7 @@ use crate::{
         report::Finding,
         world::World,
     },
-    test::When::{self, All, ByHand},
+    test::When::{self, All, Rotating},
 };
 
 const N_HOSTS: usize = 12;
@@ -30,18 +30,18 @@ type Setup = fn(&mut World) -> Result<()>;
 
 #[rustfmt::skip]
 const SETUPS: &[(When, &str, Setup, &str)] = &[
-    (All,    "forwarded-port", forwarded_port, "all behind NAT, one with a forwarded port"),
-    (All,    "own-relay",      own_relay,      "all behind NAT, and a relay with a token"),
-    (ByHand, "public",         public,         "the public network behind NAT; the lab's relay and DHT stand in for the internet's"),
-    (All,    "relay-only",     relay_only,     "no UDP except DNS; all start together by the ticket printed at start"),
-    (ByHand, "proxy",          proxy,          "only an HTTP proxy leads to the relay"),
-    (ByHand, "offline",        offline,        "mDNS only"),
-    (ByHand, "subnets",        subnets,        "three routed subnets"),
-    (ByHand, "own-dht",        own_dht,        "two nodes serve the DHT"),
-    (All,    "host-network",   host_network,   "one port, and the same docker0 on each host"),
-    (All,    "published",      published,      "containers that publish the bound port"),
-    (All,    "advertised",     advertised,     "containers that publish another port, with --advertise"),
-    (ByHand, "one-to-one-nat", one_to_one_nat, "VMs with the same inner address behind 1:1 NAT"),
+    (All,      "forwarded-port", forwarded_port, "all behind NAT, one with a forwarded port"),
+    (All,      "own-relay",      own_relay,      "all behind NAT, and a relay with a token"),
+    (Rotating, "public",         public,         "the public network behind NAT; the lab's relay and DHT stand in for the internet's"),
+    (All,      "relay-only",     relay_only,     "no UDP except DNS; all start together by the ticket printed at start"),
+    (Rotating, "proxy",          proxy,          "only an HTTP proxy leads to the relay"),
+    (Rotating, "offline",        offline,        "mDNS only"),
+    (Rotating, "subnets",        subnets,        "three routed subnets"),
+    (Rotating, "own-dht",        own_dht,        "two nodes serve the DHT"),
+    (All,      "host-network",   host_network,   "one port, and the same docker0 on each host"),
+    (All,      "published",      published,      "containers that publish the bound port"),
+    (All,      "advertised",     advertised,     "containers that publish another port, with --advertise"),
+    (Rotating, "one-to-one-nat", one_to_one_nat, "VMs with the same inner address behind 1:1 NAT"),
 ];
 
 pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {

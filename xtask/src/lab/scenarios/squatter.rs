@@ -55,7 +55,7 @@ pub(super) fn joined(world: &mut World) -> Result<Finding> {
     world.start_dht()?;
     world.start_together(&HOSTS, PUBLIC)?;
     if let Err(gaps) = world.await_agreement(&HOSTS, PATIENCE)? {
-        return Ok(Finding::never(format!("they never agreed: {gaps}")));
+        return Ok(Finding::timed_out(format!("they never agreed: {gaps}")));
     }
     world.start_squatter(SQUATTER, PUBLIC)?;
     thread::sleep(UNDER_FIRE);

@@ -31,14 +31,14 @@ pub(super) fn missing_machine(world: &mut World) -> Result<Finding> {
     // Whoever dies as it joins is watched by fewer, and may take the news of others with it.
     let everybody: Vec<usize> = (1..=n_hosts).collect();
     if let Err(gaps) = world.await_agreement(&everybody, PATIENCE)? {
-        return Ok(Finding::never(gaps));
+        return Ok(Finding::timed_out(gaps));
     }
     await_true(|| is_watched(world, 2))?.context("it doesn't win enough neighbours")?;
 
     world.kill(&[2]);
     let killed_at = Instant::now();
     let Some(()) = await_true(|| is_shown(world, "n02", "lost"))? else {
-        return Ok(Finding::never("it isn't shown everywhere"));
+        return Ok(Finding::timed_out("it isn't shown everywhere"));
     };
     let took = killed_at.elapsed();
     let (_, exit_code) = world.cli(1, &["peers", "--expect", "n02"])?;
@@ -49,8 +49,8 @@ pub(super) fn missing_machine(world: &mut World) -> Result<Finding> {
     await_true(|| is_shown(world, "n03", "left"))?.context("a goodbye isn't shown everywhere")?;
     let told_at = world.noted(1, "left n03").context("it was told")?;
     let goodbye = told_at.duration_since(stopped_at).context("it was told before")?;
-    ensure!(goodbye <= GOODBYE, "a goodbye was told after {goodbye:?}");
     Ok(Finding::took(took)
+        .also_within("the goodbye", goodbye, GOODBYE)
         .noting(format!("the goodbye of another after {:.2} s", goodbye.as_secs_f64())))
 }
 
@@ -97,7 +97,7 @@ pub(super) fn prometheus(world: &mut World) -> Result<Finding> {
     world.start(n_hosts, &flags)?;
     let wanted = names(&(1..=n_hosts).collect::<Vec<_>>());
     let Some(()) = await_true(|| Ok(world.scraped(1, true) == wanted))? else {
-        return Ok(Finding::never(format!("it scrapes {:?}", world.scraped(1, true))));
+        return Ok(Finding::timed_out(format!("it scrapes {:?}", world.scraped(1, true))));
     };
     let took = joined_at.elapsed();
     world.kill(&[2]);

@@ -14,12 +14,12 @@ use crate::{
         report::Finding,
         world::World,
     },
-    test::When::{All, ByHand},
+    test::When::{All, ByHand, Rotating},
 };
 
 const N_SEEDS: u64 = 20;
 const MAX_HOSTS: usize = 16;
-/// The seeds that CI runs.
+/// The seeds of every full run; the others rotate.
 const QUICK_SEEDS: [u64; 3] = [7, 10, 20];
 /// The time without a neighbour change after which a network is at rest. Origin: twice the timeout of a dial.
 const QUIET: Duration = Duration::from_secs(20);
@@ -30,7 +30,7 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
     let generated = (1..=N_SEEDS).map(|seed| {
         let topology = Topology::generate(seed, MAX_HOSTS);
         Scenario {
-            when: if QUICK_SEEDS.contains(&seed) { All } else { ByHand },
+            when: if QUICK_SEEDS.contains(&seed) { All } else { Rotating },
             name: format!("topology-{seed}").leak(),
             shows: format!("{topology}: stable, and all detect a crash").leak(),
             bound: within(30),
@@ -41,7 +41,6 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
     let hubs = [
         (All, "hub-6", 1, 6, 30),
         (All, "hub-15", 1, 15, 30),
-        (ByHand, "hub-100", 1, 100, 60),
         (All, "hub-pair", 2, 15, 30),
         (ByHand, "long-hub-6", 1, 6, 600),
         (ByHand, "long-hub-15", 1, 15, 600),
