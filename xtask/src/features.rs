@@ -29,7 +29,7 @@ pub(crate) fn check_sets(project: &Project) -> Result<()> {
     fs::write(dir.join("lib.rs"), "")?;
     fs::copy(project.root.join("Cargo.lock"), dir.join("Cargo.lock"))?;
     let mut tree = project.workspace("tree");
-    tree.args(["--depth", "1", "--edges", "normal", "--prefix", "none", "--format", "{p}|{f}"]);
+    tree.args(["--depth=1", "--no-dedupe", "--edges=normal", "--prefix=none", "--format={p}|{f}"]);
     let (pins, profiles) = (pins(&capture(&mut tree)?), project.profiles()?);
     let metadata = capture(&mut project.cargo(["metadata", "--format-version=1", "--no-deps"]))?;
     let metadata: Value = serde_json::from_str(&metadata)?;
@@ -69,7 +69,7 @@ pub(crate) fn check_sets(project: &Project) -> Result<()> {
 /// Converts the output of `cargo tree` into manifest lines that pin versions and features.
 fn pins(tree: &str) -> String {
     let packages = tree.lines().filter_map(|line| {
-        let (package, features) = line.trim_end_matches(" (*)").split_once('|')?;
+        let (package, features) = line.split_once('|')?;
         // Workspace members are followed by their directory.
         let (name, version) = package.trim_end_matches(" (proc-macro)").split_once(" v")?;
         (!version.contains(' ')).then_some((name, version, features))
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn pins_cover_each_third_party_crate_once() {
         let tree = "id-cli v0.1.1 (/src/id-cli)|dht\nurl v2.5.0|serde,std\n\n\
-                    url v2.5.0|serde,std (*)\nderive v1.0.0 (proc-macro)|\n";
+                    url v2.5.0|serde,std\nderive v1.0.0 (proc-macro)|\n";
         let expected = r#"pin0 = { package = "derive", version = "=1.0.0", default-features = false, features = [] }
 pin1 = { package = "url", version = "=2.5.0", default-features = false, features = ["serde", "std"] }
 "#;
