@@ -110,13 +110,19 @@ impl Test {
         };
         let lane = |lane| steps.iter().copied().filter(move |step| step.lane == lane);
         run.steps(lane(Lane::Alone));
-        let is_concurrent = thread::scope(|scope| {
-            let background = scope
-                .spawn(|| use_idle_priority().then(|| run.steps(lane(Lane::Background))).is_some());
+        let has_foreground = lane(Lane::Foreground).next().is_some();
+        let ran_background = thread::scope(|scope| {
+            let background = scope.spawn(|| {
+                let is_concurrent = has_foreground && use_idle_priority();
+                if is_concurrent {
+                    run.steps(lane(Lane::Background));
+                }
+                is_concurrent
+            });
             run.steps(lane(Lane::Foreground));
             background.join().expect("a step panicked")
         });
-        if !is_concurrent {
+        if !ran_background {
             run.steps(lane(Lane::Background));
         }
         let records = run.records.into_inner().expect("a step panicked");

@@ -72,6 +72,7 @@ pub(super) const STEPS: &[Step] = &[
     s(DOC_TESTS,      All,      Programs, doc_tests,        "examples in the API documentation"),
     s("docs",         All,      Sources,  docs,             "links in the API documentation"),
     s("dependencies", All,      Sources,  dependencies,     "licences, sources and versions of dependencies (cargo-deny)").tools(&[DENY], &[]),
+    s("workflow",     All,      Sources,  workflow,         "the GitHub Actions workflow is valid (actionlint)").tools(&[GIT_CLONE, ACTIONLINT], &[]),
     s("python",       All,      Sources,  check_python,     "lints and types of the Python files (ruff, mypy)").tools(&[GIT_CLONE, RUFF, MYPY], &[]),
     s("bindings",     All,      Sources,  python_package,   "the Python package: its tests, and its examples beside those in Rust").tools(&[UNIFFI], &[MYPY, NAMESPACES]),
     s("metrics",      All,      Programs, metrics,          "/metrics as Prometheus parses it, and the alert rules").tools(&[], &[PROMTOOL, PROMETHEUS_CLIENT]),
@@ -163,6 +164,10 @@ fn docs(run: &Run<'_>) -> Result<Outcome> {
 fn dependencies(run: &Run<'_>) -> Result<Outcome> {
     // Advisories are left out: they need the internet, and change independently of the commit.
     passed(&mut run.project.cargo(["deny", "check", "bans", "licenses", "sources"]))
+}
+
+fn workflow(run: &Run<'_>) -> Result<Outcome> {
+    passed(Command::new("actionlint").current_dir(&run.project.root))
 }
 
 fn metrics(run: &Run<'_>) -> Result<Outcome> {

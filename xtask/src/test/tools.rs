@@ -23,6 +23,8 @@ pub(super) enum Tool {
 
 use Tool::{Cargo, Probe, Program, Python};
 
+pub(super) const ACTIONLINT: Tool =
+    Program("actionlint", "micromamba install -c conda-forge actionlint");
 pub(super) const BASH: Tool = Program("bash", "package bash");
 pub(super) const JQ: Tool = Program("jq", "package jq");
 pub(super) const NSPAWN: Tool = Program("systemd-nspawn", "package systemd-container");
