@@ -38,16 +38,7 @@ impl Gate {
         &self,
         items: impl Iterator<Item = Result<&'a [u8], DecodeError>>,
     ) -> impl Iterator<Item = Result<VerifiedEntry, RejectReason>> {
-        let (mut admitted, mut refused) = (Vec::new(), Vec::new());
-        for item in items {
-            let reason = self.admit(item).map(|entry| admitted.push(entry)).err();
-            refused.push(reason);
-        }
-        let mut verified = UnverifiedEntry::verify_all(admitted).into_iter();
-        refused.into_iter().map(move |reason| match reason {
-            Some(reason) => Err(reason),
-            None => verified.next().expect("one for each").map_err(|_| RejectReason::BadSignature),
-        })
+        items.map(|item| self.admit(item).and_then(verify))
     }
 
     /// Like [`Gate::admit`], of an item that is partly decoded already.

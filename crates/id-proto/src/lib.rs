@@ -30,7 +30,6 @@ mod query;
 mod seed;
 #[cfg(feature = "service")]
 mod service;
-mod signature;
 mod signed;
 mod state;
 #[cfg(feature = "service")]

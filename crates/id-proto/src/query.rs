@@ -322,18 +322,7 @@ impl PeerEntry<UnverifiedAnnouncement> {
     pub fn verify_all(
         entries: Vec<Self>,
     ) -> Vec<Result<PeerEntry<SignedAnnouncement>, BadSignature>> {
-        let (announcements, told): (Vec<_>, Vec<_>) = entries
-            .into_iter()
-            .map(|Self { announcement, age, source, verified_age }| {
-                (announcement, (age, source, verified_age))
-            })
-            .unzip();
-        let verified = UnverifiedAnnouncement::verify_all(announcements).into_iter().zip(told);
-        verified
-            .map(|(announcement, (age, source, verified_age))| {
-                Ok(PeerEntry { announcement: announcement?, age, source, verified_age })
-            })
-            .collect()
+        entries.into_iter().map(Self::verify).collect()
     }
 }
 

@@ -13,7 +13,6 @@ use crate::{
     error::{BadSignature, DecodeError, SignError},
     limits::MAX_SIGNED_LEN,
     network::NetworkTag,
-    signature::{self, Claim},
 };
 
 /// What a node says of itself and signs: an announcement or a leave.
@@ -91,30 +90,20 @@ impl<T: Statement> Unverified<T> {
         Ok(Self { bytes: bytes.into(), statement: Arc::new(statement), key: Arc::new(key) })
     }
 
-    /// Checks the signature by the strict rule (docs/protocol.md, Keys), as [`PublicKey::verify`]
-    /// does: S is reduced, neither the key nor R is of small order, and the equation holds exactly.
+    /// Verifies the signature with ed25519-dalek's `verify_strict`, as [`PublicKey::verify`] does.
+    ///
+    /// S must be reduced, neither the key nor R may have small order, and the cofactorless equation
+    /// must hold (docs/protocol.md, Keys).
     pub fn verify(self) -> Result<Signed<T>, BadSignature> {
-        match signature::are_good(&[self.claim()])[..] {
-            [true] => Ok(self.into_signed()),
-            _ => Err(BadSignature),
-        }
-    }
-
-    /// Checks many signatures, each by itself and by the same rule, in a tenth less of time.
-    pub fn verify_all(many: Vec<Self>) -> Vec<Result<Signed<T>, BadSignature>> {
-        let claims: Vec<_> = many.iter().map(Self::claim).collect();
-        let are_good = signature::are_good(&claims);
-        let verified = many.into_iter().zip(are_good);
-        verified.map(|(it, good)| good.then(|| it.into_signed()).ok_or(BadSignature)).collect()
-    }
-
-    fn claim(&self) -> Claim<'_> {
         let (signature, body) = self.bytes.split_first_chunk().expect("decode checked the length");
-        Claim { signature, key: &self.key, message: [T::DOMAIN, body] }
+        let message = signed_message::<T>(body);
+        self.key.verify_strict(&message, &signature.into()).map_err(|_| BadSignature)?;
+        Ok(Signed { bytes: self.bytes, statement: self.statement })
     }
 
-    fn into_signed(self) -> Signed<T> {
-        Signed { bytes: self.bytes, statement: self.statement }
+    /// Calls [`Self::verify`] on each statement, and returns the results in the same order.
+    pub fn verify_all(many: Vec<Self>) -> Vec<Result<Signed<T>, BadSignature>> {
+        many.into_iter().map(Self::verify).collect()
     }
 
     /// The bytes as they came: signature and body.
