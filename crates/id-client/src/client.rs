@@ -18,7 +18,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use id_proto::{
-    BlobKey, MembershipProof, MetaRequest, NamedBlob, Network, NetworkTag, PeerEntry, PeersPage,
+    BlobKey, MembershipProof, NamedBlob, Network, NetworkTag, PeerEntry, PeersPage, RpcRequest,
     SignedAnnouncement, StatusReport, StatusRequest, WhoamiRequest,
 };
 use iroh::{Endpoint, EndpointAddr, endpoint::QuicTransportConfig};
@@ -120,7 +120,7 @@ impl Client {
         &self,
         peer: EndpointAddr,
     ) -> impl Future<Output = Result<StatusReport, AskError>> + Send + 'static + use<> {
-        let request = |proof| MetaRequest::Status(StatusRequest { proof: Some(proof) });
+        let request = |proof| RpcRequest::Status(StatusRequest { proof: Some(proof) });
         let asked = self.clone().dial_and_ask(peer, request);
         within(self.timeout, async { asked.await?.answer?.status().await })
     }
@@ -197,8 +197,8 @@ impl Transport for Client {
     }
 }
 
-fn whoami_request(proof: MembershipProof) -> MetaRequest {
-    MetaRequest::Whoami(WhoamiRequest { proof: Some(proof) })
+fn whoami_request(proof: MembershipProof) -> RpcRequest {
+    RpcRequest::Whoami(WhoamiRequest { proof: Some(proof) })
 }
 
 /// The entries of `page` that pass every check.

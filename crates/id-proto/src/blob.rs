@@ -230,7 +230,7 @@ pub struct NameChange {
 }
 
 impl NameChange {
-    /// Encodes the change for [`crate::MetaResponse::Changed`].
+    /// Encodes the change for [`crate::RpcResponse::Changed`].
     pub fn encode(&self) -> ByteBuf {
         ByteBuf::from(wire::encode(&wire::NameChange::V1(wire::NameChangeV1 {
             hash: self.hash.0,

@@ -171,7 +171,7 @@ pub struct Lost {
 }
 
 impl IntroducersReport {
-    /// Encodes the report for [`crate::MetaResponse::Introducers`]. What is beyond
+    /// Encodes the report for [`crate::RpcResponse::Introducers`]. What is beyond
     /// [`MAX_INTRODUCERS`] is left out.
     pub fn encode(&self) -> ByteBuf {
         let introducers = self.introducers.iter().take(MAX_INTRODUCERS);
@@ -229,7 +229,7 @@ impl Introducer {
 }
 
 impl Explanation<SignedAnnouncement> {
-    /// Encodes the explanation for [`crate::MetaResponse::Explanation`].
+    /// Encodes the explanation for [`crate::RpcResponse::Explanation`].
     pub fn encode(&self) -> ByteBuf {
         let entry = self.entry.as_ref().map(PeerEntry::encode);
         let introducer = self.introducer.as_ref().map(Introducer::encode);

@@ -15,6 +15,7 @@ pub mod version;
 
 mod announcement;
 mod blob;
+mod compat;
 mod discover;
 mod error;
 mod explain;
@@ -43,6 +44,9 @@ pub use announcement::{
     UnverifiedLeave,
 };
 pub use blob::{BlobHash, BlobKey, BlobName, BlobsPage, IfTaken, Match, NameChange, NamedBlob};
+pub use compat::MetaResponse;
+#[cfg(feature = "service")]
+pub use compat::requests::{LaterRequest, MetaMessage, MetaRequest};
 pub use discover::DiscoverReport;
 pub use error::{
     BadSignature, DecodeError, NetworkError, ParseBlobError, ParsePeerError, SignError,
@@ -62,22 +66,20 @@ pub use names::{
 pub use network::{DEFAULT_SECRET, DEFAULT_TOPIC, MembershipProof, Network, NetworkTag};
 pub use peer::{INVISIBLE, Invitation, PeerRef, Ticket};
 pub use query::{
-    About, ErrorCode, ErrorResponse, MetaResponse, PeerEntry, PeersPage, SealedEntry, Source,
+    About, ErrorCode, ErrorResponse, PeerEntry, PeersPage, RpcResponse, SealedEntry, Source,
     StatusReport, WhoamiResponse,
 };
 pub use seed::{BootstrapList, Seed};
 #[cfg(feature = "service")]
 pub use service::{
-    DiscoverRequest, ExplainRequest, IntroducersRequest, ListPeersRequest, MetaMessage,
-    MetaRequest, StatusRequest, WhoamiRequest,
+    AuthenticateRequest, ChangeSecretsRequest, DiscoverRequest, ExplainRequest, ForgetRequest,
+    IntroducersRequest, KeyringRequest, ListPeersRequest, RpcRequest, StatesRequest, StatusRequest,
+    WhoamiRequest,
 };
 pub use signed::{Signed, Statement, Unverified};
 pub use state::PeerState;
 #[cfg(feature = "service")]
-pub use states::{
-    AuthenticateRequest, ChangeSecretsRequest, ForgetRequest, KeyringRequest, LaterRequest,
-    StatedPeer, StatesRequest,
-};
+pub use states::StatedPeer;
 pub use suspicion::{SignedSuspicion, Suspicion, UnverifiedSuspicion};
 pub use tags::{TagError, TagFilter, Tags};
 

@@ -21,7 +21,8 @@ use crate::{
 
 /// Every response, as it is on the wire. Append-only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MetaResponse {
+#[non_exhaustive]
+pub enum RpcResponse {
     /// The request can't be served. Any request may be answered so; the connection lives on.
     Error(ErrorResponse),
     /// Answers `Whoami`.
@@ -44,7 +45,7 @@ pub enum MetaResponse {
     Changed(ByteBuf),
 }
 
-impl MetaResponse {
+impl RpcResponse {
     /// Encodes the response, without its length prefix.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
@@ -57,9 +58,7 @@ impl MetaResponse {
 
     /// An error response; a long message is cut at [`MAX_ERROR_LEN`].
     pub fn error(code: ErrorCode, message: impl fmt::Display) -> Self {
-        let mut message = message.to_string();
-        message.truncate(message.floor_char_boundary(MAX_ERROR_LEN));
-        Self::Error(ErrorResponse { code: code.number(), message })
+        Self::Error(ErrorResponse::new(code, message))
     }
 }
 
@@ -73,6 +72,12 @@ pub struct ErrorResponse {
 }
 
 impl ErrorResponse {
+    pub(crate) fn new(code: ErrorCode, message: impl fmt::Display) -> Self {
+        let mut message = message.to_string();
+        message.truncate(message.floor_char_boundary(MAX_ERROR_LEN));
+        Self { code: code.number(), message }
+    }
+
     /// What the code means to this release.
     pub fn code(&self) -> ErrorCode {
         ErrorCode::from(self.code)
@@ -373,7 +378,7 @@ pub struct StatusReport {
 }
 
 impl StatusReport {
-    /// Encodes the report for [`MetaResponse::Status`].
+    /// Encodes the report for [`RpcResponse::Status`].
     pub fn encode(&self) -> ByteBuf {
         let pairs = self.channels.iter().map(|(channel, what)| (channel.as_str(), what.as_str()));
         ByteBuf::from(wire::encode(&wire::StatusReport::V1(wire::StatusV1 {

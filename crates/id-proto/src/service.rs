@@ -1,4 +1,4 @@
-//! The RPC as an irpc service: requests, and which channel each is answered through.
+//! The irpc service of `id/meta/1`: its requests and their response channels.
 
 use iroh_base::PublicKey;
 use irpc::{
@@ -11,111 +11,125 @@ use crate::{
     announcement::{SignedAnnouncement, decode_key},
     error::DecodeError,
     items::Items,
-    limits::MAX_REQUEST_LEN,
+    keyring::SecretChange,
+    limits::{MAX_KEYRING_LEN, MAX_REQUEST_LEN},
     names::{
         CopyRequest, DeleteRequest, FindRequest, GetRequest, ListRequest, PutRequest, RenameRequest,
     },
     network::MembershipProof,
-    query::MetaResponse,
+    query::RpcResponse,
     wire,
 };
 
-/// Every request, as it is on the wire. Append-only.
-#[rpc_requests(message = MetaMessage)]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MetaRequest {
-    /// Who are you, and what do you speak?
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Whoami(WhoamiRequest),
-    /// Which peers do you know? Answered by pages, the responder's own entry first.
-    #[rpc(tx = mpsc::Sender<MetaResponse>)]
-    ListPeers(ListPeersRequest),
-    /// How are you doing?
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Status(StatusRequest),
-    /// Who brought you the peers that you know?
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Introducers(IntroducersRequest),
-    /// What do you know of this peer, and why?
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Explain(ExplainRequest),
-    /// Take in these peers, if you believe what they say. Only for the node's operators.
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Discover(DiscoverRequest),
-    /// Let this name lead to a blob that you hold. Only for the node's writers.
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Put(PutRequest),
-    /// Which blob does this name lead to?
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Get(GetRequest),
-    /// Which names do you have? Answered by pages, in the order of the names' bytes.
-    #[rpc(tx = mpsc::Sender<MetaResponse>)]
-    List(ListRequest),
-    /// Forget this name. Only for the node's writers.
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Delete(DeleteRequest),
-    /// Let another name lead to where this one leads, and forget this one. Only for the node's
-    /// writers.
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Rename(RenameRequest),
-    /// Let another name lead to where this one leads. Only for the node's writers.
-    #[rpc(tx = oneshot::Sender<MetaResponse>)]
-    Copy(CopyRequest),
-    /// Which names have this in them? Answered by pages, the best match first.
-    #[rpc(tx = mpsc::Sender<MetaResponse>)]
-    Find(FindRequest),
+/// Defines an irpc service from its requests and their channels: `oneshot` for a single response,
+/// `mpsc` for pages. A variant's position is its number on the wire.
+macro_rules! service {
+    (
+        $(#[$attr:meta])*
+        pub enum $service:ident (message = $message:ident, response = $response:ident) {
+            $($(#[$doc:meta])* $variant:ident($request:ident) => $channel:ident,)*
+        }
+    ) => {
+        #[rpc_requests(message = $message)]
+        $(#[$attr])*
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum $service {
+            $($(#[$doc])* #[rpc(tx = $channel::Sender<$response>)] $variant($request),)*
+        }
+
+        impl $service {
+            pub(crate) const N_VARIANTS: usize = [$(stringify!($variant)),*].len();
+
+            /// Returns the caller's proof of membership.
+            pub fn proof(&self) -> Option<&MembershipProof> {
+                match self {
+                    $(Self::$variant(request) => request.proof.as_ref(),)*
+                }
+            }
+
+            /// Encodes the request, without its length prefix.
+            pub fn encode(&self) -> Vec<u8> {
+                wire::encode(self)
+            }
+        }
+
+        impl $message {
+            /// Responds with `error`. An error is a valid response to every request.
+            pub async fn refuse(self, error: $response) -> Result<(), SendError> {
+                match self {
+                    $(Self::$variant(message) => message.tx.send(error).await,)*
+                }
+            }
+        }
+    };
+}
+pub(crate) use service;
+
+service! {
+    /// A request of `id/meta/1`, and the protocol's irpc service.
+    ///
+    /// Later releases append variants, both here and to the service's [`irpc::Service::Message`]
+    /// type. Match either with a wildcard arm.
+    #[non_exhaustive]
+    pub enum RpcRequest (message = RequestMessage, response = RpcResponse) {
+        /// Requests the server's identity and protocol versions.
+        Whoami(WhoamiRequest) => oneshot,
+        /// Requests the peer table, in pages. The server's own entry comes first.
+        ListPeers(ListPeersRequest) => mpsc,
+        /// Requests the server's status and counters.
+        Status(StatusRequest) => oneshot,
+        /// Requests the peers that introduced the table's entries, with their quotas.
+        Introducers(IntroducersRequest) => oneshot,
+        /// Requests the server's state for one peer.
+        Explain(ExplainRequest) => oneshot,
+        /// Submits announcements to the server's table. Operators only.
+        Discover(DiscoverRequest) => oneshot,
+        /// Maps a name to a blob that the server stores. Writers only.
+        Put(PutRequest) => oneshot,
+        /// Looks up a blob by name or hash.
+        Get(GetRequest) => oneshot,
+        /// Requests the blob names in byte order, in pages.
+        List(ListRequest) => mpsc,
+        /// Removes a name. Writers only.
+        Delete(DeleteRequest) => oneshot,
+        /// Replaces a blob's name by another. Writers only.
+        Rename(RenameRequest) => oneshot,
+        /// Adds another name for a blob. Writers only.
+        Copy(CopyRequest) => oneshot,
+        /// Searches the names for a substring. The response is paged, best match first.
+        Find(FindRequest) => mpsc,
+        /// Requests the suspected and departed peers, in pages of
+        /// [`StatedPeer`](crate::StatedPeer)s.
+        States(StatesRequest) => mpsc,
+        /// Removes the record of a departed peer. Operators only. The response is one page, which
+        /// contains the peer if it was known.
+        Forget(ForgetRequest) => mpsc,
+        /// Requests the network's keyring, in pages: see [`KeyringRequest`].
+        Keyring(KeyringRequest) => mpsc,
+        /// Changes the network's secrets. Requires read access to the node's data directory. The
+        /// response is that of `Keyring`.
+        ChangeSecrets(ChangeSecretsRequest) => mpsc,
+        /// Requests the server's proof of membership. The response is one page with the proof as
+        /// its only item.
+        Authenticate(AuthenticateRequest) => oneshot,
+    }
 }
 
-impl MetaRequest {
-    /// The proof of membership that comes with it.
-    pub fn proof(&self) -> Option<&MembershipProof> {
-        match self {
-            Self::Whoami(request) => request.proof.as_ref(),
-            Self::ListPeers(request) => request.proof.as_ref(),
-            Self::Status(request) => request.proof.as_ref(),
-            Self::Introducers(request) => request.proof.as_ref(),
-            Self::Explain(request) => request.proof.as_ref(),
-            Self::Discover(request) => request.proof.as_ref(),
-            Self::Put(request) => request.proof.as_ref(),
-            Self::Get(request) => request.proof.as_ref(),
-            Self::List(request) => request.proof.as_ref(),
-            Self::Delete(request) => request.proof.as_ref(),
-            Self::Rename(request) => request.proof.as_ref(),
-            Self::Copy(request) => request.proof.as_ref(),
-            Self::Find(request) => request.proof.as_ref(),
-        }
-    }
+/// The variant number of [`RpcRequest::ChangeSecrets`].
+const CHANGE_SECRETS: u32 = 16;
 
-    /// Encodes the request, without its length prefix.
-    pub fn encode(&self) -> Vec<u8> {
-        wire::encode(self)
-    }
-
-    /// Decodes at most [`MAX_REQUEST_LEN`] bytes, strictly. [`DecodeError::UnknownVersion`] is a
-    /// request of a later release.
+impl RpcRequest {
+    /// Decodes a request strictly.
+    ///
+    /// The size limit is [`MAX_REQUEST_LEN`], or [`MAX_KEYRING_LEN`] for [`Self::ChangeSecrets`],
+    /// which may list every member. A request of a later release is
+    /// [`DecodeError::UnknownVersion`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        wire::decode(bytes, MAX_REQUEST_LEN, 13)
-    }
-}
-
-impl MetaMessage {
-    /// Answers any request so: with an error, which any request may be answered with.
-    pub async fn refuse(self, error: MetaResponse) -> Result<(), SendError> {
-        match self {
-            Self::Whoami(ask) => ask.tx.send(error).await,
-            Self::ListPeers(ask) => ask.tx.send(error).await,
-            Self::Status(ask) => ask.tx.send(error).await,
-            Self::Introducers(ask) => ask.tx.send(error).await,
-            Self::Explain(ask) => ask.tx.send(error).await,
-            Self::Discover(ask) => ask.tx.send(error).await,
-            Self::Put(ask) => ask.tx.send(error).await,
-            Self::Get(ask) => ask.tx.send(error).await,
-            Self::List(ask) => ask.tx.send(error).await,
-            Self::Delete(ask) => ask.tx.send(error).await,
-            Self::Rename(ask) => ask.tx.send(error).await,
-            Self::Copy(ask) => ask.tx.send(error).await,
-            Self::Find(ask) => ask.tx.send(error).await,
-        }
+        let max = match postcard::take_from_bytes(bytes) {
+            Ok((CHANGE_SECRETS, _)) => MAX_KEYRING_LEN,
+            _ => MAX_REQUEST_LEN,
+        };
+        wire::decode(bytes, max, Self::N_VARIANTS)
     }
 }
 
@@ -198,4 +212,59 @@ impl DiscoverRequest {
     pub fn items(&self) -> impl Iterator<Item = Result<&[u8], DecodeError>> {
         self.items.iter()
     }
+}
+
+/// Asks for the peers that are suspected or gone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatesRequest {
+    /// Proof of membership; needed on a private network.
+    pub proof: Option<MembershipProof>,
+    /// How many the caller wants at most.
+    pub max_entries: u32,
+}
+
+/// Asks a node to forget a peer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgetRequest {
+    /// Proof of membership; needed on a private network.
+    pub proof: Option<MembershipProof>,
+    node_id: [u8; 32],
+}
+
+impl ForgetRequest {
+    /// Asks to forget `node_id`.
+    pub fn new(proof: Option<MembershipProof>, node_id: &PublicKey) -> Self {
+        Self { proof, node_id: *node_id.as_bytes() }
+    }
+
+    /// Whom it is about. An error if it is nobody: the bytes came undecoded.
+    pub fn node_id(&self) -> Result<PublicKey, DecodeError> {
+        decode_key(&self.node_id, "node_id")
+    }
+}
+
+/// Asks for the network's [`Keyring`](crate::Keyring). The first item of the answer are the ids of the operators whose keyrings the
+/// node takes over, behind each other. Those behind it are the parts of its signed keyring; none, if it has no newer one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyringRequest {
+    /// Proof of membership, by whichever secret of the network the caller knows.
+    pub proof: Option<MembershipProof>,
+    /// The version that the caller has; 0 if it has none.
+    pub version: u64,
+}
+
+/// Asks a node to change the secrets of its network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeSecretsRequest {
+    /// Proof of membership; needed on a private network.
+    pub proof: Option<MembershipProof>,
+    /// What is to be changed.
+    pub change: SecretChange,
+}
+
+/// A request for mutual authentication. The server's proof is [`Network::prove`](crate::Network::prove) with the roles swapped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthenticateRequest {
+    /// Proof of membership; needed on a private network.
+    pub proof: Option<MembershipProof>,
 }

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use id_proto::{
     About, BlobKey, BlobsPage, DecodeError, DiscoverReport, Explanation, IntroducersReport,
-    MetaResponse, NameChange, NamedBlob, NetworkTag, PeersPage, SignedAnnouncement, StatusReport,
+    NameChange, NamedBlob, NetworkTag, PeersPage, RpcResponse, SignedAnnouncement, StatusReport,
     UnverifiedAnnouncement, WhoamiResponse, iroh_base::PublicKey, limits::MAX_RESPONSE_LEN,
 };
 use tokio::io::AsyncRead;
@@ -38,26 +38,26 @@ impl<R: AsyncRead + Unpin> Answer<R> {
     }
 
     /// The next response; `None` at the end. An error response is an error.
-    async fn next(&mut self) -> Result<Option<MetaResponse>, AskError> {
+    async fn next(&mut self) -> Result<Option<RpcResponse>, AskError> {
         let frame = read_frame(&mut self.recv, MAX_RESPONSE_LEN).await;
         let Some(bytes) = frame.map_err(|error| failure::of_frame(&error, self.stage))? else {
             return Ok(None);
         };
         self.stage = Stage::Answering;
-        match MetaResponse::decode(&bytes)? {
-            MetaResponse::Error(error) => Err(error.into()),
+        match RpcResponse::decode(&bytes)? {
+            RpcResponse::Error(error) => Err(error.into()),
             response => Ok(Some(response)),
         }
     }
 
-    async fn only(mut self) -> Result<MetaResponse, AskError> {
+    async fn only(mut self) -> Result<RpcResponse, AskError> {
         self.next().await?.ok_or_else(ended_early)
     }
 
     /// Who `remote` says it is.
     pub(crate) async fn whoami(self, remote: PublicKey) -> Result<Whoami, AskError> {
         match self.only().await? {
-            MetaResponse::Whoami(response) => check_whoami(response, remote),
+            RpcResponse::Whoami(response) => check_whoami(response, remote),
             _ => Err(other_answer()),
         }
     }
@@ -65,7 +65,7 @@ impl<R: AsyncRead + Unpin> Answer<R> {
     /// How the peer is doing.
     pub(crate) async fn status(self) -> Result<StatusReport, AskError> {
         match self.only().await? {
-            MetaResponse::Status(report) => Ok(StatusReport::decode(&report)?),
+            RpcResponse::Status(report) => Ok(StatusReport::decode(&report)?),
             _ => Err(other_answer()),
         }
     }
@@ -73,7 +73,7 @@ impl<R: AsyncRead + Unpin> Answer<R> {
     /// Who brought the peers that the peer knows.
     pub(crate) async fn introducers(self) -> Result<IntroducersReport, AskError> {
         match self.only().await? {
-            MetaResponse::Introducers(report) => Ok(IntroducersReport::decode(&report)?),
+            RpcResponse::Introducers(report) => Ok(IntroducersReport::decode(&report)?),
             _ => Err(other_answer()),
         }
     }
@@ -85,7 +85,7 @@ impl<R: AsyncRead + Unpin> Answer<R> {
         network_tags: &[NetworkTag],
     ) -> Result<Explanation<SignedAnnouncement>, AskError> {
         match self.only().await? {
-            MetaResponse::Explanation(bytes) => check_explanation(&bytes, node_id, network_tags),
+            RpcResponse::Explanation(bytes) => check_explanation(&bytes, node_id, network_tags),
             _ => Err(other_answer()),
         }
     }
@@ -93,7 +93,7 @@ impl<R: AsyncRead + Unpin> Answer<R> {
     /// What the peer made of the `n_handed` announcements that it was handed.
     pub(crate) async fn discovered(self, n_handed: u64) -> Result<DiscoverReport, AskError> {
         match self.only().await? {
-            MetaResponse::Discovered(report) => check_discovered(&report, n_handed),
+            RpcResponse::Discovered(report) => check_discovered(&report, n_handed),
             _ => Err(other_answer()),
         }
     }
@@ -103,7 +103,7 @@ impl<R: AsyncRead + Unpin> Answer<R> {
     /// The blob that was asked for by `key`.
     pub(crate) async fn blob(self, key: &BlobKey) -> Result<NamedBlob, AskError> {
         match self.only().await? {
-            MetaResponse::Blob(bytes) => check_blob(&bytes, key),
+            RpcResponse::Blob(bytes) => check_blob(&bytes, key),
             _ => Err(other_answer()),
         }
     }
@@ -111,7 +111,7 @@ impl<R: AsyncRead + Unpin> Answer<R> {
     /// What became of a name.
     pub(crate) async fn change(self) -> Result<NameChange, AskError> {
         match self.only().await? {
-            MetaResponse::Changed(bytes) => Ok(NameChange::decode(&bytes)?),
+            RpcResponse::Changed(bytes) => Ok(NameChange::decode(&bytes)?),
             _ => Err(other_answer()),
         }
     }
@@ -120,7 +120,7 @@ impl<R: AsyncRead + Unpin> Answer<R> {
 /// A page of a listing: of peers, or of names.
 pub(crate) trait Page: Default + Sized {
     /// The page in a response, if that is what it is.
-    fn of(response: MetaResponse) -> Option<Self>;
+    fn of(response: RpcResponse) -> Option<Self>;
     fn more(&self) -> bool;
     fn items(&self) -> impl Iterator<Item = Result<&[u8], DecodeError>>;
     fn push(&mut self, item: &[u8]) -> bool;
@@ -129,9 +129,9 @@ pub(crate) trait Page: Default + Sized {
 macro_rules! page {
     ($page:ident, $variant:ident) => {
         impl Page for $page {
-            fn of(response: MetaResponse) -> Option<Self> {
+            fn of(response: RpcResponse) -> Option<Self> {
                 match response {
-                    MetaResponse::$variant(page) => Some(page),
+                    RpcResponse::$variant(page) => Some(page),
                     _ => None,
                 }
             }

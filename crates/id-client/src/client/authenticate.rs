@@ -1,6 +1,6 @@
 //! Mutual proof of membership.
 
-use id_proto::{AuthenticateRequest, LaterRequest, MembershipProof, PeersPage};
+use id_proto::{AuthenticateRequest, MembershipProof, PeersPage, RpcRequest};
 use iroh::EndpointAddr;
 
 use super::{Client, answer::Pages, within};
@@ -34,9 +34,8 @@ impl Client {
     /// Returns whether the peer responds with a valid proof.
     async fn exchange_proofs(&self, peer: EndpointAddr) -> Result<bool, AskError> {
         let session = self.connect(peer).await?;
-        let request =
-            LaterRequest::Authenticate(AuthenticateRequest { proof: Some(session.proof) });
-        let mut pages = Pages::<_, PeersPage>::new(session.ask_later(&request).await?, 1);
+        let request = RpcRequest::Authenticate(AuthenticateRequest { proof: Some(session.proof) });
+        let mut pages = Pages::<_, PeersPage>::new(session.ask(request).await?, 1);
         let page = pages.next().await?.unwrap_or_default();
         let proof = page.items().next().transpose()?;
         let proof = proof.and_then(|proof| MembershipProof::try_from(proof).ok());

@@ -4,7 +4,7 @@
 //! and the answer comes with the peer's, one round trip after the dial instead of two. Somebody else may send such a
 //! packet once more, so only questions that change nothing are asked so.
 
-use id_proto::{MembershipProof, MetaRequest, version::META_ALPN};
+use id_proto::{MembershipProof, RpcRequest, version::META_ALPN};
 use iroh::{
     EndpointAddr,
     endpoint::{ConnectError, ConnectOptions, Connection, RecvStream, ZeroRttStatus},
@@ -30,7 +30,7 @@ impl Client {
     pub(super) async fn dial_and_ask(
         self,
         peer: EndpointAddr,
-        request: impl Fn(MembershipProof) -> MetaRequest,
+        request: impl Fn(MembershipProof) -> RpcRequest,
     ) -> Result<Asked, AskError> {
         let proof = self.network.prove(&self.endpoint.id(), &peer.id);
         let id = peer.id;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use id_proto::{
-    ChangeSecretsRequest, KeyringRequest, LaterRequest, PeersPage, SecretChange, SignedKeyring,
+    ChangeSecretsRequest, KeyringRequest, PeersPage, RpcRequest, SecretChange, SignedKeyring,
     iroh_base::PublicKey, limits::MAX_KEYRING_LEN,
 };
 
@@ -36,7 +36,7 @@ impl Session {
         version: u64,
     ) -> impl Future<Output = Result<ToldKeyring, AskError>> + Send + 'static + use<> {
         let request = KeyringRequest { proof: Some(self.proof), version };
-        self.clone().ask_for_keyring(LaterRequest::Keyring(request))
+        self.clone().ask_for_keyring(RpcRequest::Keyring(request))
     }
 
     /// Has the peer change the secrets of its network, and returns the new keyring. It does so only for who may read its data
@@ -48,11 +48,11 @@ impl Session {
         change: SecretChange,
     ) -> impl Future<Output = Result<ToldKeyring, AskError>> + Send + 'static + use<> {
         let request = ChangeSecretsRequest { proof: Some(self.proof), change };
-        self.clone().ask_for_keyring(LaterRequest::ChangeSecrets(request))
+        self.clone().ask_for_keyring(RpcRequest::ChangeSecrets(request))
     }
 
-    async fn ask_for_keyring(self, request: LaterRequest) -> Result<ToldKeyring, AskError> {
-        let answer = self.within(self.ask_later(&request)).await?;
+    async fn ask_for_keyring(self, request: RpcRequest) -> Result<ToldKeyring, AskError> {
+        let answer = self.within(self.ask(request)).await?;
         let mut pages = Pages::<_, PeersPage>::new(answer, MAX_PARTS + 1);
         let (mut operators, mut keyring) = (None, Vec::new());
         while let Some(page) = self.within(pages.next()).await? {

@@ -3,8 +3,7 @@
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use id_proto::{
     BlobHash, BlobKey, BlobName, BlobsPage, CopyRequest, DecodeError, DeleteRequest, FindRequest,
-    GetRequest, IfTaken, ListRequest, MetaRequest, NameChange, NamedBlob, PutRequest,
-    RenameRequest,
+    GetRequest, IfTaken, ListRequest, NameChange, NamedBlob, PutRequest, RenameRequest, RpcRequest,
 };
 use iroh::endpoint::RecvStream;
 
@@ -31,7 +30,7 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let request = PutRequest::new(Some(self.proof), name, hash, if_taken);
-        let change = self.change(MetaRequest::Put(request));
+        let change = self.change(RpcRequest::Put(request));
         async move {
             match change.await? {
                 change if change.hash == hash => Ok(change),
@@ -48,7 +47,7 @@ impl Session {
     ) -> impl Future<Output = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let (session, key) = (self.clone(), key.clone());
         async move {
-            let request = MetaRequest::Get(GetRequest::new(Some(session.proof), &key));
+            let request = RpcRequest::Get(GetRequest::new(Some(session.proof), &key));
             let answer = async { session.ask(request).await?.blob(&key).await };
             session.within(answer).await
         }
@@ -66,7 +65,7 @@ impl Session {
         max_entries: u32,
     ) -> impl Stream<Item = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let request = ListRequest::new(Some(self.proof), after, max_entries);
-        listed(self.pages(MetaRequest::List(request), max_entries), after.cloned())
+        listed(self.pages(RpcRequest::List(request), max_entries), after.cloned())
     }
 
     /// Has the peer forget `name`: [`FailKind::NotFound`] if it has none such. What it led to is
@@ -75,7 +74,7 @@ impl Session {
         &self,
         name: &BlobName,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
-        self.change(MetaRequest::Delete(DeleteRequest::new(Some(self.proof), name)))
+        self.change(RpcRequest::Delete(DeleteRequest::new(Some(self.proof), name)))
     }
 
     /// Has `to` lead to where `from` leads, and `from` forgotten, at once:
@@ -87,7 +86,7 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let request = RenameRequest::new(Some(self.proof), from, to, if_taken);
-        self.change(MetaRequest::Rename(request))
+        self.change(RpcRequest::Rename(request))
     }
 
     /// Has `to` lead to where `from` leads, too: [`FailKind::NotFound`], [`FailKind::NameTaken`],
@@ -99,7 +98,7 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let request = CopyRequest::new(Some(self.proof), from, to, if_taken);
-        self.change(MetaRequest::Copy(request))
+        self.change(RpcRequest::Copy(request))
     }
 
     /// Asks for at most `max_entries` names with `query` in them, the best match first
@@ -111,12 +110,12 @@ impl Session {
         max_entries: u32,
     ) -> impl Stream<Item = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let request = FindRequest::new(Some(self.proof), query, max_entries);
-        blobs(self.pages(MetaRequest::Find(request), max_entries))
+        blobs(self.pages(RpcRequest::Find(request), max_entries))
     }
 
     fn change(
         &self,
-        request: MetaRequest,
+        request: RpcRequest,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let session = self.clone();
         async move {
@@ -127,7 +126,7 @@ impl Session {
 
     fn pages(
         &self,
-        request: MetaRequest,
+        request: RpcRequest,
         max_entries: u32,
     ) -> impl Stream<Item = Result<BlobsPage, AskError>> + Send + 'static + use<> {
         let session = self.clone();

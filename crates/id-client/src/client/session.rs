@@ -8,8 +8,8 @@ use futures::{
 };
 use id_proto::{
     DiscoverReport, DiscoverRequest, ExplainRequest, Explanation, IntroducersReport,
-    IntroducersRequest, ListPeersRequest, MembershipProof, MetaRequest, Network, NetworkTag,
-    PeersPage, SignedAnnouncement, StatusReport, StatusRequest, WhoamiRequest,
+    IntroducersRequest, ListPeersRequest, MembershipProof, Network, NetworkTag, PeersPage,
+    RpcRequest, SignedAnnouncement, StatusReport, StatusRequest, WhoamiRequest,
     iroh_base::{PublicKey, TransportAddr},
 };
 use iroh::endpoint::{Connection, RecvStream};
@@ -90,7 +90,7 @@ impl Session {
     ) -> impl Future<Output = Result<Whoami, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
-            let request = MetaRequest::Whoami(WhoamiRequest { proof });
+            let request = RpcRequest::Whoami(WhoamiRequest { proof });
             let answer = async { session.ask(request).await?.whoami(session.remote_id()).await };
             session.within(answer).await
         }
@@ -102,7 +102,7 @@ impl Session {
     ) -> impl Future<Output = Result<StatusReport, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
-            let request = MetaRequest::Status(StatusRequest { proof });
+            let request = RpcRequest::Status(StatusRequest { proof });
             let answer = async { session.ask(request).await?.status().await };
             session.within(answer).await
         }
@@ -115,7 +115,7 @@ impl Session {
     ) -> impl Future<Output = Result<IntroducersReport, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
-            let request = MetaRequest::Introducers(IntroducersRequest { proof });
+            let request = RpcRequest::Introducers(IntroducersRequest { proof });
             let answer = async { session.ask(request).await?.introducers().await };
             session.within(answer).await
         }
@@ -136,7 +136,7 @@ impl Session {
         async move {
             let request = ExplainRequest::new(Some(session.proof), &node_id);
             let answer = async {
-                let answer = session.ask(MetaRequest::Explain(request)).await?;
+                let answer = session.ask(RpcRequest::Explain(request)).await?;
                 answer.explanation(node_id, &session.network_tags).await
             };
             session.within(answer).await
@@ -204,7 +204,7 @@ impl Session {
         let n_handed = request.items().count() as u64;
         let deadline = Instant::now() + self.timeout;
         loop {
-            let request = MetaRequest::Discover(request.clone());
+            let request = RpcRequest::Discover(request.clone());
             let answer = async { self.ask(request).await?.discovered(n_handed).await };
             match self.within(answer).await {
                 Err(AskError { kind: FailKind::Busy, .. })
@@ -217,7 +217,7 @@ impl Session {
         }
     }
 
-    pub(super) async fn ask(&self, request: MetaRequest) -> Result<Answer<RecvStream>, AskError> {
+    pub(super) async fn ask(&self, request: RpcRequest) -> Result<Answer<RecvStream>, AskError> {
         ask_over(Carrier(self.open.0.clone()), request).await
     }
 
@@ -232,9 +232,9 @@ impl Session {
 /// Sends a request. Its answer is still to come.
 pub(super) async fn ask_over(
     connection: impl RemoteConnection,
-    request: MetaRequest,
+    request: RpcRequest,
 ) -> Result<Answer<RecvStream>, AskError> {
-    let client = irpc::Client::<MetaRequest>::boxed(connection);
+    let client = irpc::Client::<RpcRequest>::boxed(connection);
     let request_stream = client.request().await.map_err(|e| failure::of_request(&e))?;
     let Request::Remote(sender) = request_stream else {
         unreachable!("the client was made of a connection")
@@ -245,8 +245,8 @@ pub(super) async fn ask_over(
     Ok(Answer::new(recv))
 }
 
-pub(super) fn list_request(proof: MembershipProof, max_entries: u32) -> MetaRequest {
-    MetaRequest::ListPeers(ListPeersRequest { proof: Some(proof), max_entries })
+pub(super) fn list_request(proof: MembershipProof, max_entries: u32) -> RpcRequest {
+    RpcRequest::ListPeers(ListPeersRequest { proof: Some(proof), max_entries })
 }
 
 /// Shows no proof.

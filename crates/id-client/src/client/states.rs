@@ -1,19 +1,12 @@
 //! Asking a peer who is gone, and having it forget somebody.
 
 use id_proto::{
-    ForgetRequest, LaterRequest, NetworkTag, PeersPage, SignedAnnouncement, StatedPeer,
+    ForgetRequest, NetworkTag, PeersPage, RpcRequest, SignedAnnouncement, StatedPeer,
     StatesRequest, UnverifiedAnnouncement, iroh_base::PublicKey,
 };
-use iroh::endpoint::RecvStream;
-use irpc::{rpc::RemoteConnection, util::WriteVarintExt};
 
 use crate::{
-    client::{
-        answer::{Answer, Pages},
-        carrier::Carrier,
-        failure,
-        session::Session,
-    },
+    client::{answer::Pages, session::Session},
     error::{AskError, FailKind},
 };
 
@@ -32,7 +25,7 @@ impl Session {
     + 'static
     + use<> {
         let request = StatesRequest { proof: Some(self.proof), max_entries: MAX_STATES };
-        self.clone().ask_for_states(LaterRequest::States(request), MAX_STATES)
+        self.clone().ask_for_states(RpcRequest::States(request), MAX_STATES)
     }
 
     /// Has the peer forget `node_id`, which is gone, and look for it no more. Returns whether it was known. The peer does so for
@@ -44,16 +37,16 @@ impl Session {
         node_id: PublicKey,
     ) -> impl Future<Output = Result<bool, AskError>> + Send + 'static + use<> {
         let request = ForgetRequest::new(Some(self.proof), &node_id);
-        let forgotten = self.clone().ask_for_states(LaterRequest::Forget(request), 1);
+        let forgotten = self.clone().ask_for_states(RpcRequest::Forget(request), 1);
         async move { Ok(!forgotten.await?.is_empty()) }
     }
 
     async fn ask_for_states(
         self,
-        request: LaterRequest,
+        request: RpcRequest,
         max: u32,
     ) -> Result<Vec<StatedPeer<SignedAnnouncement>>, AskError> {
-        let answer = self.within(self.ask_later(&request)).await?;
+        let answer = self.within(self.ask(request)).await?;
         let mut pages = Pages::<_, PeersPage>::new(answer, max);
         let mut peers = Vec::new();
         while let Some(page) = self.within(pages.next()).await? {
@@ -62,21 +55,6 @@ impl Session {
             }
         }
         Ok(peers)
-    }
-
-    /// Sends a request that irpc's service doesn't have.
-    pub(super) async fn ask_later(
-        &self,
-        request: &LaterRequest,
-    ) -> Result<Answer<RecvStream>, AskError> {
-        let opened = Carrier(self.open.0.clone()).open_bi().await;
-        let (mut send, recv) = opened.map_err(|error| failure::of_request(&error))?;
-        let (request, mut frame) = (request.encode(), Vec::new());
-        frame.write_varint_u64(request.len() as u64).expect("a vector takes everything");
-        frame.extend(request);
-        let sent = send.write_all(&frame).await;
-        sent.map_err(|error| AskError::new(FailKind::Lost, error))?;
-        Ok(Answer::new(recv))
     }
 }
 
