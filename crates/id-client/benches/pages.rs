@@ -1,4 +1,4 @@
-//! What a page of an answer costs a crawl. `cargo xtask bench micro` runs it.
+//! Benchmarks of processing a page in a crawl. Run by `cargo xtask bench micro`.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ fn pages(c: &mut Criterion) {
     });
 }
 
-/// A crawl that is asking both.
+/// Returns a crawl with requests in flight to both seeds.
 fn asking(seeds: [PublicKey; 2]) -> CrawlState {
     let tag = Network::public().tag();
     let mut state = CrawlState::new(seeds.map(Into::into), Limits::default(), tag, None);
@@ -67,7 +67,7 @@ fn page() -> PeersPage {
     page
 }
 
-/// What a peer says: a name and two addresses.
+/// Returns a typical announcement: a name and two addresses.
 fn announcement(key: &SecretKey) -> SignedAnnouncement {
     let ip = |addr: &str| TransportAddr::Ip(addr.parse().expect("an address"));
     let announcement = PeerAnnouncement {

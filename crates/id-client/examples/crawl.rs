@@ -1,4 +1,4 @@
-//! Crawls a network from one node on, telling what happens while it happens.
+//! Crawls a network from one node, and prints the events as they occur.
 //!
 //! `cargo run -p id-client --example crawl -- NODE_ID@IP:PORT`
 

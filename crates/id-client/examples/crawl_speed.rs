@@ -1,7 +1,8 @@
-//! How fast peers are asked, in one of several ways. `cargo xtask bench crawl` builds it, runs it against a farm of
-//! peers and prints what it found.
+//! Measures request throughput in one of several modes. `cargo xtask bench crawl` runs it against a
+//! farm of peers.
 //!
-//! It reads peers from stdin, `id@addr` a line: whom to call, or the seeds of a crawl. It prints one line of JSON.
+//! Reads the peers to call, or a crawl's seeds, from stdin as `id@addr` lines. Prints one line of
+//! JSON.
 
 use std::{
     env,
@@ -37,20 +38,20 @@ use tokio::time::sleep;
 
 /// Most peers of a crawl here: more than any farm has.
 const MAX_PEERS: NonZeroUsize = NonZeroUsize::new(1 << 20).unwrap();
-/// How long a crawl may take here.
+/// The crawl's timeout.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How many peers are asked at the same time by `auto`, as `id-cli peers` does it.
+/// The initial concurrency of `auto`, as in `id-cli peers`.
 const FIRST_CONCURRENCY: usize = 64;
 const MAX_CONCURRENCY: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 
-/// Enough for two of each peer; iroh counts eight.
+/// Enough session tickets for two per peer; iroh counts eight for each.
 const MAX_TICKETS: usize = 8 * 4096;
 
-/// How long signatures are checked for, to know how many a second there can be.
+/// Duration of the signature benchmark.
 const CHECKING: Duration = Duration::from_secs(3);
 
-/// How long the end of a connection takes on this machine, at most.
+/// Upper bound for closing a connection on one machine.
 const LAST_PACKETS: Duration = Duration::from_millis(50);
 
 const USAGE: &str =
@@ -59,12 +60,12 @@ const USAGE: &str =
        crawl_speed question < PEERS
        crawl_speed signatures THREADS";
 
-/// What came of it.
+/// The result of a run.
 struct Outcome {
     known: usize,
     asked: usize,
     answered: usize,
-    /// When the last of them had.
+    /// The time of the last response.
     last_answer: Duration,
     took: Duration,
 }
@@ -137,7 +138,7 @@ fn peers() -> Vec<EndpointAddr> {
     peers.flat_map(|peer| peer.addrs().to_vec()).collect()
 }
 
-/// On loopback, if that is where whoever is asked is.
+/// Returns a loopback address if the peers are on loopback.
 fn bind_addr(peers: &[EndpointAddr]) -> &'static str {
     let mut ips = peers.iter().flat_map(EndpointAddr::ip_addrs).map(SocketAddr::ip);
     if ips.all(|ip| ip.is_loopback()) { "127.0.0.1:0" } else { "0.0.0.0:0" }
@@ -151,7 +152,7 @@ fn builder(at: &str) -> endpoint::Builder {
     stock_builder(at).crypto_provider(crypto_provider())
 }
 
-/// As iroh does it by default, but for what works for itself.
+/// Returns a builder with iroh's defaults, without its background services.
 fn stock_builder(at: &str) -> endpoint::Builder {
     let builder = Endpoint::builder(presets::Minimal)
         .portmapper_config(PortmapperConfig::Disabled)
@@ -160,8 +161,8 @@ fn stock_builder(at: &str) -> endpoint::Builder {
     builder.bind_addr(at).expect("an address")
 }
 
-/// Connects and makes one unary call, to each of `peers`, with nothing checked and nothing kept: what
-/// no crawler is faster than.
+/// Connects to each of `peers` and makes one unary call, without verifying or storing anything. No
+/// crawler can be faster.
 async fn bare(
     endpoint: Endpoint,
     peers: Vec<EndpointAddr>,
@@ -177,7 +178,7 @@ async fn bare(
     Outcome { known: asked, asked, answered, last_answer: took, took }
 }
 
-/// The connection is closed then.
+/// Makes one call, and closes the connection.
 async fn call(
     endpoint: Endpoint,
     peer: EndpointAddr,
@@ -194,14 +195,14 @@ async fn call(
     Some(connection)
 }
 
-/// What a question costs on the wire, in both directions: the median of all peers.
+/// Measures a request's traffic in both directions, as the median over all peers.
 async fn question(peers: Vec<EndpointAddr>) -> String {
     let endpoint = bind(&peers).await;
     let mut costs = Vec::new();
     for peer in peers {
         let connection = call(endpoint.clone(), peer, transport_config()).await;
         let connection = connection.expect("all of them answer");
-        // The last packets are still on their way.
+        // Wait for the last packets.
         sleep(LAST_PACKETS).await;
         let ConnectionStats { udp_tx, udp_rx, .. } = connection.stats();
         costs.push((udp_tx.bytes + udp_rx.bytes, udp_tx.datagrams + udp_rx.datagrams));
@@ -229,8 +230,8 @@ async fn crawled(crawler: Crawler, seeds: Vec<EndpointAddr>, limits: Limits) -> 
     Outcome { known, asked, answered, last_answer, took }
 }
 
-/// How many signatures so many threads check a second, strictly and one by one, with nothing else done. Each key is
-/// decompressed anew, as that of each announcement is.
+/// Measures strict signature verifications a second on `n_threads`. Each key is decompressed anew,
+/// as for an announcement.
 fn signatures(n_threads: usize) -> f64 {
     let key = SecretKey::from_bytes(&[7; 32]);
     let signed: Vec<_> = (0..512_u32).map(|n| [n.to_le_bytes(); 50].concat()).collect();
@@ -248,7 +249,7 @@ fn signatures(n_threads: usize) -> f64 {
     n_checked as f64 / CHECKING.as_secs_f64()
 }
 
-/// Binds an endpoint for each question, as the first crawlers for iroh did.
+/// A transport that binds an endpoint for each request, as the first crawlers for iroh did.
 struct PerQuery;
 
 impl Transport for PerQuery {
@@ -281,14 +282,14 @@ impl Outcome {
     }
 }
 
-/// Of this process; none where there is no procfs.
+/// Returns this process's peak resident set, or `None` without procfs.
 fn peak_rss_kib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     line.trim().trim_end_matches("kB").trim().parse().ok()
 }
 
-/// How long this process's threads, but for those that have ended, were on a core; none where there is no procfs.
+/// Returns the CPU time of this process's live threads, or `None` without procfs.
 fn cpu_secs() -> Option<f64> {
     let mut nanos = 0;
     for thread in std::fs::read_dir("/proc/self/task").ok()? {

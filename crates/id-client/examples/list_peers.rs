@@ -1,4 +1,4 @@
-//! Asks one node for the peers it knows.
+//! Lists the peers of one node.
 //!
 //! `cargo run -p id-client --example list_peers -- NODE_ID@IP:PORT`
 

@@ -1,4 +1,4 @@
-//! Tests code that crawls, without a network: peers in memory, with the faults one wants.
+//! Tests crawling code against in-memory peers with injected faults.
 //!
 //! `cargo run -p id-client --features test-util --example offline_test`
 
@@ -8,7 +8,7 @@ use id_client::{
     memory::{Behaviour, Lie, MemoryNetwork},
 };
 
-/// The code under test: it takes any transport, and so does its test.
+/// The code under test, which is generic over the transport.
 async fn crawl_all(transport: impl Transport, seed: EndpointAddr) -> CrawlReport {
     let limits = Limits { max_depth: Depth::Unlimited, ..Limits::default() };
     Crawler::with_transport(transport).seeds([seed]).limits(limits).start().run().await
@@ -16,7 +16,8 @@ async fn crawl_all(transport: impl Transport, seed: EndpointAddr) -> CrawlReport
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    // Ten peers in a ring; one refuses, so that nobody behind it is found, and one lies.
+    // A ring of ten peers. One refuses connections, which hides the peers after it, and one sends
+    // an invalid entry.
     let network = MemoryNetwork::ring(10).with(6, Behaviour::Refuses).with_lie(2, Lie::FutureDated);
 
     let report = crawl_all(network.clone(), network.addr(0)).await;

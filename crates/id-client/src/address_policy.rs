@@ -1,8 +1,7 @@
-//! Which addresses that strangers announce may be dialled.
+//! Filtering of announced addresses before dialling.
 //!
-//! An announcement's addresses are claims of its author, and whoever dials them sends packets to
-//! wherever the author says. Without a policy a crawler scans somebody's local network, and a node
-//! knocks at services of its own machine, because a stranger said so.
+//! A peer can announce any address. Without a filter, it could make a crawler scan a local network,
+//! or make a node send packets to services on its own host.
 
 use std::{
     collections::BTreeSet,
@@ -14,59 +13,57 @@ use id_proto::{
     iroh_base::{EndpointAddr, RelayUrl, TransportAddr},
 };
 
-/// Which announced addresses may be dialled: everybody's on the internet, and of the addresses that
-/// mean something else in every place only those of places where we are ourselves.
+/// A filter for announced addresses. It allows global addresses, and local ones only in scopes that
+/// were opened.
 ///
 /// | address | dialled |
 /// |---|---|
-/// | of the internet | always |
-/// | loopback | if the place is open |
-/// | link-local, IPv4 | if the place is open |
-/// | private: 10/8, 172.16/12, 192.168/16 | on a private network; else if the place is open: the same /16 |
-/// | shared (100.64/10) | on a private network; else if the place is open |
-/// | unique local (fc00::/7) | on a private network; else if the place is open: the same /48 |
+/// | global | always |
+/// | loopback | if the scope is open |
+/// | link-local, IPv4 | if the scope is open |
+/// | private: 10/8, 172.16/12, 192.168/16 | on a private network, or if its /16 is open |
+/// | shared (100.64/10) | on a private network, or if the scope is open |
+/// | unique local (fc00::/7) | on a private network, or if its /48 is open |
 /// | unspecified, multicast, broadcast, reserved, documentation, IPv6 link-local, port 0 | never |
 ///
-/// An IPv6 address that holds an IPv4 one (mapped, 6to4, NAT64) is as good as what it holds. A relay
-/// is dialled if its URL has a name, or an IP address that could be dialled. (A name may resolve to
-/// anything; it isn't resolved here.)
+/// An IPv6 address that embeds an IPv4 address (mapped, 6to4, NAT64) is treated as that address. A
+/// relay is allowed if its URL has a DNS name, which is not resolved here, or an allowed IP address.
 ///
-/// [`AddressPolicy::open`] opens the places of an address: those of our own endpoint, and those that
-/// an operator has named. A place that has a relay too opens nothing: who can be reached through a
-/// relay is on the internet, and needs nobody's local network.
+/// [`AddressPolicy::open`] opens the scopes of the local endpoint, or of a peer that an operator
+/// configured. An endpoint with a relay opens no scope, since it is reachable without one.
 ///
-/// Addresses that an operator gave, in a ticket for example, are not announced by strangers; they
-/// are dialled without asking here.
+/// Addresses that an operator supplies, for example in a ticket, bypass this filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressPolicy {
     trust: Trust,
-    open: BTreeSet<Place>,
-    /// Relays that we use ourselves, or that an operator has named.
+    open: BTreeSet<Scope>,
+    /// Relays that the local endpoint uses, or that an operator configured.
     relays: BTreeSet<RelayUrl>,
 }
 
-/// Whom the announced addresses come from.
+/// The trust placed in the authors of announcements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trust {
-    /// From whoever knows the topic.
+    /// Any node that knows the topic can announce.
     Strangers,
-    /// From those who share a secret with us.
+    /// Only nodes that know the secret can announce.
     Members,
-    /// From nobody who would lie, as in a test.
+    /// All authors are trusted, as in tests.
     Anyone,
 }
 
-/// A set of addresses that mean something else for everyone.
+/// A range of addresses that has only local meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
-    /// This machine.
+enum Scope {
+    /// This host.
     Loopback,
-    /// This cable, by addresses that hosts gave themselves.
+    /// Self-assigned addresses on this link.
     LinkLocal,
-    /// A site's own addresses, by their first 16 bits. Origin: the subnets of one site, of docker or
-    /// of a lab usually share them; 65,536 addresses are no interesting scan of who is there already.
+    /// Private addresses, by their first 16 bits. Origin: the subnets of a site, of Docker or of a
+    /// lab usually share them, and scanning 65,536 addresses gains little for a peer that is
+    /// already there.
     Site([u8; 2]),
-    /// What providers and overlay networks share; these spread their members over all of it.
+    /// Carrier-grade NAT space. Overlay networks spread their members over all of it.
     Shared,
     /// A site's unique local addresses, by their first 48 bits. Origin: RFC 4193, global id.
     UniqueLocal([u8; 6]),
@@ -75,23 +72,23 @@ enum Place {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reach {
     Internet,
-    Within(Place),
+    Within(Scope),
     Nowhere,
 }
 
 impl AddressPolicy {
-    /// The policy for what members of `network` announce; every place is closed.
+    /// Creates the policy for members of `network`, with no scope open.
     pub fn new(network: &Network) -> Self {
         Self::of(if network.is_private() { Trust::Members } else { Trust::Strangers })
     }
 
-    /// Dials whatever is announced.
+    /// Creates a policy that allows every address.
     pub fn anything() -> Self {
         Self::of(Trust::Anyone)
     }
 
-    /// What a crawl dials: the places of `own`, its endpoint, and of the `seeds` are open, but for this
-    /// machine's own.
+    /// Creates a crawl's policy. It opens the scopes of the local endpoint `own`, and those of
+    /// `seeds` other than loopback.
     pub fn of_crawl(network: &Network, own: &EndpointAddr, seeds: &[EndpointAddr]) -> Self {
         let elsewhere = seeds.iter().map(without_loopback);
         elsewhere.fold(Self::new(network).open(own), |policy, seed| policy.open(&seed))
@@ -101,19 +98,20 @@ impl AddressPolicy {
         Self { trust, open: BTreeSet::new(), relays: BTreeSet::new() }
     }
 
-    /// Opens the places and relays of `addr`, which is our own or was given by an operator.
+    /// Opens the scopes and relays of `addr`, which must be the local endpoint's or come from an
+    /// operator.
     pub fn open(mut self, addr: &EndpointAddr) -> Self {
         self.relays.extend(addr.relay_urls().cloned());
         if addr.relay_urls().next().is_none() {
             self.open.extend(addr.ip_addrs().filter_map(|socket| match reach(socket.ip()) {
-                Reach::Within(place) => Some(place),
+                Reach::Within(scope) => Some(scope),
                 Reach::Internet | Reach::Nowhere => None,
             }));
         }
         self
     }
 
-    /// Whether `addr` may be dialled because a peer announces it.
+    /// Returns whether the announced address `addr` may be dialled.
     pub fn allows(&self, addr: &TransportAddr) -> bool {
         match addr {
             _ if self.trust == Trust::Anyone => true,
@@ -123,7 +121,7 @@ impl AddressPolicy {
         }
     }
 
-    /// What may be dialled of `addr`.
+    /// Removes the forbidden addresses from `addr`.
     pub fn select(&self, addr: EndpointAddr) -> EndpointAddr {
         let allowed = addr.addrs.into_iter().filter(|addr| self.allows(addr));
         EndpointAddr::from_parts(addr.id, allowed)
@@ -133,12 +131,12 @@ impl AddressPolicy {
         match reach(ip) {
             Reach::Internet => true,
             Reach::Nowhere => false,
-            Reach::Within(Place::Site(_) | Place::Shared | Place::UniqueLocal(_))
+            Reach::Within(Scope::Site(_) | Scope::Shared | Scope::UniqueLocal(_))
                 if self.trust == Trust::Members =>
             {
                 true
             }
-            Reach::Within(place) => self.open.contains(&place),
+            Reach::Within(scope) => self.open.contains(&scope),
         }
     }
 
@@ -150,7 +148,7 @@ impl AddressPolicy {
         match host.trim_start_matches('[').trim_end_matches(']').parse() {
             Ok(ip) => self.allows_ip(ip),
             Err(_) if host == "localhost" || host.ends_with(".localhost") => {
-                self.open.contains(&Place::Loopback)
+                self.open.contains(&Scope::Loopback)
             }
             Err(_) => true,
         }
@@ -164,14 +162,14 @@ fn reach(ip: IpAddr) -> Reach {
     }
 }
 
-/// By the IANA registry of special-purpose addresses.
+/// Classifies by the IANA registry of special-purpose addresses.
 fn reach_v4(ip: Ipv4Addr) -> Reach {
     let [a, b, c, _] = ip.octets();
     match (a, b, c) {
-        (127, ..) => Reach::Within(Place::Loopback),
-        (10, ..) | (172, 16..=31, _) | (192, 168, _) => Reach::Within(Place::Site([a, b])),
-        (100, 64..=127, _) => Reach::Within(Place::Shared),
-        (169, 254, _) => Reach::Within(Place::LinkLocal),
+        (127, ..) => Reach::Within(Scope::Loopback),
+        (10, ..) | (172, 16..=31, _) | (192, 168, _) => Reach::Within(Scope::Site([a, b])),
+        (100, 64..=127, _) => Reach::Within(Scope::Shared),
+        (169, 254, _) => Reach::Within(Scope::LinkLocal),
         // Protocol assignments, documentation, benchmarks.
         (192, 0, 0 | 2) | (198, 51, 100) | (203, 0, 113) | (198, 18 | 19, _) => Reach::Nowhere,
         // "This network"; multicast, reserved, broadcast.
@@ -183,8 +181,8 @@ fn reach_v4(ip: Ipv4Addr) -> Reach {
 fn reach_v6(ip: Ipv6Addr) -> Reach {
     let [a, b, c, d, e, f, ..] = ip.octets();
     match ip.segments() {
-        _ if ip.is_loopback() => Reach::Within(Place::Loopback),
-        [0xfc00..=0xfdff, ..] => Reach::Within(Place::UniqueLocal([a, b, c, d, e, f])),
+        _ if ip.is_loopback() => Reach::Within(Scope::Loopback),
+        [0xfc00..=0xfdff, ..] => Reach::Within(Scope::UniqueLocal([a, b, c, d, e, f])),
         // Documentation; Teredo and other protocol assignments.
         [0x2001, 0xdb8, ..] | [0x2001, 0..=0x1ff, ..] | [0x3fff, 0..=0xfff, ..] => Reach::Nowhere,
         [0x2000..=0x3fff, ..] => Reach::Internet,
@@ -194,7 +192,7 @@ fn reach_v6(ip: Ipv6Addr) -> Reach {
     }
 }
 
-/// The IPv4 address that packets to `ip` go to in the end.
+/// Returns the IPv4 address that `ip` embeds, if any.
 fn embedded(ip: Ipv6Addr) -> Option<Ipv4Addr> {
     let [a, b, c, d, e, f, g, h] = ip.segments();
     let v4 = |high: u16, low: u16| {
@@ -212,8 +210,8 @@ fn embedded(ip: Ipv6Addr) -> Option<Ipv4Addr> {
     }
 }
 
-/// A node on this machine is asked through loopback, wherever else it is; where its peers may be, it
-/// says itself.
+/// Removes loopback addresses. A local seed is dialled over loopback wherever its peers are; its
+/// own announcement shows their scopes.
 fn without_loopback(seed: &EndpointAddr) -> EndpointAddr {
     let is_loopback = |addr: &TransportAddr| match addr {
         TransportAddr::Ip(socket) => socket.ip().is_loopback(),

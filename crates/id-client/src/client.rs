@@ -1,15 +1,15 @@
-//! Asking one peer.
+//! Requests to a single peer.
 
-pub(crate) mod answer;
 mod authenticate;
-mod carrier;
 mod dial;
 mod failure;
+mod irpc_connection;
 mod keyring;
+mod merged_tables;
 pub(crate) mod names;
+pub(crate) mod response;
 mod session;
 mod states;
-mod united;
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,37 +24,36 @@ use id_proto::{
 use iroh::{Endpoint, EndpointAddr, endpoint::QuicTransportConfig};
 use tracing::debug;
 
-pub use answer::Whoami;
 pub(crate) use failure::TLS_ALERTS;
 pub use keyring::ToldKeyring;
+pub use response::Whoami;
 pub use session::Session;
 
-use self::{dial::Asked, session::list_request};
+use self::{dial::Sent, session::list_request};
 use crate::{
-    checking::Checker,
     clock,
     crawl::RejectReason,
-    entry::{Gate, VerifiedEntry},
+    entry::{Validator, VerifiedEntry},
     error::{AskError, FailKind},
     quic,
     transport::{Reply, Route, Transport},
+    verification::Checker,
 };
 
-/// Most entries that are taken of one answer.
+/// The maximum number of entries read from one response.
 ///
-/// Origin: twice the 65,536 that a node's table holds by default.
+/// Origin: twice the default capacity of a node's table, 65,536.
 pub const MAX_ENTRIES: u32 = 1 << 17;
 
-/// How long a peer may take to answer, unless the caller says otherwise.
+/// The default request timeout.
 ///
-/// Origin: the protocol's probe time-out; a live peer answers within two round trips.
+/// Origin: the protocol's probe timeout; a live peer responds within two round trips.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks peers, one connection to each. Cheap to clone.
+/// An RPC client that opens a connection for each call. Cheap to clone.
 ///
-/// The endpoint is the caller's: it is neither bound nor closed here. Every future and stream owns
-/// what it needs (`Send + 'static`), starts when it is first polled, and takes its question back
-/// when it is dropped.
+/// The caller binds and closes the endpoint. Every future and stream is `Send + 'static`, starts
+/// when first polled, and cancels its request when dropped.
 #[derive(Debug, Clone)]
 pub struct Client {
     endpoint: Endpoint,
@@ -63,89 +62,87 @@ pub struct Client {
     transport: QuicTransportConfig,
 }
 
-/// A peer's sign of life.
+/// The result of [`Client::ping`].
 #[derive(Debug, Clone)]
 pub struct Pong {
-    /// Who answered.
+    /// The peer's identity.
     pub whoami: Whoami,
-    /// What carried the packets, and the round trip as QUIC measured it.
+    /// The connection's path and round-trip time.
     pub route: Route,
-    /// From the dial to the answer.
+    /// The time from the dial to the response.
     pub elapsed: Duration,
 }
 
 impl Client {
-    /// A client in the public network.
+    /// Creates a client for the public network.
     pub fn new(endpoint: Endpoint) -> Self {
-        let (network, transport) = (Network::public(), quic::asking());
+        let (network, transport) = (Network::public(), quic::client_config());
         Self { endpoint, network, timeout: DEFAULT_TIMEOUT, transport }
     }
 
-    /// Speaks as a member of `network`, and believes only announcements for it.
+    /// Sets the network. The client proves membership in it, and accepts only its announcements.
     pub fn with_network(self, network: Network) -> Self {
         Self { network, ..self }
     }
 
-    /// How long a question may take, from the dial to the end of the answer; of a listing, the dial
-    /// and every page. Default: 10 s.
+    /// Sets the request timeout, from the dial to the end of the response. In a listing it applies
+    /// to the dial and to each page separately. Default: 10 s.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// The same client at another endpoint.
+    /// Replaces the endpoint.
     pub(crate) fn through(self, endpoint: Endpoint) -> Self {
         Self { endpoint, ..self }
     }
 
-    /// Dials `peer`, for more than one question.
+    /// Opens a connection to `peer` for several requests.
     pub fn connect(
         &self,
         peer: EndpointAddr,
     ) -> impl Future<Output = Result<Session, AskError>> + Send + 'static + use<> {
-        within(self.timeout, self.clone().dial(peer))
+        with_deadline(self.timeout, self.clone().dial(peer))
     }
 
-    /// Asks `peer` who it is.
+    /// Requests the identity of `peer`.
     pub fn whoami(
         &self,
         peer: EndpointAddr,
     ) -> impl Future<Output = Result<Whoami, AskError>> + Send + 'static + use<> {
         let id = peer.id;
-        let asked = self.clone().dial_and_ask(peer, whoami_request);
-        within(self.timeout, async move { asked.await?.answer?.whoami(id).await })
+        let sent = self.clone().dial_and_send(peer, whoami_request);
+        with_deadline(self.timeout, async move { sent.await?.response?.whoami(id).await })
     }
 
-    /// Asks `peer` how it is doing.
+    /// Requests the status of `peer`.
     pub fn status(
         &self,
         peer: EndpointAddr,
     ) -> impl Future<Output = Result<StatusReport, AskError>> + Send + 'static + use<> {
         let request = |proof| RpcRequest::Status(StatusRequest { proof: Some(proof) });
-        let asked = self.clone().dial_and_ask(peer, request);
-        within(self.timeout, async { asked.await?.answer?.status().await })
+        let sent = self.clone().dial_and_send(peer, request);
+        with_deadline(self.timeout, async { sent.await?.response?.status().await })
     }
 
-    /// Finds out whether `peer` is there and how it is reached.
+    /// Checks that `peer` responds, and measures the path to it.
     pub fn ping(
         &self,
         peer: EndpointAddr,
     ) -> impl Future<Output = Result<Pong, AskError>> + Send + 'static + use<> {
-        let asked = self.clone().dial_and_ask(peer, whoami_request);
-        within(self.timeout, async {
+        let sent = self.clone().dial_and_send(peer, whoami_request);
+        with_deadline(self.timeout, async {
             let started = clock::Instant::now();
-            let Asked { session, answer } = asked.await?;
-            let whoami = answer?.whoami(session.remote_id()).await?;
+            let Sent { session, response } = sent.await?;
+            let whoami = response?.whoami(session.remote_id()).await?;
             Ok(Pong { whoami, route: session.route(), elapsed: started.elapsed() })
         })
     }
 
-    /// Asks `peer` for its table: its own entry and those of the peers that it knows, at most
-    /// [`MAX_ENTRIES`].
+    /// Requests the peer table of `peer`, including its own entry, up to [`MAX_ENTRIES`].
     ///
-    /// Every announcement has been checked by [`RejectReason`]'s list. Entries that fail are left
-    /// out, and said so in the log, at debug level. Pages are checked on the runtime's blocking threads,
-    /// as many at a time as there are cores. The stream ends with the answer or the first
-    /// error; what came before an error is good.
+    /// Invalid entries (see [`RejectReason`]) are skipped and logged at debug level. Pages are
+    /// verified on the runtime's blocking threads, one for each core at a time. The stream ends
+    /// after the last entry or the first error; entries before an error are valid.
     pub fn list_peers(
         &self,
         peer: EndpointAddr,
@@ -158,39 +155,40 @@ impl Client {
         let n_threads = checker.n_threads();
         let check = move |page| {
             let tags = network_tags.clone();
-            checker.clone().run(move || believed(&page, tags)).map(Ok)
+            checker.clone().run(move || valid_entries(&page, tags)).map(Ok)
         };
-        let believed = pages.try_flatten_stream().map_ok(check).try_buffered(n_threads);
-        believed.map_ok(|entries| stream::iter(entries).map(Ok)).try_flatten()
+        let valid_entries = pages.try_flatten_stream().map_ok(check).try_buffered(n_threads);
+        valid_entries.map_ok(|entries| stream::iter(entries).map(Ok)).try_flatten()
     }
 
-    /// Asks `peer` for the blob that `key` calls; see [`Session::get_name`].
+    /// Looks up a blob at `peer`; see [`Session::get_name`].
     pub fn get_name(
         &self,
         peer: EndpointAddr,
         key: &BlobKey,
     ) -> impl Future<Output = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let (dial, key) = (self.clone().dial(peer), key.clone());
-        within(self.timeout, async move { dial.await?.get_name(&key).await })
+        with_deadline(self.timeout, async move { dial.await?.get_name(&key).await })
     }
 }
 
-/// The crawl's way to ask. Deadlines are the crawl's, on top of the client's own for each page.
+/// The crawl's transport over iroh. The crawl adds its own deadlines to the client's page timeout.
 impl Transport for Client {
     fn list_peers(
         &self,
         peer: EndpointAddr,
         max_entries: u32,
     ) -> BoxStream<'static, Result<Reply, AskError>> {
-        let asked = self.clone().dial_and_ask(peer, move |proof| list_request(proof, max_entries));
-        let (asked, me) = (within(self.timeout, asked), self.endpoint.id());
+        let sent = self.clone().dial_and_send(peer, move |proof| list_request(proof, max_entries));
+        let (sent, me) = (with_deadline(self.timeout, sent), self.endpoint.id());
         let network = self.network.clone();
         let replies = async move {
-            let Asked { session, answer } = asked.await?;
+            let Sent { session, response } = sent.await?;
             let reached = [Reply::Connected(session.route()), Reply::Paths(session.paths())];
-            let (others, told_by) = (session.of_other_secrets(me, &network), session.clone());
-            let pages = async move { Ok(told_by.peers_told(answer?, max_entries)) };
-            let pages = united::tables(pages.try_flatten_stream().boxed(), others, max_entries);
+            let (others, reader) = (session.of_other_secrets(me, &network), session.clone());
+            let pages = async move { Ok(reader.read_peer_pages(response?, max_entries)) };
+            let pages =
+                merged_tables::tables(pages.try_flatten_stream().boxed(), others, max_entries);
             Ok(stream::iter(reached).map(Ok).chain(pages.map_ok(Reply::Page)))
         };
         replies.try_flatten_stream().boxed()
@@ -201,21 +199,22 @@ fn whoami_request(proof: MembershipProof) -> RpcRequest {
     RpcRequest::Whoami(WhoamiRequest { proof: Some(proof) })
 }
 
-/// The entries of `page` that pass every check.
-fn believed(page: &PeersPage, network_tags: Arc<[NetworkTag]>) -> Vec<VerifiedEntry> {
-    let gate = Gate { network_tags, now_unix_secs: clock::unix_secs() };
-    gate.check_all(page.items()).filter_map(|entry| entry.map_err(log_rejected).ok()).collect()
+/// Returns the valid entries of `page`.
+fn valid_entries(page: &PeersPage, network_tags: Arc<[NetworkTag]>) -> Vec<VerifiedEntry> {
+    let validator = Validator { network_tags, now_unix_secs: clock::unix_secs() };
+    validator.check_all(page.items()).filter_map(|entry| entry.map_err(log_rejected).ok()).collect()
 }
 
 fn log_rejected(reason: RejectReason) {
-    debug!(reason = reason.as_str(), "an entry of an answer isn't believed");
+    debug!(reason = reason.as_str(), "rejected an entry of a response");
 }
 
-/// The outcome of `answer`, or a time-out.
-async fn within<T>(
+/// Applies a timeout to a request.
+async fn with_deadline<T>(
     timeout: Duration,
-    answer: impl Future<Output = Result<T, AskError>>,
+    response: impl Future<Output = Result<T, AskError>>,
 ) -> Result<T, AskError> {
-    let timed_out = |_| AskError::new(FailKind::Timeout, format_args!("no answer in {timeout:?}"));
-    clock::timeout(timeout, answer).map(|outcome| outcome.map_err(timed_out)).await?
+    let timed_out =
+        |_| AskError::new(FailKind::Timeout, format_args!("no response in {timeout:?}"));
+    clock::timeout(timeout, response).map(|outcome| outcome.map_err(timed_out)).await?
 }

@@ -1,6 +1,7 @@
-//! Crawling: from peer to peer, bounded, every claim checked.
+//! Bounded breadth-first crawling.
 
 mod agreement;
+mod concurrency;
 mod dialled;
 mod dialler;
 mod driver;
@@ -8,14 +9,13 @@ mod event;
 mod eviction_tree;
 mod frontier;
 mod graph;
-mod known;
 mod limits;
-mod pace;
 mod past;
-mod patience;
+mod peer;
 mod peers;
-mod question;
 mod report;
+mod request;
+mod slow_dial;
 mod state;
 #[cfg(test)]
 mod tests;

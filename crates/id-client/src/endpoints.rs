@@ -1,4 +1,4 @@
-//! Endpoints that a crawl asks through, one after the other.
+//! Endpoint rotation for large crawls.
 
 use std::{fmt, mem, num::NonZeroU32, sync::Arc};
 
@@ -14,22 +14,22 @@ use crate::{
     transport::{Reply, Transport},
 };
 
-/// How many peers are asked through one endpoint.
+/// The number of peers dialled through one endpoint before it is replaced.
 ///
-/// Origin: measured. iroh 1.4 keeps a task of each peer that it has dialled for a minute, and wakes none without
-/// looking through a list of all: the five thousandth costs half as much again as the first, the five hundredth a
-/// twentieth. To bind an endpoint costs as much as to ask one peer.
+/// Origin: measured. iroh 1.4 keeps a task for each dialled peer for a minute, and scans all of
+/// them on each wake-up: the 5,000th dial costs 50 % more than the first, the 500th 5 % more.
+/// Binding an endpoint costs as much as one request.
 pub const MAX_DIALLED: NonZeroU32 = NonZeroU32::new(512).unwrap();
 
-/// How many endpoints may be about to close. Origin: a guess; a question takes ten seconds at most, in which two cores
-/// fill ten.
+/// Most retired endpoints that are still open. Origin: a guess; a request takes at most ten
+/// seconds, in which two cores use up ten endpoints.
 const MAX_RETIRED: usize = 16;
 
-/// Endpoints that take turns: through each, [`MAX_DIALLED`] peers are asked, so that the last peer of a large
-/// network costs what the first does.
+/// A source of endpoints that rotates after [`MAX_DIALLED`] dials, which keeps the cost of a dial
+/// constant in a large crawl.
 ///
-/// The first is the caller's, who closes it. The others are bound by the caller's function when their turn comes, and
-/// closed here when the last answer through them has ended; [`Endpoints::close`] closes what is left.
+/// The caller provides and closes the first endpoint. Later ones are bound by the caller's
+/// function, and closed when their last response ends. [`Endpoints::close`] closes the remainder.
 pub struct Endpoints {
     first: Endpoint,
     bind: Box<Bind>,
@@ -41,99 +41,101 @@ pub struct Endpoints {
 type Bind = dyn Fn() -> BoxFuture<'static, Result<Endpoint, BindError>> + Send + Sync;
 
 struct Current {
-    turn: Turn,
-    /// Those whose turn is over: each ends when nobody needs it any more.
+    active: Generation,
+    /// Tasks that each close a retired endpoint after its last request.
     retired: JoinSet<()>,
 }
 
-/// An endpoint, and who asks through it.
-struct Turn {
+/// An endpoint and its outstanding leases.
+struct Generation {
     endpoint: Endpoint,
     owner: Owner,
     n_dialled: u32,
-    /// Each question has a clone, …
+    /// Cloned into each lease.
     user: mpsc::Sender<()>,
-    /// … so that nothing comes of this once all have ended.
+    /// Yields `None` once all leases are dropped.
     users: mpsc::Receiver<()>,
 }
 
-/// Who closes an endpoint.
+/// The party that closes an endpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Owner {
     Caller,
     Ourselves,
 }
 
-/// An endpoint that isn't closed as long as this is held.
+/// A guard that keeps an endpoint open.
 struct Lease {
     endpoint: Endpoint,
     _user: mpsc::Sender<()>,
 }
 
 impl Endpoints {
-    /// `first`, and then what `bind` gives. If it fails, the endpoint that is in use goes on.
+    /// Creates a rotation that starts with `first`. If `bind` fails, the current endpoint stays in
+    /// use.
     pub fn new<F, B>(first: Endpoint, bind: F) -> Self
     where
         F: Fn() -> B + Send + Sync + 'static,
         B: Future<Output = Result<Endpoint, BindError>> + Send + 'static,
     {
-        let turn = Turn::new(first.clone(), Owner::Caller);
+        let active = Generation::new(first.clone(), Owner::Caller);
         let bind = Box::new(move || -> BoxFuture<'static, _> { Box::pin(bind()) });
-        let current = Mutex::new(Current { turn, retired: JoinSet::new() });
+        let current = Mutex::new(Current { active, retired: JoinSet::new() });
         Self { first, bind, max_dialled: MAX_DIALLED.get(), current }
     }
 
-    /// Asks so many peers through each instead of [`MAX_DIALLED`].
+    /// Sets the number of dials for each endpoint. Default: [`MAX_DIALLED`].
     pub fn with_max_dialled(self, max_dialled: NonZeroU32) -> Self {
         Self { max_dialled: max_dialled.get(), ..self }
     }
 
-    /// The caller's endpoint.
+    /// Returns the caller's endpoint.
     pub fn first(&self) -> &Endpoint {
         &self.first
     }
 
-    /// Closes all endpoints that were bound here, when the answers through them have ended.
+    /// Closes all endpoints that were bound here, after their responses have ended.
     ///
-    /// iroh waits up to 3 s for peers to hear of it. Dropping the call closes them at once, and iroh complains in its log.
+    /// iroh waits up to 3 s to notify peers. Dropping the future closes the endpoints immediately,
+    /// and iroh logs a complaint.
     pub async fn close(&self) {
         let mut current = self.current.lock().await;
-        current.replace(Turn::new(self.first.clone(), Owner::Caller));
+        current.replace(Generation::new(self.first.clone(), Owner::Caller));
         while current.retired.join_next().await.is_some() {}
     }
 
     async fn lease(&self) -> Lease {
         let mut current = self.current.lock().await;
-        if current.turn.n_dialled >= self.max_dialled {
-            self.next_turn(&mut current).await;
+        if current.active.n_dialled >= self.max_dialled {
+            self.rotate(&mut current).await;
         }
-        current.turn.lease()
+        current.active.lease()
     }
 
-    async fn next_turn(&self, current: &mut Current) {
+    async fn rotate(&self, current: &mut Current) {
         while let Some(Some(_)) = current.retired.join_next().now_or_never() {}
-        // Asked again after as many, whatever comes of it.
-        current.turn.n_dialled = 0;
+        // If the rotation fails, it is retried after another `max_dialled` dials.
+        current.active.n_dialled = 0;
         if current.retired.len() >= MAX_RETIRED {
             return;
         }
         match (self.bind)().await {
-            Ok(endpoint) => current.replace(Turn::new(endpoint, Owner::Ourselves)),
-            Err(error) => debug!(%error, "no fresh endpoint: this one goes on"),
+            Ok(endpoint) => current.replace(Generation::new(endpoint, Owner::Ourselves)),
+            Err(error) => debug!(%error, "failed to bind an endpoint; keeping the current one"),
         }
     }
 }
 
 impl Current {
-    fn replace(&mut self, next: Turn) {
-        let last = mem::replace(&mut self.turn, next);
+    fn replace(&mut self, next: Generation) {
+        let last = mem::replace(&mut self.active, next);
         if last.owner == Owner::Ourselves {
             self.retired.spawn(last.close());
         }
     }
 }
 
-impl Turn {
+impl Generation {
     fn new(endpoint: Endpoint, owner: Owner) -> Self {
         let (user, users) = mpsc::channel(1);
         Self { endpoint, owner, n_dialled: 0, user, users }
@@ -158,14 +160,14 @@ impl fmt::Debug for Endpoints {
     }
 }
 
-/// Asks each peer through the endpoint whose turn it is.
-pub(crate) struct InTurns {
+/// A transport that dials each peer through the current endpoint.
+pub(crate) struct RotatingTransport {
     pub(crate) endpoints: Arc<Endpoints>,
-    /// Asks through the first of them, as the others shall.
+    /// The client for the first endpoint, and the template for the others.
     pub(crate) client: Client,
 }
 
-impl Transport for InTurns {
+impl Transport for RotatingTransport {
     fn list_peers(
         &self,
         peer: EndpointAddr,

@@ -1,4 +1,4 @@
-//! Which entries of an answer are believed: one gate for every answer, cheapest check first.
+//! Validation of the entries of a response, cheapest check first.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,16 +15,16 @@ pub(crate) type UnverifiedEntry = PeerEntry<UnverifiedAnnouncement>;
 /// An entry that passed every check.
 pub(crate) type VerifiedEntry = PeerEntry<SignedAnnouncement>;
 
-/// What entries are measured against.
+/// The context against which entries are validated.
 #[derive(Debug, Clone)]
-pub(crate) struct Gate {
-    /// The network, and those of its other secrets.
+pub(crate) struct Validator {
+    /// The tags of the network's current and other secrets.
     pub(crate) network_tags: Arc<[NetworkTag]>,
     /// The wall clock, in unix seconds.
     pub(crate) now_unix_secs: u64,
 }
 
-impl Gate {
+impl Validator {
     /// Decodes an item of a page, and checks everything but the signature.
     pub(crate) fn admit(
         &self,
@@ -33,7 +33,7 @@ impl Gate {
         item.and_then(SealedEntry::decode).map_err(unreadable).and_then(|entry| self.open(entry))
     }
 
-    /// The same of many items, and their signatures; in the order of the items.
+    /// Fully validates `items`, including their signatures, in order.
     pub(crate) fn check_all<'a>(
         &self,
         items: impl Iterator<Item = Result<&'a [u8], DecodeError>>,
@@ -41,14 +41,14 @@ impl Gate {
         items.map(|item| self.admit(item).and_then(verify))
     }
 
-    /// Like [`Gate::admit`], of an item that is partly decoded already.
+    /// Like [`Validator::admit`], for a partly decoded item.
     pub(crate) fn open(&self, entry: SealedEntry<'_>) -> Result<UnverifiedEntry, RejectReason> {
         let entry = entry.open().map_err(unreadable)?;
         self.check(entry.announcement.claimed())?;
         Ok(entry)
     }
 
-    /// Checks what doesn't depend on who says it.
+    /// Checks an announcement's network and timestamp.
     pub(crate) fn check(&self, announcement: &PeerAnnouncement) -> Result<(), RejectReason> {
         let skew = MAX_CLOCK_SKEW.as_secs();
         let made = announcement.timestamp_secs;
@@ -73,12 +73,12 @@ pub(crate) fn unreadable(error: DecodeError) -> RejectReason {
     }
 }
 
-/// Checks the signature: the expensive part.
+/// Verifies the signature, which is the expensive check.
 fn verify(entry: UnverifiedEntry) -> Result<VerifiedEntry, RejectReason> {
     entry.verify().map_err(|_| RejectReason::BadSignature)
 }
 
-/// An entry that passed every check but the signature's, which may have been made ahead of its turn.
+/// An entry that passed the cheap checks, and whose signature may have been verified in advance.
 #[derive(Debug)]
 pub(crate) enum Candidate {
     Unchecked(UnverifiedEntry),
@@ -86,7 +86,7 @@ pub(crate) enum Candidate {
 }
 
 impl Candidate {
-    /// What it says, by its author or not.
+    /// Returns the announcement, which may be unverified.
     pub(crate) fn claimed(&self) -> &PeerAnnouncement {
         match self {
             Self::Unchecked(entry) => entry.announcement.claimed(),
@@ -94,7 +94,7 @@ impl Candidate {
         }
     }
 
-    /// What the responder says of it.
+    /// Returns the responder's metadata.
     pub(crate) fn claims(&self) -> Claims {
         match self {
             Self::Unchecked(PeerEntry { age, verified_age, .. })
@@ -104,7 +104,7 @@ impl Candidate {
         }
     }
 
-    /// The announcement's signature and body.
+    /// Returns the announcement's signature and body.
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
             Self::Unchecked(entry) => entry.announcement.bytes(),
@@ -112,7 +112,7 @@ impl Candidate {
         }
     }
 
-    /// Checks the signature, if that isn't done yet.
+    /// Verifies the signature unless it is already verified.
     pub(crate) fn verify(self) -> Result<VerifiedEntry, RejectReason> {
         match self {
             Self::Unchecked(entry) => verify(entry),
@@ -121,7 +121,7 @@ impl Candidate {
     }
 }
 
-/// What the responder says of an entry, unproven.
+/// The responder's unverifiable metadata for an entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Claims {
     pub(crate) age: Duration,

@@ -1,58 +1,56 @@
-//! Why a peer gave no answer.
+//! Request errors.
 
 use std::fmt;
 
 use id_proto::{DecodeError, ErrorCode, ErrorResponse, limits::MAX_ERROR_LEN};
 
-/// What kind of failure it was: the documented list of `error` in `id-cli`'s output.
+/// The kind of a failed request, as documented for the `error` field of `id-cli`'s output.
 ///
-/// Ordered from what happens before a connection to what happens on one.
+/// Failures to connect sort before failures on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum FailKind {
     /// No address of the peer is known, and no lookup found one.
     NoAddress,
-    /// Every address that the peer announces is one that may not be dialled because a stranger says
-    /// so, see [`crate::AddressPolicy`]; it was not dialled.
+    /// The peer was not dialled, because [`crate::AddressPolicy`] forbids all its addresses.
     ForbiddenAddress,
-    /// No answer in time: to the dial, to the request, or to the whole crawl.
+    /// The dial, the request or the whole crawl timed out.
     Timeout,
-    /// The peer refused the connection: it doesn't speak this protocol, or is shutting down.
+    /// The peer refused the connection: it does not support the protocol, or is shutting down.
     Refused,
-    /// Somebody answered at that address, but not the peer that was asked for.
+    /// The TLS handshake failed, usually because another node is at that address.
     Handshake,
-    /// The connection was lost before the answer was complete.
+    /// The connection was lost before the response was complete.
     Lost,
-    /// The peer broke the protocol: it answered with bytes that are no answer, with too many forged
-    /// entries, named somebody twice in one answer, or gave an empty page with more to follow.
+    /// The peer violated the protocol: an invalid response, too many forged entries, a duplicate
+    /// entry, or an empty page before the last.
     Protocol,
-    /// A part of the peer's answer, or our request, was longer than allowed, or the peer named more
-    /// than it was asked for.
+    /// A request or response exceeded its size limit, or the peer sent more entries than requested.
     TooLarge,
-    /// The peer doesn't know the request.
+    /// The peer does not support the request.
     Unsupported,
-    /// The peer's network is private, and we are no member of it.
+    /// The peer's network is private, and the client is not a member.
     NotMember,
-    /// The peer does this for its operators only, and we are none.
+    /// The request is restricted to the peer's operators.
     NotOperator,
-    /// The peer lets only some change its names, and we are none of them.
+    /// The request is restricted to the peer's writers.
     NotWriter,
-    /// The peer has no such name, or no such blob with a name.
+    /// The name does not exist, or the blob has no name.
     NotFound,
-    /// The name leads to another blob, which wasn't to be replaced.
+    /// The name refers to another blob, and the request did not allow replacing it.
     NameTaken,
-    /// The peer doesn't hold the blob that a name was to lead to.
+    /// The peer does not store the blob to be named.
     NoBlob,
-    /// The peer has no room for more names or blobs.
+    /// The peer has reached its limit of names or blobs.
     Full,
-    /// The peer had too much to do.
+    /// The peer is overloaded, or the client exceeded a rate limit.
     Busy,
-    /// The peer reported a failure of its own.
+    /// The peer reported an internal error.
     Internal,
 }
 
 impl FailKind {
-    /// Every kind, in order.
+    /// All kinds, in order.
     pub const ALL: &[Self] = &[
         Self::NoAddress,
         Self::ForbiddenAddress,
@@ -74,15 +72,15 @@ impl FailKind {
         Self::Internal,
     ];
 
-    /// Whether it may pass by itself, and soon: the peer had too much to do, or a connection was lost.
+    /// Returns whether a prompt retry may succeed: the peer was busy, or the connection was lost.
     ///
-    /// A time-out isn't: within it QUIC has sent its packets again already, and to wait once more for all
-    /// who are gone would make a crawl as much longer.
+    /// A timeout is not transient. QUIC has already retransmitted during it, and retrying every
+    /// dead peer would double a crawl's wait.
     pub fn is_transient(self) -> bool {
         matches!(self, Self::Busy | Self::Lost)
     }
 
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NoAddress => "no_address",
@@ -113,18 +111,18 @@ impl fmt::Display for FailKind {
     }
 }
 
-/// A peer could not be asked, or didn't answer well. Nothing else is affected.
+/// An error indicating that one request to a peer failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}: {message}")]
 pub struct AskError {
-    /// What a program decides by.
+    /// The machine-readable kind.
     pub kind: FailKind,
-    /// What a person reads. May hold text of the peer's: hostile in a terminal.
+    /// A human-readable description. It may quote the peer: sanitize it before printing.
     pub message: String,
 }
 
 impl AskError {
-    /// An error of `kind`, with what is known of it.
+    /// Creates an error.
     pub fn new(kind: FailKind, message: impl fmt::Display) -> Self {
         Self { kind, message: message.to_string() }
     }
@@ -147,7 +145,7 @@ impl From<ErrorResponse> for AskError {
             _ => FailKind::Internal,
         };
         let mut message = response.message;
-        // The sender ought to have cut it. A report keeps one for each peer.
+        // The sender may not have truncated it, and a report stores one message for each peer.
         message.truncate(message.floor_char_boundary(MAX_ERROR_LEN));
         message.shrink_to_fit();
         Self { kind, message }
@@ -170,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peers_message_is_cut_and_nothing_of_the_rest_is_kept() {
+    fn remote_message_is_truncated_and_shrunk() {
         let message = format!("x{}", "ä".repeat(10_000));
         let error = AskError::from(ErrorResponse { code: 6, message });
         assert_eq!(error.message.len(), MAX_ERROR_LEN - 1, "a character isn't cut");

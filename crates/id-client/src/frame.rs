@@ -1,30 +1,30 @@
-//! Frames: a length, then that many bytes; read with a bound.
+//! Bounded reading of length-prefixed frames.
 //!
-//! irpc's own receiver allocates up to 16 MiB because a peer says so. This reader refuses a length
-//! above its limit before it allocates, and below it grows with the bytes that arrive.
+//! irpc's receiver allocates the claimed length, up to 16 MiB. This reader rejects a length above
+//! its limit before allocating, and grows its buffer only as bytes arrive.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// How much is allocated before the first byte of a frame has come, in bytes. Origin: fits most
-/// requests and whole small answers; beyond that the buffer doubles as bytes arrive.
+/// Initial buffer size, in bytes. Origin: fits most requests and small responses; the buffer then
+/// doubles as bytes arrive.
 const FIRST_ALLOCATION: u64 = 4 * 1024;
 
-/// Why no frame could be read. The stream is of no use after any of these.
+/// An error reading a frame. The stream is unusable afterwards.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// The sender announced more than the limit; nothing was allocated. The sender's fault.
-    #[error("a frame of {claimed} bytes, the limit is {max}")]
+    /// The sender claimed a length above the limit. Nothing was allocated.
+    #[error("frame too large: {claimed} bytes, the limit is {max}")]
     TooLarge {
-        /// The length that was announced.
+        /// The claimed length.
         claimed: u64,
         /// The limit.
         max: usize,
     },
-    /// The length takes more than ten bytes, or more than 64 bits. The sender's fault.
-    #[error("the frame's length is no number")]
+    /// The length prefix exceeds ten bytes or 64 bits.
+    #[error("invalid frame length")]
     BadLength,
     /// The stream ended inside a frame.
     #[error("the stream ended inside a frame")]
@@ -34,10 +34,9 @@ pub enum FrameError {
     Read(#[from] io::Error),
 }
 
-/// Reads one frame of at most `max` bytes: its content, or `None` at the end of the stream.
+/// Reads one frame of at most `max` bytes. Returns its content, or `None` at the end of the stream.
 ///
-/// The length is a varint as in postcard: seven bits a byte, the lowest first. Not cancel safe:
-/// what was read of an unfinished frame is lost.
+/// The length is a postcard varint (LEB128). Not cancel safe: a partly read frame is lost.
 pub async fn read_frame<R>(recv: &mut R, max: usize) -> Result<Option<Vec<u8>>, FrameError>
 where
     R: AsyncRead + Unpin,
@@ -109,25 +108,25 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_its_length_and_its_content() {
+    fn reads_length_prefixed_frame() {
         assert_eq!(read(b"\x03abcrest", 3).unwrap().unwrap(), b"abc");
         assert_eq!(read(b"\x00", 3).unwrap().unwrap(), b"");
     }
 
     #[test]
-    fn the_end_of_the_stream_is_no_frame() {
+    fn end_of_stream_returns_none() {
         assert!(read(b"", 3).unwrap().is_none());
     }
 
     #[test]
-    fn a_stream_that_ends_inside_a_frame_was_cut() {
+    fn truncated_frame_is_an_error() {
         for bytes in [&b"\x03ab"[..], b"\x03", b"\x80"] {
             assert!(matches!(read(bytes, 3), Err(FrameError::Cut)), "{bytes:?}");
         }
     }
 
     #[test]
-    fn a_length_of_more_than_64_bits_is_no_number() {
+    fn overlong_length_prefix_is_rejected() {
         let eleven_bytes = [[0x80; 10].as_slice(), &[0]].concat();
         let too_many_bits = [[0xff; 9].as_slice(), &[2]].concat();
         for bytes in [eleven_bytes, too_many_bits] {
@@ -135,10 +134,10 @@ mod tests {
         }
     }
 
-    /// A stream that claims `u64::MAX` bytes and panics if anyone tries to read one of them.
-    struct Liar(Vec<u8>);
+    /// A stream that yields a length prefix, and panics if the content is read.
+    struct PrefixOnly(Vec<u8>);
 
-    impl AsyncRead for Liar {
+    impl AsyncRead for PrefixOnly {
         fn poll_read(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -151,15 +150,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_above_the_limit_is_refused_before_a_byte_is_allocated() {
+    async fn oversized_frame_is_rejected_before_allocation() {
         for claimed in [4, 16 << 20, u64::MAX] {
-            let error = read_frame(&mut Liar(varint(claimed)), 3).await.unwrap_err();
+            let error = read_frame(&mut PrefixOnly(varint(claimed)), 3).await.unwrap_err();
             assert!(matches!(error, FrameError::TooLarge { claimed: c, max: 3 } if c == claimed));
         }
     }
 
     #[tokio::test]
-    async fn the_buffer_grows_with_the_bytes_not_with_the_claim() {
+    async fn claimed_length_is_not_preallocated() {
         let mut bytes = varint(1 << 40);
         bytes.extend([0; 100]);
         let error = read_frame(&mut bytes.as_slice(), usize::MAX).await.unwrap_err();
@@ -168,20 +167,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_comes_is_a_frame_within_the_limit_or_an_error(
+        fn arbitrary_input_respects_limit(
             bytes in proptest::collection::vec(any::<u8>(), 0..64),
             max in 0_usize..64,
         ) {
             if let Ok(Some(content)) = read(&bytes, max) {
                 prop_assert!(content.len() <= max);
                 let framed = [varint(content.len() as u64), content].concat();
-                // A length may be longer than it needs; its end and what follows are the same.
+                // The prefix may be padded, so the input may be longer than the re-encoded frame.
                 prop_assert!(framed.len() <= bytes.len());
             }
         }
 
         #[test]
-        fn a_written_frame_reads_back(content in proptest::collection::vec(any::<u8>(), 0..20_000)) {
+        fn frame_round_trips(content in proptest::collection::vec(any::<u8>(), 0..20_000)) {
             let framed = [varint(content.len() as u64), content.clone()].concat();
             prop_assert_eq!(read(&framed, 20_000).unwrap().unwrap(), content);
         }

@@ -1,15 +1,13 @@
-//! Asks id nodes for the peers they know, and crawls a network of them.
+//! An RPC client and a crawler for networks of id nodes.
 //!
-//! - [`Client`] asks one peer: who it is, how it is doing, whom it knows. [`Session`] asks several
-//!   things over one connection.
-//! - [`Crawler`] goes from peer to peer, breadth first, within [`Limits`] that are finite unless the
-//!   caller says otherwise. [`Crawl`] tells what happens as [`CrawlEvent`]s; what it found, what
-//!   failed and what was left out is in the [`CrawlReport`], whose counts add up.
-//! - [`Past`] is what peers answered in an earlier crawl. Another one can stand on it, and ask only the
-//!   others: after an interruption, or to look again now and then.
-//! - [`Transport`] is the seam between a crawl and the network. With the feature `test-util` the
-//!   module `memory` has one without sockets, for a dependant's tests; and [`CrawlState`] is a
-//!   crawl without a driver, for simulations.
+//! - [`Client`] queries one peer for its identity, status or peer table. A [`Session`] sends
+//!   several requests over one connection.
+//! - [`Crawler`] queries peers breadth first, within [`Limits`] that are finite by default. A
+//!   running [`Crawl`] yields [`CrawlEvent`]s, and ends in a [`CrawlReport`] that accounts for
+//!   every peer found.
+//! - [`Past`] caches the responses of an earlier crawl, to resume or refresh it.
+//! - [`Transport`] abstracts the network for a crawl. The `test-util` feature adds an in-memory
+//!   implementation in the `memory` module. [`CrawlState`] is the crawl as a sans-IO state machine.
 //!
 //! ```no_run
 //! use futures::TryStreamExt;
@@ -30,25 +28,22 @@
 //! # }
 //! ```
 //!
-//! # What it refuses to do
+//! # Guarantees
 //!
-//! - It binds no endpoint and closes none: the caller hands one in, and closes it. Only [`Endpoints`] has the caller's
-//!   function bind more, for crawls of thousands, and closes these, in tasks that it owns.
-//! - It spawns no other task. Everything happens in the futures and streams that it returns, all of them
-//!   `Send + 'static`; dropping one takes the question back. Only the signatures of long answers are checked
-//!   elsewhere: page by page on tokio's blocking threads, as many pages at a time as there are cores. In browsers they
-//!   are checked on the page's own thread.
-//! - It believes nobody. An announcement counts only with its author's signature, for the network
-//!   that was asked for, and with a plausible timestamp; [`RejectReason`] lists what else there is.
-//! - It allocates nothing because a peer says so; [`frame`] is how answers are read.
-//! - It dials no address because a stranger announces it, where that address is one of somebody's local
-//!   network: see [`AddressPolicy`].
-//! - A peer that fails is data in the report, never an error of the crawl.
-//! - It prints nothing, and writes no file.
+//! - The caller binds and closes the endpoint. Only [`Endpoints`], for crawls of thousands of
+//!   peers, binds more through a function of the caller's, and closes these in tasks of its own.
+//! - No other task is spawned. All futures and streams are `Send + 'static`, and dropping one
+//!   cancels its request. Signatures in long responses are verified on tokio's blocking threads,
+//!   one page for each core at a time; in browsers, on the page's thread.
+//! - An announcement is accepted only with a valid signature, the expected network tag and a
+//!   plausible timestamp. See [`RejectReason`].
+//! - A length claimed by a peer never determines an allocation. See [`frame`].
+//! - Announced addresses in local networks are dialled only as [`AddressPolicy`] allows.
+//! - A peer's failure is recorded in the report, and never fails the crawl.
+//! - Nothing is printed, and no file is written.
 #![forbid(unsafe_code)]
 
 mod address_policy;
-mod checking;
 mod client;
 mod clock;
 mod crawl;
@@ -63,9 +58,9 @@ mod quic;
 mod transport;
 #[cfg(feature = "test-util")]
 pub mod untrusted;
+mod verification;
 
 pub use address_policy::AddressPolicy;
-pub use checking::{CheckedPage, UncheckedPage};
 pub use client::{Client, MAX_ENTRIES, Pong, Session, ToldKeyring, Whoami};
 pub use crawl::{
     Agreement, Alone, Answer, Ask, Crawl, CrawlEvent, CrawlReport, CrawlState, CrawledPeer,
@@ -82,8 +77,9 @@ pub use quic::{
     compatible_crypto_provider, crypto_provider, for_questions, limited_transport, transport_config,
 };
 pub use transport::{PathKind, Reply, Route, Transport};
+pub use verification::{CheckedPage, UncheckedPage};
 
-/// Its example compiles.
+/// Compiles the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -1,7 +1,6 @@
-//! A network in memory: peers that answer, fail, lie or say nothing, without a socket.
+//! An in-memory network of peers that respond, fail, forge entries or stay silent.
 //!
-//! The announcements are real, and so are their signatures; what is missing is the network. With
-//! tokio's paused clock a crawl of silent peers takes no time at all.
+//! Announcements and signatures are real. With tokio's paused clock, timeouts take no real time.
 //!
 //! ```
 //! use id_client::{Crawler, memory::{Behaviour, MemoryNetwork}};
@@ -39,19 +38,19 @@ use crate::{
     transport::{PathKind, Reply, Route, Transport},
 };
 
-/// How often the peers announce, as they say, in seconds.
+/// The announce interval that the peers report, in seconds.
 const INTERVAL_SECS: u32 = 30;
 
-/// How long ago a peer heard of those it knows, as it says.
+/// The age that peers report for their entries.
 const AGE: Duration = Duration::from_secs(1);
 
-/// How many entries are on a page that nobody can read.
+/// Number of entries on an undecodable page.
 const UNREADABLE_ITEMS: usize = 100;
 
-/// How every peer is reached that can be.
+/// The route of every connection.
 const ROUTE: Route = Route { path: PathKind::Direct, rtt: Duration::from_millis(1) };
 
-/// Peers, numbered from 0, and who knows whom. Clones share one log of who was asked.
+/// A simulated network of peers, numbered from 0. Clones share one request log.
 #[derive(Debug, Clone)]
 pub struct MemoryNetwork {
     nodes: Vec<Arc<Node>>,
@@ -59,41 +58,41 @@ pub struct MemoryNetwork {
     log: Arc<Mutex<Log>>,
 }
 
-/// What a peer does when it is asked.
+/// A simulated peer's reaction to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Behaviour {
-    /// Answers at once.
+    /// Responds immediately.
     Honest,
-    /// Answers after this time.
+    /// Responds after this delay.
     Slow(Duration),
-    /// Never lets itself be reached, and never says no.
+    /// Neither accepts nor refuses the connection.
     Silent,
-    /// Is reached, and then says nothing.
+    /// Accepts the connection, but never responds.
     Mute,
     /// Refuses the connection.
     Refuses,
-    /// Hangs up after so many pages.
+    /// Disconnects after this many pages.
     HangsUpAfter(usize),
-    /// Hangs up after so many pages the first time, and answers the next time.
+    /// Disconnects after this many pages on the first request, and responds to later ones.
     HangsUpOnceAfter(usize),
-    /// Hangs up after so many pages, and isn't there any more the next time.
+    /// Disconnects after this many pages on the first request, and is silent afterwards.
     DiesAfter(usize),
-    /// Has too much to do when it is first asked, and answers the next time.
+    /// Responds `Busy` to the first request, and normally to later ones.
     BusyOnce,
-    /// Gives pages for ever; behind its table, such as nobody can read.
+    /// Sends its table, and then undecodable pages without end.
     Endless,
-    /// Gives its first page for ever.
+    /// Repeats its first page without end.
     RepeatsItself,
 }
 
-/// An entry that nobody should believe.
+/// A kind of invalid entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lie {
     /// An announcement that its author didn't sign.
     Forged,
-    /// A signed announcement with a bit changed.
+    /// A signed announcement with one bit flipped.
     Altered,
     /// Signed, for another network.
     OtherNetwork,
@@ -101,16 +100,16 @@ pub enum Lie {
     FutureDated,
     /// Signed, and too old for a live peer.
     Expired,
-    /// No entry at all.
+    /// Bytes that are not an entry.
     Malformed,
-    /// Longer than an entry can be.
+    /// An entry above the size limit.
     Oversized,
     /// An entry of a later version.
     UnknownVersion,
 }
 
 impl Lie {
-    /// Every lie.
+    /// All kinds.
     pub const ALL: &[Self] = &[
         Self::Forged,
         Self::Altered,
@@ -124,12 +123,13 @@ impl Lie {
 }
 
 impl MemoryNetwork {
-    /// `n` peers of the public network that know whom `edges` says: `(who, whom)`.
+    /// Creates `n` peers of the public network. An edge `(from, to)` puts `to` into the table of
+    /// `from`.
     pub fn new(n: usize, edges: impl IntoIterator<Item = (usize, usize)>) -> Self {
         let mut nodes: Vec<_> = (0..n).map(Node::new).collect();
         let mut named = BTreeSet::new();
         for (from, to) in edges {
-            // Its own entry comes first, and nobody is named twice.
+            // A table starts with the peer's own entry, and has no duplicates.
             if from != to && named.insert((from, to)) {
                 let item = nodes[to].item.clone();
                 nodes[from].items.push(item);
@@ -140,93 +140,94 @@ impl MemoryNetwork {
         Self { nodes, by_id, log: Arc::default() }
     }
 
-    /// Each peer knows the next.
+    /// Creates a network in which each peer knows the next.
     pub fn line(n: usize) -> Self {
         Self::new(n, (1..n).map(|i| (i - 1, i)))
     }
 
-    /// Each peer knows the next, and the last the first.
+    /// Creates a network in which each peer knows the next, and the last knows the first.
     pub fn ring(n: usize) -> Self {
         Self::new(n, (0..n).map(|i| (i, (i + 1) % n)))
     }
 
-    /// Peer 0 knows everybody, and everybody knows peer 0.
+    /// Creates a network in which peer 0 knows all others, and they know only peer 0.
     pub fn star(n: usize) -> Self {
         Self::new(n, (1..n).flat_map(|i| [(0, i), (i, 0)]))
     }
 
-    /// Each peer knows `degree` others or a few less, the same for the same `seed`.
+    /// Creates a network in which each peer knows up to `degree` random others, determined by
+    /// `seed`.
     pub fn random(n: usize, degree: usize, seed: u64) -> Self {
         Self::new(n, random_edges(n, degree, seed))
     }
 
-    /// Makes peer `i` behave so.
+    /// Sets the behaviour of peer `i`.
     pub fn with(mut self, i: usize, behaviour: Behaviour) -> Self {
         self.node_mut(i).behaviour = behaviour;
         self
     }
 
-    /// Makes peer `i` tell a lie, about somebody who doesn't exist.
+    /// Appends an invalid entry for a nonexistent peer to the table of peer `i`.
     pub fn with_lie(self, i: usize, lie: Lie) -> Self {
         let item = lie.item(i);
         self.with_item(i, item)
     }
 
-    /// Makes peer `i` give `item`, whatever it is, after its other entries.
+    /// Appends arbitrary bytes as an entry to the table of peer `i`.
     pub fn with_item(mut self, i: usize, item: Vec<u8>) -> Self {
         self.node_mut(i).items.push(item.into());
         self
     }
 
-    /// Makes every peer put at most `n` entries on a page.
+    /// Limits every page to `n` entries.
     pub fn with_page_len(mut self, n: usize) -> Self {
         (0..self.nodes.len()).for_each(|i| self.node_mut(i).page_len = n);
         self
     }
 
-    /// How many peers there are.
+    /// Returns the number of peers.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// The id of peer `i`.
+    /// Returns the id of peer `i`.
     pub fn id(&self, i: usize) -> PublicKey {
         self.nodes[i].id
     }
 
-    /// What to seed a crawl with to begin at peer `i`.
+    /// Returns the address of peer `i`, for use as a seed.
     pub fn addr(&self, i: usize) -> EndpointAddr {
         self.nodes[i].id.into()
     }
 
-    /// What peer `i` announced.
+    /// Returns the announcement of peer `i`.
     pub fn announcement(&self, i: usize) -> &SignedAnnouncement {
         &self.nodes[i].announcement
     }
 
-    /// The number of the peer with this id.
+    /// Returns the index of the peer with this id.
     pub fn index_of(&self, id: &PublicKey) -> Option<usize> {
         self.by_id.get(id).copied()
     }
 
-    /// Who was asked, in order.
+    /// Returns the peers that were queried, in order.
     pub fn asked(&self) -> Vec<PublicKey> {
         lock(&self.log).asked.clone()
     }
 
-    /// How many were being asked at the same time, at most.
+    /// Returns the peak number of concurrent requests.
     pub fn max_asked_at_once(&self) -> usize {
         lock(&self.log).max_open
     }
 
-    /// How many are being asked now.
+    /// Returns the number of requests in flight.
     pub fn n_being_asked(&self) -> usize {
         lock(&self.log).n_open
     }
 
-    /// How a peer that was just asked behaves, now that it was asked so often.
-    fn now_of(&self, id: &PublicKey) -> Behaviour {
+    /// Returns a peer's behaviour for the request that was just logged.
+    fn current_behaviour(&self, id: &PublicKey) -> Behaviour {
         let behaviour = self.nodes[self.by_id[id]].behaviour.clone();
         let is_first = || lock(&self.log).asked.iter().filter(|asked| *asked == id).count() == 1;
         match behaviour {
@@ -253,14 +254,16 @@ impl Transport for MemoryNetwork {
         let node = self.index_of(&peer.id).map(|i| self.nodes[i].clone());
         let open = Open::new(&self.log, peer.id);
         let answer = match node {
-            Some(node) => node.behave_as(self.now_of(&peer.id)).answer(max_entries as usize),
-            None => fail(FailKind::NoAddress, "nobody by that id"),
+            Some(node) => {
+                node.behave_as(self.current_behaviour(&peer.id)).answer(max_entries as usize)
+            }
+            None => fail(FailKind::NoAddress, "unknown node id"),
         };
         answer.inspect(move |_| open.keep()).boxed()
     }
 }
 
-/// Who was asked, and how many at once.
+/// The request log.
 #[derive(Debug, Default)]
 struct Log {
     asked: Vec<PublicKey>,
@@ -268,7 +271,7 @@ struct Log {
     max_open: usize,
 }
 
-/// A question that is open as long as its answer's stream lives.
+/// A guard that counts a request as in flight while its response stream exists.
 struct Open(Arc<Mutex<Log>>);
 
 impl Open {
@@ -280,7 +283,7 @@ impl Open {
         Self(log.clone())
     }
 
-    /// Ties the question to a closure that captures it.
+    /// Does nothing; calling it makes a closure capture the guard.
     fn keep(&self) {}
 }
 
@@ -291,16 +294,16 @@ impl Drop for Open {
 }
 
 fn lock(log: &Mutex<Log>) -> MutexGuard<'_, Log> {
-    log.lock().expect("nobody panics while it holds the log")
+    log.lock().expect("the log's mutex is not poisoned")
 }
 
 #[derive(Debug, Clone)]
 struct Node {
     id: PublicKey,
     announcement: SignedAnnouncement,
-    /// The entry by which others name this peer.
+    /// The entry for this peer in other tables.
     item: Arc<[u8]>,
-    /// What it answers with, its own entry first.
+    /// The peer's table, its own entry first.
     items: Vec<Arc<[u8]>>,
     behaviour: Behaviour,
     page_len: usize,
@@ -358,7 +361,7 @@ impl Node {
         }
     }
 
-    /// A page of a later version's entries.
+    /// Returns a page of entries of an unknown version.
     fn unreadable() -> PeersPage {
         let mut page = PeersPage::default();
         let item = Lie::UnknownVersion.item(0);
@@ -379,7 +382,7 @@ impl Node {
         })
     }
 
-    /// The page that begins with `items`, and how many of them it holds.
+    /// Returns a page with the first of `items`, and their number.
     fn page(&self, items: &[Arc<[u8]>]) -> (PeersPage, usize) {
         let mut page = PeersPage::default();
         let fitting = items.iter().take(self.page_len).take_while(|item| page.push(item));
@@ -389,7 +392,7 @@ impl Node {
 }
 
 impl Lie {
-    /// The lie as peer `i` tells it.
+    /// Encodes the invalid entry that peer `i` sends.
     fn item(self, i: usize) -> Vec<u8> {
         let key = secret_key(u64::MAX - i as u64);
         let honest = announcement(&key);
@@ -419,7 +422,7 @@ impl Lie {
     }
 }
 
-/// The item with a bit of the byte at `at` changed.
+/// Flips one bit of the byte at `at`.
 fn forge(mut item: Vec<u8>, at: usize) -> Vec<u8> {
     item[at] ^= 1;
     item
@@ -430,7 +433,7 @@ fn find(item: &[u8], what: &[u8]) -> usize {
     position.expect("it was put there")
 }
 
-/// The key of peer `i`.
+/// Returns the key of peer `i`.
 pub(crate) fn secret_key(i: u64) -> SecretKey {
     let mut bytes = [7; 32];
     bytes[..8].copy_from_slice(&i.to_le_bytes());
@@ -464,7 +467,7 @@ pub(crate) fn entry(
     PeerEntry { announcement: announcement.clone(), age, source, verified_age: None }
 }
 
-/// The page, said not to be the last.
+/// Sets a page's `more` flag.
 fn with_more(mut reply: Reply) -> Reply {
     if let Reply::Page(page) = &mut reply {
         page.more = true;

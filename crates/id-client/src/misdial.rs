@@ -17,18 +17,19 @@ use iroh::{
 use crate::{client::TLS_ALERTS, clock};
 
 const PREFIX: &[u8] = b"id/to/";
-/// How many bytes of the id follow [`PREFIX`]. Origin: enough to tell nodes apart; they are sent unencrypted.
+/// Number of id bytes after [`PREFIX`]. Origin: enough to tell nodes apart; they are sent
+/// unencrypted.
 const ID_LEN: usize = 4;
-/// How long the second dial may take before the first error is reported. Origin: three lost packets, or
-/// a first connection to a relay.
+/// Timeout of the second dial, after which the first error is reported. Origin: three lost packets,
+/// or a first connection to a relay.
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Connects like [`Endpoint::connect_with_opts`], also if another node responds first at one of the
-/// peer's addresses. The second dial that this takes offers no additional ALPNs of `options`.
+/// Connects like [`Endpoint::connect_with_opts`], but redials if another node responds first at one
+/// of the peer's addresses. The redial omits the additional ALPNs of `options`.
 ///
 /// # Errors
 ///
-/// If the peer can't be reached, or if the other node doesn't apply [`is_misdialled`].
+/// Fails if the peer is unreachable, or if the other node does not apply [`is_misdialled`].
 pub async fn connect(
     endpoint: &Endpoint,
     peer: impl Into<EndpointAddr>,
@@ -61,7 +62,8 @@ pub(crate) async fn redial(
     clock::timeout(REDIAL_TIMEOUT, dial).await.unwrap_or_else(|_| Err(error.into()))
 }
 
-/// Returns whether a connection attempt names another node than `me`. It must get no response.
+/// Returns whether a connection attempt names a node other than `me`. Such an attempt must be
+/// ignored.
 pub fn is_misdialled(incoming: &Incoming, me: &PublicKey) -> bool {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
     let mut alpns = alpns.into_iter().flatten().map_while(Result::ok);

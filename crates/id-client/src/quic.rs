@@ -1,4 +1,4 @@
-//! Settings that make questions cheap. None of them changes who can talk to whom.
+//! QUIC and TLS settings for cheap short connections. None of them affects interoperability.
 
 use std::sync::{Arc, LazyLock};
 
@@ -12,25 +12,28 @@ use rustls::{
     },
 };
 
-/// How many bytes may be under way before anything is acknowledged. Origin: 32 packets, as Chromium and its servers have it. With
-/// iroh's ten, the few packets of a question and its answer are sent one by one, a tenth of a round trip apart.
+/// Initial congestion window, in bytes. Origin: 32 packets, as in Chromium and its servers. With
+/// iroh's ten, pacing sends the few packets of a request and its response a tenth of a round trip
+/// apart.
 const INITIAL_WINDOW: u64 = 32 * 1200;
 
-/// The largest packet at first. Origin: what every path of IPv6 carries. The connection ids that iroh's ends tell each other fit
-/// into one, and not into the usual 1200 bytes.
+/// Initial packet size. Origin: every IPv6 path carries it. The connection ids that iroh endpoints
+/// exchange fit into one such packet, but not into the usual 1200 bytes.
 const INITIAL_MTU: u16 = 1232;
 
-/// Most bytes of a connection that wait to be acknowledged, and to be read, in either direction.
-/// Origin: 5 MB/s over 100 ms; and a thousand callers who don't read then hold half a gigabyte, not ten.
+/// Send and receive window of a connection, in bytes. Origin: 5 MB/s over 100 ms; 1,000 callers
+/// that do not read then hold 0.5 GB instead of 10.
 const WINDOW: u32 = 512 * 1024;
-/// Most bytes of an answer that wait to be read. Origin: QUIC's usual 12.5 MB/s over 100 ms, for long tables from far away.
-const ANSWER_WINDOW: u32 = 1_250_000;
-/// Most streams that a peer may have open, of either kind. Origin: protocol.md; gossip takes one a topic.
+/// Receive window for responses, in bytes. Origin: QUIC's usual 12.5 MB/s over 100 ms, for large
+/// tables from distant peers.
+const RESPONSE_WINDOW: u32 = 1_250_000;
+/// Most open streams of each kind for a peer. Origin: protocol.md; gossip uses one for each topic.
 const MAX_STREAMS: u32 = 32;
 
-/// What every connection begins with: bounds for what a peer makes us hold in memory.
+/// Returns base transport settings that bound the memory a peer can consume.
 ///
-/// iroh takes the settings of a dial instead of the endpoint's, not besides, and by itself sets no bound to the whole.
+/// Use them for dials too: a dial's settings replace the endpoint's, and iroh's defaults do not
+/// bound a whole connection.
 pub fn limited_transport() -> QuicTransportConfigBuilder {
     QuicTransportConfig::builder()
         .max_concurrent_bidi_streams(MAX_STREAMS.into())
@@ -40,23 +43,24 @@ pub fn limited_transport() -> QuicTransportConfigBuilder {
         .send_window(WINDOW.into())
 }
 
-/// What makes connections cheap that are over after a question, at either end.
+/// Returns transport settings for short request-response connections, for client or server.
 pub fn transport_config() -> QuicTransportConfig {
     for_questions(limited_transport()).build()
 }
 
-/// What a [`Client`](crate::Client) sets for its connections. Whoever is asked answers, and opens no stream.
-pub(crate) fn asking() -> QuicTransportConfig {
+/// Returns the settings for a [`Client`](crate::Client)'s connections, on which the server may open
+/// no streams.
+pub(crate) fn client_config() -> QuicTransportConfig {
     for_questions(limited_transport())
         .max_concurrent_bidi_streams(0_u32.into())
         .max_concurrent_uni_streams(0_u32.into())
-        .receive_window(ANSWER_WINDOW.into())
-        .stream_receive_window(ANSWER_WINDOW.into())
+        .receive_window(RESPONSE_WINDOW.into())
+        .stream_receive_window(RESPONSE_WINDOW.into())
         .build()
 }
 
-/// Makes connections cheap and quick that are over after a question, as most of a client are: without the search for a greater
-/// packet size, which would take more packets than that, and without waiting between the first packets.
+/// Tunes `transport` for connections that end after one request. Disables MTU discovery, which
+/// would send more packets than the request, and raises the initial window to avoid pacing delays.
 pub fn for_questions(transport: QuicTransportConfigBuilder) -> QuicTransportConfigBuilder {
     let mut congestion = CubicConfig::default();
     congestion.initial_window(INITIAL_WINDOW);
@@ -66,19 +70,20 @@ pub fn for_questions(transport: QuicTransportConfigBuilder) -> QuicTransportConf
         .congestion_controller_factory(Arc::new(congestion))
 }
 
-/// The cryptography of an endpoint that asks many peers: iroh's own, but AES-128 comes before AES-256, for the sake of
-/// the hash that goes with it. Processors have instructions for SHA-256 and seldom for SHA-384, which is
-/// a twentieth of what a short connection takes at either end.
+/// Returns a TLS provider that makes handshakes cheaper, for an endpoint that queries many peers.
 ///
-/// And keys are exchanged by X25519. rustls prefers P-384 since 0.23.48, which doubles the work of a short connection.
-/// Whoever dials offers one key; a server that finds a better group among those that it could have had asks for
-/// another, which takes a round trip. So P-384 isn't among them.
+/// It prefers AES-128 to AES-256 because of the associated hash: processors usually accelerate
+/// SHA-256 but not SHA-384, which costs 5 % of a short connection at each end.
 ///
-/// It is for [`iroh::endpoint::Builder::crypto_provider`], which also decides how relays are reached: see
-/// [`compatible_crypto_provider`].
+/// It exchanges keys by X25519, and omits P-384. rustls prefers P-384 since 0.23.48, which doubles
+/// the cost of a short connection; merely listing it makes such a server send a
+/// `HelloRetryRequest`, which adds a round trip.
+///
+/// Pass it to [`iroh::endpoint::Builder::crypto_provider`]. That also applies to relay connections:
+/// see [`compatible_crypto_provider`].
 pub fn crypto_provider() -> Arc<CryptoProvider> {
-    /// iroh 1.4 seals its tokens with the first cipher of the list, and panics unless that has a key of 32 bytes. So
-    /// AES-256 stays the first, but isn't offered for QUIC there.
+    /// iroh 1.4 seals its tokens with the first cipher suite, and panics unless its key has 32
+    /// bytes. So AES-256 comes first, with QUIC disabled for that entry.
     static FOR_TOKENS: LazyLock<Option<Tls13CipherSuite>> = LazyLock::new(|| {
         let suite = ring::cipher_suite::TLS13_AES_256_GCM_SHA384.tls13()?;
         let Tls13CipherSuite { hkdf_provider, aead_alg, .. } = *suite;
@@ -96,9 +101,10 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// The same, and P-384 as the last choice: for relays and other HTTPS servers that accept nothing else.
+/// Returns [`crypto_provider`] with P-384 as a last resort, for relays and other HTTPS servers that
+/// require it.
 ///
-/// Two endpoints that both have it exchange keys by P-384, and pay what [`crypto_provider`] saves.
+/// Two endpoints that both use this provider negotiate P-384, and lose the savings of X25519.
 pub fn compatible_crypto_provider() -> Arc<CryptoProvider> {
     let mut provider = crypto_provider();
     Arc::make_mut(&mut provider).kx_groups.push(kx_group::SECP384R1);
@@ -112,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_cipher_seals_tokens_and_the_first_of_quic_is_aes_128() {
+    fn token_cipher_is_first_and_quic_prefers_aes_128() {
         let provider = crypto_provider();
         let suites: Vec<_> = provider.cipher_suites.iter().filter_map(|it| it.tls13()).collect();
         assert_eq!(suites[0].aead_alg.key_len(), 32);
@@ -122,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn no_group_is_offered_that_a_server_would_ask_a_second_hello_for() {
+    fn only_compatible_provider_offers_p384() {
         let names = |provider: &CryptoProvider| -> Vec<_> {
             provider.kx_groups.iter().map(|group| group.name()).collect()
         };

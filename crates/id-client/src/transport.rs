@@ -1,4 +1,4 @@
-//! The seam between a crawl and the network: how one peer is asked.
+//! The interface between a crawl and the network.
 
 use std::time::Duration;
 
@@ -8,12 +8,13 @@ use iroh::{EndpointAddr, TransportAddr, endpoint::Connection};
 
 use crate::error::AskError;
 
-/// A way to ask peers for their tables. [`crate::Client`] is the one over iroh.
+/// A way to request peer tables. [`crate::Client`] implements it over iroh.
 pub trait Transport: Send + Sync + 'static {
-    /// Dials `peer` and asks for at most `max_entries` of its table.
+    /// Dials `peer` and requests at most `max_entries` of its table.
     ///
-    /// The stream yields one [`Reply::Connected`], then [`Reply::Paths`] if it knows them, then pages,
-    /// and ends after the last page or with the first error. Dropping it cancels the question. Deadlines are the caller's business.
+    /// The stream yields one [`Reply::Connected`], optionally [`Reply::Paths`], and then pages. It
+    /// ends after the last page or the first error. Dropping it cancels the request. The caller
+    /// enforces deadlines.
     fn list_peers(
         &self,
         peer: EndpointAddr,
@@ -21,28 +22,28 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxStream<'static, Result<Reply, AskError>>;
 }
 
-/// A step of an answer.
+/// One step of a response.
 #[derive(Debug, Clone)]
 pub enum Reply {
-    /// The peer was reached.
+    /// The connection is established.
     Connected(Route),
-    /// The addresses by which it was reached.
+    /// The peer's addresses on the connection's paths.
     Paths(Vec<TransportAddr>),
-    /// A page of its table, nothing in it checked yet.
+    /// An unverified page of the peer's table.
     Page(PeersPage),
 }
 
-/// How a peer was reached.
+/// The path of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Route {
-    /// Directly or by a relay.
+    /// Whether the path is direct or relayed.
     pub path: PathKind,
-    /// The path's round trip as QUIC measured it.
+    /// The round-trip time measured by QUIC.
     pub rtt: Duration,
 }
 
 impl Route {
-    /// What carries the packets of a connection now, if anything does.
+    /// Returns the connection's current route, or `None` if it has no open path.
     pub fn of(connection: &Connection) -> Option<Self> {
         let paths = connection.paths();
         let selected = paths.iter().find(|path| path.is_selected());
@@ -52,17 +53,17 @@ impl Route {
     }
 }
 
-/// What carries the packets.
+/// The kind of a connection's path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathKind {
-    /// Straight to the peer's address.
+    /// A direct path to the peer's address.
     Direct,
-    /// Through a relay server.
+    /// A path through a relay server.
     Relay,
 }
 
 impl PathKind {
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Direct => "direct",

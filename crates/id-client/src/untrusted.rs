@@ -1,6 +1,6 @@
-//! Ways in for the bytes of an answer without a connection, for tests that feed arbitrary ones.
+//! Entry points that read responses from any byte stream, for fuzzing.
 //!
-//! Nothing here decides anything: what reads is what a [`crate::Session`] reads with.
+//! They call the same readers as [`crate::Session`], and fail in the same cases.
 
 use futures::{Stream, stream};
 use id_proto::{
@@ -12,95 +12,72 @@ use tokio::io::AsyncRead;
 use crate::{
     AskError, Whoami,
     client::{
-        answer::{Answer, Page, Pages},
         names,
+        response::{Page, Pages, ResponseReader},
     },
 };
 
-/// Reads the answer of `remote` to `Whoami`.
-///
-/// # Errors
-///
-/// As of [`crate::Session::whoami`].
+/// Reads the response of `remote` to `Whoami`, like [`crate::Session::whoami`].
 pub async fn whoami(recv: impl AsyncRead + Unpin, remote: PublicKey) -> Result<Whoami, AskError> {
-    Answer::new(recv).whoami(remote).await
+    ResponseReader::new(recv).whoami(remote).await
 }
 
-/// Reads the answer to `Status`.
-///
-/// # Errors
-///
-/// As of [`crate::Session::status`].
+/// Reads the response to `Status`, like [`crate::Session::status`].
 pub async fn status(recv: impl AsyncRead + Unpin) -> Result<StatusReport, AskError> {
-    Answer::new(recv).status().await
+    ResponseReader::new(recv).status().await
 }
 
-/// Reads the answer to `Introducers`.
-///
-/// # Errors
-///
-/// As of [`crate::Session::introducers`].
+/// Reads the response to `Introducers`, like [`crate::Session::introducers`].
 pub async fn introducers(recv: impl AsyncRead + Unpin) -> Result<IntroducersReport, AskError> {
-    Answer::new(recv).introducers().await
+    ResponseReader::new(recv).introducers().await
 }
 
-/// Reads the answer to `Explain`, asked about `node_id` by a member of the network of `network_tag`.
-///
-/// # Errors
-///
-/// As of [`crate::Session::explain`].
+/// Reads the response to `Explain` for `node_id` in the network of `network_tag`, like
+/// [`crate::Session::explain`].
 pub async fn explanation(
     recv: impl AsyncRead + Unpin,
     node_id: PublicKey,
     network_tag: NetworkTag,
 ) -> Result<Explanation<SignedAnnouncement>, AskError> {
-    Answer::new(recv).explanation(node_id, &[network_tag]).await
+    ResponseReader::new(recv).explanation(node_id, &[network_tag]).await
 }
 
-/// Reads the answer to a `Discover` that handed over `n_handed` announcements.
-///
-/// # Errors
-///
-/// As of [`crate::Session::discover`].
+/// Reads the response to a `Discover` with `n_handed` announcements, like
+/// [`crate::Session::discover`].
 pub async fn discovered(
     recv: impl AsyncRead + Unpin,
     n_handed: u64,
 ) -> Result<DiscoverReport, AskError> {
-    Answer::new(recv).discovered(n_handed).await
+    ResponseReader::new(recv).discovered(n_handed).await
 }
 
-/// Reads the answer to `Get`; see [`crate::Session::get_name`].
-///
-/// # Errors
-///
-/// As of [`crate::Session::get_name`].
+/// Reads the response to `Get`, like [`crate::Session::get_name`].
 pub async fn blob(recv: impl AsyncRead + Unpin, key: &BlobKey) -> Result<NamedBlob, AskError> {
-    Answer::new(recv).blob(key).await
+    ResponseReader::new(recv).blob(key).await
 }
 
-/// Reads the answer to `Put`, `Delete`, `Rename` or `Copy`.
-///
-/// # Errors
-///
-/// As of [`crate::Session::delete_name`].
+/// Reads the response to `Put`, `Delete`, `Rename` or `Copy`, like [`crate::Session::delete_name`].
 pub async fn change(recv: impl AsyncRead + Unpin) -> Result<NameChange, AskError> {
-    Answer::new(recv).change().await
+    ResponseReader::new(recv).change().await
 }
 
-/// Reads the answer to `List` for all names; see [`crate::Session::list_names`].
+/// Reads the response to `List` for all names, like [`crate::Session::list_names`].
 pub fn list_names(
     recv: impl AsyncRead + Unpin,
     max_entries: u32,
 ) -> impl Stream<Item = Result<NamedBlob, AskError>> {
-    names::listed(stream::try_unfold(Pages::new(Answer::new(recv), max_entries), next), None)
+    names::listed(
+        stream::try_unfold(Pages::new(ResponseReader::new(recv), max_entries), next),
+        None,
+    )
 }
 
-/// Reads the answer to `ListPeers`; see [`crate::Session::list_peers`].
+/// Reads the response to `ListPeers`, like [`crate::Session::list_peers`].
 pub fn list_peers(
     recv: impl AsyncRead + Unpin,
     max_entries: u32,
 ) -> impl Stream<Item = Result<PeersPage, AskError>> {
-    stream::try_unfold(Pages::new(Answer::new(recv), max_entries), next)
+    stream::try_unfold(Pages::new(ResponseReader::new(recv), max_entries), next)
 }
 
 async fn next<R, P>(mut pages: Pages<R, P>) -> Result<Option<(P, Pages<R, P>)>, AskError>

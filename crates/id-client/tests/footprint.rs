@@ -1,6 +1,6 @@
-//! What a table of 100,000 entries costs in memory.
+//! Memory use for a table of 100,000 entries.
 //!
-//! One test, because it measures its process.
+//! This file has a single test, because it measures the whole process.
 #![cfg(target_os = "linux")]
 
 #[path = "all/server/mod.rs"]
@@ -17,13 +17,13 @@ use id_client::{
 use server::{Server, bind};
 
 const N_ENTRIES: usize = 100_000;
-/// A hundred thousand signatures take seconds, on a busy machine many.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// 100,000 signatures take seconds, and much longer on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
 const MIB: usize = 1024 * 1024;
 
 #[tokio::test]
 #[ignore = "long"]
-async fn a_table_of_100_000_entries_is_read_and_crawled_in_bounded_memory() {
+async fn large_table_uses_bounded_memory() {
     let mut server = Server::honest(Network::public()).await;
     let template = server.announcement().statement().clone();
     (0..N_ENTRIES).for_each(|i| server.learn(item(&template, i)));
@@ -37,8 +37,8 @@ async fn a_table_of_100_000_entries_is_read_and_crawled_in_bounded_memory() {
     let limits = Limits {
         max_depth: 0.into(),
         max_peers: (2 * N_ENTRIES).try_into().unwrap(),
-        timeout: PATIENCE,
-        ask_timeout: PATIENCE,
+        timeout: TIMEOUT,
+        ask_timeout: TIMEOUT,
         ..Limits::default()
     };
     let crawler = Crawler::builder(endpoint.clone()).seeds([server.addr()]).limits(limits);
@@ -65,7 +65,7 @@ fn item(template: &PeerAnnouncement, i: usize) -> Vec<u8> {
     PeerEntry { announcement, age, source: Source::Gossip, verified_age: None }.encode()
 }
 
-/// The process's resident set, in bytes.
+/// Returns the process's resident set, in bytes.
 fn resident() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();

@@ -1,4 +1,4 @@
-//! What an announcement costs, step by step. `cargo xtask bench micro` runs it.
+//! Benchmarks of each step in processing an announcement. Run by `cargo xtask bench micro`.
 
 use std::{hint::black_box, time::Duration};
 
@@ -35,7 +35,7 @@ fn statements(c: &mut Criterion) {
     });
 }
 
-/// What a peer says: a name, a relay and two addresses.
+/// Returns a typical announcement: a name, a relay and two addresses.
 fn announcement(key: &SecretKey) -> PeerAnnouncement {
     let relay = "https://relay.example.org./".parse().expect("a URL");
     let ip = |addr: &str| TransportAddr::Ip(addr.parse().expect("an address"));

@@ -1,4 +1,4 @@
-//! What a node says of itself: that it is here, and that it leaves.
+//! Announcements and leaves.
 
 use std::time::Duration;
 
@@ -24,37 +24,38 @@ pub type SignedLeave = Signed<Leave>;
 /// A leave whose signature is not yet checked.
 pub type UnverifiedLeave = Unverified<Leave>;
 
-/// "I am here": what a node says of itself, at every interval and on every change.
+/// A node's description of itself, broadcast periodically and on every change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerAnnouncement {
     /// The author's endpoint id.
     pub node_id: PublicKey,
-    /// What its operator calls it, at most [`MAX_NAME_LEN`] bytes. Hostile in a terminal: it may
-    /// hold anything that is UTF-8.
+    /// The node's display name, at most [`MAX_NAME_LEN`] bytes. Untrusted UTF-8: sanitize it before
+    /// printing.
     pub name: Option<String>,
-    /// How many blobs the node holds.
+    /// The number of blobs that the node stores.
     pub blob_count: u64,
-    /// When it was made by the author's clock, in unix seconds.
+    /// The creation time by the author's clock, in Unix seconds.
     pub timestamp_secs: u64,
-    /// Unix milliseconds, strictly growing for one author, restarts and clock steps included.
+    /// The sequence number: Unix milliseconds, strictly increasing for each author, even across
+    /// restarts and clock steps.
     pub seq: u64,
-    /// The network it is meant for.
+    /// The tag of the author's network.
     pub network_tag: NetworkTag,
-    /// When to expect the next one, in seconds, within [`INTERVAL_SECS`].
+    /// The maximum time until the next announcement, in seconds, within [`INTERVAL_SECS`].
     pub interval_secs: u32,
-    /// Where the author can be dialled, at most [`MAX_ADDRS`]; relays before sockets.
+    /// The author's addresses, at most [`MAX_ADDRS`], relays first.
     pub addrs: Vec<TransportAddr>,
     /// The author's program and version, at most [`MAX_AGENT_LEN`] bytes.
     pub agent: String,
 }
 
 impl PeerAnnouncement {
-    /// Whether an announcement can hold `addr` at all: of a known kind, and not too long.
+    /// Returns whether `addr` can be announced: its kind is known and it is not too long.
     pub fn can_hold(addr: &TransportAddr) -> bool {
         wire::encode_addr(addr).is_some()
     }
 
-    /// The author's id with the announced addresses: what an endpoint can dial.
+    /// Returns the author's id and addresses in the form that an endpoint dials.
     pub fn endpoint_addr(&self) -> EndpointAddr {
         EndpointAddr::from_parts(self.node_id, self.addrs.iter().cloned())
     }
@@ -89,15 +90,16 @@ impl Statement for PeerAnnouncement {
 }
 
 impl PeerAnnouncement {
-    /// The body, with more items among the addresses: what releases that don't know them skip.
+    /// Encodes the body with extension items appended to the address list. Older releases skip
+    /// them.
     fn encode_with(&self, items: Vec<Vec<u8>>) -> Result<Vec<u8>, SignError> {
-        let too_much = |field| SignError::OutOfBounds { field };
-        check_bounds(self).map_err(too_much)?;
+        let out_of_bounds = |field| SignError::OutOfBounds { field };
+        check_bounds(self).map_err(out_of_bounds)?;
         let addrs = self.addrs.iter().map(wire::encode_addr).collect::<Option<Vec<_>>>();
-        let mut addrs = addrs.ok_or(too_much("addrs"))?;
+        let mut addrs = addrs.ok_or(out_of_bounds("addrs"))?;
         addrs.extend(items);
         if addrs.len() > MAX_ADDRS {
-            return Err(too_much("addrs"));
+            return Err(out_of_bounds("addrs"));
         }
         Ok(wire::encode(&AnnouncementBody::V1(AnnouncementV1 {
             node_id: *self.node_id.as_bytes(),
@@ -114,8 +116,10 @@ impl PeerAnnouncement {
 }
 
 impl SignedAnnouncement {
-    /// Signs what a node says of itself that [refutes](crate::Suspicion) suspicions and has these tags: it may have as
-    /// many addresses less as that takes items among them.
+    /// Signs an announcement that carries `tags` and advertises refutation of
+    /// [suspicions](crate::Suspicion).
+    ///
+    /// These extensions are items of the address list, and count towards [`MAX_ADDRS`].
     pub fn sign_tagged(
         announcement: PeerAnnouncement,
         tags: &Tags,
@@ -124,7 +128,8 @@ impl SignedAnnouncement {
         Self::sign_with_keyring(announcement, tags, None, key)
     }
 
-    /// The same, with the version of the [`Keyring`](crate::Keyring) that the node has, which is one more item.
+    /// Signs like [`Self::sign_tagged`], with one more item for the version of the node's
+    /// [`Keyring`](crate::Keyring).
     pub fn sign_with_keyring(
         announcement: PeerAnnouncement,
         tags: &Tags,
@@ -140,32 +145,33 @@ impl SignedAnnouncement {
         Self::sign_body(announcement, &body, key)
     }
 
-    /// The version of the [`Keyring`](crate::Keyring) that its author has, if it has one.
+    /// Returns the version of the author's [`Keyring`](crate::Keyring), if it has one.
     pub fn keyring(&self) -> Option<u64> {
-        self.items().into_iter().find_map(wire::named_keyring)
+        self.items().into_iter().find_map(wire::decode_keyring)
     }
 
-    /// Whether its author refutes suspicions, so that silence about one says something.
+    /// Returns whether the author refutes suspicions. Only then is a missing refutation evidence of
+    /// failure.
     pub fn refutes(&self) -> bool {
-        self.items().into_iter().any(wire::says_refutes)
+        self.items().into_iter().any(wire::decode_refutes)
     }
 
-    /// The tags of its author, in the order of their keys.
+    /// Returns the author's tags, sorted by key.
     pub fn tags(&self) -> Vec<(&str, &str)> {
-        let mut tags: Vec<_> = self.items().into_iter().flat_map(wire::named_tags).collect();
-        // Two of one key are somebody else's invention; the first counts, as in `tag`.
+        let mut tags: Vec<_> = self.items().into_iter().flat_map(wire::decode_tags).collect();
+        // Other implementations may send duplicate keys. The first wins, as in `tag`.
         tags.sort_by_key(|(key, _)| *key);
         tags.dedup_by_key(|(key, _)| *key);
         tags
     }
 
-    /// The value of its author's tag of that key, if there is one.
+    /// Returns the value of the author's tag `key`.
     pub fn tag(&self, key: &str) -> Option<&str> {
-        let tags = self.items().into_iter().flat_map(wire::named_tags);
+        let tags = self.items().into_iter().flat_map(wire::decode_tags);
         tags.into_iter().find(|(other, _)| *other == key).map(|(_, value)| value)
     }
 
-    /// The addresses as they are on the wire, with what else there is among them.
+    /// Returns the encoded items of the address list, extensions included.
     fn items(&self) -> Vec<&[u8]> {
         let body = self.bytes().get(SIGNATURE_LEN..).unwrap_or_default();
         match wire::decode(body, MAX_SIGNED_LEN, 1) {
@@ -181,7 +187,7 @@ impl DecodeWithKey for PeerAnnouncement {
         if v1.addrs.len() > MAX_ADDRS {
             return Err(DecodeError::OutOfBounds { field: "addrs" });
         }
-        // An address that we have no use for is skipped alone; the original bytes keep it.
+        // Unusable addresses are skipped here, but remain in the signed bytes.
         let addrs = v1.addrs.iter().filter_map(|addr| wire::decode_addr(addr).transpose());
         let mut addrs = addrs.collect::<Result<Vec<_>, _>>()?;
         // Tables hold many of these, most with one address.
@@ -203,7 +209,7 @@ impl DecodeWithKey for PeerAnnouncement {
     }
 }
 
-/// The name of the field that is out of its bounds, if one is.
+/// Returns the name of the first field that is out of bounds as an error.
 fn check_bounds(announcement: &PeerAnnouncement) -> Result<(), &'static str> {
     let name_len = announcement.name.as_ref().map_or(0, String::len);
     match announcement {
@@ -215,16 +221,16 @@ fn check_bounds(announcement: &PeerAnnouncement) -> Result<(), &'static str> {
     }
 }
 
-/// "I am going": removes the author from every table, at once.
+/// A node's notice of departure, which removes it from every table immediately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leave {
-    /// Who leaves.
+    /// The departing node.
     pub node_id: PublicKey,
-    /// When it was made by the author's clock, in unix seconds.
+    /// The creation time by the author's clock, in Unix seconds.
     pub timestamp_secs: u64,
-    /// Above every announcement of the author before it; announcements up to it are void.
+    /// The sequence number. Invalidates the author's announcements up to this number.
     pub seq: u64,
-    /// The network that is left.
+    /// The tag of the network that the node leaves.
     pub network_tag: NetworkTag,
 }
 
@@ -279,15 +285,15 @@ pub(crate) fn decode_key(bytes: &[u8; 32], field: &'static str) -> Result<Public
     PublicKey::from_bytes(bytes).map_err(|_| DecodeError::OutOfBounds { field })
 }
 
-/// Whose statement `signed` claims to be, of either kind, with nothing else looked at.
+/// Returns the claimed author of any signed statement, without decoding the rest.
 pub(crate) fn claimed_author(signed: &[u8]) -> Option<[u8; 32]> {
     let body = signed.get(SIGNATURE_LEN..)?;
     let (wire::Head::V1(author), _) = postcard::take_from_bytes(body).ok()?;
     Some(author)
 }
 
-/// An author's id, and the same as the point that it is. iroh-base hides this way from the one to the
-/// other from its documentation; without it the point would be computed twice.
+/// Returns an author's id and decompressed key. Uses a `#[doc(hidden)]` conversion of iroh-base to
+/// avoid decompressing the key twice.
 pub(crate) fn decode_author(bytes: &[u8; 32]) -> Result<(PublicKey, VerifyingKey), DecodeError> {
     let key = VerifyingKey::from_bytes(bytes)
         .map_err(|_| DecodeError::OutOfBounds { field: "node_id" })?;

@@ -1,7 +1,7 @@
-//! Blobs and their names: what a node's store is asked for, and what it answers.
+//! Blob hashes, blob names, and the responses about them.
 //!
-//! A blob is bytes, called by their BLAKE3 hash. A name leads to one blob, a blob has any number of
-//! names, and a blob without a name is kept by nobody.
+//! A blob is a byte string addressed by its BLAKE3 hash. A name refers to one blob, a blob may have
+//! many names, and a blob without a name is garbage-collected.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -50,13 +50,13 @@ impl FromStr for BlobHash {
 
 /// The name of a blob: 1 to [`MAX_BLOB_NAME_LEN`] bytes of UTF-8 without control characters.
 ///
-/// Names are compared byte by byte. They may still hold what turns the reading direction: clean them
-/// before you print them. Cheap to clone.
+/// Names are compared bytewise. They may contain bidirectional overrides: sanitize them before
+/// printing. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobName(Arc<str>);
 
 impl BlobName {
-    /// `text` as a name, if it is one.
+    /// Validates `text` as a name.
     pub fn new(text: &str) -> Result<Self, ParseBlobError> {
         match text.len() {
             0 => Err(ParseBlobError::NameEmpty),
@@ -68,7 +68,7 @@ impl BlobName {
         }
     }
 
-    /// The name.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -104,12 +104,12 @@ impl std::borrow::Borrow<str> for BlobName {
     }
 }
 
-/// What a blob is asked for by.
+/// A key for looking up a blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BlobKey {
-    /// The blob that this name leads to.
+    /// Selects the blob with this name.
     Name(BlobName),
-    /// The blob with this hash, if any name leads to it.
+    /// Selects the blob with this hash, if it has a name.
     Hash(BlobHash),
 }
 
@@ -122,12 +122,12 @@ impl fmt::Display for BlobKey {
     }
 }
 
-/// What to do if a name leads to another blob already.
+/// The policy for a name that already refers to another blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfTaken {
-    /// Leave everything as it is: [`crate::ErrorCode::NameTaken`].
+    /// Fail with [`crate::ErrorCode::NameTaken`].
     Refuse,
-    /// Let it lead to the new one. The answer says what it led to before.
+    /// Replace the mapping. The response contains the previous hash.
     Replace,
 }
 
@@ -142,19 +142,19 @@ impl IfTaken {
     }
 }
 
-/// How well a name matches what is looked for; the best first. Upper and lower case differ.
+/// The quality of a case-sensitive match between a name and a query. Better matches sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Match {
-    /// The name is the query.
+    /// The name equals the query.
     Exact,
     /// The name begins with the query.
     Prefix,
-    /// The query is somewhere in the name.
+    /// The name contains the query.
     Contains,
 }
 
 impl Match {
-    /// How well `name` matches `query`, if it does.
+    /// Returns how well `name` matches `query`, or `None` if it does not.
     pub fn of(query: &str, name: &str) -> Option<Self> {
         match name.find(query)? {
             0 if name.len() == query.len() => Some(Self::Exact),
@@ -164,15 +164,14 @@ impl Match {
     }
 }
 
-/// A blob and a name that leads to it: the answer to `Get`, and an item of the pages that answer
-/// `List` and `Find`.
+/// A blob with one of its names: the response to `Get`, and a page item of `List` and `Find`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedBlob {
     /// The name.
     pub name: BlobName,
     /// The blob's hash.
     pub hash: BlobHash,
-    /// The blob's length, in bytes. The responder's word, until the blob itself was fetched.
+    /// The blob's length in bytes, as claimed by the responder.
     pub size: u64,
 }
 
@@ -194,11 +193,11 @@ impl NamedBlob {
     }
 }
 
-/// One page of names: items behind each other, each with its length in front.
+/// One page of names: a sequence of length-prefixed items.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobsPage {
     items: Items,
-    /// Whether another page follows. A stream that ends after `true` was cut off.
+    /// Whether another page follows. A stream that ends after `true` is truncated.
     pub more: bool,
 }
 
@@ -210,22 +209,22 @@ impl BlobsPage {
         self.items.push(item, MAX_RESPONSE_LEN - PAGE_OVERHEAD)
     }
 
-    /// The items, undecoded. Ends after the first error, which is a length that lies.
+    /// Returns the encoded items. Ends after the first error, which is an invalid length prefix.
     pub fn items(&self) -> impl Iterator<Item = Result<&[u8], DecodeError>> {
         self.items.iter()
     }
 }
 
-/// What became of a name: the answer to `Put`, `Delete`, `Rename` and `Copy`.
+/// The result of changing a name: the response to `Put`, `Delete`, `Rename` and `Copy`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameChange {
-    /// The blob that the name leads to now; after `Delete`, the one that it led to.
+    /// The blob that the name now refers to or, after `Delete`, referred to.
     pub hash: BlobHash,
     /// That blob's length, in bytes.
     pub size: u64,
-    /// How many names lead to that blob now. One that none leads to is not kept.
+    /// The number of names that the blob now has. A blob with none is garbage-collected.
     pub n_names: u64,
-    /// The other blob that the name led to before, if it did.
+    /// The blob that the name referred to before, if it was another one.
     pub replaced: Option<BlobHash>,
 }
 

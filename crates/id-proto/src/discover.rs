@@ -1,26 +1,26 @@
-//! What came of announcements that were handed to a node.
+//! The response to `Discover`.
 
 use serde_bytes::ByteBuf;
 
 use crate::{error::DecodeError, explain::Word, limits::MAX_RESPONSE_LEN, query::check_len, wire};
 
-/// What a node made of the announcements that it was handed: the answer to `Discover`.
+/// The outcome of submitting announcements to a node: the response to `Discover`.
 ///
-/// Each of them is counted exactly once.
+/// Each announcement is counted exactly once.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DiscoverReport {
-    /// Of peers that the table lacked, and holds now.
+    /// The number of announcements that added a peer to the table.
     pub n_new: u64,
-    /// Of peers that the table held, and newer than what it held of them.
+    /// The number of announcements that updated an entry.
     pub n_newer: u64,
-    /// Of peers that the table holds, and no newer than what it holds of them.
+    /// The number of announcements that were no newer than the existing entry.
     pub n_known: u64,
-    /// Those that weren't believed, by the name under which the node counts the reason.
+    /// The number of rejected announcements for each reason, by the name of the node's counter.
     pub refused: Vec<(Word, u64)>,
 }
 
 impl DiscoverReport {
-    /// How many announcements it is about; `None` if that is no number of 64 bits.
+    /// Returns the sum of all counts, or `None` on overflow.
     pub fn total(&self) -> Option<u64> {
         let counts = [self.n_new, self.n_newer, self.n_known].into_iter();
         let counts = counts.chain(self.refused.iter().map(|(_, n)| *n));

@@ -1,14 +1,14 @@
-//! What can be wrong with bytes, names and tickets.
+//! Error types.
 
-/// Why bytes are not a statement, a message or an item of this protocol.
+/// An error decoding a statement, message or item.
 ///
-/// Nothing is kept of bytes that fail to decode. Whose fault it is: the sender's, except for
-/// [`DecodeError::UnknownVersion`], which says that the sender is newer than we are.
+/// The input is discarded. Every variant indicates a faulty sender, except for
+/// [`DecodeError::UnknownVersion`], which indicates a newer one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// Longer than the limit; nothing was decoded.
-    #[error("{len} bytes, the limit is {max}")]
+    /// The input exceeds the size limit, and was not decoded.
+    #[error("input too long: {len} bytes, the limit is {max}")]
     TooLong {
         /// The length that was received or claimed.
         len: usize,
@@ -18,22 +18,22 @@ pub enum DecodeError {
     /// A version or variant that this release doesn't know.
     #[error("unknown version or variant {number}")]
     UnknownVersion {
-        /// The number that the sender used.
+        /// The variant number that was received.
         number: u32,
     },
-    /// Not an encoding of the expected type.
+    /// The input is not an encoding of the expected type.
     #[error("malformed: {0}")]
     Malformed(postcard::Error),
-    /// A valid encoding, followed by bytes that belong to nothing.
+    /// The input continues after a valid encoding.
     #[error("{len} trailing bytes")]
     TrailingBytes {
-        /// How many bytes were left.
+        /// The number of extra bytes.
         len: usize,
     },
-    /// A number takes more bytes than it needs, where only the shortest encoding is one.
-    #[error("a number is padded")]
+    /// A varint is not in its shortest encoding where that is required.
+    #[error("non-canonical varint")]
     Padded,
-    /// A field is out of its bounds.
+    /// A field is out of bounds.
     #[error("{field} is out of bounds")]
     OutOfBounds {
         /// The field's name.
@@ -41,61 +41,61 @@ pub enum DecodeError {
     },
 }
 
-/// The signature doesn't belong to the author and the body.
+/// An error indicating that a signature does not match the author and the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the signature is not the author's")]
+#[error("invalid signature")]
 pub struct BadSignature;
 
-/// Why a statement of our own can't be signed. The caller's fault; nothing was produced.
+/// An error signing a statement, caused by invalid input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignError {
-    /// A field is out of its bounds.
+    /// A field is out of bounds.
     #[error("{field} is out of bounds")]
     OutOfBounds {
         /// The field's name.
         field: &'static str,
     },
-    /// The encoded statement would pass [`crate::limits::MAX_SIGNED_LEN`].
-    #[error("the statement takes {len} bytes, the limit is {max}")]
+    /// The encoded statement would exceed [`crate::limits::MAX_SIGNED_LEN`].
+    #[error("statement too long: {len} bytes, the limit is {max}")]
     TooLong {
         /// The encoded length.
         len: usize,
         /// The limit.
         max: usize,
     },
-    /// The statement names another author than the key that was to sign it.
-    #[error("the statement's author is not the signing key's")]
+    /// The signing key is not the author's.
+    #[error("the signing key is not the statement's author")]
     NotTheAuthor,
 }
 
-/// Why a topic or a secret makes no network.
+/// An error indicating an invalid topic or secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NetworkError {
-    /// An empty topic or secret is almost always a shell variable that wasn't set.
+    /// The topic or secret is empty, usually because of an unset shell variable.
     #[error("the {0} is empty")]
     Empty(&'static str),
-    /// Longer than [`crate::limits::MAX_TOPIC_LEN`].
+    /// The topic or secret is longer than [`crate::limits::MAX_TOPIC_LEN`].
     #[error("the {0} is longer than {max} bytes", max = crate::limits::MAX_TOPIC_LEN)]
     TooLong(&'static str),
 }
 
-/// Why a string names no peer.
+/// An error parsing a peer reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParsePeerError {
-    /// Neither a node id, nor `id@ip:port`, nor a ticket.
-    #[error("`{0}` is no node id (64 hex digits), no `[id@]host:port` and no ticket")]
+    /// The input is not a node id, `id@ip:port` or a ticket.
+    #[error("invalid peer {0:?}: expected a node id (64 hex digits), [ID@]HOST:PORT or a ticket")]
     NotAPeer(String),
-    /// The part before `@` is no node id.
-    #[error("`{0}` is no node id: 64 hex digits are expected")]
+    /// The part before `@` is not a valid node id.
+    #[error("invalid node id {0:?}: expected 64 hex digits")]
     BadNodeId(String),
-    /// The part after `@` is no socket address.
-    #[error("`{0}` is no address: `ip:port` is expected, `[ip]:port` for IPv6")]
+    /// The part after `@` is not a valid socket address.
+    #[error("invalid address {0:?}: expected IP:PORT, or [IP]:PORT for IPv6")]
     BadAddr(String),
-    /// A ticket's prefix, but not a ticket's bytes.
-    #[error("the ticket is damaged: {0}")]
+    /// The input contains the ticket prefix, but is not a valid ticket.
+    #[error("invalid ticket: {0}")]
     BadTicket(String),
     /// Not a valid `HOST[:PORT]`.
     #[error("invalid address {host:?}: {reason}")]
@@ -107,23 +107,23 @@ pub enum ParsePeerError {
     },
 }
 
-/// Why a string is no name of a blob, or no hash of one.
+/// An error parsing a blob name or hash.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParseBlobError {
-    /// An empty name.
+    /// The name is empty.
     #[error("the name is empty")]
     NameEmpty,
-    /// Longer than [`crate::limits::MAX_BLOB_NAME_LEN`].
+    /// The name is longer than [`crate::limits::MAX_BLOB_NAME_LEN`].
     #[error("the name has {len} bytes, the limit is {max}", max = crate::limits::MAX_BLOB_NAME_LEN)]
     NameTooLong {
-        /// Its length.
+        /// The name's length in bytes.
         len: usize,
     },
-    /// A control character, such as a line break.
-    #[error("the name has a control character")]
+    /// The name contains a control character, such as a line break.
+    #[error("the name contains a control character")]
     NameControl,
-    /// Not 64 hex digits.
-    #[error("no hash: 64 hex digits are expected")]
+    /// The hash is not 64 hex digits.
+    #[error("invalid hash: expected 64 hex digits")]
     NoHash,
 }

@@ -1,6 +1,6 @@
-//! Why a node believes what it believes: who brought its peers, and what it knows of one of them.
+//! Diagnostic responses: the introducers of a node's table, and its state for one peer.
 //!
-//! All but the announcements is the responder's word: nobody can check it.
+//! Except for announcements, these are unverifiable claims of the responder.
 
 use std::{fmt, time::Duration};
 
@@ -15,20 +15,20 @@ use crate::{
     wire,
 };
 
-/// A stable word for programs, such as the reason of a refusal: 1 to [`MAX_WORD_LEN`] lower-case
-/// letters, digits and underscores. Harmless in a terminal.
+/// A stable machine-readable token, such as a rejection reason: 1 to [`MAX_WORD_LEN`] lower-case
+/// letters, digits and underscores. Safe to print.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Word(String);
 
 impl Word {
-    /// `text` as a word, if it is one.
+    /// Validates `text` as a word.
     pub fn new(text: &str) -> Option<Self> {
         let is_plain = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_');
         let is_word = (1..=MAX_WORD_LEN).contains(&text.len()) && text.bytes().all(is_plain);
         is_word.then(|| Self(text.to_owned()))
     }
 
-    /// The word.
+    /// Returns the word as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -44,135 +44,135 @@ impl fmt::Display for Word {
     }
 }
 
-/// Who brought the peers of a table: the answer to `Introducers`.
+/// The introducers of a node's table: the response to `Introducers`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IntroducersReport {
-    /// How many peers the table holds.
+    /// The number of peers in the table.
     pub table_size: u64,
-    /// How many introducers they have, those that the list leaves out included.
+    /// The total number of introducers, including any omitted from the list.
     pub n_introducers: u64,
-    /// The introducers, whoever brought most first; at most [`MAX_INTRODUCERS`].
+    /// The introducers with the most entries, in descending order; at most [`MAX_INTRODUCERS`].
     pub introducers: Vec<Introducer>,
 }
 
-/// What one introducer brought into a table, and what it may still bring.
+/// One introducer's share of a table, and its remaining budgets.
 ///
-/// An introducer is whoever brought a peer first: the neighbour that delivered its announcement, or
-/// the peer that told of it; the peer itself, if nobody had to vouch for it.
+/// A peer's introducer is the neighbour that first delivered its announcement, or the node that
+/// first listed it. A peer that needed no introduction is its own introducer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Introducer {
-    /// Who.
+    /// The introducer's id.
     pub node_id: PublicKey,
-    /// Whether it is a neighbour in the gossip topic.
+    /// Whether the introducer is a gossip neighbour.
     pub is_neighbour: bool,
-    /// How many peers of the table it brought.
+    /// The number of table entries that it introduced.
     pub n_entries: u64,
-    /// How many of them never answered the responder's own dial.
+    /// The number of these entries that the responder has never dialled successfully.
     pub n_unverified: u64,
-    /// How many such it may have before each further one is paid for by [`Introducer::squeeze`].
+    /// The number of unverified entries above which each new one is charged to
+    /// [`Introducer::squeeze`].
     pub quota: u64,
-    /// How many such it may add now while the table has room.
+    /// The remaining budget for unverified entries while the table has room.
     pub room: u32,
-    /// How many it may add when the table has none, or its quota is full.
+    /// The remaining budget for unverified entries when the table or the quota is full.
     pub squeeze: u32,
-    /// How many more dials on its word may fail.
+    /// The remaining budget for failed dials to peers that it introduced.
     pub dials: u32,
 }
 
-/// What a node knows of one peer, and why: the answer to `Explain`.
+/// A node's state for one peer: the response to `Explain`.
 #[derive(Debug, Clone)]
 pub struct Explanation<A> {
     /// The peer.
     pub node_id: PublicKey,
-    /// Whether it is in the table, and so in the answer to `ListPeers`.
+    /// Whether the peer is in the table, and so in the response to `ListPeers`.
     pub is_listed: bool,
-    /// The announcement that is held, and how the responder knows it: of a listed peer, and of a
-    /// lost one.
+    /// The peer's table entry, if the peer is listed or lost.
     pub entry: Option<PeerEntry<A>>,
-    /// Whether it is a neighbour in the gossip topic. Neighbours are never evicted.
+    /// Whether the peer is a gossip neighbour. Neighbours are never evicted.
     pub is_neighbour: bool,
-    /// Whether the responder's operator named it. Such peers are never evicted.
+    /// Whether the responder's operator configured the peer. Such peers are never evicted.
     pub is_configured: bool,
-    /// Who brought it; of a peer that isn't listed, who brought the statement that was refused.
+    /// The peer's introducer or, for an unlisted peer, the sender of the rejected statement.
     pub introducer: Option<Introducer>,
-    /// What its author may still announce; `None` if nothing is remembered of it.
+    /// The state of the peer's announcement rate limiter, if the responder has one for it.
     pub author_budget: Option<AuthorBudget>,
-    /// How the responder's last dial of it ended.
+    /// The result of the responder's last dial to the peer.
     pub last_dial: Option<LastDial>,
-    /// When it is dialled next.
+    /// The next scheduled dial.
     pub next_dial: Option<NextDial>,
-    /// The last statement that claimed to be its, and wasn't believed.
+    /// The last rejected statement that claimed the peer as its author.
     pub last_refusal: Option<LastRefusal>,
-    /// Set for a while after it has gone from the table, or has said goodbye.
+    /// The tombstone, kept for a while after the peer left or was removed.
     pub departed: Option<Departed>,
-    /// Set while it has fallen silent, and is looked for.
+    /// The reconnect state, present while the responder tries to reach the lost peer.
     pub lost: Option<Lost>,
 }
 
-/// How often an author may be heard.
+/// The state of an author's announcement rate limiter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AuthorBudget {
-    /// How many announcements would be heard now.
+    /// The number of announcements that would be accepted now.
     pub left: u32,
-    /// When the next one would be heard; zero if one would now.
+    /// The time until the next announcement would be accepted; zero if `left` is positive.
     pub next_in: Duration,
 }
 
-/// How a dial ended.
+/// The result of a dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastDial {
-    /// How long ago.
+    /// The time since the dial ended.
     pub age: Duration,
-    /// `answered`, or why not.
+    /// `answered`, or the reason for the failure.
     pub end: Word,
 }
 
-/// A dial that is to come.
+/// A scheduled dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NextDial {
-    /// Not before this time; a turn may have to be waited for. Zero while it is under way.
+    /// The earliest start, from now; the dial may then be queued. Zero while it is in progress.
     pub after: Duration,
-    /// What for.
+    /// The reason for the dial.
     pub why: Word,
 }
 
-/// A statement that wasn't believed. It needn't be its claimed author's: few are refused for their
-/// signature, which is checked last.
+/// A rejected statement. It may be forged, because the signature is checked last and most
+/// rejections happen earlier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastRefusal {
-    /// How long ago.
+    /// The time since the rejection.
     pub age: Duration,
-    /// The name under which it was counted.
+    /// The name of the rejection's counter.
     pub reason: Word,
-    /// Who delivered it or told of it, if that wasn't the peer itself, dialled.
+    /// The peer that delivered the statement, unless it came from dialling the author.
     pub by: Option<PublicKey>,
 }
 
-/// What is remembered of a peer that went.
+/// The tombstone of a departed peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Departed {
-    /// How long ago it went.
+    /// The time since the departure.
     pub age: Duration,
-    /// Why it went.
+    /// The reason for the removal.
     pub reason: Word,
-    /// Statements up to this sequence number are refused.
+    /// Statements up to this sequence number are rejected.
     pub seq: u64,
-    /// For how much longer.
+    /// The time until the tombstone expires.
     pub forgotten_in: Duration,
 }
 
-/// A peer that fell silent, and is asked now and then whether it is there again.
+/// The reconnect state of a lost peer, which is dialled periodically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lost {
-    /// How long ago.
+    /// The time since the peer was lost.
     pub age: Duration,
-    /// For how much longer it is looked for.
+    /// The time until reconnect attempts stop.
     pub given_up_in: Duration,
 }
 
 impl IntroducersReport {
-    /// Encodes the report for [`crate::RpcResponse::Introducers`]. What is beyond
-    /// [`MAX_INTRODUCERS`] is left out.
+    /// Encodes the report for [`crate::RpcResponse::Introducers`], truncated to
+    /// [`MAX_INTRODUCERS`].
     pub fn encode(&self) -> ByteBuf {
         let introducers = self.introducers.iter().take(MAX_INTRODUCERS);
         let items: Vec<_> = introducers.map(Introducer::encode).collect();
@@ -183,7 +183,7 @@ impl IntroducersReport {
         })))
     }
 
-    /// Decodes a report. An introducer of an unknown version is skipped alone.
+    /// Decodes a report, skipping introducers of unknown versions.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let wire::IntroducersReport::V1(v1) = wire::decode(bytes, MAX_RESPONSE_LEN, 1)?;
         if v1.introducers.len() > MAX_INTRODUCERS {
@@ -251,8 +251,8 @@ impl Explanation<SignedAnnouncement> {
 }
 
 impl Explanation<UnverifiedAnnouncement> {
-    /// Decodes at most [`MAX_EXPLANATION_LEN`] bytes; the announcement's signature is not yet
-    /// checked. It is the announcement of whom the explanation is about, or an error.
+    /// Decodes at most [`MAX_EXPLANATION_LEN`] bytes without verifying the announcement. Fails if
+    /// the announcement's author is not `node_id`.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let wire::Explanation::V1(v1) = wire::decode(bytes, MAX_EXPLANATION_LEN, 1)?;
         let node_id = decode_key(&v1.node_id, "node_id")?;
@@ -296,7 +296,7 @@ impl Explanation<UnverifiedAnnouncement> {
     }
 }
 
-/// One of an unknown version is left out alone.
+/// Decodes an optional introducer. Returns `None` for an unknown version.
 fn decode_introducer(item: Option<&Bytes>) -> Result<Option<Introducer>, DecodeError> {
     match item.map(|item| Introducer::decode(item)).transpose() {
         Err(DecodeError::UnknownVersion { .. }) => Ok(None),

@@ -11,7 +11,8 @@ use iroh_tickets::Ticket as _;
 
 use crate::{ParsePeerError, Ticket};
 
-/// A DNS name or unicast IP address with an optional port: `seed.example.org`, `10.0.0.1:4433`, `[fd00::1]:4433`.
+/// A DNS name or unicast IP address with an optional port: `seed.example.org`, `10.0.0.1:4433`,
+/// `[fd00::1]:4433`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
     host: String,
@@ -44,7 +45,8 @@ impl FromStr for HostPort {
     type Err = ParsePeerError;
 
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        // A ticket may contain a secret, which must reach neither an error message nor a name server.
+        // A ticket may contain a secret, which must reach neither an error message nor a name
+        // server.
         if s.to_ascii_lowercase().contains(Ticket::KIND) {
             let (host, reason) =
                 (format!("{}…", Ticket::KIND), "expected HOST[:PORT], not a ticket");
@@ -87,7 +89,8 @@ fn parse(s: &str) -> Result<HostPort, &'static str> {
     Ok(HostPort { host, port })
 }
 
-/// Checks the lengths of RFC 1035. A numeric last label marks a mistyped IP address (RFC 1123, section 2.1).
+/// Checks the lengths of RFC 1035. A numeric last label marks a mistyped IP address (RFC 1123,
+/// section 2.1).
 fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         let is_allowed = |c: u8| c.is_ascii_alphanumeric() || c == b'-' || c == b'_';

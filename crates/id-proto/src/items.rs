@@ -1,18 +1,17 @@
-//! A list of items of any version: each behind its length, so that a reader steps over what it
-//! doesn't know.
+//! Lists of length-prefixed items, which let a reader skip items of unknown versions.
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteBuf, Bytes};
 
 use crate::{error::DecodeError, wire};
 
-/// Items behind each other, each with its length in front.
+/// A sequence of length-prefixed items.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Items(ByteBuf);
 
 impl Items {
-    /// Appends an item if all of them are at most `max` bytes then, lengths included. Returns whether
-    /// it did.
+    /// Appends an item if the list, prefixes included, stays within `max` bytes. Returns whether it
+    /// did.
     pub(crate) fn push(&mut self, item: &[u8], max: usize) -> bool {
         let prefix = wire::encode(&(item.len() as u64));
         let fits = self.0.len() + prefix.len() + item.len() <= max;
@@ -23,7 +22,7 @@ impl Items {
         fits
     }
 
-    /// The items, undecoded. Ends after the first error, which is a length that lies.
+    /// Returns the encoded items. Ends after the first error, which is an invalid length prefix.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Result<&[u8], DecodeError>> {
         let mut rest: &[u8] = &self.0;
         std::iter::from_fn(move || {

@@ -1,7 +1,8 @@
-//! The secrets of a private network, old and new ones, as one of its operators has signed them.
+//! Keyrings: the current and former secrets of a private network, signed by an operator.
 //!
-//! It travels over authenticated connections between members, never through gossip, because it holds the secrets. Each node
-//! takes over the newest one that an operator has signed whom it trusts.
+//! A keyring contains the secrets, so it travels only over authenticated connections between
+//! members, never by gossip. Each node adopts the newest keyring signed by an operator that it
+//! trusts.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -21,14 +22,15 @@ use crate::{
 const DOMAIN: &[u8] = b"id-keyring-v1:";
 const ID_LEN: usize = 32;
 
-/// What nodes do with a secret.
+/// A secret's stage in a rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretState {
-    /// They have left its network, and know it only to recognise who comes late.
+    /// Nodes have left the secret's network, and keep it only to recognize members that missed the
+    /// rotation.
     Removed,
-    /// They are in its network, too.
+    /// Nodes join the secret's network in addition to the current one.
     Accepted,
-    /// They are in its network, and new tickets carry it. There is one.
+    /// The current secret, which new tickets carry. A keyring has exactly one.
     Used,
 }
 
@@ -37,41 +39,43 @@ pub enum SecretState {
 pub struct KeyringSecret {
     /// The topic's secret.
     pub secret: String,
-    /// What nodes do with it.
+    /// The secret's stage in the rotation.
     pub state: SecretState,
 }
 
 /// The secrets of a private network. `Debug` shows none.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keyring {
-    /// Whose signature it has.
+    /// The operator that signed the keyring.
     pub operator: PublicKey,
-    /// When it was made, in unix milliseconds; strictly growing, from 1 to [`MAX_KEYRING_VERSION`].
+    /// The creation time in Unix milliseconds: strictly increasing, from 1 to
+    /// [`MAX_KEYRING_VERSION`].
     pub version: u64,
     /// The topic's name.
     pub topic: String,
-    /// The oldest first, at most [`MAX_SECRETS`]; one of them is used.
+    /// The secrets, oldest first, at most [`MAX_SECRETS`]. Exactly one is [`SecretState::Used`].
     pub secrets: Vec<KeyringSecret>,
-    /// The nodes that are shut out.
+    /// The revoked nodes.
     pub excluded: BTreeSet<PublicKey>,
-    /// The nodes that are told of new secrets although they know only an old one.
+    /// The nodes that may fetch new secrets by proving an old one.
     pub members: BTreeSet<PublicKey>,
-    /// How many of the oldest secrets were stolen. Who knows no other is told only if it is one of the `members`.
+    /// The number of oldest secrets that are compromised. A caller that proves only one of these
+    /// receives the keyring only if it is in `members`.
     pub n_stolen: usize,
 }
 
 impl Keyring {
-    /// The networks of the secrets, in their order.
+    /// Derives the network of each secret, in order.
     ///
     /// # Errors
     ///
-    /// If topic and a secret make none.
+    /// Fails if the topic or a secret is empty or too long.
     pub fn networks(&self) -> Result<Vec<(Network, SecretState)>, NetworkError> {
         let derive = |it: &KeyringSecret| Ok((Network::derive(&self.topic, &it.secret)?, it.state));
         self.secrets.iter().map(derive).collect()
     }
 
-    /// The secret that is used.
+    /// Returns the current secret.
     pub fn used(&self) -> Option<&str> {
         let used = self.secrets.iter().find(|it| it.state == SecretState::Used);
         used.map(|it| it.secret.as_str())
@@ -91,7 +95,8 @@ impl Keyring {
         }))
     }
 
-    /// Reads what has this signature. That is looked at before thousands of ids are.
+    /// Verifies and decodes a body. The signature is checked before the ids, which may number
+    /// thousands.
     fn decode(body: &[u8], signature: &[u8; SIGNATURE_LEN]) -> Result<Self, DecodeError> {
         let wire::KeyringBody::V1(v1) = wire::decode(body, MAX_KEYRING_LEN, 1)?;
         let operator = decode_key(&v1.operator, "operator")?;
@@ -109,13 +114,13 @@ impl Keyring {
             members: ids(v1.members, "members")?,
             n_stolen: usize::try_from(v1.stolen).unwrap_or(usize::MAX),
         };
-        match keyring.wrong_field() {
+        match keyring.invalid_field() {
             Some(field) => Err(DecodeError::OutOfBounds { field }),
             None => Ok(keyring),
         }
     }
 
-    fn wrong_field(&self) -> Option<&'static str> {
+    fn invalid_field(&self) -> Option<&'static str> {
         let fits = |text: &str| (1..=MAX_TOPIC_LEN).contains(&text.len());
         let n_used = self.secrets.iter().filter(|it| it.state == SecretState::Used).count();
         let are_secrets = self.secrets.iter().all(|it| fits(&it.secret));
@@ -167,7 +172,9 @@ impl fmt::Debug for KeyringSecret {
     }
 }
 
-/// A [`Keyring`] with its operator's signature. Whether that operator is to be trusted is the reader's to know. Cheap to clone.
+/// A [`Keyring`] with a valid signature by its operator. Cheap to clone.
+///
+/// The receiver must still decide whether it trusts that operator.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SignedKeyring {
     bytes: Arc<[u8]>,
@@ -179,12 +186,12 @@ impl SignedKeyring {
     ///
     /// # Errors
     ///
-    /// If it isn't that key, or if a field is out of its bounds.
+    /// Fails if `key` is not the operator's, or if a field is out of bounds.
     pub fn sign(keyring: Keyring, key: &SecretKey) -> Result<Self, SignError> {
         if keyring.operator != key.public() {
             return Err(SignError::NotTheAuthor);
         }
-        if let Some(field) = keyring.wrong_field() {
+        if let Some(field) = keyring.invalid_field() {
             return Err(SignError::OutOfBounds { field });
         }
         let body = keyring.encode();
@@ -207,7 +214,7 @@ impl SignedKeyring {
         Ok(Self { bytes: bytes.into(), keyring })
     }
 
-    /// The signature and what is signed.
+    /// Returns the original bytes: signature and body.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -227,20 +234,20 @@ impl fmt::Debug for SignedKeyring {
     }
 }
 
-/// What an operator wants to be changed about the secrets of a network.
+/// An operator's change to the secrets of a network.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretChange {
-    /// Accept another secret: this one, or one that the node makes.
+    /// Accepts another secret. The node generates one if none is given.
     Add(Option<String>),
-    /// Use the newest one that is accepted.
+    /// Makes the newest accepted secret the current one.
     Use,
-    /// Leave the networks of all secrets but the one that is used.
+    /// Leaves the networks of all secrets except the current one.
     Remove,
-    /// Accept another secret, and tell it only to those whom the operator confirms.
+    /// Revokes nodes, and accepts a new secret that only confirmed members can fetch.
     Exclude(Exclusion),
 }
 
-/// Whom to shut out, and who may stay: see [`SecretChange::Exclude`].
+/// The revoked and the confirmed nodes of a [`SecretChange::Exclude`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exclusion {
     excluded: ByteBuf,
@@ -248,17 +255,18 @@ pub struct Exclusion {
 }
 
 impl Exclusion {
-    /// `excluded` are shut out for ever. All others but `members` must show that they know the new secret.
+    /// Creates an exclusion that revokes `excluded` permanently. Nodes other than `members` must
+    /// then prove the new secret.
     pub fn new(excluded: &BTreeSet<PublicKey>, members: &BTreeSet<PublicKey>) -> Self {
         Self { excluded: joined(excluded).into(), members: joined(members).into() }
     }
 
-    /// Those who are to be shut out. An error if they are no nodes: the bytes came undecoded.
+    /// Returns the revoked nodes, or an error if an id is invalid.
     pub fn excluded(&self) -> Result<BTreeSet<PublicKey>, DecodeError> {
         ids(&self.excluded, "excluded")
     }
 
-    /// Those whom the operator has confirmed. An error if they are no nodes.
+    /// Returns the confirmed members, or an error if an id is invalid.
     pub fn members(&self) -> Result<BTreeSet<PublicKey>, DecodeError> {
         ids(&self.members, "members")
     }
@@ -308,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_operator_signs_is_read_and_nothing_else() {
+    fn signed_keyring_round_trips_and_rejects_tampering() {
         use SecretState::{Accepted, Removed, Used};
         let all = keyring(&[("hunter1", Removed), ("hunter2", Used), ("hunter3", Accepted)]);
         let signed = SignedKeyring::sign(all.clone(), &key(1)).unwrap();
@@ -316,16 +324,16 @@ mod tests {
         assert_eq!(signed.used(), Some("hunter2"));
         assert!(!format!("{signed:?}").contains("hunter"), "{signed:?}");
         assert_eq!(SignedKeyring::sign(all, &key(2)), Err(SignError::NotTheAuthor));
-        for place in [0, SIGNATURE_LEN + 40, signed.bytes().len() - 1] {
+        for index in [0, SIGNATURE_LEN + 40, signed.bytes().len() - 1] {
             let mut bytes = signed.bytes().to_vec();
-            bytes[place] ^= 1;
-            assert!(SignedKeyring::decode(&bytes).is_err(), "{place}");
+            bytes[index] ^= 1;
+            assert!(SignedKeyring::decode(&bytes).is_err(), "{index}");
         }
         assert!(SignedKeyring::decode(&signed.bytes()[..SIGNATURE_LEN]).is_err());
     }
 
     #[test]
-    fn one_secret_is_used_and_none_is_there_twice() {
+    fn secrets_must_be_unique_with_one_in_use() {
         use SecretState::{Accepted, Used};
         let many: Vec<String> = (0..=MAX_SECRETS).map(|n| n.to_string()).collect();
         let many: Vec<_> = many.iter().map(|it| (it.as_str(), Accepted)).collect();

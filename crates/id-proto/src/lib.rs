@@ -1,13 +1,12 @@
-//! Bytes and meaning of id's peer discovery.
+//! Wire types of id's peer discovery protocol.
 //!
-//! A node says "I am here" in a [`PeerAnnouncement`], signs it ([`Signed`]), and sends it through a
-//! gossip topic ([`GossipMessage`]). Whoever holds it can pass on the signed original, in answer to
-//! a query ([`MetaResponse`]), and whoever receives it can check it. `docs/protocol.md` specifies
-//! every byte.
+//! A node describes itself in a [`PeerAnnouncement`], signs it ([`Signed`]), and broadcasts it on a
+//! gossip topic ([`GossipMessage`]). Other nodes forward the signed bytes in RPC responses
+//! ([`RpcResponse`]), so every receiver can verify them. The `service` feature adds the requests
+//! and their irpc service, `RpcRequest`. `docs/protocol.md` specifies every byte.
 //!
-//! This crate does no I/O, reads no clock and spawns nothing. It decides what bytes *mean*, never
-//! whether a valid announcement is *believed*: that depends on what a node already knows, and is
-//! the business of its table.
+//! This crate does no I/O, reads no clock and spawns no tasks. It encodes, decodes and verifies.
+//! Accepting a valid announcement depends on the receiver's state, and is left to its peer table.
 #![forbid(unsafe_code)]
 
 pub mod limits;
@@ -83,7 +82,7 @@ pub use states::StatedPeer;
 pub use suspicion::{SignedSuspicion, Suspicion, UnverifiedSuspicion};
 pub use tags::{TagError, TagFilter, Tags};
 
-/// Its example compiles.
+/// Runs the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

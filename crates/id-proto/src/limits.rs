@@ -1,6 +1,6 @@
-//! Every limit of the protocol: its name, its unit, and where the figure comes from.
+//! The protocol's limits, each with its unit and the origin of its value.
 //!
-//! One list, so that a reader finds in one place what a stranger can make a node do.
+//! Together they bound the work and memory that a remote peer can cause.
 
 use std::time::Duration;
 
@@ -19,19 +19,20 @@ pub const MAX_GOSSIP_LEN: usize = 1024;
 /// Longest name of a node, in bytes of UTF-8. Origin: a DNS label has 63.
 pub const MAX_NAME_LEN: usize = 64;
 
-/// Longest agent string, in bytes of UTF-8. Origin: wild guess; `id-node/0.1.0` has 13.
+/// Longest agent string, in bytes of UTF-8. Origin: a guess; `id-node/0.1.1+05d117e` has 21.
 pub const MAX_AGENT_LEN: usize = 32;
 
-/// Longest key of a tag, in bytes. Origin: a guess; a protocol's name such as `/iroh-gossip/1` has 14.
+/// Longest key of a tag, in bytes. Origin: a guess; a protocol name such as `/iroh-gossip/1` has
+/// 14.
 pub const MAX_TAG_KEY_LEN: usize = 28;
 
 /// Longest value of a tag, in bytes of UTF-8. Origin: [`MAX_NAME_LEN`].
 pub const MAX_TAG_VALUE_LEN: usize = 64;
 
-/// Most bytes that all tags of a node take: their texts, and two for each.
+/// Maximum size of a node's tags, in bytes: keys, values, and 2 for each tag.
 ///
-/// Origin: two items of [`MAX_ADDR_LEN`] hold as much, however keys and values are long; and beside the longest name
-/// and agent there is room for a relay URL of 90 bytes.
+/// Origin: always fits into two items of [`MAX_ADDR_LEN`], and leaves room for a relay URL of 90
+/// bytes beside the longest name and agent.
 pub const MAX_TAGS_LEN: usize = 158;
 
 /// Most addresses in an announcement. Origin: a home relay and seven interfaces, a guess.
@@ -46,19 +47,20 @@ pub const MAX_ADDR_LEN: usize = 128;
 /// longer than a day is not discoverable.
 pub const INTERVAL_SECS: std::ops::RangeInclusive<u32> = 1..=86_400;
 
-/// How far ahead of our clock a timestamp may be.
+/// How far a timestamp may be ahead of the receiver's clock.
 ///
-/// Origin: Kerberos' default skew (RFC 4120), which is what NTP-less machines are seen to keep.
+/// Origin: Kerberos' default skew (RFC 4120), which machines without NTP usually stay within.
 pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
 
 /// A peer is stale after this many of its own announce intervals. Origin: 120 s ÷ 30 s.
 pub const STALE_INTERVALS: u32 = 4;
 
-/// How long after its timestamp a leave is still news. Origin: the staleness of a default node.
+/// How long after its timestamp a leave remains valid. Origin: the time after which a node with
+/// default settings is stale.
 pub const LEAVE_LIFETIME: Duration = Duration::from_secs(120);
 
-/// How long after its timestamp a suspicion is still news. Origin: what it is about is decided within seconds; a
-/// gossip message that takes longer than a minute isn't delivered.
+/// How long after its timestamp a suspicion remains valid. Origin: suspicions resolve within
+/// seconds, and gossip does not deliver messages older than a minute.
 pub const SUSPICION_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Longest request, in bytes without its length prefix. Origin: our decision (protocol.md).
@@ -67,25 +69,25 @@ pub const MAX_REQUEST_LEN: usize = 4 * 1024;
 /// Longest response or page, in bytes without its length prefix. Origin: our decision.
 pub const MAX_RESPONSE_LEN: usize = 64 * 1024;
 
-/// Longest entry of a page, in bytes, of whatever version.
+/// Longest entry of a page, in bytes, in any version.
 ///
-/// Origin: the signed original and 64 bytes of the responder's; version 1 takes at most 57.
+/// Origin: a signed announcement and 64 bytes of metadata; version 1 needs at most 57.
 pub const MAX_ENTRY_LEN: usize = MAX_SIGNED_LEN + 64;
 
-/// Longest item of an answer to `States`, in bytes, of whatever version.
+/// Longest item of a response to `States`, in bytes, in any version.
 ///
-/// Origin: an entry and 32 bytes for its state; version 1 takes at most 26.
+/// Origin: an entry and 32 bytes for its state; version 1 needs at most 26.
 pub const MAX_STATED_LEN: usize = MAX_ENTRY_LEN + 32;
 
-/// Longest explanation of what a node knows of a peer, in bytes, of whatever version.
+/// Longest `Explanation`, in bytes, in any version.
 ///
-/// Origin: version 1 takes at most 962, an entry included; as much again is for later ones.
+/// Origin: version 1 needs at most 962, including an entry; the rest is for later versions.
 pub const MAX_EXPLANATION_LEN: usize = 2 * 1024;
 
 /// Most introducers in a report.
 ///
-/// Origin: a dozen times the neighbours that a node has at a time; whoever has brought less than
-/// the 64 largest has brought little.
+/// Origin: about twelve times a node's number of neighbours. Introducers beyond the largest 64
+/// account for few entries.
 pub const MAX_INTRODUCERS: usize = 64;
 
 /// Longest word of an explanation, such as the reason of a refusal, in bytes.
@@ -96,19 +98,18 @@ pub const MAX_WORD_LEN: usize = 32;
 /// Longest message in an error response, in bytes of UTF-8. Origin: fits a terminal's line or two.
 pub const MAX_ERROR_LEN: usize = 256;
 
-/// Most items of a list in the answers to `Whoami`, `Status` and `Discover`: features, neighbours,
-/// channels, counters, reasons.
+/// Most items of a list in the responses to `Whoami`, `Status` and `Discover`: features,
+/// neighbours, channels, counters, reasons.
 ///
-/// Origin: a guess; our own lists have some forty. Decoded, such a list takes 48 KiB at most.
+/// Origin: a guess; our own lists have about forty. Decoded, such a list takes at most 48 KiB.
 pub const MAX_LIST_LEN: usize = 1024;
 
 /// Longest name of a blob, in bytes of UTF-8. Origin: the longest file name of common file systems.
 pub const MAX_BLOB_NAME_LEN: usize = 255;
 
-/// Longest entry of a page of names, and longest report of a change of one, in bytes, of whatever
-/// version.
+/// Longest `NamedBlob` or `NameChange`, in bytes, in any version.
 ///
-/// Origin: version 1 takes at most 300; the rest is for later ones.
+/// Origin: version 1 needs at most 300; the rest is for later versions.
 pub const MAX_BLOB_ENTRY_LEN: usize = 512;
 
 /// Most peers in a ticket. Origin: a QR code and a command line still hold it.
@@ -120,7 +121,8 @@ pub const MAX_TICKET_LEN: usize = 4 * 1024;
 /// Longest topic name or secret, in bytes. Origin: anything longer is a file, not a name.
 pub const MAX_TOPIC_LEN: usize = 1024;
 
-/// Most secrets of a network that nodes remember. Origin: a guess; who is off while it is changed eight times is invited anew.
+/// Most secrets in a keyring. Origin: a guess; a node that is offline for eight rotations needs a
+/// new invitation.
 pub const MAX_SECRETS: usize = 8;
 
 /// Longest signed keyring, in bytes.
@@ -128,10 +130,12 @@ pub const MAX_SECRETS: usize = 8;
 /// Origin: [`MAX_SECRETS`] of the longest secrets, and 8,000 node ids.
 pub const MAX_KEYRING_LEN: usize = 265 * 1024;
 
-/// The greatest version of a keyring. Origin: the greatest whole number that JSON surely carries; as unix milliseconds, the year 287396.
+/// Highest keyring version. Origin: the largest integer that JSON represents exactly; as Unix
+/// milliseconds, the year 287396.
 pub const MAX_KEYRING_VERSION: u64 = (1 << 53) - 1;
 
-/// When an author who announces every `interval_secs` is stale: [`STALE_INTERVALS`] of them.
+/// Returns the silence after which an author with this announce interval is stale:
+/// [`STALE_INTERVALS`] intervals.
 pub fn stale_after(interval_secs: u32) -> Duration {
     Duration::from_secs(u64::from(interval_secs) * u64::from(STALE_INTERVALS))
 }

@@ -1,4 +1,4 @@
-//! What travels through the gossip topic.
+//! Messages on the gossip topic.
 
 use serde_bytes::Bytes;
 
@@ -12,24 +12,25 @@ use crate::{
     wire,
 };
 
-/// A gossip message as it is received: decoded, its signature not yet checked.
+/// A received gossip message, decoded but not yet verified.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum GossipMessage {
-    /// Somebody is here.
+    /// The author is present.
     Announce(UnverifiedAnnouncement),
-    /// Somebody goes.
+    /// The author is leaving.
     Leave(UnverifiedLeave),
-    /// Somebody doesn't hear a peer any more.
+    /// The author suspects that a peer has failed.
     Suspect(UnverifiedSuspicion),
 }
 
 impl GossipMessage {
-    /// Decodes at most [`MAX_GOSSIP_LEN`] bytes, in their one encoding.
+    /// Decodes at most [`MAX_GOSSIP_LEN`] bytes, and requires the shortest encoding of the
+    /// envelope.
     ///
-    /// To gossip, other bytes are another message. Nobody signs what is around the statement, so
-    /// whoever hears one could otherwise send it around again in each encoding of the two numbers;
-    /// so these are refused before the statement in them is looked at.
+    /// Gossip deduplicates by content, and the envelope is unsigned. If padded varints were
+    /// accepted, any peer could rebroadcast a statement once for each encoding of the variant
+    /// number and the length. Padding is rejected before the statement is decoded.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message: wire::Gossip<'_> = wire::decode(bytes, MAX_GOSSIP_LEN, 3)?;
         let signed = message.signed();
@@ -45,24 +46,25 @@ impl GossipMessage {
         })
     }
 
-    /// Whose statement the message claims to hold, for a judgement that has to cost next to nothing:
-    /// neither the rest of it nor the signature is looked at, and the id needn't be a key. `None` if
-    /// there can be none.
+    /// Returns the claimed author cheaply, or `None` if the message is too malformed to have one.
+    ///
+    /// The rest of the statement is not decoded, the signature is not verified, and the id may not
+    /// be a valid key.
     pub fn claimed_author(bytes: &[u8]) -> Option<[u8; 32]> {
         claimed_author(postcard::from_bytes::<wire::Gossip<'_>>(bytes).ok()?.signed())
     }
 
-    /// The message that announces.
+    /// Encodes an `Announce` message.
     pub fn announce(signed: &SignedAnnouncement) -> Vec<u8> {
         wire::encode(&wire::Gossip::Announce(Bytes::new(signed.bytes())))
     }
 
-    /// The message that says goodbye.
+    /// Encodes a `Leave` message.
     pub fn leave(signed: &SignedLeave) -> Vec<u8> {
         wire::encode(&wire::Gossip::Leave(Bytes::new(signed.bytes())))
     }
 
-    /// The message that says that somebody is silent.
+    /// Encodes a `Suspect` message.
     pub fn suspect(signed: &SignedSuspicion) -> Vec<u8> {
         wire::encode(&wire::Gossip::Suspect(Bytes::new(signed.bytes())))
     }

@@ -1,5 +1,4 @@
-//! The requests that are about the names of blobs. Names come undecoded, and are checked when they are
-//! looked at.
+//! Requests about blob names. Names are validated on access, not during decoding.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +8,7 @@ use crate::{
     network::MembershipProof,
 };
 
-/// Asks a node to let a name lead to a blob that it holds.
+/// A request to map a name to a blob that the server stores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutRequest {
     /// Proof of membership; needed on a private network.
@@ -20,7 +19,7 @@ pub struct PutRequest {
 }
 
 impl PutRequest {
-    /// Asks that `name` lead to the blob with this hash.
+    /// Creates a request to map `name` to the blob with this hash.
     pub fn new(
         proof: Option<MembershipProof>,
         name: &BlobName,
@@ -31,23 +30,23 @@ impl PutRequest {
         Self { proof, name, hash: hash.0, replace: if_taken.replaces() }
     }
 
-    /// The name. An error if it is none: the bytes came undecoded.
+    /// Returns the name, or an error if it is invalid.
     pub fn name(&self) -> Result<BlobName, DecodeError> {
         BlobName::decode(&self.name, "name")
     }
 
-    /// The blob that the name is to lead to.
+    /// Returns the hash of the blob to be named.
     pub fn hash(&self) -> BlobHash {
         BlobHash(self.hash)
     }
 
-    /// What to do if the name leads to another blob.
+    /// Returns the policy for a name that already refers to another blob.
     pub fn if_taken(&self) -> IfTaken {
         IfTaken::of_wire(self.replace)
     }
 }
 
-/// Asks for one blob's name, hash and size.
+/// A request for one blob's name, hash and size.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetRequest {
     /// Proof of membership; needed on a private network.
@@ -55,7 +54,7 @@ pub struct GetRequest {
     key: Key,
 }
 
-/// [`BlobKey`] as it is on the wire. A new kind needs a new request.
+/// The wire form of [`BlobKey`]. A new variant needs a new request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Key {
     Name(String),
@@ -63,7 +62,7 @@ enum Key {
 }
 
 impl GetRequest {
-    /// Asks for the blob that `key` calls.
+    /// Creates a request for the blob that `key` identifies.
     pub fn new(proof: Option<MembershipProof>, key: &BlobKey) -> Self {
         let key = match key {
             BlobKey::Name(name) => Key::Name(name.as_str().to_owned()),
@@ -72,7 +71,7 @@ impl GetRequest {
         Self { proof, key }
     }
 
-    /// What the blob is called by. An error if it is no name: the bytes came undecoded.
+    /// Returns the key, or an error if it contains an invalid name.
     pub fn key(&self) -> Result<BlobKey, DecodeError> {
         match &self.key {
             Key::Name(name) => BlobName::decode(name, "name").map(BlobKey::Name),
@@ -81,29 +80,29 @@ impl GetRequest {
     }
 }
 
-/// Asks for the names that a node has.
+/// A request for the server's blob names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListRequest {
     /// Proof of membership; needed on a private network.
     pub proof: Option<MembershipProof>,
     after: Option<String>,
-    /// How many entries the caller wants at most.
+    /// The maximum number of entries to return.
     pub max_entries: u32,
 }
 
 impl ListRequest {
-    /// Asks for at most `max_entries` names, from the first one behind `after`.
+    /// Creates a request for at most `max_entries` names that sort after `after`.
     pub fn new(proof: Option<MembershipProof>, after: Option<&BlobName>, max_entries: u32) -> Self {
         Self { proof, after: after.map(|name| name.as_str().to_owned()), max_entries }
     }
 
-    /// The name behind which the list begins. An error if it is none: the bytes came undecoded.
+    /// Returns the name after which the listing starts, or an error if it is invalid.
     pub fn after(&self) -> Result<Option<BlobName>, DecodeError> {
         self.after.as_deref().map(|name| BlobName::decode(name, "after")).transpose()
     }
 }
 
-/// Asks a node to forget a name.
+/// A request to remove a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRequest {
     /// Proof of membership; needed on a private network.
@@ -112,18 +111,18 @@ pub struct DeleteRequest {
 }
 
 impl DeleteRequest {
-    /// Asks that `name` be forgotten.
+    /// Creates a request to remove `name`.
     pub fn new(proof: Option<MembershipProof>, name: &BlobName) -> Self {
         Self { proof, name: name.as_str().to_owned() }
     }
 
-    /// The name. An error if it is none: the bytes came undecoded.
+    /// Returns the name, or an error if it is invalid.
     pub fn name(&self) -> Result<BlobName, DecodeError> {
         BlobName::decode(&self.name, "name")
     }
 }
 
-/// Asks that a name lead to where another one leads.
+/// The source and destination of a rename or copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct FromTo {
     from: String,
@@ -138,7 +137,7 @@ impl FromTo {
     }
 }
 
-/// What a rename and a copy have in common.
+/// Defines a request with a source name and a destination name.
 macro_rules! from_to {
     ($(#[$doc:meta])* $request:ident) => {
         $(#[$doc])*
@@ -150,7 +149,7 @@ macro_rules! from_to {
         }
 
         impl $request {
-            /// Asks that `to` lead to the blob that `from` leads to.
+            /// Creates a request to map `to` to the blob that `from` refers to.
             pub fn new(
                 proof: Option<MembershipProof>,
                 from: &BlobName,
@@ -160,17 +159,17 @@ macro_rules! from_to {
                 Self { proof, names: FromTo::new(from, to, if_taken) }
             }
 
-            /// The name that leads to the blob. An error if it is none: the bytes came undecoded.
+            /// Returns the source name, or an error if it is invalid.
             pub fn from(&self) -> Result<BlobName, DecodeError> {
                 BlobName::decode(&self.names.from, "from")
             }
 
-            /// The name that is to lead there. An error if it is none: the bytes came undecoded.
+            /// Returns the destination name, or an error if it is invalid.
             pub fn to(&self) -> Result<BlobName, DecodeError> {
                 BlobName::decode(&self.names.to, "to")
             }
 
-            /// What to do if that name leads to another blob.
+            /// Returns the policy for a destination that already refers to another blob.
             pub fn if_taken(&self) -> IfTaken {
                 IfTaken::of_wire(self.names.replace)
             }
@@ -179,33 +178,33 @@ macro_rules! from_to {
 }
 
 from_to! {
-    /// Asks a node to give a blob another name instead of this one.
+    /// A request to replace a blob's name by another.
     RenameRequest
 }
 
 from_to! {
-    /// Asks a node to give a blob another name besides this one.
+    /// A request to add another name for a blob.
     CopyRequest
 }
 
-/// Asks for the names that have a text in them.
+/// A request for the names that contain a substring.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindRequest {
     /// Proof of membership; needed on a private network.
     pub proof: Option<MembershipProof>,
     query: String,
-    /// How many entries the caller wants at most.
+    /// The maximum number of entries to return.
     pub max_entries: u32,
 }
 
 impl FindRequest {
-    /// Asks for at most `max_entries` names with `query` in them. It is held to what names are held
-    /// to, because no name could have anything else in it.
+    /// Creates a request for at most `max_entries` names that contain `query`. The query is a
+    /// [`BlobName`] because no other string can occur in a name.
     pub fn new(proof: Option<MembershipProof>, query: &BlobName, max_entries: u32) -> Self {
         Self { proof, query: query.as_str().to_owned(), max_entries }
     }
 
-    /// What is looked for. An error if no name can have it in it: the bytes came undecoded.
+    /// Returns the query, or an error if it is not a valid name.
     pub fn query(&self) -> Result<BlobName, DecodeError> {
         BlobName::decode(&self.query, "query")
     }

@@ -1,9 +1,8 @@
-//! A network is what a topic and a secret derive to.
+//! Network identity, derived from a topic and a secret.
 //!
-//! Three keys come out of one pair of strings, each by its own BLAKE3 derivation, so that knowing
-//! one tells nothing of the others: the gossip topic (who knows it can join), the member key (who
-//! knows it can prove membership), and the tag (public; says which network an announcement is for).
-//! A fourth, the rendezvous secret, encrypts what is published in the DHT.
+//! Four values are derived, each with its own BLAKE3 context, so that none reveals another: the
+//! gossip topic id (allows joining), the member key (proves membership), the rendezvous secret
+//! (encrypts DHT records) and the public tag (identifies the network in announcements).
 
 use std::{fmt, sync::Arc};
 
@@ -19,7 +18,7 @@ use crate::{
 
 /// The topic of the public network.
 pub const DEFAULT_TOPIC: &str = "id-peer-discovery-v1";
-/// The secret of the public network. Public knowledge: it keeps nobody out.
+/// The secret of the public network. It is published, and restricts nothing.
 pub const DEFAULT_SECRET: &str = "id-public-discovery-v1";
 
 const CONTEXT_GOSSIP_TOPIC: &str = "id 2026-11-20 network v1 gossip topic";
@@ -27,7 +26,7 @@ const CONTEXT_MEMBER_KEY: &str = "id 2026-11-20 network v1 member key";
 const CONTEXT_NETWORK_TAG: &str = "id 2026-11-20 network v1 tag";
 const CONTEXT_RENDEZVOUS: &str = "id 2026-11-20 network v1 rendezvous secret";
 
-/// The public mark of a network: 16 bytes from which nothing else of it can be derived.
+/// The public identifier of a network: a 16-byte hash of its topic and secret.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NetworkTag(pub [u8; 16]);
 
@@ -46,7 +45,7 @@ impl fmt::Debug for NetworkTag {
 /// Proof that the caller of a request knows the member key. Compared in constant time.
 pub type MembershipProof = [u8; 32];
 
-/// A network: the topic's name and what topic and secret derive to. `Debug` shows no key.
+/// A network: a topic, a secret and the keys derived from them. `Debug` shows no secret or key.
 #[derive(Clone)]
 pub struct Network {
     topic: String,
@@ -55,7 +54,7 @@ pub struct Network {
     member_key: [u8; 32],
     rendezvous_secret: [u8; 32],
     tag: NetworkTag,
-    /// Those of its other secrets, as far as they are known.
+    /// The networks of the other accepted secrets.
     accepted: Arc<[Network]>,
     former: Arc<[NetworkTag]>,
 }
@@ -80,12 +79,13 @@ impl Network {
         })
     }
 
-    /// The network of the secret that is used, which knows those of the others.
+    /// Derives the network of the keyring's current secret, with the accepted and removed secrets
+    /// attached.
     pub fn of_keyring(keyring: &Keyring) -> Result<Self, NetworkError> {
         let networks = keyring.networks()?;
         let with = |wanted: SecretState| {
-            let those = networks.iter().filter(move |(_, state)| *state == wanted);
-            those.map(|(network, _)| network)
+            let matching = networks.iter().filter(move |(_, state)| *state == wanted);
+            matching.map(|(network, _)| network)
         };
         let used = with(SecretState::Used).next().ok_or(NetworkError::Empty("keyring"))?;
         Ok(Self {
@@ -95,7 +95,7 @@ impl Network {
         })
     }
 
-    /// The same network, for who accepts the secret of another one, too.
+    /// Adds the secret of `other` to the accepted secrets.
     pub fn accepting(mut self, other: Self) -> Self {
         if other.tag != self.tag {
             self.accepted = self.accepted.iter().cloned().chain([other]).collect();
@@ -103,7 +103,8 @@ impl Network {
         self
     }
 
-    /// The same network, for who knows the tags that it had with earlier secrets: old tickets, and what gone peers signed, have those.
+    /// Adds the tags of earlier secrets, which old tickets and the announcements of departed peers
+    /// still carry.
     pub fn formerly(mut self, tags: impl IntoIterator<Item = NetworkTag>) -> Self {
         let known = self.tags();
         let more = tags.into_iter().filter(|tag| !known.contains(tag));
@@ -111,65 +112,66 @@ impl Network {
         self
     }
 
-    /// The networks of other secrets that are accepted: members may be in one of them only, while the secret is being changed.
+    /// Returns the networks of the other accepted secrets. During a rotation, a member may be in
+    /// only one of them.
     pub fn accepted(&self) -> &[Self] {
         &self.accepted
     }
 
-    /// The tags of the network and of all other secrets that it had, its own first.
+    /// Returns the tags of the current, accepted and former secrets, in this order.
     pub fn tags(&self) -> Vec<NetworkTag> {
         let accepted = self.accepted.iter().map(Self::tag);
         std::iter::once(self.tag).chain(accepted).chain(self.former.iter().copied()).collect()
     }
 
-    /// The public network that nodes join when nothing is configured.
+    /// Returns the public network, which nodes join by default.
     pub fn public() -> Self {
         Self::derive(DEFAULT_TOPIC, DEFAULT_SECRET).expect("the default names are in bounds")
     }
 
-    /// The network of `topic` that anybody can join who knows its name: one of a program's own, without a secret. As on the public
-    /// network, everybody can list its members.
+    /// Derives the network of `topic` without a secret. Any node that knows the topic can join it
+    /// and list its members.
     pub fn open(topic: &str) -> Result<Self, NetworkError> {
         Self::derive(topic, DEFAULT_SECRET)
     }
 
-    /// The topic's name, as it was given.
+    /// Returns the topic's name.
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// Whether a secret of its own keeps outsiders out.
+    /// Returns whether the secret differs from [`DEFAULT_SECRET`].
     pub fn is_private(&self) -> bool {
         self.secret != DEFAULT_SECRET
     }
 
-    /// The two strings that it derives from. Keep them secret.
+    /// Returns the topic and the secret. Keep the result secret.
     pub fn invitation(&self) -> Invitation {
         Invitation { topic: self.topic.clone(), secret: self.secret.clone() }
     }
 
-    /// The public tag that announcements carry.
+    /// Returns the public tag that announcements carry.
     pub fn tag(&self) -> NetworkTag {
         self.tag
     }
 
-    /// The topic id in iroh-gossip and in the DHT. As good as an invitation: keep it secret.
+    /// Returns the topic id for iroh-gossip and the DHT. It allows joining: keep it secret.
     pub fn gossip_topic(&self) -> [u8; 32] {
         self.gossip_topic
     }
 
-    /// The secret that encrypts DHT records. Keep it secret.
+    /// Returns the secret that encrypts DHT records. Keep it secret.
     pub fn rendezvous_secret(&self) -> [u8; 32] {
         self.rendezvous_secret
     }
 
-    /// Proves to `server` that `client` is a member. TLS has authenticated both ids, so that the
-    /// proof is worth nothing on another connection.
+    /// Creates `client`'s proof of membership for `server`. The proof is bound to both ids, which
+    /// TLS authenticates, so another client cannot replay it.
     pub fn prove(&self, client: &PublicKey, server: &PublicKey) -> MembershipProof {
         *self.keyed_hash(client, server).as_bytes()
     }
 
-    /// Checks a proof of `client`, in constant time. On a public network everyone is a member.
+    /// Verifies `client`'s proof in constant time. A network without a secret admits every client.
     pub fn admits(
         &self,
         client: &PublicKey,
@@ -208,8 +210,8 @@ fn check(what: &'static str, value: &str) -> Result<(), NetworkError> {
     }
 }
 
-/// Each input goes in behind its length (8 bytes, little endian), so that moving a letter from the
-/// topic to the secret makes another network.
+/// Prefixes each input with its length (8 bytes, little endian), so that moving a character from
+/// the topic to the secret changes the key.
 fn derive_key(context: &str, topic: &str, secret: &str) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_derive_key(context);
     for input in [topic, secret] {
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn topic_and_secret_both_change_every_derived_value() {
+    fn derivation_depends_on_topic_and_secret() {
         let a = Network::derive("topic", "secret").unwrap();
         for other in [("topic2", "secret"), ("topic", "secret2"), ("topics", "ecret")] {
             let b = Network::derive(other.0, other.1).unwrap();
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_holds_for_one_pair_of_ends_in_one_direction() {
+    fn proof_is_bound_to_client_and_server() {
         let network = Network::derive("topic", "secret").unwrap();
         let (client, server, other) = (key(1), key(2), key(3));
         let proof = network.prove(&client, &server);
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn the_public_network_admits_everyone() {
+    fn public_network_needs_no_proof() {
         let network = Network::public();
         assert!(!network.is_private());
         assert!(network.admits(&key(1), &key(2), None));
@@ -269,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_and_huge_names_are_refused() {
+    fn empty_or_oversized_input_is_rejected() {
         assert_eq!(Network::derive("", "s").unwrap_err(), NetworkError::Empty("topic"));
         let huge = "x".repeat(MAX_TOPIC_LEN + 1);
         let error = Network::derive("t", &huge).unwrap_err();

@@ -1,4 +1,4 @@
-//! How people name a peer: a node id, `id@ip:port[,ip:port]`, or a ticket.
+//! Textual peer references: a node id, `id@ip:port[,ip:port]`, or a ticket.
 
 use std::{fmt, net::SocketAddr, str::FromStr};
 
@@ -14,20 +14,20 @@ use crate::{
     wire,
 };
 
-/// Characters that nobody sees, and that come along with pasted text.
+/// Zero-width characters that often come with pasted text.
 pub const INVISIBLE: [char; 4] = ['\u{feff}', '\u{200b}', '\u{2060}', '\u{ad}'];
 
-/// A peer as a person names it on a command line or in a file.
+/// A reference to a peer, as given on a command line or in a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerRef {
-    /// A node id, with no address or several.
+    /// A node id with zero or more addresses.
     Addr(EndpointAddr),
     /// A ticket, which may name several peers.
     Ticket(Ticket),
 }
 
 impl PeerRef {
-    /// The peers that are meant.
+    /// Returns the referenced peers.
     pub fn addrs(&self) -> &[EndpointAddr] {
         match self {
             Self::Addr(addr) => std::slice::from_ref(addr),
@@ -52,7 +52,7 @@ impl PeerRef {
 impl FromStr for PeerRef {
     type Err = ParsePeerError;
 
-    /// Takes what was pasted, with what mail, chat and shells put around and into it.
+    /// Parses a reference, ignoring the quotes and line breaks that mail, chat and shells add.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         let pasted = match s.trim_end().strip_suffix("...") {
             Some(shortened) => pasted(shortened) + "\u{2026}",
@@ -62,9 +62,9 @@ impl FromStr for PeerRef {
             return pasted.parse().map(Self::Ticket);
         }
         let s = match pasted.contains(Ticket::KIND) {
-            // It may hold a secret, and errors are shown.
+            // The input may contain a secret, so the error must not quote it.
             true => {
-                return Err(ParsePeerError::BadTicket("something else is around it".to_owned()));
+                return Err(ParsePeerError::BadTicket("unexpected text before it".to_owned()));
             }
             false => pasted.as_str(),
         };
@@ -82,27 +82,27 @@ impl FromStr for PeerRef {
     }
 }
 
-/// The text without quotes, brackets and a full stop around it, without blanks and line breaks, and in small letters. None of them
-/// is a part of any peer's name.
+/// Lower-cases the text and strips whitespace and surrounding quotes, brackets and punctuation.
+/// None of these occurs in a peer reference.
 pub(crate) fn pasted(text: &str) -> String {
     const AROUND: &str = "\"'`<>(){}\u{201c}\u{201d}\u{201e}\u{2018}\u{2019}\u{ab}\u{bb},;.";
-    let is_seen = |c: &char| !c.is_whitespace() && !INVISIBLE.contains(c);
-    let seen: String = text.chars().filter(is_seen).collect();
+    let is_visible = |c: &char| !c.is_whitespace() && !INVISIBLE.contains(c);
+    let seen: String = text.chars().filter(is_visible).collect();
     seen.trim_matches(|c| AROUND.contains(c)).to_ascii_lowercase()
 }
 
-/// What one hands to somebody who shall find the network: peers with their addresses.
+/// A shareable list of peers through which to join a network.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Ticket {
-    /// The network that the peers are in.
+    /// The tag of the peers' network.
     pub network_tag: NetworkTag,
-    /// Whom to dial, at most [`MAX_TICKET_PEERS`].
+    /// The peers to dial, at most [`MAX_TICKET_PEERS`].
     pub peers: Vec<EndpointAddr>,
-    /// Topic and secret, if the ticket lets its holder in by itself. Makes the ticket a secret.
+    /// The network's topic and secret. A ticket that includes them must be kept secret.
     pub invitation: Option<Invitation>,
 }
 
-/// The two strings that a network derives from. As good as membership: keep it secret.
+/// The topic and secret of a network. They grant membership: keep them secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Invitation {
     /// The topic's name.
@@ -112,8 +112,10 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// What somebody means who names a topic, a secret and peers: what is named, else what the first
-    /// ticket that invites says, else the public network.
+    /// Selects the topic and secret from a user's settings.
+    ///
+    /// If neither is given, the first invitation among `peers` applies. Otherwise a missing value
+    /// defaults to that of the public network.
     pub fn choose<'a>(
         topic: Option<&str>,
         secret: Option<&str>,
@@ -133,7 +135,7 @@ impl Invitation {
         }
     }
 
-    /// The network that it leads into.
+    /// Derives the network.
     pub fn network(&self) -> Result<Network, NetworkError> {
         Network::derive(&self.topic, &self.secret)
     }
@@ -226,10 +228,11 @@ impl FromStr for Ticket {
             return Err(ParsePeerError::BadTicket("too long".to_owned()));
         }
         if s.ends_with(['\u{2026}', '.']) {
-            return Err(ParsePeerError::BadTicket("it is shortened: copy all of it".to_owned()));
+            return Err(ParsePeerError::BadTicket("it is truncated: copy all of it".to_owned()));
         }
-        Self::decode_string(s)
-            .map_err(|error| ParsePeerError::BadTicket(format!("{error}; is it all of it?")))
+        Self::decode_string(s).map_err(|error| {
+            ParsePeerError::BadTicket(format!("{error}; check that it is complete"))
+        })
     }
 }
 
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_invites_only_who_names_neither_topic_nor_secret() {
+    fn explicit_topic_or_secret_overrides_invitation() {
         let peers = [ticket(None), ticket(Some(("office", "hunter2")))];
         let pair = |topic: &str, secret: &str| (topic.to_owned(), secret.to_owned());
         assert_eq!(chosen(None, None, &peers), pair("office", "hunter2"));
@@ -262,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_pasted_names_the_same_peer() {
+    fn parsing_ignores_paste_artifacts() {
         let PeerRef::Ticket(ticket) = ticket(Some(("office", "hunter2"))) else { unreachable!() };
         let ticket = ticket.to_string();
         let id = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";

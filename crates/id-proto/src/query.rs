@@ -1,7 +1,7 @@
-//! What the RPC answers with: responses as they are on the wire, and what is inside their items.
+//! RPC responses and their items.
 //!
-//! Lists are made of length-prefixed items, each a versioned enum of its own: an item of an unknown
-//! version is skipped alone, never the whole answer.
+//! A list consists of length-prefixed items, each a versioned enum. A reader skips an item of an
+//! unknown version and keeps the rest of the response.
 
 use std::{borrow::Borrow, fmt, time::Duration};
 
@@ -19,29 +19,30 @@ use crate::{
     wire,
 };
 
-/// Every response, as it is on the wire. Append-only.
+/// A response of `id/meta/1`. Later releases append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RpcResponse {
-    /// The request can't be served. Any request may be answered so; the connection lives on.
+    /// The request failed. Valid for any request; the connection stays open.
     Error(ErrorResponse),
-    /// Answers `Whoami`.
+    /// The response to `Whoami`.
     Whoami(WhoamiResponse),
-    /// One page of the answer to `ListPeers`, `States` or `Forget`.
+    /// One page of the response to `ListPeers`, `States`, `Forget`, `Keyring`, `ChangeSecrets` or
+    /// `Authenticate`. The request determines the type of the items.
     Peers(PeersPage),
-    /// Answers `Status`: an encoded [`StatusReport`].
+    /// The response to `Status`: an encoded [`StatusReport`].
     Status(ByteBuf),
-    /// Answers `Introducers`: an encoded [`crate::IntroducersReport`].
+    /// The response to `Introducers`: an encoded [`crate::IntroducersReport`].
     Introducers(ByteBuf),
-    /// Answers `Explain`: an encoded [`crate::Explanation`].
+    /// The response to `Explain`: an encoded [`crate::Explanation`].
     Explanation(ByteBuf),
-    /// Answers `Discover`: an encoded [`crate::DiscoverReport`].
+    /// The response to `Discover`: an encoded [`crate::DiscoverReport`].
     Discovered(ByteBuf),
-    /// One page of the answer to `List` or `Find`.
+    /// One page of the response to `List` or `Find`.
     Blobs(BlobsPage),
-    /// Answers `Get`: an encoded [`crate::NamedBlob`].
+    /// The response to `Get`: an encoded [`crate::NamedBlob`].
     Blob(ByteBuf),
-    /// Answers `Put`, `Delete`, `Rename` and `Copy`: an encoded [`crate::NameChange`].
+    /// The response to `Put`, `Delete`, `Rename` and `Copy`: an encoded [`crate::NameChange`].
     Changed(ByteBuf),
 }
 
@@ -56,18 +57,18 @@ impl RpcResponse {
         wire::decode(bytes, MAX_RESPONSE_LEN, 10)
     }
 
-    /// An error response; a long message is cut at [`MAX_ERROR_LEN`].
+    /// Creates an error response. The message is truncated to [`MAX_ERROR_LEN`] bytes.
     pub fn error(code: ErrorCode, message: impl fmt::Display) -> Self {
         Self::Error(ErrorResponse::new(code, message))
     }
 }
 
-/// Why a request can't be served.
+/// The reason why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorResponse {
     /// An [`ErrorCode`]'s number.
     pub code: u16,
-    /// For people. Hostile in a terminal.
+    /// A human-readable description. Untrusted: sanitize it before printing.
     pub message: String,
 }
 
@@ -78,47 +79,46 @@ impl ErrorResponse {
         Self { code: code.number(), message }
     }
 
-    /// What the code means to this release.
+    /// Returns the error code.
     pub fn code(&self) -> ErrorCode {
         ErrorCode::from(self.code)
     }
 }
 
-/// What an error response means to a program.
+/// The machine-readable reason in an [`ErrorResponse`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorCode {
-    /// The server doesn't know the request or its version.
+    /// The server does not support the request or its version.
     Unsupported,
-    /// The request's bytes are no request.
+    /// The request is invalid.
     Malformed,
-    /// The request is longer than the server reads.
+    /// The request exceeds the server's size limit.
     TooLarge,
-    /// The network is private and the caller didn't prove that it is a member.
+    /// The network is private and the proof of membership is missing or invalid.
     NotMember,
-    /// The server has too much to do for this caller; later may be better.
+    /// The caller exceeded a rate limit, or the server is overloaded. Retry later.
     Busy,
     /// The server failed.
     Internal,
-    /// The server does this for its operators only, and the caller is none.
+    /// The request is restricted to the server's operators.
     NotOperator,
-    /// The server lets its operators change names, and those whom they allow to, and the caller is
-    /// neither.
+    /// The request is restricted to the server's operators and authorized writers.
     NotWriter,
-    /// No such name leads to a blob, or the blob has no name.
+    /// The name does not exist, or the blob has no name.
     NotFound,
-    /// The name leads to another blob, which wasn't to be replaced.
+    /// The name refers to another blob, and the request did not allow replacing it.
     NameTaken,
-    /// The server doesn't hold the blob that a name was to lead to.
+    /// The server does not store the blob to be named.
     NoBlob,
-    /// The server has no room for more names or blobs.
+    /// The server has reached its limit of names or blobs.
     Full,
-    /// A number that a later release gave a meaning.
+    /// A code defined by a later release.
     Other(u16),
 }
 
 impl ErrorCode {
-    /// The number on the wire.
+    /// Returns the number on the wire.
     pub const fn number(self) -> u16 {
         match self {
             Self::Unsupported => 1,
@@ -158,29 +158,30 @@ impl From<u16> for ErrorCode {
     }
 }
 
-/// Who answers, and in which versions it can be spoken to.
+/// The server's identity and protocol versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoamiResponse {
-    /// Numbers of [`crate::version::ProtocolVersion`] that the server speaks. Anyone may know them.
+    /// The [`crate::version::ProtocolVersion`] numbers that the server supports. Sent to
+    /// non-members too.
     pub protocol_versions: Vec<u16>,
     /// An encoded [`About`]; `None` for a caller that is not a member of a private network.
     pub about: Option<ByteBuf>,
 }
 
-/// What a node says of itself to members.
+/// A node's description of itself, sent only to members.
 #[derive(Debug, Clone)]
 pub struct About<A> {
     /// The node's endpoint id.
     pub node_id: PublicKey,
-    /// Its program and version.
+    /// The node's program and version.
     pub agent: String,
-    /// Its network.
+    /// The tag of the node's network.
     pub network_tag: NetworkTag,
-    /// What it runs: `gossip`, `dht`, …
+    /// The enabled features: `gossip`, `dht`, …
     pub features: Vec<String>,
-    /// How many peers its table holds, itself not counted.
+    /// The number of peers in the node's table, excluding the node.
     pub table_size: u64,
-    /// Its own newest announcement.
+    /// The node's latest announcement.
     pub announcement: A,
 }
 
@@ -214,27 +215,27 @@ impl About<UnverifiedAnnouncement> {
     }
 }
 
-/// How the responder knows a peer.
+/// The way in which the responder learned of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// It is the responder itself.
+    /// The entry is the responder's own.
     Own,
-    /// Its announcement came through gossip.
+    /// The announcement arrived by gossip.
     Gossip,
-    /// This peer told it, in answer to a query.
+    /// The announcement arrived by RPC from this peer.
     Told(PublicKey),
 }
 
-/// One entry of a table: the signed original, and what the responder adds of its own knowledge.
+/// A peer table entry: a signed announcement and the responder's unsigned metadata.
 #[derive(Debug, Clone)]
 pub struct PeerEntry<A> {
     /// The announcement.
     pub announcement: A,
-    /// How long ago the responder last heard of it.
+    /// The time since the responder last heard from the peer.
     pub age: Duration,
-    /// How the responder knows it.
+    /// The way in which the responder learned of the peer.
     pub source: Source,
-    /// How long ago the responder last dialled it and was answered, if ever.
+    /// The time since the responder last dialled the peer successfully, if ever.
     pub verified_age: Option<Duration>,
 }
 
@@ -254,21 +255,22 @@ impl<A: Borrow<SignedAnnouncement>> PeerEntry<A> {
     }
 }
 
-/// An item of a page whose announcement is still bytes: enough to see whether one holds the same already.
-/// To decode an announcement takes a hundred times as long, most of it for the author's key.
+/// A page item whose announcement is still encoded, which is enough to detect duplicates.
+///
+/// Decoding the announcement takes about 100 times as long, mostly to decompress the author's key.
 #[derive(Debug, Clone, Copy)]
 pub struct SealedEntry<'a> {
     /// The announcement's signature and body, undecoded.
     pub signed: &'a [u8],
-    /// How long ago the responder last heard of it.
+    /// The time since the responder last heard from the peer.
     pub age: Duration,
-    /// How long ago the responder last dialled it and was answered, if ever.
+    /// The time since the responder last dialled the peer successfully, if ever.
     pub verified_age: Option<Duration>,
     source: wire::Source,
 }
 
 impl<'a> SealedEntry<'a> {
-    /// Decodes an item of a page but for the announcement, and whether the source is a key.
+    /// Decodes a page item, without decoding the announcement or validating the source's key.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let wire::PeerEntry::V1(v1) = wire::decode(bytes, MAX_ENTRY_LEN, 1)?;
         Ok(Self {
@@ -279,12 +281,12 @@ impl<'a> SealedEntry<'a> {
         })
     }
 
-    /// Whose announcement it claims to be. The id needn't be a key; `None` if there can be none.
+    /// Returns the claimed author, which may not be a valid key, or `None` if it cannot be read.
     pub fn claimed_author(&self) -> Option<[u8; 32]> {
         claimed_author(self.signed)
     }
 
-    /// Who told the responder of it, if somebody did. The id needn't be a key.
+    /// Returns the peer in [`Source::Told`], if that is the source. The id may not be a valid key.
     pub fn claimed_teller(&self) -> Option<[u8; 32]> {
         match self.source {
             wire::Source::Told(by) => Some(by),
@@ -323,7 +325,7 @@ impl PeerEntry<UnverifiedAnnouncement> {
         })
     }
 
-    /// Checks the announcements' signatures, each by itself, in less time than one after the other.
+    /// Calls [`Self::verify`] on each entry, and returns the results in the same order.
     pub fn verify_all(
         entries: Vec<Self>,
     ) -> Vec<Result<PeerEntry<SignedAnnouncement>, BadSignature>> {
@@ -335,16 +337,16 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// One page of a table: items behind each other, each with its length in front.
+/// One page of a response: a sequence of length-prefixed items.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeersPage {
     items: Items,
-    /// Whether another page follows. A stream that ends after `true` was cut off.
+    /// Whether another page follows. A stream that ends after `true` is truncated.
     pub more: bool,
 }
 
-/// What a page takes besides its items: variant, length of the items, `more`. The length of what
-/// fits into [`MAX_RESPONSE_LEN`] is a varint of at most three bytes.
+/// Bytes in a page besides its items: the variant, the items' length (a varint of at most three
+/// bytes within [`MAX_RESPONSE_LEN`]) and `more`.
 pub(crate) const PAGE_OVERHEAD: usize = 1 + 3 + 1;
 
 impl PeersPage {
@@ -354,26 +356,26 @@ impl PeersPage {
         self.items.push(item, MAX_RESPONSE_LEN - PAGE_OVERHEAD)
     }
 
-    /// The items, undecoded. Ends after the first error, which is a length that lies.
+    /// Returns the encoded items. Ends after the first error, which is an invalid length prefix.
     pub fn items(&self) -> impl Iterator<Item = Result<&[u8], DecodeError>> {
         self.items.iter()
     }
 }
 
-/// How a node is doing: what `id-cli status` shows.
+/// A node's status, as shown by `id-cli status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusReport {
-    /// How long the node has run, in seconds.
+    /// The node's uptime, in seconds.
     pub uptime_secs: u64,
-    /// How many peers its table holds, itself not counted.
+    /// The number of peers in the node's table, excluding the node.
     pub table_size: u64,
-    /// Its neighbours in the gossip topic.
+    /// The node's gossip neighbours.
     pub neighbours: Vec<PublicKey>,
-    /// Whether it has lost, or never found, every neighbour.
+    /// Whether the node has no neighbours.
     pub isolated: bool,
-    /// What each way of finding peers last did: `(channel, what)`.
+    /// The latest status of each discovery channel: `(channel, status)`.
     pub channels: Vec<(String, String)>,
-    /// What was counted since the start: `(counter, count)`.
+    /// The counters since startup: `(name, count)`.
     pub counters: Vec<(String, u64)>,
 }
 
@@ -413,8 +415,8 @@ impl StatusReport {
     }
 }
 
-/// What an item takes in memory is more than what it takes on the wire: a string of no bytes takes
-/// one there, and 24 here.
+/// Bounds a list's length, because items grow when decoded: an empty string takes 1 byte on the
+/// wire and 24 in memory.
 pub(crate) fn check_len<T>(list: &[T], field: &'static str) -> Result<(), DecodeError> {
     match list.len() {
         0..=MAX_LIST_LEN => Ok(()),

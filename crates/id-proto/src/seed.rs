@@ -54,8 +54,9 @@ impl fmt::Display for Seed {
 
 /// A comma-separated list of peers and seeds, as `--bootstrap` takes it.
 ///
-/// Lists that [`PeerRef::parse_list`] accepts keep their meaning: an `IP:PORT` directly after `ID` or `ID@IP:PORT` is another
-/// address of that peer. A single word without a port is rejected, because it is more likely a truncated id than a host.
+/// Lists that [`PeerRef::parse_list`] accepts keep their meaning: an `IP:PORT` directly after `ID`
+/// or `ID@IP:PORT` is another address of that peer. A single word without a port is rejected,
+/// because it is more likely a truncated id than a host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BootstrapList {

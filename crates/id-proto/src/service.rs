@@ -133,37 +133,37 @@ impl RpcRequest {
     }
 }
 
-/// Asks who answers.
+/// A request for the server's identity and protocol versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoamiRequest {
     /// Proof of membership; needed on a private network.
     pub proof: Option<MembershipProof>,
 }
 
-/// Asks for the table.
+/// A request for the peer table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListPeersRequest {
     /// Proof of membership; needed on a private network.
     pub proof: Option<MembershipProof>,
-    /// How many entries the caller wants at most.
+    /// The maximum number of entries to return.
     pub max_entries: u32,
 }
 
-/// Asks for the node's state.
+/// A request for the server's [`StatusReport`](crate::StatusReport).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusRequest {
     /// Proof of membership; needed on a private network.
     pub proof: Option<MembershipProof>,
 }
 
-/// Asks who brought the peers of the table.
+/// A request for the server's [`IntroducersReport`](crate::IntroducersReport).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IntroducersRequest {
     /// Proof of membership; needed on a private network.
     pub proof: Option<MembershipProof>,
 }
 
-/// Asks what the node knows of one peer.
+/// A request for the server's [`Explanation`](crate::Explanation) of one peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExplainRequest {
     /// Proof of membership; needed on a private network.
@@ -172,18 +172,18 @@ pub struct ExplainRequest {
 }
 
 impl ExplainRequest {
-    /// Asks about `node_id`.
+    /// Creates a request about `node_id`.
     pub fn new(proof: Option<MembershipProof>, node_id: &PublicKey) -> Self {
         Self { proof, node_id: *node_id.as_bytes() }
     }
 
-    /// Whom it is about. An error if it is nobody: the bytes came undecoded.
+    /// Returns the peer's id, or an error if the received bytes are not a valid key.
     pub fn node_id(&self) -> Result<PublicKey, DecodeError> {
         decode_key(&self.node_id, "node_id")
     }
 }
 
-/// Hands announcements to a node: as many signed originals as fit.
+/// A request that submits signed announcements to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscoverRequest {
     /// Proof of membership; needed on a private network.
@@ -191,39 +191,40 @@ pub struct DiscoverRequest {
     items: Items,
 }
 
-/// What such a request takes besides its items: variant, proof, length of the items. The length of
-/// what fits into [`MAX_REQUEST_LEN`] is a varint of at most two bytes.
+/// Bytes in a request besides its items: the variant, the proof, and the items' length (a varint of
+/// at most two bytes within [`MAX_REQUEST_LEN`]).
 const DISCOVER_OVERHEAD: usize = 1 + 33 + 2;
 
 impl DiscoverRequest {
-    /// One that hands over nothing yet.
+    /// Creates an empty request.
     pub fn new(proof: Option<MembershipProof>) -> Self {
         Self { proof, items: Items::default() }
     }
 
-    /// Appends an announcement if it still fits into [`MAX_REQUEST_LEN`]. Returns whether it did; an
-    /// empty request has room for any.
+    /// Appends an announcement if it still fits into [`MAX_REQUEST_LEN`], and returns whether it
+    /// did. Any announcement fits into an empty request.
     #[must_use]
     pub fn push(&mut self, announcement: &SignedAnnouncement) -> bool {
         self.items.push(announcement.bytes(), MAX_REQUEST_LEN - DISCOVER_OVERHEAD)
     }
 
-    /// The announcements, undecoded. Ends after the first error, which is a length that lies.
+    /// Returns the encoded announcements. Ends after the first error, which is an invalid length
+    /// prefix.
     pub fn items(&self) -> impl Iterator<Item = Result<&[u8], DecodeError>> {
         self.items.iter()
     }
 }
 
-/// Asks for the peers that are suspected or gone.
+/// A request for the suspected and departed peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatesRequest {
     /// Proof of membership; needed on a private network.
     pub proof: Option<MembershipProof>,
-    /// How many the caller wants at most.
+    /// The maximum number of entries to return.
     pub max_entries: u32,
 }
 
-/// Asks a node to forget a peer.
+/// A request to remove the record of a departed peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForgetRequest {
     /// Proof of membership; needed on a private network.
@@ -232,37 +233,41 @@ pub struct ForgetRequest {
 }
 
 impl ForgetRequest {
-    /// Asks to forget `node_id`.
+    /// Creates a request to forget `node_id`.
     pub fn new(proof: Option<MembershipProof>, node_id: &PublicKey) -> Self {
         Self { proof, node_id: *node_id.as_bytes() }
     }
 
-    /// Whom it is about. An error if it is nobody: the bytes came undecoded.
+    /// Returns the peer's id, or an error if the received bytes are not a valid key.
     pub fn node_id(&self) -> Result<PublicKey, DecodeError> {
         decode_key(&self.node_id, "node_id")
     }
 }
 
-/// Asks for the network's [`Keyring`](crate::Keyring). The first item of the answer are the ids of the operators whose keyrings the
-/// node takes over, behind each other. Those behind it are the parts of its signed keyring; none, if it has no newer one.
+/// A request for the network's [`Keyring`](crate::Keyring).
+///
+/// The response's first item is the concatenated ids of the operators that the server trusts. The
+/// remaining items are the chunks of its signed keyring, and are absent unless that is newer than
+/// `version`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyringRequest {
-    /// Proof of membership, by whichever secret of the network the caller knows.
+    /// Proof of membership, made with any of the network's secrets.
     pub proof: Option<MembershipProof>,
-    /// The version that the caller has; 0 if it has none.
+    /// The version of the caller's keyring, or 0 if it has none.
     pub version: u64,
 }
 
-/// Asks a node to change the secrets of its network.
+/// A request to change the network's secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSecretsRequest {
     /// Proof of membership; needed on a private network.
     pub proof: Option<MembershipProof>,
-    /// What is to be changed.
+    /// The change to apply.
     pub change: SecretChange,
 }
 
-/// A request for mutual authentication. The server's proof is [`Network::prove`](crate::Network::prove) with the roles swapped.
+/// A request for mutual authentication. The server's proof is
+/// [`Network::prove`](crate::Network::prove) with the roles swapped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthenticateRequest {
     /// Proof of membership; needed on a private network.

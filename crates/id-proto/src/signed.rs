@@ -1,8 +1,7 @@
-//! A statement and its author's signature, as the exact bytes that were signed.
+//! Signed statements, stored as the exact bytes that were signed.
 //!
-//! `signed = signature (64 bytes) ‖ body`, and the signature is over `domain ‖ body`. The bytes
-//! received are kept and passed on; nothing is ever encoded anew, because an encoding that means
-//! the same needn't be the same bytes.
+//! `signed = signature (64 bytes) ‖ body`, and the signature covers `domain ‖ body`. Received bytes
+//! are stored and forwarded unchanged, because re-encoding a value may produce different bytes.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -15,30 +14,30 @@ use crate::{
     network::NetworkTag,
 };
 
-/// What a node says of itself and signs: an announcement or a leave.
+/// A message that a node signs: an announcement, a leave or a suspicion.
 pub trait Statement: sealed::DecodeWithKey + Sized {
-    /// Goes before the body when it is signed, so that one kind can't be passed off as another.
+    /// The domain separator, prepended to the body before signing.
     const DOMAIN: &'static [u8];
 
-    /// The key that must have signed.
+    /// Returns the key that must have signed the statement.
     fn author(&self) -> PublicKey;
 
-    /// The statement's place among all that its author ever said: unix milliseconds, growing.
+    /// Returns the author's sequence number: Unix milliseconds, strictly increasing.
     fn seq(&self) -> u64;
 
-    /// The network it is meant for.
+    /// Returns the tag of the statement's network.
     fn network_tag(&self) -> NetworkTag;
 
-    /// When it was made by its author's clock, in unix seconds.
+    /// Returns the creation time by the author's clock, in Unix seconds.
     fn timestamp_secs(&self) -> u64;
 
-    /// How long after its timestamp it may still be news.
+    /// Returns how long after its timestamp the statement remains valid.
     fn lifetime(&self) -> Duration;
 
-    /// The bytes to sign.
+    /// Encodes the body to be signed.
     fn encode_body(&self) -> Result<Vec<u8>, SignError>;
 
-    /// The statement in `body`, with every field in its bounds.
+    /// Decodes a body and checks the bounds of every field.
     fn decode_body(body: &[u8]) -> Result<Self, DecodeError> {
         Self::decode_with_key(body).map(|(statement, _)| statement)
     }
@@ -50,27 +49,26 @@ pub(crate) mod sealed {
     use crate::error::DecodeError;
 
     pub trait DecodeWithKey: Sized {
-        /// The statement, and its author's key as the point that it is.
+        /// Decodes a body, and also returns the author's decompressed key.
         fn decode_with_key(body: &[u8]) -> Result<(Self, VerifyingKey), DecodeError>;
     }
 }
 
 pub(crate) const SIGNATURE_LEN: usize = Signature::LENGTH;
 
-/// A statement that decodes and is in bounds, but may be anybody's: the signature is not checked.
+/// A decoded statement whose signature has not been verified.
 ///
-/// It exists so that cheap checks can come before the expensive one.
+/// This type lets a receiver run cheap checks before the expensive one.
 #[derive(Clone)]
 pub struct Unverified<T> {
     bytes: Arc<[u8]>,
     statement: Arc<T>,
-    /// The author's key. A [`PublicKey`] is checked to be a point and then only keeps the bytes; to
-    /// compute the point again is a tenth of what a verification takes. Boxed, being larger than all
-    /// the rest.
+    /// The author's decompressed key. [`PublicKey`] stores only the compressed form, and
+    /// decompressing it again would add a tenth to each verification. Boxed because of its size.
     key: Arc<VerifyingKey>,
 }
 
-/// A statement that its author signed, with the original bytes. A copy shares both.
+/// A statement with a valid signature, and its original bytes. Cheap to clone.
 #[derive(Clone)]
 pub struct Signed<T> {
     bytes: Arc<[u8]>,
@@ -106,12 +104,12 @@ impl<T: Statement> Unverified<T> {
         many.into_iter().map(Self::verify).collect()
     }
 
-    /// The bytes as they came: signature and body.
+    /// Returns the received bytes: signature and body.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// What it claims to say.
+    /// Returns the statement, which may be forged.
     pub fn claimed(&self) -> &T {
         &self.statement
     }
@@ -127,7 +125,7 @@ impl<T: Statement> Signed<T> {
         Self::sign_body(statement, &body, key)
     }
 
-    /// Signs `body`, which says what `statement` does.
+    /// Signs `body`, which must be an encoding of `statement`.
     pub(crate) fn sign_body(statement: T, body: &[u8], key: &SecretKey) -> Result<Self, SignError> {
         let len = SIGNATURE_LEN + body.len();
         if len > MAX_SIGNED_LEN {
@@ -138,12 +136,12 @@ impl<T: Statement> Signed<T> {
         Ok(Self { bytes: bytes.into(), statement: Arc::new(statement) })
     }
 
-    /// The signed original: signature and body.
+    /// Returns the original bytes: signature and body.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// What the author said.
+    /// Returns the statement.
     pub fn statement(&self) -> &T {
         &self.statement
     }

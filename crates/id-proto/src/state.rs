@@ -1,29 +1,30 @@
-//! Where a peer is, as far as a node knows: the same five states in events, answers and documents.
+//! The peer states shared by events, responses and JSON documents.
 
 use std::fmt;
 
-/// Where a peer is, as far as a node knows.
+/// A peer's liveness, as seen by one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum PeerState {
-    /// It is there.
+    /// The peer is present.
     Here,
-    /// Somebody who was connected to it doesn't hear it any more. Within seconds it is here or lost, as a rule.
+    /// A neighbour has lost contact with the peer. Usually resolves to `Here` or `Lost` within
+    /// seconds.
     Suspected,
-    /// The node hears nobody, so it may be cut off itself.
+    /// The node has lost contact with all peers, and may itself be partitioned.
     OutOfReach,
-    /// It went without a goodbye.
+    /// The peer disappeared without sending a leave.
     Lost,
-    /// It said goodbye.
+    /// The peer sent a leave.
     Left,
 }
 
 impl PeerState {
-    /// Every state.
+    /// All states.
     pub const ALL: &[Self] =
         &[Self::Here, Self::Suspected, Self::OutOfReach, Self::Lost, Self::Left];
 
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Here => "here",
@@ -34,12 +35,12 @@ impl PeerState {
         }
     }
 
-    /// The state of that name.
+    /// Parses a name returned by [`Self::as_str`].
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|state| state.as_str() == name)
     }
 
-    /// Whether the peer counts as present. Peers in any other state are gone.
+    /// Returns whether the state is `Here` or `Suspected`. A peer in any other state has departed.
     pub fn is_present(self) -> bool {
         matches!(self, Self::Here | Self::Suspected)
     }

@@ -1,4 +1,4 @@
-//! Which peers of a node aren't simply there, and since when.
+//! Items of the response to `States`.
 
 use std::time::Duration;
 
@@ -13,14 +13,15 @@ use crate::{
     wire,
 };
 
-/// A peer that is suspected or gone: an item of the answer to [`RpcRequest::States`](crate::RpcRequest::States).
+/// A suspected or departed peer: an item of the response to
+/// [`RpcRequest::States`](crate::RpcRequest::States).
 #[derive(Debug, Clone)]
 pub struct StatedPeer<A> {
-    /// The last announcement that was heard of it, and how the responder knew it.
+    /// The responder's last table entry for the peer.
     pub entry: PeerEntry<A>,
-    /// Where it is, as far as the responder knows.
+    /// The peer's state at the responder.
     pub state: PeerState,
-    /// For how long it is gone; zero for a peer that is there.
+    /// The time since the peer departed, or zero if it is present.
     pub gone_for: Duration,
 }
 
@@ -37,8 +38,8 @@ impl StatedPeer<SignedAnnouncement> {
 }
 
 impl StatedPeer<UnverifiedAnnouncement> {
-    /// Decodes an item of a page; the announcement's signature is not yet checked. `None` if this release doesn't know the
-    /// state.
+    /// Decodes a page item without verifying the announcement. Returns `None` if the state is
+    /// unknown to this release.
     pub fn decode(bytes: &[u8]) -> Result<Option<Self>, DecodeError> {
         let wire::StatedPeer::V1(v1) = wire::decode(bytes, MAX_STATED_LEN, 1)?;
         let entry = PeerEntry::decode(v1.entry)?;

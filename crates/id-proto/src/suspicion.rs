@@ -1,4 +1,4 @@
-//! What a node says of a neighbour that it doesn't hear any more.
+//! Suspicions, for SWIM-style failure detection.
 
 use std::time::Duration;
 
@@ -19,20 +19,20 @@ pub type SignedSuspicion = Signed<Suspicion>;
 /// A suspicion whose signature is not yet checked.
 pub type UnverifiedSuspicion = Unverified<Suspicion>;
 
-/// "I don't hear this peer any more": from a node that was connected to it, or has just dialled it in vain.
+/// A report that a peer may have failed, by a node that lost contact with it or failed to dial it.
 ///
-/// The suspect refutes it by a newer announcement. By itself it proves nothing.
+/// The suspect refutes it with a newer announcement. A suspicion alone does not prove failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suspicion {
-    /// Who suspects.
+    /// The reporting node.
     pub node_id: PublicKey,
-    /// When it was made by the author's clock, in unix seconds.
+    /// The creation time by the author's clock, in Unix seconds.
     pub timestamp_secs: u64,
-    /// The statement's place among all that its author ever said.
+    /// The author's sequence number, shared with its other statements.
     pub seq: u64,
-    /// The network it is meant for.
+    /// The tag of the author's network.
     pub network_tag: NetworkTag,
-    /// Who is silent.
+    /// The suspected peer.
     pub suspect: PublicKey,
     /// The sequence number of the suspect's newest announcement that the author knows.
     pub suspect_seq: u64,

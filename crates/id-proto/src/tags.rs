@@ -1,46 +1,46 @@
-//! Tags: what nodes say of themselves in their operators' or programs' own words, such as `role=db`.
+//! Tags: key-value metadata that a node announces, such as `role=db`.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use crate::limits::{MAX_TAG_KEY_LEN, MAX_TAG_VALUE_LEN, MAX_TAGS_LEN};
 
-/// What the length of a key and that of a value take, in bytes.
+/// Bytes for the length prefixes of a key and a value.
 const LENGTHS: usize = 2;
 
-/// The tags of one node: keys with a value each, in the order of the keys.
+/// A node's tags, sorted by key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tags(BTreeMap<String, String>);
 
-/// Why something is no tag, or one too many.
+/// An error indicating an invalid tag, or tags that exceed the size limit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TagError {
-    /// There is no `=` in it.
-    #[error("`{0}`: KEY=VALUE is expected")]
+    /// The item has no `=`.
+    #[error("invalid tag {0:?}: expected KEY=VALUE")]
     NoValue(String),
-    /// The key is empty, too long, or has other characters than those allowed.
+    /// The key is empty, too long, or contains a disallowed character.
     #[error(
-        "`{0}` is no key of a tag: 1 to {MAX_TAG_KEY_LEN} ASCII letters, digits and . _ - / : are expected"
+        "invalid tag key {0:?}: expected 1 to {MAX_TAG_KEY_LEN} ASCII letters, digits or . _ - / :"
     )]
     Key(String),
     /// The value is too long, or has control characters.
     #[error(
-        "the value of `{0}` is longer than {MAX_TAG_VALUE_LEN} bytes, or has control characters"
+        "invalid value for tag {0:?}: expected at most {MAX_TAG_VALUE_LEN} bytes without control characters"
     )]
     Value(String),
     /// All keys and values together are too long.
     #[error(
-        "the tags take {0} bytes, two for each tag besides its text; at most {MAX_TAGS_LEN} are possible"
+        "tags too long: {0} bytes (keys, values and 2 for each tag), the limit is {MAX_TAGS_LEN}"
     )]
     TooMany(usize),
 }
 
 impl Tags {
-    /// Those of `pairs`; of two with one key, the last.
+    /// Creates tags from key-value pairs. The last value of a duplicate key wins.
     ///
     /// # Errors
     ///
-    /// If one of them is no tag, or if they are too many to be announced.
+    /// Fails if a key or value is invalid, or if the tags exceed [`MAX_TAGS_LEN`].
     pub fn new<K: Into<String>, V: Into<String>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, TagError> {
@@ -58,23 +58,23 @@ impl Tags {
         }
     }
 
-    /// The value of a key, if there is one.
+    /// Returns the value of `key`.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
     }
 
-    /// Keys and values, in the order of the keys.
+    /// Returns the key-value pairs, sorted by key.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no tags.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// `role=db,version=1.2`. What follows a comma and has no `=` belongs to the value before it.
+/// Parses `role=db,version=1.2`. An item without `=` continues the preceding value.
 impl FromStr for Tags {
     type Err = TagError;
 
@@ -104,7 +104,7 @@ impl fmt::Display for Tags {
     }
 }
 
-/// Whether a tag that somebody announces is one.
+/// Returns whether a received key and value are valid.
 pub(crate) fn is_tag(key: &str, value: &str) -> bool {
     is_key(key) && is_value(value)
 }
@@ -118,17 +118,17 @@ fn is_value(value: &str) -> bool {
     value.len() <= MAX_TAG_VALUE_LEN && !value.contains(char::is_control)
 }
 
-/// What is wanted of a peer's tags: `role=db`, `role` (whatever its value), `role!=db` or `!role`.
+/// A condition on a peer's tags: `role=db`, `role` (any value), `role!=db` or `!role`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TagFilter {
     key: String,
-    /// `None`: any.
+    /// `None` matches any value.
     value: Option<String>,
     is_wanted: bool,
 }
 
 impl TagFilter {
-    /// Whether a peer is wanted for whom `get` returns the value of a key.
+    /// Returns whether a peer matches. `get` looks up the peer's value for a key.
     pub fn matches<'a>(&self, get: impl FnOnce(&str) -> Option<&'a str>) -> bool {
         let is_there = match (&self.value, get(&self.key)) {
             (_, None) => false,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_tags_and_tags_are_text() {
+    fn text_form_round_trips() {
         for (text, read) in [
             ("role=db", "role=db"),
             (" version = 1.2 , role=db,", "role=db,version=1.2"),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_tag_is_refused() {
+    fn invalid_tags_are_rejected() {
         assert_eq!(tags("role"), Err(TagError::NoValue("role".to_owned())));
         for key in ["", "a b", "rôle", "a\n", &"k".repeat(MAX_TAG_KEY_LEN + 1)] {
             assert_eq!(Tags::new([(key, "")]), Err(TagError::Key(key.to_owned())));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn filter_wants_a_key_a_value_or_neither() {
+    fn filter_matches_key_value_and_negation() {
         let tagged: Tags = "role=db,canary=".parse().unwrap();
         let matches = |filter: &str| {
             let filter: TagFilter = filter.parse().unwrap();

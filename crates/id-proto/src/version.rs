@@ -1,37 +1,40 @@
-//! Protocol versions and the registry of every number on the wire.
+//! Protocol versions and the registry of variant numbers.
 //!
-//! A number once used is never used again. What is removed stays in the list, with the release
-//! that removed it.
+//! A number is never reused. A removed variant stays in the registry, with the release that removed
+//! it.
 
 /// The ALPN of the RPC.
 pub const META_ALPN: &[u8] = b"id/meta/1";
 
-/// The versions of the RPC protocol; the variants' docs are its history.
+/// A version of the RPC protocol, documented by the requests that it adds.
+///
+/// The releases at commits 9d15a8b and a7b9fe7 support versions 1 to 4, and ec6c41b versions 1 to
+/// 6. All three report the program version 0.1.0. Release 0.1.1 adds version 7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ProtocolVersion {
-    /// 0.1.0: `Whoami`, `ListPeers`, `Status`.
+    /// Adds `Whoami`, `ListPeers`, `Status`.
     V1 = 1,
-    /// 0.1.0: `Introducers`, `Explain`.
+    /// Adds `Introducers`, `Explain`.
     V2 = 2,
-    /// 0.1.0: `Discover`.
+    /// Adds `Discover`.
     V3 = 3,
-    /// 0.1.0: `Put`, `Get`, `List`, `Delete`, `Rename`, `Copy`, `Find`.
+    /// Adds `Put`, `Get`, `List`, `Delete`, `Rename`, `Copy`, `Find`.
     V4 = 4,
-    /// 0.1.0: `States`, `Forget`.
+    /// Adds `States`, `Forget`.
     V5 = 5,
-    /// 0.1.0: `Keyring`, `ChangeSecrets`.
+    /// Adds `Keyring`, `ChangeSecrets`.
     V6 = 6,
-    /// 0.1.0: `Authenticate`.
+    /// Adds `Authenticate`.
     V7 = 7,
 }
 
 impl ProtocolVersion {
-    /// Every version that this release speaks, oldest first.
+    /// All versions that this release supports, oldest first.
     pub const ALL: &[Self] =
         &[Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6, Self::V7];
 
-    /// The number in `Whoami`'s answer.
+    /// Returns the number used in the response to `Whoami`.
     pub const fn number(self) -> u16 {
         self as u16
     }
@@ -40,7 +43,7 @@ impl ProtocolVersion {
 /// A wire enum and its variants by number: the index is the number.
 #[derive(Debug, Clone, Copy)]
 pub struct WireEnum {
-    /// What the enum is called in docs/protocol.md.
+    /// The enum's name in docs/protocol.md.
     pub name: &'static str,
     /// The variants, in the order of their numbers.
     pub variants: &'static [&'static str],

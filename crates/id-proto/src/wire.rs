@@ -1,6 +1,6 @@
-//! How domain types look on the wire. Private: only `encode` and `decode` of each type come here.
+//! Wire representations of the public types, used only by their `encode` and `decode` methods.
 //!
-//! Every enum is append-only, and its variants' order is its numbering (docs/protocol.md).
+//! Every enum is append-only, and a variant's position is its number (docs/protocol.md).
 
 use std::{
     fmt,
@@ -78,14 +78,14 @@ pub(crate) enum Gossip<'a> {
 }
 
 impl<'a> Gossip<'a> {
-    /// The signed statement, of whatever kind.
+    /// Returns the signed statement.
     pub(crate) fn signed(&self) -> &'a Bytes {
         let (Self::Announce(signed) | Self::Leave(signed) | Self::Suspect(signed)) = self;
         signed
     }
 }
 
-/// What the bodies of all kinds begin with.
+/// The prefix that all statement bodies share.
 #[derive(Deserialize)]
 pub(crate) enum Head {
     V1([u8; 32]),
@@ -96,21 +96,22 @@ enum Addr<'a> {
     Relay(&'a str),
     V4([u8; 4], u16),
     V6([u8; 16], u16),
-    /// No address: what the author understands, a bit each. Releases that don't know it skip it.
+    /// Extension: the author's capability bits. Older releases skip it.
     Capabilities(u64),
-    /// No address: some of its author's tags, key and value each.
+    /// Extension: some of the author's tags, as key-value pairs.
     #[serde(borrow)]
     Tags(Vec<(&'a str, &'a str)>),
-    /// No address: the version of the keyring that the author has.
+    /// Extension: the version of the author's keyring.
     Keyring(u64),
 }
 
-/// How many kinds of [`Addr`] are addresses. The others are skipped unread, as by releases that don't know them.
+/// Number of [`Addr`] variants that are addresses. Address decoding skips the others unread, as
+/// older releases do.
 const N_ADDR_KINDS: usize = 3;
-/// How many kinds there are.
+/// Number of [`Addr`] variants, extensions included.
 const N_ITEM_KINDS: usize = 6;
 
-/// The author answers whoever suspects it.
+/// Capability bit: the author refutes suspicions.
 const REFUTES: u64 = 1;
 
 #[derive(Serialize, Deserialize)]
@@ -124,7 +125,7 @@ pub(crate) struct AboutV1<'a> {
     pub(crate) node_id: [u8; 32],
     pub(crate) agent: &'a str,
     pub(crate) network_tag: [u8; 16],
-    #[serde(borrow, deserialize_with = "few")]
+    #[serde(borrow, deserialize_with = "bounded_list")]
     pub(crate) features: Vec<&'a str>,
     pub(crate) table_size: u64,
     #[serde(borrow)]
@@ -179,12 +180,12 @@ pub(crate) enum StatusReport<'a> {
 pub(crate) struct StatusV1<'a> {
     pub(crate) uptime_secs: u64,
     pub(crate) table_size: u64,
-    #[serde(borrow, deserialize_with = "few")]
+    #[serde(borrow, deserialize_with = "bounded_list")]
     pub(crate) neighbours: Vec<&'a Bytes>,
     pub(crate) isolated: bool,
-    #[serde(borrow, deserialize_with = "few")]
+    #[serde(borrow, deserialize_with = "bounded_list")]
     pub(crate) channels: Vec<(&'a str, &'a str)>,
-    #[serde(borrow, deserialize_with = "few")]
+    #[serde(borrow, deserialize_with = "bounded_list")]
     pub(crate) counters: Vec<(&'a str, u64)>,
 }
 
@@ -198,7 +199,7 @@ pub(crate) enum IntroducersReport<'a> {
 pub(crate) struct IntroducersV1<'a> {
     pub(crate) table_size: u64,
     pub(crate) n_introducers: u64,
-    #[serde(borrow, deserialize_with = "few")]
+    #[serde(borrow, deserialize_with = "bounded_list")]
     pub(crate) introducers: Vec<&'a Bytes>,
 }
 
@@ -297,7 +298,7 @@ pub(crate) struct DiscoverReportV1<'a> {
     pub(crate) n_new: u64,
     pub(crate) n_newer: u64,
     pub(crate) n_known: u64,
-    #[serde(borrow, deserialize_with = "few")]
+    #[serde(borrow, deserialize_with = "bounded_list")]
     pub(crate) refused: Vec<(&'a str, u64)>,
 }
 
@@ -338,9 +339,9 @@ pub(crate) struct KeyringV1<'a> {
     pub(crate) operator: [u8; 32],
     pub(crate) version: u64,
     pub(crate) topic: &'a str,
-    #[serde(borrow, deserialize_with = "few")]
+    #[serde(borrow, deserialize_with = "bounded_list")]
     pub(crate) secrets: Vec<(&'a str, SecretState)>,
-    /// Node ids behind each other, as in `members`.
+    /// Concatenated node ids, as in `members`.
     #[serde(borrow)]
     pub(crate) excluded: &'a Bytes,
     #[serde(borrow)]
@@ -368,16 +369,16 @@ pub(crate) struct TicketPeer {
     pub(crate) addrs: Vec<ByteBuf>,
 }
 
-/// Reads a list, and keeps at most one item more than [`MAX_LIST_LEN`], which shows that it has too
-/// many. Serde would make room for as many as the length says: in 64 KiB, for a mebibyte of them.
-fn few<'de, D, T>(from: D) -> Result<Vec<T>, D::Error>
+/// Deserializes a list, keeping at most [`MAX_LIST_LEN`] + 1 items so that overflow is detectable.
+/// Serde's default would allocate by the claimed length: up to 1 MiB for 64 KiB of input.
+fn bounded_list<'de, D, T>(from: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de>,
 {
-    struct Few<T>(PhantomData<T>);
+    struct BoundedList<T>(PhantomData<T>);
 
-    impl<'de, T: Deserialize<'de>> Visitor<'de> for Few<T> {
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedList<T> {
         type Value = Vec<T>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -395,13 +396,13 @@ where
         }
     }
 
-    from.deserialize_seq(Few(PhantomData))
+    from.deserialize_seq(BoundedList(PhantomData))
 }
 
-/// What the number of a variant takes in its shortest encoding; no enum has more than 128.
+/// Encoded length of a variant number. No enum has more than 128 variants.
 pub(crate) const VARIANT_LEN: usize = 1;
 
-/// How many bytes the shortest encoding of `number` takes: seven bits a byte, and one at least.
+/// Returns the length of the shortest varint encoding of `number`.
 pub(crate) fn varint_len(number: usize) -> usize {
     (usize::BITS - number.leading_zeros()).div_ceil(7).max(1) as usize
 }
@@ -411,7 +412,8 @@ pub(crate) fn encode<T: Serialize>(wire: &T) -> Vec<u8> {
     postcard::to_stdvec(wire).expect("a wire type encodes into memory")
 }
 
-/// Decodes a wire enum of `n_variants` known variants strictly: bounded, known, nothing behind it.
+/// Decodes a wire enum with `n_variants` known variants. Rejects input longer than `max`, unknown
+/// variants and trailing bytes.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(
     bytes: &'a [u8],
     max: usize,
@@ -431,7 +433,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(
     }
 }
 
-/// Encodes an address. `None` for the kinds that this protocol has no variant for.
+/// Encodes an address. Returns `None` if it is too long or the protocol has no variant for it.
 pub(crate) fn encode_addr(addr: &TransportAddr) -> Option<Vec<u8>> {
     let bytes = match addr {
         TransportAddr::Relay(url) => encode(&Addr::Relay(url.as_str())),
@@ -442,8 +444,8 @@ pub(crate) fn encode_addr(addr: &TransportAddr) -> Option<Vec<u8>> {
     (bytes.len() <= MAX_ADDR_LEN).then_some(bytes)
 }
 
-/// Decodes one address; `Ok(None)` for a kind that a newer release invented, and for a relay whose
-/// URL our parser refuses: whether a statement is accepted must not hang on a parser of URLs.
+/// Decodes an address. Returns `Ok(None)` for an unknown variant or an unparsable relay URL,
+/// because a statement's validity must not depend on a URL parser.
 pub(crate) fn decode_addr(bytes: &[u8]) -> Result<Option<TransportAddr>, DecodeError> {
     let addr = match decode(bytes, MAX_ADDR_LEN, N_ADDR_KINDS) {
         Ok(Addr::Relay(url)) => return Ok(url.parse().ok().map(TransportAddr::Relay)),
@@ -460,31 +462,31 @@ pub(crate) fn decode_addr(bytes: &[u8]) -> Result<Option<TransportAddr>, DecodeE
     Ok(Some(addr))
 }
 
-/// What says among the addresses of an announcement that its author refutes suspicions.
+/// Encodes the extension item that advertises refutation of suspicions.
 pub(crate) fn refutes() -> Vec<u8> {
     encode(&Addr::Capabilities(REFUTES))
 }
 
-/// Whether the item among the addresses of an announcement says so.
-pub(crate) fn says_refutes(addr: &[u8]) -> bool {
+/// Returns whether an item of the address list advertises refutation.
+pub(crate) fn decode_refutes(addr: &[u8]) -> bool {
     let item = decode(addr, MAX_ADDR_LEN, N_ITEM_KINDS);
     matches!(item, Ok(Addr::Capabilities(bits)) if bits & REFUTES != 0)
 }
 
-/// What says among the addresses of an announcement which keyring its author has.
+/// Encodes the extension item with the author's keyring version.
 pub(crate) fn keyring(version: u64) -> Vec<u8> {
     encode(&Addr::Keyring(version))
 }
 
-/// The version of a keyring that an item among the addresses of an announcement names.
-pub(crate) fn named_keyring(addr: &[u8]) -> Option<u64> {
+/// Returns the keyring version in an item of the address list, if it has one.
+pub(crate) fn decode_keyring(addr: &[u8]) -> Option<u64> {
     match decode(addr, MAX_ADDR_LEN, N_ITEM_KINDS) {
         Ok(Addr::Keyring(version)) => Some(version),
         _ => None,
     }
 }
 
-/// What says among the addresses of an announcement which tags its author has: as few items as hold them.
+/// Packs tags into as bounded_list extension items as possible.
 pub(crate) fn tags<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Vec<u8>> {
     let mut items: Vec<Vec<(&str, &str)>> = Vec::new();
     for tag in tags {
@@ -503,8 +505,8 @@ pub(crate) fn tags<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Ve
     items.into_iter().map(|item| encode(&Addr::Tags(item))).collect()
 }
 
-/// The tags that an item among the addresses of an announcement names. What is no tag is left out.
-pub(crate) fn named_tags(addr: &[u8]) -> Vec<(&str, &str)> {
+/// Returns the valid tags in an item of the address list.
+pub(crate) fn decode_tags(addr: &[u8]) -> Vec<(&str, &str)> {
     match decode(addr, MAX_ADDR_LEN, N_ITEM_KINDS) {
         Ok(Addr::Tags(tags)) => {
             tags.into_iter().filter(|(key, value)| is_tag(key, value)).collect()

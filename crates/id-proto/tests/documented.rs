@@ -1,10 +1,11 @@
-//! `docs/protocol.md` and its examples say what the code does: their tables and bytes come from the registry, the limits and
-//! the golden vectors. `UPDATE_DOCS=1 cargo test -p id-proto --all-features` rewrites them.
+//! Checks the generated blocks of `docs/protocol.md` and its examples against the registry, the
+//! limits and the golden vectors. `UPDATE_DOCS=1 cargo test -p id-proto --all-features` rewrites
+//! them.
 #![cfg(feature = "service")]
 
 mod published;
 #[path = "signatures/vectors.rs"]
-#[expect(dead_code, reason = "what a signature misses is the business of the tests there")]
+#[expect(dead_code, reason = "only the signature tests use the equations")]
 mod signatures;
 mod vectors;
 
@@ -23,14 +24,14 @@ use id_proto::{
 };
 use vectors::{NETWORKS, NetworkVector, Part, SMALL_ORDER, Vector, unhex};
 
-/// How many bytes of an example go on one line.
+/// Bytes on each line of an example.
 const BYTES_PER_LINE: usize = 16;
 
-/// Where the generated blocks are.
+/// The pages that contain generated blocks.
 const PAGES: [&str; 2] = ["protocol.md", "protocol-examples.md"];
 
 #[test]
-fn the_pages_show_what_the_code_does() {
+fn generated_blocks_are_current() {
     for page in PAGES {
         let written = read(page);
         let expected = blocks().iter().fold(written.clone(), |text, block| block.put_into(&text));
@@ -42,9 +43,8 @@ fn the_pages_show_what_the_code_does() {
     }
 }
 
-/// For those who write the protocol in another language.
 #[test]
-fn the_published_vectors_are_ours() {
+fn published_vectors_are_current() {
     let expected = published::document();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path("protocol.json"), expected).expect("docs/protocol.json can be written");
@@ -55,7 +55,7 @@ fn the_published_vectors_are_ours() {
 }
 
 #[test]
-fn the_pages_have_every_generated_block_once_and_no_other() {
+fn each_generated_block_appears_once() {
     let text = PAGES.map(read).concat();
     let begins = text.lines().filter_map(|l| l.strip_prefix("<!-- ")?.strip_suffix(":begin -->"));
     let mut marked = begins.collect::<Vec<_>>();
@@ -65,9 +65,9 @@ fn the_pages_have_every_generated_block_once_and_no_other() {
     assert_eq!(marked, Vec::from_iter(generated));
 }
 
-/// What a reader makes of the left column is what the code writes.
+/// Parses the examples' hex column as a reader would.
 #[test]
-fn the_hex_of_every_example_is_the_vector_itself() {
+fn example_hex_matches_vectors() {
     for vector in vectors::ALL {
         assert_eq!(read_example(vector.name), vector.bytes(), "{}", vector.name);
     }
@@ -89,7 +89,7 @@ fn read_example(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_document_names_the_fixed_strings() {
+fn spec_names_fixed_strings() {
     let doc = read("protocol.md");
     let kind = <Ticket as iroh_tickets::Ticket>::KIND;
     let alpn = std::str::from_utf8(META_ALPN).unwrap();
@@ -101,7 +101,7 @@ fn the_document_names_the_fixed_strings() {
 }
 
 #[test]
-fn the_document_names_what_goes_before_a_keyring_when_it_is_signed() {
+fn spec_names_keyring_domain() {
     let domain = "id-keyring-v1:";
     assert!(read("protocol.md").contains(&format!("`{domain}`")));
     let keyring = vectors::KEYRING.bytes();
@@ -110,9 +110,9 @@ fn the_document_names_what_goes_before_a_keyring_when_it_is_signed() {
     assert_eq!(signature, signed.to_bytes());
 }
 
-/// That the values are those of the code is the business of `golden.rs`.
+/// `golden.rs` checks that the code derives these values.
 #[test]
-fn the_document_names_the_contexts_that_networks_derive_by() {
+fn spec_names_derivation_contexts() {
     let doc = read("protocol.md");
     type Value = fn(&NetworkVector) -> &'static str;
     let derived: [(&str, Value); 4] = [
@@ -143,7 +143,7 @@ fn path(page: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page)
 }
 
-/// What stands between two markers.
+/// A generated block between two markers.
 struct Block {
     name: String,
     content: String,
@@ -158,7 +158,7 @@ impl Block {
         Self::new(name, format!("```text\n{content}```\n"))
     }
 
-    /// The page with this content between this block's markers, if it has them.
+    /// Returns the page with this block's content replaced, if it has the block.
     fn put_into(&self, page: &str) -> String {
         let (begin, end) =
             (format!("<!-- {}:begin -->\n", self.name), format!("<!-- {}:end -->", self.name));
@@ -209,18 +209,21 @@ fn versions() -> String {
 fn errors() -> String {
     let mut table = "| Code | Name | Meaning |\n|---|---|---|\n".to_owned();
     for (code, meaning) in [
-        (ErrorCode::Unsupported, "the server doesn't know the request, or its version"),
-        (ErrorCode::Malformed, "the bytes are no request"),
+        (ErrorCode::Unsupported, "the server does not support the request or its version"),
+        (ErrorCode::Malformed, "the request is invalid"),
         (ErrorCode::TooLarge, "the request is longer than `MAX_REQUEST_LEN`"),
         (ErrorCode::NotMember, "the network is private, and the proof is missing or wrong"),
-        (ErrorCode::Busy, "the server has too much to do for this caller; ask again later"),
+        (
+            ErrorCode::Busy,
+            "the caller exceeded a rate limit, or the server is overloaded; retry later",
+        ),
         (ErrorCode::Internal, "the server failed"),
-        (ErrorCode::NotOperator, "the server does this for its operators only"),
-        (ErrorCode::NotWriter, "the server changes names for its writers only"),
-        (ErrorCode::NotFound, "the server has no such name, or no name leads to that blob"),
-        (ErrorCode::NameTaken, "the name leads to another blob, which isn't to be replaced"),
-        (ErrorCode::NoBlob, "the server doesn't hold the blob that a name is to lead to"),
-        (ErrorCode::Full, "the server has no room for more names or blobs"),
+        (ErrorCode::NotOperator, "the request is restricted to the server's operators"),
+        (ErrorCode::NotWriter, "the request is restricted to the server's writers"),
+        (ErrorCode::NotFound, "the name does not exist, or the blob has no name"),
+        (ErrorCode::NameTaken, "the name refers to another blob, and `replace` is false"),
+        (ErrorCode::NoBlob, "the server does not store the blob to be named"),
+        (ErrorCode::Full, "the server has reached its limit of names or blobs"),
     ] {
         writeln!(table, "| {} | `{code:?}` | {meaning} |", code.number()).unwrap();
     }
@@ -273,7 +276,7 @@ fn limits_table() -> String {
     table
 }
 
-/// The constants of `limits.rs`, each with what its docs say before they name the origin.
+/// Returns the constants of `limits.rs`, each with its doc comment up to "Origin:".
 fn described_limits() -> Vec<(&'static str, String)> {
     let mut limits = Vec::new();
     let mut doc = String::new();
@@ -315,7 +318,7 @@ fn network(network: &NetworkVector) -> String {
     )
 }
 
-/// One example: a title, then hex on the left and its meaning on the right.
+/// Formats an example: a title, then hex on the left and its meaning on the right.
 fn example(vector: &Vector) -> String {
     let lines = vector.parts.iter().map(part).collect::<String>();
     format!("{}: `{}`\n\n```text\n{lines}```\n", vector.title, vector.name)

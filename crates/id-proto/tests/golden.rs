@@ -1,5 +1,5 @@
-//! Pins the bytes of version 1, in both directions: the code writes exactly these bytes, and reads
-//! them as these values.
+//! Pins the wire format in both directions: values encode to these bytes, which decode to these
+//! values.
 #![cfg(feature = "service")]
 
 #[expect(dead_code, reason = "titles and meanings are for the document")]
@@ -9,16 +9,16 @@ use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{
     About, AuthenticateRequest, AuthorBudget, BlobHash, BlobKey, BlobName, BlobsPage,
-    ChangeSecretsRequest, CopyRequest, DeleteRequest, Departed, DiscoverReport, DiscoverRequest,
-    ErrorCode, Exclusion, ExplainRequest, Explanation, FindRequest, ForgetRequest, GetRequest,
-    GossipMessage, IfTaken, Introducer, IntroducersReport, IntroducersRequest, Invitation, Keyring,
-    KeyringRequest, KeyringSecret, LastDial, LastRefusal, LaterRequest, Leave, ListPeersRequest,
-    ListRequest, Lost, MetaRequest, MetaResponse, NameChange, NamedBlob, Network, NextDial,
-    PeerAnnouncement, PeerEntry, PeerState, PeersPage, PutRequest, RenameRequest, SecretChange,
-    SecretState, Signed, SignedAnnouncement, SignedKeyring, SignedLeave, SignedSuspicion, Source,
-    StatedPeer, StatesRequest, StatusReport, StatusRequest, Suspicion, Tags, Ticket,
-    UnverifiedAnnouncement, UnverifiedLeave, UnverifiedSuspicion, WhoamiRequest, WhoamiResponse,
-    Word,
+    ChangeSecretsRequest, CopyRequest, DecodeError, DeleteRequest, Departed, DiscoverReport,
+    DiscoverRequest, ErrorCode, Exclusion, ExplainRequest, Explanation, FindRequest, ForgetRequest,
+    GetRequest, GossipMessage, IfTaken, Introducer, IntroducersReport, IntroducersRequest,
+    Invitation, Keyring, KeyringRequest, KeyringSecret, LastDial, LastRefusal, LaterRequest, Leave,
+    ListPeersRequest, ListRequest, Lost, MetaRequest, MetaResponse, NameChange, NamedBlob, Network,
+    NextDial, PeerAnnouncement, PeerEntry, PeerState, PeersPage, PutRequest, RenameRequest,
+    RpcRequest, RpcResponse, SecretChange, SecretState, Signed, SignedAnnouncement, SignedKeyring,
+    SignedLeave, SignedSuspicion, Source, StatedPeer, StatesRequest, StatusReport, StatusRequest,
+    Suspicion, Tags, Ticket, UnverifiedAnnouncement, UnverifiedLeave, UnverifiedSuspicion,
+    WhoamiRequest, WhoamiResponse, Word,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
     version::{META_ALPN, REGISTRY},
 };
@@ -26,7 +26,7 @@ use iroh_tickets::Ticket as _;
 use irpc::util::WriteVarintExt;
 use vectors::{NetworkVector, Part, Vector, unhex};
 
-/// A vector with what writes it and what checks that it reads as what was written.
+/// A vector, with its encoder and a check of its decoding.
 struct Case {
     vector: &'static Vector,
     write: fn() -> Vec<u8>,
@@ -406,7 +406,7 @@ const CASES: &[Case] = &[
         check_read: |bytes| assert_eq!(IntroducersReport::decode(bytes), Ok(introducers())),
     },
     Case {
-        // It is written and read as a part of others only.
+        // It occurs only inside other types.
         vector: &vectors::INTRODUCER,
         write: || introducers().encode().split_off(6),
         check_read: |bytes| {
@@ -521,7 +521,7 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
-fn the_code_writes_exactly_these_bytes() {
+fn values_encode_to_vectors() {
     for case in CASES {
         let written = data_encoding::HEXLOWER.encode(&(case.write)());
         let golden = data_encoding::HEXLOWER.encode(&case.vector.bytes());
@@ -530,7 +530,7 @@ fn the_code_writes_exactly_these_bytes() {
 }
 
 #[test]
-fn these_bytes_read_as_the_values_they_were_written_from() {
+fn vectors_decode_to_values() {
     for case in CASES {
         (case.check_read)(&case.vector.bytes());
     }
@@ -544,7 +544,7 @@ fn every_vector_has_a_case() {
 }
 
 #[test]
-fn every_variant_of_the_registry_has_a_golden_case() {
+fn every_registry_variant_has_a_case() {
     let registered = REGISTRY.iter().flat_map(|wire_enum| {
         let numbered = wire_enum.variants.iter().zip(0u32..);
         numbered.map(|(variant, number)| (wire_enum.name, *variant, varint(number)))
@@ -557,8 +557,50 @@ fn every_variant_of_the_registry_has_a_golden_case() {
     assert_eq!(registered.collect::<BTreeSet<_>>(), pinned.collect::<BTreeSet<_>>());
 }
 
+/// Returns the vectors of one wire enum, each with its variant's name and number.
+fn vectors_of(wire_enum: &str) -> impl Iterator<Item = (&'static str, u32, Vec<u8>)> {
+    vectors::ALL.iter().filter_map(move |vector| match vector.parts[0] {
+        Part::Variant(hex, name, variant) if name == wire_enum => {
+            Some((variant, unhex(hex)[0].into(), vector.bytes()))
+        }
+        _ => None,
+    })
+}
+
 #[test]
-fn tickets_are_written_and_read_as_these_strings() {
+fn rpc_request_has_same_bytes_as_released_enums() {
+    let mut numbers = BTreeSet::new();
+    for (variant, number, bytes) in vectors_of("MetaRequest") {
+        let request = RpcRequest::decode(&bytes).unwrap();
+        assert!(format!("{request:?}").starts_with(&format!("{variant}(")), "{variant}");
+        assert_eq!(request.encode(), bytes, "{variant}");
+        let (meta, later) = (MetaRequest::decode(&bytes), LaterRequest::decode(&bytes));
+        assert_eq!(MetaRequest::try_from(request.clone()).ok(), meta.clone().ok());
+        assert_eq!(LaterRequest::try_from(request.clone()).ok(), later.clone().ok());
+        let (meta, later) = (meta.map(RpcRequest::from), later.map(RpcRequest::from));
+        let decoded = if number < 13 { (meta, later) } else { (later, meta) };
+        assert_eq!(decoded, (Ok(request), Err(DecodeError::UnknownVersion { number })));
+        numbers.insert(number);
+    }
+    assert!(numbers.into_iter().eq(0..18));
+}
+
+#[test]
+fn rpc_response_has_same_bytes_as_released_enum() {
+    let mut numbers = BTreeSet::new();
+    for (variant, number, bytes) in vectors_of("MetaResponse") {
+        let response = RpcResponse::decode(&bytes).unwrap();
+        assert_eq!(response.encode(), bytes, "{variant}");
+        let released = MetaResponse::decode(&bytes).unwrap();
+        assert_eq!(RpcResponse::from(released.clone()), response);
+        assert_eq!(response.try_into(), Ok(released));
+        numbers.insert(number);
+    }
+    assert!(numbers.into_iter().eq(0..10));
+}
+
+#[test]
+fn ticket_strings_are_stable() {
     for (ticket, string) in
         [(ticket(), vectors::TICKET_STRING), (invitation(), vectors::TICKET_INVITATION_STRING)]
     {
@@ -568,7 +610,7 @@ fn tickets_are_written_and_read_as_these_strings() {
 }
 
 #[test]
-fn error_codes_have_these_numbers() {
+fn error_codes_are_stable() {
     let codes = [
         (ErrorCode::Unsupported, 1),
         (ErrorCode::Malformed, 2),
@@ -592,7 +634,7 @@ fn error_codes_have_these_numbers() {
 }
 
 #[test]
-fn topic_and_secret_derive_to_these_values() {
+fn network_derivation_is_stable() {
     for golden in vectors::NETWORKS {
         let network = Network::derive(golden.topic, golden.secret).unwrap();
         assert_eq!(network.gossip_topic().to_vec(), unhex(golden.gossip_topic));
@@ -605,13 +647,13 @@ fn topic_and_secret_derive_to_these_values() {
 }
 
 #[test]
-fn the_public_network_is_the_one_of_the_default_names() {
+fn public_network_uses_default_names() {
     assert_eq!(Network::public().tag().to_string(), vectors::PUBLIC_NETWORK.network_tag);
     assert!(!Network::public().is_private());
     assert!(private_network().is_private());
 }
 
-/// The member key is no part of the API; that the proof comes out of it shows that it is right.
+/// Recomputes the proof from the member key, which the API does not expose.
 fn proof_by_hand(golden: &NetworkVector) -> [u8; 32] {
     let member_key = unhex(golden.member_key).try_into().unwrap();
     let input = [key(1).as_bytes(), key(2).as_bytes(), META_ALPN].concat();
@@ -1051,7 +1093,7 @@ fn invitation() -> Ticket {
     }
 }
 
-/// What irpc writes to a stream: each message behind its length.
+/// Frames messages as irpc does, each with a length prefix.
 fn framed<T: serde::Serialize>(messages: &[T]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for message in messages {

@@ -1,5 +1,4 @@
-//! What strangers may send: no bytes bring a decoder down, and nothing is accepted that its author
-//! didn't sign.
+//! Untrusted input: no decoder panics, and only statements signed by their author verify.
 #![cfg(feature = "service")]
 
 #[expect(dead_code, reason = "titles, meanings and networks are for the document")]
@@ -8,9 +7,9 @@ mod vectors;
 use id_proto::{
     About, AuthorBudget, BlobHash, BlobKey, BlobName, BlobsPage, DecodeError, Departed,
     DiscoverReport, DiscoverRequest, ErrorCode, Explanation, GetRequest, GossipMessage, IfTaken,
-    Introducer, IntroducersReport, LastDial, LastRefusal, LaterRequest, Leave, ListRequest, Lost,
-    Match, MetaRequest, MetaResponse, NameChange, NamedBlob, Network, NextDial, ParseBlobError,
-    PeerAnnouncement, PeerEntry, PeerRef, PeersPage, PutRequest, RenameRequest, SignError, Signed,
+    Introducer, IntroducersReport, LastDial, LastRefusal, Leave, ListRequest, Lost, Match,
+    NameChange, NamedBlob, Network, NextDial, ParseBlobError, PeerAnnouncement, PeerEntry, PeerRef,
+    PeersPage, PutRequest, RenameRequest, RpcRequest, RpcResponse, SignError, Signed,
     SignedAnnouncement, SignedKeyring, StatedPeer, Statement, StatusReport, Ticket, Unverified,
     UnverifiedAnnouncement, UnverifiedLeave, UnverifiedSuspicion, Word,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
@@ -35,9 +34,9 @@ type Decode = fn(&[u8]) -> Result<(), DecodeError>;
 struct Decoder {
     decode: Decode,
     limit: usize,
-    /// Where the variant's number is.
+    /// The offset of the variant number.
     variant_at: usize,
-    /// What the registry calls it.
+    /// The enum's name in the registry.
     wire_enum: &'static str,
     accepts: &'static [&'static Vector],
 }
@@ -72,7 +71,7 @@ const DECODERS: &[Decoder] = &[
         accepts: &[&vectors::GOSSIP_ANNOUNCE, &vectors::GOSSIP_LEAVE, &vectors::GOSSIP_SUSPECT],
     },
     Decoder {
-        decode: |bytes| MetaRequest::decode(bytes).map(drop),
+        decode: |bytes| RpcRequest::decode(bytes).map(drop),
         limit: MAX_REQUEST_LEN,
         variant_at: 0,
         wire_enum: "MetaRequest",
@@ -91,14 +90,6 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_RENAME,
             &vectors::REQUEST_COPY,
             &vectors::REQUEST_FIND,
-        ],
-    },
-    Decoder {
-        decode: |bytes| LaterRequest::decode(bytes).map(drop),
-        limit: MAX_REQUEST_LEN,
-        variant_at: 0,
-        wire_enum: "MetaRequest",
-        accepts: &[
             &vectors::REQUEST_STATES,
             &vectors::REQUEST_FORGET,
             &vectors::REQUEST_KEYRING,
@@ -124,7 +115,7 @@ const DECODERS: &[Decoder] = &[
         accepts: &[&vectors::KEYRING],
     },
     Decoder {
-        decode: |bytes| MetaResponse::decode(bytes).map(drop),
+        decode: |bytes| RpcResponse::decode(bytes).map(drop),
         limit: MAX_RESPONSE_LEN,
         variant_at: 0,
         wire_enum: "MetaResponse",
@@ -201,7 +192,7 @@ const DECODERS: &[Decoder] = &[
     },
 ];
 
-// ---- Any bytes at all ----
+// ---- Arbitrary input ----
 
 proptest! {
     #[test]
@@ -210,30 +201,30 @@ proptest! {
             let _ = (decoder.decode)(&bytes);
         }
         let _ = Ticket::decode_bytes(&bytes);
-        if let Ok(MetaResponse::Peers(page)) = MetaResponse::decode(&bytes) {
+        if let Ok(RpcResponse::Peers(page)) = RpcResponse::decode(&bytes) {
             // A page holds no more items than bytes, whatever its lengths claim.
             prop_assert!(page.items().count() <= bytes.len());
             page.items().flatten().for_each(|item| drop(PeerEntry::decode(item)));
         }
-        if let Ok(MetaResponse::Blobs(page)) = MetaResponse::decode(&bytes) {
+        if let Ok(RpcResponse::Blobs(page)) = RpcResponse::decode(&bytes) {
             prop_assert!(page.items().count() <= bytes.len());
             page.items().flatten().for_each(|item| drop(NamedBlob::decode(item)));
         }
-        if let Ok(MetaRequest::Discover(request)) = MetaRequest::decode(&bytes) {
+        if let Ok(RpcRequest::Discover(request)) = RpcRequest::decode(&bytes) {
             prop_assert!(request.items().count() <= bytes.len());
         }
     }
 
     #[test]
-    fn no_text_brings_a_parser_down(text in text()) {
+    fn no_text_parser_panics(text in text()) {
         let _ = text.parse::<PeerRef>();
         let _ = text.parse::<Ticket>();
         let _ = PeerRef::parse_list(&text);
     }
 
-    /// Damage either shows, or didn't touch what was signed.
+    /// A mutation is either detected or leaves the signed bytes intact.
     #[test]
-    fn what_verifies_is_what_was_signed(bytes in damaged()) {
+    fn only_signed_bytes_verify(bytes in damaged()) {
         let verified = UnverifiedAnnouncement::decode(&bytes).ok().and_then(|a| a.verify().ok());
         if let Some(verified) = verified {
             let signed = [
@@ -249,7 +240,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_signed_reads_back_and_verifies(announcement in announcements(), seed in 1u8..9) {
+    fn signed_announcement_round_trips(announcement in announcements(), seed in 1u8..9) {
         let announcement = PeerAnnouncement { node_id: key(seed), ..announcement };
         match Signed::sign(announcement.clone(), &secret(seed)) {
             Ok(signed) => {
@@ -263,7 +254,7 @@ proptest! {
     }
 
     #[test]
-    fn a_page_takes_what_fits_and_nothing_more(lens in vec(0..2 * MAX_ENTRY_LEN, 1..400)) {
+    fn page_accepts_items_up_to_its_limit(lens in vec(0..2 * MAX_ENTRY_LEN, 1..400)) {
         let mut page = PeersPage::default();
         for len in lens {
             let before = page_len(&page);
@@ -284,7 +275,7 @@ fn text() -> impl Strategy<Value = String> {
     prop_oneof![".{0,200}", "idticket[a-z2-7]{0,200}", "[0-9a-f@:,.]{0,150}"]
 }
 
-/// A vector with bytes overwritten, cut off or put in.
+/// Generates a vector with bytes overwritten, removed or inserted.
 fn damaged() -> impl Strategy<Value = Vec<u8>> {
     let vector = proptest::sample::select(vectors::ALL).prop_map(Vector::bytes);
     let edits = vec((any::<Index>(), any::<u8>(), 0..4u8), 0..4);
@@ -301,7 +292,7 @@ fn damaged() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Announcements whose fields are in bounds; not all of them fit into a signed statement.
+/// Generates announcements with fields in bounds. Some exceed the size of a signed statement.
 fn announcements() -> impl Strategy<Value = PeerAnnouncement> {
     let name = proptest::option::of("\\PC{0,16}");
     let numbers = (any::<u64>(), any::<u64>(), any::<u64>(), INTERVAL_SECS);
@@ -327,7 +318,7 @@ fn addrs() -> impl Strategy<Value = TransportAddr> {
     prop_oneof![v4, v6, relay]
 }
 
-// ---- Damage ----
+// ---- Corruption ----
 
 #[test]
 fn every_decoder_accepts_its_vectors() {
@@ -355,7 +346,7 @@ fn no_single_flipped_bit_verifies() {
 }
 
 #[test]
-fn whatever_is_cut_short_is_refused() {
+fn truncated_input_is_rejected() {
     for (decoder, bytes) in accepted() {
         for len in 0..bytes.len() {
             assert!((decoder.decode)(&bytes[..len]).is_err(), "{len} bytes of {bytes:02x?}");
@@ -364,7 +355,7 @@ fn whatever_is_cut_short_is_refused() {
 }
 
 #[test]
-fn whatever_has_a_byte_too_many_is_refused() {
+fn trailing_byte_is_rejected() {
     for (decoder, mut bytes) in accepted() {
         bytes.push(0);
         assert_eq!((decoder.decode)(&bytes), Err(DecodeError::TrailingBytes { len: 1 }));
@@ -372,9 +363,9 @@ fn whatever_has_a_byte_too_many_is_refused() {
 }
 
 #[test]
-fn what_is_too_long_is_refused_before_it_is_decoded() {
+fn oversized_input_is_rejected_before_decoding() {
     for decoder in DECODERS {
-        // An unknown variant: only a decoder that looked at the bytes would say so.
+        // An unknown variant, so that decoding would give another error.
         let bytes = vec![0x7f; decoder.limit + 1];
         let refused = Err(DecodeError::TooLong { len: decoder.limit + 1, max: decoder.limit });
         assert_eq!((decoder.decode)(&bytes), refused);
@@ -386,7 +377,7 @@ fn what_is_too_long_is_refused_before_it_is_decoded() {
 }
 
 #[test]
-fn what_is_as_long_as_the_limit_is_decoded() {
+fn input_at_size_limit_is_decoded() {
     for decoder in DECODERS {
         let decoded = (decoder.decode)(&vec![0x7f; decoder.limit]);
         let is_too_long = matches!(decoded, Err(DecodeError::TooLong { .. }));
@@ -395,7 +386,7 @@ fn what_is_as_long_as_the_limit_is_decoded() {
 }
 
 #[test]
-fn a_count_that_lies_is_refused() {
+fn false_count_is_rejected() {
     let mut bytes = vectors::BARE_ANNOUNCEMENT.bytes();
     let [.., addrs, _agent] = bytes.as_mut_slice() else { unreachable!() };
     assert_eq!(*addrs, 0);
@@ -407,10 +398,10 @@ fn a_count_that_lies_is_refused() {
 }
 
 #[test]
-fn text_that_is_not_utf8_is_refused() {
+fn invalid_utf8_is_rejected() {
     let mut bytes = vectors::RESPONSE_ERROR.bytes();
     *bytes.last_mut().unwrap() = 0xff;
-    let refused = MetaResponse::decode(&bytes).unwrap_err();
+    let refused = RpcResponse::decode(&bytes).unwrap_err();
     assert!(matches!(refused, DecodeError::Malformed(_)), "{refused:?}");
 }
 
@@ -427,7 +418,7 @@ fn with_flipped_bit(mut bytes: Vec<u8>, at: usize) -> Vec<u8> {
 // ---- Versions ----
 
 #[test]
-fn an_unknown_version_is_named() {
+fn unknown_version_is_reported() {
     for (decoder, bytes) in accepted() {
         for number in [n_registered(decoder), 300, u32::MAX] {
             let bytes = with_variant(decoder, &bytes, &postcard::to_stdvec(&number).unwrap());
@@ -438,7 +429,7 @@ fn an_unknown_version_is_named() {
 }
 
 #[test]
-fn a_version_beyond_32_bits_is_malformed() {
+fn version_beyond_32_bits_is_malformed() {
     for (decoder, bytes) in accepted() {
         let number = postcard::to_stdvec(&(u64::from(u32::MAX) + 1)).unwrap();
         let refused = (decoder.decode)(&with_variant(decoder, &bytes, &number)).unwrap_err();
@@ -447,7 +438,7 @@ fn a_version_beyond_32_bits_is_malformed() {
 }
 
 #[test]
-fn a_ticket_of_a_later_release_says_so() {
+fn newer_ticket_version_is_reported() {
     let mut bytes = vectors::TICKET.bytes();
     bytes[0] = 1;
     let refused = Ticket::decode_bytes(&bytes).unwrap_err();
@@ -455,7 +446,7 @@ fn a_ticket_of_a_later_release_says_so() {
 }
 
 #[test]
-fn an_address_of_an_unknown_kind_is_skipped_alone_and_the_original_still_verifies() {
+fn unknown_address_kind_is_skipped() {
     let known = unhex("01c0000201d122");
     let future = unhex("04deadbeef");
     let body = Body { addrs: vec![known.clone().into(), future.into(), known.into()], ..body() };
@@ -466,7 +457,7 @@ fn an_address_of_an_unknown_kind_is_skipped_alone_and_the_original_still_verifie
 }
 
 #[test]
-fn a_relay_whose_url_does_not_parse_is_skipped_alone() {
+fn unparsable_relay_url_is_skipped() {
     let bad = postcard::to_stdvec(&(0u8, "not a url")).unwrap();
     let body = Body { addrs: vec![bad.into(), unhex("01c0000201d122").into()], ..body() };
     let read = UnverifiedAnnouncement::decode(&signed(&body)).unwrap();
@@ -474,7 +465,7 @@ fn a_relay_whose_url_does_not_parse_is_skipped_alone() {
 }
 
 #[test]
-fn a_damaged_address_of_a_known_kind_refuses_the_statement() {
+fn corrupt_address_rejects_statement() {
     for (addr, refused) in [
         (unhex("01c0000201d12200"), DecodeError::TrailingBytes { len: 1 }),
         (vec![3; MAX_ADDR_LEN + 1], DecodeError::TooLong { len: 129, max: MAX_ADDR_LEN }),
@@ -490,7 +481,7 @@ fn a_damaged_address_of_a_known_kind_refuses_the_statement() {
 }
 
 #[test]
-fn an_entry_of_an_unknown_version_is_skipped_alone() {
+fn unknown_entry_version_is_skipped() {
     let page =
         page(&[&vectors::ENTRY_OWN.bytes(), &unhex("01deadbeef"), &vectors::ENTRY_TOLD.bytes()]);
     let entries = page.items().map(|item| PeerEntry::decode(item.unwrap()).map(drop));
@@ -499,7 +490,7 @@ fn an_entry_of_an_unknown_version_is_skipped_alone() {
 }
 
 #[test]
-fn an_entry_with_an_announcement_of_an_unknown_version_says_so() {
+fn unknown_announcement_version_in_entry_is_reported() {
     let mut bytes = vectors::ENTRY_OWN.bytes();
     let announcement_at =
         bytes.windows(64).position(|w| w == &vectors::BARE_ANNOUNCEMENT.bytes()[..64]);
@@ -521,22 +512,22 @@ fn with_variant(decoder: &Decoder, bytes: &[u8], number: &[u8]) -> Vec<u8> {
 // ---- Signatures ----
 
 #[test]
-fn non_canonical_varints_decode_but_the_signature_covers_the_bytes_received() {
+fn signature_covers_non_canonical_varints() {
     let canonical = postcard::to_stdvec(&body()).unwrap();
     let stretched = stretch_name_len(&canonical);
     let signed = sign(PeerAnnouncement::DOMAIN, &stretched);
     let read = UnverifiedAnnouncement::decode(&signed).unwrap().verify().unwrap();
     assert_eq!(read.bytes(), signed);
 
-    // The same meaning under the signature of the other encoding.
+    // An equivalent encoding does not verify under the other's signature.
     let swapped = [&signed[..64], &canonical].concat();
     let read = UnverifiedAnnouncement::decode(&swapped).unwrap();
     assert!(read.verify().is_err());
 }
 
-/// A statement that is signed once is one message, whatever it would mean in another encoding.
+/// Padding the envelope must not yield a second message for one statement.
 #[test]
-fn a_gossip_message_has_one_encoding() {
+fn gossip_envelope_must_be_canonical() {
     for vector in [&vectors::GOSSIP_ANNOUNCE, &vectors::GOSSIP_LEAVE, &vectors::GOSSIP_SUSPECT] {
         let message = vector.bytes();
         let n_len = if message[1] < 0x80 { 1 } else { 2 };
@@ -556,14 +547,14 @@ fn a_gossip_message_has_one_encoding() {
     }
 }
 
-/// Refused for its outside, whatever is inside: the cheapest check comes first.
+/// The envelope is checked first, because that is cheapest.
 #[test]
-fn a_padded_gossip_message_is_refused_before_its_statement_is_looked_at() {
+fn padding_is_rejected_before_statement() {
     let padded = [&[0x80, 0x00, 3][..], &[1, 2, 3]].concat();
     assert_eq!(GossipMessage::decode(&padded).unwrap_err(), DecodeError::Padded);
 }
 
-/// `value` as a varint of exactly `n_bytes`.
+/// Encodes `value` as a varint of exactly `n_bytes`.
 fn varint_of(value: u64, n_bytes: usize) -> Vec<u8> {
     let byte = |at: usize| {
         let more = if at + 1 < n_bytes { 0x80 } else { 0 };
@@ -573,7 +564,7 @@ fn varint_of(value: u64, n_bytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_leave_cannot_be_passed_off_as_an_announcement_nor_an_announcement_as_a_leave() {
+fn domains_separate_leave_from_announcement() {
     let announcement = postcard::to_stdvec(&body()).unwrap();
     assert!(verifies::<PeerAnnouncement>(&sign(PeerAnnouncement::DOMAIN, &announcement)));
     assert!(!verifies::<PeerAnnouncement>(&sign(Leave::DOMAIN, &announcement)));
@@ -589,16 +580,16 @@ fn a_leave_cannot_be_passed_off_as_an_announcement_nor_an_announcement_as_a_leav
 }
 
 #[test]
-fn one_cannot_sign_for_another() {
+fn signing_requires_authors_key() {
     let body = Body { node_id: *key(2).as_bytes(), ..body() };
     assert!(!verifies::<PeerAnnouncement>(&signed(&body)));
     let statement = UnverifiedAnnouncement::decode(&signed(&body)).unwrap().claimed().clone();
     assert_eq!(Signed::sign(statement, &secret(1)), Err(SignError::NotTheAuthor));
 }
 
-/// With the first of them as key, a lenient verifier takes these signatures for any body.
+/// With the first of these points as key, a lenient verifier accepts these signatures for any body.
 #[test]
-fn keys_and_nonces_of_small_order_are_refused() {
+fn small_order_keys_and_nonces_are_rejected() {
     let base_point = "5866666666666666666666666666666666666666666666666666666666666666";
     let one = "0100000000000000000000000000000000000000000000000000000000000000";
     let zero = "0000000000000000000000000000000000000000000000000000000000000000";
@@ -613,14 +604,14 @@ fn keys_and_nonces_of_small_order_are_refused() {
 }
 
 #[test]
-fn a_scalar_that_is_not_reduced_is_refused() {
+fn unreduced_scalar_is_rejected() {
     let mut bytes = vectors::ANNOUNCEMENT.bytes();
     assert!(verifies::<PeerAnnouncement>(&bytes));
     add_group_order(&mut bytes[32..64]);
     assert!(!verifies::<PeerAnnouncement>(&bytes));
 }
 
-/// Adds the order of the base point: the same scalar to whoever doesn't check its range.
+/// Adds the group order, which a verifier without a range check would not notice.
 fn add_group_order(scalar: &mut [u8]) {
     let order = unhex("edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010");
     let mut carry = 0;
@@ -646,7 +637,7 @@ fn stretch_name_len(body: &[u8]) -> Vec<u8> {
 // ---- Bounds ----
 
 #[test]
-fn fields_out_of_bounds_are_named() {
+fn out_of_bounds_field_is_named() {
     let too_many = vec![unhex("01c0000201d122").into(); MAX_ADDRS + 1];
     for (field, body) in [
         ("node_id", Body { node_id: no_point(), ..body() }),
@@ -662,14 +653,14 @@ fn fields_out_of_bounds_are_named() {
 }
 
 #[test]
-fn unknown_addresses_count_towards_their_limit() {
+fn unknown_addresses_count_towards_limit() {
     let addrs = vec![unhex("03").into(); MAX_ADDRS + 1];
     let refused = UnverifiedAnnouncement::decode(&signed(&Body { addrs, ..body() })).unwrap_err();
     assert_eq!(refused, DecodeError::OutOfBounds { field: "addrs" });
 }
 
 #[test]
-fn keys_that_are_no_points_are_named_by_their_field() {
+fn invalid_key_names_its_field() {
     let told = replace(&vectors::ENTRY_TOLD.bytes(), key(3).as_bytes(), &no_point());
     let refused = PeerEntry::decode(&told).unwrap_err();
     assert_eq!(refused, DecodeError::OutOfBounds { field: "source" });
@@ -679,11 +670,11 @@ fn keys_that_are_no_points_are_named_by_their_field() {
 }
 
 #[test]
-fn keys_of_an_explanation_that_are_no_points_are_named_by_their_field() {
+fn invalid_explanation_key_names_its_field() {
     let gone = vectors::EXPLANATION_GONE.bytes();
     let refused = Explanation::decode(&replace(&gone, key(2).as_bytes(), &no_point()));
     assert_eq!(refused.unwrap_err(), DecodeError::OutOfBounds { field: "node_id" });
-    // The first time key 3 stands there as the introducer, the second time as who was refused.
+    // Key 3 occurs first as the introducer, and then as the sender of the rejected statement.
     let listed = replace(&vectors::EXPLANATION.bytes(), key(3).as_bytes(), &no_point());
     let refused = Explanation::decode(&listed).unwrap_err();
     assert_eq!(refused, DecodeError::OutOfBounds { field: "introducer" });
@@ -694,28 +685,28 @@ fn keys_of_an_explanation_that_are_no_points_are_named_by_their_field() {
     let refused = IntroducersReport::decode(&report).unwrap_err();
     assert_eq!(refused, DecodeError::OutOfBounds { field: "introducer" });
     let request = replace(&vectors::REQUEST_EXPLAIN.bytes(), key(3).as_bytes(), &no_point());
-    let MetaRequest::Explain(request) = MetaRequest::decode(&request).unwrap() else {
+    let RpcRequest::Explain(request) = RpcRequest::decode(&request).unwrap() else {
         unreachable!()
     };
     assert_eq!(request.node_id(), Err(DecodeError::OutOfBounds { field: "node_id" }));
 }
 
 #[test]
-fn an_explanation_holds_nobody_elses_announcement() {
+fn explanation_rejects_foreign_announcement() {
     let swapped = replace(&vectors::EXPLANATION.bytes(), key(1).as_bytes(), key(2).as_bytes());
     let refused = Explanation::decode(&swapped).unwrap_err();
     assert_eq!(refused, DecodeError::OutOfBounds { field: "entry" });
 }
 
 #[test]
-fn a_forged_announcement_in_an_explanation_does_not_verify() {
+fn forged_announcement_in_explanation_fails() {
     let name_at = b"kestrel";
     let forged = replace(&vectors::EXPLANATION.bytes(), name_at, b"Kestrel");
     assert!(Explanation::decode(&forged).unwrap().verify().is_err());
 }
 
 #[test]
-fn a_word_is_short_and_plain() {
+fn word_length_and_alphabet_are_enforced() {
     for word in ["a", "left", "refused_not_newer", "rfc3339", &"x".repeat(MAX_WORD_LEN)] {
         assert_eq!(Word::new(word).unwrap().as_str(), word);
     }
@@ -738,7 +729,7 @@ fn assert_hostile_word_is_refused(vector: &Vector, word: &str, field: &'static s
 }
 
 #[test]
-fn a_report_has_so_many_introducers_and_one_of_a_later_version_is_skipped_alone() {
+fn introducers_are_bounded_and_unknown_versions_skipped() {
     let report = IntroducersReport {
         introducers: vec![widest_introducer(); MAX_INTRODUCERS + 1],
         ..IntroducersReport::default()
@@ -761,7 +752,7 @@ fn a_report_has_so_many_introducers_and_one_of_a_later_version_is_skipped_alone(
 }
 
 #[test]
-fn an_introducer_of_a_later_version_leaves_the_rest_of_an_explanation_readable() {
+fn explanation_skips_unknown_introducer_version() {
     let introducer = vectors::INTRODUCER.bytes();
     let future = [&[1], &introducer[1..]].concat();
     let bytes = replace(&vectors::EXPLANATION.bytes(), &introducer, &future);
@@ -771,7 +762,7 @@ fn an_introducer_of_a_later_version_leaves_the_rest_of_an_explanation_readable()
 }
 
 #[test]
-fn we_sign_nothing_that_others_would_refuse() {
+fn out_of_bounds_announcement_is_not_signed() {
     let too_long = relay(&format!("https://{}.example/", "x".repeat(MAX_ADDR_LEN)));
     for (field, announcement) in [
         ("name", PeerAnnouncement { name: Some("x".repeat(65)), ..announcement() }),
@@ -786,7 +777,7 @@ fn we_sign_nothing_that_others_would_refuse() {
 }
 
 #[test]
-fn everything_but_the_addresses_takes_246_bytes_at_worst() {
+fn announcement_without_addresses_takes_at_most_246_bytes() {
     assert_eq!(widest(Vec::new()).unwrap().bytes().len(), 246);
 }
 
@@ -797,14 +788,14 @@ fn eight_ipv6_addresses_always_fit() {
 }
 
 #[test]
-fn a_statement_that_is_too_long_is_not_signed() {
+fn oversized_statement_is_not_signed() {
     let addrs = vec![relay(&format!("https://{}.example/", "x".repeat(100))); 3];
     let refused = widest(addrs).unwrap_err();
     assert!(matches!(refused, SignError::TooLong { max: MAX_SIGNED_LEN, .. }), "{refused:?}");
 }
 
 #[test]
-fn the_longest_entry_of_version_1_leaves_room() {
+fn longest_v1_entry_fits() {
     let addrs = vec![ip("[2001:db8::ffff]:65535"); MAX_ADDRS];
     let mut entry = PeerEntry {
         announcement: widest(addrs).unwrap(),
@@ -820,7 +811,7 @@ fn the_longest_entry_of_version_1_leaves_room() {
 }
 
 #[test]
-fn the_longest_explanation_of_version_1_leaves_room() {
+fn longest_v1_explanation_fits() {
     let forever = std::time::Duration::MAX;
     let word = || Word::new(&"x".repeat(MAX_WORD_LEN)).unwrap();
     let addrs = vec![ip("[2001:db8::ffff]:65535"); MAX_ADDRS];
@@ -871,7 +862,7 @@ fn widest_introducer() -> Introducer {
 }
 
 #[test]
-fn a_page_fills_up_to_the_limit_exactly() {
+fn page_fills_exactly_to_limit() {
     let mut page = PeersPage::default();
     let item = vec![0; 1000];
     while page.push(&item) {}
@@ -882,24 +873,24 @@ fn a_page_fills_up_to_the_limit_exactly() {
     assert_eq!(page_len(&page), MAX_RESPONSE_LEN);
     assert!(!page.push(&[]));
 
-    let full = MetaResponse::Peers(page).encode();
-    assert!(MetaResponse::decode(&full).is_ok());
+    let full = RpcResponse::Peers(page).encode();
+    assert!(RpcResponse::decode(&full).is_ok());
 }
 
 #[test]
-fn a_page_whose_lengths_lie_ends_with_one_error() {
+fn false_item_length_ends_page() {
     let items = [&[2, 0xaa, 0xbb, 9][..], &[0xcc]].concat();
     let page = [&[2, items.len() as u8][..], &items, &[0]].concat();
-    let MetaResponse::Peers(page) = MetaResponse::decode(&page).unwrap() else { unreachable!() };
+    let RpcResponse::Peers(page) = RpcResponse::decode(&page).unwrap() else { unreachable!() };
     let items = page.items().collect::<Vec<_>>();
     assert_eq!(items[0], Ok(&[0xaa, 0xbb][..]));
     assert!(matches!(items[1..], [Err(DecodeError::Malformed(_))]), "{items:?}");
 }
 
-/// The lengths of announcements vary by what they say, so that a request is filled to its last byte.
+/// Varies the announcements' lengths to fill a request to its last byte.
 #[test]
-fn a_request_to_discover_fills_up_to_the_limit_exactly() {
-    let len = |request: &DiscoverRequest| MetaRequest::Discover(request.clone()).encode().len();
+fn discover_request_fills_exactly_to_limit() {
+    let len = |request: &DiscoverRequest| RpcRequest::Discover(request.clone()).encode().len();
     let named = |n: usize| {
         let announcement = PeerAnnouncement { name: Some("x".repeat(n)), ..announcement() };
         Signed::sign(announcement, &secret(1)).unwrap()
@@ -919,12 +910,12 @@ fn a_request_to_discover_fills_up_to_the_limit_exactly() {
     }
     assert_eq!(len(&request), MAX_REQUEST_LEN);
     assert!(!request.push(&named(0)));
-    let full = MetaRequest::Discover(request).encode();
-    assert!(MetaRequest::decode(&full).is_ok());
+    let full = RpcRequest::Discover(request).encode();
+    assert!(RpcRequest::decode(&full).is_ok());
 }
 
 #[test]
-fn a_request_to_discover_has_room_for_any_announcement() {
+fn empty_discover_request_fits_any_announcement() {
     let longest = widest(vec![ip("[2001:db8::ffff]:65535"); MAX_ADDRS]).unwrap();
     let mut request = DiscoverRequest::new(Some([7; 32]));
     assert!(request.push(&longest));
@@ -932,17 +923,17 @@ fn a_request_to_discover_has_room_for_any_announcement() {
 }
 
 #[test]
-fn a_request_to_discover_whose_lengths_lie_ends_with_one_error() {
+fn false_item_length_ends_discover_request() {
     let items = [&[2, 0xaa, 0xbb, 9][..], &[0xcc]].concat();
     let bytes = [&[5, 0, items.len() as u8][..], &items].concat();
-    let MetaRequest::Discover(read) = MetaRequest::decode(&bytes).unwrap() else { unreachable!() };
+    let RpcRequest::Discover(read) = RpcRequest::decode(&bytes).unwrap() else { unreachable!() };
     let items = read.items().collect::<Vec<_>>();
     assert_eq!(items[0], Ok(&[0xaa, 0xbb][..]));
     assert!(matches!(items[1..], [Err(DecodeError::Malformed(_))]), "{items:?}");
 }
 
 #[test]
-fn a_report_has_so_many_reasons_each_a_plain_word() {
+fn discover_report_reasons_are_validated() {
     let reason = || (Word::new("refused_expired").unwrap(), 1);
     let report = |n| DiscoverReport { refused: vec![reason(); n], ..DiscoverReport::default() };
     let longest = report(MAX_LIST_LEN);
@@ -958,7 +949,7 @@ fn a_report_has_so_many_reasons_each_a_plain_word() {
 }
 
 #[test]
-fn counts_that_make_no_number_have_no_sum() {
+fn overflowing_counts_have_no_total() {
     let report = DiscoverReport { n_new: u64::MAX, n_known: 1, ..DiscoverReport::default() };
     assert_eq!(report.total(), None);
     assert_eq!(DiscoverReport::default().total(), Some(0));
@@ -969,7 +960,7 @@ fn blob_name(text: &str) -> BlobName {
 }
 
 #[test]
-fn a_name_of_a_blob_is_1_to_255_bytes_without_control_characters() {
+fn blob_name_bounds_are_enforced() {
     let longest = "ä".repeat(MAX_BLOB_NAME_LEN / 2) + "x";
     for text in ["x", " ", "a/b", "\u{202e}", longest.as_str()] {
         assert_eq!(BlobName::new(text).unwrap().as_str(), text);
@@ -983,41 +974,41 @@ fn a_name_of_a_blob_is_1_to_255_bytes_without_control_characters() {
 }
 
 #[test]
-fn a_request_with_what_is_no_name_decodes_and_says_so_when_the_name_is_looked_at() {
+fn invalid_name_fails_on_access() {
     let refused = |field| Err(DecodeError::OutOfBounds { field });
     let put = replace(&vectors::REQUEST_PUT.bytes(), b"notes/today", b"notes\ntoday");
-    let MetaRequest::Put(put) = MetaRequest::decode(&put).unwrap() else { unreachable!() };
+    let RpcRequest::Put(put) = RpcRequest::decode(&put).unwrap() else { unreachable!() };
     assert_eq!(put.name(), refused("name"));
     let get = replace(&vectors::REQUEST_GET.bytes(), b"notes/today", b"notes\x7ftoday");
-    let MetaRequest::Get(get) = MetaRequest::decode(&get).unwrap() else { unreachable!() };
+    let RpcRequest::Get(get) = RpcRequest::decode(&get).unwrap() else { unreachable!() };
     assert_eq!(get.key(), Err(DecodeError::OutOfBounds { field: "name" }));
     let list = replace(&vectors::REQUEST_LIST.bytes(), b"notes", b"n\rtes");
-    let MetaRequest::List(list) = MetaRequest::decode(&list).unwrap() else { unreachable!() };
+    let RpcRequest::List(list) = RpcRequest::decode(&list).unwrap() else { unreachable!() };
     assert_eq!(list.after(), Err(DecodeError::OutOfBounds { field: "after" }));
     let rename = replace(&vectors::REQUEST_RENAME.bytes(), b"notes/today", b"notes\0today");
-    let MetaRequest::Rename(rename) = MetaRequest::decode(&rename).unwrap() else { unreachable!() };
+    let RpcRequest::Rename(rename) = RpcRequest::decode(&rename).unwrap() else { unreachable!() };
     assert_eq!(rename.from(), refused("from"));
     assert_eq!(rename.to(), Ok(blob_name("notes/älter")));
     let find = replace(&vectors::REQUEST_FIND.bytes(), b"today", b"t\tday");
-    let MetaRequest::Find(find) = MetaRequest::decode(&find).unwrap() else { unreachable!() };
+    let RpcRequest::Find(find) = RpcRequest::decode(&find).unwrap() else { unreachable!() };
     assert_eq!(find.query(), refused("query"));
     let item = replace(&vectors::NAMED_BLOB.bytes(), b"notes/today", b"notes\ntoday");
     assert_eq!(NamedBlob::decode(&item), Err(DecodeError::OutOfBounds { field: "name" }));
 }
 
 #[test]
-fn the_longest_requests_about_names_and_their_items_are_within_the_limits() {
+fn longest_name_messages_fit() {
     let name = blob_name(&"x".repeat(MAX_BLOB_NAME_LEN));
     let proof = Some([7; 32]);
     let requests = [
-        MetaRequest::Put(PutRequest::new(proof, &name, BlobHash([7; 32]), IfTaken::Replace)),
-        MetaRequest::Get(GetRequest::new(proof, &BlobKey::Name(name.clone()))),
-        MetaRequest::List(ListRequest::new(proof, Some(&name), u32::MAX)),
-        MetaRequest::Rename(RenameRequest::new(proof, &name, &name, IfTaken::Replace)),
+        RpcRequest::Put(PutRequest::new(proof, &name, BlobHash([7; 32]), IfTaken::Replace)),
+        RpcRequest::Get(GetRequest::new(proof, &BlobKey::Name(name.clone()))),
+        RpcRequest::List(ListRequest::new(proof, Some(&name), u32::MAX)),
+        RpcRequest::Rename(RenameRequest::new(proof, &name, &name, IfTaken::Replace)),
     ];
     for request in requests {
         assert!(request.encode().len() <= 600, "{request:?}");
-        assert_eq!(MetaRequest::decode(&request.encode()), Ok(request));
+        assert_eq!(RpcRequest::decode(&request.encode()), Ok(request));
     }
     let item = NamedBlob { name, hash: BlobHash([7; 32]), size: u64::MAX };
     assert_eq!(item.encode().len(), 300);
@@ -1025,18 +1016,18 @@ fn the_longest_requests_about_names_and_their_items_are_within_the_limits() {
 }
 
 #[test]
-fn a_page_of_names_fills_up_to_the_limit_and_no_further() {
+fn names_page_fills_to_limit() {
     let item = NamedBlob { name: blob_name("x"), hash: BlobHash([7; 32]), size: 0 }.encode();
     let mut page = BlobsPage::default();
     page.more = true;
     while page.push(&item) {}
-    let left = MAX_RESPONSE_LEN - MetaResponse::Blobs(page.clone()).encode().len();
+    let left = MAX_RESPONSE_LEN - RpcResponse::Blobs(page.clone()).encode().len();
     assert!(left < item.len() + 1, "{left} bytes are left");
-    assert!(MetaResponse::decode(&MetaResponse::Blobs(page).encode()).is_ok());
+    assert!(RpcResponse::decode(&RpcResponse::Blobs(page).encode()).is_ok());
 }
 
 #[test]
-fn a_hash_of_a_blob_is_64_hex_digits_in_either_case() {
+fn blob_hash_parses_either_case() {
     let hash = BlobHash(std::array::from_fn(|n| 7 * n as u8));
     assert_eq!(hash.to_string().parse(), Ok(hash));
     assert_eq!(hash.to_string().to_uppercase().parse(), Ok(hash));
@@ -1047,7 +1038,7 @@ fn a_hash_of_a_blob_is_64_hex_digits_in_either_case() {
 }
 
 #[test]
-fn a_match_is_exact_or_a_prefix_or_somewhere_and_the_better_ones_come_first() {
+fn matches_sort_exact_prefix_contains() {
     assert_eq!(Match::of("today", "today"), Some(Match::Exact));
     assert_eq!(Match::of("today", "today.txt"), Some(Match::Prefix));
     assert_eq!(Match::of("today", "notes/today"), Some(Match::Contains));
@@ -1057,13 +1048,13 @@ fn a_match_is_exact_or_a_prefix_or_somewhere_and_the_better_ones_come_first() {
 }
 
 #[test]
-fn an_error_message_is_cut_between_characters() {
-    let MetaResponse::Error(error) = MetaResponse::error(ErrorCode::Busy, "ä".repeat(200)) else {
+fn error_message_truncates_at_char_boundary() {
+    let RpcResponse::Error(error) = RpcResponse::error(ErrorCode::Busy, "ä".repeat(200)) else {
         unreachable!()
     };
     assert_eq!(error.message.len(), MAX_ERROR_LEN);
-    let MetaResponse::Error(error) =
-        MetaResponse::error(ErrorCode::Busy, format!("x{}", "ä".repeat(200)))
+    let RpcResponse::Error(error) =
+        RpcResponse::error(ErrorCode::Busy, format!("x{}", "ä".repeat(200)))
     else {
         unreachable!()
     };
@@ -1071,7 +1062,7 @@ fn an_error_message_is_cut_between_characters() {
 }
 
 #[test]
-fn a_list_in_a_status_with_too_many_items_is_refused() {
+fn oversized_status_list_is_rejected() {
     let report = |n_counters: usize, n_neighbours: usize| StatusReport {
         uptime_secs: 0,
         table_size: 0,
@@ -1088,7 +1079,7 @@ fn a_list_in_a_status_with_too_many_items_is_refused() {
 }
 
 #[test]
-fn a_ticket_with_too_many_peers_is_refused() {
+fn ticket_with_too_many_peers_is_rejected() {
     let ticket = |n: usize| Ticket {
         network_tag: Network::public().tag(),
         peers: vec![EndpointAddr::new(key(1)); n],
@@ -1101,13 +1092,13 @@ fn a_ticket_with_too_many_peers_is_refused() {
 }
 
 #[test]
-fn the_longest_interval_overflows_nothing() {
+fn longest_interval_does_not_overflow() {
     assert_eq!(stale_after(u32::MAX).as_secs(), 4 * u64::from(u32::MAX));
 }
 
-// ---- Makers ----
+// ---- Helpers ----
 
-/// A body of version 1 that our encoder would refuse to write, behind its variant.
+/// A version 1 body, without its variant number, that may violate the encoder's bounds.
 #[derive(Serialize)]
 struct Body {
     version: u8,
@@ -1141,7 +1132,7 @@ fn announcement() -> PeerAnnouncement {
     UnverifiedAnnouncement::decode(&signed(&body())).unwrap().claimed().clone()
 }
 
-/// Every field but the addresses at its longest.
+/// Signs an announcement in which every field except the addresses has its maximum length.
 fn widest(addrs: Vec<TransportAddr>) -> Result<SignedAnnouncement, SignError> {
     let announcement = PeerAnnouncement {
         name: Some("x".repeat(MAX_NAME_LEN)),
@@ -1160,7 +1151,7 @@ fn signed(body: &Body) -> Vec<u8> {
     sign(PeerAnnouncement::DOMAIN, &postcard::to_stdvec(body).unwrap())
 }
 
-/// Signs anything with key 1.
+/// Signs any body with key 1.
 fn sign(domain: &[u8], body: &[u8]) -> Vec<u8> {
     let signature = secret(1).sign(&[domain, body].concat());
     [&signature.to_bytes()[..], body].concat()
@@ -1173,7 +1164,7 @@ fn page(items: &[&[u8]]) -> PeersPage {
 }
 
 fn page_len(page: &PeersPage) -> usize {
-    MetaResponse::Peers(page.clone()).encode().len()
+    RpcResponse::Peers(page.clone()).encode().len()
 }
 
 fn replace(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
@@ -1189,7 +1180,7 @@ fn key(seed: u8) -> PublicKey {
     secret(seed).public()
 }
 
-/// 32 bytes that are no point of the curve.
+/// Returns 32 bytes that do not encode a curve point.
 fn no_point() -> [u8; 32] {
     (0..=255).map(|byte| [byte; 32]).find(|key| PublicKey::from_bytes(key).is_err()).unwrap()
 }

@@ -1,4 +1,5 @@
-//! Lists and crawls a network from a web page, through a relay server. The README of `id-client` says how to build it.
+//! Lists and crawls a network from a web page, through a relay server. See the README of
+//! `id-client` for how to build it.
 #![cfg(all(target_family = "wasm", target_os = "unknown"))]
 
 use futures::TryStreamExt;
@@ -15,7 +16,7 @@ use wasm_bindgen::prelude::{JsError, wasm_bindgen};
 pub struct Peer {
     /// Its node id.
     pub id: String,
-    /// Its name. May hold any text, HTML too.
+    /// The peer's name. Untrusted: it may contain HTML.
     pub name: Option<String>,
     /// Whether it has signed an announcement.
     pub verified: bool,
@@ -32,7 +33,7 @@ pub async fn list(ticket: String, relay: String) -> Result<Vec<Peer>, JsError> {
     Ok(peers?.iter().map(|peer| signed(&peer.announcement)).collect())
 }
 
-/// Crawls the network from a node on.
+/// Crawls the network, starting at one node.
 #[wasm_bindgen]
 pub async fn crawl(ticket: String, relay: String) -> Result<Vec<Peer>, JsError> {
     let (endpoint, seeds, network) = prepare(&ticket, &relay).await?;
@@ -46,7 +47,7 @@ pub async fn crawl(ticket: String, relay: String) -> Result<Vec<Peer>, JsError> 
     Ok(peers.collect())
 }
 
-/// An endpoint at `relay`, and the nodes and the network of `ticket`.
+/// Binds an endpoint that uses `relay`, and returns it with the nodes and the network of `ticket`.
 async fn prepare(
     ticket: &str,
     relay: &str,

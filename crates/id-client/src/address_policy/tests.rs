@@ -1,4 +1,4 @@
-//! What is dialled on whose word, address by address.
+//! The address policy, by class of address.
 
 use id_proto::iroh_base::{PublicKey, SecretKey};
 
@@ -129,27 +129,27 @@ const NOWHERE: &[&str] = &[
 ];
 
 #[test]
-fn the_internet_is_dialled_on_every_network_up_to_its_edges() {
+fn global_addresses_are_allowed() {
     assert_allows(&public(), INTERNET);
     assert_allows(&private(), INTERNET);
 }
 
 #[test]
-fn a_stranger_points_at_nobodys_machine_cable_or_site() {
+fn public_network_forbids_local_addresses() {
     for local in [SITES, LOOPBACK, &["169.254.0.0", "169.254.169.254"]] {
         assert_forbids(&public(), local);
     }
 }
 
 #[test]
-fn members_of_a_private_network_point_at_sites_but_not_at_our_machine() {
+fn private_network_allows_sites_but_not_loopback() {
     assert_allows(&private(), SITES);
     assert_forbids(&private(), LOOPBACK);
     assert_forbids(&private(), &["169.254.1.1"]);
 }
 
 #[test]
-fn what_is_nowhere_is_never_dialled_however_much_is_open() {
+fn reserved_addresses_are_always_forbidden() {
     let open = NOWHERE.iter().filter(|text| !text.ends_with(":0"));
     let all_open = addr(&open.copied().collect::<Vec<_>>());
     for policy in [public(), private(), private().open(&all_open)] {
@@ -158,7 +158,7 @@ fn what_is_nowhere_is_never_dialled_however_much_is_open() {
 }
 
 #[test]
-fn an_ipv4_address_in_an_ipv6_one_is_as_good_as_outside_of_it() {
+fn embedded_ipv4_is_classified_as_ipv4() {
     for inner in ["10.1.2.3", "127.0.0.1", "169.254.169.254", "192.168.1.1", "100.100.0.1"] {
         let [a, b, c, d] = inner.parse::<Ipv4Addr>().unwrap().octets();
         let sixto4 = format!("2002:{a:02x}{b:02x}:{c:02x}{d:02x}::1");
@@ -176,7 +176,7 @@ fn an_ipv4_address_in_an_ipv6_one_is_as_good_as_outside_of_it() {
 }
 
 #[test]
-fn where_we_are_ourselves_peers_are_dialled() {
+fn own_scopes_are_allowed() {
     let cases: &[(&str, &[&str], &[&str])] = &[
         ("10.77.0.1", &["10.77.0.2", "10.77.255.255"], &["10.78.0.1", "192.168.0.1", "127.0.0.1"]),
         ("172.17.0.2", &["172.17.0.3"], &["172.18.0.3"]),
@@ -194,19 +194,19 @@ fn where_we_are_ourselves_peers_are_dialled() {
 }
 
 #[test]
-fn who_is_on_the_internet_opens_nothing() {
+fn global_address_opens_no_scope() {
     let policy = public().open(&addr(&["1.1.1.1", "2606:4700::1111"]));
     assert_eq!(policy, public());
 }
 
 #[test]
-fn who_has_a_relay_needs_nobodys_local_network() {
+fn endpoint_with_relay_opens_no_scope() {
     let own = addr(&["https://relay.example/", "192.168.1.7", "127.0.0.1"]);
     assert_forbids(&public().open(&own), &["192.168.1.8", "127.0.0.1"]);
 }
 
 #[test]
-fn a_relay_is_as_good_as_the_address_in_its_url() {
+fn relay_is_classified_by_host() {
     assert_allows(&public(), &["https://relay.example/", "https://1.1.1.1/"]);
     let local = [
         "http://localhost:8080/",
@@ -225,14 +225,14 @@ fn a_relay_is_as_good_as_the_address_in_its_url() {
 }
 
 #[test]
-fn our_own_relay_is_dialled_wherever_it_is() {
+fn own_relay_is_always_allowed() {
     let policy = public().open(&addr(&["http://10.77.0.9:3340/"]));
     assert_allows(&policy, &["http://10.77.0.9:3340/"]);
     assert_forbids(&policy, &["http://10.77.0.9:22/", "http://10.77.0.10:3340/", "10.77.0.9"]);
 }
 
 #[test]
-fn what_may_not_be_dialled_is_left_out_and_the_rest_stays() {
+fn select_drops_only_forbidden_addresses() {
     let announced = addr(&["127.0.0.1", "1.1.1.1", "https://relay.example/", "10.0.0.1"]);
     let selected = public().select(announced.clone());
     assert_eq!(selected, addr(&["1.1.1.1", "https://relay.example/"]));

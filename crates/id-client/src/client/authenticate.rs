@@ -3,21 +3,22 @@
 use id_proto::{AuthenticateRequest, MembershipProof, PeersPage, RpcRequest};
 use iroh::EndpointAddr;
 
-use super::{Client, answer::Pages, within};
+use super::{Client, response::Pages, with_deadline};
 use crate::error::{AskError, FailKind};
 
 impl Client {
     /// Verifies that `peer` is a member of the client's network.
     ///
-    /// On a private network the peer must prove the secret. Other responses do not prove it: they carry only the network's tag,
-    /// which is public. Fails with [`FailKind::NotMember`] if either proof is invalid, and with [`FailKind::Unsupported`] if the
-    /// peer predates protocol version 7. On a network without a secret, the tags are compared.
+    /// On a private network the peer must prove the secret. Other responses do not prove it: they
+    /// carry only the network's tag, which is public. Fails with [`FailKind::NotMember`] if either
+    /// proof is invalid, and with [`FailKind::Unsupported`] if the peer predates protocol version
+    /// 7. On a network without a secret, the tags are compared.
     pub fn authenticate(
         &self,
         peer: EndpointAddr,
     ) -> impl Future<Output = Result<(), AskError>> + Send + 'static + use<> {
         let client = self.clone();
-        within(self.timeout, async move {
+        with_deadline(self.timeout, async move {
             let is_member = match client.network.is_private() {
                 true => client.exchange_proofs(peer).await?,
                 false => {
@@ -35,7 +36,7 @@ impl Client {
     async fn exchange_proofs(&self, peer: EndpointAddr) -> Result<bool, AskError> {
         let session = self.connect(peer).await?;
         let request = RpcRequest::Authenticate(AuthenticateRequest { proof: Some(session.proof) });
-        let mut pages = Pages::<_, PeersPage>::new(session.ask(request).await?, 1);
+        let mut pages = Pages::<_, PeersPage>::new(session.send_request(request).await?, 1);
         let page = pages.next().await?.unwrap_or_default();
         let proof = page.items().next().transpose()?;
         let proof = proof.and_then(|proof| MembershipProof::try_from(proof).ok());

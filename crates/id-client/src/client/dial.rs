@@ -1,8 +1,8 @@
-//! Dialling a peer, with the first question if possible.
+//! Dialling, with the first request as 0-RTT data where possible.
 //!
-//! A peer that we asked before has left us tickets, for one dial each. With one, the question goes with the first packet
-//! and the answer comes with the peer's, one round trip after the dial instead of two. Somebody else may send such a
-//! packet once more, so only questions that change nothing are asked so.
+//! An earlier connection to a peer leaves single-use TLS session tickets. With one, the request
+//! travels in the first packet, and the response arrives after one round trip instead of two. 0-RTT
+//! data can be replayed, so only read-only requests are sent this way.
 
 use id_proto::{MembershipProof, RpcRequest, version::META_ALPN};
 use iroh::{
@@ -10,13 +10,16 @@ use iroh::{
     endpoint::{ConnectError, ConnectOptions, Connection, RecvStream, ZeroRttStatus},
 };
 
-use super::{Client, Session, answer::Answer, carrier::Carrier, failure, session::ask_over};
+use super::{
+    Client, Session, failure, irpc_connection::IrpcConnection, response::ResponseReader,
+    session::send_over,
+};
 use crate::{error::AskError, misdial};
 
-/// A peer that was reached, and what came of the question to it.
-pub(super) struct Asked {
+/// An established session, and the result of sending its first request.
+pub(super) struct Sent {
     pub(super) session: Session,
-    pub(super) answer: Result<Answer<RecvStream>, AskError>,
+    pub(super) response: Result<ResponseReader<RecvStream>, AskError>,
 }
 
 impl Client {
@@ -26,12 +29,12 @@ impl Client {
         self.session(connection.await, proof)
     }
 
-    /// Dials `peer` and asks it what `request` says, which changes nothing there.
-    pub(super) async fn dial_and_ask(
+    /// Dials `peer` and sends `request`, which must be read-only.
+    pub(super) async fn dial_and_send(
         self,
         peer: EndpointAddr,
         request: impl Fn(MembershipProof) -> RpcRequest,
-    ) -> Result<Asked, AskError> {
+    ) -> Result<Sent, AskError> {
         let proof = self.network.prove(&self.endpoint.id(), &peer.id);
         let id = peer.id;
         let connecting = self.endpoint.connect_with_opts(peer, META_ALPN, self.options()).await;
@@ -39,13 +42,16 @@ impl Client {
         let connected = match connecting.into_0rtt() {
             Err(connecting) => connecting.await,
             Ok(early) => {
-                let question = ask_over(Carrier(early.clone()), request(proof));
-                let (answer, status) = tokio::join!(question, early.handshake_completed());
+                let sending = send_over(IrpcConnection(early.clone()), request(proof));
+                let (response, status) = tokio::join!(sending, early.handshake_completed());
                 match status {
                     Ok(ZeroRttStatus::Accepted(connection)) => {
-                        return Ok(Asked { session: self.session(Ok(connection), proof)?, answer });
+                        return Ok(Sent {
+                            session: self.session(Ok(connection), proof)?,
+                            response,
+                        });
                     }
-                    // It has forgotten us.
+                    // The peer rejected the session ticket.
                     Ok(ZeroRttStatus::Rejected(connection)) => Ok(connection),
                     Err(error) => Err(error),
                 }
@@ -58,8 +64,8 @@ impl Client {
             }
         };
         let session = self.session(connected, proof)?;
-        let answer = session.ask(request(proof)).await;
-        Ok(Asked { session, answer })
+        let response = session.send_request(request(proof)).await;
+        Ok(Sent { session, response })
     }
 
     fn options(&self) -> ConnectOptions {

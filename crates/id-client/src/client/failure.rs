@@ -1,4 +1,4 @@
-//! What the errors of iroh and irpc mean to whoever asks a peer.
+//! Mapping of iroh and irpc errors to [`FailKind`].
 
 use id_proto::ErrorCode;
 use iroh::endpoint::{
@@ -12,19 +12,19 @@ use crate::{
     frame::FrameError,
 };
 
-/// TLS' alert for "none of the protocols that you offer" (RFC 7301).
+/// The TLS alert `no_application_protocol` (RFC 7301).
 const NO_APPLICATION_PROTOCOL: u8 = 120;
 
 /// QUIC's codes 0x100 to 0x1ff are TLS alerts (RFC 9001, section 4.8).
 pub(crate) const TLS_ALERTS: std::ops::RangeInclusive<u64> = 0x100..=0x1ff;
 
-/// How far a question had come when it failed.
+/// The progress of a request when it failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Nothing of the answer has come. A peer that hangs up now refuses.
-    Asking,
-    /// Part of the answer has come. A peer that hangs up now leaves it incomplete.
-    Answering,
+    /// No response has arrived. A close at this stage is a refusal.
+    Requesting,
+    /// Part of the response has arrived. A close at this stage truncates it.
+    Receiving,
 }
 
 pub(super) fn of_connect(error: &ConnectError) -> AskError {
@@ -46,7 +46,7 @@ fn start_kind(error: &ConnectWithOptsError) -> FailKind {
         ConnectWithOptsError::SelfConnect { .. } | ConnectWithOptsError::LocallyRejected { .. } => {
             FailKind::Refused
         }
-        // What is left is our own endpoint's end.
+        // The remaining cases mean that the local endpoint is closed.
         _ => FailKind::Lost,
     }
 }
@@ -62,7 +62,7 @@ fn connecting_kind(error: &ConnectingError) -> FailKind {
 
 fn dial_kind(error: &ConnectionError) -> FailKind {
     match error {
-        ConnectionError::ApplicationClosed(close) => hung_up_kind(close),
+        ConnectionError::ApplicationClosed(close) => application_close_kind(close),
         ConnectionError::VersionMismatch => FailKind::Refused,
         ConnectionError::ConnectionClosed(close) => closed_kind(close),
         ConnectionError::TransportError(error) => transport_kind(error.code),
@@ -71,13 +71,13 @@ fn dial_kind(error: &ConnectionError) -> FailKind {
     }
 }
 
-/// Why the peer hung up before it answered anything.
-fn hung_up_kind(close: &ApplicationClose) -> FailKind {
+/// Classifies an application close that precedes any response.
+fn application_close_kind(close: &ApplicationClose) -> FailKind {
     let is_busy = close.error_code == VarInt::from_u32(ErrorCode::Busy.number().into());
     if is_busy { FailKind::Busy } else { FailKind::Refused }
 }
 
-/// Why the peer's QUIC stack hung up on the dial.
+/// Classifies a close by the peer's QUIC stack during the dial.
 fn closed_kind(close: &ConnectionClose) -> FailKind {
     let code = close.error_code;
     let unknown_alpn = code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL);
@@ -88,14 +88,14 @@ fn closed_kind(close: &ConnectionClose) -> FailKind {
     }
 }
 
-/// Why our QUIC stack hung up on the peer: a certificate of somebody else's, or broken QUIC.
+/// Classifies a close by the local QUIC stack: a certificate mismatch or a protocol violation.
 fn transport_kind(code: TransportErrorCode) -> FailKind {
     if TLS_ALERTS.contains(&u64::from(code)) { FailKind::Handshake } else { FailKind::Protocol }
 }
 
 pub(super) fn of_request(error: &RequestError) -> AskError {
     match error {
-        RequestError::Connection { source, .. } => of_connection(source, Stage::Asking),
+        RequestError::Connection { source, .. } => of_connection(source, Stage::Requesting),
         other => AskError::new(FailKind::Lost, one_line(other)),
     }
 }
@@ -103,7 +103,7 @@ pub(super) fn of_request(error: &RequestError) -> AskError {
 pub(super) fn of_write(error: &irpc::rpc::WriteError) -> AskError {
     match error {
         irpc::rpc::WriteError::Noq { source: WriteError::ConnectionLost(source), .. } => {
-            of_connection(source, Stage::Asking)
+            of_connection(source, Stage::Requesting)
         }
         other => AskError::new(FailKind::Lost, one_line(other)),
     }
@@ -126,10 +126,12 @@ fn of_read(error: &std::io::Error, stage: Stage) -> AskError {
     }
 }
 
-/// Why a connection that had been established is no more.
+/// Classifies the loss of an established connection.
 fn of_connection(error: &ConnectionError, stage: Stage) -> AskError {
     let kind = match (error, stage) {
-        (ConnectionError::ApplicationClosed(close), Stage::Asking) => hung_up_kind(close),
+        (ConnectionError::ApplicationClosed(close), Stage::Requesting) => {
+            application_close_kind(close)
+        }
         (ConnectionError::TransportError(_), _) => FailKind::Protocol,
         (ConnectionError::TimedOut, _) => FailKind::Timeout,
         _ => FailKind::Lost,
@@ -137,13 +139,13 @@ fn of_connection(error: &ConnectionError, stage: Stage) -> AskError {
     AskError::new(kind, error)
 }
 
-/// The error with its causes, without the line breaks that lookups put into theirs.
+/// Formats the error and its sources on one line. Lookup errors contain line breaks.
 fn one_line(error: &dyn std::error::Error) -> String {
     let mut message = error.to_string();
     let mut cause = error.source();
     while let Some(source) = cause {
         let text = source.to_string();
-        // A transparent error shows its cause's text as its own.
+        // A transparent error repeats its source's text.
         if !message.ends_with(&text) {
             message = format!("{message}: {text}");
         }

@@ -1,4 +1,4 @@
-//! Asking a peer for the secrets of its network, and having it change them.
+//! Requests to fetch and change a network's keyring.
 
 use std::collections::BTreeSet;
 
@@ -8,54 +8,54 @@ use id_proto::{
 };
 
 use crate::{
-    client::{answer::Pages, session::Session},
+    client::{response::Pages, session::Session},
     error::{AskError, FailKind},
 };
 
-/// Most parts of a keyring. Origin: each but the last takes half a response at least.
+/// Most chunks of a keyring. Origin: each but the last fills at least half a response.
 const MAX_PARTS: u32 = 16;
 
-/// What a peer tells of the secrets of its network.
+/// A peer's response to a keyring request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ToldKeyring {
-    /// The operators whose keyrings it takes over.
+    /// The operators whose keyrings the peer adopts.
     pub operators: BTreeSet<PublicKey>,
-    /// Its keyring, if that is newer than the one that was named. Its operator's signature is checked; whether that operator is to be
-    /// trusted isn't.
+    /// The peer's keyring, if it is newer than the requested version. Its signature is verified,
+    /// but the caller must decide whether to trust the operator.
     pub keyring: Option<SignedKeyring>,
 }
 
 impl Session {
-    /// Asks for the keyring of the peer's network, if it is newer than `version`; 0 is older than all. The peer tells it also to
-    /// members that know an old secret only.
+    /// Requests the keyring of the peer's network, if it is newer than `version`. Pass 0 for any.
+    /// The peer also serves members that know only an old secret.
     ///
-    /// A node of before version 6 of the protocol doesn't know the question: [`FailKind::Unsupported`].
+    /// Fails with [`FailKind::Unsupported`] if the peer predates protocol version 6.
     pub fn keyring(
         &self,
         version: u64,
     ) -> impl Future<Output = Result<ToldKeyring, AskError>> + Send + 'static + use<> {
         let request = KeyringRequest { proof: Some(self.proof), version };
-        self.clone().ask_for_keyring(RpcRequest::Keyring(request))
+        self.clone().request_keyring(RpcRequest::Keyring(request))
     }
 
-    /// Has the peer change the secrets of its network, and returns the new keyring. It does so only for who may read its data
-    /// directory: [`FailKind::NotOperator`].
+    /// Changes the secrets of the peer's network, and returns the new keyring.
     ///
-    /// A node of before version 6 of the protocol doesn't know the question: [`FailKind::Unsupported`].
+    /// Fails with [`FailKind::NotOperator`] unless the client's key is in the peer's data
+    /// directory, and with [`FailKind::Unsupported`] if the peer predates protocol version 6.
     pub fn change_secrets(
         &self,
         change: SecretChange,
     ) -> impl Future<Output = Result<ToldKeyring, AskError>> + Send + 'static + use<> {
         let request = ChangeSecretsRequest { proof: Some(self.proof), change };
-        self.clone().ask_for_keyring(RpcRequest::ChangeSecrets(request))
+        self.clone().request_keyring(RpcRequest::ChangeSecrets(request))
     }
 
-    async fn ask_for_keyring(self, request: RpcRequest) -> Result<ToldKeyring, AskError> {
-        let answer = self.within(self.ask(request)).await?;
-        let mut pages = Pages::<_, PeersPage>::new(answer, MAX_PARTS + 1);
+    async fn request_keyring(self, request: RpcRequest) -> Result<ToldKeyring, AskError> {
+        let response = self.with_deadline(self.send_request(request)).await?;
+        let mut pages = Pages::<_, PeersPage>::new(response, MAX_PARTS + 1);
         let (mut operators, mut keyring) = (None, Vec::new());
-        while let Some(page) = self.within(pages.next()).await? {
+        while let Some(page) = self.with_deadline(pages.next()).await? {
             for item in page.items() {
                 let item = item?;
                 match operators {
@@ -63,7 +63,7 @@ impl Session {
                     Some(_) if keyring.len() + item.len() <= MAX_KEYRING_LEN => {
                         keyring.extend_from_slice(item);
                     }
-                    Some(_) => return Err(AskError::new(FailKind::TooLarge, "a huge keyring")),
+                    Some(_) => return Err(AskError::new(FailKind::TooLarge, "keyring too large")),
                 }
             }
         }
@@ -76,5 +76,5 @@ fn ids(item: &[u8]) -> Result<BTreeSet<PublicKey>, AskError> {
     let (ids, rest) = item.as_chunks::<32>();
     let ids: Option<_> = ids.iter().map(|id| PublicKey::from_bytes(id).ok()).collect();
     ids.filter(|_| rest.is_empty())
-        .ok_or_else(|| AskError::new(FailKind::Protocol, "an operator that is none"))
+        .ok_or_else(|| AskError::new(FailKind::Protocol, "invalid operator id"))
 }

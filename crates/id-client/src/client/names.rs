@@ -1,4 +1,4 @@
-//! Asking a peer about the names of its blobs. The blobs themselves are iroh-blobs' business.
+//! Requests about blob names. Blob contents are transferred by iroh-blobs.
 
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use id_proto::{
@@ -8,21 +8,22 @@ use id_proto::{
 use iroh::endpoint::RecvStream;
 
 use crate::{
-    client::{Session, answer::Pages},
+    client::{Session, response::Pages},
     error::{AskError, FailKind},
 };
 
-/// A node of before version 4 of the protocol, or without a store of blobs, doesn't know these
-/// questions: [`FailKind::Unsupported`]. Changes are for the node's writers, others get
-/// [`FailKind::NotWriter`]. A change that was answered is on the node's disk, and survives its being
-/// killed; one that ends in another error than a refusal (a time-out, a lost connection) may have
-/// happened or not. Each can be asked for again without harm.
+/// Blob names.
+///
+/// These requests fail with [`FailKind::Unsupported`] if the peer predates protocol version 4 or
+/// has no blob store. Changes fail with [`FailKind::NotWriter`] unless the client is one of its
+/// writers. An acknowledged change is durable. After a timeout or a lost connection, a change may
+/// or may not have been applied; repeating it is safe.
 impl Session {
-    /// Has `name` lead to the blob with this hash, which the peer must hold: [`FailKind::NoBlob`].
-    /// If `name` leads to that blob already, nothing changes, and it is no error; if it leads to
-    /// another one, `if_taken` says what happens: [`FailKind::NameTaken`]. [`FailKind::Full`] if the
-    /// peer has no room for one more name, [`FailKind::Busy`] if it is just about to remove the blob,
-    /// which then has to be sent again.
+    /// Maps `name` to the blob with this hash. Succeeds without change if it already refers to it.
+    ///
+    /// Fails with [`FailKind::NoBlob`] if the peer lacks the blob, [`FailKind::NameTaken`] if the
+    /// name refers to another blob and `if_taken` refuses, [`FailKind::Full`] at the limit of
+    /// names, and [`FailKind::Busy`] if the blob is being removed and must be sent again.
     pub fn put_name(
         &self,
         name: &BlobName,
@@ -34,13 +35,13 @@ impl Session {
         async move {
             match change.await? {
                 change if change.hash == hash => Ok(change),
-                _ => Err(AskError::new(FailKind::Protocol, "the answer is about another blob")),
+                _ => Err(AskError::new(FailKind::Protocol, "the response is about another blob")),
             }
         }
     }
 
-    /// Asks for the blob that `key` calls: one of its names, its hash and its size.
-    /// [`FailKind::NotFound`] if no name leads to such a blob.
+    /// Returns the hash, the size and one name of the blob that `key` identifies. Fails with
+    /// [`FailKind::NotFound`] if there is no such named blob.
     pub fn get_name(
         &self,
         key: &BlobKey,
@@ -48,17 +49,17 @@ impl Session {
         let (session, key) = (self.clone(), key.clone());
         async move {
             let request = RpcRequest::Get(GetRequest::new(Some(session.proof), &key));
-            let answer = async { session.ask(request).await?.blob(&key).await };
-            session.within(answer).await
+            let response = async { session.send_request(request).await?.blob(&key).await };
+            session.with_deadline(response).await
         }
     }
 
-    /// Asks for at most `max_entries` names, from the first one behind `after`, in the order of their
-    /// bytes. A name that comes or goes meanwhile may be listed or not.
+    /// Lists at most `max_entries` names that sort after `after`, in byte order. Names added or
+    /// removed during the listing may or may not appear.
     ///
-    /// The stream ends after the last name or the first error; what came before an error is good, and
-    /// whoever asks again can go on behind it. Every page ends within the client's time-out. Names
-    /// out of order, or more than were asked for, break the protocol.
+    /// The stream ends after the last name or the first error. Names before an error are valid, and
+    /// a new request can resume after them. The client's timeout applies to each page. Names out of
+    /// order or beyond `max_entries` are an error.
     pub fn list_names(
         &self,
         after: Option<&BlobName>,
@@ -68,8 +69,8 @@ impl Session {
         listed(self.pages(RpcRequest::List(request), max_entries), after.cloned())
     }
 
-    /// Has the peer forget `name`: [`FailKind::NotFound`] if it has none such. What it led to is
-    /// removed after a while if no other name leads there.
+    /// Removes `name`, or fails with [`FailKind::NotFound`]. A blob that loses its last name is
+    /// garbage-collected later.
     pub fn delete_name(
         &self,
         name: &BlobName,
@@ -77,8 +78,8 @@ impl Session {
         self.change(RpcRequest::Delete(DeleteRequest::new(Some(self.proof), name)))
     }
 
-    /// Has `to` lead to where `from` leads, and `from` forgotten, at once:
-    /// [`FailKind::NotFound`], [`FailKind::NameTaken`]. If they are the same name, nothing changes.
+    /// Renames `from` to `to` atomically. Changes nothing if they are equal. Fails with
+    /// [`FailKind::NotFound`] or [`FailKind::NameTaken`].
     pub fn rename_name(
         &self,
         from: &BlobName,
@@ -89,8 +90,8 @@ impl Session {
         self.change(RpcRequest::Rename(request))
     }
 
-    /// Has `to` lead to where `from` leads, too: [`FailKind::NotFound`], [`FailKind::NameTaken`],
-    /// [`FailKind::Full`]. No blob is copied.
+    /// Adds `to` as another name for the blob of `from`, without copying data. Fails with
+    /// [`FailKind::NotFound`], [`FailKind::NameTaken`] or [`FailKind::Full`].
     pub fn copy_name(
         &self,
         from: &BlobName,
@@ -101,9 +102,8 @@ impl Session {
         self.change(RpcRequest::Copy(request))
     }
 
-    /// Asks for at most `max_entries` names with `query` in them, the best match first
-    /// ([`id_proto::Match`]), then in the order of their bytes. The stream is like that of
-    /// [`Session::list_names`].
+    /// Searches for at most `max_entries` names that contain `query`, sorted by [`id_proto::Match`]
+    /// and then in byte order. The stream ends like that of [`Session::list_names`].
     pub fn find_names(
         &self,
         query: &BlobName,
@@ -119,8 +119,8 @@ impl Session {
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let session = self.clone();
         async move {
-            let answer = async { session.ask(request).await?.change().await };
-            session.within(answer).await
+            let response = async { session.send_request(request).await?.change().await };
+            session.with_deadline(response).await
         }
     }
 
@@ -130,23 +130,25 @@ impl Session {
         max_entries: u32,
     ) -> impl Stream<Item = Result<BlobsPage, AskError>> + Send + 'static + use<> {
         let session = self.clone();
-        let ask = async move {
-            let answer = session.within(session.ask(request)).await?;
-            let pages = Pages::new(answer, max_entries);
+        let pages = async move {
+            let response = session.with_deadline(session.send_request(request)).await?;
+            let pages = Pages::new(response, max_entries);
             Ok(stream::try_unfold((session, pages), next_page))
         };
-        futures::TryFutureExt::try_flatten_stream(ask)
+        futures::TryFutureExt::try_flatten_stream(pages)
     }
 }
 
-type Asked = (Session, Pages<RecvStream, BlobsPage>);
+type PageState = (Session, Pages<RecvStream, BlobsPage>);
 
-async fn next_page((session, mut pages): Asked) -> Result<Option<(BlobsPage, Asked)>, AskError> {
-    let page = session.within(pages.next()).await?;
+async fn next_page(
+    (session, mut pages): PageState,
+) -> Result<Option<(BlobsPage, PageState)>, AskError> {
+    let page = session.with_deadline(pages.next()).await?;
     Ok(page.map(|page| (page, (session, pages))))
 }
 
-/// The names in `pages`, which must come in order, behind `after`.
+/// Returns the names in `pages`, and checks that they ascend strictly from `after`.
 pub(crate) fn listed(
     pages: impl Stream<Item = Result<BlobsPage, AskError>>,
     after: Option<BlobName>,
@@ -166,7 +168,7 @@ pub(crate) fn listed(
     until_error(blobs(pages).scan(after, in_order))
 }
 
-/// What is in `pages`. Items of later versions are left out.
+/// Decodes the items of `pages`, skipping unknown versions.
 fn blobs(
     pages: impl Stream<Item = Result<BlobsPage, AskError>>,
 ) -> impl Stream<Item = Result<NamedBlob, AskError>> {
@@ -179,7 +181,7 @@ fn read(page: &BlobsPage) -> Vec<Result<NamedBlob, AskError>> {
     known.map(|item| item.map_err(AskError::from)).collect()
 }
 
-/// The stream up to its first error, which is its last item.
+/// Ends the stream after its first error.
 fn until_error<T>(
     items: impl Stream<Item = Result<T, AskError>>,
 ) -> impl Stream<Item = Result<T, AskError>> {

@@ -1,4 +1,4 @@
-//! One connection to one peer.
+//! A connection to one peer.
 
 use std::{fmt, iter, sync::Arc, time::Duration};
 
@@ -17,32 +17,32 @@ use irpc::{Request, rpc::RemoteConnection};
 
 use crate::{
     client::{
-        answer::{Answer, Pages, Whoami},
-        carrier::Carrier,
         failure,
+        irpc_connection::IrpcConnection,
+        response::{Pages, ResponseReader, Whoami},
     },
     clock::{Instant, sleep},
     error::{AskError, FailKind},
     transport::Route,
 };
 
-/// How many requests that hand over announcements are under way at once. Origin: a guess; it hides the
-/// round trips, and a node serves 16.
-const HANDED_AT_ONCE: usize = 4;
-/// When to ask a busy peer again. Origin: protocol.md.
-const BUSY_PAUSE: Duration = Duration::from_secs(1);
+/// Number of concurrent `Discover` requests. Origin: a guess; it hides the round trips, and a node
+/// serves 16.
+const DISCOVER_CONCURRENCY: usize = 4;
+/// Delay before retrying a busy peer. Origin: protocol.md.
+const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// An open connection to a peer. Several questions may be asked at the same time.
+/// An open connection to a peer, which can carry concurrent requests.
 ///
-/// The connection is closed, with code 0, when the session, its clones and every stream that came
-/// from it are gone, or at once by [`Session::close`].
+/// The connection closes with code 0 when the session, its clones and all their streams are
+/// dropped, or on [`Session::close`].
 ///
-/// Every question ends within the client's time-out; of a listing, every page.
+/// The client's timeout applies to each request, and to each page of a listing.
 #[derive(Clone)]
 pub struct Session {
     pub(super) open: Arc<OpenConnection>,
     pub(super) proof: MembershipProof,
-    /// Of the network, and of its other secrets.
+    /// The tags of the network's current and other secrets.
     pub(super) network_tags: Arc<[NetworkTag]>,
     first_route: Route,
     timeout: Duration,
@@ -56,77 +56,78 @@ impl Session {
         timeout: Duration,
     ) -> Result<Self, AskError> {
         let open = OpenConnection(connection);
-        let first_route =
-            open.route().ok_or_else(|| AskError::new(FailKind::Lost, "no path is left"))?;
+        let first_route = open
+            .route()
+            .ok_or_else(|| AskError::new(FailKind::Lost, "the connection has no open path"))?;
         Ok(Self { open: Arc::new(open), proof, network_tags, first_route, timeout })
     }
 
-    /// The same connection, as a member of each network of another secret of `network`.
+    /// Returns a session on this connection for each other accepted secret of `network`.
     pub(super) fn of_other_secrets(&self, me: PublicKey, network: &Network) -> Vec<Self> {
         let peer = self.remote_id();
         let as_member = |it: &Network| Self { proof: it.prove(&me, &peer), ..self.clone() };
         network.accepted().iter().map(as_member).collect()
     }
 
-    /// Who is at the other end.
+    /// Returns the peer's id.
     pub fn remote_id(&self) -> PublicKey {
         self.open.0.remote_id()
     }
 
-    /// What carries the packets now, and how fast.
+    /// Returns the current path and its round-trip time.
     pub fn route(&self) -> Route {
         self.open.route().unwrap_or(self.first_route)
     }
 
-    /// The addresses of the peer that packets come from and go to, as far as there are any now.
+    /// Returns the peer's address on each open path.
     pub fn paths(&self) -> Vec<TransportAddr> {
         self.open.0.paths().iter().map(|path| path.remote_addr().clone()).collect()
     }
 
-    /// Asks who answers. An answer about anybody but [`Session::remote_id`] is
-    /// [`FailKind::Protocol`].
+    /// Requests the peer's identity. Fails with [`FailKind::Protocol`] if the response describes a
+    /// node other than [`Session::remote_id`].
     pub fn whoami(
         &self,
     ) -> impl Future<Output = Result<Whoami, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
             let request = RpcRequest::Whoami(WhoamiRequest { proof });
-            let answer = async { session.ask(request).await?.whoami(session.remote_id()).await };
-            session.within(answer).await
+            let response =
+                async { session.send_request(request).await?.whoami(session.remote_id()).await };
+            session.with_deadline(response).await
         }
     }
 
-    /// Asks how the peer is doing.
+    /// Requests the peer's status.
     pub fn status(
         &self,
     ) -> impl Future<Output = Result<StatusReport, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
             let request = RpcRequest::Status(StatusRequest { proof });
-            let answer = async { session.ask(request).await?.status().await };
-            session.within(answer).await
+            let response = async { session.send_request(request).await?.status().await };
+            session.with_deadline(response).await
         }
     }
 
-    /// Asks who brought the peers that the peer knows. A node of before version 2 of the protocol
-    /// doesn't know the question: [`FailKind::Unsupported`].
+    /// Requests the introducers of the peer's table. Fails with [`FailKind::Unsupported`] if the
+    /// peer predates protocol version 2.
     pub fn introducers(
         &self,
     ) -> impl Future<Output = Result<IntroducersReport, AskError>> + Send + 'static + use<> {
         let (session, proof) = (self.clone(), Some(self.proof));
         async move {
             let request = RpcRequest::Introducers(IntroducersRequest { proof });
-            let answer = async { session.ask(request).await?.introducers().await };
-            session.within(answer).await
+            let response = async { session.send_request(request).await?.introducers().await };
+            session.with_deadline(response).await
         }
     }
 
-    /// Asks what the peer knows of `node_id`, and why. The announcement in the answer is
-    /// `node_id`'s, for our network, and its signature is checked; an answer with another one is
-    /// [`FailKind::Protocol`]. All else is the peer's word.
+    /// Requests the peer's state for `node_id`.
     ///
-    /// A node of before version 2 of the protocol doesn't know the question:
-    /// [`FailKind::Unsupported`].
+    /// An announcement in the response must be signed by `node_id` for the client's network, or the
+    /// request fails with [`FailKind::Protocol`]. The other fields are unverified. Fails with
+    /// [`FailKind::Unsupported`] if the peer predates protocol version 2.
     pub fn explain(
         &self,
         node_id: PublicKey,
@@ -135,52 +136,50 @@ impl Session {
         let session = self.clone();
         async move {
             let request = ExplainRequest::new(Some(session.proof), &node_id);
-            let answer = async {
-                let answer = session.ask(RpcRequest::Explain(request)).await?;
-                answer.explanation(node_id, &session.network_tags).await
+            let response = async {
+                let response = session.send_request(RpcRequest::Explain(request)).await?;
+                response.explanation(node_id, &session.network_tags).await
             };
-            session.within(answer).await
+            session.with_deadline(response).await
         }
     }
 
-    /// Asks for at most `max_entries` of the peer's table: pages, with nothing in them checked.
+    /// Requests at most `max_entries` of the peer's table, as unverified pages.
     ///
-    /// The stream ends after the last page or the first error; the pages before an error are as good
-    /// as any. An answer that goes on behind the entries that were asked for ends in
-    /// [`FailKind::TooLarge`], without those that are too many; one that stops short of its last page
-    /// in [`FailKind::Lost`].
+    /// The stream ends after the last page or the first error; earlier pages remain usable. A
+    /// response with more entries is truncated and ends in [`FailKind::TooLarge`]. One that stops
+    /// before its last page ends in [`FailKind::Lost`].
     pub fn list_peers(
         &self,
         max_entries: u32,
     ) -> impl Stream<Item = Result<PeersPage, AskError>> + Send + 'static + use<> {
         let session = self.clone();
-        let ask = async move {
+        let pages = async move {
             let request = list_request(session.proof, max_entries);
-            let answer = session.within(session.ask(request)).await?;
-            Ok(session.peers_told(answer, max_entries))
+            let response = session.with_deadline(session.send_request(request)).await?;
+            Ok(session.read_peer_pages(response, max_entries))
         };
-        ask.try_flatten_stream()
+        pages.try_flatten_stream()
     }
 
-    /// The pages of an answer to [`list_request`].
-    pub(super) fn peers_told(
+    /// Reads the pages of a response to [`list_request`].
+    pub(super) fn read_peer_pages(
         self,
-        answer: Answer<RecvStream>,
+        response: ResponseReader<RecvStream>,
         max_entries: u32,
     ) -> impl Stream<Item = Result<PeersPage, AskError>> + Send + 'static + use<> {
-        stream::try_unfold((self, Pages::new(answer, max_entries)), next_page)
+        stream::try_unfold((self, Pages::new(response, max_entries)), next_page)
     }
 
-    /// Hands `announcements` to the peer, for it to take in whom it believes. It does so for its
-    /// operators only: [`FailKind::NotOperator`].
+    /// Submits `announcements` to the peer, which validates them and adds them to its table.
     ///
-    /// What came of them comes part by part, each as many as fit into one request, in their order. The
-    /// stream ends after the last part or the first error. Of the parts behind an error some may
-    /// have been taken in all the same. A peer that is busy is asked again, each second for as
-    /// long as the client's time-out.
+    /// The announcements are split into as many requests as needed, and the stream yields a report
+    /// for each, in order. It ends after the last report or the first error; requests after the
+    /// failed one may still have been applied. A busy peer is retried every second until the
+    /// client's timeout.
     ///
-    /// A node of before version 3 of the protocol doesn't know the question:
-    /// [`FailKind::Unsupported`].
+    /// Fails with [`FailKind::NotOperator`] unless the client is one of the peer's operators, and
+    /// with [`FailKind::Unsupported`] if the peer predates protocol version 3.
     pub fn discover<I>(
         &self,
         announcements: I,
@@ -191,65 +190,68 @@ impl Session {
     {
         let session = self.clone();
         let requests = requests(self.proof, announcements.into_iter());
-        let reports = stream::iter(requests).map(move |request| session.clone().hand_over(request));
-        stream::try_unfold(reports.buffered(HANDED_AT_ONCE).boxed(), next_report)
+        let reports = stream::iter(requests).map(move |request| session.clone().submit(request));
+        stream::try_unfold(reports.buffered(DISCOVER_CONCURRENCY).boxed(), next_report)
     }
 
-    /// Closes the connection now; questions under way fail.
+    /// Closes the connection immediately. Requests in flight fail.
     pub fn close(self) {
         self.open.close();
     }
 
-    async fn hand_over(self, request: DiscoverRequest) -> Result<DiscoverReport, AskError> {
+    async fn submit(self, request: DiscoverRequest) -> Result<DiscoverReport, AskError> {
         let n_handed = request.items().count() as u64;
         let deadline = Instant::now() + self.timeout;
         loop {
             let request = RpcRequest::Discover(request.clone());
-            let answer = async { self.ask(request).await?.discovered(n_handed).await };
-            match self.within(answer).await {
+            let response = async { self.send_request(request).await?.discovered(n_handed).await };
+            match self.with_deadline(response).await {
                 Err(AskError { kind: FailKind::Busy, .. })
-                    if Instant::now() + BUSY_PAUSE < deadline =>
+                    if Instant::now() + BUSY_RETRY_DELAY < deadline =>
                 {
-                    sleep(BUSY_PAUSE).await;
+                    sleep(BUSY_RETRY_DELAY).await;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }
 
-    pub(super) async fn ask(&self, request: RpcRequest) -> Result<Answer<RecvStream>, AskError> {
-        ask_over(Carrier(self.open.0.clone()), request).await
+    pub(super) async fn send_request(
+        &self,
+        request: RpcRequest,
+    ) -> Result<ResponseReader<RecvStream>, AskError> {
+        send_over(IrpcConnection(self.open.0.clone()), request).await
     }
 
-    pub(super) async fn within<T>(
+    pub(super) async fn with_deadline<T>(
         &self,
-        answer: impl Future<Output = Result<T, AskError>>,
+        response: impl Future<Output = Result<T, AskError>>,
     ) -> Result<T, AskError> {
-        super::within(self.timeout, answer).await
+        super::with_deadline(self.timeout, response).await
     }
 }
 
-/// Sends a request. Its answer is still to come.
-pub(super) async fn ask_over(
+/// Sends a request through irpc, and returns the reader for its response.
+pub(super) async fn send_over(
     connection: impl RemoteConnection,
     request: RpcRequest,
-) -> Result<Answer<RecvStream>, AskError> {
+) -> Result<ResponseReader<RecvStream>, AskError> {
     let client = irpc::Client::<RpcRequest>::boxed(connection);
     let request_stream = client.request().await.map_err(|e| failure::of_request(&e))?;
     let Request::Remote(sender) = request_stream else {
         unreachable!("the client was made of a connection")
     };
     let sent = sender.write(request).await;
-    // The sending half ends with the request when it is dropped.
+    // Dropping the send stream finishes it.
     let (_send, recv) = sent.map_err(|e| failure::of_write(&e))?;
-    Ok(Answer::new(recv))
+    Ok(ResponseReader::new(recv))
 }
 
 pub(super) fn list_request(proof: MembershipProof, max_entries: u32) -> RpcRequest {
     RpcRequest::ListPeers(ListPeersRequest { proof: Some(proof), max_entries })
 }
 
-/// Shows no proof.
+/// Omits the proof of membership.
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session")
@@ -259,7 +261,7 @@ impl fmt::Debug for Session {
     }
 }
 
-/// A connection that closes when its last user is gone.
+/// A connection that closes on drop.
 #[derive(Debug)]
 pub(super) struct OpenConnection(pub(super) Connection);
 
@@ -279,7 +281,7 @@ impl Drop for OpenConnection {
     }
 }
 
-/// The requests that hand over all of `announcements`.
+/// Packs `announcements` into as few requests as possible.
 fn requests(
     proof: MembershipProof,
     announcements: impl Iterator<Item = SignedAnnouncement>,
@@ -299,9 +301,11 @@ async fn next_report(mut reports: Reports) -> Result<Option<(DiscoverReport, Rep
     Ok(reports.try_next().await?.map(|report| (report, reports)))
 }
 
-type Asked = (Session, Pages<RecvStream, PeersPage>);
+type PageState = (Session, Pages<RecvStream, PeersPage>);
 
-async fn next_page((session, mut pages): Asked) -> Result<Option<(PeersPage, Asked)>, AskError> {
-    let page = session.within(pages.next()).await?;
+async fn next_page(
+    (session, mut pages): PageState,
+) -> Result<Option<(PeersPage, PageState)>, AskError> {
+    let page = session.with_deadline(pages.next()).await?;
     Ok(page.map(|page| (page, (session, pages))))
 }

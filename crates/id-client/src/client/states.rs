@@ -1,4 +1,4 @@
-//! Asking a peer who is gone, and having it forget somebody.
+//! Requests about suspected and departed peers.
 
 use id_proto::{
     ForgetRequest, NetworkTag, PeersPage, RpcRequest, SignedAnnouncement, StatedPeer,
@@ -6,18 +6,19 @@ use id_proto::{
 };
 
 use crate::{
-    client::{answer::Pages, session::Session},
+    client::{response::Pages, session::Session},
     error::{AskError, FailKind},
 };
 
-/// Most peers that are asked for. Origin: a node remembers a quarter of them.
+/// Most peers requested by `States`. Origin: four times as many as a node remembers.
 const MAX_STATES: u32 = 4096;
 
 impl Session {
-    /// Asks which of the peers that the peer knows are suspected or gone, and since when. Each announcement is for our
-    /// network, and its signature is checked; others are left out. All else is the peer's word.
+    /// Requests the peers that the remote node suspects or considers departed.
     ///
-    /// A node of before version 5 of the protocol doesn't know the question: [`FailKind::Unsupported`].
+    /// Signatures are verified, and announcements for other networks are skipped. The other fields
+    /// are unverified. Fails with [`FailKind::Unsupported`] if the node predates protocol version
+    /// 5.
     pub fn states(
         &self,
     ) -> impl Future<Output = Result<Vec<StatedPeer<SignedAnnouncement>>, AskError>>
@@ -25,31 +26,32 @@ impl Session {
     + 'static
     + use<> {
         let request = StatesRequest { proof: Some(self.proof), max_entries: MAX_STATES };
-        self.clone().ask_for_states(RpcRequest::States(request), MAX_STATES)
+        self.clone().request_states(RpcRequest::States(request), MAX_STATES)
     }
 
-    /// Has the peer forget `node_id`, which is gone, and look for it no more. Returns whether it was known. The peer does so for
-    /// its operators only: [`FailKind::NotOperator`].
+    /// Makes the remote node forget the departed peer `node_id` and stop reconnecting to it.
+    /// Returns whether the peer was known.
     ///
-    /// A node of before version 5 of the protocol doesn't know the question: [`FailKind::Unsupported`].
+    /// Fails with [`FailKind::NotOperator`] unless the client is one of the node's operators, and
+    /// with [`FailKind::Unsupported`] if the node predates protocol version 5.
     pub fn forget(
         &self,
         node_id: PublicKey,
     ) -> impl Future<Output = Result<bool, AskError>> + Send + 'static + use<> {
         let request = ForgetRequest::new(Some(self.proof), &node_id);
-        let forgotten = self.clone().ask_for_states(RpcRequest::Forget(request), 1);
+        let forgotten = self.clone().request_states(RpcRequest::Forget(request), 1);
         async move { Ok(!forgotten.await?.is_empty()) }
     }
 
-    async fn ask_for_states(
+    async fn request_states(
         self,
         request: RpcRequest,
         max: u32,
     ) -> Result<Vec<StatedPeer<SignedAnnouncement>>, AskError> {
-        let answer = self.within(self.ask(request)).await?;
-        let mut pages = Pages::<_, PeersPage>::new(answer, max);
+        let response = self.with_deadline(self.send_request(request)).await?;
+        let mut pages = Pages::<_, PeersPage>::new(response, max);
         let mut peers = Vec::new();
-        while let Some(page) = self.within(pages.next()).await? {
+        while let Some(page) = self.with_deadline(pages.next()).await? {
             for item in page.items() {
                 peers.extend(checked(item?, &self.network_tags)?);
             }
@@ -58,13 +60,13 @@ impl Session {
     }
 }
 
-/// An item of the answer. `None` if this release doesn't know the state of the peer, or if it is for another network.
+/// Decodes and verifies an item. Returns `None` for an unknown state or another network.
 fn checked(
     item: &[u8],
     network_tags: &[NetworkTag],
 ) -> Result<Option<StatedPeer<SignedAnnouncement>>, AskError> {
     let Some(peer) = StatedPeer::<UnverifiedAnnouncement>::decode(item)? else { return Ok(None) };
-    // Perhaps one that it was in before its secret was changed.
+    // The announcement may predate a secret rotation.
     if !network_tags.contains(&peer.entry.announcement.claimed().network_tag) {
         return Ok(None);
     }

@@ -1,55 +1,55 @@
-//! Whether those who answered see one network.
+//! Consistency of the responders' peer tables.
 
 use crate::crawl::{
     graph::Graph,
     report::{CrawlReport, PeerStatus, StopReason},
 };
 
-/// What those who answered know of each other.
+/// A comparison of the responders' peer tables.
 ///
-/// Nobody else counts: of a peer that didn't answer it isn't known whom it knows.
+/// Peers without a complete response are excluded, since their tables are unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Agreement {
-    /// Each of them, in the order of [`CrawlReport::peers`].
+    /// One view for each responder, in the order of [`CrawlReport::peers`].
     pub views: Vec<View>,
-    /// How many are in each part between which nobody named anybody, the largest first.
+    /// The sizes of the weakly connected components, largest first.
     pub islands: Vec<usize>,
-    /// How many are in each part within which everybody is found from anybody on, the largest first.
+    /// The sizes of the strongly connected components, largest first.
     pub strong_islands: Vec<usize>,
-    /// How many named somebody who didn't name them.
+    /// The number of edges without a reverse edge.
     pub n_one_way: usize,
-    /// How many seconds ago each had heard of the others whom it named, in the middle; `None` if nobody named
-    /// anybody.
+    /// The median age of the responders' entries for each other, in seconds; `None` if there are
+    /// none.
     pub median_age_secs: Option<u32>,
-    /// The same, at most.
+    /// The maximum of these ages.
     pub oldest_age_secs: Option<u32>,
 }
 
-/// What one of those who answered knows of the others.
+/// One responder's view of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct View {
-    /// Its position in [`CrawlReport::peers`].
+    /// The responder's index in [`CrawlReport::peers`].
     pub peer: u32,
-    /// How many of the others who answered it didn't name.
+    /// The number of other responders missing from its table.
     pub n_missing: usize,
-    /// In which of [`Agreement::islands`] it is.
+    /// The index of its component in [`Agreement::islands`].
     pub island: usize,
-    /// In which of [`Agreement::strong_islands`] it is.
+    /// The index of its component in [`Agreement::strong_islands`].
     pub strong_island: usize,
 }
 
 impl Agreement {
-    /// Whether there are several networks where there should be one: nobody of one part named anybody
-    /// of another, or there are parts of two or more from which there is no way back.
+    /// Returns whether the network is partitioned: it has several weakly connected components, or
+    /// several strongly connected ones of two or more peers.
     ///
-    /// A single peer whom nobody names is no such part: it may have come just now. It is one if it
-    /// names nobody either. Two who name nobody but each other can't be told from a real part.
+    /// A single peer that lists others but is not yet listed may have just joined, and is not a
+    /// partition. Two peers that list only each other are.
     pub fn is_split(&self) -> bool {
         let n_strong = self.strong_islands.iter().filter(|size| **size > 1).count();
         self.islands.len() > 1 || n_strong > 1
     }
 
-    /// The share of the others who answered that a view lacks; 0 if there are no others.
+    /// Returns the fraction of the other responders that `view` lacks, or 0 if there are none.
     pub fn share_missing(&self, view: &View) -> f64 {
         view.n_missing as f64 / (self.views.len().max(2) - 1) as f64
     }
@@ -91,8 +91,8 @@ impl Agreement {
 }
 
 impl CrawlReport {
-    /// Whether those who answered see one network. `None` if it can't be said: edges weren't kept
-    /// ([`crate::Limits::max_edges`]), or some were left out, as they may be if there were too many peers.
+    /// Compares the responders' tables. Returns `None` if the graph is incomplete because of
+    /// [`crate::Limits::max_edges`] or [`crate::Limits::max_peers`].
     pub fn agreement(&self) -> Option<Agreement> {
         let has_edges = self.limits.max_edges > 0 && self.graph.n_left_out() == 0;
         let has_all = has_edges && self.stopped_by != Some(StopReason::MaxPeers);
@@ -108,8 +108,8 @@ mod tests {
     use super::*;
 
     fn agreement(n: u32, edges: &[(u32, u32)]) -> Agreement {
-        let everybody: Vec<u32> = (0..n).collect();
-        Agreement::of(&Graph::new(n as usize, edges.iter().copied()), &everybody)
+        let all: Vec<u32> = (0..n).collect();
+        Agreement::of(&Graph::new(n as usize, edges.iter().copied()), &all)
     }
 
     fn mesh(members: std::ops::Range<u32>) -> Vec<(u32, u32)> {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn who_all_know_each_other_agree() {
+    fn full_mesh_agrees() {
         let agreement = agreement(4, &mesh(0..4));
         assert!(agreement.views.iter().all(|view| view.n_missing == 0));
         assert_eq!((&agreement.islands[..], agreement.n_one_way), (&[4][..], 0));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_dont_name_each_other_are_a_split() {
+    fn disconnected_components_are_a_split() {
         let halves = [mesh(0..3), mesh(3..5)].concat();
         let apart = agreement(5, &halves);
         assert_eq!((&apart.islands[..], &apart.strong_islands[..]), (&[3, 2][..], &[3, 2][..]));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn word_of_one_half_that_the_other_knows_nothing_of_is_a_split_too() {
+    fn one_way_link_is_still_a_split() {
         let stale = [mesh(0..3), mesh(3..5), vec![(0, 4)]].concat();
         let agreement = agreement(5, &stale);
         assert_eq!((agreement.islands.len(), agreement.strong_islands.len()), (1, 2));
@@ -144,23 +144,23 @@ mod tests {
     }
 
     #[test]
-    fn newcomer_is_no_split_but_a_hermit_is() {
+    fn isolated_peer_is_a_split_but_newcomer_is_not() {
         let newcomer = [mesh(0..3), vec![(3, 0), (3, 1), (3, 2)]].concat();
         assert!(!agreement(4, &newcomer).is_split());
         assert!(agreement(4, &mesh(0..3)).is_split());
     }
 
     #[test]
-    fn age_in_the_middle_and_the_oldest_are_of_those_who_answered() {
+    fn ages_cover_only_responders() {
         let aged = [((0, 1), 5), ((1, 0), 90), ((1, 2), 7), ((2, 3), 9000)];
         let agreement = Agreement::of(&Graph::with_ages(4, aged), &[0, 1, 2]);
         assert_eq!((agreement.median_age_secs, agreement.oldest_age_secs), (Some(7), Some(90)));
-        let nobody = Agreement::of(&Graph::with_ages(1, []), &[0]);
-        assert_eq!((nobody.median_age_secs, nobody.oldest_age_secs), (None, None));
+        let empty = Agreement::of(&Graph::with_ages(1, []), &[0]);
+        assert_eq!((empty.median_age_secs, empty.oldest_age_secs), (None, None));
     }
 
     #[test]
-    fn nobody_and_one_alone_agree() {
+    fn empty_and_single_peer_graphs_agree() {
         assert!(!agreement(0, &[]).is_split());
         let alone = agreement(1, &[]);
         assert!(!alone.is_split());

@@ -1,38 +1,38 @@
-//! What became of the addresses of a peer.
+//! Dial outcomes for each address of a peer.
 
 use id_proto::iroh_base::TransportAddr;
 
 use crate::error::FailKind;
 
-/// An address at which a peer was dialled, or wasn't because it may not be.
+/// An address of a peer, and the outcome of dialling it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dialled {
     /// The address.
     pub addr: TransportAddr,
-    /// What became of it.
+    /// The outcome.
     pub outcome: DialOutcome,
 }
 
-/// What became of an address, as far as it can be known.
+/// The outcome of dialling one address, as far as iroh reveals it.
 ///
-/// iroh dials all addresses of a peer as one connection, which comes about by the first that answers, or fails as
-/// a whole. So nothing is known of those that another one was faster than, and of several that failed
-/// together it isn't known which one gave the error; but when it is [`FailKind::Timeout`], none has answered.
+/// iroh dials all addresses of a peer as one connection, which succeeds with the first response or
+/// fails as a whole. The outcome of slower addresses is therefore unknown, and an error cannot be
+/// attributed to one address. [`FailKind::Timeout`] means that none responded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DialOutcome {
-    /// It wasn't dialled: a stranger says so, and [`crate::AddressPolicy`] forbids it.
+    /// The address was not dialled, because [`crate::AddressPolicy`] forbids it.
     Forbidden,
-    /// The connection, to which this address and perhaps others were dialled, failed so.
+    /// The connection attempt that included this address failed.
     Failed(FailKind),
-    /// It was a path of the connection as soon as that had come about.
+    /// The address was a path of the connection when it was established.
     Carried,
-    /// It was dialled, and nothing more is known: another one was faster, or it wasn't told which.
+    /// The address was dialled, but another was faster or the transport reported no paths.
     Unknown,
 }
 
 impl DialOutcome {
-    /// The stable lower-case name; of an error that of its kind.
+    /// Returns the stable lower-case name. For a failure, this is the name of its kind.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Forbidden => FailKind::ForbiddenAddress.as_str(),
@@ -43,17 +43,17 @@ impl DialOutcome {
     }
 }
 
-/// How far it came with a peer that failed.
+/// The stage at which a request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailStage {
-    /// It wasn't reached.
+    /// No connection was established.
     Connect,
-    /// It was reached, and didn't answer, or not well or not to the end.
+    /// The connection was established, but the response was missing, invalid or incomplete.
     Query,
 }
 
 impl FailStage {
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Connect => "connect",

@@ -1,4 +1,4 @@
-//! What a crawl asks through.
+//! The endpoint or transport that a crawl uses.
 
 use std::{fmt, sync::Arc};
 
@@ -9,7 +9,7 @@ use crate::{
     address_policy::AddressPolicy,
     client::Client,
     crawl::limits::Limits,
-    endpoints::{Endpoints, InTurns},
+    endpoints::{Endpoints, RotatingTransport},
     transport::Transport,
 };
 
@@ -20,7 +20,7 @@ pub(super) enum Dialler {
 }
 
 impl Dialler {
-    /// What may be dialled, unless the caller says otherwise.
+    /// Returns the default address policy.
     pub(super) fn policy(&self, network: &Network, seeds: &[EndpointAddr]) -> AddressPolicy {
         let endpoint = match self {
             Self::Endpoint(endpoint) => endpoint,
@@ -37,7 +37,7 @@ impl Dialler {
             Self::Endpoint(endpoint) => Arc::new(client(endpoint)),
             Self::Endpoints(endpoints) => {
                 let client = client(endpoints.first().clone());
-                Arc::new(InTurns { endpoints, client })
+                Arc::new(RotatingTransport { endpoints, client })
             }
             Self::Transport(transport) => transport,
         }

@@ -1,77 +1,77 @@
-//! What a crawl tells while it runs.
+//! Events of a running crawl.
 
 use id_proto::{PeerEntry, SignedAnnouncement, iroh_base::PublicKey};
 
 use crate::{crawl::report::StopReason, error::AskError};
 
-/// One step of a crawl, in the order in which it happened.
+/// An event of a crawl. Events are delivered in order.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum CrawlEvent {
-    /// A peer is being asked.
+    /// A request to a peer has started.
     Dialing {
-        /// Who.
+        /// The peer.
         peer: PublicKey,
         /// Hops from the seeds.
         depth: u32,
     },
-    /// A peer that wasn't known before, or whose announcement wasn't, is now; its signature holds.
-    /// Told once for each peer: a newer announcement that comes later is in the report only.
+    /// The first valid announcement of a peer has arrived. Emitted once for each peer; newer
+    /// announcements appear only in the report.
     Found {
-        /// The entry, with what the responder knows of it.
+        /// The entry, with the responder's metadata.
         entry: PeerEntry<SignedAnnouncement>,
-        /// Who named it.
+        /// The peer whose response contained the entry.
         via: PublicKey,
         /// Hops from the seeds.
         depth: u32,
     },
-    /// A peer has answered to the end.
+    /// A peer's response is complete.
     Answered {
-        /// Who.
+        /// The peer.
         peer: PublicKey,
-        /// How many entries it gave that were believed.
+        /// The number of accepted entries.
         n_entries: usize,
     },
-    /// A peer failed, perhaps only for now ([`crate::FailKind::is_transient`]): it is asked again when
-    /// there is nobody else to ask. What it told stays.
+    /// A request failed transiently ([`crate::FailKind::is_transient`]), and is retried when no
+    /// other peer is waiting. The entries received so far are kept.
     PutOff {
-        /// Who.
+        /// The peer.
         peer: PublicKey,
-        /// Why.
+        /// The failure.
         error: AskError,
     },
-    /// A peer that was put off is being asked again.
+    /// A retry has started.
     AskedAgain {
-        /// Who.
+        /// The peer.
         peer: PublicKey,
     },
-    /// A peer failed, and what it answered in the past is to stand for it then: see
-    /// [`crate::Use::IfItFails`]. [`CrawlEvent::Recalled`] is next.
+    /// A request failed, and the peer's cached response replaces it ([`crate::Use::IfItFails`]).
+    /// [`CrawlEvent::Recalled`] follows.
     Missed {
-        /// Who.
+        /// The peer.
         peer: PublicKey,
-        /// Why.
+        /// The failure.
         error: AskError,
     },
-    /// What a peer answered in the past stands for its answer.
+    /// A peer's cached response was applied.
     Recalled {
-        /// Who.
+        /// The peer.
         peer: PublicKey,
-        /// How many entries of it were believed.
+        /// The number of accepted entries.
         n_entries: usize,
     },
-    /// A peer failed.
+    /// A request failed, and is not retried.
     Failed {
-        /// Who.
+        /// The peer.
         peer: PublicKey,
-        /// Why.
+        /// The failure.
         error: AskError,
     },
-    /// A peer that was found, and not asked, gave its place to another: it isn't known any more.
+    /// A peer that was not yet queried was evicted to make room for another.
     Displaced {
-        /// Who.
+        /// The evicted peer.
         peer: PublicKey,
     },
-    /// The crawl ends early; what was found stays.
+    /// The crawl ends early. The peers found so far are kept.
     LimitHit(StopReason),
 }

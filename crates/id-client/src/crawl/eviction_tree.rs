@@ -1,11 +1,10 @@
-//! Who gives up a place when a crawl is full.
+//! Fair eviction when a crawl reaches its peer limit.
 //!
-//! Keys are free, so a peer can name thousands of its own invention, and each of those as many. What
-//! is shared out is therefore not the number of those who name, but the tree of who named whom first:
-//! seeds have equal parts, and of each part all have equal parts whom its seed named, with those whom
-//! they named, and so on. A branch may be as large as it likes while there is room. When there is
-//! none, a newcomer takes the place of another at the first fork behind which it belongs to a smaller
-//! branch than another one.
+//! Keys are free, so a hostile peer can list thousands of Sybil identities, each of which lists as
+//! many. Capacity is therefore shared along the tree of first introductions: seeds get equal
+//! shares, each share is split equally among the subtrees below it, and so on. A subtree may grow
+//! freely while there is room. After that, a new peer evicts another at the first fork where its
+//! own subtree is smaller than a sibling.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,34 +13,34 @@ use std::{
 
 use crate::crawl::frontier::{Claim, Number};
 
-/// The tree of those who are known.
+/// The tree of introductions.
 ///
-/// Counted are only peers that can go: seeds never do, nor does a peer that was asked. Whoever has
-/// named others was asked, so those who can go are leaves.
+/// Weights count only evictable peers, which excludes seeds and queried peers. Every introducer was
+/// queried, so evictable peers are leaves.
 #[derive(Debug, Default)]
 pub(super) struct EvictionTree {
-    /// Who named each peer first, and with what claim while it can go. Seeds aren't in it.
+    /// Each peer's first introducer and, while it is evictable, the claim. Excludes seeds.
     origins: BTreeMap<Number, (Number, Option<Claim>)>,
-    /// By who named them; `None` are the seeds. Holds no empty one but that.
+    /// The subtrees by root; `None` is the parent of the seeds. Only that one may be empty.
     branches: BTreeMap<Option<Number>, Branch>,
 }
 
-/// A peer that can go. The last one goes first: it is only heard of, and came late.
+/// An evictable peer. The greatest is evicted first: unverified before verified, then the newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Leaf {
     claim: Claim,
-    /// Its number, which grows by arrival.
+    /// The peer's number, which increases by arrival.
     peer: Number,
 }
 
-/// Those whom one peer named, and whom they named, and so on.
+/// The subtree below one introducer.
 #[derive(Debug, Default)]
 struct Branch {
-    /// How many can go.
+    /// Number of evictable peers in the subtree.
     weight: usize,
-    /// Those of them whom it named itself.
+    /// The evictable direct children.
     leaves: BTreeSet<Leaf>,
-    /// The branches of the others whom it named, by weight. Holds no weight of zero.
+    /// The children's subtrees, by weight. Contains no zero weights.
     branches: BTreeSet<(usize, Number)>,
 }
 
@@ -52,7 +51,7 @@ enum Step {
 }
 
 impl EvictionTree {
-    /// `introducer` named `peer`, which wasn't known or was farther away.
+    /// Adds `peer` below `introducer`, or moves it there.
     pub(super) fn add(&mut self, peer: Number, introducer: Number, claim: Claim) {
         self.remove(peer);
         let leaf = Leaf { claim, peer };
@@ -61,7 +60,7 @@ impl EvictionTree {
         self.weigh(introducer, Step::Up);
     }
 
-    /// `peer` is being asked: it stays.
+    /// Makes `peer` non-evictable, because it is being queried.
     pub(super) fn keep(&mut self, peer: Number) {
         let origin = self.origins.get_mut(&peer);
         let claimed = origin.and_then(|(introducer, claim)| Some((*introducer, claim.take()?)));
@@ -70,14 +69,14 @@ impl EvictionTree {
         }
     }
 
-    /// `peer` is known no more.
+    /// Removes `peer` from the tree.
     pub(super) fn remove(&mut self, peer: Number) {
         if let Some((introducer, Some(claim))) = self.origins.remove(&peer) {
             self.cut(introducer, Leaf { claim, peer });
         }
     }
 
-    /// Who has to go for another one that `introducer` names; `None` if the newcomer doesn't come in.
+    /// Returns the peer to evict for a new one from `introducer`, or `None` to drop the new one.
     pub(super) fn victim(&self, introducer: Number, claim: Claim) -> Option<Number> {
         let introducer_of = |peer: &Number| self.origins.get(peer).map(|(from, _)| *from);
         let mut path: Vec<_> = iter::successors(Some(introducer), introducer_of).collect();
@@ -93,7 +92,7 @@ impl EvictionTree {
         self.victim_among(introducer, claim)
     }
 
-    /// Who has to go, if it is one whom the newcomer's introducer brought itself.
+    /// Returns the peer to evict from the subtree of `introducer` itself.
     fn victim_among(&self, introducer: Number, claim: Claim) -> Option<Number> {
         if let Some((2.., largest)) = self.largest(Some(introducer)) {
             return self.last_of(largest);
@@ -110,7 +109,7 @@ impl EvictionTree {
         self.branches.get(&Some(peer)).map_or(0, |branch| branch.weight)
     }
 
-    /// Who goes first of those in the branch: of the largest branch in it, and so on.
+    /// Returns the peer to evict from `branch`, descending into the largest subtree at each level.
     fn last_of(&self, branch: Number) -> Option<Number> {
         let mut at = self.branches.get(&Some(branch))?;
         loop {
@@ -129,7 +128,7 @@ impl EvictionTree {
         self.weigh(introducer, Step::Down);
     }
 
-    /// Counts one more or less in the branch of `introducer` and in those that it grows from.
+    /// Adjusts the weights of `introducer` and its ancestors by one.
     fn weigh(&mut self, introducer: Number, step: Step) {
         let mut next = Some(introducer);
         while let Some(peer) = next {
@@ -157,85 +156,85 @@ impl EvictionTree {
 mod tests {
     use super::*;
 
-    /// `named` by `by`, all of them only heard of.
-    fn add(places: &mut EvictionTree, by: Number, named: impl IntoIterator<Item = Number>) {
-        named.into_iter().for_each(|i| places.add(i, by, Claim::Heard));
+    /// Adds unverified peers below `by`.
+    fn add(tree: &mut EvictionTree, by: Number, named: impl IntoIterator<Item = Number>) {
+        named.into_iter().for_each(|i| tree.add(i, by, Claim::Heard));
     }
 
-    /// The peers that give way to one after the other whom `by` names, until none does.
-    fn give_way(
-        places: &mut EvictionTree,
+    /// Admits peers from `by` until one is refused, and returns the evicted peers.
+    fn admit_all(
+        tree: &mut EvictionTree,
         by: Number,
         newcomers: impl IntoIterator<Item = Number>,
     ) -> Vec<Number> {
         let mut gone = Vec::new();
         for newcomer in newcomers {
-            let Some(victim) = places.victim(by, Claim::Heard) else { break };
-            places.remove(victim);
-            add(places, by, [newcomer]);
+            let Some(victim) = tree.victim(by, Claim::Heard) else { break };
+            tree.remove(victim);
+            add(tree, by, [newcomer]);
             gone.push(victim);
         }
         gone
     }
 
     #[test]
-    fn newcomers_of_the_smaller_branch_come_in_until_both_are_equal() {
-        let mut places = EvictionTree::default();
-        add(&mut places, 1, 100..110);
-        assert_eq!(give_way(&mut places, 2, 200..300), [109, 108, 107, 106, 105]);
-        assert_eq!(places.victim(1, Claim::Heard), None);
+    fn eviction_equalizes_branches() {
+        let mut tree = EvictionTree::default();
+        add(&mut tree, 1, 100..110);
+        assert_eq!(admit_all(&mut tree, 2, 200..300), [109, 108, 107, 106, 105]);
+        assert_eq!(tree.victim(1, Claim::Heard), None);
     }
 
     #[test]
-    fn the_largest_gives_to_itself_only_what_is_better() {
-        let mut places = EvictionTree::default();
-        add(&mut places, 1, 100..110);
-        assert_eq!(places.victim(1, Claim::Heard), None);
-        assert_eq!(places.victim(1, Claim::Vouched), Some(109));
-        places.remove(109);
-        places.add(110, 1, Claim::Vouched);
-        assert_eq!(places.victim(1, Claim::Vouched), Some(108), "who is vouched for stays");
+    fn largest_branch_only_replaces_unverified_peers() {
+        let mut tree = EvictionTree::default();
+        add(&mut tree, 1, 100..110);
+        assert_eq!(tree.victim(1, Claim::Heard), None);
+        assert_eq!(tree.victim(1, Claim::Vouched), Some(109));
+        tree.remove(109);
+        tree.add(110, 1, Claim::Vouched);
+        assert_eq!(tree.victim(1, Claim::Vouched), Some(108), "verified peers stay");
     }
 
-    /// Seed 1 names 2, which names eight, each of which names four. Seed 50 names nobody so far.
+    /// Seed 1 lists peer 2, which lists eight peers that list four each. Seed 50 has listed none.
     #[test]
-    fn a_crowd_of_introducers_counts_as_the_one_who_brought_them() {
-        let mut places = EvictionTree::default();
-        add(&mut places, 1, [2]);
-        places.keep(2);
-        add(&mut places, 2, 10..18);
+    fn sybil_introducers_share_their_parents_quota() {
+        let mut tree = EvictionTree::default();
+        add(&mut tree, 1, [2]);
+        tree.keep(2);
+        add(&mut tree, 2, 10..18);
         for i in 10..18 {
-            places.keep(i);
-            add(&mut places, i, i * 10..i * 10 + 4);
+            tree.keep(i);
+            add(&mut tree, i, i * 10..i * 10 + 4);
         }
-        assert_eq!(give_way(&mut places, 50, 500..600).len(), 16, "half of 32");
+        assert_eq!(admit_all(&mut tree, 50, 500..600).len(), 16, "half of 32");
     }
 
     #[test]
-    fn who_was_asked_stays_and_counts_no_more() {
-        let mut places = EvictionTree::default();
-        add(&mut places, 1, 100..104);
-        (100..104).for_each(|i| places.keep(i));
-        assert_eq!(places.victim(2, Claim::Heard), None);
-        assert!(places.branches.values().all(|branch| branch.branches.is_empty()));
+    fn queried_peers_are_not_evicted() {
+        let mut tree = EvictionTree::default();
+        add(&mut tree, 1, 100..104);
+        (100..104).for_each(|i| tree.keep(i));
+        assert_eq!(tree.victim(2, Claim::Heard), None);
+        assert!(tree.branches.values().all(|branch| branch.branches.is_empty()));
     }
 
     #[test]
-    fn whom_a_peer_named_itself_does_not_give_way_to_whom_those_name() {
-        let mut places = EvictionTree::default();
-        add(&mut places, 1, 100..110);
-        places.keep(100);
-        assert_eq!(places.victim(100, Claim::Heard), None);
+    fn grandchildren_do_not_evict_children() {
+        let mut tree = EvictionTree::default();
+        add(&mut tree, 1, 100..110);
+        tree.keep(100);
+        assert_eq!(tree.victim(100, Claim::Heard), None);
     }
 
     #[test]
-    fn between_two_whom_a_seed_named_the_smaller_branch_gains() {
-        let mut places = EvictionTree::default();
-        add(&mut places, 1, [2, 3]);
-        places.keep(2);
-        places.keep(3);
-        add(&mut places, 2, 20..30);
-        assert_eq!(give_way(&mut places, 3, 30..90).len(), 5);
-        assert!(places.victim(1, Claim::Heard).is_some(), "both give to who is nearer");
+    fn eviction_equalizes_nested_branches() {
+        let mut tree = EvictionTree::default();
+        add(&mut tree, 1, [2, 3]);
+        tree.keep(2);
+        tree.keep(3);
+        add(&mut tree, 2, 20..30);
+        assert_eq!(admit_all(&mut tree, 3, 30..90).len(), 5);
+        assert!(tree.victim(1, Claim::Heard).is_some(), "both yield to a nearer peer");
     }
 }

@@ -1,45 +1,44 @@
-//! Who is asked next: breadth first, at most one level ahead of the slowest, and fair to those who
-//! brought peers that answer.
+//! The crawl's queue: breadth first, at most one level ahead of the slowest request, and fair
+//! between introducers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::entry::Claims;
 
-/// The how-manieth peer it was that became known: smaller than an id, for a crawl may know many.
+/// A peer's index in order of discovery. Smaller than an id, which matters in large crawls.
 pub(super) type Number = u32;
 
-/// The peers that wait to be asked, and how many are unfinished at each depth.
+/// The peers waiting to be queried, and the number of unfinished peers at each depth.
 ///
-/// A peer's depth is final only when everyone two levels nearer has answered or failed: until then
-/// a slow one may still name somebody of the level between, or the peer itself. So a peer is handed
-/// out only then; and no edge needs to be kept to correct a depth later.
+/// A peer's depth is final only when all peers two levels nearer have finished; until then, one of
+/// them may still list it. A peer is dequeued only then, so depths need no later correction and no
+/// edges need to be stored.
 ///
-/// Who isn't reached soon may be overtaken, where depth doesn't decide who is asked: the levels behind it wait for it no longer. If it answers in the end,
-/// and names somebody who is known by longer ways only and was asked meanwhile, the depths of that one and of those
-/// behind it stay too large.
+/// With unlimited depth, a slow dial may be overtaken: deeper levels stop waiting for it. If it
+/// then reveals a shorter path to a peer that was already queried, the depths of that peer and its
+/// descendants stay too large.
 ///
-/// Within a level those come next whose introducer has the fewest peers that are being asked or have
-/// failed. So whoever names a thousand dead peers gets no more of the places than whoever names ten
-/// live ones, and the live ones don't wait for the dead.
+/// Within a level, the introducer with the fewest in-flight or failed peers goes first. An
+/// introducer of 1,000 dead peers thus gets no more slots than one of ten live peers.
 #[derive(Debug, Default)]
 pub(super) struct Frontier {
-    /// By introducer; the seeds have none.
-    crowds: BTreeMap<Option<Number>, Crowd>,
-    /// The crowds in which somebody waits, the next one first.
+    /// The queues by introducer; `None` for the seeds.
+    queues: BTreeMap<Option<Number>, IntroducerQueue>,
+    /// The non-empty queues, by priority.
     order: BTreeSet<(Priority, Option<Number>)>,
-    /// Waiting or being asked, by depth. Holds no zero.
+    /// Number of queued or in-flight peers by depth. Contains no zeros.
     n_unfinished: BTreeMap<u32, usize>,
-    /// Who is being asked, and isn't waited for by the levels behind.
+    /// In-flight peers that deeper levels do not wait for.
     overtaken: BTreeSet<Number>,
     n_arrived: u32,
 }
 
-/// What whoever named a peer says of it.
+/// An introducer's claim about a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Claim {
-    /// That it answered its own dial.
+    /// The introducer has dialled the peer successfully.
     Vouched,
-    /// That it heard of it.
+    /// The introducer has only received the peer's announcement.
     Heard,
 }
 
@@ -49,9 +48,9 @@ impl From<Claims> for Claim {
     }
 }
 
-/// A place in the queue: by depth, then by what is claimed, then by arrival.
+/// A queue position, ordered by depth, claim and arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Turn {
+pub(super) struct Position {
     pub(super) depth: u32,
     claim: Claim,
     arrival: u32,
@@ -59,112 +58,121 @@ pub(super) struct Turn {
     introducer: Option<Number>,
 }
 
-/// What came of a peer that was handed out.
+/// The outcome of a dequeued peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Outcome {
     Answered,
     Failed,
 }
 
 /// The peers of one introducer.
 #[derive(Debug, Default)]
-struct Crowd {
-    waiting: BTreeSet<Turn>,
-    n_asking: usize,
+struct IntroducerQueue {
+    waiting: BTreeSet<Position>,
+    n_in_flight: usize,
     n_failed: usize,
 }
 
-/// What decides between crowds, the smallest first.
+/// The priority of an introducer's queue; the smallest goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Priority {
     depth: u32,
-    n_asking_or_failed: usize,
+    n_in_flight_or_failed: usize,
     claim: Claim,
     arrival: u32,
 }
 
-impl Crowd {
-    /// `None` if nobody waits.
+impl IntroducerQueue {
+    /// Returns `None` if the queue is empty.
     fn priority(&self) -> Option<Priority> {
-        let Turn { depth, claim, arrival, .. } = *self.waiting.first()?;
-        Some(Priority { depth, n_asking_or_failed: self.n_asking + self.n_failed, claim, arrival })
+        let Position { depth, claim, arrival, .. } = *self.waiting.first()?;
+        Some(Priority {
+            depth,
+            n_in_flight_or_failed: self.n_in_flight + self.n_failed,
+            claim,
+            arrival,
+        })
     }
 }
 
 impl Frontier {
-    /// Queues `peer` behind those of its depth that `introducer` brought before.
+    /// Queues `peer` after the peers of the same depth and claim from `introducer`.
     pub(super) fn push(
         &mut self,
         peer: Number,
         depth: u32,
         introducer: Option<Number>,
         claim: Claim,
-    ) -> Turn {
+    ) -> Position {
         self.n_arrived += 1;
-        let turn = Turn { depth, claim, arrival: self.n_arrived, peer, introducer };
-        self.change(introducer, |crowd| crowd.waiting.insert(turn));
+        let position = Position { depth, claim, arrival: self.n_arrived, peer, introducer };
+        self.change(introducer, |queue| queue.waiting.insert(position));
         *self.n_unfinished.entry(depth).or_default() += 1;
-        turn
+        position
     }
 
-    /// Hands out the next peer; it is unfinished until [`Frontier::finished`] is told.
-    pub(super) fn pop(&mut self) -> Option<Turn> {
+    /// Dequeues the next peer. It counts as unfinished until [`Frontier::finished`] is called.
+    pub(super) fn pop(&mut self) -> Option<Position> {
         let (next, introducer) = *self.order.first()?;
-        // Whoever waits is unfinished.
+        // Queued peers are unfinished, so this map is not empty.
         let lowest = self.n_unfinished.keys().next()?;
         let may_start = next.depth <= lowest + 1;
         may_start.then(|| {
-            self.change(introducer, |crowd| {
-                crowd.n_asking += 1;
-                crowd.waiting.pop_first().expect("in a crowd of the order somebody waits")
+            self.change(introducer, |queue| {
+                queue.n_in_flight += 1;
+                queue.waiting.pop_first().expect("queues in `order` are not empty")
             })
         })
     }
 
-    /// Takes a waiting peer back.
-    pub(super) fn remove(&mut self, turn: Turn) {
-        if self.change(turn.introducer, |crowd| crowd.waiting.remove(&turn)) {
-            self.forget(turn.depth);
+    /// Removes a queued peer.
+    pub(super) fn remove(&mut self, position: Position) {
+        if self.change(position.introducer, |queue| queue.waiting.remove(&position)) {
+            self.forget(position.depth);
         }
     }
 
-    /// A peer that was handed out isn't waited for any longer by those behind it.
-    pub(super) fn overtake(&mut self, turn: Turn) {
-        if self.overtaken.insert(turn.peer) {
-            self.forget(turn.depth);
+    /// Stops deeper levels from waiting for a dequeued peer.
+    pub(super) fn overtake(&mut self, position: Position) {
+        if self.overtaken.insert(position.peer) {
+            self.forget(position.depth);
         }
     }
 
-    /// A peer that was handed out is done with.
-    pub(super) fn finished(&mut self, turn: Turn, fate: Fate) {
-        self.change(turn.introducer, |crowd| {
-            crowd.n_asking -= 1;
-            crowd.n_failed += usize::from(fate == Fate::Failed);
+    /// Marks a dequeued peer as finished.
+    pub(super) fn finished(&mut self, position: Position, result: Outcome) {
+        self.change(position.introducer, |queue| {
+            queue.n_in_flight -= 1;
+            queue.n_failed += usize::from(result == Outcome::Failed);
         });
-        if !self.overtaken.remove(&turn.peer) {
-            self.forget(turn.depth);
+        if !self.overtaken.remove(&position.peer) {
+            self.forget(position.depth);
         }
     }
 
-    /// Whether nobody waits and nobody is being asked.
+    /// Returns whether no peer is queued or in flight.
     pub(super) fn is_empty(&self) -> bool {
         self.n_unfinished.is_empty() && self.overtaken.is_empty()
     }
 
     fn forget(&mut self, depth: u32) {
-        let n = self.n_unfinished.get_mut(&depth).expect("who is finished was queued");
+        let n = self.n_unfinished.get_mut(&depth).expect("a finished peer was queued");
         *n -= 1;
         if *n == 0 {
             self.n_unfinished.remove(&depth);
         }
     }
 
-    /// Changes a crowd, and its place in the order.
-    fn change<T>(&mut self, introducer: Option<Number>, change: impl FnOnce(&mut Crowd) -> T) -> T {
-        let crowd = self.crowds.entry(introducer).or_default();
-        let before = crowd.priority();
-        let outcome = change(crowd);
-        let after = crowd.priority();
+    /// Modifies an introducer's queue, and updates its position in `order`.
+    fn change<T>(
+        &mut self,
+        introducer: Option<Number>,
+        change: impl FnOnce(&mut IntroducerQueue) -> T,
+    ) -> T {
+        let queue = self.queues.entry(introducer).or_default();
+        let before = queue.priority();
+        let outcome = change(queue);
+        let after = queue.priority();
         if before != after {
             if let Some(priority) = before {
                 self.order.remove(&(priority, introducer));

@@ -1,20 +1,21 @@
-//! Who named whom: the graph of a crawl, or of whatever else names peers.
+//! The directed graph of which peer lists which.
 
 use std::collections::BTreeMap;
 
-/// A directed graph of peers, by their position in some list: an edge leads from who named to who was
-/// named. Each edge is there once, none leads to its own beginning, and both ends are in the list.
+/// A directed graph over indices into a list of peers. An edge leads from a responder to a peer in
+/// its table. There are no duplicate edges or self-loops.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Graph {
     n_peers: usize,
     edges: Vec<(u32, u32)>,
-    /// Of each of them, if it is known.
+    /// The age of each edge, if known.
     ages_secs: Option<Vec<u32>>,
     n_left_out: u64,
 }
 
 impl Graph {
-    /// The graph of a list of `n_peers` with these edges. What can't be an edge isn't one.
+    /// Creates a graph of `n_peers` peers. Drops duplicate edges, self-loops and edges with an
+    /// index out of range.
     pub fn new(n_peers: usize, edges: impl IntoIterator<Item = (u32, u32)>) -> Self {
         let is_known = |peer: u32| (peer as usize) < n_peers;
         let is_edge = |(from, to): &(u32, u32)| from != to && is_known(*from) && is_known(*to);
@@ -24,8 +25,7 @@ impl Graph {
         Self { n_peers, edges, ages_secs: None, n_left_out: 0 }
     }
 
-    /// The same of edges whose age in seconds is known. Of one that is there several times the newest
-    /// counts.
+    /// Like [`Self::new`], with an age in seconds for each edge. Duplicates keep the smallest age.
     pub fn with_ages(n_peers: usize, edges: impl IntoIterator<Item = ((u32, u32), u32)>) -> Self {
         let mut aged: Vec<_> = edges.into_iter().collect();
         aged.sort_unstable();
@@ -36,44 +36,44 @@ impl Graph {
         Self { ages_secs: Some(ages.collect()), ..graph }
     }
 
-    /// The same, of which it is known that so many edges are missing.
+    /// Sets the number of edges that were omitted.
     pub fn with_left_out(self, n_left_out: u64) -> Self {
         Self { n_left_out, ..self }
     }
 
-    /// How many peers there are, whether or not an edge touches them.
+    /// Returns the number of peers, including those without edges.
     pub fn n_peers(&self) -> usize {
         self.n_peers
     }
 
-    /// From whom to whom, in the order of the list.
+    /// Returns the edges as `(from, to)`, in ascending order.
     pub fn edges(&self) -> &[(u32, u32)] {
         &self.edges
     }
 
-    /// How many seconds ago whoever named a peer had heard of it when it answered, as it said: of each of
-    /// [`Graph::edges`], in the same order. `None` if nothing said so.
+    /// Returns the age in seconds that the responder reported for each of [`Graph::edges`], or
+    /// `None` if the graph has no ages.
     pub fn ages_secs(&self) -> Option<&[u32]> {
         self.ages_secs.as_deref()
     }
 
-    /// How many more edges were seen, for which there was no room.
+    /// Returns the number of edges omitted for lack of room.
     pub fn n_left_out(&self) -> u64 {
         self.n_left_out
     }
 
-    /// Whether `from` named `to`.
+    /// Returns whether there is an edge from `from` to `to`.
     pub fn contains(&self, from: u32, to: u32) -> bool {
         self.edges.binary_search(&(from, to)).is_ok()
     }
 
-    /// The parts between which nobody named anybody, the largest first; of equal ones that which has
-    /// the first peer of the list. Within a part, peers are in the order of the list.
+    /// Returns the weakly connected components, largest first, with ties broken by lowest index.
+    /// Each component is sorted.
     pub fn islands(&self) -> Vec<Vec<u32>> {
         let mut parents: Vec<u32> = (0u32..).take(self.n_peers).collect();
         for (from, to) in &self.edges {
             let (a, b) = (root(&mut parents, *from), root(&mut parents, *to));
-            // The smaller one is the root, so the order of the edges doesn't matter.
+            // The lower index becomes the root, so the order of the edges does not matter.
             parents[a.max(b) as usize] = a.min(b);
         }
         let mut islands: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
@@ -83,11 +83,9 @@ impl Graph {
         largest_first(islands.into_values().collect())
     }
 
-    /// The parts within which everybody is found by asking from anybody on, in the order of
-    /// [`Graph::islands`]. Whoever names a part, and isn't named by it, is in another one.
+    /// Returns the strongly connected components, ordered like [`Graph::islands`].
     pub fn strong_islands(&self) -> Vec<Vec<u32>> {
-        // Kosaraju's: who is finished last leads to all others, so against the arrows only its own part
-        // leads to it.
+        // Kosaraju's algorithm: search the reversed graph in reverse post-order.
         let there = Neighbours::new(self.n_peers, &self.edges);
         let back = self.edges.iter().map(|(from, to)| (*to, *from));
         let mut back: Vec<_> = back.collect();
@@ -110,18 +108,18 @@ impl Graph {
         largest_first(islands)
     }
 
-    /// The graph of some of the peers: `members` are positions, ascending, and their places in it are the
-    /// positions in the new one.
+    /// Returns the subgraph induced by `members`, which must be ascending. Its indices refer to
+    /// `members`.
     pub fn among(&self, members: &[u32]) -> Self {
-        let place = |peer: &u32| members.binary_search(peer).ok().and_then(|at| at.try_into().ok());
-        let placed = |(from, to): &(u32, u32)| Some((place(from)?, place(to)?));
+        let index = |peer: &u32| members.binary_search(peer).ok().and_then(|at| at.try_into().ok());
+        let reindexed = |(from, to): &(u32, u32)| Some((index(from)?, index(to)?));
         match &self.ages_secs {
             Some(ages) => {
                 let aged = self.edges.iter().zip(ages);
-                let aged = aged.filter_map(|(edge, age)| Some((placed(edge)?, *age)));
+                let aged = aged.filter_map(|(edge, age)| Some((reindexed(edge)?, *age)));
                 Self::with_ages(members.len(), aged)
             }
-            None => Self::new(members.len(), self.edges.iter().filter_map(placed)),
+            None => Self::new(members.len(), self.edges.iter().filter_map(reindexed)),
         }
     }
 }
@@ -131,22 +129,22 @@ fn largest_first(mut islands: Vec<Vec<u32>>) -> Vec<Vec<u32>> {
     islands
 }
 
-/// Whom each peer leads to.
+/// Adjacency lists over a sorted edge list.
 struct Neighbours<'a> {
     edges: &'a [(u32, u32)],
-    /// Where the edges of each peer begin, and at the end where the last ones end.
+    /// The offset of each peer's first edge, followed by the number of edges.
     starts: Vec<usize>,
 }
 
 impl<'a> Neighbours<'a> {
-    /// The edges are ascending.
+    /// Indexes `edges`, which must be sorted.
     fn new(n_peers: usize, edges: &'a [(u32, u32)]) -> Self {
         let start = |peer: usize| edges.partition_point(|(from, _)| (*from as usize) < peer);
         Self { edges, starts: (0..=n_peers).map(start).collect() }
     }
 
-    /// Adds everybody who is found from `peer` on and wasn't seen before, whoever leads to nobody new
-    /// first. Without recursion: a line may be long.
+    /// Appends the unvisited peers reachable from `peer` in post-order. Iterative, because paths
+    /// may be long.
     fn visit(&self, peer: u32, is_seen: &mut [bool], finished: &mut Vec<u32>) {
         if std::mem::replace(&mut is_seen[peer as usize], true) {
             return;
@@ -167,7 +165,7 @@ impl<'a> Neighbours<'a> {
     }
 }
 
-/// Who stands for the part that `peer` is in. Shortens the way there.
+/// Returns the union-find root of `peer`, compressing the path.
 fn root(parents: &mut [u32], mut peer: u32) -> u32 {
     while parents[peer as usize] != peer {
         let parent = parents[peer as usize];
@@ -186,14 +184,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cant_be_an_edge_isnt_one() {
+    fn invalid_edges_are_dropped() {
         let graph = Graph::new(3, [(2, 0), (0, 1), (1, 1), (0, 3), (7, 0), (0, 1)]);
         assert_eq!(graph.edges(), [(0, 1), (2, 0)]);
         assert!(graph.contains(2, 0) && !graph.contains(0, 2));
     }
 
     #[test]
-    fn every_edge_has_its_newest_age_also_among_some() {
+    fn edges_keep_smallest_age() {
         let aged = [((2, 0), 7), ((0, 1), 5), ((1, 1), 1), ((0, 3), 1), ((0, 1), 3)];
         let graph = Graph::with_ages(3, aged);
         assert_eq!((graph.edges(), graph.ages_secs()), (&[(0, 1), (2, 0)][..], Some(&[3, 7][..])));
@@ -204,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn islands_are_told_apart_and_the_largest_comes_first() {
+    fn components_are_sorted_by_size() {
         let graph = Graph::new(7, [(0, 6), (2, 3), (4, 3), (5, 1)]);
         let islands: Vec<Vec<u32>> = vec![vec![2, 3, 4], vec![0, 6], vec![1, 5]];
         assert_eq!(graph.islands(), islands);
@@ -213,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn long_line_is_one_island_and_takes_no_time() {
+    fn long_path_is_one_component() {
         let n = 200_000;
         let graph = Graph::new(n as usize, (1..n).rev().map(|i| (i, i - 1)));
         assert_eq!(graph.islands().len(), 1);
     }
 
     #[test]
-    fn strong_islands_need_a_way_back() {
+    fn strong_components_require_cycles() {
         let graph = Graph::new(6, [(0, 1), (1, 2), (2, 0), (2, 3), (3, 4), (4, 3)]);
         let islands: Vec<Vec<u32>> = vec![vec![0, 1, 2], vec![3, 4], vec![5]];
         assert_eq!(graph.strong_islands(), islands);
@@ -229,13 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn graph_among_some_has_their_edges_only() {
+    fn subgraph_keeps_internal_edges() {
         let graph = Graph::new(5, [(0, 1), (1, 4), (4, 1), (4, 2)]);
         assert_eq!(graph.among(&[1, 2, 4]).edges(), [(0, 2), (2, 0), (2, 1)]);
         assert_eq!(graph.among(&[]), Graph::default());
     }
 
-    /// Who is found from each peer on, by asking all for as long as there is anything new.
+    /// Computes the transitive closure by fixed-point iteration.
     fn reachable(graph: &Graph) -> BTreeSet<(u32, u32)> {
         let mut found: BTreeSet<(u32, u32)> =
             (0u32..).take(graph.n_peers()).map(|i| (i, i)).collect();
@@ -254,7 +252,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn in_a_strong_island_are_exactly_those_who_find_each_other(
+        fn strong_components_match_mutual_reachability(
             n in 0usize..12,
             edges in vec((0u32..12, 0u32..12), 0..30),
         ) {
@@ -270,7 +268,7 @@ mod tests {
         }
 
         #[test]
-        fn islands_share_out_all_peers_and_no_edge_leaves_one(
+        fn components_partition_the_graph(
             n in 0usize..40,
             edges in vec((0u32..45, 0u32..45), 0..60),
         ) {

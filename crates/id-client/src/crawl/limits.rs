@@ -1,21 +1,21 @@
-//! What a crawl may cost. Every limit is finite unless the caller says otherwise.
+//! Resource limits of a crawl. All are finite by default.
 
 use std::{num::NonZeroUsize, time::Duration};
 
-/// Most peers that are waited for besides those that are being asked, because they can't be reached soon.
+/// The maximum number of slow dials that continue without a concurrency slot.
 ///
-/// Origin: what a crawl of two thousand may meet, two fifths of whom are gone; each costs an open dial, 20 kB.
+/// Origin: a crawl of 2,000 peers of which 40 % are dead; each pending dial takes 20 kB.
 pub const MAX_PARKED: usize = 1024;
 
-/// How often a peer is asked at most: again only if it fails in a way that may pass
-/// ([`crate::FailKind::is_transient`]), and when there is nobody else to ask.
+/// The maximum number of attempts for a peer. Only transient failures
+/// ([`crate::FailKind::is_transient`]) are retried, when no other peer is waiting.
 ///
-/// Origin: a guess; what fails twice, a second apart, mostly fails a third time.
+/// Origin: a guess; a request that fails twice, a second apart, usually fails again.
 pub const MAX_ATTEMPTS: u8 = 2;
 
-/// Most peers that wait at the same time to be asked again. Whoever fails beyond has failed.
+/// The maximum number of queued retries. Further transient failures are final.
 ///
-/// Origin: as [`MAX_PARKED`]; of each it is kept whom it named, a bit for each known peer.
+/// Origin: as [`MAX_PARKED`]; each stores one bit for each known peer.
 pub const MAX_PUT_OFF: usize = 1024;
 
 /// The bounds of one crawl.
@@ -23,37 +23,39 @@ pub const MAX_PUT_OFF: usize = 1024;
 /// `Limits { max_depth: 2.into(), ..Limits::default() }`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// How many hops from the seeds peers are still asked. Default: 1, the seeds and whom they name.
+    /// The maximum distance from the seeds at which peers are queried. Default: 1, the seeds and
+    /// the peers that they list.
     pub max_depth: Depth,
-    /// How many peers may become known, seeds included; also inside one answer. Default: 1000.
+    /// The maximum number of known peers, including seeds. Default: 1000.
     ///
-    /// A crawl that meets one more asks on whom it knows, and says so in the end. A newcomer then
-    /// takes the place of one that wasn't asked yet, if that one was named by a peer that brought more:
-    /// so no seed can fill the crawl and keep out whom another one names. With more seeds than this
-    /// nobody is asked at all.
+    /// At the limit, the crawl still queries the known peers, and ends with
+    /// [`crate::StopReason::MaxPeers`]. A new peer then evicts an unqueried one whose introducer
+    /// has a larger share, so that no seed can crowd out the others. With more seeds than this, no
+    /// peer is queried.
     pub max_peers: NonZeroUsize,
-    /// How many peers are asked at the same time. Default: 64.
+    /// The number of concurrent requests. Default: 64.
     ///
-    /// Whoever isn't reached soon is waited for besides these, up to [`MAX_PARKED`] of them, so that those
-    /// who can't be reached don't hold up the others.
+    /// Up to [`MAX_PARKED`] slow dials continue in addition, so that unreachable peers do not delay
+    /// the others.
     ///
-    /// Origin: 16 saturate two cores when every peer answers at once; more help when some don't.
+    /// Origin: 16 saturate two cores when every peer responds immediately; more help when some do
+    /// not.
     pub concurrency: NonZeroUsize,
-    /// How long the whole crawl may take. Default: 30 s.
+    /// The timeout of the whole crawl. Default: 30 s.
     pub timeout: Duration,
-    /// How long one peer may take, from the dial to the end of its answer. Default: 10 s.
+    /// The timeout for one peer, from the dial to the end of its response. Default: 10 s.
     ///
-    /// Origin: a table of 65,536 entries takes seconds on a slow line.
+    /// Origin: a table of 65,536 entries takes seconds on a slow link.
     pub ask_timeout: Duration,
-    /// How long it may take to reach one peer, of [`Limits::ask_timeout`]. Default: 5 s.
+    /// The timeout for connecting to one peer, within [`Limits::ask_timeout`]. Default: 5 s.
     ///
-    /// Origin: QUIC sends its first packet again after one second and after three, so two may get lost; iroh
-    /// gives up on a dead address after 30 s.
+    /// Origin: QUIC retransmits its first packet after one and three seconds, so two may be lost;
+    /// iroh gives up on a dead address after 30 s.
     pub connect_timeout: Duration,
-    /// Of how many cases of who named whom the report tells. Default: 0, nothing is kept.
+    /// The maximum number of edges in the report's graph. Default: 0.
     ///
-    /// Peers that all know each other make n² of them; each costs eight bytes while the crawl runs, and
-    /// twelve in the report. Those for whom there is no room are counted.
+    /// A full mesh has n² edges; each takes 8 bytes during the crawl and 12 in the report. Edges
+    /// beyond the limit are only counted.
     pub max_edges: usize,
 }
 
@@ -71,20 +73,20 @@ impl Default for Limits {
     }
 }
 
-/// How far from the seeds a crawl asks.
+/// The maximum distance from the seeds at which a crawl queries peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
-    /// Peers at most this many hops away are asked; those behind them are known, but not asked.
+    /// Queries peers up to this many hops away. Peers one hop further are listed, but not queried.
     Hops(u32),
-    /// Until nothing new is found.
+    /// Queries every peer found.
     ///
-    /// The levels behind a peer that can't be reached soon, or is asked again, don't wait for it. If it answers in the end, the
-    /// depths of those whom it would have made nearer stay too large; who is found doesn't change.
+    /// Deeper levels do not wait for slow dials and retries. A late response may therefore leave
+    /// some depths too large, but does not change which peers are found.
     Unlimited,
 }
 
 impl Depth {
-    /// Whether a peer `hops` away is asked.
+    /// Returns whether a peer `hops` away is queried.
     pub fn includes(self, hops: u32) -> bool {
         match self {
             Self::Hops(max) => hops <= max,

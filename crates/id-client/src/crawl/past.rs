@@ -1,4 +1,4 @@
-//! What an earlier crawl found, for another one to stand on.
+//! Cached responses of an earlier crawl.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -6,59 +6,59 @@ use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 
 use crate::{crawl::report::RejectReason, transport::Route};
 
-/// Answers of an earlier crawl, and the signed originals that they are about.
+/// The responses of an earlier crawl, and the signed announcements that they refer to.
 ///
-/// Whom an answer names without its signed original isn't believed. Originals are checked again, as if
-/// they came from a peer, but for their age: how long ago they were heard is said by the answer.
+/// An entry without an announcement here is ignored. Announcements are validated again as if
+/// received, except for expiry: the response supplies their age.
 #[derive(Debug, Clone, Default)]
 pub struct Past {
     announcements: BTreeMap<PublicKey, SignedAnnouncement>,
     answers: BTreeMap<PublicKey, (Arc<Answer>, Use)>,
 }
 
-/// What a peer answered.
+/// A peer's recorded response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// Who.
+    /// The responder.
     pub peer: PublicKey,
-    /// When its last page was read, in unix seconds.
+    /// The time when the last page was read, in Unix seconds.
     pub at_unix_secs: u64,
-    /// How it was reached.
+    /// The connection's route.
     pub route: Option<Route>,
-    /// Whom it named, itself perhaps included, and was believed.
+    /// The accepted entries, which may include the responder's own.
     pub named: Vec<Named>,
-    /// How many others it named for whom there was no room.
+    /// The number of further entries dropped because of [`crate::Limits::max_peers`].
     pub n_left_out: u64,
-    /// Entries that were not believed, by reason.
+    /// The number of rejected entries, by reason.
     pub rejected: BTreeMap<RejectReason, u64>,
 }
 
-/// Whom an answer names, and what whoever answered knew of it.
+/// An entry of a recorded response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Named {
-    /// Who.
+    /// The listed peer.
     pub peer: PublicKey,
-    /// How long ago it had been heard of.
+    /// The time since the responder had last heard from the peer.
     pub age: Duration,
-    /// How long ago it had answered a dial, if ever.
+    /// The time since the responder had last dialled the peer successfully, if ever.
     pub verified_age: Option<Duration>,
 }
 
-/// How a past answer is used when its peer's turn comes.
+/// The way in which a crawl uses a cached response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Use {
-    /// The peer isn't asked: it has answered.
+    /// The cached response replaces the request.
     InsteadOfAsking,
-    /// The peer is asked. If it fails, it counts as having answered as it did then.
+    /// The peer is queried. If that fails, the cached response counts as its response.
     IfItFails,
-    /// The peer is asked. If it fails, it has failed, and what it named then, before it failed, is
-    /// believed as well.
+    /// The peer is queried. If that fails, the peer counts as failed, but the cached entries are
+    /// still applied.
     WithItsFailure,
 }
 
 impl Past {
-    /// Knows `announcement`, unless a newer one of its author's is known.
+    /// Stores `announcement`, unless a newer one by its author is stored.
     pub fn learn(&mut self, announcement: SignedAnnouncement) {
         let held = self.announcements.get(&announcement.node_id);
         if held.is_none_or(|held| held.seq < announcement.seq) {
@@ -66,30 +66,30 @@ impl Past {
         }
     }
 
-    /// Uses `answer` so, instead of another one of its peer's.
+    /// Stores `answer` with its usage, replacing any other response of that peer.
     pub fn keep(&mut self, answer: Arc<Answer>, usage: Use) {
         self.answers.insert(answer.peer, (answer, usage));
     }
 
-    /// How many answers there are.
+    /// Returns the number of cached responses.
     pub fn n_answers(&self) -> usize {
         self.answers.len()
     }
 
-    /// The newest announcement of `peer`'s.
+    /// Returns the newest stored announcement of `peer`.
     pub fn announcement(&self, peer: &PublicKey) -> Option<&SignedAnnouncement> {
         self.announcements.get(peer)
     }
 
-    /// What `peer` answered, and how that is used.
+    /// Returns the cached response of `peer`, and its usage.
     pub fn answer(&self, peer: &PublicKey) -> Option<(&Arc<Answer>, Use)> {
         self.answers.get(peer).map(|(answer, usage)| (answer, *usage))
     }
 }
 
-/// An answer that is being kept.
+/// A response that is being recorded.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Keeping {
+pub(super) struct Recording {
     pub(super) at_unix_secs: u64,
     pub(super) named: Vec<Named>,
 }

@@ -1,6 +1,7 @@
-//! Those whom a crawl knows, by id and by number.
+//! A crawl's peers, indexed by id and by number.
 //!
-//! There may be hundreds of thousands, so each is kept once and becomes a part of the report where it is.
+//! There may be hundreds of thousands, so each is stored once and converted into its report entry
+//! in table_entry.
 
 use std::{
     borrow::Borrow,
@@ -12,9 +13,9 @@ use std::{
 use hashbrown::HashTable;
 use id_proto::iroh_base::PublicKey;
 
-use crate::crawl::{frontier::Number, known::Peer};
+use crate::crawl::{frontier::Number, peer::Peer};
 
-/// Where a peer is in [`Peers::slots`].
+/// An index into [`Peers::slots`].
 type Slot = u32;
 
 #[derive(Debug, Default)]
@@ -22,7 +23,7 @@ pub(super) struct Peers {
     slots: Vec<Peer>,
     by_id: HashTable<Slot>,
     by_number: BTreeMap<Number, Slot>,
-    /// Ids are others' choice, so nobody shall foresee where they go.
+    /// Randomly keyed, because remote peers choose the ids.
     hasher: RandomState,
 }
 
@@ -47,49 +48,49 @@ impl Peers {
         self.by_number.get(&number).map(|slot| &self.slots[*slot as usize])
     }
 
-    /// In no order that means anything.
+    /// Iterates in arbitrary order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Peer> {
         self.slots.iter()
     }
 
-    /// Adds somebody who isn't known.
+    /// Adds a peer, which must not be present.
     pub(super) fn insert(&mut self, peer: Peer) {
         let slot = self.slots.len() as Slot;
         let Self { slots, by_id, hasher, .. } = self;
-        let hash = |slot: &Slot| hasher.hash_one(beginning(slots[*slot as usize].id().as_bytes()));
-        by_id.insert_unique(hasher.hash_one(beginning(peer.id().as_bytes())), slot, hash);
+        let hash = |slot: &Slot| hasher.hash_one(prefix(slots[*slot as usize].id().as_bytes()));
+        by_id.insert_unique(hasher.hash_one(prefix(peer.id().as_bytes())), slot, hash);
         self.by_number.insert(peer.number, slot);
         self.slots.push(peer);
     }
 
     pub(super) fn remove(&mut self, number: Number) -> Option<Peer> {
         let slot = self.by_number.remove(&number)?;
-        self.place(slot).remove();
-        // The last one takes the place.
+        self.table_entry(slot).remove();
+        // `swap_remove` moves the last peer into this slot.
         let last = self.slots.len() as Slot - 1;
         if slot != last {
-            *self.place(last).get_mut() = slot;
+            *self.table_entry(last).get_mut() = slot;
             self.by_number.insert(self.slots[last as usize].number, slot);
         }
         Some(self.slots.swap_remove(slot as usize))
     }
 
-    /// All of them, by id.
+    /// Returns the peers, sorted by id.
     pub(super) fn into_sorted(self) -> Vec<Peer> {
         let Self { mut slots, by_id, by_number, .. } = self;
         drop((by_id, by_number));
-        // The beginnings of ids, side by side, are compared ten times as fast as ids that are far apart.
-        let beginnings = slots.iter().map(|peer| beginning(peer.id().as_bytes()));
-        let mut order: Vec<_> = beginnings.zip(0..).collect();
+        // Sorting contiguous id prefixes is ten times as fast as comparing ids scattered in memory.
+        let prefixes = slots.iter().map(|peer| prefix(peer.id().as_bytes()));
+        let mut order: Vec<_> = prefixes.zip(0..).collect();
         let id = |slot: Slot| slots[slot as usize].id();
         order.sort_unstable_by(|(a, a_slot), (b, b_slot)| {
             a.cmp(b).then_with(|| id(*a_slot).cmp(id(*b_slot)))
         });
         let mut order: Vec<_> = order.into_iter().map(|(_, at)| at as usize).collect();
-        // Peers are large, so each is moved once.
+        // Peers are large, so apply the permutation with one swap each.
         for at in 0..order.len() {
             let mut from = order[at];
-            // Whoever was at a place before this one has been swapped away from there.
+            // A peer at an earlier index has already been swapped away: follow it.
             while from < at {
                 from = order[from];
             }
@@ -102,19 +103,19 @@ impl Peers {
     fn slot(&self, id: &impl Borrow<[u8; 32]>) -> Option<Slot> {
         let id = id.borrow();
         let is_it = |slot: &Slot| self.slots[*slot as usize].id().as_bytes() == id;
-        self.by_id.find(self.hasher.hash_one(beginning(id)), is_it).copied()
+        self.by_id.find(self.hasher.hash_one(prefix(id)), is_it).copied()
     }
 
-    /// The entry of who is in `slot`.
-    fn place(&mut self, slot: Slot) -> hashbrown::hash_table::OccupiedEntry<'_, Slot> {
-        let hash = self.hasher.hash_one(beginning(self.slots[slot as usize].id().as_bytes()));
-        let place = self.by_id.find_entry(hash, |other| *other == slot);
-        place.expect("who has a slot is found by id")
+    /// Returns the hash table entry for the peer in `slot`.
+    fn table_entry(&mut self, slot: Slot) -> hashbrown::hash_table::OccupiedEntry<'_, Slot> {
+        let hash = self.hasher.hash_one(prefix(self.slots[slot as usize].id().as_bytes()));
+        let table_entry = self.by_id.find_entry(hash, |other| *other == slot);
+        table_entry.expect("every slot is indexed by id")
     }
 }
 
-/// The first bytes of an id, which tell nearly all ids apart: to find a key for another's takes 2^64 attempts.
-fn beginning(id: &[u8; 32]) -> u64 {
+/// Returns the first eight bytes of an id. Finding a key with a given prefix takes 2^64 attempts.
+fn prefix(id: &[u8; 32]) -> u64 {
     u64::from_be_bytes(*id.first_chunk().expect("an id is longer"))
 }
 
@@ -122,7 +123,7 @@ impl Index<&PublicKey> for Peers {
     type Output = Peer;
 
     fn index(&self, id: &PublicKey) -> &Peer {
-        self.get(id).expect("who is asked for is known")
+        self.get(id).expect("the peer is known")
     }
 }
 
@@ -135,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_stays_is_found_when_others_have_gone() {
+    fn removal_keeps_indexes_consistent() {
         let id = |number: Number| SecretKey::from_bytes(&[number as u8; 32]).public();
         let mut peers = Peers::default();
         (1..=100).for_each(|n| peers.insert(Peer::new(id(n), n, BTreeSet::new(), 0)));

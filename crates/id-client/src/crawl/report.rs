@@ -1,4 +1,4 @@
-//! What a crawl found, what failed, and what was left out. The counts add up.
+//! The result of a crawl.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,26 +17,26 @@ use crate::{
 /// The result of a crawl, complete or not.
 #[derive(Debug, Clone)]
 pub struct CrawlReport {
-    /// Every peer that became known, by node id.
+    /// All peers found, sorted by node id.
     pub peers: Vec<CrawledPeer>,
-    /// Why the crawl ended before it was done; `None` if it is complete within its depth.
+    /// The reason why the crawl ended early; `None` if it is complete within its depth.
     pub stopped_by: Option<StopReason>,
-    /// How long it took.
+    /// The crawl's duration.
     pub duration: Duration,
-    /// The limits it ran under.
+    /// The crawl's limits.
     pub limits: Limits,
-    /// Who named whom, by position in [`CrawlReport::peers`], as far as answers were believed. Without
-    /// edges unless [`Limits::max_edges`] makes room for them.
+    /// The graph of accepted entries, over indices into [`CrawlReport::peers`]. It has edges only
+    /// if [`Limits::max_edges`] is positive.
     pub graph: Graph,
 }
 
 impl CrawlReport {
-    /// Whether the crawl ended by itself.
+    /// Returns whether the crawl ran to completion.
     pub fn is_complete(&self) -> bool {
         self.stopped_by.is_none()
     }
 
-    /// The counts of [`CrawlReport::peers`].
+    /// Counts [`CrawlReport::peers`] by status.
     pub fn summary(&self) -> Summary {
         let count = |wanted: fn(&PeerStatus) -> bool| {
             self.peers.iter().filter(|peer| wanted(&peer.status)).count()
@@ -53,89 +53,87 @@ impl CrawlReport {
     }
 }
 
-/// How many peers came to what end: `known = asked + not_asked`, `asked = answered + failed`.
+/// Peer counts by status: `known = asked + not_asked`, `asked = answered + failed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
     /// Peers in the report.
     pub known: usize,
-    /// Peers that were asked.
+    /// Peers that were queried.
     pub asked: usize,
-    /// Peers that answered to the end.
+    /// Peers that sent a complete response.
     pub answered: usize,
-    /// Peers that were asked and failed, those outstanding at the end included.
+    /// Peers whose request failed or was still in flight at the end.
     pub failed: usize,
-    /// Peers beyond the depth, or whose turn never came.
+    /// Peers beyond the depth limit, or still queued at the end.
     pub not_asked: usize,
 }
 
 /// One peer of a report.
 #[derive(Debug, Clone)]
 pub struct CrawledPeer {
-    /// Its id.
+    /// The peer's id.
     pub node_id: PublicKey,
-    /// The newest announcement that anyone showed, its signature checked. `None` for a seed that
-    /// nobody, itself included, showed one of.
+    /// The peer's newest verified announcement. `None` for a seed that no response listed.
     pub announcement: Option<SignedAnnouncement>,
-    /// How long ago the best informed responder heard of it.
+    /// The smallest age that any responder reported for the peer.
     pub age: Option<Duration>,
-    /// How long ago a responder's own dial of it was answered, as the responders say; the shortest
-    /// time of all. Nothing proves it.
+    /// The shortest time since a successful dial that any responder reported. Unverified.
     pub verified_age: Option<Duration>,
-    /// What came of it.
+    /// The outcome of querying the peer.
     pub status: PeerStatus,
-    /// Whether it was reached before it failed; `None` unless it has failed.
+    /// The stage at which the request failed, if it did.
     pub stage: Option<FailStage>,
-    /// Where it was dialled the last time, and what became of each address; empty if it wasn't.
+    /// The addresses of the last dial and their outcomes; empty if the peer was not dialled.
     pub dialled: Box<[Dialled]>,
-    /// How often it was its turn to be asked; at most [`crate::MAX_ATTEMPTS`].
+    /// The number of attempts, at most [`crate::MAX_ATTEMPTS`].
     pub attempts: u8,
     /// Hops from the seeds; a seed has 0.
     pub depth: u32,
-    /// Who named it: the first [`MAX_VIA`], in the order of their answers. Empty for a seed that
-    /// nobody else named.
+    /// The first [`MAX_VIA`] other peers that listed this one, in order of arrival.
     pub via: Vec<PublicKey>,
-    /// How it was reached, if it was.
+    /// The connection's route, if one was established.
     pub route: Option<Route>,
-    /// Entries of its answer that were not believed, by reason; of two attempts, of that which gave more.
+    /// The number of rejected entries in the peer's response, by reason; the maximum over attempts.
     pub rejected: BTreeMap<RejectReason, u64>,
-    /// What it told; `None` if it gave nothing.
+    /// A summary of the peer's response; `None` if it sent no page.
     pub told: Option<Told>,
 }
 
-/// Whom a peer named.
+/// A summary of the entries in a peer's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Told {
-    /// How many others its answer named, and was believed. Those for whom there was no room count as
-    /// well, although their signatures weren't all checked. Of two attempts, that counts which named more.
+    /// The number of other peers listed; the maximum over attempts. Excludes rejected entries, but
+    /// includes those dropped for lack of room, which may be unverified.
     pub n_peers: u64,
-    /// What came of those whom nobody else named. `None` while the crawl goes on: somebody may yet.
+    /// The outcomes of the peers that only this peer listed. `None` until the crawl has ended.
     pub alone: Option<Alone>,
 }
 
-/// What came of the peers that one peer alone named. Seeds aren't counted: whoever crawls named them.
+/// The outcomes of the peers that only one responder listed, excluding seeds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Alone {
-    /// How many are in the report.
+    /// The number of such peers in the report.
     pub known: usize,
-    /// How many of them were asked, and answered or failed before the crawl ended.
+    /// The number that responded or failed before the crawl ended.
     pub asked: usize,
-    /// How many of these failed.
+    /// The number that failed.
     pub failed: usize,
 }
 
-/// Fewest peers of one peer's word alone that must have been asked before it is said that they failed.
+/// The minimum sample size for [`Alone::is_barren`].
 ///
-/// Origin: as many dials a node makes in vain on one peer's word; a few dead ones have honest tables
-/// too.
+/// Origin: a node's budget of failed dials for one introducer; honest tables also contain a few
+/// dead peers.
 pub const MIN_ASKED_ALONE: usize = 16;
-/// One answer among so many says nothing for the others. Origin: a guess; a liar can name a friend.
+/// The threshold for [`Alone::is_barren`]: fewer than one response in this many. Origin: a guess; a
+/// hostile peer can list an accomplice.
 pub const MAX_ANSWERED_SHARE: usize = 16;
 
 impl Alone {
-    /// Whether nearly all failed: of [`MIN_ASKED_ALONE`] or more that were asked, not even one in
-    /// [`MAX_ANSWERED_SHARE`] answered.
+    /// Returns whether nearly all failed: at least [`MIN_ASKED_ALONE`] were queried, and fewer than
+    /// one in [`MAX_ANSWERED_SHARE`] responded.
     ///
-    /// They were made up, or are dead, or can't be reached from here; that can't be told apart.
+    /// Such peers may be fabricated, dead or unreachable from here; a crawl cannot tell which.
     pub fn is_barren(&self) -> bool {
         let n_answered = self.asked - self.failed;
         self.asked >= MIN_ASKED_ALONE && n_answered * MAX_ANSWERED_SHARE < self.asked
@@ -143,33 +141,34 @@ impl Alone {
 }
 
 impl CrawledPeer {
-    /// Direct or by relay, if it was reached.
+    /// Returns the kind of path, if a connection was established.
     pub fn path(&self) -> Option<PathKind> {
         self.route.map(|route| route.path)
     }
 }
 
-/// Longest [`CrawledPeer::via`]. Origin: bounds a full mesh of n nodes at 8 n instead of n².
+/// The maximum length of [`CrawledPeer::via`]. Origin: bounds a full mesh of n nodes at 8n instead
+/// of n².
 pub const MAX_VIA: usize = 8;
 
-/// What came of a peer.
+/// The outcome of querying a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerStatus {
-    /// It was asked, and answered to the end.
+    /// The peer sent a complete response.
     Answered,
-    /// It was asked and failed. What it had told before it failed is in the report.
+    /// The request failed. Entries received before the failure are in the report.
     Failed {
-        /// What a program decides by.
+        /// The machine-readable kind.
         kind: FailKind,
-        /// What a person reads. Hostile in a terminal.
+        /// A human-readable description. It may quote the peer: sanitize it before printing.
         message: String,
     },
-    /// It was not asked: beyond the depth, or the crawl ended before.
+    /// The peer is beyond the depth limit, or the crawl ended first.
     NotAsked,
 }
 
 impl PeerStatus {
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub fn as_str(&self) -> &'static str {
         match self {
             Self::Answered => "answered",
@@ -188,22 +187,21 @@ impl From<Result<(), AskError>> for PeerStatus {
     }
 }
 
-/// Why a crawl ended early, and what becomes of those who were being asked.
+/// The reason why a crawl ended early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// [`Limits::max_peers`] peers are known, and there was another one. Those that are known were
-    /// asked all the same.
+    /// More than [`Limits::max_peers`] peers were found. The admitted ones were still queried.
     MaxPeers,
-    /// [`Limits::timeout`] passed. Who was being asked counts as failed: [`FailKind::Timeout`].
+    /// [`Limits::timeout`] elapsed. Requests in flight fail with [`FailKind::Timeout`].
     Timeout,
-    /// The caller asked for the report early: Ctrl-C in `id-cli`. Who was being asked counts as
-    /// failed: [`FailKind::Timeout`].
+    /// The caller ended the crawl, as on Ctrl-C in `id-cli`. Requests in flight fail with
+    /// [`FailKind::Timeout`].
     Interrupted,
 }
 
 impl StopReason {
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::MaxPeers => "max_peers",
@@ -213,26 +211,26 @@ impl StopReason {
     }
 }
 
-/// Why an entry of an answer was not believed.
+/// The reason why an entry of a response was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum RejectReason {
-    /// No entry at all, or one with a field out of bounds.
+    /// The entry cannot be decoded, or a field is out of bounds.
     Malformed,
-    /// An entry, or an announcement, of a later version.
+    /// The entry or its announcement has an unknown version.
     UnknownVersion,
-    /// For another network.
+    /// The announcement is for another network.
     OtherNetwork,
-    /// Its timestamp is too far ahead of our clock.
+    /// The timestamp is too far ahead of the local clock.
     FutureDated,
-    /// Its timestamp is older than a live peer's can be.
+    /// The timestamp is too old for a live peer.
     Expired,
-    /// The signature isn't its author's.
+    /// The signature is invalid.
     BadSignature,
 }
 
 impl RejectReason {
-    /// Every reason.
+    /// All reasons.
     pub const ALL: &[Self] = &[
         Self::Malformed,
         Self::UnknownVersion,
@@ -242,7 +240,7 @@ impl RejectReason {
         Self::BadSignature,
     ];
 
-    /// The stable lower-case name.
+    /// Returns the stable lower-case name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Malformed => "malformed",

@@ -1,21 +1,9 @@
-//! The crawl as a state machine: breadth first, bounded, without I/O and without a clock.
-//!
-//! It is a deterministic function of its inputs, and is driven by [`crate::Crawl`] or by a
-//! simulation:
-//!
-//! 1. [`CrawlState::poll`] says whom to ask, as long as it says somebody;
-//! 2. [`CrawlState::on_slow`], [`CrawlState::on_connected`], [`CrawlState::on_paths`],
-//!    [`CrawlState::on_page`] and [`CrawlState::on_done`] take what comes back, in whatever order it comes, and
-//!    [`CrawlState::on_recalled`] what came back in the past. Signatures of a page can be checked before, on
-//!    another thread: [`CrawlState::look_at`] says which, and [`CrawlState::on_checked_page`] takes them;
-//! 3. when [`CrawlState::is_done`], [`CrawlState::finish`] makes the report.
-//!
-//! Input about a peer that isn't being asked is ignored.
+//! The crawl as a deterministic sans-IO state machine.
 
-mod again;
+mod cache;
 mod edges;
 mod entries;
-mod recall;
+mod retry;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -36,10 +24,10 @@ use crate::{
     crawl::{
         event::CrawlEvent,
         eviction_tree::EvictionTree,
-        frontier::{Claim, Fate, Frontier, Number, Turn},
-        known::{Asking, Peer, Progress},
+        frontier::{Claim, Frontier, Number, Outcome, Position},
         limits::{Depth, Limits, MAX_PARKED},
-        past::{Answer, Keeping},
+        past::{Answer, Recording},
+        peer::{InFlight, Peer, Progress},
         peers::Peers,
         report::{CrawlReport, CrawledPeer, StopReason},
     },
@@ -47,61 +35,72 @@ use crate::{
     transport::Route,
 };
 
-/// The number of whoever crawls, among those whom an answer can name.
+/// The crawler's own peer number, for responses that list it.
 const OWN_NUMBER: Number = 0;
 
-/// A crawl: who is known, who is asked, who comes next.
+/// A bounded breadth-first crawl as a deterministic state machine, without I/O or a clock.
+///
+/// [`crate::Crawl`] or a simulation drives it:
+///
+/// 1. Call [`Self::poll`] until it returns `None`, and send each request.
+/// 2. Report the results, in any order across peers, to [`Self::on_slow`], [`Self::on_connected`],
+///    [`Self::on_paths`], [`Self::on_page`] and [`Self::on_done`], and cached responses to
+///    [`Self::on_recalled`]. To verify a page on another thread, use [`Self::look_at`] and
+///    [`Self::on_checked_page`].
+/// 3. When [`Self::is_done`], call [`Self::finish`].
+///
+/// Input for a peer without a request in flight is ignored.
 #[derive(Debug)]
 pub struct CrawlState {
     limits: Limits,
-    /// The network, and those of its other secrets.
+    /// The tags of the network's current and other secrets.
     network_tags: Arc<[NetworkTag]>,
     own_id: Option<PublicKey>,
     peers: Peers,
-    /// The last number that was given, to somebody who may be known no more.
+    /// The last peer number assigned. Numbers of evicted peers are not reused.
     last_number: Number,
     frontier: Frontier,
-    places: EvictionTree,
-    n_asking: usize,
-    /// Of these, who can't be reached soon.
+    eviction: EvictionTree,
+    n_in_flight: usize,
+    /// Number of requests in flight that have freed their concurrency slot.
     n_parked: usize,
-    /// Who failed perhaps only for now, and is asked again in the end.
+    /// Peers that failed transiently, to be retried at the end.
     queue_retry: VecDeque<PublicKey>,
-    /// Whether there was somebody for whom there was no room, or who took another's place.
-    is_over: bool,
+    /// Whether a peer was dropped or evicted because of [`Limits::max_peers`].
+    has_overflowed: bool,
     stopped_by: Option<StopReason>,
     address_policy: AddressPolicy,
-    /// What became of peers that weren't dialled when their turn came.
+    /// Failure events of peers that `poll` skipped.
     undialled: Vec<CrawlEvent>,
-    /// Whom each who answered named, as far as that is kept, and how many seconds ago it had heard of each.
+    /// The recorded edges of each responder: the listed peer, and the entry's age in seconds.
     named: BTreeMap<Number, Vec<(Number, u32)>>,
-    /// How many are kept, of those who are being asked too.
+    /// Number of recorded edges, including those of requests in flight.
     n_edges: usize,
-    /// Cases of who named whom for which there was no room.
+    /// Number of edges dropped because of [`Limits::max_edges`].
     n_edges_left_out: u64,
-    /// What peers answered, for those who want to know it in another crawl.
+    /// The recorded responses, for use by a later crawl.
     kept: BTreeMap<PublicKey, Answer>,
-    /// How many more cases of who named whom are kept in answers.
+    /// Remaining capacity for entries of recorded responses.
     room_for_named: usize,
 }
 
-/// A question to put to a peer.
+/// A request that the driver must send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ask {
-    /// Whom to dial: the addresses that it announced, and those that a seed was given with. May
-    /// have none, if the transport can look one up.
+    /// The peer, with its allowed announced addresses and any given with a seed. It may have none,
+    /// in which case the transport must look it up.
     pub peer: EndpointAddr,
     /// Hops from the seeds.
     pub depth: u32,
-    /// How many times it is asked with this one.
+    /// The attempt's number, starting at 1.
     pub attempt: u8,
 }
 
 impl CrawlState {
-    /// A crawl from `seeds`, which are the first to be known and count in [`Limits::max_peers`].
+    /// Creates a crawl from `seeds`, which count towards [`Limits::max_peers`].
     ///
-    /// Entries for another network than `network_tag`'s are not believed. A node that crawls its
-    /// own network gives its `own_id`: it neither asks itself nor is it listed.
+    /// Entries with a tag other than `network_tag` are rejected. A node that crawls its own network
+    /// passes `own_id`, which is neither queried nor listed.
     pub fn new(
         seeds: impl IntoIterator<Item = EndpointAddr>,
         limits: Limits,
@@ -115,11 +114,11 @@ impl CrawlState {
             peers: Peers::default(),
             last_number: OWN_NUMBER,
             frontier: Frontier::default(),
-            places: EvictionTree::default(),
-            n_asking: 0,
+            eviction: EvictionTree::default(),
+            n_in_flight: 0,
             n_parked: 0,
             queue_retry: VecDeque::new(),
-            is_over: false,
+            has_overflowed: false,
             stopped_by: None,
             address_policy: AddressPolicy::anything(),
             undialled: Vec::new(),
@@ -133,35 +132,36 @@ impl CrawlState {
         state
     }
 
-    /// Believes entries for the networks of all these tags.
+    /// Accepts entries with any of these network tags.
     pub(crate) fn network_tags(self, tags: Vec<NetworkTag>) -> Self {
         Self { network_tags: tags.into(), ..self }
     }
 
-    /// Dials only those announced addresses that `policy` allows, and those that seeds were given
-    /// with. A seed that announces local addresses opens their places. By default every address is
-    /// dialled.
+    /// Sets the filter for announced addresses. By default all are allowed.
+    ///
+    /// Addresses given with seeds bypass it, and a seed that announces local addresses opens their
+    /// scopes.
     pub fn address_policy(self, policy: AddressPolicy) -> Self {
         Self { address_policy: policy, ..self }
     }
 
-    /// Whom to ask, if a question may be put now. The caller asks, and tells what comes back.
+    /// Returns the next request to send, if the limits allow one now.
     ///
-    /// A peer all of whose addresses are forbidden has failed when its turn comes
-    /// ([`FailKind::ForbiddenAddress`]); [`CrawlState::undialled`] tells of it.
+    /// A peer whose addresses are all forbidden is skipped, and fails with
+    /// [`FailKind::ForbiddenAddress`]; see [`CrawlState::undialled`].
     pub fn poll(&mut self) -> Option<Ask> {
         loop {
             if self.stopped_by.is_some() || self.is_busy() {
                 return None;
             }
             let id = match self.frontier.pop() {
-                Some(turn) => self.begin(turn),
-                None => self.begin_again()?,
+                Some(position) => self.begin(position),
+                None => self.begin_retry()?,
             };
-            let peer = self.peers.get_mut(&id).expect("who is asked is known");
+            let peer = self.peers.get_mut(&id).expect("the peer is known");
             peer.report.attempts += 1;
             peer.dial(|addr| self.address_policy.allows(addr));
-            self.n_asking += 1;
+            self.n_in_flight += 1;
             match peer.endpoint_addr(&self.address_policy) {
                 Some(addr) => {
                     let CrawledPeer { depth, attempts, .. } = peer.report;
@@ -172,84 +172,88 @@ impl CrawlState {
         }
     }
 
-    /// Whether as many are being asked as may be at the same time.
+    /// Returns whether all concurrency slots are in use.
     pub(super) fn is_busy(&self) -> bool {
-        self.n_asking - self.n_parked >= self.limits.concurrency.get()
+        self.n_in_flight - self.n_parked >= self.limits.concurrency.get()
     }
 
-    /// Asks so many at the same time from now on.
+    /// Sets the number of concurrency slots.
     pub(super) fn set_concurrency(&mut self, concurrency: NonZeroUsize) {
         self.limits.concurrency = concurrency;
     }
 
-    /// Somebody whose turn it is will be asked.
-    fn begin(&mut self, turn: Turn) -> PublicKey {
-        let id = *self.peers.numbered(turn.peer).expect("who waits is known").id();
-        let peer = self.peers.get_mut(&id).expect("who waits is known");
-        let keeping = (self.room_for_named > 0).then(Keeping::default);
-        peer.progress = Progress::Asking(Box::new(Asking::new(turn, keeping)));
-        self.places.keep(turn.peer);
+    /// Marks a dequeued peer as in flight.
+    fn begin(&mut self, position: Position) -> PublicKey {
+        let id = *self.peers.numbered(position.peer).expect("the peer is known").id();
+        let peer = self.peers.get_mut(&id).expect("the peer is known");
+        let recording = (self.room_for_named > 0).then(Recording::default);
+        peer.progress = Progress::InFlight(Box::new(InFlight::new(position, recording)));
+        self.eviction.keep(position.peer);
         id
     }
 
-    /// What became of peers that [`CrawlState::poll`] passed over since the last call.
+    /// Takes the events of the peers that [`CrawlState::poll`] skipped.
     pub fn undialled(&mut self) -> Vec<CrawlEvent> {
         std::mem::take(&mut self.undialled)
     }
 
-    /// `from` can't be reached soon: it is still waited for, but another one may be asked meanwhile, unless too
-    /// many are waited for so. In a crawl of unlimited depth the levels behind it don't wait either.
+    /// Reports that the dial to `from` is slow.
+    ///
+    /// The request continues, but frees its concurrency slot unless [`MAX_PARKED`] others have.
+    /// With unlimited depth, deeper levels stop waiting for it.
     pub fn on_slow(&mut self, from: PublicKey) {
         let peer = self.peers.get(&from).map(|peer| &peer.progress);
-        if let Some(Progress::Asking(asking)) = peer
+        if let Some(Progress::InFlight(in_flight)) = peer
             && self.n_parked < MAX_PARKED
         {
-            // Where depth decides who is asked, it has to be right.
+            // With a depth limit, depths must be exact.
             if self.limits.max_depth == Depth::Unlimited {
-                self.frontier.overtake(asking.turn);
+                self.frontier.overtake(in_flight.position);
             }
             self.park(from, true);
         }
     }
 
     fn park(&mut self, peer: PublicKey, park: bool) {
-        if let Some(Progress::Asking(asking)) = self.peers.get_mut(&peer).map(|it| &mut it.progress)
-            && asking.is_parked != park
+        if let Some(Progress::InFlight(in_flight)) =
+            self.peers.get_mut(&peer).map(|it| &mut it.progress)
+            && in_flight.is_parked != park
         {
-            asking.is_parked = park;
+            in_flight.is_parked = park;
             self.n_parked = if park { self.n_parked + 1 } else { self.n_parked - 1 };
         }
     }
 
-    /// `from` was reached.
+    /// Reports that the connection to `from` is established.
     pub fn on_connected(&mut self, from: PublicKey, route: Route) {
         self.park(from, false);
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        if let Progress::Asking(asking) = &mut peer.progress {
-            asking.is_reached = true;
+        if let Progress::InFlight(in_flight) = &mut peer.progress {
+            in_flight.is_reached = true;
             peer.report.route = Some(route);
         }
     }
 
-    /// `from`, which was reached, was so by these addresses.
+    /// Reports the addresses of the connection's paths to `from`.
     pub fn on_paths(&mut self, from: PublicKey, addrs: Vec<TransportAddr>) {
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.is_asking()) {
             peer.reached_by(addrs);
         }
     }
 
-    /// `from` has answered to the end, or failed. What it told before stays.
+    /// Reports that the response of `from` is complete or has failed. Entries received so far are
+    /// kept.
     ///
-    /// If that may pass, it hasn't failed yet: it is asked again when there is nobody else to ask, at most
-    /// [`MAX_ATTEMPTS`](crate::MAX_ATTEMPTS) times.
+    /// A transient failure is retried when no other peer is waiting, for at most
+    /// [`MAX_ATTEMPTS`](crate::MAX_ATTEMPTS) attempts in total.
     pub fn on_done(&mut self, from: PublicKey, outcome: Result<(), AskError>) -> Vec<CrawlEvent> {
         if let Err(error) = &outcome
-            && self.may_ask_again(&from, error)
+            && self.may_retry(&from, error)
         {
             return self.queue_retry(from, error.clone()).into_iter().collect();
         }
         let ended = self.end(from, outcome, Cut::No);
-        let is_full = self.frontier.is_empty() && self.is_over && self.stopped_by.is_none();
+        let is_full = self.frontier.is_empty() && self.has_overflowed && self.stopped_by.is_none();
         let limit = (ended.is_some() && is_full).then(|| {
             self.stopped_by = Some(StopReason::MaxPeers);
             CrawlEvent::LimitHit(StopReason::MaxPeers)
@@ -257,53 +261,53 @@ impl CrawlState {
         ended.into_iter().chain(limit).collect()
     }
 
-    /// Ends the crawl early, with what it has. A crawl that is done isn't changed.
-    ///
-    /// [`StopReason`] says what becomes of those who were being asked.
+    /// Ends the crawl early, unless it is already done. Requests in flight fail as described by
+    /// [`StopReason`].
     pub fn stop(&mut self, reason: StopReason) -> Vec<CrawlEvent> {
         if self.is_done() {
             return Vec::new();
         }
         self.stopped_by = Some(reason);
-        let asking = self.peers.iter().filter(|peer| peer.is_asking());
-        let asking: BTreeSet<_> = asking.map(|peer| *peer.id()).collect();
+        let in_flight = self.peers.iter().filter(|peer| peer.is_asking());
+        let in_flight: BTreeSet<_> = in_flight.map(|peer| *peer.id()).collect();
         let why = match reason {
             StopReason::Interrupted => "the crawl was interrupted",
-            _ => "the crawl's time was up",
+            _ => "the crawl timed out",
         };
-        let hang_up = |id| self.end(id, Err(AskError::new(FailKind::Timeout, why)), Cut::Short);
-        let mut events: Vec<_> = asking.into_iter().filter_map(hang_up).collect();
-        events.extend(self.give_up());
+        let take_in_flight =
+            |id| self.end(id, Err(AskError::new(FailKind::Timeout, why)), Cut::Short);
+        let mut events: Vec<_> = in_flight.into_iter().filter_map(take_in_flight).collect();
+        events.extend(self.cancel_retries());
         events.push(CrawlEvent::LimitHit(reason));
         events
     }
 
-    /// Whether there is nobody left to ask and nobody being asked, or the crawl was stopped.
+    /// Returns whether the crawl was stopped, or has no queued peers and no requests in flight.
     pub fn is_done(&self) -> bool {
         self.stopped_by.is_some() || self.frontier.is_empty()
     }
 
-    /// Whether `peer` was handed out by [`CrawlState::poll`] and is still to answer.
+    /// Returns whether a request to `peer` is in flight.
     pub fn is_asking(&self, peer: &PublicKey) -> bool {
         self.peers.get(peer).is_some_and(Peer::is_asking)
     }
 
-    /// What is known of `peer` by now, as a report made now would say it.
+    /// Returns the current report entry for `peer`.
     pub fn peer(&self, peer: &PublicKey) -> Option<CrawledPeer> {
         self.peers.get(peer).map(|known| known.clone().into_report(None))
     }
 
-    /// The newest announcement of `peer`'s that anyone showed.
+    /// Returns the newest announcement of `peer` seen so far.
     pub fn announcement(&self, peer: &PublicKey) -> Option<&SignedAnnouncement> {
         self.peers.get(peer)?.report.announcement.as_ref()
     }
 
-    /// Why the crawl was stopped, if it was.
+    /// Returns the reason why the crawl was stopped, if it was.
     pub fn stopped_by(&self) -> Option<StopReason> {
         self.stopped_by
     }
 
-    /// Makes the report. A crawl that isn't done is [`StopReason::Interrupted`].
+    /// Returns the report. An unfinished crawl is marked [`StopReason::Interrupted`].
     pub fn finish(mut self, duration: Duration) -> CrawlReport {
         self.stop(StopReason::Interrupted);
         let mut alone = BTreeMap::new();
@@ -315,7 +319,7 @@ impl CrawlState {
             peer.into_report(Some(alone))
         });
         CrawlReport {
-            // That needs no memory of its own.
+            // Collects in place, reusing the allocation.
             peers: peers.collect(),
             stopped_by: self.stopped_by,
             duration,
@@ -339,65 +343,68 @@ impl CrawlState {
     }
 
     fn forbid(&mut self, id: PublicKey) {
-        let why = "it announces no address but such as no stranger is believed";
+        let why = "the address policy forbids all announced addresses";
         let failed = self.on_done(id, Err(AskError::new(FailKind::ForbiddenAddress, why)));
         self.undialled.extend(failed);
     }
 
     fn queue(&mut self, id: PublicKey, introducer: Option<Number>, claim: Claim) {
-        let peer = self.peers.get_mut(&id).expect("who is queued is known");
+        let peer = self.peers.get_mut(&id).expect("the peer is known");
         let depth = peer.report.depth;
         let is_asked = self.limits.max_depth.includes(depth);
-        let turn = is_asked.then(|| self.frontier.push(peer.number, depth, introducer, claim));
-        peer.progress = Progress::Known(turn);
+        let position = is_asked.then(|| self.frontier.push(peer.number, depth, introducer, claim));
+        peer.progress = Progress::Known(position);
         let number = peer.number;
         if let Some(introducer) = introducer {
-            self.places.add(number, introducer, claim);
+            self.eviction.add(number, introducer, claim);
         }
     }
 
-    /// Ends a question. `None` if `id` isn't being asked.
+    /// Ends a request. Returns `None` if none to `id` is in flight.
     fn end(
         &mut self,
         id: PublicKey,
         outcome: Result<(), AskError>,
         cut: Cut,
     ) -> Option<CrawlEvent> {
-        let asking = self.hang_up(id)?;
-        Some(self.conclude(id, *asking, outcome, cut))
+        let in_flight = self.take_in_flight(id)?;
+        Some(self.conclude(id, *in_flight, outcome, cut))
     }
 
-    /// `id` is being asked no more. `None` if it wasn't.
-    fn hang_up(&mut self, id: PublicKey) -> Option<Box<Asking>> {
+    /// Removes and returns the state of the request in flight to `id`.
+    fn take_in_flight(&mut self, id: PublicKey) -> Option<Box<InFlight>> {
         self.park(id, false);
         let peer = self.peers.get_mut(&id).filter(|peer| peer.is_asking())?;
         let progress = std::mem::replace(&mut peer.progress, Progress::Known(None));
-        let Progress::Asking(asking) = progress else { unreachable!("it is being asked") };
-        self.n_asking -= 1;
-        Some(asking)
+        let Progress::InFlight(in_flight) = progress else {
+            unreachable!("the request is in flight")
+        };
+        self.n_in_flight -= 1;
+        Some(in_flight)
     }
 
-    /// Notes what came of a peer in the end.
+    /// Records a peer's final outcome.
     fn conclude(
         &mut self,
         id: PublicKey,
-        asking: Asking,
+        in_flight: InFlight,
         outcome: Result<(), AskError>,
         cut: Cut,
     ) -> CrawlEvent {
-        let Asking { turn, told, mut named_before, ages_secs, keeping, is_reached, .. } = asking;
+        let InFlight { position, told, mut named_before, ages_secs, recording, is_reached, .. } =
+            in_flight;
         named_before.extend(&told.named);
-        let peer = self.peers.get_mut(&id).expect("who was asked is known");
+        let peer = self.peers.get_mut(&id).expect("the peer is known");
         if let Err(error) = &outcome
             && !is_reached
         {
             peer.not_reached(error.kind);
         }
         peer.end(outcome.clone(), is_reached, cut == Cut::Short);
-        let fate = if outcome.is_ok() { Fate::Answered } else { Fate::Failed };
-        self.frontier.finished(turn, fate);
+        let result = if outcome.is_ok() { Outcome::Answered } else { Outcome::Failed };
+        self.frontier.finished(position, result);
         self.keep_edges(id, &named_before, ages_secs);
-        self.keep_answer(id, keeping);
+        self.keep_answer(id, recording);
         match outcome {
             Ok(()) => CrawlEvent::Answered { peer: id, n_entries: told.n_entries },
             Err(error) => CrawlEvent::Failed { peer: id, error },
@@ -415,7 +422,7 @@ impl CrawlState {
     }
 }
 
-/// Whether a question ends because the crawl does.
+/// Whether a request was aborted by the end of the crawl.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cut {
     Short,

@@ -1,13 +1,13 @@
-//! Crawls of networks in memory.
+//! Crawls of in-memory networks.
 
-mod again;
 mod bounds;
 mod edges;
-mod fair;
-mod judged;
+mod fairness;
 mod order;
 mod past;
+mod retry;
 mod schedules;
+mod validation;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -20,7 +20,7 @@ use crate::{
     CrawlReport, CrawledPeer, Crawler, Depth, Limits, PeerStatus, Summary, memory::MemoryNetwork,
 };
 
-/// Who knows whom, by number.
+/// The edges `(from, to)` of a network, by peer index.
 type Edges = Vec<(usize, usize)>;
 
 fn depth(max_depth: Depth) -> Limits {
@@ -55,7 +55,7 @@ fn assert_adds_up(report: &CrawlReport) {
     assert!(known <= report.limits.max_peers.get());
 }
 
-/// The numbers of the peers that `wanted` picks.
+/// Returns the indices of the peers that match `wanted`.
 fn numbers(
     network: &MemoryNetwork,
     report: &CrawlReport,
@@ -82,8 +82,8 @@ fn peer<'a>(network: &MemoryNetwork, report: &'a CrawlReport, i: usize) -> &'a C
     report.peers.iter().find(|peer| peer.node_id == network.id(i)).expect("the peer is known")
 }
 
-/// The reference: a textbook breadth-first search that asks within `max_depth`, where only those
-/// who answer name anybody.
+/// Computes reference depths by a plain breadth-first search within `max_depth`, expanding only
+/// peers that respond.
 fn reference_depths(
     edges: &[(usize, usize)],
     seeds: &[usize],

@@ -1,4 +1,4 @@
-//! What became of each address of a peer, over real connections.
+//! Dial outcomes for each address, over real connections.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,10 +12,10 @@ use id_client::{
     iroh::{EndpointAddr, SecretKey, TransportAddr},
 };
 
-/// For peers that never answer.
-const IMPATIENCE: Duration = Duration::from_millis(300);
+/// The timeout for peers that never respond.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// An address where nobody is any more.
+/// Returns an address on which no endpoint listens.
 async fn nowhere() -> TransportAddr {
     let gone = bind(None).await;
     let addr = gone.addr().addrs.pop_first().expect("it was bound");
@@ -23,7 +23,7 @@ async fn nowhere() -> TransportAddr {
     addr
 }
 
-/// What a crawl says of its only seed, which answers in some way.
+/// Crawls a single seed, and returns its report entry.
 async fn crawled(seed: EndpointAddr) -> CrawledPeer {
     crawled_within(Limits::default().connect_timeout, seed).await
 }
@@ -50,7 +50,7 @@ fn all_of(
 }
 
 #[tokio::test]
-async fn address_that_carried_the_connection_is_told_apart_from_one_where_nobody_is() {
+async fn carrying_address_is_distinguished_from_dead_one() {
     let (server, dead) = (Server::honest(Network::public()).await, nowhere().await);
     let live = server.addr().addrs;
     let seed = EndpointAddr::from_parts(server.id(), live.iter().cloned().chain([dead.clone()]));
@@ -63,16 +63,16 @@ async fn address_that_carried_the_connection_is_told_apart_from_one_where_nobody
 }
 
 #[tokio::test]
-async fn where_nobody_answers_every_address_timed_out() {
+async fn timeout_applies_to_all_addresses() {
     let addrs = BTreeSet::from([nowhere().await, nowhere().await]);
     let id = SecretKey::from_bytes(&[9; 32]).public();
-    let peer = crawled_within(IMPATIENCE, EndpointAddr::from_parts(id, addrs.clone())).await;
+    let peer = crawled_within(SHORT_TIMEOUT, EndpointAddr::from_parts(id, addrs.clone())).await;
     assert_eq!(outcomes(&peer), all_of(&addrs, DialOutcome::Failed(FailKind::Timeout)));
     assert_eq!((peer.stage, peer.attempts), (Some(FailStage::Connect), 1));
 }
 
 #[tokio::test]
-async fn connection_that_fails_gives_its_error_to_the_address() {
+async fn connect_error_is_recorded_for_address() {
     let server = Server::honest(Network::public()).await;
     let (addrs, somebody_else) = (server.addr().addrs, SecretKey::from_bytes(&[9; 32]).public());
     let peer = crawled(EndpointAddr::from_parts(somebody_else, addrs.clone())).await;
@@ -82,7 +82,7 @@ async fn connection_that_fails_gives_its_error_to_the_address() {
 }
 
 #[tokio::test]
-async fn peer_that_was_reached_and_is_lost_each_time_failed_in_its_answer() {
+async fn lost_response_fails_at_query_stage() {
     let first = MetaResponse::Peers(page(3, true));
     let server = Server::scripted(Script::new([first], End::Reset)).await;
     let peer = crawled(server.addr()).await;
@@ -94,7 +94,7 @@ async fn peer_that_was_reached_and_is_lost_each_time_failed_in_its_answer() {
 }
 
 #[tokio::test]
-async fn address_that_was_found_elsewhere_is_told_if_it_carried_the_connection() {
+async fn looked_up_address_is_reported() {
     let server = Server::honest(Network::public()).await;
     let endpoint = bind(None).await;
     let known = id_client::iroh::address_lookup::memory::MemoryLookup::new();
@@ -109,7 +109,7 @@ async fn address_that_was_found_elsewhere_is_told_if_it_carried_the_connection()
 }
 
 #[test]
-fn outcomes_have_the_words_of_the_errors_and_two_of_their_own() {
+fn outcome_names_are_stable() {
     assert_eq!(DialOutcome::Forbidden.as_str(), "forbidden_address");
     assert_eq!(DialOutcome::Failed(FailKind::Refused).as_str(), "refused");
     assert_eq!(DialOutcome::Carried.as_str(), "carried");

@@ -1,9 +1,10 @@
-//! Clients and crawls, among real endpoints.
+//! Clients and crawls over real endpoints.
 //!
-//! One program, because each that has a node in it takes half a minute to build.
+//! These tests share one binary, because each binary that links a node takes half a minute to
+//! build.
 
 mod dialled;
 mod names;
 mod real;
+mod rotation;
 mod server;
-mod turns;

@@ -1,4 +1,4 @@
-//! Asking about the names of blobs, over real connections.
+//! Requests about blob names, over real connections.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn page(names: &[&str], more: bool) -> MetaResponse {
     MetaResponse::Blobs(page)
 }
 
-/// What becomes of `ask` at a server that answers every request so.
+/// Runs `ask` against a server that gives the same responses to every request.
 async fn asked<T>(
     responses: impl IntoIterator<Item = MetaResponse>,
     ask: impl AsyncFnOnce(Session) -> T,
@@ -74,7 +74,7 @@ fn strings(names: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn names_come_page_by_page_in_their_order() {
+async fn names_arrive_in_order_across_pages() {
     let pages = || [page(&["a", "b"], true), page(&["c"], false)];
     assert_eq!(listed(pages(), None, 10).await, (strings(&["a", "b", "c"]), None));
     let too_many = (strings(&["a"]), Some(FailKind::TooLarge));
@@ -85,7 +85,7 @@ async fn names_come_page_by_page_in_their_order() {
 }
 
 #[tokio::test]
-async fn names_out_of_order_break_the_protocol_and_what_came_before_is_good() {
+async fn unordered_names_are_protocol_error() {
     let broken = |names: &[&str]| (strings(names), Some(FailKind::Protocol));
     assert_eq!(listed([page(&["a", "c", "b", "d"], false)], None, 10).await, broken(&["a", "c"]));
     assert_eq!(listed([page(&["a", "a"], false)], None, 10).await, broken(&["a"]));
@@ -94,7 +94,7 @@ async fn names_out_of_order_break_the_protocol_and_what_came_before_is_good() {
 }
 
 #[tokio::test]
-async fn a_name_of_a_later_version_is_left_out_alone() {
+async fn unknown_name_version_is_skipped() {
     let mut with_later = BlobsPage::default();
     for item in [&named("a").encode()[..], &[1, 2, 3], &named("b").encode()] {
         assert!(with_later.push(item));
@@ -104,7 +104,7 @@ async fn a_name_of_a_later_version_is_left_out_alone() {
 }
 
 #[tokio::test]
-async fn what_is_found_comes_in_the_order_of_the_peer() {
+async fn find_keeps_server_order() {
     let query = name("b");
     let found = asked([page(&["b", "ba", "ab"], false)], async |session| {
         collect(session.find_names(&query, 10)).await
@@ -113,7 +113,7 @@ async fn what_is_found_comes_in_the_order_of_the_peer() {
 }
 
 #[tokio::test]
-async fn an_answer_about_another_blob_breaks_the_protocol() {
+async fn wrong_blob_is_protocol_error() {
     let answers = || [MetaResponse::Blob(named("a").encode())];
     let get = async |key: BlobKey| {
         let blob = asked(answers(), async |session| session.get_name(&key).await).await;
@@ -136,7 +136,7 @@ async fn an_answer_about_another_blob_breaks_the_protocol() {
 }
 
 #[tokio::test]
-async fn each_refusal_is_an_error_of_its_own() {
+async fn name_errors_map_to_kinds() {
     for (code, kind) in [
         (ErrorCode::NotWriter, FailKind::NotWriter),
         (ErrorCode::NotFound, FailKind::NotFound),
@@ -152,7 +152,7 @@ async fn each_refusal_is_an_error_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_node_of_version_1_doesnt_know_the_questions_and_lives_on() {
+async fn v1_node_rejects_name_requests() {
     let server = Server::honest(Network::public()).await;
     asked_of(&server, async |session| {
         let (a, b) = (name("a"), name("b"));

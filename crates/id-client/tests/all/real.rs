@@ -1,4 +1,4 @@
-//! Over real connections: what honest peers give, and what hostile ones can't do.
+//! Requests over real connections, to honest and hostile peers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,11 +23,11 @@ use id_client::{
 use tokio::time::timeout;
 
 /// Long enough for loopback on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// For peers that never answer.
-const IMPATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for peers that never respond.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs `test` with a client, and closes the client's endpoint whatever comes of it.
+/// Runs `test` with a client, and then closes the client's endpoint.
 async fn with_client<T>(timeout: Duration, test: impl AsyncFnOnce(Client) -> T) -> T {
     let endpoint = bind(None).await;
     let outcome = test(Client::new(endpoint.clone()).with_timeout(timeout)).await;
@@ -35,23 +35,23 @@ async fn with_client<T>(timeout: Duration, test: impl AsyncFnOnce(Client) -> T) 
     outcome
 }
 
-/// How long to wait for an answer: not for long, if there is none.
-fn patience(script: &Script) -> Duration {
-    if script.hangs() { IMPATIENCE } else { PATIENCE }
+/// Returns the timeout for `script`, which is short if it never responds.
+fn timeout_for(script: &Script) -> Duration {
+    if script.hangs() { SHORT_TIMEOUT } else { TIMEOUT }
 }
 
-/// What becomes of a question to a server that answers by `script`.
+/// Sends `Whoami` to a scripted server.
 async fn whoami_of(script: Script) -> Result<id_client::Whoami, AskError> {
-    let timeout = patience(&script);
+    let timeout = timeout_for(&script);
     let server = Server::scripted(script).await;
     let answer = with_client(timeout, async |client| client.whoami(server.addr()).await).await;
     server.close().await;
     answer
 }
 
-/// The pages that came, and what the answer ended in, if it wasn't its end.
+/// Lists the peers of a scripted server. Returns the pages and the final error, if any.
 async fn pages_of(script: Script, max_entries: u32) -> (Vec<PeersPage>, Option<FailKind>) {
-    let timeout = patience(&script);
+    let timeout = timeout_for(&script);
     let server = Server::scripted(script).await;
     let outcome = with_client(timeout, async |client| {
         let session = client.connect(server.addr()).await.expect("the server accepts");
@@ -74,7 +74,7 @@ async fn connect_error(addr: EndpointAddr, timeout: Duration) -> AskError {
     with_client(timeout, async |client| client.whoami(addr).await.unwrap_err()).await
 }
 
-/// Servers whose tables are what `edges` says.
+/// Starts servers whose tables contain `edges`.
 async fn network(n: usize, edges: &[(usize, usize)]) -> Vec<Server> {
     let mut servers = Vec::new();
     for _ in 0..n {
@@ -104,9 +104,9 @@ fn somebody() -> PublicKey {
 }
 
 #[tokio::test]
-async fn whoami_tells_who_answers() {
+async fn whoami_returns_identity() {
     let server = Server::honest(Network::public()).await;
-    let whoami = with_client(PATIENCE, async |client| client.whoami(server.addr()).await).await;
+    let whoami = with_client(TIMEOUT, async |client| client.whoami(server.addr()).await).await;
     let whoami = whoami.unwrap();
     assert_eq!(whoami.protocol_versions, [1]);
     let about = whoami.about.unwrap();
@@ -116,9 +116,9 @@ async fn whoami_tells_who_answers() {
 }
 
 #[tokio::test]
-async fn status_and_ping_answer_too() {
+async fn status_and_ping_succeed() {
     let server = Server::honest(Network::public()).await;
-    with_client(PATIENCE, async |client| {
+    with_client(TIMEOUT, async |client| {
         assert_eq!(client.status(server.addr()).await.unwrap().table_size, 0);
         let pong = client.ping(server.addr()).await.unwrap();
         assert_eq!(pong.route.path, PathKind::Direct);
@@ -129,9 +129,9 @@ async fn status_and_ping_answer_too() {
 }
 
 #[tokio::test]
-async fn a_table_is_a_stream_of_entries_with_the_responder_first() {
+async fn list_peers_starts_with_responder() {
     let servers = network(4, &[(0, 1), (0, 2), (0, 3)]).await;
-    let entries = with_client(PATIENCE, async |client| {
+    let entries = with_client(TIMEOUT, async |client| {
         client.list_peers(servers[0].addr()).try_collect::<Vec<_>>().await
     });
     let entries = entries.await.unwrap();
@@ -143,9 +143,9 @@ async fn a_table_is_a_stream_of_entries_with_the_responder_first() {
 }
 
 #[tokio::test]
-async fn several_questions_go_over_one_connection() {
+async fn session_carries_several_requests() {
     let server = Server::honest(Network::public()).await;
-    with_client(PATIENCE, async |client| {
+    with_client(TIMEOUT, async |client| {
         let session = client.connect(server.addr()).await.unwrap();
         let (whoami, status) = futures::join!(session.whoami(), session.status());
         whoami.unwrap();
@@ -158,9 +158,9 @@ async fn several_questions_go_over_one_connection() {
 }
 
 #[tokio::test]
-async fn the_connection_closes_with_code_0_when_its_last_user_is_gone() {
+async fn last_drop_closes_connection_with_code_0() {
     let mut server = Server::honest(Network::public()).await;
-    with_client(PATIENCE, async |client| {
+    with_client(TIMEOUT, async |client| {
         let session = client.connect(server.addr()).await.unwrap();
         let pages = session.list_peers(10);
         drop(session);
@@ -171,12 +171,12 @@ async fn the_connection_closes_with_code_0_when_its_last_user_is_gone() {
     server.close().await;
 }
 
-/// What it wrote there, nobody would read, and the connection would hold it.
+/// The client would never read such a stream, but would have to buffer it.
 #[tokio::test]
-async fn whoever_is_asked_opens_no_stream() {
+async fn server_cannot_open_streams() {
     let (asked, caller) = (bind(None).await, bind(None).await);
     asked.set_alpns(vec![META_ALPN.to_vec()]);
-    let question = Client::new(caller.clone()).with_timeout(PATIENCE).connect(asked.addr());
+    let question = Client::new(caller.clone()).with_timeout(TIMEOUT).connect(asked.addr());
     let accepting = async { asked.accept().await.unwrap().await.unwrap() };
     let (session, connection) = futures::join!(question, accepting);
     let (uni, bi) = (connection.open_uni(), connection.open_bi());
@@ -187,10 +187,10 @@ async fn whoever_is_asked_opens_no_stream() {
 }
 
 #[tokio::test]
-async fn a_private_network_tells_members_only() {
+async fn private_network_serves_only_members() {
     let network = Network::derive("ours", "secret").unwrap();
     let server = Server::honest(network.clone()).await;
-    with_client(PATIENCE, async |client| {
+    with_client(TIMEOUT, async |client| {
         assert!(client.whoami(server.addr()).await.unwrap().about.is_none());
         assert_eq!(client.status(server.addr()).await.unwrap_err().kind, FailKind::NotMember);
         let member = client.with_network(network);
@@ -203,7 +203,7 @@ async fn a_private_network_tells_members_only() {
 }
 
 #[tokio::test]
-async fn a_crawl_of_tables_that_differ_gives_the_exact_sets() {
+async fn crawl_merges_differing_tables() {
     let servers = network(5, &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 0)]).await;
     for (max_depth, n_asked, n_known) in
         [(0.into(), 1, 2), (1.into(), 2, 3), (2.into(), 3, 4), (Depth::Unlimited, 5, 5)]
@@ -219,12 +219,12 @@ async fn a_crawl_of_tables_that_differ_gives_the_exact_sets() {
 }
 
 #[tokio::test]
-async fn a_crawl_says_how_each_peer_was_reached_and_who_failed() {
+async fn crawl_reports_routes_and_failures() {
     let mut servers = network(3, &[(0, 1), (0, 2)]).await;
     let gone = servers.pop().unwrap();
     let gone_id = gone.id();
     gone.close().await;
-    let limits = Limits { ask_timeout: IMPATIENCE, ..Limits::default() };
+    let limits = Limits { ask_timeout: SHORT_TIMEOUT, ..Limits::default() };
     let report = crawl(&servers, limits).await;
     let by_id: BTreeMap<_, _> = report.peers.iter().map(|peer| (peer.node_id, peer)).collect();
     assert_eq!(by_id[&servers[1].id()].path(), Some(PathKind::Direct));
@@ -234,7 +234,7 @@ async fn a_crawl_says_how_each_peer_was_reached_and_who_failed() {
 }
 
 #[tokio::test]
-async fn a_crawl_counts_a_liars_entries_by_reason() {
+async fn crawl_counts_invalid_entries_by_reason() {
     let mut servers = network(2, &[(0, 1)]).await;
     let mut forged = servers[0].entry(Source::Gossip);
     forged[5] ^= 1;
@@ -248,7 +248,7 @@ async fn a_crawl_counts_a_liars_entries_by_reason() {
 }
 
 #[tokio::test]
-async fn a_real_crawl_stops_at_its_cap_and_at_its_deadline() {
+async fn crawl_stops_at_max_peers_and_timeout() {
     let servers = network(5, &[(0, 1), (0, 2), (0, 3), (0, 4)]).await;
     let max_peers = 3.try_into().unwrap();
     let report = crawl(&servers, Limits { max_peers, ..Limits::default() }).await;
@@ -258,55 +258,55 @@ async fn a_real_crawl_stops_at_its_cap_and_at_its_deadline() {
 
     let silent = Server::scripted(Script::new([], End::Hang)).await;
     let started = Instant::now();
-    let report = crawl(&[silent], Limits { timeout: IMPATIENCE, ..Limits::default() }).await;
-    assert!(started.elapsed() < PATIENCE, "{:?}", started.elapsed());
+    let report = crawl(&[silent], Limits { timeout: SHORT_TIMEOUT, ..Limits::default() }).await;
+    assert!(started.elapsed() < TIMEOUT, "{:?}", started.elapsed());
     assert_eq!(report.stopped_by, Some(StopReason::Timeout));
 }
 
 #[tokio::test]
-async fn without_an_address_there_is_nothing_to_dial() {
-    let error = connect_error(somebody().into(), PATIENCE).await;
+async fn missing_address_is_no_address() {
+    let error = connect_error(somebody().into(), TIMEOUT).await;
     assert_eq!(error.kind, FailKind::NoAddress, "{error}");
     assert!(!error.message.contains('\n'), "{error}");
 }
 
 #[tokio::test]
-async fn somebody_else_at_the_address_is_a_failed_handshake() {
+async fn wrong_node_is_handshake_failure() {
     let server = Server::honest(Network::public()).await;
     let addr = EndpointAddr::from_parts(somebody(), server.addr().addrs);
-    let error = connect_error(addr, PATIENCE).await;
+    let error = connect_error(addr, TIMEOUT).await;
     assert_eq!(error.kind, FailKind::Handshake, "{error}");
     server.close().await;
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_speak_the_protocol_refuses() {
+async fn unknown_alpn_is_refused() {
     let other = Server::foreign().await;
-    let error = connect_error(other.addr(), PATIENCE).await;
+    let error = connect_error(other.addr(), TIMEOUT).await;
     assert_eq!(error.kind, FailKind::Refused, "{error}");
     other.close().await;
 }
 
 #[tokio::test]
-async fn a_peer_that_refuses_or_hangs_up_at_once_refuses() {
+async fn immediate_close_is_refused() {
     for server in [Server::refusing().await, Server::hanging_up().await] {
-        let error = connect_error(server.addr(), PATIENCE).await;
+        let error = connect_error(server.addr(), TIMEOUT).await;
         assert_eq!(error.kind, FailKind::Refused, "{error}");
         server.close().await;
     }
 }
 
 #[tokio::test]
-async fn nobody_at_the_address_is_a_timeout() {
+async fn dead_address_times_out() {
     let gone = bind(None).await;
     let addr = gone.addr();
     gone.close().await;
-    let error = connect_error(addr, IMPATIENCE).await;
+    let error = connect_error(addr, SHORT_TIMEOUT).await;
     assert_eq!(error.kind, FailKind::Timeout, "{error}");
 }
 
 #[tokio::test]
-async fn one_cannot_ask_oneself() {
+async fn self_dial_fails() {
     let endpoint = bind(None).await;
     let error = Client::new(endpoint.clone()).whoami(endpoint.addr()).await.unwrap_err();
     assert_eq!(error.kind, FailKind::Refused, "{error}");
@@ -314,7 +314,7 @@ async fn one_cannot_ask_oneself() {
 }
 
 #[tokio::test]
-async fn a_closed_endpoint_asks_nobody() {
+async fn closed_endpoint_fails_requests() {
     let server = Server::honest(Network::public()).await;
     let endpoint = bind(None).await;
     endpoint.close().await;
@@ -324,35 +324,35 @@ async fn a_closed_endpoint_asks_nobody() {
 }
 
 #[tokio::test]
-async fn a_peer_that_never_answers_times_out() {
+async fn mute_peer_times_out() {
     let started = Instant::now();
     let error = whoami_of(Script::new([], End::Hang)).await.unwrap_err();
     assert_eq!(error.kind, FailKind::Timeout, "{error}");
-    assert!(started.elapsed() < PATIENCE, "{:?}", started.elapsed());
+    assert!(started.elapsed() < TIMEOUT, "{:?}", started.elapsed());
 }
 
 #[tokio::test]
-async fn a_claim_of_16_mib_is_too_large() {
-    // The length of 16 MiB, and then nothing: who believed it would wait for the rest.
+async fn claimed_16_mib_is_too_large() {
+    // A length prefix of 16 MiB without content. A client that accepted it would wait.
     let error = whoami_of(Script::raw(vec![0x80, 0x80, 0x80, 0x08], End::Hang)).await.unwrap_err();
     assert_eq!(error.kind, FailKind::TooLarge, "{error}");
 }
 
 #[tokio::test]
-async fn a_response_a_byte_too_long_is_too_large() {
+async fn response_one_byte_over_limit_is_too_large() {
     let too_long = frame(vec![0; MAX_RESPONSE_LEN + 1]);
     let error = whoami_of(Script::raw(too_long, End::Finish)).await.unwrap_err();
     assert_eq!(error.kind, FailKind::TooLarge, "{error}");
 }
 
 #[tokio::test]
-async fn a_response_of_a_later_release_is_unsupported() {
+async fn unknown_response_is_unsupported() {
     let error = whoami_of(Script::raw(frame(vec![99]), End::Finish)).await.unwrap_err();
     assert_eq!(error.kind, FailKind::Unsupported, "{error}");
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_response_are_a_fault_of_protocol() {
+async fn malformed_response_is_protocol_error() {
     for bytes in [frame(vec![3, 200]), frame(vec![]), vec![0x80; 10]] {
         let error = whoami_of(Script::raw(bytes.clone(), End::Finish)).await.unwrap_err();
         assert_eq!(error.kind, FailKind::Protocol, "{bytes:?}: {error}");
@@ -360,14 +360,14 @@ async fn bytes_that_are_no_response_are_a_fault_of_protocol() {
 }
 
 #[tokio::test]
-async fn an_answer_to_another_question_is_a_fault_of_protocol() {
+async fn wrong_response_type_is_protocol_error() {
     let page = MetaResponse::Peers(PeersPage::default());
     let error = whoami_of(Script::new([page], End::Finish)).await.unwrap_err();
     assert_eq!(error.kind, FailKind::Protocol, "{error}");
 }
 
 #[tokio::test]
-async fn an_answer_about_somebody_else_is_a_fault_of_protocol() {
+async fn wrong_node_id_is_protocol_error() {
     let other = Server::honest(Network::public()).await;
     let error = whoami_of(Script::new([other.whoami()], End::Finish)).await.unwrap_err();
     assert_eq!(error.kind, FailKind::Protocol, "{error}");
@@ -375,7 +375,7 @@ async fn an_answer_about_somebody_else_is_a_fault_of_protocol() {
 }
 
 #[tokio::test]
-async fn an_error_response_is_an_error_by_its_code() {
+async fn error_codes_map_to_kinds() {
     for (code, kind) in [
         (ErrorCode::Unsupported, FailKind::Unsupported),
         (ErrorCode::Busy, FailKind::Busy),
@@ -389,25 +389,25 @@ async fn an_error_response_is_an_error_by_its_code() {
 }
 
 #[tokio::test]
-async fn an_answer_that_ends_before_its_last_page_is_lost() {
+async fn missing_last_page_is_lost() {
     for end in [End::Finish, End::Reset, End::Close] {
         let script = Script::new([MetaResponse::Peers(page(2, true))], end);
         let (pages, failure) = pages_of(script, 10).await;
-        // What is on its way when the peer resets or closes may be lost with it.
+        // A reset or close may discard data in flight.
         assert!(pages.len() <= 1, "{end:?}");
         assert!(failure == Some(FailKind::Lost) || failure == Some(FailKind::Refused), "{end:?}");
     }
 }
 
 #[tokio::test]
-async fn a_peer_that_stops_between_pages_times_out() {
+async fn stall_between_pages_times_out() {
     let script = Script::new([MetaResponse::Peers(page(2, true))], End::Hang);
     let (pages, failure) = pages_of(script, 10).await;
     assert_eq!((pages.len(), failure), (1, Some(FailKind::Timeout)));
 }
 
 #[tokio::test]
-async fn an_answer_that_ends_inside_a_frame_is_lost() {
+async fn truncated_frame_is_lost() {
     let mut bytes = frame(MetaResponse::Peers(page(2, false)).encode());
     bytes.pop();
     let error = whoami_of(Script::raw(bytes, End::Finish)).await.unwrap_err();
@@ -415,7 +415,7 @@ async fn an_answer_that_ends_inside_a_frame_is_lost() {
 }
 
 #[tokio::test]
-async fn more_entries_than_were_asked_for_are_too_many_and_the_others_stay() {
+async fn excess_entries_are_truncated() {
     let (pages, failure) =
         pages_of(Script::new([MetaResponse::Peers(page(3, true))], End::Repeat), 10).await;
     let n_items: Vec<_> = pages.iter().map(|page| page.items().count()).collect();
@@ -423,7 +423,7 @@ async fn more_entries_than_were_asked_for_are_too_many_and_the_others_stay() {
 }
 
 #[tokio::test]
-async fn a_page_behind_the_entries_that_were_asked_for_is_too_much() {
+async fn excess_page_is_too_large() {
     for (responses, expected) in [
         ([page(3, true), page(3, true)], Some(FailKind::TooLarge)),
         ([page(3, true), page(0, true)], Some(FailKind::Protocol)),
@@ -437,7 +437,7 @@ async fn a_page_behind_the_entries_that_were_asked_for_is_too_much() {
 }
 
 #[tokio::test]
-async fn a_peer_that_names_another_twice_has_failed_and_what_it_said_before_stays() {
+async fn duplicate_entry_fails_but_keeps_earlier_entries() {
     let honest = network(2, &[(0, 1), (0, 1)]).await;
     let report = crawl(&honest, Limits::default()).await;
     let status = |server: &Server| {
@@ -454,37 +454,37 @@ async fn a_peer_that_names_another_twice_has_failed_and_what_it_said_before_stay
 }
 
 #[tokio::test]
-async fn endless_empty_pages_are_a_fault_of_protocol() {
+async fn endless_empty_pages_are_protocol_error() {
     let (pages, failure) =
         pages_of(Script::new([MetaResponse::Peers(page(0, true))], End::Repeat), 10).await;
     assert_eq!((pages.len(), failure), (0, Some(FailKind::Protocol)));
 }
 
 #[tokio::test]
-async fn an_empty_table_is_an_answer() {
+async fn empty_table_is_valid() {
     let (pages, failure) =
         pages_of(Script::new([MetaResponse::Peers(page(0, false))], End::Finish), 10).await;
     assert_eq!((pages.len(), failure), (1, None));
 }
 
 #[tokio::test]
-async fn endless_pages_do_not_outlast_a_crawl() {
+async fn endless_pages_do_not_delay_crawl_timeout() {
     let endless = Script::new([MetaResponse::Peers(page(3, true))], End::Repeat);
     let server = Server::scripted(endless).await;
-    let limits = Limits { timeout: IMPATIENCE, ..Limits::default() };
+    let limits = Limits { timeout: SHORT_TIMEOUT, ..Limits::default() };
     let started = Instant::now();
     let report = crawl(std::slice::from_ref(&server), limits).await;
-    assert!(started.elapsed() < PATIENCE, "{:?}", started.elapsed());
-    // On a busy machine, none may have come in time.
+    assert!(started.elapsed() < TIMEOUT, "{:?}", started.elapsed());
+    // On a busy machine, no page may have arrived in time.
     let n_rejected = report.peers[0].rejected.get(&RejectReason::UnknownVersion);
     assert!(n_rejected.is_none_or(|n| *n <= MAX_ENTRIES.into()), "{n_rejected:?}");
     server.close().await;
 }
 
 #[tokio::test]
-async fn a_node_of_version_1_does_not_know_the_questions_of_version_2_and_answers_the_others() {
+async fn v1_node_rejects_only_v2_requests() {
     let server = Server::honest(Network::public()).await;
-    with_client(PATIENCE, async |client| {
+    with_client(TIMEOUT, async |client| {
         let session = client.connect(server.addr()).await.unwrap();
         assert_eq!(session.introducers().await.unwrap_err().kind, FailKind::Unsupported);
         assert_eq!(session.explain(server.id()).await.unwrap_err().kind, FailKind::Unsupported);
@@ -494,7 +494,7 @@ async fn a_node_of_version_1_does_not_know_the_questions_of_version_2_and_answer
     server.close().await;
 }
 
-/// An explanation of `about` that holds what `key` announces in `network`.
+/// Returns an explanation of `about` that contains the announcement of `key` for `network`.
 fn explanation(
     about: PublicKey,
     key: &SecretKey,
@@ -536,7 +536,7 @@ fn explanation(
 async fn explained_by(bytes: Vec<u8>) -> Result<Explanation<SignedAnnouncement>, AskError> {
     let response = MetaResponse::Explanation(bytes.into());
     let server = Server::scripted(Script::new([response], End::Finish)).await;
-    let answer = with_client(PATIENCE, async |client| {
+    let answer = with_client(TIMEOUT, async |client| {
         client.connect(server.addr()).await?.explain(somebody()).await
     });
     let answer = answer.await;
@@ -545,7 +545,7 @@ async fn explained_by(bytes: Vec<u8>) -> Result<Explanation<SignedAnnouncement>,
 }
 
 #[tokio::test]
-async fn an_explanation_is_about_whom_was_asked_for_and_its_announcement_is_proven() {
+async fn explanation_subject_and_signature_are_checked() {
     let (key, other) = (SecretKey::from_bytes(&[9; 32]), SecretKey::from_bytes(&[8; 32]));
     let public = Network::public();
     let honest = explanation(somebody(), &key, &public).encode().into_vec();
@@ -583,7 +583,7 @@ fn all_new(n: u64) -> MetaResponse {
     MetaResponse::Discovered(report.encode())
 }
 
-/// The reports that came, and what the handover ended in, if it wasn't its end.
+/// Submits `n` announcements. Returns the reports and the final error, if any.
 async fn handed(n: usize, server: &Server, timeout: Duration) -> (Vec<u64>, Option<FailKind>) {
     with_client(timeout, async |client| {
         let session = client.connect(server.addr()).await.expect("the server accepts");
@@ -602,17 +602,17 @@ async fn handed(n: usize, server: &Server, timeout: Duration) -> (Vec<u64>, Opti
 
 async fn handed_to(n: usize, answer: MetaResponse) -> (Vec<u64>, Option<FailKind>) {
     let server = Server::scripted(Script::new([answer], End::Finish)).await;
-    let outcome = handed(n, &server, PATIENCE).await;
+    let outcome = handed(n, &server, TIMEOUT).await;
     server.close().await;
     outcome
 }
 
 #[tokio::test]
-async fn what_is_handed_over_is_reported_part_by_part_and_nothing_is_asked_for_nothing() {
+async fn discover_yields_one_report_per_request() {
     assert_eq!(handed_to(3, all_new(3)).await, (vec![3], None));
     let server = Server::honest(Network::public()).await;
-    assert_eq!(handed(0, &server, PATIENCE).await, (vec![], None));
-    // Its length takes two bytes, and the request itself 36.
+    assert_eq!(handed(0, &server, TIMEOUT).await, (vec![], None));
+    // Each length prefix takes two bytes, and the request's overhead is 36.
     let n_fit = (MAX_REQUEST_LEN - 36) / (signed(1)[0].bytes().len() + 2);
     let n = n_fit as u64;
     assert_eq!(handed_to(3 * n_fit, all_new(n)).await, (vec![n; 3], None));
@@ -620,7 +620,7 @@ async fn what_is_handed_over_is_reported_part_by_part_and_nothing_is_asked_for_n
 }
 
 #[tokio::test]
-async fn a_report_about_more_or_less_than_was_handed_over_breaks_the_protocol() {
+async fn wrong_discover_total_is_protocol_error() {
     for n in [0, 2, 4] {
         assert_eq!(handed_to(3, all_new(n)).await, (vec![], Some(FailKind::Protocol)));
     }
@@ -629,17 +629,17 @@ async fn a_report_about_more_or_less_than_was_handed_over_breaks_the_protocol() 
 }
 
 #[tokio::test]
-async fn a_handover_ends_with_its_first_error() {
+async fn discover_stops_at_first_error() {
     let refused = MetaResponse::error(ErrorCode::NotOperator, "not you");
     assert_eq!(handed_to(100, refused).await, (vec![], Some(FailKind::NotOperator)));
     let server = Server::honest(Network::public()).await;
-    let of_version_1 = handed(100, &server, PATIENCE).await;
+    let of_version_1 = handed(100, &server, TIMEOUT).await;
     assert_eq!(of_version_1, (vec![], Some(FailKind::Unsupported)));
     server.close().await;
 }
 
 #[tokio::test]
-async fn a_busy_peer_is_asked_again_and_given_up_in_the_end() {
+async fn busy_peer_is_retried_until_timeout() {
     let busy = || MetaResponse::error(ErrorCode::Busy, "not now");
     let server = Server::scripted(Script::new([busy()], End::Finish)).await;
     let started = Instant::now();
@@ -650,7 +650,7 @@ async fn a_busy_peer_is_asked_again_and_given_up_in_the_end() {
 }
 
 #[tokio::test]
-async fn a_crawl_tells_when_a_peer_last_answered_a_responder_as_the_responders_say() {
+async fn crawl_reports_verified_age() {
     let mut servers = network(3, &[(0, 1)]).await;
     let mut claim = |from: usize, secs: Option<u64>| {
         let announcement = servers[2].announcement();

@@ -1,8 +1,8 @@
-//! `docs/protocol.json`: all examples, signatures and inputs to refuse, for tests in other languages.
+//! Generates `docs/protocol.json`: test vectors for implementations in other languages.
 
 use data_encoding::HEXLOWER;
 use id_proto::{
-    GossipMessage, MetaRequest, MetaResponse, PeerEntry, SignedKeyring, Ticket,
+    GossipMessage, PeerEntry, RpcRequest, RpcResponse, SignedKeyring, Ticket,
     UnverifiedAnnouncement, UnverifiedLeave, UnverifiedSuspicion, iroh_base::SecretKey,
 };
 use iroh_tickets::Ticket as _;
@@ -13,7 +13,7 @@ use crate::{
     vectors::{self, NETWORKS, Vector},
 };
 
-/// What bytes are read as, an example, and whether they are believed or at least understood.
+/// A wire type, an example of it, and a check whether bytes decode and verify.
 struct Kind {
     name: &'static str,
     example: &'static Vector,
@@ -49,12 +49,12 @@ const KINDS: [Kind; 9] = [
     Kind {
         name: "MetaRequest",
         example: &vectors::REQUEST_LIST_PEERS,
-        is_accepted: |it| MetaRequest::decode(it).is_ok(),
+        is_accepted: |it| RpcRequest::decode(it).is_ok(),
     },
     Kind {
         name: "MetaResponse",
         example: &vectors::RESPONSE_PEERS,
-        is_accepted: |it| MetaResponse::decode(it).is_ok(),
+        is_accepted: |it| RpcResponse::decode(it).is_ok(),
     },
     Kind {
         name: "PeerEntry",
@@ -68,7 +68,7 @@ const KINDS: [Kind; 9] = [
     },
 ];
 
-/// The whole file.
+/// Returns the contents of the file.
 pub(crate) fn document() -> String {
     let keys = (1..=3).map(|seed| {
         let key = SecretKey::from_bytes(&[seed; 32]);
@@ -92,7 +92,7 @@ pub(crate) fn document() -> String {
         json!({
             "title": vector.name,
             "signed_announcement": hex(&vector.bytes()),
-            "accept": vector.is_believed,
+            "accept": vector.is_valid,
         })
     });
     let document = json!({

@@ -1,8 +1,8 @@
-//! Signatures at the edges of the rule, on an announcement whose author is `key`.
+//! Edge-case signatures on an announcement whose author is `key`.
 //!
-//! They were computed by a program in another language, without this crate. Every byte around them is
-//! the same but for `blob_count`, which was chosen so that k, the hash, has the remainder modulo 8 that
-//! the name asks for.
+//! They were computed by a program in another language, without this crate. The announcements
+//! differ only in `blob_count`, chosen so that the hash k has the remainder modulo 8 that the case
+//! needs.
 
 use Equation::{Fails, Holds, UpToTorsion};
 use data_encoding::HEXLOWER;
@@ -16,21 +16,21 @@ pub(crate) struct Vector {
     pub(crate) s: &'static str,
     pub(crate) blob_count: u8,
     pub(crate) equation: Equation,
-    pub(crate) is_believed: bool,
+    pub(crate) is_valid: bool,
 }
 
-/// What S·B − k·A is, the bytes of R being read leniently and S modulo the order of B.
+/// The value of S·B − k·A, with R decoded leniently and S reduced modulo the order of B.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Equation {
     /// R itself.
     Holds,
-    /// R and a point of small order more: eight times both are the same.
+    /// R plus a point of small order, so that the cofactored equation holds.
     UpToTorsion,
-    /// Something else, or R is no point.
+    /// Any other value, or R is not a point.
     Fails,
 }
 
-/// What is behind `blob_count` in a body: time, sequence number, network, interval; no addresses and
+/// The body after `blob_count`: timestamp, sequence number, network tag, interval, no addresses and
 /// no agent.
 const REST: &str = "a5cdfbc80688e9d385aa33ea9de46506b721073c821d427a4b25e380a3050000";
 
@@ -39,7 +39,7 @@ impl Vector {
         [&[0][..], &unhex(self.key), &[0, self.blob_count], &unhex(REST)].concat()
     }
 
-    /// Signature and body.
+    /// Returns the signature and the body.
     pub(crate) fn bytes(&self) -> Vec<u8> {
         [unhex(self.r), unhex(self.s), self.body()].concat()
     }
@@ -49,7 +49,7 @@ pub(crate) fn unhex(hex: &str) -> Vec<u8> {
     HEXLOWER.decode(hex.as_bytes()).expect("vectors are lower-case hex")
 }
 
-/// Every vector: those that must be believed, and those that must not.
+/// All vectors, valid and invalid.
 pub(crate) const ALL: &[Vector] = &[
     Vector {
         name: "honest",
@@ -58,7 +58,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "c07e91c9e3303c24ee1cfbed02cf3558338a972de008771fa158e5191e468e00",
         blob_count: 0,
         equation: Holds,
-        is_believed: true,
+        is_valid: true,
     },
     Vector {
         name: "S is not reduced",
@@ -67,7 +67,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "ad528726fe934e7cc4b9f290e1c8146d338a972de008771fa158e5191e468e10",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: torsion point 0, of order 1",
@@ -76,7 +76,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: torsion point 1, of order 8",
@@ -85,7 +85,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 1,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: torsion point 2, of order 4",
@@ -94,7 +94,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 3,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: torsion point 3, of order 8",
@@ -103,7 +103,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: torsion point 4, of order 2",
@@ -112,7 +112,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: torsion point 5, of order 8",
@@ -121,7 +121,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 1,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: torsion point 6, of order 4",
@@ -130,7 +130,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: torsion point 7, of order 8",
@@ -139,7 +139,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: the identity as y = p + 1",
@@ -148,7 +148,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: the identity as y = p + 1, x negative",
@@ -157,7 +157,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: the identity, x negative",
@@ -166,7 +166,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: of order 2, x negative",
@@ -175,7 +175,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: of order 4 as y = p",
@@ -184,7 +184,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 1,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: of order 4 as y = p, x negative",
@@ -193,7 +193,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "0100000000000000000000000000000000000000000000000000000000000000",
         blob_count: 1,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: torsion point 0, of order 1",
@@ -202,7 +202,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "04c69e9a6547eacc18d6ed53c900177c816d57b0b9559dc06a1d96656e0d4107",
         blob_count: 4,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: torsion point 1, of order 8",
@@ -211,7 +211,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "51dfb70999f17c5cb17208038532de3b524458616147ff425ab06fee2094b308",
         blob_count: 8,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: torsion point 2, of order 4",
@@ -220,7 +220,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "a49a6b29e3a66e92305ecba56cf6d082c69cb0aaf77a44b3bc07f8df27560608",
         blob_count: 16,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: torsion point 3, of order 8",
@@ -229,7 +229,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "b76e39c90f11af63281a0d4941fcf0f8ef372d678234a57b1acc579f65faf806",
         blob_count: 7,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: torsion point 4, of order 2",
@@ -238,7 +238,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "60bb4fd7f8884941eb2d6728d798a84f7da72b1321a6043419a13d2e5f6f5f03",
         blob_count: 11,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: torsion point 5, of order 8",
@@ -247,7 +247,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "bec3cb885942f857b008cc135cb171d670fe999f44138c18d04c0b131d41210e",
         blob_count: 20,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: torsion point 6, of order 4",
@@ -256,7 +256,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "8f9c7cbafd0e5d76b1154c956f6d705ff884febb14e6874d8ed4ab54abf7960f",
         blob_count: 3,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: torsion point 7, of order 8",
@@ -265,7 +265,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "7ab5695335fa08960b7211db8b175eac7aea0e524cea894882c7ee6c274d4406",
         blob_count: 4,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: the identity, key of prime order",
@@ -274,7 +274,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "aca60774818705b5589aeebf2e226b42d940c2b92e082968370c0d2f585e4209",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: the identity as y = p + 1",
@@ -283,7 +283,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "f063391ede7a387e17d655a820bdf2e7911afbc1441bd8f68f9541dfd049fa0a",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: the identity, x negative",
@@ -292,7 +292,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "4cc5c0bc1c4d1cde95de6b206ef7e97d080b3d9be62056872cd61d86f3c1a40b",
         blob_count: 0,
         equation: Holds,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "mixed key, the equation holds",
@@ -301,7 +301,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "73a21b5303475b23c456a93ca1abbfda66d944816d9bf385e1c09f3431a9e607",
         blob_count: 0,
         equation: Holds,
-        is_believed: true,
+        is_valid: true,
     },
     Vector {
         name: "mixed key, off by a point of order 2",
@@ -310,7 +310,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "f5041a3be06c35e3e5c889c07db9c5e674e29db402c311ee822d3824e4c88e04",
         blob_count: 8,
         equation: UpToTorsion,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "mixed key, off by a point of order 8",
@@ -319,7 +319,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "a25af097cdd545f484eaeaba7046e8714244b1217a3910f56ed63defa44e1f0d",
         blob_count: 20,
         equation: UpToTorsion,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "mixed R, off by a point of order 8",
@@ -328,7 +328,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "b1aa1741558488f32049e41178b43d6807112f45962d40c9fdc16c6e21b4de08",
         blob_count: 0,
         equation: UpToTorsion,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "mixed R, off by a point of order 4",
@@ -337,7 +337,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "edb1cb435ec27b11ff0b0f8c12733baedb860ece9ef19d152803b39334db360d",
         blob_count: 0,
         equation: UpToTorsion,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "mixed R, off by a point of order 2",
@@ -346,7 +346,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "5a16a966f4edc72ab58ad743594a76f5cfceca6532d572ea4edfa4e353a7a200",
         blob_count: 0,
         equation: UpToTorsion,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "mixed key and mixed R, the equation holds",
@@ -355,7 +355,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "8e1b30cf089afd906a57451ee4fc055d1af8bbc40cba115e99a8f525c42b7b0d",
         blob_count: 10,
         equation: Holds,
-        is_believed: true,
+        is_valid: true,
     },
     Vector {
         name: "R: no point",
@@ -364,7 +364,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "269d39e024da09e025d1d998e3c581c654ef75a9b6ac1066f00e990c74c39400",
         blob_count: 0,
         equation: Fails,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "key: y = p + 3, for which nobody can sign",
@@ -373,7 +373,7 @@ pub(crate) const ALL: &[Vector] = &[
         s: "6b17dd4425cc4d66585b1dbc5b9bc75b33cb39b5d2cb46d5a42e2dc55804480f",
         blob_count: 0,
         equation: Fails,
-        is_believed: false,
+        is_valid: false,
     },
     Vector {
         name: "R: y = p + 3",
@@ -382,6 +382,6 @@ pub(crate) const ALL: &[Vector] = &[
         s: "d297fadf300c7b0c1e23576d1148232292324690fb858ab02e34e56c1e8bf105",
         blob_count: 0,
         equation: Fails,
-        is_believed: false,
+        is_valid: false,
     },
 ];

@@ -1,7 +1,7 @@
-//! The bytes of version 1, field by field: what `docs/protocol.md` shows and the code must write.
+//! Golden vectors, field by field: the bytes that `docs/protocol.md` shows and the code must write.
 //!
-//! They were computed by a program in another language, without this crate. A string here is never
-//! edited: bytes that change are another version, with a vector of its own.
+//! They were computed by a program in another language, without this crate. Never edit them: a new
+//! encoding is a new version, with its own vector.
 
 use Part::{Field, Variant, Whole};
 use data_encoding::HEXLOWER;
@@ -9,9 +9,9 @@ use data_encoding::HEXLOWER;
 /// One example of a wire type.
 #[derive(Debug)]
 pub(crate) struct Vector {
-    /// What other vectors and the document call it.
+    /// The name used by other vectors and the documentation.
     pub(crate) name: &'static str,
-    /// What it is an example of.
+    /// The example's title.
     pub(crate) title: &'static str,
     /// Its bytes, in order.
     pub(crate) parts: &'static [Part],
@@ -47,7 +47,7 @@ pub(crate) fn unhex(hex: &str) -> Vec<u8> {
     HEXLOWER.decode(hex.as_bytes()).expect("vectors are lower-case hex")
 }
 
-/// What a topic and a secret derive to. `proof` is by public key 1 for public key 2.
+/// The values derived from a topic and a secret. `proof` is by public key 1 for public key 2.
 pub(crate) struct NetworkVector {
     pub(crate) title: &'static str,
     pub(crate) topic: &'static str,
@@ -241,7 +241,7 @@ pub(crate) static BARE_ANNOUNCEMENT: Vector = Vector {
 
 pub(crate) static REFUTING_ANNOUNCEMENT: Vector = Vector {
     name: "announcement-refuting",
-    title: "The same of a node that refutes suspicions",
+    title: "The same for a node that refutes suspicions",
     parts: &[
         Field("26c0a768a77f87c2046f01e9fb46ad76cfdcd6e676a730f1b8ef9ef20eb39961", "signature: R"),
         Field("af94fbd4c5f72f4ab664086e231bfa8269207d74bec9d0ba64f092c515b98600", "signature: S"),
@@ -298,7 +298,7 @@ pub(crate) static TAGGED_ANNOUNCEMENT: Vector = Vector {
 
 pub(crate) static KEYRING_ANNOUNCEMENT: Vector = Vector {
     name: "announcement-keyring",
-    title: "The same of a node that has a keyring, and no tags",
+    title: "The same for a node that has a keyring, and no tags",
     parts: &[
         Field("f8dbcd644c6b726915b6776eb450059c0f715970c6e0f79e074f414c070bb432", "signature: R"),
         Field("0a3fa9c59ee0b908b32a418ffc7415c223ccd9c429f8ef77d08cfcfc678e8101", "signature: S"),
@@ -365,7 +365,7 @@ pub(crate) static SUSPICION: Vector = Vector {
 
 pub(crate) static GOSSIP_ANNOUNCE: Vector = Vector {
     name: "gossip-announce",
-    title: "A gossip message that announces",
+    title: "A gossip message with an announcement",
     parts: &[
         Variant("00", "GossipMessage", "Announce"),
         Field("d001", "208 bytes follow"),
@@ -375,7 +375,7 @@ pub(crate) static GOSSIP_ANNOUNCE: Vector = Vector {
 
 pub(crate) static GOSSIP_LEAVE: Vector = Vector {
     name: "gossip-leave",
-    title: "A gossip message that says goodbye",
+    title: "A gossip message with a leave",
     parts: &[
         Variant("01", "GossipMessage", "Leave"),
         Field("7c", "124 bytes follow"),
@@ -385,7 +385,7 @@ pub(crate) static GOSSIP_LEAVE: Vector = Vector {
 
 pub(crate) static GOSSIP_SUSPECT: Vector = Vector {
     name: "gossip-suspect",
-    title: "A gossip message that says that somebody is silent",
+    title: "A gossip message with a suspicion",
     parts: &[
         Variant("02", "GossipMessage", "Suspect"),
         Field("a201", "162 bytes follow"),
@@ -484,7 +484,7 @@ pub(crate) static REQUEST_KEYRING: Vector = Vector {
 
 pub(crate) static REQUEST_SECRETS_ADD: Vector = Vector {
     name: "request-secrets-add",
-    title: "`ChangeSecrets` that has another secret accepted",
+    title: "`ChangeSecrets` that adds a secret",
     parts: &[
         Variant("10", "MetaRequest", "ChangeSecrets"),
         Field("01", "proof: some"),
@@ -500,7 +500,7 @@ pub(crate) static REQUEST_SECRETS_ADD: Vector = Vector {
 
 pub(crate) static REQUEST_SECRETS_USE: Vector = Vector {
     name: "request-secrets-use",
-    title: "`ChangeSecrets` that has the newest secret used",
+    title: "`ChangeSecrets` that switches to the newest secret",
     parts: &[
         Variant("10", "MetaRequest", "ChangeSecrets"),
         Field("01", "proof: some"),
@@ -528,7 +528,7 @@ pub(crate) static REQUEST_SECRETS_REMOVE: Vector = Vector {
 
 pub(crate) static REQUEST_SECRETS_EXCLUDE: Vector = Vector {
     name: "request-secrets-exclude",
-    title: "`ChangeSecrets` that shuts public key 3 out, and confirms the public keys 1 and 2",
+    title: "`ChangeSecrets` that revokes public key 3, and confirms the public keys 1 and 2",
     parts: &[
         Variant("10", "MetaRequest", "ChangeSecrets"),
         Field("01", "proof: some"),
@@ -596,7 +596,7 @@ pub(crate) static ENTRY_GOSSIP: Vector = Vector {
 
 pub(crate) static STATED_PEER: Vector = Vector {
     name: "stated-peer",
-    title: "A peer that was lost a minute ago, in the answer to `States`",
+    title: "A peer that was lost a minute ago, in the response to `States`",
     parts: &[
         Variant("00", "StatedPeer", "V1"),
         Field("da01", "218 bytes follow"),
@@ -649,7 +649,7 @@ pub(crate) static KEYRING: Vector = Vector {
 
 pub(crate) static RESPONSE_KEYRING: Vector = Vector {
     name: "response-keyring",
-    title: "The answer to `Keyring`: the operators, and a keyring in one part",
+    title: "The response to `Keyring`: the operators, and a keyring in one part",
     parts: &[
         Variant("02", "MetaResponse", "Peers"),
         Field("ab02", "items: 299 bytes follow"),
@@ -666,7 +666,7 @@ pub(crate) static RESPONSE_KEYRING: Vector = Vector {
 
 pub(crate) static ENTRY_TOLD: Vector = Vector {
     name: "entry-told",
-    title: "An entry that key 3 told the responder",
+    title: "An entry that the responder received from key 3",
     parts: &[
         Variant("00", "PeerEntry", "V1"),
         Field("d001", "208 bytes follow"),
@@ -683,7 +683,7 @@ pub(crate) static ENTRY_TOLD: Vector = Vector {
 
 pub(crate) static ABOUT: Vector = Vector {
     name: "about",
-    title: "What key 2 says of itself to members",
+    title: "The `About` of key 2",
     parts: &[
         Variant("00", "About", "V1"),
         Field(
@@ -706,7 +706,7 @@ pub(crate) static ABOUT: Vector = Vector {
 
 pub(crate) static STATUS: Vector = Vector {
     name: "status",
-    title: "How a node is doing",
+    title: "A status report",
     parts: &[
         Variant("00", "StatusReport", "V1"),
         Field("901c", "uptime_secs: 3600"),
@@ -732,7 +732,7 @@ pub(crate) static STATUS: Vector = Vector {
 
 pub(crate) static RESPONSE_ERROR: Vector = Vector {
     name: "response-error",
-    title: "The answer to a request that the server does not know",
+    title: "The response to a request that the server does not know",
     parts: &[
         Variant("00", "MetaResponse", "Error"),
         Field("01", "code: 1, Unsupported"),
@@ -743,7 +743,7 @@ pub(crate) static RESPONSE_ERROR: Vector = Vector {
 
 pub(crate) static RESPONSE_WHOAMI: Vector = Vector {
     name: "response-whoami",
-    title: "The answer to `Whoami` from a member",
+    title: "The response to `Whoami` from a member",
     parts: &[
         Variant("01", "MetaResponse", "Whoami"),
         Field("01", "protocol_versions: 1 item"),
@@ -756,7 +756,7 @@ pub(crate) static RESPONSE_WHOAMI: Vector = Vector {
 
 pub(crate) static RESPONSE_WHOAMI_STRANGER: Vector = Vector {
     name: "response-whoami-stranger",
-    title: "The answer to `Whoami` from a stranger on a private network",
+    title: "The response to `Whoami` from a non-member on a private network",
     parts: &[
         Variant("01", "MetaResponse", "Whoami"),
         Field("01", "protocol_versions: 1 item"),
@@ -791,7 +791,7 @@ pub(crate) static RESPONSE_PEERS_EMPTY: Vector = Vector {
 
 pub(crate) static RESPONSE_STATUS: Vector = Vector {
     name: "response-status",
-    title: "The answer to `Status`",
+    title: "The response to `Status`",
     parts: &[
         Variant("03", "MetaResponse", "Status"),
         Field("3c", "60 bytes follow"),
@@ -824,7 +824,7 @@ pub(crate) static REQUEST_EXPLAIN: Vector = Vector {
 
 pub(crate) static INTRODUCER: Vector = Vector {
     name: "introducer",
-    title: "An introducer that brought 300 peers",
+    title: "An introducer of 300 peers",
     parts: &[
         Variant("00", "Introducer", "V1"),
         Field(
@@ -843,7 +843,7 @@ pub(crate) static INTRODUCER: Vector = Vector {
 
 pub(crate) static INTRODUCERS: Vector = Vector {
     name: "introducers",
-    title: "Who brought the peers of a table",
+    title: "A report of introducers",
     parts: &[
         Variant("00", "IntroducersReport", "V1"),
         Field("d502", "table_size: 341"),
@@ -856,7 +856,7 @@ pub(crate) static INTRODUCERS: Vector = Vector {
 
 pub(crate) static RESPONSE_INTRODUCERS: Vector = Vector {
     name: "response-introducers",
-    title: "The answer to `Introducers`",
+    title: "The response to `Introducers`",
     parts: &[
         Variant("04", "MetaResponse", "Introducers"),
         Field("31", "49 bytes follow"),
@@ -866,7 +866,7 @@ pub(crate) static RESPONSE_INTRODUCERS: Vector = Vector {
 
 pub(crate) static EXPLANATION: Vector = Vector {
     name: "explanation",
-    title: "What is known of a peer that is in the table",
+    title: "An explanation of a listed peer",
     parts: &[
         Variant("00", "Explanation", "V1"),
         Field(
@@ -909,7 +909,7 @@ pub(crate) static EXPLANATION: Vector = Vector {
 
 pub(crate) static EXPLANATION_GONE: Vector = Vector {
     name: "explanation-gone",
-    title: "What is known of a peer that has gone",
+    title: "An explanation of a departed peer",
     parts: &[
         Variant("00", "Explanation", "V1"),
         Field(
@@ -945,7 +945,7 @@ pub(crate) static EXPLANATION_GONE: Vector = Vector {
 
 pub(crate) static RESPONSE_EXPLANATION: Vector = Vector {
     name: "response-explanation",
-    title: "The answer to `Explain`",
+    title: "The response to `Explain`",
     parts: &[
         Variant("05", "MetaResponse", "Explanation"),
         Field("59", "89 bytes follow"),
@@ -973,7 +973,7 @@ pub(crate) static REQUEST_DISCOVER: Vector = Vector {
 
 pub(crate) static DISCOVER_REPORT: Vector = Vector {
     name: "discover-report",
-    title: "What came of 341 announcements",
+    title: "A report on 341 announcements",
     parts: &[
         Variant("00", "DiscoverReport", "V1"),
         Field("0c", "n_new: 12"),
@@ -988,7 +988,7 @@ pub(crate) static DISCOVER_REPORT: Vector = Vector {
 
 pub(crate) static RESPONSE_DISCOVERED: Vector = Vector {
     name: "response-discovered",
-    title: "The answer to `Discover`",
+    title: "The response to `Discover`",
     parts: &[
         Variant("06", "MetaResponse", "Discovered"),
         Field("17", "23 bytes follow"),
@@ -998,7 +998,7 @@ pub(crate) static RESPONSE_DISCOVERED: Vector = Vector {
 
 pub(crate) static REQUEST_PUT: Vector = Vector {
     name: "request-put",
-    title: "`Put` of a name that is to replace what is there, and a proof",
+    title: "`Put` with `replace`, and a proof",
     parts: &[
         Variant("06", "MetaRequest", "Put"),
         Field("01", "proof: some"),
@@ -1044,7 +1044,7 @@ pub(crate) static REQUEST_GET_HASH: Vector = Vector {
 
 pub(crate) static REQUEST_LIST: Vector = Vector {
     name: "request-list",
-    title: "`List` of at most 1000 names behind one, with a proof",
+    title: "`List` of at most 1000 names after a given one, with a proof",
     parts: &[
         Variant("08", "MetaRequest", "List"),
         Field("01", "proof: some"),
@@ -1072,7 +1072,7 @@ pub(crate) static REQUEST_DELETE: Vector = Vector {
 
 pub(crate) static REQUEST_RENAME: Vector = Vector {
     name: "request-rename",
-    title: "`Rename` that is to replace nothing",
+    title: "`Rename` without `replace`",
     parts: &[
         Variant("0a", "MetaRequest", "Rename"),
         Field("00", "proof: none"),
@@ -1086,7 +1086,7 @@ pub(crate) static REQUEST_RENAME: Vector = Vector {
 
 pub(crate) static REQUEST_COPY: Vector = Vector {
     name: "request-copy",
-    title: "`Copy` that may replace what is there",
+    title: "`Copy` with `replace`",
     parts: &[
         Variant("0b", "MetaRequest", "Copy"),
         Field("00", "proof: none"),
@@ -1153,7 +1153,7 @@ pub(crate) static NAMED_BLOB_LARGE: Vector = Vector {
 
 pub(crate) static RESPONSE_BLOB: Vector = Vector {
     name: "response-blob",
-    title: "The answer to `Get`",
+    title: "The response to `Get`",
     parts: &[
         Variant("08", "MetaResponse", "Blob"),
         Field("2e", "46 bytes follow"),
@@ -1163,7 +1163,7 @@ pub(crate) static RESPONSE_BLOB: Vector = Vector {
 
 pub(crate) static RESPONSE_CHANGED: Vector = Vector {
     name: "response-changed",
-    title: "The answer to `Put`, `Delete`, `Rename` and `Copy`",
+    title: "The response to `Put`, `Delete`, `Rename` and `Copy`",
     parts: &[
         Variant("09", "MetaResponse", "Changed"),
         Field("24", "36 bytes follow"),
@@ -1173,7 +1173,7 @@ pub(crate) static RESPONSE_CHANGED: Vector = Vector {
 
 pub(crate) static NAME_CHANGE: Vector = Vector {
     name: "name-change",
-    title: "What became of a name that led nowhere",
+    title: "A change that created a name",
     parts: &[
         Variant("00", "NameChange", "V1"),
         Field(
@@ -1188,7 +1188,7 @@ pub(crate) static NAME_CHANGE: Vector = Vector {
 
 pub(crate) static NAME_CHANGE_REPLACED: Vector = Vector {
     name: "name-change-replaced",
-    title: "What became of one that led elsewhere",
+    title: "A change that replaced a mapping",
     parts: &[
         Variant("00", "NameChange", "V1"),
         Field("0707070707070707070707070707070707070707070707070707070707070707", "hash"),
@@ -1236,7 +1236,7 @@ pub(crate) static TICKET: Vector = Vector {
 
 pub(crate) static TICKET_INVITATION: Vector = Vector {
     name: "ticket-invitation",
-    title: "A ticket that lets its holder into a private network",
+    title: "A ticket with an invitation to a private network",
     parts: &[
         Variant("00", "Ticket", "V1"),
         Field("fb03e5b51f0a14551c24cd8abb498255", "network_tag: the private network"),
@@ -1263,7 +1263,7 @@ pub(crate) static TICKET_INVITATION: Vector = Vector {
 
 pub(crate) static FRAMED_REQUEST: Vector = Vector {
     name: "framed-request",
-    title: "All the bytes that a client sends on a stream that asks `ListPeers`",
+    title: "All the bytes that a client sends on a stream for `ListPeers`",
     parts: &[Field("24", "36 bytes follow"), Whole(&REQUEST_LIST_PEERS)],
 };
 

@@ -1,4 +1,4 @@
-//! Who named whom, as far as that is kept.
+//! Recording of the graph's edges: which response listed which peer.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -7,29 +7,29 @@ use id_proto::iroh_base::PublicKey;
 use crate::crawl::{
     frontier::Number,
     graph::Graph,
-    known::{Numbers, Peer},
+    peer::{Numbers, Peer},
     state::CrawlState,
 };
 
 impl CrawlState {
-    /// Keeps that `from`, which is being asked, named the peer `number`, and how long ago it had heard of it,
-    /// as far as there is room.
+    /// Records the edge from the responder `from` to the peer `number`, with the entry's age, if
+    /// there is room.
     pub(super) fn keep_age(&mut self, from: PublicKey, number: Number, age: Duration) {
         let has_room = self.n_edges < self.limits.max_edges;
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| has_room && peer.number != number)
         else {
             return;
         };
-        let Some(asking) = peer.asking_mut() else { return };
-        if !asking.named_before.contains(number) {
+        let Some(in_flight) = peer.in_flight_mut() else { return };
+        if !in_flight.named_before.contains(number) {
             let age_secs = u32::try_from(age.as_secs()).unwrap_or(u32::MAX);
-            asking.ages_secs.push((number, age_secs));
+            in_flight.ages_secs.push((number, age_secs));
             self.n_edges += 1;
         }
     }
 
-    /// Keeps whom `from` named in the end: some may have been displaced since, and there may not have been
-    /// room for all.
+    /// Finalizes the edges of `from`: drops those to evicted peers, and counts those that did not
+    /// fit.
     pub(super) fn keep_edges(
         &mut self,
         from: PublicKey,
@@ -49,7 +49,7 @@ impl CrawlState {
         self.named.insert(from, kept);
     }
 
-    /// Who of `peers` named whom. Some may have been displaced since.
+    /// Builds the graph over `peers`, omitting edges to evicted peers.
     pub(super) fn graph(&self, peers: &[Peer]) -> Graph {
         let positions: HashMap<Number, u32> = match self.named.is_empty() {
             true => HashMap::new(),

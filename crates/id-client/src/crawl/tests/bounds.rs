@@ -1,4 +1,4 @@
-//! What a crawl may cost.
+//! Limits and timeouts of a crawl.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{
     memory::{Behaviour, Lie},
 };
 
-/// What a busy machine may add to a real time.
+/// Allowance for a busy machine in real-time tests.
 const BUSY: Duration = Duration::from_secs(10);
 
 fn max_peers(max: usize) -> Limits {
@@ -30,7 +30,7 @@ fn failed_by(peer: &CrawledPeer) -> Option<FailKind> {
 }
 
 #[tokio::test]
-async fn max_peers_ten_gives_exactly_ten_and_says_so() {
+async fn max_peers_is_exact_and_reported() {
     for network in [MemoryNetwork::star(50), MemoryNetwork::line(50), MemoryNetwork::ring(11)] {
         let report = crawl(&network, max_peers(10)).await;
         assert_eq!(report.summary().known, 10);
@@ -39,7 +39,7 @@ async fn max_peers_ten_gives_exactly_ten_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_network_of_just_the_allowed_size_is_complete() {
+async fn network_at_max_peers_is_complete() {
     for network in [MemoryNetwork::star(10), MemoryNetwork::line(10), MemoryNetwork::ring(10)] {
         let report = crawl(&network, max_peers(10)).await;
         assert_eq!(report.summary().answered, 10);
@@ -48,7 +48,7 @@ async fn a_network_of_just_the_allowed_size_is_complete() {
 }
 
 #[tokio::test]
-async fn a_forged_peer_is_not_another_one() {
+async fn forged_peer_does_not_trip_max_peers() {
     let network = MemoryNetwork::star(10);
     let network = Lie::ALL.iter().fold(network, |network, lie| network.with_lie(0, *lie));
     let report = crawl(&network, max_peers(10)).await;
@@ -56,7 +56,7 @@ async fn a_forged_peer_is_not_another_one() {
 }
 
 #[tokio::test]
-async fn at_the_cap_those_who_are_known_are_asked_all_the_same() {
+async fn known_peers_are_queried_at_max_peers() {
     let network = MemoryNetwork::star(50).with(1, Behaviour::Refuses);
     let report = crawler(&network, &[1, 2, 0], max_peers(10)).start().run().await;
     assert_adds_up(&report);
@@ -66,7 +66,7 @@ async fn at_the_cap_those_who_are_known_are_asked_all_the_same() {
 }
 
 #[tokio::test]
-async fn with_more_seeds_than_allowed_nobody_is_asked() {
+async fn too_many_seeds_stop_crawl() {
     let network = MemoryNetwork::line(5);
     let mut crawl = crawler(&network, &[0, 1, 2], max_peers(2)).start();
     let event = crawl.next().await;
@@ -76,7 +76,7 @@ async fn with_more_seeds_than_allowed_nobody_is_asked() {
 }
 
 #[tokio::test]
-async fn the_limit_is_the_last_event() {
+async fn limit_hit_is_last_event() {
     let network = MemoryNetwork::star(50);
     let mut crawl = crawler(&network, &[0], max_peers(10)).start();
     let mut last = None;
@@ -86,13 +86,13 @@ async fn the_limit_is_the_last_event() {
     assert!(matches!(last, Some(CrawlEvent::LimitHit(StopReason::MaxPeers))), "{last:?}");
 }
 
-/// A star whose 200 outer peers never let themselves be reached.
+/// Returns a star whose 200 outer peers are unreachable.
 fn silent_star() -> MemoryNetwork {
     (1..=200).fold(MemoryNetwork::star(201), |network, i| network.with(i, Behaviour::Silent))
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_hundred_silent_peers_do_not_outlast_the_crawls_timeout() {
+async fn silent_peers_do_not_delay_crawl_timeout() {
     let network = silent_star();
     let report = crawl(&network, seconds(3, 10)).await;
     assert_eq!(report.duration.as_secs_f32().round(), 3.0);
@@ -105,7 +105,7 @@ async fn two_hundred_silent_peers_do_not_outlast_the_crawls_timeout() {
 }
 
 #[tokio::test]
-async fn two_hundred_silent_peers_end_on_a_real_clock_too() {
+async fn crawl_timeout_holds_on_real_clock() {
     let limits = Limits { concurrency: n(1000), ..seconds(3, 10) };
     let limits = Limits { timeout: Duration::from_millis(300), ..limits };
     let started = Instant::now();
@@ -115,9 +115,9 @@ async fn two_hundred_silent_peers_end_on_a_real_clock_too() {
     assert_eq!(report.summary().failed, 200);
 }
 
-/// Two fifths are gone: each is waited for, and the others don't wait for them.
+/// 40 % of the peers are dead. Each dial runs to its timeout.
 #[tokio::test(start_paused = true)]
-async fn those_who_can_not_be_reached_do_not_hold_up_the_others() {
+async fn unreachable_peers_do_not_block_others() {
     let network = MemoryNetwork::star(2000);
     let is_gone = |i: &usize| i % 5 < 2 && *i > 0;
     let gone = (0..2000).filter(is_gone);
@@ -139,7 +139,7 @@ async fn those_who_can_not_be_reached_do_not_hold_up_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_far_peers_are_asked_at_the_same_time_if_that_is_allowed() {
+async fn concurrency_grows_for_distant_peers() {
     let far = Behaviour::Slow(Duration::from_millis(200));
     let network = (0..3000).fold(MemoryNetwork::star(3000), |it, i| it.with(i, far.clone()));
     let limits = Limits { max_peers: n(3000), ..unlimited() };
@@ -151,9 +151,9 @@ async fn more_far_peers_are_asked_at_the_same_time_if_that_is_allowed() {
     assert!(2 * faster.duration < report.duration, "{:?}", [faster.duration, report.duration]);
 }
 
-/// A line with a silent peer beside each: no level waits for those of the levels before.
+/// A line with a silent peer attached at each level.
 #[tokio::test(start_paused = true)]
-async fn the_levels_behind_do_not_wait_for_those_who_can_not_be_reached() {
+async fn slow_dials_do_not_block_deeper_levels() {
     let edges = (0..20).flat_map(|i| [(i, i + 1), (i, i + 100)]);
     let network = MemoryNetwork::new(121, edges);
     let network = (100..120).fold(network, |network, i| network.with(i, Behaviour::Silent));
@@ -171,7 +171,7 @@ async fn the_levels_behind_do_not_wait_for_those_who_can_not_be_reached() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn so_many_are_waited_for_besides_and_no_more() {
+async fn parked_dials_are_bounded() {
     let network = MemoryNetwork::star(3000);
     let network = (1..3000).fold(network, |network, i| network.with(i, Behaviour::Silent));
     let limits = Limits { max_peers: n(3000), concurrency: n(30), ..unlimited() };
@@ -185,7 +185,7 @@ async fn so_many_are_waited_for_besides_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_peer_fails_alone_when_its_own_time_is_up() {
+async fn silent_peer_times_out_individually() {
     let network = MemoryNetwork::star(5).with(1, Behaviour::Silent).with(2, Behaviour::Mute);
     let report = crawl(&network, seconds(30, 2)).await;
     assert!(report.is_complete());
@@ -197,9 +197,9 @@ async fn a_silent_peer_fails_alone_when_its_own_time_is_up() {
     assert!(peer(&network, &report, 2).route.is_some());
 }
 
-/// A hundred peers that give pages for ever: the crawl is never idle when its time is up.
+/// 100 peers send pages without end, so the crawl is never idle at its deadline.
 #[tokio::test]
-async fn a_flood_of_pages_does_not_outlast_the_crawls_timeout() {
+async fn page_flood_does_not_delay_crawl_timeout() {
     let network = MemoryNetwork::star(100);
     let network = (0..100).fold(network, |network, i| network.with(i, Behaviour::Endless));
     let limits = Limits { concurrency: n(1000), ..seconds(30, 30) };
@@ -213,7 +213,7 @@ async fn a_flood_of_pages_does_not_outlast_the_crawls_timeout() {
 }
 
 #[tokio::test]
-async fn whoever_repeats_itself_is_hung_up_on() {
+async fn repeated_page_ends_request() {
     let network = MemoryNetwork::star(3).with(1, Behaviour::RepeatsItself);
     let report = crawl(&network, unlimited()).await;
     assert_eq!(failed_by(peer(&network, &report, 1)), Some(FailKind::Protocol));
@@ -221,7 +221,7 @@ async fn whoever_repeats_itself_is_hung_up_on() {
 }
 
 #[tokio::test]
-async fn a_flood_of_pages_does_not_outlast_its_own_time() {
+async fn page_flood_does_not_delay_request_timeout() {
     let network = MemoryNetwork::star(3).with(1, Behaviour::Endless);
     let limits = Limits { ask_timeout: Duration::from_millis(200), ..unlimited() };
     let report = crawl(&network, limits).await;
@@ -231,7 +231,7 @@ async fn a_flood_of_pages_does_not_outlast_its_own_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn thousands_who_are_being_asked_are_hung_up_on_at_once() {
+async fn timeout_cancels_thousands_of_requests() {
     let network = MemoryNetwork::star(5000);
     let network = (1..5000).fold(network, |network, i| network.with(i, Behaviour::Silent));
     let limits = Limits { concurrency: n(5000), max_peers: n(5000), ..unlimited() };
@@ -246,13 +246,13 @@ async fn thousands_who_are_being_asked_are_hung_up_on_at_once() {
 }
 
 #[tokio::test]
-async fn a_timeout_of_for_ever_is_no_overflow() {
+async fn maximum_timeout_does_not_overflow() {
     let limits = Limits { timeout: Duration::MAX, ask_timeout: Duration::MAX, ..unlimited() };
     assert!(crawl(&MemoryNetwork::line(3), limits).await.is_complete());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_of_nothing_asks_nobody() {
+async fn zero_timeout_sends_no_request() {
     let limits = Limits { timeout: Duration::ZERO, ..unlimited() };
     let report = crawl(&MemoryNetwork::line(3), limits).await;
     assert_eq!((report.summary().known, report.summary().asked), (1, 0));

@@ -1,4 +1,4 @@
-//! Who named whom, as the report tells it.
+//! The graph in a crawl's report.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,7 +11,7 @@ fn with_edges(max_edges: usize) -> Limits {
     Limits { max_edges, ..unlimited() }
 }
 
-/// The edges of a report, by the numbers of the network.
+/// Returns the edges of a report, by peer index.
 fn edges(network: &MemoryNetwork, report: &CrawlReport) -> BTreeSet<(usize, usize)> {
     let number = |position: u32| {
         let id = &report.peers[position as usize].node_id;
@@ -21,7 +21,7 @@ fn edges(network: &MemoryNetwork, report: &CrawlReport) -> BTreeSet<(usize, usiz
 }
 
 #[tokio::test]
-async fn report_tells_exactly_who_named_whom() {
+async fn graph_matches_tables() {
     let mesh = (0..15).flat_map(|i| (0..15).map(move |j| (i, j))).collect();
     let ring = (0..12).map(|i| (i, (i + 1) % 12)).collect();
     for (n, told) in [(15, mesh), (12, ring), (100, random_edges(100, 3, 1))] {
@@ -36,7 +36,7 @@ async fn report_tells_exactly_who_named_whom() {
 }
 
 #[tokio::test]
-async fn who_doesnt_answer_named_nobody_and_who_is_not_asked_neither() {
+async fn only_responders_have_outgoing_edges() {
     let network = MemoryNetwork::line(6).with(3, Behaviour::Refuses);
     let report = crawl(&network, with_edges(100)).await;
     let expected: BTreeSet<_> = edges(&network, &report);
@@ -46,7 +46,7 @@ async fn who_doesnt_answer_named_nobody_and_who_is_not_asked_neither() {
 }
 
 #[tokio::test]
-async fn without_room_edges_are_counted_and_without_being_wanted_not_even_that() {
+async fn omitted_edges_are_counted_only_if_enabled() {
     let mesh: Edges = (0..15).flat_map(|i| (0..15).map(move |j| (i, j))).collect();
     let network = MemoryNetwork::new(15, mesh);
     let report = crawl(&network, with_edges(40)).await;
@@ -56,7 +56,7 @@ async fn without_room_edges_are_counted_and_without_being_wanted_not_even_that()
 }
 
 #[tokio::test]
-async fn who_didnt_answer_has_no_view_and_a_crawl_without_edges_or_room_says_nothing() {
+async fn agreement_needs_responses_and_complete_graph() {
     let network = MemoryNetwork::ring(6).with(3, Behaviour::Refuses);
     let agreement = crawl(&network, with_edges(100)).await.agreement().unwrap();
     assert_eq!(agreement.views.len(), report_answered(&network).await);
@@ -72,7 +72,7 @@ async fn report_answered(network: &MemoryNetwork) -> usize {
 }
 
 #[tokio::test]
-async fn whoever_was_displaced_is_in_no_edge() {
+async fn evicted_peers_have_no_edges() {
     let network = MemoryNetwork::random(100, 10, 7);
     for max in [5, 20, 60] {
         let limits = Limits { max_peers: n(max), concurrency: n(3), ..with_edges(10_000) };
@@ -84,7 +84,7 @@ async fn whoever_was_displaced_is_in_no_edge() {
     }
 }
 
-/// Peer 0 knows the others, and says how long ago it had heard of each.
+/// Returns a network in which peer 0 lists the others with these ages.
 fn heard(ages: &[Duration]) -> MemoryNetwork {
     let network = MemoryNetwork::new(ages.len() + 1, []).with_page_len(2);
     let entry = |i: usize| memory::entry(network.announcement(i), Source::Gossip);
@@ -93,7 +93,7 @@ fn heard(ages: &[Duration]) -> MemoryNetwork {
     items.into_iter().fold(network, |network, item| network.with_item(0, item))
 }
 
-/// The ages of all edges, by whom they lead to.
+/// Returns the age of each edge, by its target.
 fn ages(network: &MemoryNetwork, report: &CrawlReport) -> BTreeMap<usize, u32> {
     let to = |(_, to): &(u32, u32)| network.index_of(&report.peers[*to as usize].node_id).unwrap();
     let edges = report.graph.edges().iter().map(to);
@@ -101,7 +101,7 @@ fn ages(network: &MemoryNetwork, report: &CrawlReport) -> BTreeMap<usize, u32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_edge_is_as_old_as_whoever_named_says_also_over_two_attempts() {
+async fn edge_ages_survive_retry() {
     let said = [5, 0, 3600, 86_400].map(Duration::from_secs);
     let expected = BTreeMap::from([(1, 5), (2, 0), (3, 3600), (4, 86_400)]);
     for behaviour in [Behaviour::Honest, Behaviour::HangsUpOnceAfter(2), Behaviour::BusyOnce] {
@@ -113,15 +113,15 @@ async fn every_edge_is_as_old_as_whoever_named_says_also_over_two_attempts() {
 }
 
 #[tokio::test]
-async fn age_beyond_what_is_kept_is_the_largest_that_is() {
+async fn edge_age_saturates() {
     let network = heard(&[Duration::from_secs(u64::from(u32::MAX) + 5)]);
     let report = crawl(&network, with_edges(100)).await;
     assert_eq!(ages(&network, &report), BTreeMap::from([(1, u32::MAX)]));
 }
 
-/// Those who are being asked share the room with those who have answered.
+/// Requests in flight and finished ones share the edge limit.
 #[tokio::test(start_paused = true)]
-async fn room_for_edges_holds_while_many_answer_and_who_is_displaced_gives_it_back() {
+async fn edge_limit_holds_with_concurrency_and_eviction() {
     let network = MemoryNetwork::random(100, 10, 7).with_page_len(2);
     let whole = crawl(&network, with_edges(100_000)).await.graph.edges().len();
     for max_edges in [1, 50, 400] {

@@ -1,4 +1,4 @@
-//! Whom a crawl asks, and when.
+//! The order of a crawl's requests.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,7 +25,7 @@ fn graphs() -> Vec<(&'static str, usize, Edges)> {
 }
 
 #[tokio::test]
-async fn every_graph_gives_exactly_the_peers_within_the_depth() {
+async fn crawl_finds_exactly_peers_within_depth() {
     for (name, size, edges) in graphs() {
         let network = MemoryNetwork::new(size, edges.clone());
         for max_depth in DEPTHS {
@@ -41,7 +41,7 @@ async fn every_graph_gives_exactly_the_peers_within_the_depth() {
 }
 
 #[tokio::test]
-async fn depth_zero_asks_only_the_seeds() {
+async fn depth_zero_queries_only_seeds() {
     let network = MemoryNetwork::line(5);
     let report = crawl(&network, depth(0.into())).await;
     assert_eq!(asked(&network, &report), BTreeSet::from([0]));
@@ -49,7 +49,7 @@ async fn depth_zero_asks_only_the_seeds() {
 }
 
 #[tokio::test]
-async fn several_seeds_are_all_at_depth_zero() {
+async fn all_seeds_have_depth_zero() {
     let network = MemoryNetwork::line(10);
     let report = crawler(&network, &[5, 0], depth(1.into())).start().run().await;
     let expected = BTreeMap::from([(0, 0), (1, 1), (2, 2), (5, 0), (6, 1), (7, 2)]);
@@ -57,7 +57,7 @@ async fn several_seeds_are_all_at_depth_zero() {
 }
 
 #[tokio::test]
-async fn nobody_is_asked_twice_however_often_named() {
+async fn each_peer_is_queried_once() {
     let network = MemoryNetwork::random(50, 20, 2);
     let report = crawler(&network, &[0, 0, 1, 0], unlimited()).start().run().await;
     assert_eq!(network.asked().len(), report.summary().asked);
@@ -65,13 +65,13 @@ async fn nobody_is_asked_twice_however_often_named() {
 }
 
 #[tokio::test]
-async fn without_seeds_there_is_nothing_to_find() {
+async fn no_seeds_give_empty_report() {
     let report = crawler(&MemoryNetwork::line(3), &[], unlimited()).start().run().await;
     assert!(report.peers.is_empty() && report.is_complete());
 }
 
 #[tokio::test]
-async fn the_crawler_itself_is_neither_asked_nor_listed() {
+async fn own_id_is_neither_queried_nor_listed() {
     let network = MemoryNetwork::ring(5);
     let crawler = crawler(&network, &[0, 3], unlimited()).own_id(network.id(3));
     let report = crawler.start().run().await;
@@ -80,7 +80,7 @@ async fn the_crawler_itself_is_neither_asked_nor_listed() {
 }
 
 #[tokio::test]
-async fn via_says_who_named_a_peer_but_not_the_peer_itself() {
+async fn via_lists_other_introducers() {
     let network = MemoryNetwork::star(3);
     let report = crawl(&network, unlimited()).await;
     assert_eq!(peer(&network, &report, 1).via, [network.id(0)]);
@@ -96,7 +96,7 @@ async fn via_is_bounded() {
 }
 
 #[tokio::test]
-async fn a_seed_that_answers_describes_itself() {
+async fn responding_seed_has_announcement() {
     let network = MemoryNetwork::line(1);
     let report = crawl(&network, unlimited()).await;
     let seed = peer(&network, &report, 0);
@@ -106,7 +106,7 @@ async fn a_seed_that_answers_describes_itself() {
 }
 
 #[tokio::test]
-async fn a_seed_that_fails_is_known_without_an_announcement() {
+async fn failed_seed_has_no_announcement() {
     let network = MemoryNetwork::line(2).with(0, Behaviour::Refuses);
     let report = crawl(&network, unlimited()).await;
     let seed = peer(&network, &report, 0);
@@ -114,9 +114,10 @@ async fn a_seed_that_fails_is_known_without_an_announcement() {
     assert_eq!(report.summary().failed, 1);
 }
 
-/// Both seeds are asked at once. The fast one leads to peer 3 by two hops, the slow one by one.
+/// Both seeds are queried at once. Peer 3 is two hops from the fast seed and one from the slow
+/// seed.
 #[tokio::test(start_paused = true)]
-async fn a_longer_way_found_first_gives_way_to_the_shorter() {
+async fn shorter_path_corrects_depth() {
     let (slow, fast) = (0, 1);
     let edges = [(fast, 2), (2, 3), (slow, 3), (3, 4)];
     let network = MemoryNetwork::new(5, edges).with(slow, Behaviour::Slow(Duration::from_secs(1)));
@@ -126,14 +127,14 @@ async fn a_longer_way_found_first_gives_way_to_the_shorter() {
         assert_eq!(depths(&network, &report), expected, "{max_depth:?}");
         assert_eq!(report.summary().answered, n_asked, "{max_depth:?}");
     }
-    // Where depth decides nothing, nobody waits for the slow one, and what it makes nearer comes too late.
+    // With unlimited depth the slow seed is overtaken, and its shorter path comes too late.
     let report = crawler(&network, &[slow, fast], unlimited()).start().run().await;
     assert_eq!(depths(&network, &report), BTreeMap::from([(0, 0), (1, 0), (2, 1), (3, 2), (4, 3)]));
     assert_eq!(report.summary().answered, 5);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_seed_does_not_delay_those_whom_the_others_name() {
+async fn silent_seed_does_not_delay_other_seeds() {
     let network = MemoryNetwork::new(4, [(1, 2), (2, 3)]).with(0, Behaviour::Silent);
     let mut crawl = crawler(&network, &[0, 1], unlimited()).start();
     let started = TokioInstant::now();
@@ -145,7 +146,7 @@ async fn a_silent_seed_does_not_delay_those_whom_the_others_name() {
 }
 
 #[tokio::test]
-async fn no_more_are_asked_at_once_than_allowed() {
+async fn concurrency_limit_holds() {
     let network = MemoryNetwork::star(50);
     let limits = Limits { concurrency: n(7), ..unlimited() };
     assert_eq!(crawl(&network, limits).await.summary().answered, 50);
@@ -153,7 +154,7 @@ async fn no_more_are_asked_at_once_than_allowed() {
 }
 
 #[tokio::test]
-async fn events_tell_the_same_story_as_the_report() {
+async fn events_match_report() {
     let network = MemoryNetwork::random(40, 3, 5).with(7, Behaviour::Refuses);
     let mut crawl = crawler(&network, &[0], unlimited()).start();
     let (mut dialled, mut ended, mut found) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
@@ -185,7 +186,7 @@ async fn events_tell_the_same_story_as_the_report() {
 }
 
 #[tokio::test]
-async fn next_loses_nothing_when_it_is_cancelled() {
+async fn next_is_cancel_safe() {
     let network = MemoryNetwork::random(40, 3, 5);
     let whole = crawl(&network, unlimited()).await;
 
@@ -204,7 +205,7 @@ async fn next_loses_nothing_when_it_is_cancelled() {
 }
 
 #[tokio::test]
-async fn dropping_a_crawl_hangs_up_on_everybody() {
+async fn drop_cancels_all_requests() {
     let network = MemoryNetwork::star(20).with(5, Behaviour::Silent).with(6, Behaviour::Mute);
     let mut crawl = crawler(&network, &[0], unlimited()).start();
     while network.asked().len() < 20 {
@@ -216,7 +217,7 @@ async fn dropping_a_crawl_hangs_up_on_everybody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn finish_reports_at_once_what_there_is() {
+async fn finish_returns_partial_report() {
     let network = MemoryNetwork::star(20).with(0, Behaviour::HangsUpAfter(1));
     let network = (1..20).fold(network, |network, i| network.with(i, Behaviour::Silent));
     let mut crawl = crawler(&network, &[0], unlimited()).start();

@@ -1,4 +1,4 @@
-//! Crawls that stand on what an earlier one found.
+//! Crawls that use cached responses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,12 +17,12 @@ use crate::{
     memory::{Behaviour, Lie},
 };
 
-/// More than any of these networks need.
+/// A recording capacity that none of these networks exhausts.
 const ROOM: usize = 100_000;
 
-/// What a report says that doesn't depend on when and in which order peers answered.
+/// The part of a report that is independent of the timing and order of responses.
 #[derive(Debug, PartialEq)]
-struct Said {
+struct Outline {
     announcement: Option<SignedAnnouncement>,
     status: PeerStatus,
     depth: u32,
@@ -32,8 +32,8 @@ struct Said {
     told: Option<Told>,
 }
 
-fn said(report: &CrawlReport) -> (BTreeMap<PublicKey, Said>, Vec<(u32, u32)>) {
-    let said = |peer: &CrawledPeer| Said {
+fn said(report: &CrawlReport) -> (BTreeMap<PublicKey, Outline>, Vec<(u32, u32)>) {
+    let said = |peer: &CrawledPeer| Outline {
         announcement: peer.announcement.clone(),
         status: peer.status.clone(),
         depth: peer.depth,
@@ -50,7 +50,7 @@ fn with_edges() -> Limits {
     Limits { max_edges: ROOM, concurrency: n(3), ..unlimited() }
 }
 
-/// Crawls until `n_ended` have answered or failed, and keeps what they said.
+/// Crawls until `n_ended` requests have ended, and records the responses.
 async fn crawl_until(network: &MemoryNetwork, n_ended: usize) -> (Past, CrawlReport) {
     let mut crawl = crawler(network, &[0], with_edges()).keep_answers(ROOM).start();
     let mut past = Past::default();
@@ -78,8 +78,8 @@ async fn crawl_on(network: &MemoryNetwork, past: Past) -> CrawlReport {
     report
 }
 
-/// Everything that a peer may do, except to be slow.
-fn motley() -> MemoryNetwork {
+/// Returns a network with every behaviour except slowness.
+fn mixed_network() -> MemoryNetwork {
     MemoryNetwork::random(24, 3, 7)
         .with_page_len(2)
         .with(3, Behaviour::Refuses)
@@ -112,8 +112,8 @@ fn past_of(network: &MemoryNetwork, answers: impl IntoIterator<Item = (Answer, U
 }
 
 #[tokio::test(start_paused = true)]
-async fn crawl_that_was_killed_anywhere_and_goes_on_finds_what_an_uninterrupted_one_finds() {
-    let whole = motley();
+async fn resumed_crawl_matches_uninterrupted_crawl() {
+    let whole = mixed_network();
     let expected = said(&crawler(&whole, &[0], with_edges()).start().run().await);
     for n_ended in 0..=24 {
         let network = whole.clone();
@@ -128,7 +128,7 @@ async fn crawl_that_was_killed_anywhere_and_goes_on_finds_what_an_uninterrupted_
 }
 
 #[tokio::test]
-async fn who_answered_is_not_asked_again() {
+async fn cached_peer_is_not_queried() {
     let network = MemoryNetwork::ring(12);
     let (past, first) = crawl_until(&network, usize::MAX).await;
     let n_asked = network.asked().len();
@@ -138,7 +138,7 @@ async fn who_answered_is_not_asked_again() {
 }
 
 #[tokio::test]
-async fn peer_that_misses_a_question_counts_as_it_answered_in_the_past() {
+async fn cache_replaces_failed_response() {
     let network = MemoryNetwork::line(3).with(1, Behaviour::Refuses);
     let past = past_of(&network, [(answer(&network, 1, &[1, 2]), Use::IfItFails)]);
     let mut crawl = crawler(&network, &[0], unlimited()).past(past).start();
@@ -163,7 +163,7 @@ async fn peer_that_misses_a_question_counts_as_it_answered_in_the_past() {
 }
 
 #[tokio::test]
-async fn who_fails_again_has_failed_and_whom_it_named_before_stays() {
+async fn repeated_failure_keeps_cached_entries() {
     let network = MemoryNetwork::line(3).with(1, Behaviour::Refuses);
     let past = past_of(&network, [(answer(&network, 1, &[2]), Use::WithItsFailure)]);
     let report = crawl_on(&network, past).await;
@@ -172,7 +172,7 @@ async fn who_fails_again_has_failed_and_whom_it_named_before_stays() {
 }
 
 #[tokio::test]
-async fn who_answers_again_is_believed_and_not_its_past() {
+async fn fresh_response_overrides_cache() {
     let network = MemoryNetwork::new(3, [(0, 1)]);
     for usage in [Use::IfItFails, Use::WithItsFailure] {
         let past = past_of(&network, [(answer(&network, 1, &[2]), usage)]);
@@ -182,7 +182,7 @@ async fn who_answers_again_is_believed_and_not_its_past() {
 }
 
 #[tokio::test]
-async fn whom_nobody_names_any_more_is_not_known_by_the_past_alone() {
+async fn unreferenced_cached_peer_is_not_listed() {
     let network = MemoryNetwork::new(3, [(0, 1)]);
     let past = past_of(&network, [(answer(&network, 2, &[2, 1]), Use::InsteadOfAsking)]);
     let report = crawl_on(&network, past).await;
@@ -190,7 +190,7 @@ async fn whom_nobody_names_any_more_is_not_known_by_the_past_alone() {
 }
 
 #[tokio::test]
-async fn nobody_is_believed_without_a_signed_original_of_this_network() {
+async fn cached_entry_needs_valid_announcement() {
     let network = MemoryNetwork::line(2);
     let key = SecretKey::from_bytes(&[9; 32]);
     let mut foreign = network.announcement(0).statement().clone();
@@ -209,7 +209,7 @@ async fn nobody_is_believed_without_a_signed_original_of_this_network() {
 }
 
 #[tokio::test]
-async fn what_was_heard_in_the_past_is_older_by_now() {
+async fn cached_ages_include_elapsed_time() {
     let network = MemoryNetwork::line(2);
     let hour_ago = crate::clock::unix_secs() - 3600;
     let answer = Answer { at_unix_secs: hour_ago, ..answer(&network, 0, &[1]) };
@@ -221,9 +221,9 @@ async fn what_was_heard_in_the_past_is_older_by_now() {
 }
 
 #[tokio::test]
-async fn answers_for_which_there_is_no_room_are_not_kept() {
+async fn recording_respects_capacity() {
     let network = MemoryNetwork::star(5);
-    // The first answer names five, each of the others two.
+    // The first response has five entries, and each other has two.
     let mut crawl = crawler(&network, &[0], unlimited()).keep_answers(8).start();
     let mut kept = 0;
     while let Some(event) = crawl.next().await {
@@ -236,7 +236,7 @@ async fn answers_for_which_there_is_no_room_are_not_kept() {
 }
 
 #[tokio::test]
-async fn crawl_that_was_full_is_full_again() {
+async fn cached_overflow_is_reported_again() {
     let network = MemoryNetwork::star(9);
     let limits = || Limits { max_peers: n(4), ..unlimited() };
     let mut crawl = crawler(&network, &[0], limits()).keep_answers(ROOM).start();

@@ -1,4 +1,4 @@
-//! The state machine under every order in which answers can come.
+//! Property tests of the state machine under arbitrary orders of responses.
 
 use std::time::Duration;
 
@@ -13,22 +13,22 @@ use crate::{
     memory::{Lie, random_edges},
 };
 
-/// A world, and the order in which things happen in it.
+/// A network and a schedule of events.
 #[derive(Debug, Clone)]
 struct Scenario {
     size: usize,
     edges: Edges,
     seeds: Vec<usize>,
     limits: Limits,
-    /// Who fails before saying anything.
+    /// Peers that fail before their first page.
     mute: BTreeSet<usize>,
-    /// Who is lost the first time after so many pages, and answers the next time.
+    /// Peers whose first attempt is lost after this many pages.
     shaky: BTreeMap<usize, usize>,
-    /// Who answers only when nobody else has anything to say.
+    /// Peers that respond only when no other can.
     slow: BTreeSet<usize>,
-    /// Picks what happens next, over and over.
+    /// The choices of the next event, used cyclically.
     choices: Vec<u16>,
-    /// After so many steps the crawl is stopped.
+    /// The number of steps after which the crawl is stopped.
     stop_after: Option<usize>,
 }
 
@@ -63,10 +63,10 @@ fn scenario() -> impl Strategy<Value = Scenario> {
     )
 }
 
-/// Who is being asked, the pages that it still has, and how it ends.
+/// A request in flight: the peer, its remaining pages and its outcome.
 type Asked = (PublicKey, VecDeque<Page>, Result<(), AskError>);
 
-/// A page as it comes, or with what was worth checking when its peer was asked.
+/// A page, either unverified or verified in advance.
 enum Page {
     AsItIs(PeersPage),
     Checked(CheckedPage),
@@ -79,7 +79,7 @@ enum When {
     Ahead,
 }
 
-/// A scenario that is being played.
+/// A running scenario.
 struct Play<'a> {
     scenario: &'a Scenario,
     network: &'a MemoryNetwork,
@@ -112,7 +112,7 @@ impl<'a> Play<'a> {
         (self.state.finish(Duration::ZERO), self.events)
     }
 
-    /// Asks somebody else, or lets one of those who are asked go on.
+    /// Starts another request, or advances one in flight.
     fn step(&mut self, choice: usize) {
         let ready = |(i, (peer, ..)): (usize, &Asked)| (!self.is_slow(*peer)).then_some(i);
         let ready: Vec<usize> = self.asking.iter().enumerate().filter_map(ready).collect();
@@ -154,7 +154,7 @@ impl<'a> Play<'a> {
         self.scenario.slow.contains(&self.network.index_of(&peer).unwrap())
     }
 
-    /// After how many pages it is lost, if it is.
+    /// Returns the number of pages after which this attempt is lost, if it is.
     fn lost_after(&self, peer: PublicKey, attempt: u8) -> Option<usize> {
         let shaky = self.scenario.shaky.get(&self.network.index_of(&peer).unwrap());
         let lost_now = shaky.filter(|_| attempt == 1).copied();
@@ -191,7 +191,7 @@ fn play(scenario: &Scenario) -> (MemoryNetwork, CrawlReport, Vec<CrawlEvent>) {
     (network, report, events)
 }
 
-/// A report without what may differ between two networks made at different times.
+/// Returns the parts of a report that do not depend on when the network was created.
 fn outline(report: &CrawlReport) -> Vec<(PublicKey, u32, Vec<PublicKey>, PeerStatus)> {
     let peers = report.peers.iter();
     peers.map(|p| (p.node_id, p.depth, p.via.clone(), p.status.clone())).collect()
@@ -212,14 +212,14 @@ proptest! {
     }
 
     #[test]
-    fn every_order_of_answers_gives_the_depths_of_breadth_first_search(scenario in scenario()) {
+    fn depths_match_bfs_in_any_order(scenario in scenario()) {
         let (network, report, _) = play(&scenario);
         if report.is_complete() {
             let answers = |i| !scenario.mute.contains(&i);
             let max_depth = scenario.limits.max_depth;
             let expected = reference_depths(&scenario.edges, &scenario.seeds, max_depth, answers);
             let found = depths(&network, &report);
-            // Where depth decides nothing, nobody waits for who is put off.
+            // With unlimited depth, deeper levels do not wait for retries.
             let may_differ = max_depth == Depth::Unlimited && !scenario.shaky.is_empty();
             prop_assert!(found.keys().eq(expected.keys()));
             prop_assert!(may_differ || found == expected, "{:?} {:?}", found, expected);
@@ -229,7 +229,7 @@ proptest! {
     }
 
     #[test]
-    fn the_cap_is_exact(scenario in scenario()) {
+    fn max_peers_is_exact(scenario in scenario()) {
         let (_, report, _) = play(&scenario);
         let max_peers = scenario.limits.max_peers.get();
         if report.stopped_by == Some(StopReason::MaxPeers) {
@@ -238,7 +238,7 @@ proptest! {
     }
 
     #[test]
-    fn second_attempts_count_nothing_twice(scenario in scenario(), liar in 0_usize..16) {
+    fn retries_count_nothing_twice(scenario in scenario(), liar in 0_usize..16) {
         let steady = Scenario { shaky: BTreeMap::new(), stop_after: None, ..scenario.clone() };
         let shaky = Scenario { stop_after: None, ..scenario };
         let counts = |scenario: &Scenario| {
@@ -259,21 +259,21 @@ proptest! {
             (report.is_complete(), counts.collect::<BTreeMap<_, _>>())
         };
         let ((complete, steady), (also_complete, shaky)) = (counts(&steady), counts(&shaky));
-        // Who is left out of a full crawl depends on who comes first.
+        // A full crawl drops different peers depending on the order of arrival.
         if complete && also_complete {
             prop_assert_eq!(steady, shaky);
         }
     }
 
     #[test]
-    fn the_same_inputs_give_the_same_report(scenario in scenario()) {
+    fn report_is_deterministic(scenario in scenario()) {
         let ((_, first, _), (_, second, _)) = (play(&scenario), play(&scenario));
         prop_assert_eq!(outline(&first), outline(&second));
         prop_assert_eq!(first.stopped_by, second.stopped_by);
     }
 
     #[test]
-    fn to_check_signatures_ahead_changes_nothing(scenario in scenario(), liar in 0_usize..16) {
+    fn advance_verification_gives_same_report(scenario in scenario(), liar in 0_usize..16) {
         let network = MemoryNetwork::new(scenario.size, scenario.edges.clone()).with_page_len(2);
         let network = Lie::ALL.iter().fold(network, |it, lie| it.with_lie(liar % scenario.size, *lie));
         let [in_turn, ahead] = [When::InTurn, When::Ahead].map(|when| {
@@ -285,7 +285,7 @@ proptest! {
     }
 
     #[test]
-    fn what_comes_from_somebody_who_is_not_asked_is_ignored(scenario in scenario()) {
+    fn unsolicited_input_is_ignored(scenario in scenario()) {
         let network = MemoryNetwork::new(scenario.size, scenario.edges.clone());
         let mut play = Play::new(&scenario, &network, When::InTurn);
         let stranger = network.id(0);

@@ -1,4 +1,4 @@
-//! Servers on loopback: an honest one made of the irpc service, and scripted ones that aren't.
+//! Servers on loopback: an honest one built on irpc, and scripted, misbehaving ones.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use std::{
@@ -23,10 +23,10 @@ use id_client::{
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
-/// How many items an honest server puts on a page.
+/// Items on each page of an honest server.
 const PAGE_LEN: usize = 200;
 
-/// What a scripted server does after its last frame.
+/// A scripted server's action after its last frame.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum End {
     Finish,
@@ -36,7 +36,7 @@ pub(crate) enum End {
     Repeat,
 }
 
-/// What a scripted server answers every request with.
+/// A scripted server's response to every request.
 #[derive(Debug, Clone)]
 pub(crate) struct Script {
     bytes: Vec<u8>,
@@ -53,13 +53,13 @@ impl Script {
         Self { bytes, end }
     }
 
-    /// Whether whoever asks waits until time is up.
+    /// Returns whether the client waits until its timeout.
     pub(crate) fn hangs(&self) -> bool {
         matches!(self.end, End::Hang)
     }
 }
 
-/// The bytes behind their length.
+/// Prefixes `content` with its length.
 pub(crate) fn frame(content: Vec<u8>) -> Vec<u8> {
     let mut frame = Vec::new();
     let mut len = content.len();
@@ -71,7 +71,7 @@ pub(crate) fn frame(content: Vec<u8>) -> Vec<u8> {
     [frame, content].concat()
 }
 
-/// A page of `n` items that are no entries.
+/// Returns a page of `n` invalid entries.
 pub(crate) fn page(n: usize, more: bool) -> PeersPage {
     let mut page = PeersPage::default();
     (0..n).for_each(|_| assert!(page.push(&[99])));
@@ -79,7 +79,7 @@ pub(crate) fn page(n: usize, more: bool) -> PeersPage {
     page
 }
 
-/// An endpoint on loopback that sends nothing to anybody who wasn't asked for.
+/// Binds an endpoint on loopback that contacts no third party.
 pub(crate) async fn bind(alpn: Option<&[u8]>) -> Endpoint {
     let builder = Endpoint::builder(presets::Minimal)
         .portmapper_config(PortmapperConfig::Disabled)
@@ -89,7 +89,7 @@ pub(crate) async fn bind(alpn: Option<&[u8]>) -> Endpoint {
     builder.bind_addr("127.0.0.1:0").unwrap().bind().await.unwrap()
 }
 
-/// A server, and what it saw.
+/// A server and its observations.
 pub(crate) struct Server {
     endpoint: Endpoint,
     shared: Arc<Shared>,
@@ -105,7 +105,7 @@ struct Shared {
     closes: mpsc::Sender<Option<u64>>,
 }
 
-/// How a server treats its callers.
+/// A server's behaviour.
 enum Role {
     Honest,
     Scripted(Script),
@@ -114,12 +114,12 @@ enum Role {
 }
 
 impl Server {
-    /// Answers as a node does.
+    /// Starts a server that responds like a node.
     pub(crate) async fn honest(network: Network) -> Self {
         Self::start(network, Role::Honest).await
     }
 
-    /// Answers by `script`, whatever is asked.
+    /// Starts a server that responds to every request with `script`.
     pub(crate) async fn scripted(script: Script) -> Self {
         Self::start(Network::public(), Role::Scripted(script)).await
     }
@@ -134,7 +134,7 @@ impl Server {
         Self::start(Network::public(), Role::Refusing).await
     }
 
-    /// Speaks something else.
+    /// Starts a server with another ALPN.
     pub(crate) async fn foreign() -> Self {
         let server = Self::start(Network::public(), Role::Honest).await;
         server.endpoint.set_alpns(vec![b"another/1".to_vec()]);
@@ -166,12 +166,12 @@ impl Server {
         self.shared.announcement.clone()
     }
 
-    /// The honest answer to `Whoami`.
+    /// Returns the honest response to `Whoami`.
     pub(crate) fn whoami(&self) -> MetaResponse {
         self.shared.whoami(true)
     }
 
-    /// The entry by which others name this server.
+    /// Returns the entry for this server in other tables.
     pub(crate) fn entry(&self, source: Source) -> Vec<u8> {
         entry(&self.shared.announcement, source)
     }
@@ -185,7 +185,7 @@ impl Server {
         self.shared.n_connections.load(Ordering::Relaxed)
     }
 
-    /// The code with which the next connection is closed by its client.
+    /// Returns the code with which the client closes the next connection.
     pub(crate) async fn next_close_code(&mut self) -> Option<u64> {
         self.closes.recv().await.flatten()
     }
@@ -235,7 +235,7 @@ impl Shared {
                     request.tx.send(MetaResponse::Peers(self.page(first))).await.ok();
                 }
             }
-            // It speaks version 1.
+            // This server supports only protocol version 1.
             later => drop(later.refuse(unsupported()).await),
         }
     }
@@ -269,7 +269,7 @@ impl Shared {
         MetaResponse::Status(report.encode())
     }
 
-    /// The page that begins with item `first`.
+    /// Returns the page that begins with item `first`.
     fn page(&self, first: usize) -> PeersPage {
         let items = self.items.lock().unwrap();
         let mut page = PeersPage::default();
@@ -300,7 +300,7 @@ async fn serve_script(script: &Script, connection: &Connection) {
 }
 
 async fn play(script: &Script, mut send: SendStream, connection: &Connection) {
-    // The client may hang up at any time; that is what some tests are about.
+    // Some tests make the client disconnect early.
     send.write_all(&script.bytes).await.ok();
     match script.end {
         End::Finish => drop(send.finish()),

@@ -1,4 +1,4 @@
-//! Signatures that are checked off the task that reads: page by page, on as many threads as there are cores.
+//! Parallel signature verification, one page for each core at a time.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -9,50 +9,50 @@ use std::{
 use id_proto::PeersPage;
 use tokio::sync::Semaphore;
 
-use crate::entry::{Gate, VerifiedEntry};
+use crate::entry::{Validator, VerifiedEntry};
 
-/// A page of an answer, and which of its entries are worth checking ahead of their turn.
+/// A page, and the selection of its entries to verify in advance.
 #[derive(Debug)]
 pub struct UncheckedPage {
     page: PeersPage,
-    gate: Gate,
+    validator: Validator,
     news: BTreeSet<usize>,
 }
 
-/// A page of an answer, and those of its entries that were checked and found good. Any other is still to be
-/// looked at.
+/// A page, and the entries that were verified in advance. The others are still unchecked.
 #[derive(Debug)]
 pub struct CheckedPage {
     pub(crate) page: PeersPage,
     pub(crate) now_unix_secs: u64,
-    /// By their place in the page.
+    /// The valid entries, by index in the page.
     pub(crate) good: HashMap<usize, VerifiedEntry>,
 }
 
 impl UncheckedPage {
-    pub(crate) fn new(page: PeersPage, gate: Gate, news: BTreeSet<usize>) -> Self {
-        Self { page, gate, news }
+    pub(crate) fn new(page: PeersPage, validator: Validator, news: BTreeSet<usize>) -> Self {
+        Self { page, validator, news }
     }
 
-    /// How many entries are to be checked.
+    /// Returns the number of entries to verify.
     pub fn n_news(&self) -> usize {
         self.news.len()
     }
 
-    /// Checks them. Takes up to 20 ms of one core.
+    /// Verifies the selected entries. Blocks for some tens of milliseconds on a full page.
     pub fn check(self) -> CheckedPage {
-        let Self { page, gate, news } = self;
+        let Self { page, validator, news } = self;
         let items = page.items().enumerate().filter(|(nth, _)| news.contains(nth));
         let (nths, items): (Vec<_>, Vec<_>) = items.unzip();
-        let checked = nths.into_iter().zip(gate.check_all(items.into_iter()));
+        let checked = nths.into_iter().zip(validator.check_all(items.into_iter()));
         let good = checked.filter_map(|(nth, entry)| Some((nth, entry.ok()?))).collect();
-        CheckedPage { page, now_unix_secs: gate.now_unix_secs, good }
+        CheckedPage { page, now_unix_secs: validator.now_unix_secs, good }
     }
 }
 
-/// Where checks are made: on the blocking threads of the runtime, as many at a time as there are cores, whoever
-/// asks for them; in browsers, on the page's own thread. Who waits holds a page; who is dropped leaves at most one
-/// check behind, which ends by itself.
+/// A limit of one verification job for each core, shared by all clones.
+///
+/// Jobs run on the runtime's blocking threads or, in browsers, on the page's thread. A waiting
+/// caller holds one page. A cancelled caller leaves at most one job, which runs to completion.
 #[derive(Debug, Clone)]
 pub(crate) struct Checker {
     free: Arc<Semaphore>,
@@ -65,17 +65,17 @@ impl Checker {
         Self { free: Arc::new(Semaphore::new(n_threads)), n_threads }
     }
 
-    /// How many checks are made at a time.
+    /// Returns the maximum number of concurrent jobs.
     pub(crate) fn n_threads(&self) -> usize {
         self.n_threads
     }
 
-    /// Makes a check when a thread is free.
+    /// Runs `check` when a thread is free.
     pub(crate) async fn run<T>(self, check: impl FnOnce() -> T + Send + 'static) -> T
     where
         T: Send + 'static,
     {
-        let permit = self.free.acquire_owned().await.expect("nobody closes it");
+        let permit = self.free.acquire_owned().await.expect("the semaphore is never closed");
         in_background(move || {
             let _permit = permit;
             check()
@@ -90,12 +90,12 @@ async fn in_background<T: Send + 'static>(check: impl FnOnce() -> T + Send + 'st
     match checked.await.map_err(|error| error.try_into_panic()) {
         Ok(checked) => checked,
         Err(Ok(panicked)) => std::panic::resume_unwind(panicked),
-        // The runtime is going, and the caller with it.
+        // The runtime is shutting down, and will drop the caller.
         Err(Err(_)) => std::future::pending().await,
     }
 }
 
-/// A page in a browser has no other thread.
+/// Runs the job inline, because a web page has no other thread.
 #[cfg(all(target_family = "wasm", target_os = "unknown"))]
 async fn in_background<T>(check: impl FnOnce() -> T) -> T {
     check()

@@ -1,4 +1,4 @@
-//! Answers that are kept for another crawl, and answers of an earlier one.
+//! Recording of responses, and replay of cached ones.
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
@@ -8,28 +8,29 @@ use crate::{
     crawl::{
         event::CrawlEvent,
         frontier::Number,
-        past::{Answer, Keeping, Named, Past, Use},
+        past::{Answer, Named, Past, Recording, Use},
         state::{CrawlState, OWN_NUMBER},
     },
-    entry::{Candidate, Claims, Gate},
+    entry::{Candidate, Claims, Validator},
     error::AskError,
 };
 
 impl CrawlState {
-    /// Keeps what peers answer, as far as all answers together name no more than `max_named`: for
-    /// [`CrawlState::take_answer`].
+    /// Records responses for [`CrawlState::take_answer`], up to `max_named` entries in total.
     pub fn keep_answers(self, max_named: usize) -> Self {
         Self { room_for_named: max_named, ..self }
     }
 
-    /// What `peer` answered, or gave before it failed, if it is kept. Each answer is handed out once;
-    /// one that was recalled isn't kept.
+    /// Takes the recorded, possibly partial response of `peer`. Cached responses are not recorded
+    /// again.
     pub fn take_answer(&mut self, peer: &PublicKey) -> Option<Answer> {
         self.kept.remove(peer)
     }
 
-    /// `from`, which [`CrawlState::poll`] handed out, isn't asked, or was asked and `failed`: what it
-    /// answered in the `past` counts, as [`Use`] says.
+    /// Applies the cached response of `from` in `past`, according to its [`Use`].
+    ///
+    /// Call this for a request from [`CrawlState::poll`], either instead of sending it or with the
+    /// error `failed`.
     pub fn on_recalled(
         &mut self,
         from: PublicKey,
@@ -38,7 +39,7 @@ impl CrawlState {
         failed: Option<AskError>,
     ) -> Vec<CrawlEvent> {
         if let Some(error) = &failed
-            && self.may_ask_again(&from, error)
+            && self.may_retry(&from, error)
         {
             return self.on_done(from, Err(error.clone()));
         }
@@ -60,11 +61,11 @@ impl CrawlState {
         events
     }
 
-    /// Whoever isn't asked isn't dialled either; and who failed, but counts as having answered, was dialled in
-    /// vain.
+    /// Corrects the dial outcomes: a skipped peer was not dialled, and a failed dial stays failed
+    /// even if the cached response replaces it.
     fn note_dials(&mut self, from: PublicKey, failed: Option<&AskError>) {
-        let peer = self.peers.get_mut(&from).expect("who is being asked is known");
-        let is_reached = peer.asking_mut().is_some_and(|asking| asking.is_reached);
+        let peer = self.peers.get_mut(&from).expect("the peer is known");
+        let is_reached = peer.in_flight_mut().is_some_and(|in_flight| in_flight.is_reached);
         match failed {
             None => peer.report.dialled = Box::default(),
             Some(error) if !is_reached => peer.not_reached(error.kind),
@@ -72,22 +73,22 @@ impl CrawlState {
         }
     }
 
-    /// Takes in what an answer named, and what it counted.
+    /// Replays the entries and counts of a cached response.
     fn recall(&mut self, answer: &Answer, past: &Past, now_unix_secs: u64) -> Vec<CrawlEvent> {
-        let peer = self.peers.get_mut(&answer.peer).expect("who is being asked is known");
+        let peer = self.peers.get_mut(&answer.peer).expect("the peer is known");
         peer.report.route = peer.report.route.or(answer.route);
         for (reason, n) in &answer.rejected {
             let counted = peer.report.rejected.entry(*reason).or_default();
             *counted = (*counted).max(*n);
         }
-        // Who failed now may have told less than it did then, and that was counted then.
-        let before = peer.asking_mut().map_or(0, |asking| asking.told.n_others);
+        // The cached count already includes the entries of the failed, partial response.
+        let before = peer.in_flight_mut().map_or(0, |in_flight| in_flight.told.n_others);
         peer.told();
         peer.count_others(answer.n_left_out.saturating_sub(before));
-        if let Some(asking) = peer.asking_mut() {
-            asking.keeping = None;
+        if let Some(in_flight) = peer.in_flight_mut() {
+            in_flight.recording = None;
         }
-        self.is_over |= answer.n_left_out > 0;
+        self.has_overflowed |= answer.n_left_out > 0;
         let elapsed = Duration::from_secs(now_unix_secs.saturating_sub(answer.at_unix_secs));
         let mut events = Vec::new();
         for named in &answer.named {
@@ -118,7 +119,7 @@ impl CrawlState {
         let known = self.peers.get(&id);
         let held =
             known.and_then(|known| Some((known.number, known.report.announcement.as_ref()?)));
-        // Nothing needs to be checked to hear again what is known; and most of an answer is.
+        // Most entries are already held, and need no verification.
         if let Some((number, held)) = held
             && held.seq >= announcement.seq
         {
@@ -126,29 +127,29 @@ impl CrawlState {
             self.name(id, from, claims);
             return broken.unwrap_or_default();
         }
-        // However long ago it was, it was heard in time; but not in the future.
+        // Expiry does not apply to cached entries, but a future timestamp is still rejected.
         let heard = now_unix_secs.min(announcement.timestamp_secs);
-        let gate = Gate { network_tags: self.network_tags.clone(), now_unix_secs: heard };
-        let believed = gate.admit(Ok(&item(announcement, claims)));
-        believed
-            .and_then(|entry| self.believe(from, Candidate::Unchecked(entry)))
+        let validator = Validator { network_tags: self.network_tags.clone(), now_unix_secs: heard };
+        let accepted = validator.admit(Ok(&item(announcement, claims)));
+        accepted
+            .and_then(|entry| self.accept(from, Candidate::Unchecked(entry)))
             .unwrap_or_default()
     }
 
-    /// Whether the answer of `from`, which is being asked, named `id` before, in whichever attempt.
+    /// Returns whether any attempt of the request in flight to `from` has listed `id`.
     fn was_named(&mut self, from: PublicKey, id: PublicKey) -> bool {
         let number = match self.own_id == Some(id) {
             true => Some(OWN_NUMBER),
             false => self.peers.get(&id).map(|peer| peer.number),
         };
-        let asking = self.peers.get_mut(&from).and_then(|peer| peer.asking_mut());
-        number.zip(asking).is_some_and(|(number, asking)| {
-            asking.told.named.contains(number) || asking.named_before.contains(number)
+        let in_flight = self.peers.get_mut(&from).and_then(|peer| peer.in_flight_mut());
+        number.zip(in_flight).is_some_and(|(number, in_flight)| {
+            in_flight.told.named.contains(number) || in_flight.named_before.contains(number)
         })
     }
 
-    /// Adds to the answer of `from` that it named `id`, if it is kept, there is room, and no attempt before
-    /// named it too.
+    /// Adds `id` to the recording for `from`, unless an earlier attempt listed it. Drops the
+    /// recording if there is no room.
     pub(super) fn keep_named(
         &mut self,
         from: PublicKey,
@@ -156,20 +157,26 @@ impl CrawlState {
         number: Number,
         claims: Claims,
     ) {
-        let asking = self.peers.get_mut(&from).and_then(|peer| peer.asking_mut());
-        let Some(asking) = asking.filter(|it| !it.named_before.contains(number)) else { return };
-        let Some(keeping) = &mut asking.keeping else { return };
+        let in_flight = self.peers.get_mut(&from).and_then(|peer| peer.in_flight_mut());
+        let Some(in_flight) = in_flight.filter(|it| !it.named_before.contains(number)) else {
+            return;
+        };
+        let Some(recording) = &mut in_flight.recording else { return };
         if self.room_for_named == 0 {
-            asking.keeping = None;
+            in_flight.recording = None;
             return;
         }
         self.room_for_named -= 1;
-        keeping.named.push(Named { peer: id, age: claims.age, verified_age: claims.verified_age });
+        recording.named.push(Named {
+            peer: id,
+            age: claims.age,
+            verified_age: claims.verified_age,
+        });
     }
 
-    /// Keeps an answer that has ended.
-    pub(super) fn keep_answer(&mut self, peer: PublicKey, keeping: Option<Keeping>) {
-        let Some(Keeping { at_unix_secs, named }) = keeping else { return };
+    /// Stores the recording of a finished response.
+    pub(super) fn keep_answer(&mut self, peer: PublicKey, recording: Option<Recording>) {
+        let Some(Recording { at_unix_secs, named }) = recording else { return };
         let known = &self.peers[&peer].report;
         let Some(told) = known.told else { return };
         let n_others = named.iter().filter(|named| named.peer != peer).count() as u64;
@@ -185,14 +192,14 @@ impl CrawlState {
     }
 }
 
-/// An entry as a peer would have sent it.
+/// Encodes an entry as a peer would have sent it.
 fn item(announcement: &SignedAnnouncement, claims: Claims) -> Vec<u8> {
     let Claims { age, verified_age } = claims;
     let announcement = Cow::Borrowed(announcement);
     PeerEntry { announcement, age, source: Source::Gossip, verified_age }.encode()
 }
 
-/// Nobody has answered anew.
+/// Turns `Answered` into `Recalled`.
 fn as_recalled(event: CrawlEvent) -> CrawlEvent {
     match event {
         CrawlEvent::Answered { peer, n_entries } => CrawlEvent::Recalled { peer, n_entries },

@@ -1,6 +1,6 @@
-//! iroh's connections as irpc takes them.
+//! An irpc transport over iroh connections.
 //!
-//! The crate `irpc-iroh` has the same, but switches on all that iroh does by itself, for the whole program that asks.
+//! `irpc-iroh` has an equivalent, but would enable iroh's default features for the whole program.
 
 use std::{fmt, future::ready};
 
@@ -8,10 +8,10 @@ use futures::{FutureExt, future::BoxFuture};
 use iroh::endpoint::{Connection, ConnectionState, RecvStream, SendStream};
 use irpc::{RequestError, rpc::RemoteConnection};
 
-/// A connection that questions go over.
-pub(super) struct Carrier<S: ConnectionState>(pub(super) Connection<S>);
+/// An iroh connection as an irpc [`RemoteConnection`].
+pub(super) struct IrpcConnection<S: ConnectionState>(pub(super) Connection<S>);
 
-impl<S> RemoteConnection for Carrier<S>
+impl<S> RemoteConnection for IrpcConnection<S>
 where
     S: ConnectionState + Send + Sync + 'static,
     Connection<S>: Clone + Send + Sync,
@@ -25,14 +25,14 @@ where
         async move { Ok(connection.open_bi().await?) }.boxed()
     }
 
-    /// Whoever asks early looks by themselves.
+    /// Returns `false`: callers that use 0-RTT check for rejection themselves.
     fn zero_rtt_rejected(&self) -> BoxFuture<'static, bool> {
         ready(false).boxed()
     }
 }
 
-impl<S: ConnectionState> fmt::Debug for Carrier<S> {
+impl<S: ConnectionState> fmt::Debug for IrpcConnection<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Carrier")
+        f.write_str("IrpcConnection")
     }
 }

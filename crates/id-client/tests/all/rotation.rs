@@ -1,4 +1,4 @@
-//! A crawl through endpoints that take turns.
+//! Crawls with endpoint rotation.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use id_client::{
 
 const TWO: NonZeroU32 = NonZeroU32::new(2).unwrap();
 
-/// A line of servers, each of which knows the next.
+/// Starts a line of servers, each of which lists the next.
 async fn line(n: usize) -> Vec<Server> {
     let mut servers = Vec::new();
     for _ in 0..n {
@@ -29,7 +29,7 @@ async fn line(n: usize) -> Vec<Server> {
     servers
 }
 
-/// How many of a line answer a crawl through `endpoints`.
+/// Crawls the servers through `endpoints`, and returns the number that responded.
 async fn n_answers(endpoints: &Arc<Endpoints>, servers: &[Server]) -> usize {
     let limits = Limits {
         max_depth: Depth::Unlimited,
@@ -42,7 +42,7 @@ async fn n_answers(endpoints: &Arc<Endpoints>, servers: &[Server]) -> usize {
 }
 
 #[tokio::test]
-async fn each_endpoint_asks_its_share_and_those_that_were_bound_are_closed() {
+async fn endpoints_rotate_and_close() {
     let servers = line(7).await;
     let bound = Arc::new(Mutex::new(Vec::<Endpoint>::new()));
     let first = bind(None).await;
@@ -73,7 +73,7 @@ async fn each_endpoint_asks_its_share_and_those_that_were_bound_are_closed() {
 }
 
 #[tokio::test]
-async fn where_none_can_be_bound_the_endpoint_in_use_goes_on() {
+async fn bind_failure_keeps_current_endpoint() {
     let servers = line(5).await;
     let first = bind(None).await;
     let taken = first.bound_sockets()[0];

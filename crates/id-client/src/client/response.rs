@@ -1,5 +1,4 @@
-//! The answer to a question, as it comes from a stream: read within bounds, and believed only where it
-//! can be checked.
+//! Bounded reading and validation of responses.
 
 use std::marker::PhantomData;
 
@@ -16,28 +15,30 @@ use crate::{
     frame::read_frame,
 };
 
-/// Who a peer says it is; its signature and its id are checked.
+/// A peer's response to `Whoami`, with its id and signature verified.
 #[derive(Debug, Clone)]
 pub struct Whoami {
-    /// Numbers of [`id_proto::version::ProtocolVersion`] that the peer speaks.
+    /// The [`id_proto::version::ProtocolVersion`] numbers that the peer supports.
     pub protocol_versions: Vec<u16>,
-    /// What it tells members of its network; `None` if it is private and we are no member.
+    /// The peer's description of itself; `None` if its network is private and the client is not a
+    /// member.
     pub about: Option<About<SignedAnnouncement>>,
 }
 
-/// The responses to one request.
+/// A reader for the responses to one request.
 #[derive(Debug)]
-pub(crate) struct Answer<R> {
+pub(crate) struct ResponseReader<R> {
     recv: R,
     stage: Stage,
 }
 
-impl<R: AsyncRead + Unpin> Answer<R> {
+impl<R: AsyncRead + Unpin> ResponseReader<R> {
     pub(crate) fn new(recv: R) -> Self {
-        Self { recv, stage: Stage::Asking }
+        Self { recv, stage: Stage::InFlight }
     }
 
-    /// The next response; `None` at the end. An error response is an error.
+    /// Reads the next response, or `None` at the end of the stream. An error response becomes
+    /// `Err`.
     async fn next(&mut self) -> Result<Option<RpcResponse>, AskError> {
         let frame = read_frame(&mut self.recv, MAX_RESPONSE_LEN).await;
         let Some(bytes) = frame.map_err(|error| failure::of_frame(&error, self.stage))? else {
@@ -54,31 +55,31 @@ impl<R: AsyncRead + Unpin> Answer<R> {
         self.next().await?.ok_or_else(ended_early)
     }
 
-    /// Who `remote` says it is.
+    /// Reads the response to `Whoami`, which must describe `remote`.
     pub(crate) async fn whoami(self, remote: PublicKey) -> Result<Whoami, AskError> {
         match self.only().await? {
             RpcResponse::Whoami(response) => check_whoami(response, remote),
-            _ => Err(other_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
-    /// How the peer is doing.
+    /// Reads the response to `Status`.
     pub(crate) async fn status(self) -> Result<StatusReport, AskError> {
         match self.only().await? {
             RpcResponse::Status(report) => Ok(StatusReport::decode(&report)?),
-            _ => Err(other_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
-    /// Who brought the peers that the peer knows.
+    /// Reads the response to `Introducers`.
     pub(crate) async fn introducers(self) -> Result<IntroducersReport, AskError> {
         match self.only().await? {
             RpcResponse::Introducers(report) => Ok(IntroducersReport::decode(&report)?),
-            _ => Err(other_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
-    /// What the peer knows of `node_id`, whose announcement is for one of the networks of `network_tags`.
+    /// Reads the response to `Explain`, which must be about `node_id` in one of `network_tags`.
     pub(crate) async fn explanation(
         self,
         node_id: PublicKey,
@@ -86,40 +87,40 @@ impl<R: AsyncRead + Unpin> Answer<R> {
     ) -> Result<Explanation<SignedAnnouncement>, AskError> {
         match self.only().await? {
             RpcResponse::Explanation(bytes) => check_explanation(&bytes, node_id, network_tags),
-            _ => Err(other_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
-    /// What the peer made of the `n_handed` announcements that it was handed.
+    /// Reads the response to a `Discover` with `n_handed` announcements.
     pub(crate) async fn discovered(self, n_handed: u64) -> Result<DiscoverReport, AskError> {
         match self.only().await? {
             RpcResponse::Discovered(report) => check_discovered(&report, n_handed),
-            _ => Err(other_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 }
 
-impl<R: AsyncRead + Unpin> Answer<R> {
-    /// The blob that was asked for by `key`.
+impl<R: AsyncRead + Unpin> ResponseReader<R> {
+    /// Reads the response to `Get`, which must match `key`.
     pub(crate) async fn blob(self, key: &BlobKey) -> Result<NamedBlob, AskError> {
         match self.only().await? {
             RpcResponse::Blob(bytes) => check_blob(&bytes, key),
-            _ => Err(other_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 
-    /// What became of a name.
+    /// Reads the response to `Put`, `Delete`, `Rename` or `Copy`.
     pub(crate) async fn change(self) -> Result<NameChange, AskError> {
         match self.only().await? {
             RpcResponse::Changed(bytes) => Ok(NameChange::decode(&bytes)?),
-            _ => Err(other_answer()),
+            _ => Err(unexpected_response()),
         }
     }
 }
 
-/// A page of a listing: of peers, or of names.
+/// A page of peers or of names.
 pub(crate) trait Page: Default + Sized {
-    /// The page in a response, if that is what it is.
+    /// Returns the page if the response is of this type.
     fn of(response: RpcResponse) -> Option<Self>;
     fn more(&self) -> bool;
     fn items(&self) -> impl Iterator<Item = Result<&[u8], DecodeError>>;
@@ -154,52 +155,50 @@ macro_rules! page {
 page!(PeersPage, Peers);
 page!(BlobsPage, Blobs);
 
-/// The pages of a listing, and what is still to come.
+/// A reader for a paged response.
 #[derive(Debug)]
 pub(crate) struct Pages<R, P> {
-    answer: Answer<R>,
+    response: ResponseReader<R>,
     rest: Rest,
     page: PhantomData<fn() -> P>,
 }
 
-/// What of an answer is still to come.
+/// The unread part of a paged response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rest {
-    /// Pages, with so many entries at most.
+    /// More pages follow, with at most this many entries.
     Wanted(usize),
-    /// Nothing: the last page was read.
+    /// The last page was read.
     Nothing,
-    /// More than was asked for. What was asked for has been handed out.
+    /// The peer exceeded the entry limit. The entries within the limit were returned.
     TooMuch,
 }
 
 impl<R: AsyncRead + Unpin, P: Page> Pages<R, P> {
-    pub(crate) fn new(answer: Answer<R>, max_entries: u32) -> Self {
-        Self { answer, rest: Rest::Wanted(max_entries as usize), page: PhantomData }
+    pub(crate) fn new(response: ResponseReader<R>, max_entries: u32) -> Self {
+        Self { response, rest: Rest::Wanted(max_entries as usize), page: PhantomData }
     }
 
-    /// The next page; `None` behind the last.
+    /// Reads the next page, or `None` after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<P>, AskError> {
         let n_left = match self.rest {
             Rest::Nothing => return Ok(None),
             Rest::TooMuch => return Err(too_many_entries()),
             Rest::Wanted(n) => n,
         };
-        let response = self.answer.next().await?.ok_or_else(ended_early)?;
-        let page = P::of(response).ok_or_else(other_answer)?;
+        let response = self.response.next().await?.ok_or_else(ended_early)?;
+        let page = P::of(response).ok_or_else(unexpected_response)?;
         let (page, rest) = take(page, n_left)?;
         self.rest = rest;
         Ok(Some(page))
     }
 }
 
-/// Takes of `page` what was asked for, and says what is to follow. Every page but the last must hold
-/// something, so that there are never more pages than entries were asked for, and one.
+/// Truncates `page` to `n_left` entries, and returns the state after it. Only the last page may be
+/// empty, so the entry limit also bounds the number of pages.
 fn take<P: Page>(page: P, n_left: usize) -> Result<(P, Rest), AskError> {
     match page.items().count() {
-        0 if page.more() => {
-            Err(AskError::new(FailKind::Protocol, "an empty page that isn't the last"))
-        }
+        0 if page.more() => Err(AskError::new(FailKind::Protocol, "empty page before the last")),
         0 => Ok((page, Rest::Nothing)),
         _ if n_left == 0 => Err(too_many_entries()),
         n if n > n_left => Ok((cut(&page, n_left), Rest::TooMuch)),
@@ -209,10 +208,10 @@ fn take<P: Page>(page: P, n_left: usize) -> Result<(P, Rest), AskError> {
 }
 
 fn too_many_entries() -> AskError {
-    AskError::new(FailKind::TooLarge, "the peer named more than it was asked for")
+    AskError::new(FailKind::TooLarge, "the peer sent more entries than requested")
 }
 
-/// The first `n` entries of `page`, as a last page.
+/// Returns the first `n` entries of `page` as a last page.
 fn cut<P: Page>(page: &P, n: usize) -> P {
     let mut kept = P::default();
     for item in page.items().take(n).flatten() {
@@ -231,7 +230,7 @@ fn check_about(bytes: &[u8], remote: PublicKey) -> Result<About<SignedAnnounceme
     let about = About::<UnverifiedAnnouncement>::decode(bytes)?;
     let author = about.announcement.claimed().node_id;
     if about.node_id != remote || author != remote {
-        return Err(AskError::new(FailKind::Protocol, "the peer says that it is somebody else"));
+        return Err(AskError::new(FailKind::Protocol, "the response names another node id"));
     }
     let announcement = about.announcement.verify();
     Ok(About {
@@ -251,11 +250,11 @@ fn check_explanation(
 ) -> Result<Explanation<SignedAnnouncement>, AskError> {
     let explanation = Explanation::<UnverifiedAnnouncement>::decode(bytes)?;
     if explanation.node_id != node_id {
-        return Err(AskError::new(FailKind::Protocol, "the answer is about somebody else"));
+        return Err(AskError::new(FailKind::Protocol, "the response is about another peer"));
     }
     let entry = explanation.entry.as_ref();
     if entry.is_some_and(|it| !network_tags.contains(&it.announcement.claimed().network_tag)) {
-        return Err(AskError::new(FailKind::Protocol, "an announcement for another network"));
+        return Err(AskError::new(FailKind::Protocol, "the announcement is for another network"));
     }
     explanation.verify().map_err(|error| AskError::new(FailKind::Protocol, error))
 }
@@ -270,20 +269,20 @@ fn check_discovered(bytes: &[u8], n_handed: u64) -> Result<DiscoverReport, AskEr
 
 fn check_blob(bytes: &[u8], key: &BlobKey) -> Result<NamedBlob, AskError> {
     let blob = NamedBlob::decode(bytes)?;
-    let is_asked_for = match key {
+    let is_requested = match key {
         BlobKey::Name(name) => blob.name == *name,
         BlobKey::Hash(hash) => blob.hash == *hash,
     };
-    if !is_asked_for {
-        return Err(AskError::new(FailKind::Protocol, "the answer is about another blob"));
+    if !is_requested {
+        return Err(AskError::new(FailKind::Protocol, "the response is about another blob"));
     }
     Ok(blob)
 }
 
-fn other_answer() -> AskError {
-    AskError::new(FailKind::Protocol, "the answer is to another question")
+fn unexpected_response() -> AskError {
+    AskError::new(FailKind::Protocol, "unexpected response type")
 }
 
 fn ended_early() -> AskError {
-    AskError::new(FailKind::Lost, "the peer ended its answer early")
+    AskError::new(FailKind::Lost, "the response ended early")
 }

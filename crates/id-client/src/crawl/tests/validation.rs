@@ -1,4 +1,4 @@
-//! What a crawl believes.
+//! Validation of entries and addresses in a crawl.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn reason(lie: Lie) -> RejectReason {
     }
 }
 
-/// Peer `i`'s announcement, changed and signed anew.
+/// Returns the announcement of peer `i`, modified and signed again.
 fn announced(
     network: &MemoryNetwork,
     i: usize,
@@ -40,7 +40,7 @@ fn item(announcement: &SignedAnnouncement) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn each_lie_is_counted_by_its_reason_and_enters_nothing() {
+async fn invalid_entries_are_counted_by_reason() {
     for lie in Lie::ALL {
         let network = MemoryNetwork::star(3).with_lie(1, *lie);
         let report = crawl(&network, unlimited()).await;
@@ -51,10 +51,9 @@ async fn each_lie_is_counted_by_its_reason_and_enters_nothing() {
     }
 }
 
-/// An entry of what is held already isn't decoded whole, and is refused for the same faults.
+/// The fast path for duplicates must reject the same faults as full decoding.
 #[tokio::test]
-async fn an_entry_that_names_a_teller_who_can_not_be_is_malformed_also_if_its_announcement_is_held()
-{
+async fn duplicate_with_invalid_source_is_malformed() {
     let network = MemoryNetwork::star(3);
     let told_by = |teller: [u8; 32]| {
         let valid = memory::secret_key(78).public();
@@ -74,7 +73,7 @@ async fn an_entry_that_names_a_teller_who_can_not_be_is_malformed_also_if_its_an
 }
 
 #[tokio::test]
-async fn one_bad_entry_spoils_no_other() {
+async fn invalid_entry_does_not_affect_others() {
     let network = Lie::ALL.iter().fold(MemoryNetwork::line(1), |net, lie| net.with_lie(0, *lie));
     let stranger = memory::secret_key(77);
     let honest = PeerAnnouncement {
@@ -88,7 +87,7 @@ async fn one_bad_entry_spoils_no_other() {
 }
 
 #[tokio::test]
-async fn the_newest_of_contradicting_announcements_holds_in_whatever_order() {
+async fn newest_announcement_wins_in_any_order() {
     let network = MemoryNetwork::new(4, [(0, 1), (0, 2), (0, 3)]);
     let newer = announced(&network, 3, |a| {
         a.seq += 1;
@@ -108,7 +107,7 @@ async fn the_newest_of_contradicting_announcements_holds_in_whatever_order() {
 }
 
 #[tokio::test]
-async fn a_newer_announcement_that_is_forged_changes_nothing() {
+async fn forged_newer_announcement_is_ignored() {
     let network = MemoryNetwork::new(3, [(0, 1), (0, 2)]);
     let newer = announced(&network, 2, |a| {
         a.seq += 1;
@@ -123,7 +122,7 @@ async fn a_newer_announcement_that_is_forged_changes_nothing() {
 }
 
 #[tokio::test]
-async fn an_altered_entry_of_a_peer_that_is_known_is_counted_too() {
+async fn altered_entry_of_known_peer_is_counted() {
     let network = MemoryNetwork::new(3, [(0, 1), (0, 2)]);
     let mut altered = network.announcement(2).statement().clone();
     altered.agent = "altered".into();
@@ -138,7 +137,7 @@ async fn an_altered_entry_of_a_peer_that_is_known_is_counted_too() {
 }
 
 #[tokio::test]
-async fn of_two_announcements_with_one_number_the_first_stays() {
+async fn first_announcement_wins_at_equal_seq() {
     let network = MemoryNetwork::new(3, [(0, 1), (0, 2)]);
     let twin = announced(&network, 2, |a| a.name = Some("twin".into()));
     let network = network.with_item(1, item(&twin)).with(2, Behaviour::Refuses);
@@ -147,7 +146,7 @@ async fn of_two_announcements_with_one_number_the_first_stays() {
 }
 
 #[tokio::test]
-async fn the_smallest_age_holds() {
+async fn smallest_age_wins() {
     let network = MemoryNetwork::new(3, [(0, 1), (0, 2)]).with(2, Behaviour::Refuses);
     let mut entry = memory::entry(network.announcement(2), Source::Gossip);
     entry.age = Duration::from_millis(20);
@@ -156,7 +155,7 @@ async fn the_smallest_age_holds() {
 }
 
 #[tokio::test]
-async fn a_clock_a_little_ahead_and_one_a_little_behind_are_believed() {
+async fn small_clock_skew_is_accepted() {
     let network = MemoryNetwork::line(1);
     for shift in [-300_i64, 290] {
         let stranger = memory::secret_key(78);
@@ -170,7 +169,7 @@ async fn a_clock_a_little_ahead_and_one_a_little_behind_are_believed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_peer_told_before_it_hung_up_stays() {
+async fn entries_survive_disconnect() {
     let network = MemoryNetwork::star(10).with_page_len(3).with(0, Behaviour::HangsUpAfter(2));
     let report = crawl(&network, depth(0.into())).await;
     assert_eq!(known(&network, &report), BTreeSet::from([0, 1, 2, 3, 4, 5]));
@@ -181,7 +180,7 @@ async fn what_a_peer_told_before_it_hung_up_stays() {
 }
 
 #[tokio::test]
-async fn a_table_on_many_pages_is_read_to_the_end() {
+async fn multi_page_table_is_read_completely() {
     let network = MemoryNetwork::star(100).with_page_len(7);
     assert_eq!(crawl(&network, depth(0.into())).await.summary().known, 100);
     let network = MemoryNetwork::star(1000);
@@ -189,7 +188,7 @@ async fn a_table_on_many_pages_is_read_to_the_end() {
 }
 
 #[tokio::test]
-async fn a_forger_is_not_heard_out() {
+async fn too_many_forgeries_end_request() {
     let liar = MemoryNetwork::star(3).with_page_len(100);
     let liar = (0..2 * MAX_FORGED).fold(liar, |network, _| network.with_lie(1, Lie::Malformed));
     let report = crawl(&liar, unlimited()).await;
@@ -201,7 +200,7 @@ async fn a_forger_is_not_heard_out() {
     assert_eq!(report.summary().answered, 2);
 }
 
-/// A star around peer 0, which also names somebody who announces these addresses, and nobody else.
+/// Returns a star whose centre, peer 0, also lists one peer with these addresses.
 fn naming(addrs: &[&str]) -> (MemoryNetwork, PublicKey) {
     let network = MemoryNetwork::star(2);
     let stranger = memory::secret_key(77);
@@ -220,7 +219,7 @@ fn status_of(report: &CrawlReport, id: PublicKey) -> PeerStatus {
 }
 
 #[tokio::test]
-async fn a_peer_with_forbidden_addresses_only_has_failed_undialled() {
+async fn forbidden_addresses_fail_without_dial() {
     let public = AddressPolicy::new(&Network::public());
     for addr in ["10.0.0.1:1", "169.254.169.254:80", "[fe80::1]:1", "[::ffff:192.168.0.1]:1"] {
         let (network, stranger) = naming(&[addr]);
@@ -250,7 +249,7 @@ async fn a_peer_with_forbidden_addresses_only_has_failed_undialled() {
 }
 
 #[tokio::test]
-async fn a_peer_is_dialled_where_it_may_be_and_an_operator_decides_where() {
+async fn policy_filters_dialled_addresses() {
     let public = AddressPolicy::new(&Network::public());
     let (network, stranger) = naming(&["10.0.0.1:1", "1.1.1.1:1"]);
     crawler(&network, &[0], unlimited()).address_policy(public.clone()).start().run().await;
@@ -263,7 +262,7 @@ async fn a_peer_is_dialled_where_it_may_be_and_an_operator_decides_where() {
 }
 
 #[tokio::test]
-async fn a_stranger_cant_open_a_place_for_others() {
+async fn non_seed_cannot_open_scope() {
     let public = AddressPolicy::new(&Network::public());
     let (network, stranger) = naming(&["10.0.0.1:1", "1.1.1.1:1"]);
     let other = memory::secret_key(78);
@@ -279,13 +278,13 @@ async fn a_stranger_cant_open_a_place_for_others() {
     assert!(!network.asked().contains(&other.public()));
 }
 
-/// Addresses of a peer by what became of them.
+/// Returns a peer's addresses and their dial outcomes.
 fn dialled(peer: &CrawledPeer) -> Vec<(String, DialOutcome)> {
     peer.dialled.iter().map(|it| (it.addr.to_string(), it.outcome)).collect()
 }
 
 #[tokio::test]
-async fn addresses_that_may_not_be_dialled_are_told_apart_from_those_that_failed() {
+async fn forbidden_and_failed_addresses_are_distinguished() {
     let public = AddressPolicy::new(&Network::public());
     let (network, stranger) = naming(&["10.0.0.1:1", "1.1.1.1:1"]);
     let crawler = crawler(&network, &[0], unlimited()).address_policy(public);
@@ -301,7 +300,7 @@ async fn addresses_that_may_not_be_dialled_are_told_apart_from_those_that_failed
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_failed_says_whether_it_was_reached_the_last_time() {
+async fn fail_stage_reflects_last_attempt() {
     use Behaviour::{DiesAfter, HangsUpAfter, Mute, Refuses, Silent};
     let (connect, query) = (Some(FailStage::Connect), Some(FailStage::Query));
     let cases = [
@@ -321,7 +320,7 @@ async fn who_failed_says_whether_it_was_reached_the_last_time() {
 }
 
 #[tokio::test]
-async fn who_is_not_asked_is_not_dialled() {
+async fn unqueried_peer_has_no_dials() {
     let network = MemoryNetwork::line(2);
     let report = crawl(&network, depth(0.into())).await;
     assert!(peer(&network, &report, 1).dialled.is_empty());

@@ -1,4 +1,4 @@
-//! Who is asked again.
+//! Retries after transient failures.
 
 use std::time::Duration;
 
@@ -17,13 +17,13 @@ fn kind(peer: &CrawledPeer) -> Option<FailKind> {
     }
 }
 
-/// How often each peer was asked.
+/// Returns the number of requests to peer `i`.
 fn times(network: &MemoryNetwork, i: usize) -> usize {
     network.asked().iter().filter(|id| **id == network.id(i)).count()
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_busy_or_lost_answers_the_second_time_and_all_is_found() {
+async fn retry_recovers_busy_and_lost_peers() {
     for shaky in [Behaviour::BusyOnce, Behaviour::HangsUpOnceAfter(0)] {
         let network = MemoryNetwork::line(5).with(2, shaky);
         let report = crawl(&network, unlimited()).await;
@@ -34,7 +34,7 @@ async fn who_was_busy_or_lost_answers_the_second_time_and_all_is_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_fails_twice_has_failed_and_is_not_asked_a_third_time() {
+async fn second_failure_is_final() {
     let network = MemoryNetwork::line(3).with(1, Behaviour::HangsUpAfter(0));
     let report = crawl(&network, unlimited()).await;
     let failed = peer(&network, &report, 1);
@@ -44,7 +44,7 @@ async fn who_fails_twice_has_failed_and_is_not_asked_a_third_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_that_does_not_pass_is_not_tried_again() {
+async fn permanent_failure_is_not_retried() {
     let network = MemoryNetwork::star(5)
         .with(1, Behaviour::Refuses)
         .with(2, Behaviour::Silent)
@@ -57,7 +57,7 @@ async fn failure_that_does_not_pass_is_not_tried_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_asked_again_comes_after_everybody_else() {
+async fn retries_run_last() {
     let network = MemoryNetwork::star(50).with_page_len(2);
     let network = (1..5).fold(network, |network, i| network.with(i, Behaviour::BusyOnce));
     let limits = Limits { concurrency: n(1), ..unlimited() };
@@ -69,7 +69,7 @@ async fn who_is_asked_again_comes_after_everybody_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_asked_again_is_left_alone_for_a_second_and_holds_up_nobody() {
+async fn retry_delay_does_not_block_others() {
     let network = MemoryNetwork::line(20).with(0, Behaviour::BusyOnce);
     let seeds = [0, 1];
     let mut crawl = crawler(&network, &seeds, Limits { concurrency: n(1), ..unlimited() }).start();
@@ -85,7 +85,7 @@ async fn who_is_asked_again_is_left_alone_for_a_second_and_holds_up_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_first_attempt_gave_stays_and_counts_once() {
+async fn first_attempt_entries_count_once() {
     let edges: Edges = (1..8).map(|i| (0, i)).chain([(1, 2)]).collect();
     let network = || {
         let network = MemoryNetwork::new(8, edges.clone()).with_page_len(2);
@@ -125,7 +125,7 @@ async fn what_the_first_attempt_gave_stays_and_counts_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_names_somebody_twice_the_second_time_breaks_the_protocol() {
+async fn duplicate_entry_in_retry_is_protocol_error() {
     let network = MemoryNetwork::line(3);
     let named_twice = memory::entry(network.announcement(1), id_proto::Source::Gossip).encode();
     let network = network.with_item(0, named_twice).with_page_len(1);
@@ -136,7 +136,7 @@ async fn whoever_names_somebody_twice_the_second_time_breaks_the_protocol() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn end_of_the_crawl_comes_before_the_second_attempt() {
+async fn crawl_timeout_cancels_pending_retry() {
     let network = MemoryNetwork::star(5).with(1, Behaviour::BusyOnce).with(2, Behaviour::Silent);
     let limits = Limits { timeout: Duration::from_millis(900), ..unlimited() };
     let report = crawl(&network, limits).await;
@@ -146,7 +146,7 @@ async fn end_of_the_crawl_comes_before_the_second_attempt() {
 }
 
 #[tokio::test]
-async fn who_is_put_off_when_the_crawl_is_interrupted_has_failed_as_it_did() {
+async fn interrupt_keeps_error_of_queued_retry() {
     let network = MemoryNetwork::star(5).with(1, Behaviour::BusyOnce).with(2, Behaviour::Mute);
     let limits = Limits { concurrency: n(1), ..unlimited() };
     let mut crawl = crawler(&network, &[1, 2, 0], limits).start();
@@ -158,9 +158,9 @@ async fn who_is_put_off_when_the_crawl_is_interrupted_has_failed_as_it_did() {
     assert_eq!(kind(peer(&network, &report, 1)), Some(FailKind::Busy));
 }
 
-/// Everybody who can be reached hangs up: so many are put off, and no more.
+/// Every reachable peer disconnects.
 #[tokio::test(start_paused = true)]
-async fn so_many_are_put_off_and_no_more() {
+async fn retry_queue_is_bounded() {
     let n_peers = MAX_PUT_OFF + 500;
     let network = MemoryNetwork::new(n_peers, []);
     let network = (0..n_peers).fold(network, |network, i| network.with(i, Behaviour::BusyOnce));
@@ -171,9 +171,9 @@ async fn so_many_are_put_off_and_no_more() {
     assert_eq!((summary.answered, summary.failed), (MAX_PUT_OFF, 500));
 }
 
-/// Two fifths are gone, and dials to them end in a time-out: they cost no second one.
+/// Dials to 40 % of the peers time out.
 #[tokio::test(start_paused = true)]
-async fn those_who_are_gone_make_no_crawl_longer_by_a_second_attempt() {
+async fn dial_timeout_is_not_retried() {
     let network = MemoryNetwork::star(200).with(1, Behaviour::BusyOnce);
     let network = (2..82).fold(network, |network, i| network.with(i, Behaviour::Silent));
     let limits = unlimited();
@@ -183,9 +183,9 @@ async fn those_who_are_gone_make_no_crawl_longer_by_a_second_attempt() {
     assert!(report.duration <= most, "{:?}", report.duration);
 }
 
-/// It was there, and is gone when it is asked again: the end of the crawl doesn't wait for it for long.
+/// The peer dies between the two attempts.
 #[tokio::test(start_paused = true)]
-async fn who_has_died_since_costs_two_seconds_and_not_a_whole_time_out() {
+async fn retry_uses_short_connect_timeout() {
     let network = MemoryNetwork::star(5).with(1, Behaviour::DiesAfter(1));
     let report = crawl(&network, unlimited()).await;
     let dead = peer(&network, &report, 1);

@@ -1,4 +1,4 @@
-//! What a crawl knows of one peer.
+//! A crawl's state for one peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,18 @@ use crate::{
     address_policy::AddressPolicy,
     crawl::{
         dialled::{DialOutcome, Dialled, FailStage},
-        frontier::{Number, Turn},
-        past::Keeping,
+        frontier::{Number, Position},
+        past::Recording,
         report::{Alone, CrawledPeer, MAX_VIA, PeerStatus, RejectReason, Told},
     },
     entry::{Candidate, Claims},
     error::{AskError, FailKind},
 };
 
-/// What is known of a peer.
+/// A known peer.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
-    /// What is said of it in the end. How it ended isn't known before, nor what became of those whom it alone named.
+    /// The peer's report entry. Its status and `alone` counts are filled in at the end.
     pub(super) report: CrawledPeer,
     pub(super) number: Number,
     pub(super) seed_addrs: BTreeSet<TransportAddr>,
@@ -31,72 +31,71 @@ pub(super) struct Peer {
 
 #[derive(Debug, Clone)]
 pub(super) enum Progress {
-    /// Known. Waits for its turn, if its depth is to be asked.
-    Known(Option<Turn>),
-    /// Being asked.
-    Asking(Box<Asking>),
-    /// Failed, and waits to be asked again.
-    PutOff(Box<Asking>),
+    /// Not yet queried. Has a queue position if it is within the depth limit.
+    Known(Option<Position>),
+    /// A request is in flight.
+    InFlight(Box<InFlight>),
+    /// Queued for a retry.
+    PutOff(Box<InFlight>),
     /// Answered or failed.
     Ended { is_cut_short: bool },
 }
 
-/// An answer so far.
+/// The state of a request, across attempts.
 #[derive(Debug, Clone)]
-pub(super) struct Asking {
-    pub(super) turn: Turn,
-    /// Whether it is waited for besides those that are asked.
+pub(super) struct InFlight {
+    pub(super) position: Position,
+    /// Whether the request has freed its concurrency slot.
     pub(super) is_parked: bool,
-    /// Whether this attempt reached it.
+    /// Whether this attempt has connected.
     pub(super) is_reached: bool,
-    /// What this attempt has brought.
-    pub(super) told: Telling,
-    /// Whom the attempt before named.
+    /// The counts of this attempt.
+    pub(super) told: AttemptCounts,
+    /// The peers listed by the previous attempt.
     pub(super) named_before: Numbers,
-    /// Whom both named, as far as that is kept, and how many seconds ago it had heard of each.
+    /// The recorded edges of all attempts: the listed peer, and the entry's age in seconds.
     pub(super) ages_secs: Vec<(Number, u32)>,
-    /// Why the attempt before failed.
+    /// The error of the previous attempt.
     pub(super) failure: Option<AskError>,
-    /// The answer, if it is kept and there is room for it.
-    pub(super) keeping: Option<Keeping>,
+    /// The recording of the response, if enabled and there is room.
+    pub(super) recording: Option<Recording>,
 }
 
-impl Asking {
-    /// The first attempt, at `turn`.
-    pub(super) fn new(turn: Turn, keeping: Option<Keeping>) -> Self {
+impl InFlight {
+    /// Creates the state for a first attempt.
+    pub(super) fn new(position: Position, recording: Option<Recording>) -> Self {
         Self {
-            turn,
+            position,
             is_parked: false,
             is_reached: false,
-            told: Telling::default(),
+            told: AttemptCounts::default(),
             named_before: Numbers::default(),
             ages_secs: Vec::new(),
             failure: None,
-            keeping,
+            recording,
         }
     }
 }
 
-/// What one attempt at an answer has brought.
+/// The counts of one attempt.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Telling {
-    /// How many entries were believed.
+pub(super) struct AttemptCounts {
+    /// Number of accepted entries.
     pub(super) n_entries: usize,
-    /// Whom they are about.
+    /// The peers of the accepted entries.
     pub(super) named: Numbers,
-    /// How many others it named, those for whom there was no room included.
+    /// Number of other peers listed, including those dropped for lack of room.
     pub(super) n_others: u64,
-    /// Entries that were not believed, by reason.
+    /// Number of rejected entries, by reason.
     pub(super) rejected: BTreeMap<RejectReason, u64>,
 }
 
-/// A set of numbers of peers: a bit for each peer of the crawl, because every answer may name them
-/// all.
+/// A bit set of peer numbers. Dense, because every response may list all peers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Numbers(Vec<u64>);
 
 impl Numbers {
-    /// Adds `number`; `false` if it was in already.
+    /// Adds `number`, and returns whether it was new.
     pub(super) fn insert(&mut self, number: Number) -> bool {
         let (word, bit) = ((number / u64::BITS) as usize, 1 << (number % u64::BITS));
         if self.0.len() <= word {
@@ -119,7 +118,7 @@ impl Numbers {
         word.is_some_and(|word| word >> (number % u64::BITS) & 1 == 1)
     }
 
-    /// From the smallest to the largest.
+    /// Iterates in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = Number> {
         let words = (0..).step_by(u64::BITS as usize).zip(&self.0);
         words.flat_map(|(first, word)| {
@@ -159,25 +158,27 @@ impl Peer {
     }
 
     pub(super) fn is_asking(&self) -> bool {
-        matches!(self.progress, Progress::Asking(_))
+        matches!(self.progress, Progress::InFlight(_))
     }
 
-    pub(super) fn asking_mut(&mut self) -> Option<&mut Asking> {
+    pub(super) fn in_flight_mut(&mut self) -> Option<&mut InFlight> {
         match &mut self.progress {
-            Progress::Asking(asking) => Some(asking),
+            Progress::InFlight(in_flight) => Some(in_flight),
             _ => None,
         }
     }
 
-    /// Notes when its answer was read, if it is kept.
+    /// Updates the recording's timestamp.
     pub(super) fn keep_time(&mut self, now_unix_secs: u64) {
-        if let Some(keeping) = self.asking_mut().and_then(|asking| asking.keeping.as_mut()) {
-            keeping.at_unix_secs = now_unix_secs;
+        if let Some(recording) =
+            self.in_flight_mut().and_then(|in_flight| in_flight.recording.as_mut())
+        {
+            recording.at_unix_secs = now_unix_secs;
         }
     }
 
-    /// Where to dial it. May be nowhere, if the transport can look it up; but `None` if it announces
-    /// addresses, and none of them may be dialled.
+    /// Returns the addresses to dial, or `None` if the policy forbids all announced ones. The
+    /// result is empty if none were announced; the transport then looks the peer up.
     pub(super) fn endpoint_addr(&self, policy: &AddressPolicy) -> Option<EndpointAddr> {
         let announced = self.report.announcement.iter().flat_map(|it| &it.addrs);
         let n_announced = announced.clone().count();
@@ -186,9 +187,9 @@ impl Peer {
         (n_announced == 0 || !addr.is_empty()).then_some(addr)
     }
 
-    /// Whether `entry` says what is held already, or something older: then it changes nothing, and
-    /// its signature needn't be checked.
-    pub(super) fn needs_no_proof_of(&self, entry: &Candidate) -> bool {
+    /// Returns whether `entry` is identical to or older than the held announcement, and so needs no
+    /// verification.
+    pub(super) fn already_has(&self, entry: &Candidate) -> bool {
         let held = self.report.announcement.as_ref();
         held.is_some_and(|held| entry.claimed().seq < held.seq || entry.bytes() == held.bytes())
     }
@@ -205,47 +206,48 @@ impl Peer {
         report.age = [report.age, Some(claims.age)].into_iter().flatten().min();
         let ages = [report.verified_age, claims.verified_age];
         report.verified_age = ages.into_iter().flatten().min();
-        // Keys compare in constant time, as if they were secret, and this is asked for each entry.
+        // `PublicKey` compares in constant time, which is too slow for every entry.
         let is_from = |id: &PublicKey| id.as_bytes() == from.as_bytes();
         let via = &report.via;
         if via.len() < MAX_VIA && !is_from(&report.node_id) && !via.iter().any(is_from) {
-            // Most are named by few; four at once would be the most of what a peer takes here.
+            // Most peers have few introducers, and `Vec`'s minimum capacity of four would dominate
+            // their size.
             report.via.reserve_exact(1);
             report.via.push(from);
         }
     }
 
-    /// What it told, which is something from now on.
+    /// Returns the summary of the peer's response, creating it if needed.
     pub(super) fn told(&mut self) -> &mut Told {
         self.report.told.get_or_insert(Told { n_peers: 0, alone: None })
     }
 
-    /// Counts others whom this attempt named. Whom both attempts named counts once: they are not added up.
+    /// Counts other peers listed by this attempt. The report keeps the maximum over attempts.
     pub(super) fn count_others(&mut self, n: u64) {
-        let Progress::Asking(asking) = &mut self.progress else { return };
-        asking.told.n_others += n;
-        let n_others = asking.told.n_others;
+        let Progress::InFlight(in_flight) = &mut self.progress else { return };
+        in_flight.told.n_others += n;
+        let n_others = in_flight.told.n_others;
         let told = self.told();
         told.n_peers = told.n_peers.max(n_others);
     }
 
-    /// Counts an entry that isn't believed; as often as the attempt that gave most such ones did.
+    /// Counts a rejected entry. The report keeps the maximum over attempts.
     pub(super) fn count_rejected(&mut self, reason: RejectReason) {
-        let Progress::Asking(asking) = &mut self.progress else { return };
-        let n = asking.told.rejected.entry(reason).or_default();
+        let Progress::InFlight(in_flight) = &mut self.progress else { return };
+        let n = in_flight.told.rejected.entry(reason).or_default();
         *n += 1;
         let most = self.report.rejected.entry(reason).or_default();
         *most = (*most).max(*n);
     }
 
-    /// How many entries of this attempt say what nobody could believe.
+    /// Returns the number of malformed or forged entries in this attempt.
     pub(super) fn n_forged(&mut self) -> u64 {
         let forged = [RejectReason::Malformed, RejectReason::BadSignature];
-        let Some(asking) = self.asking_mut() else { return 0 };
-        forged.iter().filter_map(|reason| asking.told.rejected.get(reason)).sum()
+        let Some(in_flight) = self.in_flight_mut() else { return 0 };
+        forged.iter().filter_map(|reason| in_flight.told.rejected.get(reason)).sum()
     }
 
-    /// Counts it among those whom one peer alone named, if it is one of them.
+    /// Adds the peer to its introducer's counts, if it has exactly one introducer.
     pub(super) fn count_alone(&self, by_introducer: &mut BTreeMap<PublicKey, Alone>) {
         if let (1.., [introducer]) = (self.report.depth, &self.report.via[..]) {
             let alone = by_introducer.entry(*introducer).or_default();
@@ -257,7 +259,7 @@ impl Peer {
         }
     }
 
-    /// Notes how it ended. `is_reached` is whether the last attempt reached it.
+    /// Records the outcome. `is_reached` is whether the last attempt connected.
     pub(super) fn end(
         &mut self,
         outcome: Result<(), AskError>,
@@ -268,13 +270,13 @@ impl Peer {
         self.progress = Progress::Ended { is_cut_short };
     }
 
-    /// The peer as a report says it; of those whom it `alone` named what is known by then.
+    /// Converts the peer into its report entry, with the counts for peers that only it listed.
     pub(super) fn into_report(self, alone: Option<Alone>) -> CrawledPeer {
         let mut report = self.report;
-        if let Progress::PutOff(asking) = self.progress
-            && let Some(error) = asking.failure
+        if let Progress::PutOff(in_flight) = self.progress
+            && let Some(error) = in_flight.failure
         {
-            report.end(Err(error), asking.is_reached);
+            report.end(Err(error), in_flight.is_reached);
         }
         if let Some(told) = &mut report.told {
             told.alone = alone;
@@ -292,7 +294,8 @@ impl CrawledPeer {
 }
 
 impl Peer {
-    /// Notes where the peer is dialled now, by `allows`. Seeds are dialled where they were said to be.
+    /// Records the addresses of a new dial, filtered by `allows`. Seed addresses are always
+    /// allowed.
     pub(super) fn dial(&mut self, allows: impl Fn(&TransportAddr) -> bool) {
         let announced =
             self.report.announcement.iter().flat_map(|announcement| &announcement.addrs);
@@ -306,7 +309,7 @@ impl Peer {
         self.report.dialled = dialled.collect();
     }
 
-    /// Notes by which addresses it was reached: also such as were looked up elsewhere.
+    /// Records the connection's paths, including addresses found by lookup.
     pub(super) fn reached_by(&mut self, paths: Vec<TransportAddr>) {
         let mut dialled = std::mem::take(&mut self.report.dialled).into_vec();
         for addr in paths {
@@ -319,7 +322,7 @@ impl Peer {
         self.report.dialled = dialled.into();
     }
 
-    /// Notes that it wasn't reached.
+    /// Marks the dialled addresses as failed.
     pub(super) fn not_reached(&mut self, kind: FailKind) {
         let open = self.report.dialled.iter_mut().filter(|it| it.outcome == DialOutcome::Unknown);
         open.for_each(|dialled| dialled.outcome = DialOutcome::Failed(kind));

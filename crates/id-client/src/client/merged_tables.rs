@@ -1,4 +1,4 @@
-//! The tables that a peer has of several networks, as one answer: they have the same members while their secret is being changed.
+//! Merging of a peer's tables during a secret rotation, when it has one for each accepted secret.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use crate::error::{AskError, FailKind};
 
 type Pages = BoxStream<'static, Result<PeersPage, AskError>>;
 
-/// The pages of `first`, and what the peer tells the `others` beyond that. That it isn't in one of the networks is no error if it is
-/// in another.
+/// Chains the pages of `first` and of the tables requested through `others`, without duplicates.
+/// `NotMember` is an error only if no table yields an entry.
 pub(super) fn tables(first: Pages, others: Vec<Session>, max_entries: u32) -> Pages {
     if others.is_empty() {
         return first;
@@ -26,11 +26,11 @@ pub(super) fn tables(first: Pages, others: Vec<Session>, max_entries: u32) -> Pa
 }
 
 struct Tables {
-    /// The next one last.
+    /// The remaining tables, in reverse order.
     tables: Vec<Pages>,
-    /// Whom a page has named.
+    /// The authors of the entries returned so far.
     named: BTreeSet<[u8; 32]>,
-    /// What to say if no table comes.
+    /// The error to return if no table yields an entry.
     refused: Option<AskError>,
 }
 
@@ -53,12 +53,12 @@ impl Tables {
         }
     }
 
-    /// The page without those whom an earlier one has named: an answer names each once.
+    /// Removes the entries of authors that were already returned.
     fn without_known(&mut self, page: &PeersPage) -> PeersPage {
         let mut rest = PeersPage::default();
         rest.more = page.more;
         for item in page.items() {
-            // What can't be read is for others to judge.
+            // The consumer handles malformed pages.
             let Ok(item) = item else { return page.clone() };
             let author = SealedEntry::decode(item).ok().and_then(|it| it.claimed_author());
             if author.is_none_or(|author| self.named.insert(author)) {

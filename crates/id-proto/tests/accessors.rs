@@ -1,5 +1,4 @@
-//! What a value says of itself: what was put in comes out again, at the edges of the limits too, and
-//! secrets don't.
+//! Accessors, formatting and boundary values of the public types.
 
 use std::time::Duration;
 
@@ -43,22 +42,22 @@ fn leave() -> Leave {
 
 // ---- Statements ----
 
-/// Of any statement, what gates judge it by.
-fn said<T: Statement>(statement: &T) -> (u64, u64, Duration) {
+/// Returns the fields that a receiver validates.
+fn fields<T: Statement>(statement: &T) -> (u64, u64, Duration) {
     (statement.seq(), statement.timestamp_secs(), statement.lifetime())
 }
 
 #[test]
-fn statements_say_their_number_time_and_lifetime() {
+fn statements_expose_seq_timestamp_and_lifetime() {
     let of_announcement = (1_763_632_800_123, 1_763_632_800, Duration::from_secs(120));
-    assert_eq!(said(&announcement()), of_announcement);
-    assert_eq!(said(&leave()), (1_763_632_860_000, 1_763_632_860, LEAVE_LIFETIME));
+    assert_eq!(fields(&announcement()), of_announcement);
+    assert_eq!(fields(&leave()), (1_763_632_860_000, 1_763_632_860, LEAVE_LIFETIME));
     assert_eq!(leave().network_tag(), leave().network_tag);
     assert_eq!(announcement().author(), secret(1).public());
 }
 
 #[test]
-fn an_unverified_statement_keeps_the_bytes_that_it_was_read_from() {
+fn unverified_statement_keeps_original_bytes() {
     let signed = SignedAnnouncement::sign(announcement(), &secret(1)).unwrap();
     let unverified = UnverifiedAnnouncement::decode(signed.bytes()).unwrap();
     assert_eq!(unverified.bytes(), signed.bytes());
@@ -66,14 +65,14 @@ fn an_unverified_statement_keeps_the_bytes_that_it_was_read_from() {
 }
 
 #[test]
-fn signed_statements_are_equal_if_their_bytes_are() {
+fn signed_statements_compare_by_bytes() {
     let sign = |announcement| SignedAnnouncement::sign(announcement, &secret(1)).unwrap();
     let later = PeerAnnouncement { seq: 1_763_632_800_124, ..announcement() };
     assert!(sign(announcement()) == sign(announcement()));
     assert!(sign(announcement()) != sign(later));
 }
 
-/// An announcement that is longer than most, and by a byte for each of `n`.
+/// Returns a long announcement that grows by one byte with `n`.
 fn long(n: usize) -> PeerAnnouncement {
     let relay = |n| format!("https://relay.example/{}", "p".repeat(n)).parse().unwrap();
     PeerAnnouncement {
@@ -85,7 +84,7 @@ fn long(n: usize) -> PeerAnnouncement {
 }
 
 #[test]
-fn what_is_signed_may_be_as_long_as_the_limit_and_no_longer() {
+fn signed_length_limit_is_exact() {
     let signed = |n| SignedAnnouncement::sign(long(n), &secret(1));
     let longest = (0..100).rev().find_map(|n| signed(n).ok().map(|it| (n, it)));
     let (n, longest) = longest.expect("a short one fits");
@@ -97,7 +96,7 @@ fn what_is_signed_may_be_as_long_as_the_limit_and_no_longer() {
 }
 
 #[test]
-fn an_announcement_can_hold_what_it_can_be_read_back_with() {
+fn can_hold_matches_decoder() {
     let ip = TransportAddr::Ip(([192, 0, 2, 1], 4433).into());
     let too_long = format!("https://r.example/{}", "p".repeat(4096));
     let relay = TransportAddr::Relay(too_long.parse().unwrap());
@@ -105,9 +104,9 @@ fn an_announcement_can_hold_what_it_can_be_read_back_with() {
     assert!(!PeerAnnouncement::can_hold(&relay));
 }
 
-/// What hears only this must take the message for the same that its decoder does.
+/// The cheap author check must agree with the full decoder.
 #[test]
-fn a_gossip_message_says_whose_statement_it_claims_to_be() {
+fn claimed_author_matches_decoder() {
     let announced = SignedAnnouncement::sign(announcement(), &secret(1)).unwrap();
     let left = SignedLeave::sign(leave(), &secret(1)).unwrap();
     let author = Some(*secret(1).public().as_bytes());
@@ -120,7 +119,7 @@ fn a_gossip_message_says_whose_statement_it_claims_to_be() {
 }
 
 #[test]
-fn an_announcement_says_whether_its_author_refutes_suspicions_and_older_readers_skip_that() {
+fn capabilities_item_is_not_an_address() {
     let plain = SignedAnnouncement::sign(announcement(), &secret(1)).unwrap();
     let no_tags = Tags::default();
     let refuting = SignedAnnouncement::sign_tagged(announcement(), &no_tags, &secret(1)).unwrap();
@@ -133,7 +132,7 @@ fn an_announcement_says_whether_its_author_refutes_suspicions_and_older_readers_
 }
 
 #[test]
-fn an_announcement_carries_tags_and_older_readers_skip_them() {
+fn tags_item_is_not_an_address() {
     let long = "v".repeat(60);
     let tags = Tags::new([("role", "db"), ("a", &long), ("b", &long), ("empty", "")]).unwrap();
     let draft = PeerAnnouncement { addrs: Vec::new(), ..announcement() };
@@ -146,7 +145,7 @@ fn an_announcement_carries_tags_and_older_readers_skip_them() {
 }
 
 #[test]
-fn as_many_tags_as_there_can_be_leave_room_for_a_relay() {
+fn maximum_tags_leave_room_for_relay() {
     let relay = format!("https://{}.example/", "r".repeat(74));
     let draft = PeerAnnouncement {
         name: Some("n".repeat(limits::MAX_NAME_LEN)),
@@ -155,7 +154,7 @@ fn as_many_tags_as_there_can_be_leave_room_for_a_relay() {
         addrs: vec![TransportAddr::Relay(relay.parse().unwrap())],
         ..announcement()
     };
-    // Two items hold them, however long each is.
+    // The tags fit into two items, whatever their lengths.
     let tag = |i: usize, len: usize| {
         let key = format!("{i:0>width$}", width = (len - 2).min(limits::MAX_TAG_KEY_LEN));
         let value = "v".repeat(len - 2 - key.len());
@@ -172,7 +171,7 @@ fn as_many_tags_as_there_can_be_leave_room_for_a_relay() {
 // ---- Networks ----
 
 #[test]
-fn a_network_knows_its_topics_name_and_shows_no_key() {
+fn network_exposes_topic_but_no_key() {
     let network = Network::derive("orchard", "hunter2").unwrap();
     assert_eq!(network.topic(), "orchard");
     let shown = format!("{network:?}");
@@ -182,7 +181,7 @@ fn a_network_knows_its_topics_name_and_shows_no_key() {
 }
 
 #[test]
-fn a_topics_name_may_be_as_long_as_the_limit_and_no_longer() {
+fn topic_length_limit_is_exact() {
     let name = |len| "t".repeat(len);
     assert!(Network::derive(&name(MAX_TOPIC_LEN), "s").is_ok());
     let refused = Network::derive(&name(MAX_TOPIC_LEN + 1), "s").unwrap_err();
@@ -192,7 +191,7 @@ fn a_topics_name_may_be_as_long_as_the_limit_and_no_longer() {
 // ---- Peers and tickets ----
 
 #[test]
-fn a_list_of_peers_names_all_of_them_with_their_addresses() {
+fn peer_list_keeps_addresses() {
     let (a, b) = (secret(1).public(), secret(2).public());
     let list = format!(" {a}@192.0.2.1:1,192.0.2.2:2 ,, {b}");
     let peers = PeerRef::parse_list(&list).unwrap();
@@ -205,7 +204,7 @@ fn a_list_of_peers_names_all_of_them_with_their_addresses() {
 }
 
 #[test]
-fn an_address_that_no_id_is_before_is_no_peer() {
+fn address_without_id_is_rejected() {
     let refused = PeerRef::parse_list("192.0.2.1:1").unwrap_err();
     assert!(matches!(refused, ParsePeerError::NotAPeer(_)), "{refused:?}");
 }
@@ -220,7 +219,7 @@ fn invitation() -> Ticket {
 }
 
 #[test]
-fn a_ticket_shows_whom_it_names_and_not_its_secret() {
+fn ticket_debug_omits_secret() {
     let shown = format!("{:?}", invitation());
     assert!(shown.contains(&invitation().network_tag.to_string()), "{shown}");
     assert!(shown.contains("invites: true") && !shown.contains("hunter2"), "{shown}");
@@ -230,20 +229,20 @@ fn a_ticket_shows_whom_it_names_and_not_its_secret() {
     assert_eq!(peer.addrs(), invitation().peers);
 }
 
-/// What is wrong with a string of `len` characters behind a ticket's kind.
-fn wrong_with(len: usize) -> String {
+/// Returns the error for the ticket prefix followed by `len` characters.
+fn ticket_error(len: usize) -> String {
     let ticket = format!("idticket{}", "a".repeat(len)).parse::<Ticket>();
     ticket.expect_err("it is made up").to_string()
 }
 
 #[test]
-fn a_ticket_is_too_long_before_it_is_read_exactly_beyond_the_limit() {
+fn ticket_length_is_checked_before_decoding() {
     let longest = MAX_TICKET_LEN.div_ceil(5) * 8;
-    assert_eq!(wrong_with(longest + 1), "the ticket is damaged: too long");
-    assert_ne!(wrong_with(longest), "the ticket is damaged: too long");
+    assert_eq!(ticket_error(longest + 1), "the ticket is damaged: too long");
+    assert_ne!(ticket_error(longest), "the ticket is damaged: too long");
 }
 
 #[test]
-fn a_word_is_shown_as_it_is() {
+fn word_displays_verbatim() {
     assert_eq!(Word::new("not_member").unwrap().to_string(), "not_member");
 }

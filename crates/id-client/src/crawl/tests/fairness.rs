@@ -1,12 +1,12 @@
-//! What one liar can't do to those whom others name.
+//! Fairness between honest and hostile introducers.
 
 use std::time::Duration;
 
 use super::*;
 use crate::{Alone, CrawlEvent, MIN_ASKED_ALONE, StopReason, Told, memory::Behaviour};
 
-/// Peer 0 is a liar and peer 1 honest. Numbers from 2 on are honest too, all known to 1; the last ones
-/// are of the liar's making: silent, and known to nobody else.
+/// A network with the hostile seed 0 and the honest seed 1. Honest peers follow from index 2, all
+/// listed by 1. The last peers are fabricated: silent, and listed only by 0.
 struct World {
     network: MemoryNetwork,
     n_honest: usize,
@@ -41,7 +41,7 @@ fn limits(max_peers: usize, concurrency: usize) -> Limits {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_liar_beside_an_honest_seed_keeps_no_honest_peer_out_of_the_report() {
+async fn hostile_seed_does_not_crowd_out_honest_peers() {
     let world = World::new(200, 3000);
     let report = world.crawl(limits(500, 64)).await;
     assert_eq!(world.n_honest_answered(&report), 200);
@@ -50,10 +50,10 @@ async fn a_liar_beside_an_honest_seed_keeps_no_honest_peer_out_of_the_report() {
     assert!(capped, "{:?}", report.stopped_by);
 }
 
-/// The liar's thousand come first in the queue, and each takes ten seconds.
+/// The 1,000 fabricated peers are queued first, and each takes ten seconds to fail.
 #[tokio::test(start_paused = true)]
 #[ignore = "long"]
-async fn the_live_do_not_wait_for_the_dead() {
+async fn dead_peers_do_not_delay_live_ones() {
     for concurrency in [2, 8, 64] {
         let world = World::new(300, 600);
         let crawl = crawler(&world.network, &[0, 1], limits(1000, concurrency));
@@ -69,8 +69,8 @@ async fn the_live_do_not_wait_for_the_dead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_peers_of_a_deeper_honest_one_displace_the_liars() {
-    // 1 names 2, and only 2 names 3 to 52.
+async fn deeper_honest_peers_evict_fabricated_ones() {
+    // Peer 1 lists 2, and only 2 lists 3 to 52.
     let n_made_up = 400;
     let honest = (3..53).map(|i| (2, i)).chain([(1, 2)]);
     let network = MemoryNetwork::new(53 + n_made_up, honest.chain((53..453).map(|i| (0, i))));
@@ -81,9 +81,9 @@ async fn the_peers_of_a_deeper_honest_one_displace_the_liars() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_displaced_is_said_and_is_in_no_report() {
+async fn eviction_is_emitted_and_omitted_from_report() {
     let world = World::new(20, 100);
-    // One at a time: the liar is the first to be heard.
+    // With a concurrency of 1, the hostile seed responds first.
     let mut crawl = crawler(&world.network, &[0, 1], limits(50, 1)).start();
     let mut displaced = BTreeSet::new();
     while let Some(event) = crawl.next().await {
@@ -97,7 +97,7 @@ async fn who_is_displaced_is_said_and_is_in_no_report() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_became_of_those_whom_one_peer_alone_named_is_counted() {
+async fn sole_introducer_outcomes_are_counted() {
     let world = World::new(10, 40);
     let limits = Limits { timeout: Duration::from_secs(60), ..limits(1000, 64) };
     let report = world.crawl(limits).await;
@@ -105,23 +105,24 @@ async fn what_became_of_those_whom_one_peer_alone_named_is_counted() {
     let alone = Alone { known: 40, asked: 40, failed: 40 };
     assert_eq!(told(0), Some(Told { n_peers: 40, alone: Some(alone) }));
     assert!(alone.is_barren());
-    // The other nine name each other, and seed 1 is nobody's word.
+    // The other nine list each other, and seeds are not counted.
     let honest = Told { n_peers: 9, alone: Some(Alone::default()) };
     assert_eq!((told(1), told(2)), (Some(honest), Some(honest)));
     assert_eq!(told(11), None, "it said nothing");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_cut_short_by_the_end_counts_as_neither_answered_nor_failed() {
+async fn aborted_requests_are_not_counted_as_failed() {
     let world = World::new(1, 100);
-    // After 5 s and 40 ms the first 64 are given up; the others were dialled later, when those had not been reached soon.
+    // After 5.04 s the first 64 dials have timed out. The others started later, when these freed
+    // their slots.
     let report = world.crawl(Limits { timeout: Duration::from_millis(5045), ..unlimited() }).await;
     let alone = peer(&world.network, &report, 0).told.unwrap().alone;
     assert_eq!(alone, Some(Alone { known: 100, asked: 64, failed: 64 }));
 }
 
 #[test]
-fn it_takes_many_who_were_asked_and_nearly_all_of_them() {
+fn is_barren_needs_sample_size_and_failure_rate() {
     let is_barren = |asked, failed| Alone { known: 1000, asked, failed }.is_barren();
     assert!(!is_barren(0, 0) && !is_barren(MIN_ASKED_ALONE - 1, MIN_ASKED_ALONE - 1));
     assert!(is_barren(MIN_ASKED_ALONE, MIN_ASKED_ALONE));

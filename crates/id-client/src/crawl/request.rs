@@ -1,0 +1,59 @@
+//! A crawl's request to one peer, with its deadlines.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream::BoxStream};
+use id_proto::iroh_base::PublicKey;
+use iroh::EndpointAddr;
+
+use crate::{
+    clock::{Instant, timeout},
+    error::{AskError, FailKind},
+    transport::Reply,
+    verification::CheckedPage,
+};
+
+/// A request in flight.
+pub(super) struct PendingRequest {
+    pub(super) peer: PublicKey,
+    pub(super) replies: BoxStream<'static, Result<Reply, AskError>>,
+    pub(super) started: Instant,
+    pub(super) is_reached: bool,
+    pub(super) connected_by: Instant,
+    pub(super) deadline: Instant,
+}
+
+/// An event of a request.
+pub(super) enum Step {
+    /// The next reply, or `None` at the end of the response, and the request to continue.
+    Reply { request: PendingRequest, reply: Option<Result<Reply, AskError>> },
+    /// A page was verified.
+    Checked { request: PendingRequest, page: CheckedPage },
+    /// The delay before a retry has elapsed.
+    RetryDue { peer: EndpointAddr, connect_timeout: Duration },
+    /// A cached response replaces the request.
+    Recalled(PublicKey),
+}
+
+impl Step {
+    pub(super) fn is_page(&self) -> bool {
+        matches!(self, Self::Checked { .. } | Self::Reply { reply: Some(Ok(Reply::Page(_))), .. })
+    }
+}
+
+impl PendingRequest {
+    pub(super) async fn step(mut self) -> Step {
+        let timed_out = |why| Some(Err(AskError::new(FailKind::Timeout, why)));
+        // `timeout` checks the clock only when the stream is pending, which a flood never is.
+        let now = Instant::now();
+        if now >= self.deadline {
+            return Step::Reply { reply: timed_out("no response in time"), request: self };
+        }
+        let (until, why) = match self.is_reached {
+            true => (self.deadline, "no response in time"),
+            false => (self.connected_by, "no connection in time"),
+        };
+        let reply = timeout(until.saturating_duration_since(now), self.replies.next()).await;
+        Step::Reply { reply: reply.unwrap_or_else(|_| timed_out(why)), request: self }
+    }
+}
