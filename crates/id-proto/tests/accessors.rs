@@ -238,8 +238,8 @@ fn ticket_error(len: usize) -> String {
 #[test]
 fn ticket_length_is_checked_before_decoding() {
     let longest = MAX_TICKET_LEN.div_ceil(5) * 8;
-    assert_eq!(ticket_error(longest + 1), "the ticket is damaged: too long");
-    assert_ne!(ticket_error(longest), "the ticket is damaged: too long");
+    assert_eq!(ticket_error(longest + 1), "invalid ticket: too long");
+    assert_ne!(ticket_error(longest), "invalid ticket: too long");
 }
 
 #[test]

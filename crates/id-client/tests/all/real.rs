@@ -448,7 +448,7 @@ async fn duplicate_entry_fails_but_keeps_earlier_entries() {
         panic!("it repeated itself");
     };
     assert_eq!(kind, FailKind::Protocol);
-    assert!(message.contains("twice"), "{message}");
+    assert!(message.contains("duplicate entry"), "{message}");
     assert_eq!(status(&honest[1]), PeerStatus::Answered);
     close_all(honest).await;
 }
