@@ -34,7 +34,7 @@ pub(crate) struct ResponseReader<R> {
 
 impl<R: AsyncRead + Unpin> ResponseReader<R> {
     pub(crate) fn new(recv: R) -> Self {
-        Self { recv, stage: Stage::InFlight }
+        Self { recv, stage: Stage::Requesting }
     }
 
     /// Reads the next response, or `None` at the end of the stream. An error response becomes
@@ -44,7 +44,7 @@ impl<R: AsyncRead + Unpin> ResponseReader<R> {
         let Some(bytes) = frame.map_err(|error| failure::of_frame(&error, self.stage))? else {
             return Ok(None);
         };
-        self.stage = Stage::Answering;
+        self.stage = Stage::Receiving;
         match RpcResponse::decode(&bytes)? {
             RpcResponse::Error(error) => Err(error.into()),
             response => Ok(Some(response)),

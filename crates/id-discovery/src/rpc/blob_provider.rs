@@ -1,5 +1,5 @@
-//! Serves blobs by iroh-blobs' protocol, behind a gate of our own: that protocol would serve everybody, as
-//! many as come, and take in what it is sent.
+//! The iroh-blobs protocol, with access control and limits. By itself it would serve any number of
+//! callers, and accept any push.
 
 use std::{
     io,
@@ -41,21 +41,22 @@ use crate::{
     store::blobs::{Blobs, Passes, StoreError},
 };
 
-/// Most callers' connections. Origin: a guess; each may hold half a mebibyte that it doesn't read.
+/// Most connections. Origin: a guess; each may hold half a mebibyte of unread data.
 const MAX_CONNECTIONS: usize = 128;
-/// Most of them of one caller. Origin: a guess; one is enough.
+/// Most connections of one caller. Origin: a guess; one is enough.
 const MAX_PER_CALLER: usize = 4;
-/// Most of them of one host. Origin: a guess.
+/// Most connections from one host. Origin: a guess.
 const MAX_PER_HOST: usize = 64;
-/// Most requests of one connection that are answered at once; others wait. Origin: a guess; more aren't faster.
+/// Most requests served concurrently on one connection; others wait. Origin: a guess; more are not
+/// faster.
 const MAX_REQUESTS: usize = 8;
-/// Longest request, in bytes, without the blob that it brings. Origin: a guess; the missing parts of a blob of 1 GB, each
-/// fifth of its groups, take as much.
+/// Longest request, in bytes, excluding a pushed blob. Origin: a guess; the ranges for every fifth
+/// chunk group of a 1 GB blob take as much.
 const MAX_REQUEST_LEN: usize = 32 * 1024;
-/// How long a caller may take to send a request. Origin: a few round trips by satellite.
+/// Timeout for receiving a request. Origin: a few round trips by satellite.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// What a caller is told who hasn't proved to be a member. Origin: protocol.md.
-const NOT_A_MEMBER: &[u8] = b"not a member: ask something by id/meta/1 first";
+/// The close reason for a caller that has not proved membership. Origin: protocol.md.
+const NOT_A_MEMBER: &[u8] = b"not a member: prove membership on id/meta/1 first";
 
 /// The protocol handler of iroh-blobs' ALPN.
 #[derive(Debug, Clone)]
@@ -64,8 +65,8 @@ pub(crate) struct Provider {
     passes: Passes,
     networks: Networks,
     callers: Callers,
-    /// What is read from while there is no store.
-    nothing: Arc<OnceLock<MemStore>>,
+    /// An empty store, which serves reads until the real one is created.
+    empty_store: Arc<OnceLock<MemStore>>,
 }
 
 impl Provider {
@@ -82,7 +83,7 @@ impl Provider {
             ..Limits::default()
         };
         let callers = Callers::new(limits, networks.access().clone(), busy);
-        Self { blobs, passes, networks, callers, nothing: Arc::default() }
+        Self { blobs, passes, networks, callers, empty_store: Arc::default() }
     }
 }
 
@@ -101,18 +102,18 @@ impl ProtocolHandler for Provider {
             return Ok(());
         }
         let (slots, id) = (Arc::new(Semaphore::new(MAX_REQUESTS)), connection.stable_id() as u64);
-        let answer = |stream| {
+        let respond = |stream| {
             let (provider, slots) = (self.clone(), slots.clone());
-            async move { provider.answer(caller, id, stream, &slots).await }
+            async move { provider.respond(caller, id, stream, &slots).await }
         };
         let host = host_of(&connection);
-        self.callers.serve(&connection, (caller, host), None, JoinSet::new(), answer).await;
+        self.callers.serve(&connection, (caller, host), None, JoinSet::new(), respond).await;
         Ok(())
     }
 }
 
 impl Provider {
-    async fn answer(&self, caller: PublicKey, id: u64, stream: Stream, slots: &Semaphore) {
+    async fn respond(&self, caller: PublicKey, id: u64, stream: Stream, slots: &Semaphore) {
         let (send, mut recv) = stream;
         let mut bounded = Bounded(&mut recv);
         let request = Request::read_async(&mut bounded);
@@ -121,7 +122,7 @@ impl Provider {
         };
         let _slot = slots.acquire().await;
         if let Request::Push(request) = request {
-            return self.take_in(caller, id, request, (send, recv)).await;
+            return self.receive_push(caller, id, request, (send, recv)).await;
         }
         let Ok(store) = self.store_for(&caller).await else {
             return refuse((send, recv), ERR_INTERNAL);
@@ -134,25 +135,25 @@ impl Provider {
             _ => Ok(()),
         };
         if let Err(error) = served {
-            debug!(%error, caller = %caller.fmt_short(), "a blob wasn't served");
+            debug!(%error, caller = %caller.fmt_short(), "failed to serve a blob");
         }
     }
 
-    /// What `caller` may read from. Whoever may write waits here for what they have begun to send, and so
-    /// there must be a store; nobody else makes one by asking.
+    /// Returns the store that `caller` reads from. A writer may be observing its own push, so it
+    /// creates the store if needed; other callers never do.
     async fn store_for(&self, caller: &PublicKey) -> Result<Store, StoreError> {
         if self.callers.access.is_writer(caller) {
             return Ok(self.blobs.made().await?.store().clone());
         }
         Ok(match self.blobs.open_store().await? {
             Some(open_store) => open_store.store().clone(),
-            None => Store::from(self.nothing.get_or_init(MemStore::new).clone()),
+            None => Store::from(self.empty_store.get_or_init(MemStore::new).clone()),
         })
     }
 
-    /// Takes a blob in, from somebody who may send some. Nothing but this blob: of those that a list of
-    /// blobs would bring along nobody would know.
-    async fn take_in(
+    /// Receives a single blob from a writer. Hash sequences are refused, because their children
+    /// would not be tracked.
+    async fn receive_push(
         &self,
         caller: PublicKey,
         id: u64,
@@ -168,20 +169,20 @@ impl Provider {
             Err(StoreError::Failed) => return refuse((send, recv), ERR_INTERNAL),
             Err(_) => return refuse((send, recv), ERR_LIMIT),
         };
-        let pair = StreamPair::new(id, recv, send, taking_in());
+        let pair = StreamPair::new(id, recv, send, allow_push());
         if let Err(error) = handle_push(pair, arrival.store(), request).await {
-            debug!(%error, caller = %caller.fmt_short(), "a blob wasn't taken in");
+            debug!(%error, caller = %caller.fmt_short(), "failed to receive a blob");
         }
     }
 }
 
-/// What iroh-blobs asks before it takes something in: nobody, because we have decided.
-fn taking_in() -> EventSender {
+/// Returns an event sender that allows pushes, which the caller has already authorized.
+fn allow_push() -> EventSender {
     let mask = EventMask { push: RequestMode::None, ..EventMask::DEFAULT };
     EventSender::new(mpsc::channel(1).0, mask)
 }
 
-/// A request as it comes, which must end within [`MAX_REQUEST_LEN`]. iroh-blobs reads up to a mebibyte.
+/// A stream that limits a request to [`MAX_REQUEST_LEN`]. iroh-blobs would read up to a mebibyte.
 struct Bounded<'a>(&'a mut RecvStream);
 
 impl util::RecvStream for Bounded<'_> {

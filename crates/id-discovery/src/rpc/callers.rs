@@ -1,7 +1,7 @@
-//! Who may ask, and how much. Time is an argument.
+//! Admission control and rate limits for callers. The current time is passed in.
 //!
-//! Identities are free, so what one identity may do bounds nobody who is hostile; addresses aren't. Each
-//! has a share, and the whole has a bound.
+//! Identities are free, so a limit for each identity does not stop an attacker. Connections are
+//! also limited for each host, and in total.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,23 +27,23 @@ use crate::{
     net::{access::Access, refuse},
 };
 
-/// What callers may do.
+/// The limits that apply to callers.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
-    /// Most connections that are served at the same time. Origin: protocol.md.
+    /// Most concurrent connections. Origin: a guess.
     pub(crate) max_connections: usize,
-    /// Most of them of one caller. Origin: a guess; one is enough for whoever is honest, and a few more
-    /// serve programs that share an identity.
+    /// Most connections of one caller. Origin: a guess; one is enough, and a few more serve
+    /// programs that share an identity.
     pub(crate) max_per_caller: usize,
-    /// Most of them from one host. Origin: a guess; four hosts are needed to take all.
+    /// Most connections from one host. Origin: a guess; exhausting the total takes four hosts.
     pub(crate) max_per_host: usize,
-    /// How long a connection may be open without a request under way. Origin: our decision.
+    /// Timeout for a connection without a request in flight. Origin: our decision.
     pub(crate) idle: Duration,
-    /// How many listings a caller may ask for. Origin: protocol.md.
+    /// A caller's rate limit for listings. Origin: protocol.md.
     pub(crate) listings: Rate,
-    /// How many requests full of peers an operator may hand over. Origin: as many peers at once as one introducer may
-    /// bring a table of the default size, fifteen in each; their signatures then take 2 % of the one task that owns the
-    /// table.
+    /// An operator's rate limit for `Discover` requests. Origin: at fifteen peers each, the burst
+    /// is one introducer's quota in a default table, and the sustained rate takes 2 % of the
+    /// actor's time.
     pub(crate) handovers: Rate,
 }
 
@@ -60,20 +60,21 @@ impl Default for Limits {
     }
 }
 
-/// Most callers whose buckets are remembered. Origin: four times the connections.
+/// Most callers whose token buckets are stored. Origin: four times the connections.
 const MAX_BUCKETS: usize = 4096;
-/// More connection attempts than these are a rush. Origin: a guess; a lively node sees a few a second.
-const UNPROVEN: Rate = Rate { burst: 64, gap: Duration::from_micros(15_625) };
-/// How many attempts are heard that name no protocol in their first packet. Origin: each may cost 25 kB for 30 s; 12 MiB in
-/// all.
-const UNCLEAR: Rate = Rate { burst: 16, gap: Duration::from_micros(62_500) };
+/// The rate of connection attempts above which addresses are validated. Origin: a guess; a busy
+/// node sees a few a second.
+const UNVALIDATED_RATE: Rate = Rate { burst: 64, gap: Duration::from_micros(15_625) };
+/// The rate limit for attempts without an ALPN in their first packet. Origin: each may cost 25 kB
+/// for 30 s, 12 MiB in total.
+const NO_ALPN_RATE: Rate = Rate { burst: 16, gap: Duration::from_micros(62_500) };
 
-/// Where a caller is: as much of the address as one owner is sure to have.
+/// A caller's origin, at the granularity that one party controls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
-    /// An IPv4 address, or the network of an IPv6 one, which has 64 bits.
+    /// An IPv4 address, or the /64 prefix of an IPv6 address.
     Ip(IpAddr),
-    /// Somewhere behind a relay.
+    /// Any caller behind a relay.
     Relay,
 }
 
@@ -87,7 +88,7 @@ impl From<IpAddr> for Host {
     }
 }
 
-/// From where a connection comes.
+/// Returns the origin of a connection.
 pub(crate) fn host_of(connection: &Connection) -> Host {
     let paths = connection.paths();
     let path = paths.iter().find(|path| path.is_selected()).or_else(|| paths.iter().next());
@@ -97,7 +98,7 @@ pub(crate) fn host_of(connection: &Connection) -> Host {
     }
 }
 
-/// The callers of a service. Cheap to clone.
+/// The admission state of a service. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Callers {
     limits: Limits,
@@ -113,18 +114,18 @@ struct State {
     n_open: usize,
     by_caller: BTreeMap<PublicKey, usize>,
     by_host: BTreeMap<Host, usize>,
-    /// Those of [`LISTINGS`] and [`HANDOVERS`].
+    /// The buckets [`LISTINGS`] and [`HANDOVERS`] of each caller.
     buckets: PeerBuckets<2>,
-    unproven: Bucket,
-    unclear: Bucket,
+    unvalidated: Bucket,
+    no_alpn: Bucket,
 }
 
 const LISTINGS: usize = 0;
 const HANDOVERS: usize = 1;
 
-/// A connection that is being served. It counts until it is dropped.
+/// A guard that counts a connection towards the limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Visit {
+pub(crate) struct ConnectionGuard {
     callers: Callers,
     caller: PublicKey,
     host: Host,
@@ -137,15 +138,15 @@ impl Callers {
             by_caller: BTreeMap::new(),
             by_host: BTreeMap::new(),
             buckets: PeerBuckets::new(MAX_BUCKETS),
-            unproven: Bucket::default(),
-            unclear: Bucket::default(),
+            unvalidated: Bucket::default(),
+            no_alpn: Bucket::default(),
         };
         let (state, handshakes) = (Arc::new(Mutex::new(state)), Handshakes::default());
         Self { limits, access, busy, started: Instant::now(), state, handshakes }
     }
 
-    /// Lets `caller` in, if there is room for it.
-    pub(crate) fn enter(&self, caller: PublicKey, host: Host) -> Option<Visit> {
+    /// Admits a connection, if the limits allow it.
+    pub(crate) fn enter(&self, caller: PublicKey, host: Host) -> Option<ConnectionGuard> {
         let mut state = self.lock();
         let n_of_caller = state.by_caller.get(&caller).copied().unwrap_or_default();
         let n_of_host = state.by_host.get(&host).copied().unwrap_or_default();
@@ -158,33 +159,33 @@ impl Callers {
         state.n_open += 1;
         state.by_caller.insert(caller, n_of_caller + 1);
         state.by_host.insert(host, n_of_host + 1);
-        Some(Visit { callers: self.clone(), caller, host })
+        Some(ConnectionGuard { callers: self.clone(), caller, host })
     }
 
-    /// Whether `caller` may have a listing now; if so, it is paid for.
+    /// Charges a listing to `caller`, and returns whether it is within the rate limit.
     pub(crate) fn charge_list(&self, caller: PublicKey, now: Instant) -> bool {
         self.lock().buckets.take(caller, LISTINGS, self.limits.listings, self.at(now))
     }
 
-    /// Whether `caller` may hand over a request full of peers now; if so, it is paid for.
+    /// Charges a request to an operator's higher rate limit, and returns whether it is within it.
     pub(crate) fn charge_handover(&self, caller: PublicKey, now: Instant) -> bool {
         self.lock().buckets.take(caller, HANDOVERS, self.limits.handovers, self.at(now))
     }
 
-    /// Whether somebody who dials must show first that their address is theirs: in a rush, when an attack
-    /// from forged addresses would cost us a handshake each.
+    /// Returns whether a new attempt must validate its address by a QUIC retry. That is required
+    /// under load, when each spoofed attempt would cost a handshake.
     pub(crate) fn must_prove_address(&self, now: Instant) -> bool {
         let mut state = self.lock();
-        !state.unproven.take(UNPROVEN, self.at(now))
+        !state.unvalidated.take(UNVALIDATED_RATE, self.at(now))
             || state.n_open > self.limits.max_connections / 2
     }
 
-    /// Whether an attempt that names no protocol in its first packet is heard: a few a second are.
+    /// Returns whether to accept an attempt without an ALPN in its first packet.
     ///
-    /// Its first packet may be half of a long greeting; but if it is a farewell, the QUIC stack keeps
-    /// the connection for its whole idle time-out.
-    pub(crate) fn hears_unclear(&self, now: Instant) -> bool {
-        self.lock().unclear.take(UNCLEAR, self.at(now))
+    /// The packet may be the first half of a long `ClientHello`. But if it is a close, the QUIC
+    /// stack keeps the connection for the whole idle timeout.
+    pub(crate) fn accepts_without_alpn(&self, now: Instant) -> bool {
+        self.lock().no_alpn.take(NO_ALPN_RATE, self.at(now))
     }
 
     fn at(&self, now: Instant) -> Duration {
@@ -196,7 +197,7 @@ impl Callers {
     }
 }
 
-impl Drop for Visit {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         let mut state = self.callers.lock();
         state.n_open -= 1;
@@ -212,48 +213,46 @@ fn count_down<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) {
     }
 }
 
-// Handshakes under way: bounded, and the oldest gives way to the newest.
+// Pending handshakes are bounded, and the oldest is evicted first.
 //
-// A caller that begins a handshake and goes away costs us a connection's worth of memory until we give
-// up. Whoever is honest is through within a few round trips, so under a flood of such callers it is
-// they who give way, and nobody is refused.
+// An abandoned handshake holds a connection's memory until it times out. Honest callers finish
+// within a few round trips, so a flood evicts its own handshakes, and no caller is refused.
 
-/// How long a caller may take for the handshake. Origin: a few round trips by satellite.
+/// Timeout for a handshake. Origin: a few round trips by satellite.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Most handshakes under way. Origin: a guess; 256 in a second leave each a second, and are about
-/// 6 MiB.
+/// Most pending handshakes. Origin: a guess; at 256 a second each gets one second, and they take
+/// about 6 MiB.
 const MAX_HANDSHAKES: usize = 256;
 
-/// The handshakes of a service. Cheap to clone.
+/// The pending handshakes of a service. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 struct Handshakes {
-    /// The oldest first. A sender that is dropped tells its handshake to give way; one whose handshake
-    /// is over is closed.
-    under_way: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
+    /// Oldest first. Dropping a sender evicts its handshake; a closed sender marks a finished one.
+    pending: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
 }
 
-/// A handshake under way, until it is dropped.
+/// A guard for a pending handshake.
 #[derive(Debug)]
 struct Handshake(oneshot::Receiver<()>);
 
 impl Handshakes {
     fn begin(&self) -> Handshake {
         let (sender, receiver) = oneshot::channel();
-        let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        under_way.push_back(sender);
-        if under_way.len() > MAX_HANDSHAKES {
-            under_way.retain(|sender| !sender.is_closed());
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.push_back(sender);
+        if pending.len() > MAX_HANDSHAKES {
+            pending.retain(|sender| !sender.is_closed());
         }
-        if under_way.len() > MAX_HANDSHAKES {
-            under_way.pop_front();
+        if pending.len() > MAX_HANDSHAKES {
+            pending.pop_front();
         }
         Handshake(receiver)
     }
 }
 
 impl Callers {
-    /// Finishes a handshake, unless it takes too long or has to give way.
+    /// Completes a handshake, unless it times out or is evicted.
     pub(crate) async fn finish<T, E>(
         &self,
         accepting: impl IntoFuture<Output = Result<T, E>>,
@@ -266,7 +265,7 @@ impl Callers {
         tokio::select! {
             biased;
             done = timeout(HANDSHAKE_TIMEOUT, accepting) => Ok(done.map_err(|_| too_long())??),
-            () = handshake.must_give_way() => {
+            () = handshake.evicted() => {
                 self.busy.count(Busy::Handshake);
                 Err(too_long())
             }
@@ -275,57 +274,55 @@ impl Callers {
 }
 
 impl Handshake {
-    /// Waits until it has to give way.
-    async fn must_give_way(&mut self) {
-        // Nothing is ever sent.
+    /// Waits until the handshake is evicted.
+    async fn evicted(&mut self) {
+        // The sender is only ever dropped.
         let _ = (&mut self.0).await;
     }
 }
 
 named! {
-    /// What is turned away because there is too much to do.
+    /// A kind of work that was refused because of a limit.
     pub enum Busy {
-        /// A connection above the caller's, its host's or everybody's share.
+        /// A connection above the limit for its caller, its host or the service.
         Connection = "connection",
-        /// A listing or an explanation that its caller hasn't earned yet.
+        /// A listing or explanation above the caller's rate limit.
         Listing = "listing",
-        /// Peers that an operator handed over too fast.
+        /// A `Discover` request above the operator's rate limit.
         Handover = "handover",
-        /// A handshake that gave way to newer ones.
+        /// A handshake evicted by newer ones.
         Handshake = "handshake",
-        /// An attempt that names no protocol, behind those of its kind that are heard.
+        /// An attempt without an ALPN, above the rate limit for those.
         Unclear = "unclear",
     }
 }
 
-// The streams that a caller opens to ask something.
-//
-// What nobody reads of a stream waits in memory. On an endpoint of ours that is bounded for the whole connection; a
-// program's own grants in its handshake what iroh does by itself, which is 100 streams of 1.25 MB in each direction. So
-// every stream is read at once up to the end of its request, or refused.
+// Unread stream data stays in memory. Our own endpoints bound it for each connection, but an
+// application's endpoint may have iroh's defaults: 100 streams of 1.25 MB in each direction. Every
+// stream is therefore read to the end of its request immediately, or refused.
 
-/// Most streams of one connection that a caller may have open. Origin: protocol.md.
+/// Most open streams on one connection. Origin: a guess.
 pub(crate) const MAX_STREAMS: u32 = 32;
-/// With what a connection is closed that isn't wanted, or needed no more. Origin: protocol.md.
+/// The close code for a denied or idle connection. Origin: protocol.md.
 pub(crate) const DONE: u32 = 0;
-/// With what a connection is closed, and a stream refused, that is one too many. Origin: protocol.md.
+/// The code for a connection or stream above the limit. Origin: protocol.md.
 const BUSY: u32 = ErrorCode::Busy.number() as u32;
-/// What a caller is told whom our operator denies. It needn't know which list says so.
+/// The close reason for a denied caller. It does not reveal which list applied.
 const NOT_ADMITTED: &[u8] = b"not admitted";
 
-/// A stream that a caller has opened.
+/// A request stream.
 pub(crate) type Stream = (SendStream, RecvStream);
 
 impl Callers {
-    /// Serves a caller, if it is admitted and there is room, for as long as it is admitted. `first` is a stream that it has
-    /// opened already, and `requests` are being answered.
+    /// Serves a connection if the access lists and limits allow it, until the caller is revoked.
+    /// `first` is a stream that was already accepted, and `requests` are already in flight.
     pub(crate) async fn serve<S: ConnectionState, A>(
         &self,
         connection: &Connection<S>,
         (caller, host): (PublicKey, Host),
         first: Option<Stream>,
         requests: JoinSet<()>,
-        answer: impl Fn(Stream) -> A,
+        respond: impl Fn(Stream) -> A,
     ) where
         A: Future<Output = ()> + Send + 'static,
     {
@@ -333,25 +330,25 @@ impl Callers {
             self.access.count_refused();
             return connection.close(DONE.into(), NOT_ADMITTED);
         }
-        let Some(_visit) = self.enter(caller, host) else {
+        let Some(_guard) = self.enter(caller, host) else {
             self.busy.count(Busy::Connection);
             return connection.close(BUSY.into(), b"busy");
         };
         tokio::select! {
-            () = answer_all(connection, first, requests, self.limits.idle, answer) => {}
+            () = serve_requests(connection, first, requests, self.limits.idle, respond) => {}
             () = self.access.revoked(caller) => connection.close(DONE.into(), NOT_ADMITTED),
         }
     }
 }
 
-/// Answers what comes on a connection until its caller closes it or has asked nothing for as long as `idle`. What is under
-/// way when it is closed is dropped with it.
-async fn answer_all<S: ConnectionState, A>(
+/// Serves requests until the caller closes the connection, or sends none for `idle`. Closing
+/// cancels the requests in flight.
+async fn serve_requests<S: ConnectionState, A>(
     connection: &Connection<S>,
     mut first: Option<Stream>,
     mut requests: JoinSet<()>,
     idle: Duration,
-    answer: impl Fn(Stream) -> A,
+    respond: impl Fn(Stream) -> A,
 ) where
     A: Future<Output = ()> + Send + 'static,
 {
@@ -363,7 +360,7 @@ async fn answer_all<S: ConnectionState, A>(
         while requests.try_join_next().is_some() {}
         match stream {
             Ok(Ok(stream)) if requests.len() < MAX_STREAMS as usize => {
-                requests.spawn(answer(stream));
+                requests.spawn(respond(stream));
             }
             Ok(Ok(stream)) => refuse(stream, BUSY.into()),
             Err(_) if !requests.is_empty() => {}
@@ -373,7 +370,7 @@ async fn answer_all<S: ConnectionState, A>(
     }
 }
 
-/// The next stream that can be answered. Those of one direction are refused by dropping them.
+/// Accepts the next bidirectional stream. Unidirectional streams are dropped.
 async fn next<S: ConnectionState>(connection: &Connection<S>) -> Result<Stream, ConnectionError> {
     loop {
         tokio::select! {
@@ -405,41 +402,41 @@ mod tests {
     }
 
     #[test]
-    fn of_those_who_name_no_protocol_a_few_a_second_are_heard() {
+    fn attempts_without_alpn_are_rate_limited() {
         let (callers, start) = (with_limits(Limits::default()), Instant::now());
-        let n_heard = |now| (0..100).filter(|_| callers.hears_unclear(now)).count();
-        assert_eq!(n_heard(start), UNCLEAR.burst as usize);
-        assert_eq!(n_heard(start + UNCLEAR.gap / 2), 0);
-        assert_eq!(n_heard(start + Duration::from_secs(1)), UNCLEAR.burst as usize);
+        let n_heard = |now| (0..100).filter(|_| callers.accepts_without_alpn(now)).count();
+        assert_eq!(n_heard(start), NO_ALPN_RATE.burst as usize);
+        assert_eq!(n_heard(start + NO_ALPN_RATE.gap / 2), 0);
+        assert_eq!(n_heard(start + Duration::from_secs(1)), NO_ALPN_RATE.burst as usize);
     }
 
     #[test]
-    fn neither_a_caller_nor_a_host_takes_more_than_its_share() {
+    fn caller_and_host_limits_hold() {
         let callers = with_limits(Limits::default());
         let home = host("192.0.2.1");
-        let mut visits: Vec<_> = (0..8).map(|_| callers.enter(caller(0), home).unwrap()).collect();
+        let mut guards: Vec<_> = (0..8).map(|_| callers.enter(caller(0), home).unwrap()).collect();
         assert!(callers.enter(caller(0), host("192.0.2.2")).is_none(), "nine of one caller");
-        visits.extend((8..256).map(|n| callers.enter(caller(n), home).unwrap()));
+        guards.extend((8..256).map(|n| callers.enter(caller(n), home).unwrap()));
         assert!(callers.enter(caller(1000), home).is_none(), "257 of one host");
         assert!(callers.enter(caller(1000), host("192.0.2.2")).is_some());
-        visits.pop();
+        guards.pop();
         assert!(callers.enter(caller(1000), home).is_some(), "there is room again");
     }
 
     #[test]
-    fn four_hosts_take_all_and_what_is_closed_is_forgotten() {
+    fn total_limit_holds_and_drop_frees_state() {
         let callers = with_limits(Limits::default());
         let hosts = ["192.0.2.1", "192.0.2.2", "2001:db8::1", "2001:db8:0:1::1"].map(host);
-        let place = |n: u32| callers.enter(caller(n), hosts[n as usize % 4]);
-        let visits: Vec<_> = (0..1024).map(|n| place(n).unwrap()).collect();
+        let enter = |n: u32| callers.enter(caller(n), hosts[n as usize % 4]);
+        let guards: Vec<_> = (0..1024).map(|n| enter(n).unwrap()).collect();
         assert!(callers.enter(caller(2000), Host::Relay).is_none());
-        drop(visits);
+        drop(guards);
         let state = callers.lock();
         assert_eq!((state.n_open, state.by_caller.len(), state.by_host.len()), (0, 0, 0));
     }
 
     #[test]
-    fn an_ipv6_network_is_one_host_and_a_mapped_ipv4_address_is_that_address() {
+    fn hosts_group_by_ipv6_prefix_and_mapped_ipv4() {
         assert_eq!(host("2001:db8::1"), host("2001:db8::ffff:1"));
         assert_ne!(host("2001:db8::1"), host("2001:db8:0:1::1"));
         assert_eq!(host("::ffff:192.0.2.1"), host("192.0.2.1"));
@@ -447,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn five_listings_at_once_and_then_one_a_second() {
+    fn listing_burst_is_five_then_one_per_second() {
         let (callers, now) = (with_limits(Limits::default()), Instant::now());
         let n_listed = |now| (0..100).filter(|_| callers.charge_list(caller(1), now)).count();
         assert_eq!(n_listed(now), 5);
@@ -455,22 +452,22 @@ mod tests {
         assert_eq!(n_listed(now + Duration::from_secs(1)), 1);
         assert_eq!(n_listed(now + Duration::from_secs(3)), 2);
         assert_eq!(n_listed(now + Duration::from_secs(100)), 5);
-        assert!(callers.charge_list(caller(2), now), "another one is no part of that");
+        assert!(callers.charge_list(caller(2), now), "other callers are unaffected");
     }
 
     #[test]
-    fn what_is_handed_over_is_no_listing_and_has_a_budget_of_its_own() {
+    fn discover_has_separate_rate_limit() {
         let (callers, now) = (with_limits(Limits::default()), Instant::now());
         let n_handed = |now| (0..1000).filter(|_| callers.charge_handover(caller(1), now)).count();
         assert_eq!(n_handed(now), 300);
         assert_eq!(n_handed(now + Duration::from_millis(49)), 0);
         assert_eq!(n_handed(now + Duration::from_secs(1)), 20);
-        assert!(callers.charge_handover(caller(2), now), "another one is no part of that");
+        assert!(callers.charge_handover(caller(2), now), "other callers are unaffected");
         assert!(callers.charge_list(caller(1), now));
     }
 
     #[test]
-    fn as_many_listers_as_there_may_be_are_remembered_and_no_more() {
+    fn stored_buckets_are_bounded() {
         let (callers, now) = (with_limits(Limits::default()), Instant::now());
         for n in 0..MAX_BUCKETS as u32 + 10 {
             assert!(callers.charge_list(caller(n), now));
@@ -481,14 +478,14 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_to_be_proven_only_in_a_rush() {
+    fn address_validation_starts_under_load() {
         let (callers, now) = (with_limits(Limits::default()), Instant::now());
         let n_unproven = |now| (0..100).filter(|_| !callers.must_prove_address(now)).count();
-        assert_eq!(n_unproven(now), UNPROVEN.burst as usize);
-        assert_eq!(n_unproven(now + Duration::from_secs(1)), UNPROVEN.burst as usize);
+        assert_eq!(n_unproven(now), UNVALIDATED_RATE.burst as usize);
+        assert_eq!(n_unproven(now + Duration::from_secs(1)), UNVALIDATED_RATE.burst as usize);
 
         let half_full = with_limits(Limits { max_connections: 2, ..Limits::default() });
-        let _visits = [1, 2].map(|n| half_full.enter(caller(n), Host::Relay).unwrap());
+        let _guards = [1, 2].map(|n| half_full.enter(caller(n), Host::Relay).unwrap());
         assert!(half_full.must_prove_address(now));
     }
 }
@@ -499,26 +496,26 @@ mod handshakes_tests {
 
     use super::*;
 
-    fn gives_way(handshake: &mut Handshake) -> bool {
-        handshake.must_give_way().now_or_never().is_some()
+    fn is_evicted(handshake: &mut Handshake) -> bool {
+        handshake.evicted().now_or_never().is_some()
     }
 
     #[test]
-    fn the_oldest_gives_way_when_there_are_too_many() {
+    fn oldest_handshake_is_evicted() {
         let handshakes = Handshakes::default();
-        let mut under_way: Vec<_> = (0..MAX_HANDSHAKES).map(|_| handshakes.begin()).collect();
-        assert!(under_way.iter_mut().all(|it| !gives_way(it)));
+        let mut pending: Vec<_> = (0..MAX_HANDSHAKES).map(|_| handshakes.begin()).collect();
+        assert!(pending.iter_mut().all(|it| !is_evicted(it)));
         let mut newest = handshakes.begin();
-        assert!(gives_way(&mut under_way[0]));
-        assert!(!gives_way(&mut under_way[1]) && !gives_way(&mut newest));
+        assert!(is_evicted(&mut pending[0]));
+        assert!(!is_evicted(&mut pending[1]) && !is_evicted(&mut newest));
     }
 
     #[test]
-    fn those_that_are_over_count_no_more() {
+    fn finished_handshakes_do_not_count() {
         let handshakes = Handshakes::default();
         let mut first = handshakes.begin();
         (0..10 * MAX_HANDSHAKES).for_each(|_| drop(handshakes.begin()));
-        assert!(!gives_way(&mut first));
-        assert!(handshakes.under_way.lock().unwrap().len() <= MAX_HANDSHAKES);
+        assert!(!is_evicted(&mut first));
+        assert!(handshakes.pending.lock().unwrap().len() <= MAX_HANDSHAKES);
     }
 }

@@ -1,72 +1,49 @@
-//! Answers to which secrets the network has, and has them changed.
+//! Handlers for `Keyring` and `ChangeSecrets`, which concern all networks of the node.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{iter, time::Instant};
 
 use id_proto::{
-    ChangeSecretsRequest, ErrorCode, KeyringRequest, LaterRequest, MetaResponse, PeersPage,
-    SignedKeyring, iroh_base::PublicKey, limits::MAX_RESPONSE_LEN,
+    ChangeSecretsRequest, ErrorCode, KeyringRequest, RpcResponse, SignedKeyring,
+    iroh_base::PublicKey, limits::MAX_RESPONSE_LEN,
 };
 use irpc::channel::{SendError, mpsc};
 
 use super::{
-    answerer::{Question, not_a_member, send_page},
     callers::Callers,
+    dispatch::{malformed, send_items},
+    handlers::not_a_member,
 };
 use crate::rpc::{ToldSecrets, networks::Networks};
 
-/// Longest part of a keyring, in bytes. Origin: it fits into a page with what goes around it.
+/// Longest chunk of a keyring, in bytes. Origin: fits into a page with its overhead.
 const MAX_PART: usize = MAX_RESPONSE_LEN - 64;
 
-/// Whether the request is for all networks of the node together.
-pub(super) fn is_about_secrets(request: &LaterRequest) -> bool {
-    matches!(request, LaterRequest::Keyring(_) | LaterRequest::ChangeSecrets(_))
-}
-
-pub(super) async fn answer(
-    networks: &Networks,
-    caller: PublicKey,
-    callers: &Callers,
-    question: Question,
-    is_new: impl Future<Output = bool>,
-    pages: mpsc::Sender<MetaResponse>,
-) -> Result<(), SendError> {
-    match question {
-        Question::Later(LaterRequest::Keyring(request)) => {
-            tell_keyring(networks, caller, callers, &request, pages).await
-        }
-        Question::Later(LaterRequest::ChangeSecrets(request)) if is_new.await => {
-            change_secrets(networks, caller, request, pages).await
-        }
-        _ => Ok(()),
-    }
-}
-
-/// The keyring, for a caller who knows a secret of the network, or knew one; or who may read the node's data directory.
-async fn tell_keyring(
+/// Sends the keyring to the owner of the data directory, or to an authorized member.
+pub(super) async fn keyring(
     networks: &Networks,
     caller: PublicKey,
     callers: &Callers,
     request: &KeyringRequest,
-    pages: mpsc::Sender<MetaResponse>,
+    pages: mpsc::Sender<RpcResponse>,
 ) -> Result<(), SendError> {
     let Some(secrets) = networks.secrets() else { return pages.send(unsupported()).await };
     let is_owner = networks.access().list().is_owner(&caller);
     if !is_owner && !callers.charge_list(caller, Instant::now()) {
-        let why = "that were too many questions; one a second is fine";
-        return pages.send(MetaResponse::error(ErrorCode::Busy, why)).await;
+        let why = "rate limit exceeded: at most one keyring request a second";
+        return pages.send(RpcResponse::error(ErrorCode::Busy, why)).await;
     }
-    match if is_owner { Ok(secrets.tell_all()) } else { secrets.tell(&caller, request) } {
-        Ok(told) => send(&pages, &told).await,
+    match if is_owner { Ok(secrets.for_owner()) } else { secrets.for_member(&caller, request) } {
+        Ok(response) => send(&pages, &response).await,
         Err(_) => pages.send(not_a_member()).await,
     }
 }
 
-/// Changes the secrets for who may read the node's data directory.
-async fn change_secrets(
+/// Changes the secrets, if the caller owns the data directory.
+pub(super) async fn change_secrets(
     networks: &Networks,
     caller: PublicKey,
     request: ChangeSecretsRequest,
-    pages: mpsc::Sender<MetaResponse>,
+    pages: mpsc::Sender<RpcResponse>,
 ) -> Result<(), SendError> {
     let Some(secrets) = networks.secrets() else { return pages.send(unsupported()).await };
     let is_member = networks
@@ -76,35 +53,31 @@ async fn change_secrets(
         return pages.send(not_a_member()).await;
     }
     if !networks.access().list().is_owner(&caller) {
-        let why = "only who may read this node's data directory may change secrets here";
-        return pages.send(MetaResponse::error(ErrorCode::NotOperator, why)).await;
+        let why = "changing secrets requires read access to the node's data directory";
+        return pages.send(RpcResponse::error(ErrorCode::NotOperator, why)).await;
     }
     match secrets.change(request.change).await {
-        Some(Ok(told)) => send(&pages, &told).await,
-        Some(Err(refusal)) => pages.send(MetaResponse::error(ErrorCode::Malformed, refusal)).await,
-        None => pages.send(MetaResponse::error(ErrorCode::Internal, "this node can't sign")).await,
-    }
-}
-
-fn unsupported() -> MetaResponse {
-    MetaResponse::error(ErrorCode::Unsupported, "this program doesn't change its secret")
-}
-
-async fn send(pages: &mpsc::Sender<MetaResponse>, told: &ToldSecrets) -> Result<(), SendError> {
-    let operators = |operators: &BTreeSet<PublicKey>| -> Vec<u8> {
-        operators.iter().flat_map(|id| *id.as_bytes()).collect()
-    };
-    let keyring = told.keyring.as_ref().map_or(&[][..], SignedKeyring::bytes);
-    let mut page = PeersPage::default();
-    let first = page.push(&operators(&told.operators));
-    debug_assert!(first, "an empty page has room for them");
-    for part in keyring.chunks(MAX_PART) {
-        if !page.push(part) {
-            page.more = true;
-            send_page(pages, MetaResponse::Peers(std::mem::take(&mut page))).await?;
-            let fits = page.push(part);
-            debug_assert!(fits, "an empty page has room for a part");
+        Some(Ok(response)) => send(&pages, &response).await,
+        Some(Err(refusal)) => pages.send(malformed(refusal)).await,
+        None => {
+            pages
+                .send(RpcResponse::error(
+                    ErrorCode::Internal,
+                    "this node has no operator key to sign with",
+                ))
+                .await
         }
     }
-    send_page(pages, MetaResponse::Peers(page)).await
+}
+
+fn unsupported() -> RpcResponse {
+    RpcResponse::error(ErrorCode::Unsupported, "this program does not support secret rotation")
+}
+
+async fn send(pages: &mpsc::Sender<RpcResponse>, response: &ToldSecrets) -> Result<(), SendError> {
+    let operators = response.operators.iter().flat_map(|id| *id.as_bytes()).collect();
+    let keyring = response.keyring.as_ref().map_or(&[][..], SignedKeyring::bytes);
+    let chunks = keyring.chunks(MAX_PART).map(Vec::from);
+    let items: Vec<_> = iter::once(operators).chain(chunks).collect();
+    send_items(pages, Ok(items)).await
 }

@@ -1,72 +1,72 @@
-//! Answers to what is asked about the names of blobs.
+//! Handlers for requests about blob names.
 
 use std::time::Instant;
 
 use id_proto::{
     BlobKey, BlobName, BlobsPage, DecodeError, ErrorCode, FindRequest, GetRequest, ListRequest,
-    MembershipProof, MetaMessage, MetaResponse, NameChange, NamedBlob, PutRequest,
-    iroh_base::PublicKey,
+    MembershipProof, NameChange, NamedBlob, PutRequest, RpcResponse, iroh_base::PublicKey,
 };
 use irpc::channel::{SendError, mpsc};
 
 use super::{
-    answerer::{Answerer, no_blobs, not_a_member, send_page},
     callers::Callers,
+    dispatch::{Message, malformed, send_page},
+    handlers::{Answerer, no_blobs, not_a_member},
 };
 use crate::store::blobs::{Blobs, Change, NameRefusal, StoreError};
 
-type Response = Result<MetaResponse, MetaResponse>;
+type Response = Result<RpcResponse, RpcResponse>;
 
 impl Answerer {
-    pub(super) async fn about_blobs(
+    pub(super) async fn dispatch_names(
         &self,
         caller: PublicKey,
         callers: &Callers,
-        asked: MetaMessage,
+        message: Message,
     ) -> Result<(), SendError> {
-        match asked {
-            MetaMessage::Get(ask) => ask.tx.send(one(self.get(caller, &ask.inner).await)).await,
-            MetaMessage::Put(ask) => ask.tx.send(one(self.put(caller, &ask.inner).await)).await,
-            MetaMessage::Delete(ask) => {
-                let change = ask.inner.name().map(|name| Change::Delete { name });
-                ask.tx.send(one(self.change(caller, ask.inner.proof, change).await)).await
+        match message {
+            Message::Get(call) => call.tx.send(one(self.get(caller, &call.inner).await)).await,
+            Message::Put(call) => call.tx.send(one(self.put(caller, &call.inner).await)).await,
+            Message::Delete(call) => {
+                let change = call.inner.name().map(|name| Change::Delete { name });
+                call.tx.send(one(self.change(caller, call.inner.proof, change).await)).await
             }
-            MetaMessage::Rename(ask) => {
-                let (request, if_taken) = (&ask.inner, ask.inner.if_taken());
+            Message::Rename(call) => {
+                let (request, if_taken) = (&call.inner, call.inner.if_taken());
                 let names = request.from().and_then(|from| Ok((from, request.to()?)));
                 let change = names.map(|(from, to)| Change::Rename { from, to, if_taken });
-                ask.tx.send(one(self.change(caller, request.proof, change).await)).await
+                call.tx.send(one(self.change(caller, request.proof, change).await)).await
             }
-            MetaMessage::Copy(ask) => {
-                let (request, if_taken) = (&ask.inner, ask.inner.if_taken());
+            Message::Copy(call) => {
+                let (request, if_taken) = (&call.inner, call.inner.if_taken());
                 let names = request.from().and_then(|from| Ok((from, request.to()?)));
                 let change = names.map(|(from, to)| Change::Copy { from, to, if_taken });
-                ask.tx.send(one(self.change(caller, request.proof, change).await)).await
+                call.tx.send(one(self.change(caller, request.proof, change).await)).await
             }
-            MetaMessage::List(ask) => self.list(caller, callers, &ask.inner, ask.tx).await,
-            MetaMessage::Find(ask) => self.find(caller, callers, &ask.inner, ask.tx).await,
+            Message::List(call) => self.list(caller, callers, &call.inner, call.tx).await,
+            Message::Find(call) => self.find(caller, callers, &call.inner, call.tx).await,
             other => other.refuse(no_blobs()).await,
         }
     }
 
-    /// The blobs, for a caller who may see them.
+    /// Returns the store if the caller may read it.
     fn readable(
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
-    ) -> Result<&Blobs, MetaResponse> {
+    ) -> Result<&Blobs, RpcResponse> {
         if !self.admits(caller, proof) {
             return Err(not_a_member());
         }
         self.blobs.as_ref().ok_or_else(no_blobs)
     }
 
-    /// The blobs, for a caller who may change their names.
+    /// Returns the store if the caller may change names.
     fn writable(
         &self,
         caller: PublicKey,
         proof: Option<MembershipProof>,
-    ) -> Result<&Blobs, MetaResponse> {
+    ) -> Result<&Blobs, RpcResponse> {
         let blobs = self.readable(caller, proof)?;
         match self.access.is_writer(&caller) {
             true => Ok(blobs),
@@ -74,28 +74,28 @@ impl Answerer {
         }
     }
 
-    /// The names, for a caller who may have another listing now. Whoever may change them isn't held to
-    /// the budget of strangers.
+    /// Returns the store if the caller may read it and is within its rate limit for listings.
+    /// Writers have the operators' higher limit.
     fn listable(
         &self,
         caller: PublicKey,
         callers: &Callers,
         proof: Option<MembershipProof>,
-    ) -> Result<&Blobs, MetaResponse> {
+    ) -> Result<&Blobs, RpcResponse> {
         let blobs = self.readable(caller, proof)?;
         let now = Instant::now();
-        let pays = match self.access.is_writer(&caller) {
+        let is_allowed = match self.access.is_writer(&caller) {
             true => callers.charge_handover(caller, now),
             false => callers.charge_list(caller, now),
         };
-        if pays { Ok(blobs) } else { Err(self.too_many_listings()) }
+        if is_allowed { Ok(blobs) } else { Err(self.too_many_listings()) }
     }
 
     async fn get(&self, caller: PublicKey, request: &GetRequest) -> Response {
         let blobs = self.readable(caller, request.proof)?;
         let key = request.key().map_err(malformed)?;
         match blobs.get(&key).await.map_err(refusal)? {
-            Some(blob) => Ok(MetaResponse::Blob(blob.encode())),
+            Some(blob) => Ok(RpcResponse::Blob(blob.encode())),
             None => Err(not_found(&key)),
         }
     }
@@ -116,13 +116,13 @@ impl Answerer {
         changed(blobs.change(change.map_err(malformed)?).await)
     }
 
-    /// Page by page, as fast as the caller takes them. What changes meanwhile may be in it or not.
+    /// Streams the names at the caller's pace. Concurrent changes may or may not appear.
     async fn list(
         &self,
         caller: PublicKey,
         callers: &Callers,
         request: &ListRequest,
-        tx: mpsc::Sender<MetaResponse>,
+        tx: mpsc::Sender<RpcResponse>,
     ) -> Result<(), SendError> {
         let blobs = match self.listable(caller, callers, request.proof) {
             Ok(blobs) => blobs,
@@ -151,7 +151,7 @@ impl Answerer {
         caller: PublicKey,
         callers: &Callers,
         request: &FindRequest,
-        tx: mpsc::Sender<MetaResponse>,
+        tx: mpsc::Sender<RpcResponse>,
     ) -> Result<(), SendError> {
         let found = async {
             let blobs = self.listable(caller, callers, request.proof)?;
@@ -168,15 +168,15 @@ impl Answerer {
     }
 }
 
-/// Names on their way, page by page.
+/// A writer that packs names into pages.
 struct Pages<'a> {
-    tx: &'a mpsc::Sender<MetaResponse>,
+    tx: &'a mpsc::Sender<RpcResponse>,
     page: BlobsPage,
     n_left: usize,
 }
 
 impl<'a> Pages<'a> {
-    fn new(tx: &'a mpsc::Sender<MetaResponse>, max_entries: u32) -> Self {
+    fn new(tx: &'a mpsc::Sender<RpcResponse>, max_entries: u32) -> Self {
         Self { tx, page: BlobsPage::default(), n_left: max_entries as usize }
     }
 
@@ -200,50 +200,46 @@ impl<'a> Pages<'a> {
     async fn send(&mut self, more: bool) -> Result<(), SendError> {
         let mut page = std::mem::take(&mut self.page);
         page.more = more;
-        send_page(self.tx, MetaResponse::Blobs(page)).await
+        send_page(self.tx, RpcResponse::Blobs(page)).await
     }
 }
 
-fn one(response: Response) -> MetaResponse {
+fn one(response: Response) -> RpcResponse {
     response.unwrap_or_else(|error| error)
 }
 
 fn changed(outcome: Result<NameChange, StoreError>) -> Response {
-    outcome.map(|change| MetaResponse::Changed(change.encode())).map_err(refusal)
+    outcome.map(|change| RpcResponse::Changed(change.encode())).map_err(refusal)
 }
 
-fn malformed(error: DecodeError) -> MetaResponse {
-    MetaResponse::error(ErrorCode::Malformed, error)
-}
-
-fn not_found(key: &BlobKey) -> MetaResponse {
+fn not_found(key: &BlobKey) -> RpcResponse {
     let why = match key {
-        BlobKey::Name(_) => "there is no such name here",
-        BlobKey::Hash(_) => "no name here leads to that blob",
+        BlobKey::Name(_) => "name not found",
+        BlobKey::Hash(_) => "no named blob has this hash",
     };
-    MetaResponse::error(ErrorCode::NotFound, why)
+    RpcResponse::error(ErrorCode::NotFound, why)
 }
 
-fn not_a_writer() -> MetaResponse {
-    let why = "only the node's operators, and whom they allow to write, may change names here";
-    MetaResponse::error(ErrorCode::NotWriter, why)
+fn not_a_writer() -> RpcResponse {
+    let why = "only the node's operators and writers may change names";
+    RpcResponse::error(ErrorCode::NotWriter, why)
 }
 
-fn refusal(error: StoreError) -> MetaResponse {
+fn refusal(error: StoreError) -> RpcResponse {
     let (code, why) = match error {
-        StoreError::Refused(NameRefusal::NotFound) => {
-            (ErrorCode::NotFound, "there is no such name here")
-        }
+        StoreError::Refused(NameRefusal::NotFound) => (ErrorCode::NotFound, "name not found"),
         StoreError::Refused(NameRefusal::NameTaken) => {
-            (ErrorCode::NameTaken, "the name leads to another blob")
+            (ErrorCode::NameTaken, "the name refers to another blob")
         }
         StoreError::Refused(NameRefusal::BeingRemoved) => {
-            (ErrorCode::Busy, "the blob is being removed, because it had no name: send it again")
+            (ErrorCode::Busy, "the unnamed blob is being removed: send it again")
         }
-        StoreError::Refused(NameRefusal::Full) => (ErrorCode::Full, "there are too many names"),
-        StoreError::NoBlob => (ErrorCode::NoBlob, "the blob isn't here, or not all of it"),
-        StoreError::TooMany => (ErrorCode::Full, "too many blobs were sent and not named"),
-        StoreError::Failed => (ErrorCode::Internal, "the store of blobs failed"),
+        StoreError::Refused(NameRefusal::Full) => {
+            (ErrorCode::Full, "the limit of names is reached")
+        }
+        StoreError::NoBlob => (ErrorCode::NoBlob, "the blob is missing or incomplete"),
+        StoreError::TooMany => (ErrorCode::Full, "the limit of unnamed blobs is reached"),
+        StoreError::Failed => (ErrorCode::Internal, "the blob store failed"),
     };
-    MetaResponse::error(code, why)
+    RpcResponse::error(code, why)
 }

@@ -1,7 +1,7 @@
-//! The networks of one endpoint, and which of them serves a caller.
+//! The networks that share one endpoint, and the selection of one for each request.
 //!
-//! Everything else belongs to one network. Nobody in one learns from us who is in another: a caller is answered for the
-//! network that it proves to know.
+//! A caller is served from the network that it proves membership in, so that members of one network
+//! learn nothing about another.
 
 use std::sync::{
     Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
@@ -22,18 +22,18 @@ pub(crate) struct Networks(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// In the order in which they were joined.
+    /// In the order of joining.
     joined: RwLock<Vec<Arc<Answerer>>>,
-    /// Whether the last one was left. Changed only while `joined` is locked.
+    /// Whether the last network was left. Changed only while `joined` is locked.
     has_left: Arc<AtomicBool>,
-    /// Admits whom any of them admits.
+    /// The union of the networks' access lists.
     access: Access,
-    /// Those of the node, if it changes them.
+    /// The node's secrets; set only if rotation is enabled.
     secrets: OnceLock<SecretsHandle>,
 }
 
 impl Networks {
-    /// Answers for one more network from now on, until the returned handle is dropped.
+    /// Serves another network until the returned handle is dropped.
     pub(crate) fn add(&self, answerer: Arc<Answerer>) -> Joined {
         let mut joined = self.write();
         if self.0.has_left.swap(false, Ordering::Relaxed) {
@@ -55,13 +55,13 @@ impl Networks {
         self.read().len() > 1
     }
 
-    /// Whether nobody is answered any more.
+    /// Returns the flag that is set once the last network was left.
     pub(crate) fn has_left(&self) -> Arc<AtomicBool> {
         self.0.has_left.clone()
     }
 
-    /// Answers no more for a network, unless it is the only one. Returns whether it is. If the node `leaves` that, it answers
-    /// nobody until it joins another one.
+    /// Stops serving a network unless it is the last one, and returns whether it is. If the node
+    /// `leaves` its last network, it serves no caller until it joins another.
     fn remove(&self, answerer: &Arc<Answerer>, leaves: bool) -> bool {
         let mut joined = self.write();
         let is_only = joined.iter().all(|it| Arc::ptr_eq(it, answerer));
@@ -75,8 +75,8 @@ impl Networks {
         is_only
     }
 
-    /// Who answers a caller with this proof: for the private network that it knows, else for a public one. Whoever answers
-    /// checks the proof.
+    /// Selects the network for a request: the private one that `proof` is valid for, else a public
+    /// one, else the first. The handler must still check the proof.
     pub(crate) fn answerer_for(
         &self,
         caller: &PublicKey,
@@ -95,23 +95,23 @@ impl Networks {
         known.or_else(public).or(joined.first()).copied().cloned()
     }
 
-    /// Whether everybody is a member of one of them.
+    /// Returns whether any served network is public.
     #[cfg(feature = "blobs")]
     pub(crate) fn are_public(&self) -> bool {
         self.read().iter().any(|it| it.role == Role::Member && !it.network.is_private())
     }
 
-    /// Whom to talk to at all, before it is known about which network.
+    /// Returns the access control that applies before a caller's network is known.
     pub(crate) fn access(&self) -> &Access {
         &self.0.access
     }
 
-    /// The access to one more network.
+    /// Creates the access control for another network.
     pub(crate) fn access_by(&self, list: AccessList) -> Access {
         self.0.access.beside(list)
     }
 
-    /// Takes over what has changed about the access to any of them.
+    /// Recomputes the union of the access lists.
     pub(crate) fn update_access(&self) {
         let lists = self.read().iter().map(|it| it.access.list()).collect::<Vec<_>>();
         let all = lists.split_first().map(|(first, others)| match others {
@@ -124,7 +124,7 @@ impl Networks {
         all.into_iter().for_each(|all| self.0.access.set(all));
     }
 
-    /// Has callers told of the secrets from now on.
+    /// Enables the keyring requests.
     pub(crate) fn set_secrets(&self, secrets: SecretsHandle) {
         let _ = self.0.secrets.set(secrets);
     }
@@ -142,7 +142,7 @@ impl Networks {
     }
 }
 
-/// A network that callers are answered for.
+/// A handle that keeps a network served.
 #[derive(Debug)]
 pub(crate) struct Joined {
     networks: Networks,
@@ -150,12 +150,12 @@ pub(crate) struct Joined {
 }
 
 impl Joined {
-    /// Answers no more. Returns whether there is no other network.
+    /// Stops serving the network, unless it is the last one. Returns whether it is.
     pub(crate) fn end(&self) -> bool {
         self.networks.remove(&self.answerer, false)
     }
 
-    /// The same after a goodbye.
+    /// Stops serving the network after a leave, even if it is the last one.
     pub(crate) fn leave(&self) {
         self.networks.remove(&self.answerer, true);
     }
@@ -163,7 +163,7 @@ impl Joined {
 
 impl Drop for Joined {
     fn drop(&mut self) {
-        // Nobody keeps its table any more.
+        // The table is no longer maintained.
         self.leave();
     }
 }

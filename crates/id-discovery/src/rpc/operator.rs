@@ -1,4 +1,4 @@
-//! How an operator's peers come from the service to the actor, and what came of them back.
+//! The channel for operators' requests to the actor, and status lines for operators.
 
 use std::{
     collections::BTreeMap,
@@ -14,11 +14,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::core::membership::{Refusal, Verdict, View};
 
-/// Most handovers that wait for the actor; other callers wait for room. Origin: each takes it a
+/// Capacity of the queue to the actor; further callers wait. Origin: a request takes it about a
 /// millisecond, for twenty signatures.
 const MAX_WAITING: usize = 4;
 
-/// Announcements that an operator hands over.
+/// Announcements that an operator submitted, and the channel for the report.
 #[derive(Debug)]
 pub(crate) struct Imported {
     pub(crate) by: PublicKey,
@@ -30,11 +30,11 @@ pub(crate) struct Imported {
 #[derive(Debug)]
 pub(crate) enum Request {
     Import(Imported),
-    /// Forget a gone peer. The response is whether it was known.
+    /// Forgets a departed peer. The response is whether it was known.
     Forget(PublicKey, oneshot::Sender<bool>),
 }
 
-/// The way to the actor. Cheap to clone.
+/// The sender of operators' requests to the actor. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Handover(mpsc::Sender<Request>);
 
@@ -44,19 +44,19 @@ pub(crate) fn channel() -> (Handover, mpsc::Receiver<Request>) {
 }
 
 impl Handover {
-    /// What came of it; `None` if the node stops before it is through. Cancel safe: it is taken in, or
-    /// it isn't.
-    pub(crate) async fn hand(
+    /// Submits announcements, and returns the report, or `None` if the node stops first. Cancel
+    /// safe: the request is applied entirely or not at all.
+    pub(crate) async fn submit(
         &self,
         by: PublicKey,
         request: DiscoverRequest,
     ) -> Option<DiscoverReport> {
-        let (report, answer) = oneshot::channel();
+        let (report, response) = oneshot::channel();
         self.0.send(Request::Import(Imported { by, request, report })).await.ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 
-    /// Forgets a gone peer and returns whether it was known, or `None` if the node is stopping.
+    /// Forgets a departed peer and returns whether it was known, or `None` if the node is stopping.
     pub(crate) async fn forget(&self, peer: PublicKey) -> Option<bool> {
         let (done, was_known) = oneshot::channel();
         self.0.send(Request::Forget(peer, done)).await.ok()?;
@@ -64,7 +64,7 @@ impl Handover {
     }
 }
 
-/// What came of what was handed over so far.
+/// An accumulator for a [`DiscoverReport`].
 #[derive(Debug, Default)]
 pub(crate) struct Verdicts {
     report: DiscoverReport,
@@ -89,18 +89,16 @@ impl Verdicts {
     }
 }
 
-// How the last attempt went to read settings again while a node runs.
-
-/// How such an attempt has ended.
+/// The outcome of reloading a running node's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReloadEnd {
-    /// What was read is in force.
+    /// The new settings are in effect.
     Applied,
-    /// It couldn't be read: what was in force still is.
+    /// The settings could not be read, and the previous ones remain in effect.
     Failed,
 }
 
-/// The last attempt, if there was any. Cheap to clone.
+/// The time and outcome of the last reload. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reloads(Arc<Mutex<Option<(Duration, ReloadEnd)>>>);
 
@@ -109,7 +107,7 @@ impl Reloads {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, end));
     }
 
-    /// What to say of it behind the settings in force; nothing if there was none.
+    /// Returns a suffix for the status line of the settings; empty if there was no reload.
     pub(crate) fn describe(&self, now: Duration) -> String {
         let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let ago = |at: Duration| format!("{} s ago", now.saturating_sub(at).as_secs());
@@ -123,16 +121,17 @@ impl Reloads {
     }
 }
 
-// What an operator is told if another node has this one's identity.
-
-/// Where the other one is, and which of the two is listed; `None` if there is no other.
+/// Returns the status line about another node with this node's key, if there is one: its addresses,
+/// and which of the two is listed.
 pub(crate) fn duplicate(view: &View, now: Duration) -> Option<String> {
     let other = view.duplicate()?;
     let addrs: Vec<String> = other.addrs.iter().map(text).collect();
-    let place = if addrs.is_empty() { "no address".to_owned() } else { addrs.join(", ") };
+    let location = if addrs.is_empty() { "no address".to_owned() } else { addrs.join(", ") };
     let age = now.saturating_sub(other.heard_at).as_secs();
     let listed = if other.yields_to_duplicate { "that one" } else { "this one" };
-    Some(format!("another node has the same, at {place}, heard {age} s ago; others list {listed}"))
+    Some(format!(
+        "another node has the same, at {location}, heard {age} s ago; others list {listed}"
+    ))
 }
 
 fn text(addr: &TransportAddr) -> String {
@@ -148,11 +147,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_counted_once_and_what_is_known_is_not_among_the_refused() {
+    fn verdicts_are_counted_once() {
         let mut verdicts = Verdicts::default();
-        let believed = [Verdict::New, Verdict::New, Verdict::Newer];
+        let accepted = [Verdict::New, Verdict::New, Verdict::Newer];
         let refused = Refusal::ALL.iter().map(|reason| Verdict::Refused(*reason));
-        let all: Vec<_> = believed.into_iter().chain(refused).collect();
+        let all: Vec<_> = accepted.into_iter().chain(refused).collect();
         all.iter().for_each(|verdict| verdicts.count(*verdict));
         let report = verdicts.report();
         assert_eq!(report.total(), Some(all.len() as u64));
@@ -166,7 +165,7 @@ mod reload_tests {
     use super::*;
 
     #[test]
-    fn the_last_attempt_is_described_and_none_is_not() {
+    fn last_reload_is_described() {
         let (reloads, at) = (Reloads::default(), Duration::from_secs(100));
         assert_eq!(reloads.describe(at), "");
         reloads.note(ReloadEnd::Applied, at);

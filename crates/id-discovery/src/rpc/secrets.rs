@@ -16,14 +16,14 @@ use crate::core::{
 /// A change that the owner of the data directory requests, and the channel for its result.
 pub(crate) type ChangeRequest = (SecretChange, oneshot::Sender<Result<ToldSecrets, Refusal>>);
 
-/// What a caller is told of the secrets.
+/// The content of a response to `Keyring`.
 #[derive(Debug)]
 pub(crate) struct ToldSecrets {
     pub(crate) operators: BTreeSet<PublicKey>,
     pub(crate) keyring: Option<SignedKeyring>,
 }
 
-/// The secrets of a node, for who answers callers. Cheap to clone.
+/// A shared handle to the node's secrets, for request handlers. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct SecretsHandle {
     secrets: Arc<Mutex<Secrets>>,
@@ -44,8 +44,8 @@ impl SecretsHandle {
         self.secrets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The keyring, if the caller may know it and has an older one.
-    pub(crate) fn tell(
+    /// Authorizes the caller, and returns the keyring if it is newer than the caller's.
+    pub(crate) fn for_member(
         &self,
         caller: &PublicKey,
         request: &KeyringRequest,
@@ -59,13 +59,13 @@ impl SecretsHandle {
         Ok(ToldSecrets { operators: secrets.trusted().clone(), keyring: keyring.cloned() })
     }
 
-    /// The keyring, for who may read the node's data directory.
-    pub(crate) fn tell_all(&self) -> ToldSecrets {
+    /// Returns the keyring unconditionally, for the owner of the data directory.
+    pub(crate) fn for_owner(&self) -> ToldSecrets {
         let secrets = self.lock();
         ToldSecrets { operators: secrets.trusted().clone(), keyring: secrets.keyring().cloned() }
     }
 
-    /// Changes the secrets; `None` if the node has no key to sign that with.
+    /// Changes the secrets. Returns `None` if the node has no operator key to sign with.
     pub(crate) async fn change(
         &self,
         change: SecretChange,

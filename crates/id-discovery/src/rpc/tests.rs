@@ -1,7 +1,8 @@
-mod explaining;
-mod handing;
+mod discover;
+mod explain;
 
 use std::{
+    collections::BTreeSet,
     fs,
     process::Command,
     time::{Instant, SystemTime, UNIX_EPOCH},
@@ -10,9 +11,9 @@ use std::{
 use futures::TryStreamExt;
 use id_client::{Client, frame::read_frame};
 use id_proto::{
-    DiscoverRequest, ErrorCode, ListPeersRequest, MetaRequest, MetaResponse, Network,
-    PeerAnnouncement, PeerEntry, PeersPage, SignedAnnouncement, UnverifiedAnnouncement,
-    WhoamiRequest,
+    ChangeSecretsRequest, DiscoverRequest, ErrorCode, Exclusion, ListPeersRequest, Network,
+    PeerAnnouncement, PeerEntry, PeersPage, RpcRequest, RpcResponse, SecretChange,
+    SignedAnnouncement, UnverifiedAnnouncement, WhoamiRequest,
     iroh_base::{EndpointAddr, SecretKey, TransportAddr},
     limits::{MAX_RESPONSE_LEN, MAX_SIGNED_LEN},
     version::META_ALPN,
@@ -20,20 +21,20 @@ use id_proto::{
 use iroh::{Endpoint, endpoint::ConnectionError, protocol::Router};
 
 use super::{
-    answerer::{PAGE_TIMEOUT, REQUEST_TIMEOUT},
+    dispatch::{PAGE_TIMEOUT, REQUEST_TIMEOUT},
     made_up::answerer,
     *,
 };
 use crate::{
-    core::{counters::Counts, rate_limit::Rate},
+    core::{access::AccessList, counters::Counts, rate_limit::Rate},
     net::access::Access,
     testing::endpoint as bind_on_loopback,
 };
 
-/// Long enough for anything on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// A timeout that a busy machine does not reach.
+const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// A service in front of a made-up table, and somebody who asks.
+/// A service with a synthetic table, and a caller's endpoint.
 struct Served {
     router: Router,
     caller: Endpoint,
@@ -42,7 +43,7 @@ struct Served {
 
 impl Served {
     async fn with_table(peers: Vec<SignedAnnouncement>) -> Self {
-        // Tests ask more often than anybody has to.
+        // Tests exceed the default rate limit.
         Self::start(
             peers,
             Limits {
@@ -72,17 +73,17 @@ impl Served {
         self.caller.connect(self.addr(), META_ALPN).await.unwrap()
     }
 
-    /// What was turned away, and how often.
-    fn turned_away(&self) -> Vec<(&'static str, u64)> {
+    /// Returns the non-zero counters of refused work.
+    fn refusals(&self) -> Vec<(&'static str, u64)> {
         self.busy.all().filter(|(_, n)| *n > 0).collect()
     }
 
     fn client(&self) -> Client {
-        Client::new(self.caller.clone()).with_timeout(PATIENCE)
+        Client::new(self.caller.clone()).with_timeout(TIMEOUT)
     }
 }
 
-/// Runs a test with a service in front of `peers`, and closes its endpoints whatever comes of it.
+/// Runs a test against a service that lists `peers`, and then closes its endpoints.
 async fn served(peers: Vec<SignedAnnouncement>, test: impl AsyncFnOnce(&Served)) {
     close_after(Served::with_table(peers).await, test).await;
 }
@@ -115,7 +116,7 @@ fn sign(key: &SecretKey, kind: impl Fn(&mut PeerAnnouncement)) -> SignedAnnounce
 
 fn short(_: &mut PeerAnnouncement) {}
 
-/// As long as a statement may be, or almost.
+/// Pads an announcement to nearly the maximum size.
 fn long(announcement: &mut PeerAnnouncement) {
     announcement.name = Some("n".repeat(64));
     announcement.agent = "a".repeat(32);
@@ -123,7 +124,7 @@ fn long(announcement: &mut PeerAnnouncement) {
     announcement.addrs = ["a", "b"].map(|c| TransportAddr::Relay(relay(c))).into();
 }
 
-/// `n` peers, in the order of a table.
+/// Returns `n` peers, sorted as in a table.
 fn peers(n: u32, kind: impl Fn(&mut PeerAnnouncement)) -> Vec<SignedAnnouncement> {
     let mut peers = Vec::with_capacity(n as usize);
     for i in 0..n {
@@ -140,46 +141,46 @@ fn frame(content: &[u8]) -> Vec<u8> {
 }
 
 fn whoami() -> Vec<u8> {
-    frame(&MetaRequest::Whoami(WhoamiRequest { proof: None }).encode())
+    frame(&RpcRequest::Whoami(WhoamiRequest { proof: None }).encode())
 }
 
 fn list_peers(max_entries: u32) -> Vec<u8> {
-    frame(&MetaRequest::ListPeers(ListPeersRequest { proof: None, max_entries }).encode())
+    frame(&RpcRequest::ListPeers(ListPeersRequest { proof: None, max_entries }).encode())
 }
 
-/// Sends bytes on a stream of their own, finishes it, and reads every response.
-async fn ask(connection: &Connection, bytes: &[u8]) -> Vec<MetaResponse> {
+/// Sends bytes on a new stream, finishes it, and reads every response.
+async fn call(connection: &Connection, bytes: &[u8]) -> Vec<RpcResponse> {
     let (mut send, mut recv) = connection.open_bi().await.unwrap();
     send.write_all(bytes).await.unwrap();
     send.finish().unwrap();
     responses(&mut recv).await
 }
 
-async fn responses(recv: &mut iroh::endpoint::RecvStream) -> Vec<MetaResponse> {
+async fn responses(recv: &mut iroh::endpoint::RecvStream) -> Vec<RpcResponse> {
     let mut responses = Vec::new();
     while let Some(frame) = read_frame(recv, MAX_RESPONSE_LEN).await.unwrap() {
-        responses.push(MetaResponse::decode(&frame).unwrap());
+        responses.push(RpcResponse::decode(&frame).unwrap());
     }
     responses
 }
 
 #[track_caller]
-fn assert_error(responses: &[MetaResponse], code: ErrorCode) {
-    let [MetaResponse::Error(error)] = responses else { panic!("{responses:?}") };
+fn assert_error(responses: &[RpcResponse], code: ErrorCode) {
+    let [RpcResponse::Error(error)] = responses else { panic!("{responses:?}") };
     assert_eq!(error.code(), code, "{}", error.message);
 }
 
 async fn assert_lives(connection: &Connection) {
-    let responses = ask(connection, &whoami()).await;
-    assert!(matches!(responses[..], [MetaResponse::Whoami(_)]), "{responses:?}");
+    let responses = call(connection, &whoami()).await;
+    assert!(matches!(responses[..], [RpcResponse::Whoami(_)]), "{responses:?}");
 }
 
 #[tokio::test]
-async fn a_request_of_a_later_release_is_unsupported_and_the_connection_lives_on() {
+async fn unknown_request_is_unsupported_and_keeps_connection() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
         for later in [&[18][..], &[99, 1, 2, 3], &[0xff, 0xff, 0xff, 0xff, 0x0f]] {
-            assert_error(&ask(&connection, &frame(later)).await, ErrorCode::Unsupported);
+            assert_error(&call(&connection, &frame(later)).await, ErrorCode::Unsupported);
         }
         assert_lives(&connection).await;
     })
@@ -187,10 +188,10 @@ async fn a_request_of_a_later_release_is_unsupported_and_the_connection_lives_on
 }
 
 #[tokio::test]
-async fn what_is_no_request_is_malformed_and_the_connection_lives_on() {
+async fn invalid_request_is_malformed_and_keeps_connection() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
-        let behind = [MetaRequest::Whoami(WhoamiRequest { proof: None }).encode(), vec![0]];
+        let behind = [RpcRequest::Whoami(WhoamiRequest { proof: None }).encode(), vec![0]];
         let no_requests = [
             ("nothing", Vec::new()),
             ("an empty frame", frame(&[])),
@@ -203,16 +204,16 @@ async fn what_is_no_request_is_malformed_and_the_connection_lives_on() {
         ];
         for (what, bytes) in no_requests {
             println!("{what}");
-            assert_error(&ask(&connection, &bytes).await, ErrorCode::Malformed);
+            assert_error(&call(&connection, &bytes).await, ErrorCode::Malformed);
         }
         assert_lives(&connection).await;
     })
     .await;
 }
 
-/// The caller sends nothing but the claim, and waits: whoever waited for more would wait too.
+/// The caller sends only the length prefix, so a server that read on would time out.
 #[tokio::test]
-async fn a_claim_above_the_limit_is_refused_before_anything_is_read() {
+async fn oversized_request_is_refused_before_reading() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
         for claim in [MAX_REQUEST_LEN as u64 + 1, 16 << 20, u64::MAX] {
@@ -227,18 +228,41 @@ async fn a_claim_above_the_limit_is_refused_before_anything_is_read() {
     .await;
 }
 
+/// The service has no keyring, so a request that decodes gets `Unsupported`.
 #[tokio::test]
-async fn what_follows_a_request_is_ignored() {
+async fn only_owner_may_send_large_change_secrets() {
+    let members = peers(200, short).iter().map(|peer| peer.node_id).collect();
+    let change = SecretChange::Exclude(Exclusion::new(&[].into(), &members));
+    let request = RpcRequest::from(ChangeSecretsRequest { proof: None, change }).encode();
+    assert!(request.len() > MAX_REQUEST_LEN);
+    let (endpoint, owner) = (bind_on_loopback().await, bind_on_loopback().await);
+    let own = BTreeSet::from([owner.id()]);
+    let access = Access::new(AccessList { operators: own.clone(), own, ..AccessList::default() });
+    let node = Answerer { access, ..answerer(sign(endpoint.secret_key(), short), Vec::new()) };
+    let router = Router::builder(endpoint).accept(META_ALPN, Service::of(node)).spawn();
+    let other = bind_on_loopback().await;
+    for (caller, code) in [(&owner, ErrorCode::Unsupported), (&other, ErrorCode::TooLarge)] {
+        let connection = caller.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
+        let (mut send, mut recv) = connection.open_bi().await.unwrap();
+        // The server may stop the stream after the length prefix.
+        let _ = send.write_all(&frame(&request)).await;
+        assert_error(&responses(&mut recv).await, code);
+    }
+    futures::join!(owner.close(), other.close(), router.endpoint().close());
+}
+
+#[tokio::test]
+async fn data_after_request_is_ignored() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
-        let responses = ask(&connection, &[whoami(), whoami(), vec![0xff; 100]].concat()).await;
-        assert!(matches!(responses[..], [MetaResponse::Whoami(_)]), "{responses:?}");
+        let responses = call(&connection, &[whoami(), whoami(), vec![0xff; 100]].concat()).await;
+        assert!(matches!(responses[..], [RpcResponse::Whoami(_)]), "{responses:?}");
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_caller_who_sends_byte_by_byte_is_given_up_and_others_are_not() {
+async fn slow_request_times_out_alone() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
         let (mut send, mut recv) = connection.open_bi().await.unwrap();
@@ -254,7 +278,7 @@ async fn a_caller_who_sends_byte_by_byte_is_given_up_and_others_are_not() {
                 }
             }
             assert_lives(&connection).await;
-            assert!(started.elapsed() < PATIENCE);
+            assert!(started.elapsed() < TIMEOUT);
         }
         assert!(started.elapsed() >= REQUEST_TIMEOUT);
     })
@@ -262,7 +286,7 @@ async fn a_caller_who_sends_byte_by_byte_is_given_up_and_others_are_not() {
 }
 
 #[tokio::test]
-async fn requests_that_never_end_hold_nobody_up() {
+async fn incomplete_requests_do_not_block_others() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
         let (request, mut unfinished) = (whoami(), Vec::new());
@@ -275,14 +299,14 @@ async fn requests_that_never_end_hold_nobody_up() {
         for (send, recv) in &mut unfinished {
             send.write_all(&request[1..]).await.unwrap();
             let responses = responses(recv).await;
-            assert!(matches!(responses[..], [MetaResponse::Whoami(_)]), "{responses:?}");
+            assert!(matches!(responses[..], [RpcResponse::Whoami(_)]), "{responses:?}");
         }
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_connection_too_many_is_told_that_we_are_busy() {
+async fn excess_connection_is_closed_as_busy() {
     let limits = Limits { max_connections: 1, ..Limits::default() };
     close_after(Served::start(Vec::new(), limits).await, async |served| {
         let first = served.connect().await;
@@ -290,19 +314,19 @@ async fn a_connection_too_many_is_told_that_we_are_busy() {
         let second = served.connect().await;
         assert_closed(&second, ErrorCode::Busy.number(), "busy").await;
         assert_lives(&first).await;
-        assert_eq!(served.turned_away(), [("connection", 1)]);
+        assert_eq!(served.refusals(), [("connection", 1)]);
 
         first.close(0_u32.into(), b"done");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while served.client().whoami(served.addr()).await.is_err() {
-            assert!(Instant::now() < deadline, "the place is free again");
+            assert!(Instant::now() < deadline, "the slot is freed");
         }
     })
     .await;
 }
 
 async fn assert_closed(connection: &Connection, code: u16, reason: &str) {
-    let closed = timeout(PATIENCE, connection.closed()).await;
+    let closed = timeout(TIMEOUT, connection.closed()).await;
     let Ok(ConnectionError::ApplicationClosed(close)) = closed else {
         panic!("closed by the server: {closed:?}")
     };
@@ -311,7 +335,7 @@ async fn assert_closed(connection: &Connection, code: u16, reason: &str) {
 }
 
 #[tokio::test]
-async fn one_caller_has_its_share_of_the_connections_and_others_have_theirs() {
+async fn connection_limit_applies_per_caller() {
     let limits = Limits { max_per_caller: 2, ..Limits::default() };
     close_after(Served::start(Vec::new(), limits).await, async |served| {
         let first = [served.connect().await, served.connect().await];
@@ -328,7 +352,7 @@ async fn one_caller_has_its_share_of_the_connections_and_others_have_theirs() {
 }
 
 #[tokio::test]
-async fn one_host_has_its_share_of_the_connections_whatever_it_calls_itself() {
+async fn connection_limit_applies_per_host() {
     let limits = Limits { max_per_host: 1, ..Limits::default() };
     close_after(Served::start(Vec::new(), limits).await, async |served| {
         let first = served.connect().await;
@@ -343,7 +367,7 @@ async fn one_host_has_its_share_of_the_connections_whatever_it_calls_itself() {
 }
 
 #[tokio::test]
-async fn a_connection_over_which_nothing_is_asked_is_closed_and_one_with_a_request_is_not() {
+async fn idle_timeout_spares_active_connection() {
     let limits = Limits { idle: Duration::from_millis(500), ..Limits::default() };
     close_after(Served::start(Vec::new(), limits).await, async |served| {
         let (idle, busy) = (served.connect().await, served.connect().await);
@@ -351,37 +375,37 @@ async fn a_connection_over_which_nothing_is_asked_is_closed_and_one_with_a_reque
         send.write_all(&whoami()[..1]).await.unwrap();
         assert_closed(&idle, 0, "idle").await;
         send.write_all(&whoami()[1..]).await.unwrap();
-        assert!(matches!(responses(&mut recv).await[..], [MetaResponse::Whoami(_)]));
+        assert!(matches!(responses(&mut recv).await[..], [RpcResponse::Whoami(_)]));
         assert_closed(&busy, 0, "idle").await;
     })
     .await;
 }
 
 #[tokio::test]
-async fn who_asks_for_the_table_again_and_again_is_told_that_we_are_busy_and_others_are_not() {
+async fn listing_rate_limit_applies_per_caller() {
     close_after(Served::start(peers(3, short), Limits::default()).await, async |served| {
         let connection = served.connect().await;
         let mut n_refused = 0;
         for _ in 0..20 {
-            let responses = ask(&connection, &list_peers(u32::MAX)).await;
-            if matches!(responses[..], [MetaResponse::Error(_)]) {
+            let responses = call(&connection, &list_peers(u32::MAX)).await;
+            if matches!(responses[..], [RpcResponse::Error(_)]) {
                 assert_error(&responses, ErrorCode::Busy);
                 n_refused += 1;
             }
         }
         assert!(n_refused > 0, "twenty listings take less than 15 s");
-        assert_eq!(served.turned_away(), [("listing", n_refused)]);
+        assert_eq!(served.refusals(), [("listing", n_refused)]);
         assert_lives(&connection).await;
         let other = bind_on_loopback().await;
         let connection = other.connect(served.addr(), META_ALPN).await.unwrap();
-        assert_eq!(listed(&pages(ask(&connection, &list_peers(u32::MAX)).await)).len(), 4);
+        assert_eq!(listed(&pages(call(&connection, &list_peers(u32::MAX)).await)).len(), 4);
         other.close().await;
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_caller_has_no_more_streams_than_allowed() {
+async fn stream_limit_holds() {
     served(Vec::new(), async |served| {
         let connection = served.connect().await;
         assert_lives(&connection).await;
@@ -401,9 +425,9 @@ async fn a_caller_has_no_more_streams_than_allowed() {
     .await;
 }
 
-/// Eighty at once, most of whom have to come twice.
+/// 80 concurrent attempts, most of which get a QUIC retry.
 #[tokio::test]
-async fn in_a_rush_callers_prove_their_addresses_and_are_served() {
+async fn callers_are_served_after_address_validation() {
     let limits = Limits { max_connections: 128, ..Limits::default() };
     close_after(Served::start(Vec::new(), limits).await, async |served| {
         let callers = futures::future::join_all((0..10).map(|_| bind_on_loopback())).await;
@@ -413,16 +437,16 @@ async fn in_a_rush_callers_prove_their_addresses_and_are_served() {
             assert_lives(&connection).await;
             connection
         });
-        let open = timeout(PATIENCE, futures::future::join_all(answers)).await.unwrap();
-        assert_eq!(open.len(), 80, "more than are taken at their word");
+        let open = timeout(TIMEOUT, futures::future::join_all(answers)).await.unwrap();
+        assert_eq!(open.len(), 80, "more than the unvalidated burst");
         futures::future::join_all(callers.iter().map(Endpoint::close)).await;
     })
     .await;
 }
 
-fn pages(responses: Vec<MetaResponse>) -> Vec<PeersPage> {
+fn pages(responses: Vec<RpcResponse>) -> Vec<PeersPage> {
     let page = |response| match response {
-        MetaResponse::Peers(page) => page,
+        RpcResponse::Peers(page) => page,
         other => panic!("{other:?}"),
     };
     responses.into_iter().map(page).collect()
@@ -434,19 +458,19 @@ fn listed(pages: &[PeersPage]) -> Vec<PublicKey> {
     entries.map(|entry| entry.announcement.claimed().node_id).collect()
 }
 
-/// [`ask`] reads no response above the limit.
+/// [`call`] fails on a response above the size limit.
 #[tokio::test]
-async fn a_table_comes_in_pages_within_the_limit_each_but_the_last_promising_more() {
+async fn table_is_split_into_full_pages() {
     let n_peers = 1000;
     served(peers(n_peers, long), async |served| {
         let connection = served.connect().await;
-        let pages = pages(ask(&connection, &list_peers(u32::MAX)).await);
+        let pages = pages(call(&connection, &list_peers(u32::MAX)).await);
         let more: Vec<_> = pages.iter().map(|page| page.more).collect();
         let expected: Vec<_> = (1..=pages.len()).map(|i| i < pages.len()).collect();
         assert_eq!(more, expected);
         assert!(pages.len() >= n_peers as usize * 400 / MAX_RESPONSE_LEN, "{}", pages.len());
         for page in &pages[..pages.len() - 1] {
-            let len = MetaResponse::Peers(page.clone()).encode().len();
+            let len = RpcResponse::Peers(page.clone()).encode().len();
             assert!(len > MAX_RESPONSE_LEN - 600, "a page of {len} bytes isn't full");
         }
 
@@ -460,12 +484,12 @@ async fn a_table_comes_in_pages_within_the_limit_each_but_the_last_promising_mor
 }
 
 #[tokio::test]
-async fn no_more_entries_come_than_are_asked_for() {
+async fn max_entries_is_respected() {
     let n_peers = 300;
     served(peers(n_peers, long), async |served| {
         let connection = served.connect().await;
         for max_entries in [0, 1, 2, 150, 300, 301, 302, u32::MAX] {
-            let pages = pages(ask(&connection, &list_peers(max_entries)).await);
+            let pages = pages(call(&connection, &list_peers(max_entries)).await);
             assert_eq!(listed(&pages).len(), max_entries.min(n_peers + 1) as usize);
             assert!(!pages.last().unwrap().more);
         }
@@ -475,10 +499,10 @@ async fn no_more_entries_come_than_are_asked_for() {
 
 #[tokio::test]
 #[ignore = "long"]
-async fn a_caller_who_does_not_read_is_given_up_and_others_are_not() {
+async fn stalled_reader_times_out_alone() {
     served(peers(20_000, long), async |served| {
         let connection = served.connect().await;
-        // That one stream isn't read shall not keep another one from being read.
+        // Unread streams must not exhaust the connection's window.
         connection.set_receive_window(u32::MAX.into());
         let mut unread = Vec::new();
         for _ in 0..MAX_REQUESTS {
@@ -489,22 +513,22 @@ async fn a_caller_who_does_not_read_is_given_up_and_others_are_not() {
         let started = Instant::now();
         assert_lives(&served.connect().await).await;
         assert!(started.elapsed() < PAGE_TIMEOUT);
-        // All slots of the first connection are taken, until its callers are given up.
-        timeout(PATIENCE, assert_lives(&connection)).await.unwrap();
+        // The first connection's slots stay occupied until its requests time out.
+        timeout(TIMEOUT, assert_lives(&connection)).await.unwrap();
         assert!(started.elapsed() >= PAGE_TIMEOUT);
     })
     .await;
 }
 
-/// Set for the process that [`a_table_of_100_000_entries_is_served_and_read_in_little_memory`]
-/// starts, so that no other test is in the figure.
+/// Set in the child process of [`large_table_is_served_in_bounded_memory`], which isolates the
+/// measurement from other tests.
 const ALONE: &str = "ID_NODE_TEST_ALONE";
 
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
-fn a_table_of_100_000_entries_is_served_and_read_in_little_memory() {
-    let name = "service::tests::a_table_of_100_000_entries_is_served_and_read_in_little_memory";
+fn large_table_is_served_in_bounded_memory() {
+    let name = "rpc::tests::large_table_is_served_in_bounded_memory";
     if std::env::var_os(ALONE).is_some() {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
         return runtime.block_on(list_100_000());
@@ -548,7 +572,7 @@ async fn list_100_000() {
     .await;
 }
 
-/// A figure of `/proc/self/status`, in bytes.
+/// Returns a value of `/proc/self/status`, in bytes.
 fn memory(what: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix(what)?.strip_prefix(':'));

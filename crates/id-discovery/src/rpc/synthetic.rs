@@ -1,4 +1,4 @@
-//! A service in front of a table that nobody filled: for tests, and to measure what a long one costs.
+//! Synthetic peer tables, for tests and benchmarks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
     rpc::operator::{self, Reloads},
 };
 
-/// What a node of the public network would answer with that has heard of these peers, in their order.
+/// Returns the state of a public node whose table contains `peers`, in this order.
 pub(crate) fn answerer(own: SignedAnnouncement, peers: Vec<SignedAnnouncement>) -> Answerer {
     let heard = |announcement: SignedAnnouncement| {
         let introducer = announcement.node_id;
@@ -29,7 +29,7 @@ pub(crate) fn answerer(own: SignedAnnouncement, peers: Vec<SignedAnnouncement>) 
     answerer_of(own, peers.into_iter().map(heard).collect())
 }
 
-/// The same, with these entries in its table.
+/// Returns the state of a public node whose table contains `entries`.
 pub(crate) fn answerer_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) -> Answerer {
     let view = View {
         own: own.clone(),

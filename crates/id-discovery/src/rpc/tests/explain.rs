@@ -1,10 +1,10 @@
-//! Who is told what a node knows, and why.
+//! `Introducers` and `Explain`.
 
 use id_client::FailKind;
 
 use super::*;
 
-/// What members of a private network are told, asked by whoever proves to be one, or doesn't.
+/// Sends both requests to a private network's node, as a member of `network`.
 async fn explained_to(network: &Network) -> [Result<(), FailKind>; 2] {
     let private = Network::derive("orchard", "correct horse battery staple").unwrap();
     let endpoint = bind_on_loopback().await;
@@ -24,7 +24,7 @@ async fn explained_to(network: &Network) -> [Result<(), FailKind>; 2] {
 }
 
 #[tokio::test]
-async fn on_a_private_network_only_members_are_told_who_is_known_and_why() {
+async fn diagnostics_require_membership() {
     let outsiders = explained_to(&Network::public()).await;
     assert_eq!(outsiders, [Err(FailKind::NotMember); 2]);
     let member = Network::derive("orchard", "correct horse battery staple").unwrap();
@@ -32,7 +32,7 @@ async fn on_a_private_network_only_members_are_told_who_is_known_and_why() {
 }
 
 #[tokio::test]
-async fn a_peer_is_explained_by_its_entry_and_one_that_is_no_key_is_malformed() {
+async fn explain_returns_entry_and_rejects_invalid_key() {
     let peers = peers(2, long);
     let peer = peers[1].clone();
     served(peers, async |served| {
@@ -45,14 +45,14 @@ async fn a_peer_is_explained_by_its_entry_and_one_that_is_no_key_is_malformed() 
         let no_point = bytes.find(|bytes| PublicKey::from_bytes(bytes).is_err()).unwrap();
         // Variant 4, without a proof.
         let no_key = [&[4, 0][..], &no_point].concat();
-        assert_error(&ask(&connection, &frame(&no_key)).await, ErrorCode::Malformed);
+        assert_error(&call(&connection, &frame(&no_key)).await, ErrorCode::Malformed);
         assert_lives(&connection).await;
     })
     .await;
 }
 
 #[tokio::test]
-async fn an_explanation_costs_its_caller_as_much_as_a_listing() {
+async fn explain_is_charged_as_listing() {
     close_after(Served::start(peers(2, long), Limits::default()).await, async |served| {
         let stranger = SecretKey::from_bytes(&[99; 32]).public();
         let session = served.client().connect(served.addr()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Who may hand peers over, and what they are told.
+//! `Discover`: authorization, rate limit and reports.
 
 use id_client::FailKind;
 use id_proto::{DiscoverReport, Word};
@@ -10,11 +10,11 @@ use crate::{
     rpc::operator::{self, Imported, Request},
 };
 
-/// A service whose operators are `operators`, in `network`, and what it is handed.
+/// Starts a service in `network` with `operators`, and returns it with its queue to the actor.
 async fn started(network: &Network, operators: &[&Endpoint]) -> (Router, mpsc::Receiver<Request>) {
     let endpoint = bind_on_loopback().await;
     let own = sign(endpoint.secret_key(), short);
-    let (handover, handed) = operator::channel();
+    let (handover, queue) = operator::channel();
     let operators = operators.iter().map(|endpoint| endpoint.id()).collect();
     let answerer = Answerer {
         network: network.clone(),
@@ -23,31 +23,31 @@ async fn started(network: &Network, operators: &[&Endpoint]) -> (Router, mpsc::R
         ..answerer(own, Vec::new())
     };
     let router = Router::builder(endpoint).accept(META_ALPN, Service::of(answerer)).spawn();
-    (router, handed)
+    (router, queue)
 }
 
-/// The reports that come, or why none does, from somebody who hands `n` peers over.
-async fn hand(caller: &Endpoint, to: &Router, n: u32) -> Result<Vec<DiscoverReport>, FailKind> {
-    hand_as_member(&Network::public(), caller, to, n).await
+/// Submits `n` peers, and returns the reports or the error.
+async fn submit(caller: &Endpoint, to: &Router, n: u32) -> Result<Vec<DiscoverReport>, FailKind> {
+    submit_as_member(&Network::public(), caller, to, n).await
 }
 
-async fn hand_as_member(
+async fn submit_as_member(
     network: &Network,
     caller: &Endpoint,
     to: &Router,
     n: u32,
 ) -> Result<Vec<DiscoverReport>, FailKind> {
-    let client = Client::new(caller.clone()).with_network(network.clone()).with_timeout(PATIENCE);
+    let client = Client::new(caller.clone()).with_network(network.clone()).with_timeout(TIMEOUT);
     let session = client.connect(to.endpoint().addr()).await.unwrap();
     let reports = session.discover(peers(n, short)).try_collect().await;
     reports.map_err(|error| error.kind)
 }
 
-/// Takes `n` items in, each as new. They are who handed them over, and what.
-async fn believe(handed: &mut mpsc::Receiver<Request>, n: usize) -> Vec<(PublicKey, Vec<u8>)> {
+/// Plays the actor: accepts `n` items as new, and returns each with its sender.
+async fn accept(queue: &mut mpsc::Receiver<Request>, n: usize) -> Vec<(PublicKey, Vec<u8>)> {
     let mut all = Vec::new();
     while all.len() < n {
-        let Some(Request::Import(Imported { by, request, report })) = handed.recv().await else {
+        let Some(Request::Import(Imported { by, request, report })) = queue.recv().await else {
             panic!("no import")
         };
         let before = all.len();
@@ -64,10 +64,10 @@ async fn close(callers: &[&Endpoint], router: &Router) {
 }
 
 #[tokio::test]
-async fn what_an_operator_hands_over_comes_as_its_authors_signed_it_and_the_report_goes_back() {
+async fn discover_forwards_signed_bytes_and_returns_report() {
     let caller = bind_on_loopback().await;
-    let (router, mut handed) = started(&Network::public(), &[&caller]).await;
-    let (reports, came) = futures::join!(hand(&caller, &router, 100), believe(&mut handed, 100));
+    let (router, mut queue) = started(&Network::public(), &[&caller]).await;
+    let (reports, came) = futures::join!(submit(&caller, &router, 100), accept(&mut queue, 100));
     let reports = reports.unwrap();
     assert!(reports.len() > 1, "they don't fit into one request");
     assert_eq!(reports.iter().map(|report| report.n_new).sum::<u64>(), 100);
@@ -82,55 +82,55 @@ async fn what_an_operator_hands_over_comes_as_its_authors_signed_it_and_the_repo
 }
 
 #[tokio::test]
-async fn whoever_is_no_operator_is_refused_and_nothing_comes_in() {
+async fn non_operator_is_refused() {
     let (operator, stranger) = (bind_on_loopback().await, bind_on_loopback().await);
-    let (router, mut handed) = started(&Network::public(), &[&operator]).await;
-    assert_eq!(hand(&stranger, &router, 100).await, Err(FailKind::NotOperator));
-    assert!(handed.try_recv().is_err());
+    let (router, mut queue) = started(&Network::public(), &[&operator]).await;
+    assert_eq!(submit(&stranger, &router, 100).await, Err(FailKind::NotOperator));
+    assert!(queue.try_recv().is_err());
     let connection = stranger.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
     assert_lives(&connection).await;
     close(&[&operator, &stranger], &router).await;
 }
 
 #[tokio::test]
-async fn on_a_private_network_an_operator_must_be_a_member_as_well() {
+async fn operator_must_prove_membership() {
     let private = Network::derive("orchard", "correct horse battery staple").unwrap();
     let operator = bind_on_loopback().await;
-    let (router, mut handed) = started(&private, &[&operator]).await;
-    assert_eq!(hand(&operator, &router, 1).await, Err(FailKind::NotMember));
-    assert!(handed.try_recv().is_err());
-    let as_member = hand_as_member(&private, &operator, &router, 1);
-    let (reports, _) = futures::join!(as_member, believe(&mut handed, 1));
+    let (router, mut queue) = started(&private, &[&operator]).await;
+    assert_eq!(submit(&operator, &router, 1).await, Err(FailKind::NotMember));
+    assert!(queue.try_recv().is_err());
+    let as_member = submit_as_member(&private, &operator, &router, 1);
+    let (reports, _) = futures::join!(as_member, accept(&mut queue, 1));
     assert_eq!(reports.unwrap().len(), 1);
     close(&[&operator], &router).await;
 }
 
 #[tokio::test]
-async fn who_was_operator_is_refused_from_then_on() {
+async fn removed_operator_is_refused() {
     let operator = bind_on_loopback().await;
     let endpoint = bind_on_loopback().await;
     let own = sign(endpoint.secret_key(), short);
-    let (handover, mut handed) = operator::channel();
+    let (handover, mut queue) = operator::channel();
     let operators = AccessList { operators: [operator.id()].into(), ..AccessList::default() };
     let access = Access::new(operators);
     let answerer = Answerer { access: access.clone(), handover, ..answerer(own, Vec::new()) };
     let router = Router::builder(endpoint).accept(META_ALPN, Service::of(answerer)).spawn();
-    let (reports, _) = futures::join!(hand(&operator, &router, 1), believe(&mut handed, 1));
+    let (reports, _) = futures::join!(submit(&operator, &router, 1), accept(&mut queue, 1));
     assert_eq!(reports.unwrap().len(), 1);
     access.set(Arc::new(AccessList::default()));
-    assert_eq!(hand(&operator, &router, 1).await, Err(FailKind::NotOperator));
+    assert_eq!(submit(&operator, &router, 1).await, Err(FailKind::NotOperator));
     close(&[&operator], &router).await;
 }
 
 #[tokio::test]
-async fn an_operator_that_hands_over_too_much_is_told_to_wait_and_may_still_ask() {
+async fn rate_limit_spares_other_requests() {
     let operator = bind_on_loopback().await;
-    let (router, mut handed) = started(&Network::public(), &[&operator]).await;
+    let (router, mut queue) = started(&Network::public(), &[&operator]).await;
     let connection = operator.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
-    let empty = frame(&MetaRequest::Discover(DiscoverRequest::new(None)).encode());
+    let empty = frame(&RpcRequest::Discover(DiscoverRequest::new(None)).encode());
     let taken = async {
         let mut n = 0;
-        while let Some(Request::Import(Imported { report, .. })) = handed.recv().await {
+        while let Some(Request::Import(Imported { report, .. })) = queue.recv().await {
             report.send(DiscoverReport::default()).unwrap();
             n += 1;
         }
@@ -141,8 +141,8 @@ async fn an_operator_that_hands_over_too_much_is_told_to_wait_and_may_still_ask(
         let started = Instant::now();
         let mut n_taken = 0;
         loop {
-            match &ask(&connection, &empty).await[..] {
-                [MetaResponse::Discovered(_)] => n_taken += 1,
+            match &call(&connection, &empty).await[..] {
+                [RpcResponse::Discovered(_)] => n_taken += 1,
                 busy => break assert_error(busy, ErrorCode::Busy),
             }
             let earned = started.elapsed().as_millis() / limits.handovers.gap.as_millis();
@@ -158,55 +158,55 @@ async fn an_operator_that_hands_over_too_much_is_told_to_wait_and_may_still_ask(
     close(&[&operator], &router).await;
 }
 
-/// The actor has much to do: requests wait in line, and others are answered meanwhile.
+/// The actor is stalled, so `Discover` requests queue.
 #[tokio::test]
-async fn while_handovers_wait_others_are_answered() {
+async fn queued_discover_does_not_block_others() {
     let operator = bind_on_loopback().await;
-    let (router, handed) = started(&Network::public(), &[&operator]).await;
-    let waiting = hand(&operator, &router, 200);
+    let (router, queue) = started(&Network::public(), &[&operator]).await;
+    let waiting = submit(&operator, &router, 200);
     tokio::pin!(waiting);
     let stranger = bind_on_loopback().await;
     let connection = stranger.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
     tokio::select! {
-        early = &mut waiting => panic!("nobody has taken it in: {early:?}"),
+        early = &mut waiting => panic!("the actor has not run: {early:?}"),
         () = assert_lives(&connection) => {}
     }
     // The node stops.
-    drop(handed);
+    drop(queue);
     assert_eq!(waiting.await, Err(FailKind::Internal));
     close(&[&operator, &stranger], &router).await;
 }
 
 #[tokio::test]
-async fn a_node_that_stops_while_it_takes_in_says_so() {
+async fn shutdown_during_discover_is_internal_error() {
     let operator = bind_on_loopback().await;
-    let (router, mut handed) = started(&Network::public(), &[&operator]).await;
+    let (router, mut queue) = started(&Network::public(), &[&operator]).await;
     let stops = async {
-        let taken = handed.recv().await.unwrap();
-        drop((taken, handed));
+        let taken = queue.recv().await.unwrap();
+        drop((taken, queue));
     };
-    let (reports, ()) = futures::join!(hand(&operator, &router, 1), stops);
+    let (reports, ()) = futures::join!(submit(&operator, &router, 1), stops);
     assert_eq!(reports, Err(FailKind::Internal));
     close(&[&operator], &router).await;
 }
 
 #[tokio::test]
-async fn a_length_that_lies_is_one_item_of_nothing() {
+async fn false_item_length_counts_as_one_item() {
     let operator = bind_on_loopback().await;
-    let (router, mut handed) = started(&Network::public(), &[&operator]).await;
+    let (router, mut queue) = started(&Network::public(), &[&operator]).await;
     let connection = operator.connect(router.endpoint().addr(), META_ALPN).await.unwrap();
-    // Variant 5, without a proof; two bytes of items, of which the first says that nine follow.
-    let lies = frame(&[5, 0, 2, 9, 1]);
+    // Variant 5, without a proof; two bytes of items, whose first claims a length of nine.
+    let request_bytes = frame(&[5, 0, 2, 9, 1]);
     let taken = async {
-        let Some(Request::Import(Imported { request, report, .. })) = handed.recv().await else {
+        let Some(Request::Import(Imported { request, report, .. })) = queue.recv().await else {
             panic!("no import")
         };
         assert_eq!(request.items().count(), 1);
         let malformed = (Word::new("refused_malformed").unwrap(), 1);
-        let of_it = DiscoverReport { refused: vec![malformed], ..DiscoverReport::default() };
-        report.send(of_it).unwrap();
+        let result = DiscoverReport { refused: vec![malformed], ..DiscoverReport::default() };
+        report.send(result).unwrap();
     };
-    let (responses, ()) = futures::join!(ask(&connection, &lies), taken);
-    assert!(matches!(responses[..], [MetaResponse::Discovered(_)]), "{responses:?}");
+    let (responses, ()) = futures::join!(call(&connection, &request_bytes), taken);
+    assert!(matches!(responses[..], [RpcResponse::Discovered(_)]), "{responses:?}");
     close(&[&operator], &router).await;
 }

@@ -1,0 +1,185 @@
+//! Reading a request, routing it to its handler, and sending pages.
+//!
+//! irpc's own reader allocates the length that the caller claims, and closes the connection on an
+//! unknown request. This one reads a bounded frame, and responds to undecodable input with an
+//! error. The decoded request then goes through the irpc service.
+
+use std::{io, mem, sync::Arc, time::Duration};
+
+use id_client::frame::{FrameError, read_frame};
+use id_proto::{
+    DecodeError, ErrorCode, PeersPage, RpcRequest, RpcResponse,
+    iroh_base::PublicKey,
+    limits::{MAX_KEYRING_LEN, MAX_REQUEST_LEN},
+};
+use iroh::endpoint::RecvStream;
+use irpc::{
+    channel::{SendError, mpsc, oneshot},
+    rpc::RemoteService,
+};
+use tokio::{sync::Semaphore, time::timeout};
+use tracing::debug;
+
+use super::{
+    callers::{Callers, Stream},
+    keyrings,
+    networks::Networks,
+};
+
+/// Timeout for receiving a request. Origin: a few round trips by satellite.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for sending a page. Origin: 64 KiB at 26 kbit/s.
+pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for serving a whole request. Origin: a full table at 2 Mbit/s.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A request with its response channel.
+pub(super) type Message = <RpcRequest as irpc::Service>::Message;
+
+/// Serves the request on one stream.
+///
+/// `is_fresh` resolves to whether the handshake has completed, which rules out a 0-RTT replay.
+pub(super) async fn respond(
+    caller: PublicKey,
+    networks: Networks,
+    callers: Callers,
+    (send, mut recv): Stream,
+    is_fresh: impl Future<Output = bool>,
+    slots: Arc<Semaphore>,
+) {
+    let served = async {
+        // The owner's `ChangeSecrets` may list every member.
+        let is_owner = networks.access().list().is_owner(&caller);
+        let max_len = if is_owner { MAX_KEYRING_LEN } else { MAX_REQUEST_LEN };
+        let request = match read_request(&mut recv, max_len).await {
+            Ok(request) => request,
+            Err(error) => return oneshot::Sender::from(send).send(error).await,
+        };
+        // Discard any data after the request, so that it is not buffered while the request waits.
+        let _ = recv.stop(0_u32.into());
+        let _slot = slots.acquire().await;
+        if !is_replay_safe(&request) && !is_fresh.await {
+            return Ok(());
+        }
+        dispatch(caller, &networks, &callers, request, (send, recv)).await
+    };
+    match timeout(RESPONSE_TIMEOUT, served).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => debug!(%error, caller = %caller.fmt_short(), "failed to send a response"),
+        Err(_) => debug!(caller = %caller.fmt_short(), "a request timed out"),
+    }
+}
+
+/// Reads a request of at most `max_len` bytes, or returns the error response to send.
+async fn read_request(recv: &mut RecvStream, max_len: usize) -> Result<RpcRequest, RpcResponse> {
+    let bytes = match timeout(REQUEST_TIMEOUT, read_frame(recv, max_len)).await {
+        Ok(Ok(Some(bytes))) => bytes,
+        Ok(Ok(None)) => return Err(malformed("the stream has no request")),
+        Ok(Err(error @ FrameError::TooLarge { .. })) => {
+            return Err(RpcResponse::error(ErrorCode::TooLarge, error));
+        }
+        Ok(Err(error)) => return Err(malformed(error)),
+        Err(_) => return Err(malformed("timed out reading the request")),
+    };
+    RpcRequest::decode(&bytes).map_err(|error| match error {
+        DecodeError::UnknownVersion { number } => {
+            RpcResponse::error(ErrorCode::Unsupported, format_args!("unknown request {number}"))
+        }
+        error => malformed(error),
+    })
+}
+
+/// Returns whether a request may be served from 0-RTT data.
+fn is_replay_safe(request: &RpcRequest) -> bool {
+    matches!(
+        request,
+        RpcRequest::Whoami(_)
+            | RpcRequest::ListPeers(_)
+            | RpcRequest::Status(_)
+            | RpcRequest::Introducers(_)
+            | RpcRequest::Explain(_)
+            | RpcRequest::States(_)
+            | RpcRequest::Keyring(_)
+            | RpcRequest::Authenticate(_)
+    )
+}
+
+async fn dispatch(
+    caller: PublicKey,
+    networks: &Networks,
+    callers: &Callers,
+    request: RpcRequest,
+    (send, recv): Stream,
+) -> Result<(), SendError> {
+    let proof = request.proof().copied();
+    let node = networks.answerer_for(&caller, proof.as_ref());
+    match (request.with_remote_channels(recv, send), node) {
+        (Message::Keyring(call), _) => {
+            keyrings::keyring(networks, caller, callers, &call.inner, call.tx).await
+        }
+        (Message::ChangeSecrets(call), _) => {
+            keyrings::change_secrets(networks, caller, call.inner, call.tx).await
+        }
+        (_, None) => Ok(()),
+        (Message::Whoami(call), Some(node)) => call.tx.send(node.whoami(caller, proof)).await,
+        (Message::Status(call), Some(node)) => call.tx.send(node.status(caller, proof)).await,
+        (Message::Authenticate(call), Some(node)) => {
+            call.tx.send(node.authenticate(caller, proof)).await
+        }
+        (Message::Introducers(call), Some(node)) => {
+            call.tx.send(node.introducers(caller, proof)).await
+        }
+        (Message::Explain(call), Some(node)) => {
+            call.tx.send(node.explain(caller, callers, &call.inner)).await
+        }
+        (Message::Discover(call), Some(node)) => {
+            call.tx.send(node.discover(caller, callers, call.inner).await).await
+        }
+        (Message::ListPeers(call), Some(node)) => {
+            node.list_peers(caller, callers, call.inner, call.tx).await
+        }
+        (Message::States(call), Some(node)) => {
+            send_items(&call.tx, node.states(caller, callers, &call.inner)).await
+        }
+        (Message::Forget(call), Some(node)) => {
+            send_items(&call.tx, node.forget(caller, &call.inner).await).await
+        }
+        #[cfg(feature = "blobs")]
+        (message, Some(node)) => node.dispatch_names(caller, callers, message).await,
+        #[cfg(not(feature = "blobs"))]
+        (message, Some(_)) => message.refuse(super::handlers::no_blobs()).await,
+    }
+}
+
+/// Sends `items` in as few pages as possible, or else the error response.
+pub(super) async fn send_items(
+    pages: &mpsc::Sender<RpcResponse>,
+    items: Result<impl IntoIterator<Item = Vec<u8>>, RpcResponse>,
+) -> Result<(), SendError> {
+    let items = match items {
+        Ok(items) => items,
+        Err(error) => return pages.send(error).await,
+    };
+    let mut page = PeersPage::default();
+    for item in items {
+        if !page.push(&item) {
+            page.more = true;
+            send_page(pages, RpcResponse::Peers(mem::take(&mut page))).await?;
+            let fits = page.push(&item);
+            debug_assert!(fits, "an empty page has room for any item");
+        }
+    }
+    send_page(pages, RpcResponse::Peers(page)).await
+}
+
+pub(super) async fn send_page(
+    pages: &mpsc::Sender<RpcResponse>,
+    page: RpcResponse,
+) -> Result<(), SendError> {
+    let sent = timeout(PAGE_TIMEOUT, pages.send(page)).await;
+    sent.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+}
+
+pub(super) fn malformed(reason: impl std::fmt::Display) -> RpcResponse {
+    RpcResponse::error(ErrorCode::Malformed, reason)
+}

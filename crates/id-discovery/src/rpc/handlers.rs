@@ -1,0 +1,361 @@
+//! Handlers for requests about a node and its peer table.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use id_proto::{
+    About, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest, ListPeersRequest,
+    MembershipProof, Network, PeerEntry, PeersPage, RpcResponse, Source, StatesRequest,
+    StatusReport, WhoamiResponse, iroh_base::PublicKey, version::ProtocolVersion,
+};
+use irpc::channel::{SendError, mpsc};
+use tokio::{runtime::Handle, sync::watch};
+
+use super::{
+    callers::{Busy, Callers},
+    dispatch::{malformed, send_items},
+};
+#[cfg(feature = "blobs")]
+use crate::store::blobs::{Blobs, Passes};
+use crate::{
+    core::{
+        Role,
+        counters::{Counts, Named},
+        membership::View,
+    },
+    net::{
+        access::Access,
+        address_book::Routes,
+        clock::Clock,
+        status::{GossipCount, Reports},
+    },
+    rpc::operator::{self, Handover, Reloads},
+};
+
+/// The state of one network that requests are served from.
+#[derive(Debug, Clone)]
+#[expect(missing_docs, reason = "the field types are documented")]
+pub struct Answerer {
+    pub me: PublicKey,
+    pub network: Network,
+    /// An observer serves no requests.
+    pub(crate) role: Role,
+    pub(crate) agent: String,
+    pub(crate) features: Vec<String>,
+    pub clock: Clock,
+    pub view: watch::Receiver<Arc<View>>,
+    pub channels: Reports,
+    #[cfg(feature = "daemon")]
+    pub(crate) endpoint: iroh::metrics::EndpointMetrics,
+    pub gossip: Counts<GossipCount>,
+    pub access: Access,
+    pub busy: Counts<Busy>,
+    pub(crate) reloads: Reloads,
+    pub(crate) handover: Handover,
+    /// The known route to each peer.
+    pub routes: Routes,
+    /// The table's capacity.
+    pub max_entries: usize,
+    /// The maximum number of concurrent probes.
+    pub max_probes: usize,
+    #[cfg(feature = "blobs")]
+    pub(crate) blobs: Option<Blobs>,
+    /// Callers that recently proved membership, and so may use the blob protocol.
+    #[cfg(feature = "blobs")]
+    pub(crate) passes: Passes,
+}
+
+/// Returns the number of live tasks in the runtime.
+pub fn n_tasks() -> u64 {
+    Handle::current().metrics().num_alive_tasks() as u64
+}
+
+impl Answerer {
+    pub(super) fn admits(&self, caller: PublicKey, proof: Option<MembershipProof>) -> bool {
+        let is_member =
+            self.network.admits(&caller, &self.me, proof.as_ref()) && self.access.admits(&caller);
+        #[cfg(feature = "blobs")]
+        if is_member && self.blobs.is_some() {
+            self.passes.give(caller, Instant::now());
+        }
+        is_member
+    }
+
+    /// Non-members receive only the protocol versions.
+    pub(super) fn whoami(&self, caller: PublicKey, proof: Option<MembershipProof>) -> RpcResponse {
+        let about = self.admits(caller, proof).then(|| {
+            let view = self.view.borrow();
+            let about = About {
+                node_id: self.me,
+                agent: self.agent.clone(),
+                network_tag: self.network.tag(),
+                features: self.features.clone(),
+                table_size: view.entries.len() as u64,
+                announcement: view.own.clone(),
+            };
+            about.encode()
+        });
+        let versions = ProtocolVersion::ALL.iter().map(|version| version.number());
+        RpcResponse::Whoami(WhoamiResponse { protocol_versions: versions.collect(), about })
+    }
+
+    /// Returns this node's proof of membership if the caller's is valid.
+    pub(super) fn authenticate(
+        &self,
+        caller: PublicKey,
+        proof: Option<MembershipProof>,
+    ) -> RpcResponse {
+        if !self.admits(caller, proof) {
+            return not_a_member();
+        }
+        let mut page = PeersPage::default();
+        let fits = page.push(&self.network.prove(&self.me, &caller));
+        debug_assert!(fits, "an empty page has room for a proof");
+        RpcResponse::Peers(page)
+    }
+
+    pub(super) fn status(&self, caller: PublicKey, proof: Option<MembershipProof>) -> RpcResponse {
+        if !self.admits(caller, proof) {
+            return not_a_member();
+        }
+        let view = self.view.borrow().clone();
+        let report = StatusReport {
+            uptime_secs: self.clock.now().mono.as_secs(),
+            table_size: view.entries.len() as u64,
+            neighbours: view.neighbours.clone(),
+            isolated: view.isolated,
+            channels: self.channels(&view),
+            counters: self.counters(&view),
+        };
+        RpcResponse::Status(report.encode())
+    }
+
+    /// Returns the counters and the table's gauges.
+    fn counters(&self, view: &View) -> Vec<(String, u64)> {
+        let n_unverified = view.n_unverified as u64;
+        let bootstrap = view.bootstrap_peers(self.clock.now().mono);
+        let (raised, refuted) = view.suspicions();
+        let now = [
+            ("table_verified", view.entries.len() as u64 - n_unverified),
+            ("table_unverified", n_unverified),
+            ("reachable", view.n_reachable() as u64),
+            ("gone", view.gone().len() as u64),
+            ("suspicions", raised),
+            ("refutations", refuted),
+            #[cfg(feature = "daemon")]
+            ("connections", self.n_connections()),
+            ("tasks", n_tasks()),
+            ("bootstrap_heard", bootstrap.heard),
+            ("bootstrap_unheard", bootstrap.unheard),
+        ];
+        let mut counters = view.stats.counters();
+        counters.extend(now.map(|(name, n)| (name.to_owned(), n)));
+        counters.extend(named("gossip", &self.gossip));
+        counters.extend(self.access.counters());
+        counters.extend(named("busy", &self.busy));
+        #[cfg(feature = "dht")]
+        counters.extend(named("dht", &self.channels.dht_counts));
+        #[cfg(feature = "blobs")]
+        counters.extend(self.blobs.iter().flat_map(Blobs::counters));
+        counters
+    }
+
+    /// Returns the number of open connections. iroh counts them only with metrics enabled.
+    #[cfg(feature = "daemon")]
+    fn n_connections(&self) -> u64 {
+        let closed = self.endpoint.socket.num_conns_closed.get();
+        self.endpoint.socket.num_conns_opened.get().saturating_sub(closed)
+    }
+
+    fn channels(&self, view: &View) -> Vec<(String, String)> {
+        let mut channels = self.channels.list(view.neighbours.len());
+        if let (Some((_, gossip)), Some(limit)) = (channels.first_mut(), view.neighbour_limit()) {
+            *gossip = format!("{gossip}, {limit}");
+        }
+        let reloaded = self.reloads.describe(self.clock.now().mono);
+        let duplicate = operator::duplicate(view, self.clock.now().mono);
+        channels.extend(duplicate.map(|what| ("identity".to_owned(), what)));
+        channels.extend(foreign_bootstrap_peers(view).map(|what| ("network".to_owned(), what)));
+        channels.push(("access".to_owned(), format!("{}{reloaded}", self.access.list())));
+        channels
+    }
+
+    pub(super) fn introducers(
+        &self,
+        caller: PublicKey,
+        proof: Option<MembershipProof>,
+    ) -> RpcResponse {
+        if !self.admits(caller, proof) {
+            return not_a_member();
+        }
+        let view = self.view.borrow().clone();
+        RpcResponse::Introducers(view.introducers_report(self.clock.now().mono).encode())
+    }
+
+    /// An explanation may scan the whole table, so it is charged as a listing.
+    pub(super) fn explain(
+        &self,
+        caller: PublicKey,
+        callers: &Callers,
+        request: &ExplainRequest,
+    ) -> RpcResponse {
+        if !self.admits(caller, request.proof) {
+            return not_a_member();
+        }
+        if !self.charge_list(caller, callers) {
+            return self.too_many_listings();
+        }
+        let peer = match request.node_id() {
+            Ok(peer) => peer,
+            Err(error) => return malformed(error),
+        };
+        let view = self.view.borrow().clone();
+        RpcResponse::Explanation(view.explain(&peer, self.clock.now().mono).encode())
+    }
+
+    /// The items are processed only if the caller is an operator.
+    pub(super) async fn discover(
+        &self,
+        caller: PublicKey,
+        callers: &Callers,
+        request: DiscoverRequest,
+    ) -> RpcResponse {
+        if !self.admits(caller, request.proof) {
+            return not_a_member();
+        }
+        if !self.access.is_operator(&caller) {
+            return not_an_operator("submit");
+        }
+        if !callers.charge_handover(caller, Instant::now()) {
+            self.busy.count(Busy::Handover);
+            return RpcResponse::error(ErrorCode::Busy, "rate limit exceeded: retry in a second");
+        }
+        match self.handover.submit(caller, request).await {
+            Some(report) => RpcResponse::Discovered(report.encode()),
+            None => shutting_down(),
+        }
+    }
+
+    pub(super) async fn list_peers(
+        &self,
+        caller: PublicKey,
+        callers: &Callers,
+        request: ListPeersRequest,
+        pages: mpsc::Sender<RpcResponse>,
+    ) -> Result<(), SendError> {
+        if !self.admits(caller, request.proof) {
+            return pages.send(not_a_member()).await;
+        }
+        if !self.charge_list(caller, callers) {
+            return pages.send(self.too_many_listings()).await;
+        }
+        let view = self.view.borrow().clone();
+        let items = items(&view, self.clock.now().mono).take(request.max_entries as usize);
+        send_items(&pages, Ok(items)).await
+    }
+
+    /// Returns the encoded suspected and departed peers.
+    pub(super) fn states(
+        &self,
+        caller: PublicKey,
+        callers: &Callers,
+        request: &StatesRequest,
+    ) -> Result<Vec<Vec<u8>>, RpcResponse> {
+        if !self.admits(caller, request.proof) {
+            return Err(not_a_member());
+        }
+        if !self.charge_list(caller, callers) {
+            return Err(self.too_many_listings());
+        }
+        let view = self.view.borrow().clone();
+        let peers = view.stated(self.clock.now().mono).take(request.max_entries as usize);
+        Ok(peers.map(|peer| peer.encode()).collect())
+    }
+
+    /// Forgets a departed peer, and returns it encoded if it was known.
+    pub(super) async fn forget(
+        &self,
+        caller: PublicKey,
+        request: &ForgetRequest,
+    ) -> Result<Option<Vec<u8>>, RpcResponse> {
+        if !self.admits(caller, request.proof) {
+            return Err(not_a_member());
+        }
+        if !self.access.is_operator(&caller) {
+            return Err(not_an_operator("forget"));
+        }
+        let peer = request.node_id().map_err(malformed)?;
+        let view = self.view.borrow().clone();
+        let known =
+            view.stated(self.clock.now().mono).find(|it| it.entry.announcement.node_id == peer);
+        let was_known = self.handover.forget(peer).await.ok_or_else(shutting_down)?;
+        Ok(known.filter(|_| was_known).map(|peer| peer.encode()))
+    }
+
+    /// Charges a listing to `caller`, and returns whether it is within its rate limit. The owner of
+    /// the data directory has the operators' higher limit.
+    pub(super) fn charge_list(&self, caller: PublicKey, callers: &Callers) -> bool {
+        let now = Instant::now();
+        match self.access.list().is_owner(&caller) {
+            true => callers.charge_handover(caller, now),
+            false => callers.charge_list(caller, now),
+        }
+    }
+
+    pub(super) fn too_many_listings(&self) -> RpcResponse {
+        self.busy.count(Busy::Listing);
+        let why = "rate limit exceeded: at most one listing or explanation a second";
+        RpcResponse::error(ErrorCode::Busy, why)
+    }
+}
+
+/// Returns the counters under their stable names.
+fn named<'a, K: Named>(
+    prefix: &'static str,
+    counts: &'a Counts<K>,
+) -> impl Iterator<Item = (String, u64)> + 'a {
+    counts.all().map(move |(what, n)| (format!("{prefix}_{what}"), n))
+}
+
+/// Encodes the node's own entry and then the peers', lazily and without cloning: there may be tens
+/// of thousands.
+fn items(view: &View, now: Duration) -> impl Iterator<Item = Vec<u8>> + '_ {
+    let own = PeerEntry {
+        announcement: &view.own,
+        age: Duration::ZERO,
+        source: Source::Own,
+        verified_age: None,
+    };
+    let peers = view.entries.iter().map(move |entry| PeerEntry {
+        announcement: &entry.announcement,
+        age: entry.heard.age(now),
+        source: entry.source,
+        verified_age: entry.verified.map(|at| now.saturating_sub(at)),
+    });
+    std::iter::once(own).chain(peers).map(|entry| entry.encode())
+}
+
+fn not_an_operator(action: &str) -> RpcResponse {
+    RpcResponse::error(ErrorCode::NotOperator, format_args!("only operators may {action} peers"))
+}
+
+fn shutting_down() -> RpcResponse {
+    RpcResponse::error(ErrorCode::Internal, "the node is shutting down")
+}
+
+pub(super) fn no_blobs() -> RpcResponse {
+    RpcResponse::error(ErrorCode::Unsupported, "this node has no blob store")
+}
+
+/// Returns the status line about bootstrap peers that are in another network.
+fn foreign_bootstrap_peers(view: &View) -> Option<String> {
+    let ids: Vec<_> = view.elsewhere().iter().map(|peer| peer.fmt_short().to_string()).collect();
+    let ids = (!ids.is_empty()).then(|| ids.join(", "))?;
+    Some(format!("not that of the --bootstrap peers {ids}: their topic or secret is another one"))
+}
+
+pub(super) fn not_a_member() -> RpcResponse {
+    RpcResponse::error(ErrorCode::NotMember, "this network is private")
+}
