@@ -67,7 +67,7 @@ async fn endpoints_rotate_and_close() {
     let ids: BTreeSet<_> = bound.iter().map(Endpoint::id).collect();
     assert_eq!(ids.len(), 3);
 
-    assert_eq!(n_answers(&endpoints, &servers).await, 7, "whoever closes them may go on");
+    assert_eq!(n_answers(&endpoints, &servers).await, 7, "the endpoints are usable after close");
     endpoints.close().await;
     first.close().await;
 }

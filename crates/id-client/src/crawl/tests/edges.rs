@@ -131,6 +131,6 @@ async fn edge_limit_holds_with_concurrency_and_eviction() {
     }
     let limits = Limits { max_peers: n(20), concurrency: n(3), ..with_edges(100_000) };
     let report = crawl(&network, limits).await;
-    assert_eq!(report.graph.n_left_out(), 0, "whoever is displaced isn't left out");
+    assert_eq!(report.graph.n_left_out(), 0, "evicted peers are not counted as omitted");
     assert_eq!(report.graph.ages_secs().unwrap().len(), report.graph.edges().len());
 }

@@ -166,7 +166,10 @@ async fn events_match_report() {
             }
             CrawlEvent::Found { entry, via, .. } => {
                 assert!(found.insert(entry.announcement.node_id), "found twice");
-                assert!(dialled.contains(&via) && !ended.contains(&via), "named by nobody");
+                assert!(
+                    dialled.contains(&via) && !ended.contains(&via),
+                    "the introducer is in flight"
+                );
             }
             CrawlEvent::Answered { peer, .. } | CrawlEvent::Failed { peer, .. } => {
                 assert!(

@@ -132,7 +132,7 @@ async fn duplicate_entry_in_retry_is_protocol_error() {
     let network = network.with(0, Behaviour::HangsUpOnceAfter(2));
     let report = crawl(&network, unlimited()).await;
     assert_eq!(kind(peer(&network, &report, 0)), Some(FailKind::Protocol));
-    assert_eq!(report.summary().answered, 2, "whom it named are asked all the same");
+    assert_eq!(report.summary().answered, 2, "the peers that it listed are still queried");
 }
 
 #[tokio::test(start_paused = true)]

@@ -130,7 +130,7 @@ impl<'a> Play<'a> {
                 });
                 self.asking.push((ask.peer.id, pages.collect(), outcome));
             }
-            None if self.asking.is_empty() => panic!("nobody to ask, but not done"),
+            None if self.asking.is_empty() => panic!("no request in flight, but not done"),
             None => self.answer(ready.first().copied().unwrap_or(0)),
         }
     }
@@ -255,7 +255,7 @@ proptest! {
                 let is_asked = peer.status != PeerStatus::NotAsked;
                 (peer.attempts > 0) == is_asked && peer.attempts <= MAX_ATTEMPTS
             });
-            assert!(attempts, "who was asked has attempts, and nobody else");
+            assert!(attempts, "only queried peers have attempts");
             (report.is_complete(), counts.collect::<BTreeMap<_, _>>())
         };
         let ((complete, steady), (also_complete, shaky)) = (counts(&steady), counts(&shaky));
