@@ -1,13 +1,12 @@
-//! Bytes and meaning of id's peer discovery.
+//! Wire types of id's peer discovery protocol.
 //!
-//! A node says "I am here" in a [`PeerAnnouncement`], signs it ([`Signed`]), and sends it through a
-//! gossip topic ([`GossipMessage`]). Whoever holds it can pass on the signed original, in answer to
-//! a query ([`MetaResponse`]), and whoever receives it can check it. `docs/protocol.md` specifies
-//! every byte.
+//! A node describes itself in a [`PeerAnnouncement`], signs it ([`Signed`]), and broadcasts it on a
+//! gossip topic ([`GossipMessage`]). Other nodes forward the signed bytes in RPC responses
+//! ([`RpcResponse`]), so every receiver can verify them. The `service` feature adds the requests
+//! and their irpc service, `RpcRequest`. `docs/protocol.md` specifies every byte.
 //!
-//! This crate does no I/O, reads no clock and spawns nothing. It decides what bytes *mean*, never
-//! whether a valid announcement is *believed*: that depends on what a node already knows, and is
-//! the business of its table.
+//! This crate does no I/O, reads no clock and spawns no tasks. It encodes, decodes and verifies.
+//! Accepting a valid announcement depends on the receiver's state, and is left to its peer table.
 #![forbid(unsafe_code)]
 
 pub mod limits;
@@ -15,6 +14,7 @@ pub mod version;
 
 mod announcement;
 mod blob;
+mod compat;
 mod discover;
 mod error;
 mod explain;
@@ -30,7 +30,6 @@ mod query;
 mod seed;
 #[cfg(feature = "service")]
 mod service;
-mod signature;
 mod signed;
 mod state;
 #[cfg(feature = "service")]
@@ -44,6 +43,9 @@ pub use announcement::{
     UnverifiedLeave,
 };
 pub use blob::{BlobHash, BlobKey, BlobName, BlobsPage, IfTaken, Match, NameChange, NamedBlob};
+pub use compat::MetaResponse;
+#[cfg(feature = "service")]
+pub use compat::requests::{LaterRequest, MetaMessage, MetaRequest};
 pub use discover::DiscoverReport;
 pub use error::{
     BadSignature, DecodeError, NetworkError, ParseBlobError, ParsePeerError, SignError,
@@ -63,26 +65,24 @@ pub use names::{
 pub use network::{DEFAULT_SECRET, DEFAULT_TOPIC, MembershipProof, Network, NetworkTag};
 pub use peer::{INVISIBLE, Invitation, PeerRef, Ticket};
 pub use query::{
-    About, ErrorCode, ErrorResponse, MetaResponse, PeerEntry, PeersPage, SealedEntry, Source,
+    About, ErrorCode, ErrorResponse, PeerEntry, PeersPage, RpcResponse, SealedEntry, Source,
     StatusReport, WhoamiResponse,
 };
 pub use seed::{BootstrapList, Seed};
 #[cfg(feature = "service")]
 pub use service::{
-    DiscoverRequest, ExplainRequest, IntroducersRequest, ListPeersRequest, MetaMessage,
-    MetaRequest, StatusRequest, WhoamiRequest,
+    AuthenticateRequest, ChangeSecretsRequest, DiscoverRequest, ExplainRequest, ForgetRequest,
+    IntroducersRequest, KeyringRequest, ListPeersRequest, RpcRequest, StatesRequest, StatusRequest,
+    WhoamiRequest,
 };
 pub use signed::{Signed, Statement, Unverified};
 pub use state::PeerState;
 #[cfg(feature = "service")]
-pub use states::{
-    AuthenticateRequest, ChangeSecretsRequest, ForgetRequest, KeyringRequest, LaterRequest,
-    StatedPeer, StatesRequest,
-};
+pub use states::StatedPeer;
 pub use suspicion::{SignedSuspicion, Suspicion, UnverifiedSuspicion};
 pub use tags::{TagError, TagFilter, Tags};
 
-/// Its example compiles.
+/// Runs the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -1,29 +1,29 @@
-//! Asking a peer about the names of its blobs. The blobs themselves are iroh-blobs' business.
+//! Requests about blob names. Blob contents are transferred by iroh-blobs.
 
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use id_proto::{
     BlobHash, BlobKey, BlobName, BlobsPage, CopyRequest, DecodeError, DeleteRequest, FindRequest,
-    GetRequest, IfTaken, ListRequest, MetaRequest, NameChange, NamedBlob, PutRequest,
-    RenameRequest,
+    GetRequest, IfTaken, ListRequest, NameChange, NamedBlob, PutRequest, RenameRequest, RpcRequest,
 };
 use iroh::endpoint::RecvStream;
 
 use crate::{
-    client::{Session, answer::Pages},
+    client::{Session, response::Pages},
     error::{AskError, FailKind},
 };
 
-/// A node of before version 4 of the protocol, or without a store of blobs, doesn't know these
-/// questions: [`FailKind::Unsupported`]. Changes are for the node's writers, others get
-/// [`FailKind::NotWriter`]. A change that was answered is on the node's disk, and survives its being
-/// killed; one that ends in another error than a refusal (a time-out, a lost connection) may have
-/// happened or not. Each can be asked for again without harm.
+/// Blob names.
+///
+/// These requests fail with [`FailKind::Unsupported`] if the peer predates protocol version 4 or
+/// has no blob store. Changes fail with [`FailKind::NotWriter`] unless the client is one of its
+/// writers. An acknowledged change is durable. After a timeout or a lost connection, a change may
+/// or may not have been applied; repeating it is safe.
 impl Session {
-    /// Has `name` lead to the blob with this hash, which the peer must hold: [`FailKind::NoBlob`].
-    /// If `name` leads to that blob already, nothing changes, and it is no error; if it leads to
-    /// another one, `if_taken` says what happens: [`FailKind::NameTaken`]. [`FailKind::Full`] if the
-    /// peer has no room for one more name, [`FailKind::Busy`] if it is just about to remove the blob,
-    /// which then has to be sent again.
+    /// Maps `name` to the blob with this hash. Succeeds without change if it already refers to it.
+    ///
+    /// Fails with [`FailKind::NoBlob`] if the peer lacks the blob, [`FailKind::NameTaken`] if the
+    /// name refers to another blob and `if_taken` refuses, [`FailKind::Full`] at the limit of
+    /// names, and [`FailKind::Busy`] if the blob is being removed and must be sent again.
     pub fn put_name(
         &self,
         name: &BlobName,
@@ -31,55 +31,55 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let request = PutRequest::new(Some(self.proof), name, hash, if_taken);
-        let change = self.change(MetaRequest::Put(request));
+        let change = self.change(RpcRequest::Put(request));
         async move {
             match change.await? {
                 change if change.hash == hash => Ok(change),
-                _ => Err(AskError::new(FailKind::Protocol, "the answer is about another blob")),
+                _ => Err(AskError::new(FailKind::Protocol, "the response is about another blob")),
             }
         }
     }
 
-    /// Asks for the blob that `key` calls: one of its names, its hash and its size.
-    /// [`FailKind::NotFound`] if no name leads to such a blob.
+    /// Returns the hash, the size and one name of the blob that `key` identifies. Fails with
+    /// [`FailKind::NotFound`] if there is no such named blob.
     pub fn get_name(
         &self,
         key: &BlobKey,
     ) -> impl Future<Output = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let (session, key) = (self.clone(), key.clone());
         async move {
-            let request = MetaRequest::Get(GetRequest::new(Some(session.proof), &key));
-            let answer = async { session.ask(request).await?.blob(&key).await };
-            session.within(answer).await
+            let request = RpcRequest::Get(GetRequest::new(Some(session.proof), &key));
+            let response = async { session.send_request(request).await?.blob(&key).await };
+            session.with_deadline(response).await
         }
     }
 
-    /// Asks for at most `max_entries` names, from the first one behind `after`, in the order of their
-    /// bytes. A name that comes or goes meanwhile may be listed or not.
+    /// Lists at most `max_entries` names that sort after `after`, in byte order. Names added or
+    /// removed during the listing may or may not appear.
     ///
-    /// The stream ends after the last name or the first error; what came before an error is good, and
-    /// whoever asks again can go on behind it. Every page ends within the client's time-out. Names
-    /// out of order, or more than were asked for, break the protocol.
+    /// The stream ends after the last name or the first error. Names before an error are valid, and
+    /// a new request can resume after them. The client's timeout applies to each page. Names out of
+    /// order or beyond `max_entries` are an error.
     pub fn list_names(
         &self,
         after: Option<&BlobName>,
         max_entries: u32,
     ) -> impl Stream<Item = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let request = ListRequest::new(Some(self.proof), after, max_entries);
-        listed(self.pages(MetaRequest::List(request), max_entries), after.cloned())
+        listed(self.pages(RpcRequest::List(request), max_entries), after.cloned())
     }
 
-    /// Has the peer forget `name`: [`FailKind::NotFound`] if it has none such. What it led to is
-    /// removed after a while if no other name leads there.
+    /// Removes `name`, or fails with [`FailKind::NotFound`]. A blob that loses its last name is
+    /// garbage-collected later.
     pub fn delete_name(
         &self,
         name: &BlobName,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
-        self.change(MetaRequest::Delete(DeleteRequest::new(Some(self.proof), name)))
+        self.change(RpcRequest::Delete(DeleteRequest::new(Some(self.proof), name)))
     }
 
-    /// Has `to` lead to where `from` leads, and `from` forgotten, at once:
-    /// [`FailKind::NotFound`], [`FailKind::NameTaken`]. If they are the same name, nothing changes.
+    /// Renames `from` to `to` atomically. Changes nothing if they are equal. Fails with
+    /// [`FailKind::NotFound`] or [`FailKind::NameTaken`].
     pub fn rename_name(
         &self,
         from: &BlobName,
@@ -87,11 +87,11 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let request = RenameRequest::new(Some(self.proof), from, to, if_taken);
-        self.change(MetaRequest::Rename(request))
+        self.change(RpcRequest::Rename(request))
     }
 
-    /// Has `to` lead to where `from` leads, too: [`FailKind::NotFound`], [`FailKind::NameTaken`],
-    /// [`FailKind::Full`]. No blob is copied.
+    /// Adds `to` as another name for the blob of `from`, without copying data. Fails with
+    /// [`FailKind::NotFound`], [`FailKind::NameTaken`] or [`FailKind::Full`].
     pub fn copy_name(
         &self,
         from: &BlobName,
@@ -99,55 +99,56 @@ impl Session {
         if_taken: IfTaken,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let request = CopyRequest::new(Some(self.proof), from, to, if_taken);
-        self.change(MetaRequest::Copy(request))
+        self.change(RpcRequest::Copy(request))
     }
 
-    /// Asks for at most `max_entries` names with `query` in them, the best match first
-    /// ([`id_proto::Match`]), then in the order of their bytes. The stream is like that of
-    /// [`Session::list_names`].
+    /// Searches for at most `max_entries` names that contain `query`, sorted by [`id_proto::Match`]
+    /// and then in byte order. The stream ends like that of [`Session::list_names`].
     pub fn find_names(
         &self,
         query: &BlobName,
         max_entries: u32,
     ) -> impl Stream<Item = Result<NamedBlob, AskError>> + Send + 'static + use<> {
         let request = FindRequest::new(Some(self.proof), query, max_entries);
-        blobs(self.pages(MetaRequest::Find(request), max_entries))
+        blobs(self.pages(RpcRequest::Find(request), max_entries))
     }
 
     fn change(
         &self,
-        request: MetaRequest,
+        request: RpcRequest,
     ) -> impl Future<Output = Result<NameChange, AskError>> + Send + 'static + use<> {
         let session = self.clone();
         async move {
-            let answer = async { session.ask(request).await?.change().await };
-            session.within(answer).await
+            let response = async { session.send_request(request).await?.change().await };
+            session.with_deadline(response).await
         }
     }
 
     fn pages(
         &self,
-        request: MetaRequest,
+        request: RpcRequest,
         max_entries: u32,
     ) -> impl Stream<Item = Result<BlobsPage, AskError>> + Send + 'static + use<> {
         let session = self.clone();
-        let ask = async move {
-            let answer = session.within(session.ask(request)).await?;
-            let pages = Pages::new(answer, max_entries);
+        let pages = async move {
+            let response = session.with_deadline(session.send_request(request)).await?;
+            let pages = Pages::new(response, max_entries);
             Ok(stream::try_unfold((session, pages), next_page))
         };
-        futures::TryFutureExt::try_flatten_stream(ask)
+        futures::TryFutureExt::try_flatten_stream(pages)
     }
 }
 
-type Asked = (Session, Pages<RecvStream, BlobsPage>);
+type PageState = (Session, Pages<RecvStream, BlobsPage>);
 
-async fn next_page((session, mut pages): Asked) -> Result<Option<(BlobsPage, Asked)>, AskError> {
-    let page = session.within(pages.next()).await?;
+async fn next_page(
+    (session, mut pages): PageState,
+) -> Result<Option<(BlobsPage, PageState)>, AskError> {
+    let page = session.with_deadline(pages.next()).await?;
     Ok(page.map(|page| (page, (session, pages))))
 }
 
-/// The names in `pages`, which must come in order, behind `after`.
+/// Returns the names in `pages`, and checks that they ascend strictly from `after`.
 pub(crate) fn listed(
     pages: impl Stream<Item = Result<BlobsPage, AskError>>,
     after: Option<BlobName>,
@@ -167,7 +168,7 @@ pub(crate) fn listed(
     until_error(blobs(pages).scan(after, in_order))
 }
 
-/// What is in `pages`. Items of later versions are left out.
+/// Decodes the items of `pages`, skipping unknown versions.
 fn blobs(
     pages: impl Stream<Item = Result<BlobsPage, AskError>>,
 ) -> impl Stream<Item = Result<NamedBlob, AskError>> {
@@ -180,7 +181,7 @@ fn read(page: &BlobsPage) -> Vec<Result<NamedBlob, AskError>> {
     known.map(|item| item.map_err(AskError::from)).collect()
 }
 
-/// The stream up to its first error, which is its last item.
+/// Ends the stream after its first error.
 fn until_error<T>(
     items: impl Stream<Item = Result<T, AskError>>,
 ) -> impl Stream<Item = Result<T, AskError>> {
