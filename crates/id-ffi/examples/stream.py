@@ -1,4 +1,4 @@
-"""A gibibyte over one stream: python stream.py receive, and python stream.py send TICKET"""
+"""Sends 1 GiB over one stream: python stream.py receive, then python stream.py send TICKET"""
 
 import asyncio
 import sys

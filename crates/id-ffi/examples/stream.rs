@@ -1,4 +1,4 @@
-//! A gibibyte over one stream, as `stream.py` sends it: `stream receive`, and `stream send TICKET`.
+//! Sends 1 GiB over one stream, like `stream.py`: `stream receive`, then `stream send TICKET`.
 
 use std::{env::args, time::Instant};
 

@@ -10,7 +10,7 @@ use crate::{
     stream::{RecvStream, SendStream},
 };
 
-/// A connection to a peer.
+/// A QUIC connection to a peer.
 #[derive(Debug, uniffi::Object)]
 pub struct Connection(endpoint::Connection);
 
@@ -20,12 +20,12 @@ impl From<endpoint::Connection> for Connection {
     }
 }
 
-/// Both directions of a stream.
+/// Both halves of a bidirectional stream.
 #[derive(Debug, uniffi::Record)]
 pub struct BiStream {
-    /// To the peer.
+    /// The sending half.
     pub send: Arc<SendStream>,
-    /// From the peer.
+    /// The receiving half.
     pub recv: Arc<RecvStream>,
 }
 
@@ -37,43 +37,44 @@ impl From<(endpoint::SendStream, endpoint::RecvStream)> for BiStream {
 
 #[uniffi::export]
 impl Connection {
-    /// The peer's id, which it has proven.
+    /// Returns the peer's authenticated node id.
     pub fn peer(&self) -> String {
         self.0.remote_id().to_string()
     }
 
-    /// Its protocol.
+    /// Returns the negotiated ALPN protocol.
     pub fn protocol(&self) -> String {
         String::from_utf8_lossy(self.0.alpn()).into_owned()
     }
 
-    /// Opens a stream in both directions. The peer hears of it once something is sent. Waits while a hundred are open.
+    /// Opens a bidirectional stream. The peer sees it after the first write. Waits while 100 are
+    /// open.
     pub async fn open_bi(&self) -> Result<BiStream> {
         Ok(run(self.0.open_bi()).await?.into())
     }
 
-    /// Waits for one that the peer opens.
+    /// Accepts the next bidirectional stream.
     pub async fn accept_bi(&self) -> Result<BiStream> {
         Ok(run(self.0.accept_bi()).await?.into())
     }
 
-    /// Opens a stream to the peer. Waits while a hundred are open.
+    /// Opens a unidirectional stream. Waits while 100 are open.
     pub async fn open_uni(&self) -> Result<Arc<SendStream>> {
         Ok(Arc::new(run(self.0.open_uni()).await?.into()))
     }
 
-    /// Waits for one that the peer opens.
+    /// Accepts the next unidirectional stream.
     pub async fn accept_uni(&self) -> Result<Arc<RecvStream>> {
         Ok(Arc::new(run(self.0.accept_uni()).await?.into()))
     }
 
-    /// Waits until it is closed, and says why.
+    /// Waits until the connection is closed, and returns the reason.
     pub async fn closed(&self) -> String {
         run(self.0.closed()).await.to_string()
     }
 
-    /// Closes it at once, and tells the peer why: what wasn't received yet is lost. Kotlin has a `close` without arguments, which
-    /// does something else.
+    /// Closes the connection immediately with a code and reason. Undelivered data is lost. Kotlin's
+    /// `close` without arguments is a different method.
     pub fn close(&self, code: u32, reason: String) {
         self.0.close(VarInt::from_u32(code), reason.as_bytes());
     }

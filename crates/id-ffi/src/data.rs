@@ -1,11 +1,11 @@
-//! Bytes on their way to another language and back. uniffi takes a `Vec<u8>` apart, byte by byte, which halves the speed of a
-//! stream; these are copied as a whole, and look the same to the other language.
+//! Byte buffers that cross the FFI in one copy. uniffi converts a `Vec<u8>` byte by byte, which
+//! halves a stream's throughput. Other languages see the same type.
 #![allow(unsafe_code, reason = "uniffi's traits are unsafe to implement; no function here is")]
 
 use bytes::Bytes;
 use uniffi::{FfiConverter, MetadataBuffer, RustBuffer, TypeId, deps::anyhow};
 
-/// Bytes, in parts.
+/// A byte string, held as chunks.
 #[derive(Debug, Default)]
 pub struct Data(pub(crate) Vec<Bytes>);
 
@@ -15,13 +15,13 @@ impl Data {
     }
 }
 
-/// How many go at once. Origin: uniffi counts them so.
+/// Maximum length of a buffer. Origin: uniffi's length prefix is an `i32`.
 pub(crate) const MAX_LEN: usize = i32::MAX as usize;
 
-/// What goes before them: how many they are.
+/// Size of the length prefix.
 const HEAD: usize = size_of::<i32>();
 
-// SAFETY: what is written is what uniffi writes for a `Vec<u8>`, whose type this claims to have, and what is read as well.
+// SAFETY: the type id is that of `Vec<u8>`, and so is the encoding that is written and read.
 unsafe impl<UT> FfiConverter<UT> for Data {
     type FfiType = RustBuffer;
 
@@ -35,12 +35,15 @@ unsafe impl<UT> FfiConverter<UT> for Data {
 
     fn try_lift(buffer: RustBuffer) -> anyhow::Result<Self> {
         let buffer = Bytes::from(buffer.destroy_into_vec());
-        anyhow::ensure!(len(&buffer)? == buffer.len() - HEAD, "the buffer has another length");
+        anyhow::ensure!(
+            len(&buffer)? == buffer.len() - HEAD,
+            "buffer does not match its length prefix"
+        );
         Ok(Self(vec![buffer.slice(HEAD..)]))
     }
 
     fn write(data: Self, buffer: &mut Vec<u8>) {
-        let len = i32::try_from(data.len()).expect("nobody reads two gigabytes at once");
+        let len = i32::try_from(data.len()).expect("reads are limited to MAX_LEN");
         buffer.extend_from_slice(&len.to_be_bytes());
         data.0.iter().for_each(|part| buffer.extend_from_slice(part));
     }

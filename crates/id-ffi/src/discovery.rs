@@ -1,4 +1,4 @@
-//! Discovery, and what it says of peers.
+//! The node, its settings and its peer events.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -24,51 +24,53 @@ use crate::{
     topic::Topic,
 };
 
-/// What a node is to be like.
+/// Settings of a node.
 #[derive(Debug, uniffi::Record)]
 pub struct Settings {
-    /// Nodes that name the same network and secret find each other. Blanks and line ends around them don't count.
+    /// The network name. Nodes with the same name and secret find each other. Surrounding
+    /// whitespace is ignored in both.
     pub network: String,
-    /// Without one, anybody can join who knows the network's name.
+    /// The shared secret. Without one, the name is enough to join.
     #[uniffi(default = None)]
     pub secret: Option<String>,
-    /// What others shall call it.
+    /// The node name announced to peers.
     #[uniffi(default = None)]
     pub name: Option<String>,
-    /// What it says of itself.
+    /// The tags announced to peers.
     #[uniffi(default)]
     pub tags: HashMap<String, String>,
-    /// The protocols that it accepts.
+    /// The ALPN protocols to accept.
     #[uniffi(default = [])]
     pub protocols: Vec<String>,
-    /// Nodes to join through: tickets, ids, or `[id@]host:port`.
+    /// Bootstrap peers: tickets, ids, or `[id@]host:port`.
     #[uniffi(default = [])]
     pub peers: Vec<String>,
-    /// Whether to use public relays and name servers, which reach nodes behind routers. Else it stays on the local network.
+    /// Whether to use public relays and DNS address lookup, which reach nodes behind NAT. Without
+    /// them, only direct connections work.
     #[uniffi(default = true)]
     pub relay: bool,
-    /// The address to listen at, `127.0.0.1:0` for a test; all of them if there is none.
+    /// The socket address to bind, such as `127.0.0.1:0` in a test. Defaults to all interfaces.
     #[uniffi(default = None)]
     pub bind: Option<String>,
-    /// Whether to look for others in BitTorrent's DHT, wherever they are. If nothing is said, only without a secret, with relays,
-    /// and at an address that others can reach.
+    /// Whether to find peers through the BitTorrent DHT. By default it is used only without a
+    /// secret, with relays, and when not bound to loopback.
     #[uniffi(default = None)]
     pub dht: Option<bool>,
-    /// Addresses at which peers reach this node, `host[:port]` each, such as a published container port.
+    /// External addresses of this node, each `host[:port]`, such as a published container port.
     #[uniffi(default = [])]
     pub advertise: Vec<String>,
 }
 
-/// A peer as it was when it was asked for.
+/// A snapshot of a peer.
 #[derive(Debug, Clone, PartialEq, Eq, uniffi::Record)]
 pub struct Peer {
-    /// By which it is dialled.
+    /// The node id, used to connect.
     pub id: String,
-    /// What it calls itself. It may hold anything: look at it before a terminal does.
+    /// The announced name. Untrusted: escape it before printing to a terminal.
     pub name: Option<String>,
-    /// What it says of itself.
+    /// The announced tags.
     pub tags: HashMap<String, String>,
-    /// Its program and version, as it says.
+    /// The announced program and version.
     pub agent: String,
 }
 
@@ -88,71 +90,71 @@ fn listed(discovery: &id_discovery::Discovery) -> Vec<Peer> {
     discovery.peers().map(|peer| Peer::from(&peer)).collect()
 }
 
-/// What happened to a peer.
+/// The kind of a peer event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, uniffi::Enum)]
 pub enum EventKind {
-    /// It is there.
+    /// The peer joined, or was already listed at the time of subscription.
     Up,
-    /// It has another name, address or tag.
+    /// The peer changed its name, addresses or tags.
     Changed,
-    /// Somebody who was connected to it doesn't hear it any more.
+    /// A neighbour of the peer suspects that it has failed.
     Suspect,
-    /// It was suspected or lost, and is there.
+    /// A suspected or lost peer is alive.
     Back,
-    /// It said goodbye.
+    /// The peer left gracefully.
     Left,
-    /// It is gone, and didn't say goodbye.
+    /// The peer disappeared without announcing its leave.
     Lost,
 }
 
-/// Something that happened.
+/// A change in the state of a peer.
 #[derive(Debug, Clone, PartialEq, Eq, uniffi::Record)]
 pub struct Event {
-    /// What.
+    /// The kind of change.
     pub kind: EventKind,
-    /// To whom.
+    /// The affected peer.
     pub peer: Peer,
 }
 
-/// How long the endpoint may take to close. Origin: peers that are there acknowledge within a round trip; iroh would wait 3 s for
-/// the others.
+/// Time to wait for the endpoint to close. Origin: live peers acknowledge within a round trip; iroh
+/// would wait 3 s for dead ones.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Finds the other nodes of a network, and is found by them. It leaves when it is dropped.
+/// A node of a network. It leaves the network when dropped.
 #[derive(Debug, uniffi::Object)]
 pub struct Discovery(Arc<Node>);
 
 #[derive(Debug)]
 struct Node {
     endpoint: Endpoint,
-    /// Until it is left.
+    /// `None` after leaving.
     inner: Mutex<Option<Arc<id_discovery::Discovery>>>,
     connections: tokio::sync::Mutex<Connections>,
-    /// What it says of itself.
+    /// The announced tags.
     tags: tokio::sync::Mutex<HashMap<String, String>>,
     left: OnceCell<()>,
 }
 
-/// Starts to find others, and to be found.
+/// Starts a node and joins its network.
 #[uniffi::export]
 pub async fn start(settings: Settings) -> Result<Arc<Discovery>> {
     run(Discovery::start(settings)).await.map(Arc::new)
 }
 
-/// A name or secret as the program `id-node` reads it: what looks the same is the same.
-fn as_seen(what: &str, text: &str) -> Result<String> {
+/// Normalizes a network name or secret as `id-node` does, and rejects ambiguous text.
+fn normalize(what: &str, text: &str) -> Result<String> {
     let text = seen(text);
     match ambiguity(&text) {
-        Some(why) => Err(invalid(format!("{what}: {why}"))),
+        Some(why) => Err(invalid(format!("invalid {what}: {why}"))),
         None => Ok(text),
     }
 }
 
 impl Discovery {
     async fn start(settings: Settings) -> Result<Self> {
-        let name = as_seen("network", &settings.network)?;
+        let name = normalize("network", &settings.network)?;
         let network = match &settings.secret {
-            Some(secret) => Network::derive(&name, &as_seen("secret", secret)?),
+            Some(secret) => Network::derive(&name, &normalize("secret", secret)?),
             None => Network::open(&name),
         };
         let network = network.map_err(invalid)?;
@@ -204,21 +206,21 @@ impl Discovery {
         }
     }
 
-    /// As long as the network isn't left.
+    /// Returns the node, or [`DiscoveryError::Left`] after leaving.
     fn inner(&self) -> Result<Arc<id_discovery::Discovery>> {
         lock(&self.0.inner).clone().ok_or(DiscoveryError::Left)
     }
 }
 
 impl Node {
-    /// Says goodbye, and closes all connections. If it is called again meanwhile, both wait for the same.
+    /// Announces the leave and closes all connections. Concurrent calls wait for the same shutdown.
     async fn leave(self: Arc<Self>) {
         let leaving = async {
             let inner = lock(&self.inner).take();
             if let Some(inner) = inner {
                 inner.say_goodbye().await;
             }
-            // Who doesn't answer is waited for in the background.
+            // Unresponsive peers are awaited in the background.
             let endpoint = self.endpoint.clone();
             let closing = tokio::spawn(async move { endpoint.close().await });
             let _ = timeout(CLOSE_TIMEOUT, closing).await;
@@ -237,22 +239,22 @@ impl Drop for Discovery {
 
 #[uniffi::export]
 impl Discovery {
-    /// By which others dial this node.
+    /// Returns this node's id.
     pub fn id(&self) -> String {
         self.0.endpoint.id().to_string()
     }
 
-    /// What to give to somebody who shall join through this node.
+    /// Returns a ticket for joining through this node.
     pub fn ticket(&self) -> Result<String> {
         Ok(self.inner()?.ticket().to_string())
     }
 
-    /// The peers that are there now, as far as it is known.
+    /// Returns the currently listed peers.
     pub fn peers(&self) -> Result<Vec<Peer>> {
         Ok(listed(&*self.inner()?))
     }
 
-    /// Waits for the first peer that has these tags.
+    /// Waits for the first peer that has all of `tags`.
     pub async fn find(&self, tags: HashMap<String, String>) -> Result<Peer> {
         let events = self.events()?;
         while let Some(Event { kind, peer }) = events.next().await {
@@ -264,32 +266,32 @@ impl Discovery {
         Err(DiscoveryError::Left)
     }
 
-    /// Who is there, and then what happens to peers.
+    /// Subscribes to peer events, starting with `Up` for each listed peer.
     pub fn events(&self) -> Result<Arc<Events>> {
         let inner = self.inner()?;
         let state = EventState {
             events: inner.events(),
             inner: Arc::downgrade(&inner),
             known: HashMap::new(),
-            untold: VecDeque::new(),
+            pending: VecDeque::new(),
         };
         Ok(Arc::new(Events(state.into())))
     }
 
-    /// Waits until others are met, and it is known whom they know.
+    /// Waits until this node has met a peer and received its peer list.
     pub async fn joined(&self, within: Duration) -> Result<()> {
         let inner = self.inner()?;
         match run(inner.joined(within)).await {
             Ok(()) => Ok(()),
-            // It ends when the network is left, too.
+            // The wait also ends when the node leaves.
             Err(error) => {
                 self.inner().and(Err(DiscoveryError::NobodyMet { why: error.to_string() }))
             }
         }
     }
 
-    /// Changes these tags, and removes those without a value. Others hear of the first changes at once, and of more that follow
-    /// every six seconds.
+    /// Updates the given tags, and removes those without a value. The first updates are announced
+    /// immediately, further ones every six seconds.
     pub async fn set_tags(&self, changes: HashMap<String, Option<String>>) -> Result<()> {
         let inner = self.inner()?;
         run(async {
@@ -308,10 +310,12 @@ impl Discovery {
         .await
     }
 
-    /// Connects to a peer of which only the id is needed.
+    /// Connects to a peer by its id.
     pub async fn connect(&self, peer: String, protocol: String) -> Result<Arc<Connection>> {
         self.inner()?;
-        let id: EndpointId = peer.parse().map_err(|_| invalid(format!("`{peer}` is no id")))?;
+        let id: EndpointId = peer
+            .parse()
+            .map_err(|_| invalid(format!("invalid node id {peer:?}: expected 64 hex digits")))?;
         // Not `Discovery::connect`: a pending dial must not keep the node alive after it has left.
         let connecting = id_client::connect(
             &self.0.endpoint,
@@ -323,15 +327,17 @@ impl Discovery {
         Ok(Arc::new(connection.into()))
     }
 
-    /// The next connection to one of the node's protocols; `None` once it is closed.
+    /// Returns the next incoming connection, or `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<Arc<Connection>> {
         let accepted = run(async { self.0.connections.lock().await.next().await }).await;
         accepted.map(|connection| Arc::new(connection.into()))
     }
 
-    /// Joins a gossip topic of 32 bytes, through the peers that have `tag`: `key`, or `key=value`.
+    /// Joins the gossip topic with this 32-byte id, through the peers that have `tag`: `key` or
+    /// `key=value`.
     pub fn join_topic(&self, topic: Vec<u8>, tag: String) -> Result<Arc<Topic>> {
-        let topic: [u8; 32] = topic.try_into().map_err(|_| invalid("a topic has 32 bytes"))?;
+        let topic: [u8; 32] =
+            topic.try_into().map_err(|_| invalid("invalid topic id: expected 32 bytes"))?;
         let is_member = move |peer: &id_discovery::Peer| match tag.split_once('=') {
             Some((key, value)) => peer.tag(key) == Some(value),
             None => peer.tag(&tag).is_some(),
@@ -341,13 +347,14 @@ impl Discovery {
         Ok(Arc::new(joined.map_err(invalid)?.into()))
     }
 
-    /// Says goodbye, and closes all connections. It goes on if the call is cancelled.
+    /// Announces the leave and closes all connections. Cancelling the call does not stop the
+    /// shutdown.
     pub async fn leave(&self) {
         let _ = RUNTIME.spawn(self.0.clone().leave()).await;
     }
 }
 
-/// Who is there, and then what happens to peers.
+/// A subscription to peer events.
 #[derive(Debug, uniffi::Object)]
 pub struct Events(tokio::sync::Mutex<EventState>);
 
@@ -355,15 +362,15 @@ pub struct Events(tokio::sync::Mutex<EventState>);
 struct EventState {
     events: PeerEvents,
     inner: Weak<id_discovery::Discovery>,
-    /// Who is there, as far as it was told.
+    /// The listed peers, according to the events returned so far.
     known: HashMap<String, Peer>,
-    /// What was missed.
-    untold: VecDeque<Event>,
+    /// Events synthesized after the subscription lagged.
+    pending: VecDeque<Event>,
 }
 
 #[uniffi::export]
 impl Events {
-    /// The next one; `None` once the network is left.
+    /// Returns the next event, or `None` after the node has left.
     pub async fn next(&self) -> Option<Event> {
         run(async { self.0.lock().await.next().await }).await
     }
@@ -373,7 +380,7 @@ impl EventState {
     async fn next(&mut self) -> Option<Event> {
         use id_discovery::PeerEvent;
         loop {
-            if let Some(event) = self.untold.pop_front() {
+            if let Some(event) = self.pending.pop_front() {
                 return Some(event);
             }
             let (kind, peer) = match self.events.next().await? {
@@ -398,7 +405,7 @@ impl EventState {
         }
     }
 
-    /// Tells in events how those who are there now differ from those who were.
+    /// Queues events for the differences between the known peers and `now`.
     fn catch_up(&mut self, now: Vec<Peer>) {
         let now: HashMap<_, _> = now.into_iter().map(|peer| (peer.id.clone(), peer)).collect();
         let before = std::mem::replace(&mut self.known, now);
@@ -410,6 +417,6 @@ impl EventState {
             Some(_) => None,
         });
         let missed = gone.chain(here).map(|(kind, peer)| Event { kind, peer: peer.clone() });
-        self.untold.extend(missed);
+        self.pending.extend(missed);
     }
 }

@@ -1,52 +1,52 @@
-//! What goes wrong, for programs to tell apart.
+//! Errors that callers can distinguish.
 
 use std::fmt::Display;
 
 use iroh::endpoint::{ConnectionError, ReadError, StoppedError, WriteError};
 
-/// What went wrong.
+/// An error of a node, connection, stream or topic.
 #[derive(Debug, thiserror::Error, uniffi::Error)]
 pub enum DiscoveryError {
-    /// An argument is wrong.
+    /// An argument is invalid.
     #[error("{why}")]
     Invalid {
-        /// What is wrong with it.
+        /// The error message.
         why: String,
     },
     /// A peer, a connection or a stream failed.
     #[error("{why}")]
     Failed {
-        /// How.
+        /// The error message, with its causes.
         why: String,
     },
     /// The connection is closed.
-    #[error("the connection was closed: {reason}")]
+    #[error("connection closed: {reason}")]
     Closed {
-        /// What the peer gave as a code; none if this side has closed it.
+        /// The peer's error code, or `None` if the connection was closed locally.
         code: Option<u64>,
-        /// What the peer gave as a reason.
+        /// The peer's reason.
         reason: String,
     },
     /// The peer has reset the stream, or stopped reading it.
-    #[error("the peer has given the stream up (code {code})")]
+    #[error("stream reset or stopped by peer (code {code})")]
     Reset {
-        /// What it gave as a code.
+        /// The peer's error code.
         code: u64,
     },
-    /// The stream has ended too early.
+    /// The stream ended before the requested length.
     #[error("{why}")]
     Ended {
-        /// After how many bytes.
+        /// The error message, with the number of bytes received.
         why: String,
     },
-    /// Nobody of the network was met in time.
+    /// No peer was found before the timeout.
     #[error("{why}")]
     NobodyMet {
-        /// How long that was waited for.
+        /// The error message, with the timeout.
         why: String,
     },
-    /// The network, or the topic, was left.
-    #[error("the network was left")]
+    /// The node has left the network or the topic.
+    #[error("node has left the network")]
     Left,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn invalid(why: impl Display) -> DiscoveryError {
     DiscoveryError::Invalid { why: why.to_string() }
 }
 
-/// With its causes, which some errors of iroh leave out of their first line.
+/// Converts an error with its sources, which some iroh errors omit from their message.
 pub(crate) fn failed(why: impl std::error::Error) -> DiscoveryError {
     let mut text = why.to_string();
     let mut cause = why.source();

@@ -1,4 +1,4 @@
-//! Streams of a connection. What the peer takes for their end is what the program said was the end.
+//! QUIC streams. The peer sees a clean end only if the sender called `finish`.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -14,20 +14,21 @@ use crate::{
     run,
 };
 
-/// How many packets are read at once. Origin: they make a megabyte, which is a good part for a program to read.
+/// Maximum number of chunks per read. Origin: that many packets make about a megabyte, an efficient
+/// read size.
 const MAX_PARTS: usize = 1024;
-/// The code of a stream that was given up without one. Origin: that of iroh, for one that isn't read to the end.
+/// Error code of an implicit reset. Origin: iroh uses it for a stream that is dropped unread.
 const NO_CODE: VarInt = VarInt::from_u32(0);
 
 fn refused(why: impl Into<String>) -> DiscoveryError {
     DiscoveryError::Failed { why: why.into() }
 }
 
-/// A stream to a peer. If it is dropped before it was finished, the peer gets an error in place of the end.
+/// The sending half of a stream. Dropping it before `finish` resets the stream.
 #[derive(Debug, uniffi::Object)]
 pub struct SendStream(Arc<Mutex<Outflow>>);
 
-/// What goes out.
+/// A send stream and its state.
 #[derive(Debug)]
 struct Outflow {
     stream: endpoint::SendStream,
@@ -38,7 +39,7 @@ struct Outflow {
 enum State {
     Open,
     Finished,
-    /// The peer won't get everything, and why.
+    /// Reset, with the error message for later calls.
     Reset(&'static str),
 }
 
@@ -52,7 +53,7 @@ impl Outflow {
     async fn write_all(&mut self, mut data: Data) -> Result<()> {
         match self.state {
             State::Open => {}
-            State::Finished => return Err(refused("the stream is finished")),
+            State::Finished => return Err(refused("stream already finished")),
             State::Reset(why) => return Err(refused(why)),
         }
         let mut parts = &mut data.0[..];
@@ -77,7 +78,7 @@ impl Outflow {
     }
 
     fn reset(&mut self, code: VarInt, why: &'static str) {
-        // It fails if there is nothing to reset any more.
+        // Fails if the stream is already closed.
         if self.stream.reset(code).is_ok() {
             self.state = State::Reset(why);
         }
@@ -92,7 +93,8 @@ impl Drop for Outflow {
     }
 }
 
-/// Data on its way. If that is cancelled midway, what follows would make no sense to the peer.
+/// A write in progress. Cancelling a partial write resets the stream, because later data would
+/// follow a gap.
 struct Write<'a> {
     outflow: &'a mut Outflow,
     is_midway: bool,
@@ -101,29 +103,27 @@ struct Write<'a> {
 impl Drop for Write<'_> {
     fn drop(&mut self) {
         if self.is_midway {
-            self.outflow
-                .reset(NO_CODE, "the stream was reset, because a write was cancelled midway");
+            self.outflow.reset(NO_CODE, "stream reset: a write was cancelled midway");
         }
     }
 }
 
 #[uniffi::export]
 impl SendStream {
-    /// Sends all of `data`, as fast as the peer takes it. If that is cancelled, the stream is reset, unless everything was sent by
-    /// then, or nothing.
+    /// Writes all of `data`, subject to flow control. Cancelling a partial write resets the stream.
     pub async fn write_all(&self, data: Data) -> Result<()> {
         let outflow = self.0.clone();
-        // The program's loop is woken at the end, not for each packet.
+        // Spawned, so that the caller's event loop wakes once and not for each packet.
         let writing = async move { outflow.lock().await.write_all(data).await };
         AbortOnDropHandle::new(RUNTIME.spawn(writing)).await.map_err(failed)?
     }
 
-    /// Says that there is no more, and waits until the peer has received everything. It can be called again.
+    /// Finishes the stream and waits until the peer has received all data. May be called again.
     ///
     /// # Errors
     ///
-    /// If the peer stops reading, or closes the connection before it has acknowledged the end: one that reads to the end, and not
-    /// only what it expects, has done so.
+    /// Fails if the peer stops the stream, or closes the connection before acknowledging its end.
+    /// A peer that reads to the end has acknowledged it.
     pub async fn finish(&self) -> Result<()> {
         run(async {
             let mut outflow = self.0.lock().await;
@@ -138,27 +138,28 @@ impl SendStream {
         .await
     }
 
-    /// Gives the stream up: the peer gets an error with this code, and maybe not what was sent before. Waits for a write that is
-    /// under way.
+    /// Resets the stream with `code`. The peer may lose data written earlier. Waits for a write in
+    /// progress.
     pub async fn reset(&self, code: u32) {
-        let resetting = async { self.0.lock().await.reset(code.into(), "the stream was reset") };
+        let resetting = async { self.0.lock().await.reset(code.into(), "stream already reset") };
         run(resetting).await;
     }
 }
 
-/// A stream from a peer.
+/// The receiving half of a stream.
 #[derive(Debug, uniffi::Object)]
 pub struct RecvStream(Mutex<Inflow>);
 
-/// What has come, and what comes.
+/// A receive stream and its buffered data.
 #[derive(Debug)]
 struct Inflow {
     stream: endpoint::RecvStream,
-    /// The oldest, for who wants so many bytes at once. Together, for a peer may send each in a packet of its own.
+    /// The oldest data, buffered for reads of a given length. Contiguous, because a peer may send
+    /// each byte in its own packet.
     gathered: BytesMut,
-    /// What followed.
+    /// Chunks received after `gathered`.
     parts: VecDeque<Bytes>,
-    /// What ended the stream, which would seem complete to the next read.
+    /// The error that ended the stream. Without it, the next read would see a clean end.
     error: Option<ReadError>,
 }
 
@@ -170,7 +171,7 @@ impl From<endpoint::RecvStream> for RecvStream {
 }
 
 impl Inflow {
-    /// Waits until there are parts. Returns whether there are, or will never be. Cancel safe.
+    /// Waits for chunks, and returns `false` at the end of the stream. Cancel safe.
     async fn wait(&mut self) -> Result<bool> {
         if self.parts.is_empty() {
             if let Some(error) = &self.error {
@@ -185,7 +186,7 @@ impl Inflow {
         Ok(!self.parts.is_empty())
     }
 
-    /// Waits until `len` bytes are gathered, or all that there will be. Cancel safe.
+    /// Buffers at least `len` bytes, or the rest of the stream. Cancel safe.
     async fn gather(&mut self, len: usize) -> Result<()> {
         while self.gathered.len() < len && self.wait().await? {
             self.parts.drain(..).for_each(|part| self.gathered.extend_from_slice(&part));
@@ -193,7 +194,7 @@ impl Inflow {
         Ok(())
     }
 
-    /// Takes at most `limit` bytes of what is there.
+    /// Takes at most `limit` buffered bytes.
     fn take(&mut self, limit: usize) -> Data {
         if !self.gathered.is_empty() {
             return self.take_gathered(limit);
@@ -223,7 +224,7 @@ impl Inflow {
 
 #[uniffi::export]
 impl RecvStream {
-    /// Reads what is there, at most `limit` bytes; waits if there is nothing. `None` at the end.
+    /// Reads at most `limit` bytes, waiting until data is available. Returns `None` at the end.
     pub async fn read(&self, limit: u32) -> Result<Option<Data>> {
         run(async {
             let mut inflow = self.0.lock().await;
@@ -233,18 +234,19 @@ impl RecvStream {
         .await
     }
 
-    /// Reads `len` bytes. If there are fewer, it is an error, and they are left for the next read.
+    /// Reads exactly `len` bytes. If the stream ends earlier, fails and keeps the data for the next
+    /// read.
     pub async fn read_exact(&self, len: u32) -> Result<Data> {
         let wanted = len as usize;
         if wanted > MAX_LEN {
-            return Err(invalid(format!("at most {MAX_LEN} bytes can be read at once")));
+            return Err(invalid(format!("invalid length {len}: expected at most {MAX_LEN}")));
         }
         run(async {
             let mut inflow = self.0.lock().await;
             inflow.gather(wanted).await?;
             match inflow.gathered.len() {
                 len if len < wanted => Err(DiscoveryError::Ended {
-                    why: format!("the stream ends after {len} of {wanted} bytes"),
+                    why: format!("stream ended after {len} of {wanted} bytes"),
                 }),
                 _ => Ok(inflow.take_gathered(wanted)),
             }
@@ -252,27 +254,26 @@ impl RecvStream {
         .await
     }
 
-    /// Reads up to the end. If there is more than `limit`, it is an error, and what has come is left for the next read.
+    /// Reads to the end of the stream. If it exceeds `limit`, fails and keeps the data for the next
+    /// read.
     pub async fn read_to_end(&self, limit: u32) -> Result<Data> {
         let limit = (limit as usize).min(MAX_LEN);
         run(async {
             let mut inflow = self.0.lock().await;
             inflow.gather(limit + 1).await?;
             match inflow.gathered.len() {
-                len if len > limit => {
-                    Err(refused(format!("the stream is longer than {limit} bytes")))
-                }
+                len if len > limit => Err(refused(format!("stream is longer than {limit} bytes"))),
                 _ => Ok(inflow.take_gathered(limit)),
             }
         })
         .await
     }
 
-    /// Stops reading, and tells the peer so with this code. Waits for a read that is under way.
+    /// Stops the stream and sends `code` to the peer. Waits for a read in progress.
     pub async fn stop(&self, code: u32) {
         run(async {
             let mut inflow = self.0.lock().await;
-            // It fails if all was read.
+            // Fails if the stream was read to its end.
             if inflow.stream.stop(code.into()).is_ok() {
                 inflow.gathered.clear();
                 inflow.parts.clear();

@@ -1,4 +1,4 @@
-//! Gossip topics of a program's own.
+//! Application gossip topics.
 
 use id_discovery::{GossipError, GossipEvent, GossipReceiver, GossipSender, GossipTopic};
 use tokio::sync::Mutex;
@@ -8,7 +8,7 @@ use crate::{
     run,
 };
 
-/// A gossip topic: everybody in it hears what anybody says.
+/// A gossip topic. Delivery is best effort: messages may be lost or reordered.
 #[derive(Debug, uniffi::Object)]
 pub struct Topic {
     sender: GossipSender,
@@ -24,7 +24,7 @@ impl From<GossipTopic> for Topic {
 
 #[uniffi::export]
 impl Topic {
-    /// Says something to everybody.
+    /// Broadcasts a message to the topic's other members.
     pub async fn broadcast(&self, message: Vec<u8>) -> Result<()> {
         run(self.sender.broadcast(message)).await.map_err(|error| match error {
             GossipError::Left => DiscoveryError::Left,
@@ -32,7 +32,7 @@ impl Topic {
         })
     }
 
-    /// The next thing that somebody says; `None` once the topic is left.
+    /// Returns the next received message, or `None` after leaving the topic.
     pub async fn next(&self) -> Option<Vec<u8>> {
         run(async {
             let mut receiver = self.receiver.lock().await;

@@ -1,4 +1,4 @@
-"""What programs rely on, by two nodes on loopback."""
+"""Tests of the public API, with nodes on loopback."""
 
 import asyncio
 import contextlib
@@ -23,6 +23,7 @@ from id_discovery import (
     StreamEnded,
     StreamReset,
     Topic,
+    __version__,
 )
 
 ECHO = "test/echo/1"
@@ -44,20 +45,20 @@ async def echo(connection: Connection) -> None:
 
 @contextlib.asynccontextmanager
 async def two() -> AsyncIterator[tuple[Discovery, Discovery]]:
-    """Two nodes, the second of which knows the first."""
+    """Yields two nodes; the second bootstraps from the first."""
     async with asyncio.timeout(40), await start() as ash, await start(ash.ticket, role="asker") as birch:
         yield ash, birch
 
 
 @contextlib.asynccontextmanager
 async def connected() -> AsyncIterator[tuple[Connection, Connection]]:
-    """The ends of a connection between two nodes."""
+    """Yields both ends of a connection."""
     async with two() as (ash, birch):
         connection = await birch.connect(ash.id, ECHO)
         yield connection, await anext(ash.accept())
 
 
-async def time_out(*iterators: Incoming[Any] | Topic) -> None:
+async def cancel_next(*iterators: Incoming[Any] | Topic) -> None:
     for iterator in iterators:
         waiting = asyncio.create_task(anext(iterator))
         await asyncio.sleep(0)
@@ -67,7 +68,7 @@ async def time_out(*iterators: Incoming[Any] | Topic) -> None:
 
 
 def start_in_fork() -> None:
-    """Ends with an error that says what to do instead."""
+    """Exits with 42 if the error recommends `spawn`."""
     try:
         asyncio.run(start())
     except DiscoveryError as error:
@@ -114,7 +115,7 @@ class Tests(unittest.IsolatedAsyncioTestCase):
         with self.assertRaisesRegex(DiscoveryError, "invalid address"):
             await Discovery.start("tests", relay=False, bind="127.0.0.1:0", advertise="0.0.0.0")
 
-    async def test_two_find_each_other_talk_and_part(self) -> None:
+    async def test_discover_echo_and_leave(self) -> None:
         async with asyncio.timeout(40), await start() as ash:
             async with await start(ash.ticket, role="asker") as birch:
                 self.assertEqual((await ash.find(role="asker")).id, birch.id)
@@ -137,7 +138,7 @@ class Tests(unittest.IsolatedAsyncioTestCase):
                 self.assertNotEqual(event.kind, EventKind.LOST)
             self.assertEqual(event.peer.id, birch.id)
 
-    async def test_errors_say_what_is_wrong(self) -> None:
+    async def test_errors_name_the_cause(self) -> None:
         for settings, why in [
             ({"network": ""}, "topic"),
             ({"network": "tests", "peers": ["nonsense"]}, "nonsense"),
@@ -146,12 +147,12 @@ class Tests(unittest.IsolatedAsyncioTestCase):
             with self.assertRaisesRegex(DiscoveryError, why):
                 await Discovery.start(**settings, relay=False)  # type: ignore[arg-type]
         async with await start() as ash:
-            with self.assertRaisesRegex(DiscoveryError, "`ash` is no id"):
+            with self.assertRaisesRegex(DiscoveryError, 'invalid node id "ash": expected 64 hex digits'):
                 await ash.connect("ash", ECHO)
         with self.assertRaisesRegex(DiscoveryError, "left"):
             ash.peers()
 
-    async def test_waiting_can_be_cancelled_and_blocks_nobody(self) -> None:
+    async def test_find_is_cancellable(self) -> None:
         async with await start() as ash:
             started = time.monotonic()
             with self.assertRaises(TimeoutError):
@@ -160,7 +161,7 @@ class Tests(unittest.IsolatedAsyncioTestCase):
             self.assertLess(time.monotonic() - started, 10)
             self.assertEqual(ash.peers(), [])
 
-    async def test_what_comes_while_a_call_is_cancelled_is_there_for_the_next(self) -> None:
+    async def test_cancelled_read_loses_no_data(self) -> None:
         async with connected() as (ash, birch):
             send = await ash.open_uni()
             await send.write_all(b"-")
@@ -180,7 +181,7 @@ class Tests(unittest.IsolatedAsyncioTestCase):
                     heard += await reading
             self.assertEqual(heard + await recv.read_exact(1 + len(said) - len(heard)), b"-" + said)
 
-    async def test_a_stream_that_is_cut_short_never_looks_complete(self) -> None:
+    async def test_cancelled_write_or_drop_resets_stream(self) -> None:
         async with connected() as (ash, birch):
             send = await ash.open_uni()
             writing = asyncio.create_task(send.write_all(bytes(20_000_000)))
@@ -192,9 +193,9 @@ class Tests(unittest.IsolatedAsyncioTestCase):
             for _ in range(2):
                 with self.assertRaises(StreamReset):
                     await recv.read_to_end(1_000_000_000)
-            for go_on in (send.write_all(b"more"), send.finish()):
+            for call in (send.write_all(b"more"), send.finish()):
                 with self.assertRaisesRegex(DiscoveryError, "cancelled midway"):
-                    await go_on
+                    await call
             send = await ash.open_uni()
             await send.write_all(b"a part")
             recv = await birch.accept_uni()
@@ -202,22 +203,22 @@ class Tests(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(StreamReset):
                 await recv.read_to_end(1000)
 
-    async def test_a_stream_can_be_given_up_at_both_ends(self) -> None:
+    async def test_reset_and_stop_deliver_their_codes(self) -> None:
         async with connected() as (ash, birch):
             send, recv = await ash.open_bi()
             await send.write_all(b"a part")
-            answer, question = await birch.accept_bi()
+            response, request = await birch.accept_bi()
             await send.reset(7)
             with self.assertRaises(StreamReset) as reset:
-                await question.read_to_end(1000)
+                await request.read_to_end(1000)
             self.assertEqual(reset.exception.code, 7)
             await recv.stop(8)
             with self.assertRaises(StreamReset) as stopped:
                 while True:
-                    await answer.write_all(b"more")
+                    await response.write_all(b"more")
             self.assertEqual(stopped.exception.code, 8)
 
-    async def test_a_stream_takes_bytes_and_nothing_else(self) -> None:
+    async def test_streams_check_types_and_lengths(self) -> None:
         async with connected() as (ash, birch):
             send = await ash.open_uni()
             for data in (5, "text", [1, 2]):
@@ -231,7 +232,7 @@ class Tests(unittest.IsolatedAsyncioTestCase):
                 await recv.read_to_end(4)
             self.assertEqual(await recv.read_to_end(5), b"bytes")
 
-    async def test_who_is_dropped_says_goodbye(self) -> None:
+    async def test_dropped_node_leaves_gracefully(self) -> None:
         async with asyncio.timeout(40), await start() as ash:
             events = ash.events()
             birch = await start(ash.ticket)
@@ -243,7 +244,7 @@ class Tests(unittest.IsolatedAsyncioTestCase):
             del birch, connection
             self.assertEqual((await anext(events)).kind, EventKind.LEFT)
 
-    async def test_a_forked_process_is_told_to_be_spawned_and_disturbs_nobody(self) -> None:
+    async def test_forked_child_fails_without_affecting_parent(self) -> None:
         async with connected() as (ash, birch):
             child = multiprocessing.get_context("fork").Process(target=start_in_fork)
             child.start()
@@ -256,24 +257,24 @@ class Tests(unittest.IsolatedAsyncioTestCase):
             self.assertEqual(await recv.read_to_end(100), b"still there?")
             await answering
 
-    async def test_a_program_can_end_while_a_thread_of_its_own_is_busy(self) -> None:
+    async def test_interpreter_exits_cleanly_with_busy_daemon_thread(self) -> None:
         program = await asyncio.to_thread(
             subprocess.run, [sys.executable, "-c", BUSY_AT_THE_END], capture_output=True, timeout=60,
         )
         self.assertEqual((program.returncode, program.stderr), (0, b""))
 
-    async def test_iterators_go_on_after_a_time_out(self) -> None:
+    async def test_iterators_survive_cancellation(self) -> None:
         async with two() as (ash, birch):
             events, connections = ash.events(), ash.accept()
             heard, said = ash.join_topic(bytes(32), "role"), birch.join_topic(bytes(32), "role")
-            await time_out(events, connections, heard)
+            await cancel_next(events, connections, heard)
             self.assertEqual((await anext(events)).peer.id, birch.id)
             connection = await birch.connect(ash.id, ECHO)
             accepted = await anext(connections)
             await said.broadcast(bytearray(b"to all"))
             self.assertEqual(await anext(heard), b"to all")
             both, single = accepted.incoming_bi(), accepted.incoming_uni()
-            await time_out(both, single)
+            await cancel_next(both, single)
             send = await connection.open_uni()
             await send.write_all(b"to one")
             self.assertEqual(await (await anext(single)).read(), b"to one")
@@ -285,7 +286,7 @@ class Tests(unittest.IsolatedAsyncioTestCase):
         with self.assertRaises(Left):
             await said.broadcast(b"too late")
 
-    async def test_tags_change_one_by_one(self) -> None:
+    async def test_set_tags_merges_and_removes(self) -> None:
         async with two() as (ash, birch):
             events = ash.events()
             self.assertEqual((await anext(events)).peer.tags, {"role": "asker"})
@@ -295,14 +296,19 @@ class Tests(unittest.IsolatedAsyncioTestCase):
                 pass
             self.assertEqual(peer.tags, {"role": "asker", "status": "away"})
 
-    async def test_peers_are_values(self) -> None:
+    async def test_peers_are_hashable_and_comparable(self) -> None:
         async with two() as (ash, birch):
             peer = await ash.find(role="asker")
             self.assertEqual({peer}, set(ash.peers()))
             self.assertNotIn(None, [peer])
             self.assertIn(birch.id, repr(peer))
 
-    async def test_who_meets_nobody_is_told(self) -> None:
+    async def test_agent_carries_version_and_commit(self) -> None:
+        self.assertRegex(__version__, r"^\d+\.\d+\.\d+(\+[0-9a-f]{7})?$")
+        async with two() as (ash, _birch):
+            self.assertEqual((await ash.find(role="asker")).agent, f"id-discovery/{__version__}")
+
+    async def test_joined_times_out_with_wrong_secret(self) -> None:
         async with asyncio.timeout(40), await start() as ash:
             settings: dict[str, Any] = {"peers": ash.ticket, "relay": False, "bind": "127.0.0.1:0"}
             async with await Discovery.start("tests", secret="theirs\n", **settings) as birch:
@@ -315,7 +321,7 @@ class Tests(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(Left):
                 await joining
 
-    async def test_who_does_not_answer_is_not_waited_for(self) -> None:
+    async def test_leave_does_not_wait_for_dead_peers(self) -> None:
         async with await start() as ash:
             ticket = ash.ticket
         nodes = [await start(ticket) for _ in range(3)]

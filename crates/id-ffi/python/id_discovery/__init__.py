@@ -1,4 +1,4 @@
-"""Finds the other nodes of your program, and connects to them.
+"""Peer discovery and connections on iroh.
 
     async with await Discovery.start("my program", secret="…", tags={"role": "worker"}) as id:
         worker = await id.find(role="worker")
@@ -39,6 +39,8 @@ __all__ = [
     "Topic",
 ]
 
+__version__: str = id_ffi.version()
+"""The version and, if known, the source commit: `0.1.1+05d117e`."""
 
 Buffer = bytes | bytearray | memoryview
 T = TypeVar("T")
@@ -46,47 +48,49 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Peer:
-    """A peer as it was when it was asked for."""
+    """A snapshot of a peer."""
 
     id: str
-    """By which others connect to it."""
+    """The node id, used to connect."""
     name: str | None
-    """What it calls itself. It may hold anything: look at it before a terminal does."""
+    """The announced name. Untrusted: escape it before printing to a terminal."""
     tags: Mapping[str, str] = field(hash=False)
-    """What it says of itself."""
+    """The announced tags."""
     agent: str
-    """Its program and version, as it says."""
+    """The announced program and version."""
 
 
 @dataclass(frozen=True)
 class Event:
-    """Something that happened to a peer."""
+    """A change in the state of a peer."""
 
     kind: EventKind
     peer: Peer
 
 
 class DiscoveryError(Exception):
-    """What went wrong. Those that a program may want to tell apart have a class of their own."""
+    """The base class of this package's errors."""
 
 
 class InvalidArgument(DiscoveryError, ValueError):
-    """An argument is wrong."""
+    """An argument is invalid."""
 
 
 class Left(DiscoveryError):
-    """This node has left the network, or the topic."""
+    """The node has left the network or the topic."""
 
     def __str__(self) -> str:
-        return "the network was left"
+        return "node has left the network"
 
 
 class NobodyMet(DiscoveryError):
-    """Nobody of the network was met in time."""
+    """No peer was found before the timeout."""
 
 
 class ConnectionClosed(DiscoveryError):
-    """The peer has closed the connection, with a code and a reason; or this node has, without a code."""
+    """The connection was closed: by the peer with `code` and `reason`, or locally if `code` is
+    `None`.
+    """
 
     def __init__(self, code: int | None, reason: str) -> None:
         super().__init__(code, reason)
@@ -94,33 +98,33 @@ class ConnectionClosed(DiscoveryError):
 
     def __str__(self) -> str:
         if self.code is None:
-            return "the connection was closed by this node"
-        return f"the connection was closed by the peer: {self.reason or 'no reason'} (code {self.code})"
+            return "connection closed locally"
+        return f"connection closed by peer: {self.reason or 'no reason'} (code {self.code})"
 
 
 class StreamReset(DiscoveryError):
-    """The peer has given the stream up, with this code: it has reset what it sends, or doesn't read what it is sent."""
+    """The peer reset or stopped the stream with `code`."""
 
     def __init__(self, code: int) -> None:
         super().__init__(code)
         self.code = code
 
     def __str__(self) -> str:
-        return f"the stream was given up by the peer (code {self.code})"
+        return f"stream reset or stopped by peer (code {self.code})"
 
 
 class StreamEnded(DiscoveryError, EOFError):
-    """The stream has ended, and there are fewer bytes than were to be read."""
+    """The stream ended before the requested length."""
 
 
 class Discovery:
-    """A node of a network: finds the others, and is found by them.
+    """A node of a network.
 
-    It leaves when nobody has it any more, nor anything that came of it.
+    It leaves the network once it and all objects obtained from it are unreferenced.
     """
 
     def __init__(self, inner: id_ffi.Discovery) -> None:
-        """For `Discovery.start`."""
+        """Internal; use `Discovery.start`."""
         self._inner = inner
 
     @classmethod
@@ -138,17 +142,20 @@ class Discovery:
         dht: bool | None = None,
         advertise: str | Iterable[str] = (),
     ) -> Discovery:
-        """Starts to find everybody who names the same network and secret.
+        """Starts a node and joins the network with this name and secret.
 
-        Without a secret, anybody can join who knows the network's name. Line ends and blanks around both don't count, so a secret
-        can be read from a file. `protocols` are those that `accept` waits for, `peers` are tickets of nodes to join through: a
-        wrong one isn't noticed, nor is a wrong secret, until `joined` is asked. Without `relay`, no server of others is used, and
-        only nodes are reached that need none. `bind` is the address to listen at, such as `127.0.0.1:0` in a test. `dht` is whether
-        to look for others in BitTorrent's DHT, which finds them wherever they are; by default, only with relays and without a
-        secret.
+        Without a secret, the name is enough to join. Whitespace around both is ignored, so a secret
+        can be read from a file. A wrong secret or ticket raises no error here; `joined` detects it.
 
-        `peers` also takes `host:port` and `id@host:port`; names are resolved again while the node runs. `advertise` lists the
-        `host[:port]` addresses at which peers reach this node, such as a published container port.
+        - `name` and `tags` are announced to peers.
+        - `protocols` are the ALPN protocols that `accept` returns connections for.
+        - `peers` are bootstrap peers: tickets, `host:port` or `id@host:port`. Host names are
+          resolved again while the node runs.
+        - `relay=False` uses no third-party server, so only directly reachable nodes are found.
+        - `bind` is the socket address to bind, such as `127.0.0.1:0` in a test.
+        - `dht` selects discovery through the BitTorrent DHT. By default it is used only with relays
+          and without a secret.
+        - `advertise` lists external `host[:port]` addresses, such as a published container port.
         """
         settings = id_ffi.Settings(
             network=network,
@@ -167,32 +174,32 @@ class Discovery:
 
     @property
     def id(self) -> str:
-        """By which others connect to this node."""
+        """This node's id."""
         return self._inner.id()
 
     @property
     def ticket(self) -> str:
-        """What to give to somebody who shall join through this node."""
+        """A ticket for joining through this node."""
         return self._inner.ticket()
 
     def peers(self) -> list[Peer]:
-        """Who is there now, as far as it is known."""
+        """Returns the currently listed peers."""
         return [Peer(**vars(peer)) for peer in self._inner.peers()]
 
     async def joined(self, timeout: float) -> None:
-        """Waits until this node has met others, and knows whom they know.
+        """Waits until this node has met a peer and received its peer list.
 
-        If it has met nobody after so many seconds, that is a `NobodyMet`: the others aren't there, have another secret, or need a
-        ticket to be found. The search goes on.
+        Raises `NobodyMet` after `timeout` seconds: no other node is running, the secrets differ, or
+        a ticket is needed. Discovery continues in the background.
         """
         await self._inner.joined(timedelta(seconds=timeout))
 
     async def find(self, /, **tags: str) -> Peer:
-        """Waits for the first peer that has these tags."""
+        """Waits for the first peer that has all of `tags`."""
         return Peer(**vars(await self._inner.find(tags)))
 
     def events(self) -> Incoming[Event]:
-        """Who is there, and then what happens to peers."""
+        """Subscribes to peer events, starting with `UP` for each listed peer."""
         events = self._inner.events()
 
         async def next_event() -> Event | None:
@@ -202,19 +209,20 @@ class Discovery:
         return Incoming(self, next_event)
 
     async def set_tags(self, /, **tags: str | None) -> None:
-        """Changes these tags of this node, and leaves the others as they are. `None` removes one.
+        """Updates the given tags and keeps the others. `None` removes a tag.
 
-        Others hear of one or two changes at once. Of those that follow quickly they hear the last, every six seconds.
+        The first one or two updates are announced immediately. Further updates in quick succession
+        are coalesced, and announced every six seconds.
         """
         await self._inner.set_tags(tags)
 
     async def connect(self, peer: Peer | str, protocol: str) -> Connection:
-        """Connects to a peer, or to the node with this id."""
+        """Connects to a peer, given as a `Peer` or a node id."""
         inner = await self._inner.connect(peer if isinstance(peer, str) else peer.id, protocol)
         return Connection(inner, self)
 
     def accept(self) -> Incoming[Connection]:
-        """The connections of others, until this node leaves."""
+        """Returns the incoming connections, until this node leaves."""
 
         async def next_connection() -> Connection | None:
             inner = await self._inner.accept()
@@ -223,11 +231,14 @@ class Discovery:
         return Incoming(self, next_connection)
 
     def join_topic(self, topic: Buffer, tag: str) -> Topic:
-        """Joins a gossip topic, which 32 bytes name, with the peers that have `tag`: `key`, or `key=value`."""
+        """Joins the gossip topic with this 32-byte id, through the peers that have `tag`.
+
+        `tag` is `key` or `key=value`.
+        """
         return Topic(self._inner.join_topic(_bytes(topic), tag), self)
 
     async def leave(self) -> None:
-        """Says goodbye, and closes all connections."""
+        """Announces the leave and closes all connections."""
         await self._inner.leave()
 
     async def __aenter__(self) -> Self:
@@ -243,57 +254,58 @@ class Discovery:
 
 
 class Connection:
-    """A connection to a peer."""
+    """A QUIC connection to a peer."""
 
     def __init__(self, inner: id_ffi.Connection, node: Discovery) -> None:
-        """For `Discovery.connect` and `Discovery.accept`."""
+        """Internal; use `Discovery.connect` or `Discovery.accept`."""
         self._inner, self._node = inner, node
 
     @property
     def peer(self) -> str:
-        """The peer's id, which it has proven."""
+        """The peer's authenticated node id."""
         return self._inner.peer()
 
     @property
     def protocol(self) -> str:
-        """Which of the protocols it is for."""
+        """The negotiated ALPN protocol."""
         return self._inner.protocol()
 
     async def open_bi(self) -> tuple[SendStream, RecvStream]:
-        """Opens a stream in both directions. The peer hears of it once something is sent.
+        """Opens a bidirectional stream. The peer sees it after the first write.
 
-        Waits while 100 are open: a stream is over when both directions were finished or reset, and read to the end or stopped.
+        Waits while 100 are open. A stream counts until both halves are finished or reset, and read
+        to the end or stopped.
         """
         stream = await self._inner.open_bi()
         return SendStream(stream.send, self), RecvStream(stream.recv, self)
 
     async def accept_bi(self) -> tuple[SendStream, RecvStream]:
-        """Waits for one that the peer opens."""
+        """Accepts the next bidirectional stream."""
         stream = await self._inner.accept_bi()
         return SendStream(stream.send, self), RecvStream(stream.recv, self)
 
     async def open_uni(self) -> SendStream:
-        """Opens a stream to the peer. Waits while 100 are open, as `open_bi` does."""
+        """Opens a unidirectional stream. Waits while 100 are open, like `open_bi`."""
         return SendStream(await self._inner.open_uni(), self)
 
     async def accept_uni(self) -> RecvStream:
-        """Waits for one that the peer opens."""
+        """Accepts the next unidirectional stream."""
         return RecvStream(await self._inner.accept_uni(), self)
 
     def incoming_bi(self) -> Incoming[tuple[SendStream, RecvStream]]:
-        """The streams in both directions that the peer opens, until the connection is closed."""
+        """Returns the incoming bidirectional streams, until the connection is closed."""
         return Incoming(self, lambda: _unless_closed(self.accept_bi()))
 
     def incoming_uni(self) -> Incoming[RecvStream]:
-        """The streams that the peer opens to this node, until the connection is closed."""
+        """Returns the incoming unidirectional streams, until the connection is closed."""
         return Incoming(self, lambda: _unless_closed(self.accept_uni()))
 
     async def closed(self) -> str:
-        """Waits until it is closed, and says why."""
+        """Waits until the connection is closed, and returns the reason."""
         return await self._inner.closed()
 
     def close(self, code: int = 0, reason: str = "") -> None:
-        """Closes it at once, and tells the peer why: what wasn't received yet is lost."""
+        """Closes the connection immediately with a code and reason. Undelivered data is lost."""
         self._inner.close(code, reason)
 
     async def __aenter__(self) -> Self:
@@ -309,65 +321,74 @@ class Connection:
 
 
 class SendStream:
-    """A stream to a peer. If it isn't finished, the peer gets an error in place of the end, and maybe not everything before."""
+    """The sending half of a stream.
+
+    Dropping it before `finish` resets the stream: the peer gets an error and may lose data.
+    """
 
     def __init__(self, inner: id_ffi.SendStream, connection: Connection) -> None:
-        """For the methods of `Connection`."""
+        """Internal; use the methods of `Connection`."""
         self._inner, self._connection = inner, connection
 
     async def write_all(self, data: Buffer) -> None:
-        """Sends all of `data`, as fast as the peer takes it. A file goes fastest in parts of a megabyte.
+        """Writes all of `data`, subject to flow control. Chunks of a megabyte are fastest.
 
-        If that is cancelled, the stream is reset, unless everything was sent by then, or nothing.
+        Cancelling a partial write resets the stream.
         """
         await self._inner.write_all(_bytes(data))
 
     async def finish(self) -> None:
-        """Says that there is no more, and waits until the peer has received everything.
+        """Finishes the stream and waits until the peer has received all data.
 
-        It fails if the peer stops reading, or closes the connection before it has seen the end: a peer that closes at once after
-        what it expects should read to the end. If it is cancelled, it can be called again.
+        Fails if the peer stops the stream, or closes the connection before seeing its end, so the
+        peer should read to the end before closing. May be called again after cancellation.
         """
         await self._inner.finish()
 
     async def reset(self, code: int = 0) -> None:
-        """Gives the stream up: the peer gets a `StreamReset` with this code. Waits for a write that is under way."""
+        """Resets the stream; the peer gets `StreamReset(code)`. Waits for a write in progress."""
         await self._inner.reset(code)
 
 
 class RecvStream:
-    """A stream from a peer. If a read is cancelled or fails, what has come is left for the next one."""
+    """The receiving half of a stream. A cancelled or failed read keeps its data for the next one."""
 
     def __init__(self, inner: id_ffi.RecvStream, connection: Connection) -> None:
-        """For the methods of `Connection`."""
+        """Internal; use the methods of `Connection`."""
         self._inner, self._connection = inner, connection
 
     async def read(self, limit: int = 1 << 18) -> bytes:
-        """Reads what is there, at most `limit` bytes; waits if there is nothing. Empty at the end. More at once is slower."""
+        """Reads at most `limit` bytes, waiting until data is available.
+
+        Returns `b""` at the end of the stream. Limits above the default are slower.
+        """
         return await self._inner.read(limit) or b""
 
     async def read_exact(self, length: int) -> bytes:
-        """Reads so many bytes. If there are fewer, it is a `StreamEnded`."""
+        """Reads exactly `length` bytes. Raises `StreamEnded` if the stream ends earlier."""
         return await self._inner.read_exact(length)
 
     async def read_to_end(self, limit: int) -> bytes:
-        """Reads everything. It is an error if there is more than `limit`."""
+        """Reads to the end of the stream. Fails if it exceeds `limit` bytes."""
         return await self._inner.read_to_end(limit)
 
     async def stop(self, code: int = 0) -> None:
-        """Stops reading: the peer gets a `StreamReset` with this code. Waits for a read that is under way."""
+        """Stops the stream; the peer gets `StreamReset(code)`. Waits for a read in progress."""
         await self._inner.stop(code)
 
 
 class Topic(AsyncIterator[bytes]):
-    """A gossip topic: everybody in it hears what anybody says. Iterate over it to hear the others."""
+    """A gossip topic. Iterate over it to receive the messages of other members.
+
+    Delivery is best effort: messages may be lost or reordered.
+    """
 
     def __init__(self, inner: id_ffi.Topic, node: Discovery) -> None:
-        """For `Discovery.join_topic`."""
+        """Internal; use `Discovery.join_topic`."""
         self._inner, self._node = inner, node
 
     async def broadcast(self, message: Buffer) -> None:
-        """Says something to everybody."""
+        """Broadcasts a message to the topic's other members."""
         await self._inner.broadcast(_bytes(message))
 
     async def __anext__(self) -> bytes:
@@ -375,10 +396,10 @@ class Topic(AsyncIterator[bytes]):
 
 
 class Incoming(AsyncIterator[T]):
-    """What comes, one after the other, until there is no more. It goes on after a time-out, unlike an async generator."""
+    """An async iterator that, unlike an async generator, remains usable after a timeout."""
 
     def __init__(self, owner: object, function: Callable[[], Awaitable[T | None]]) -> None:
-        """For the methods of `Discovery` and `Connection`."""
+        """Internal; use the methods of `Discovery` and `Connection`."""
         self._owner, self._function = owner, function
 
     async def __anext__(self) -> T:
@@ -399,29 +420,29 @@ async def _unless_closed(accepting: Awaitable[T]) -> T | None:
 
 
 def _list(items: str | Iterable[str]) -> list[str]:
-    """A single one is a list of one, not of its letters."""
+    """Converts to a list without splitting a single string into characters."""
     return [items] if isinstance(items, str) else list(items)
 
 
 def _bytes(data: Buffer) -> bytes:
-    """`bytes` alone would make five zeros of 5."""
+    """Converts a buffer to bytes. Rejects integers, which `bytes` would turn into zeros."""
     return data if isinstance(data, bytes) else bytes(memoryview(data))
 
 
-# How Python and Rust call each other.
+# Replacements for parts of uniffi's generated glue code.
 
-_ffi: Any = id_ffi  # what uniffi generates has no types here
+_ffi: Any = id_ffi  # uniffi's internals are untyped
 
 
 def _write(builder: id_ffi._UniffiRustBufferBuilder, data: bytes) -> None:
-    """Copies all bytes at once. What uniffi 0.31 generates copies them one by one, which takes seconds for a file."""
+    """Copies `data` in one call. uniffi 0.31 copies byte by byte, which takes seconds for a file."""
     with builder._reserve(len(data)):
         start = ctypes.cast(builder.rbuf.data, ctypes.c_void_p).value or 0
         ctypes.memmove(start + builder.rbuf.len, data, len(data))
 
 
-_TURN = 0.002
-"""For how long calls may go on at once, in seconds."""
+_TIME_SLICE = 0.002
+"""Seconds for which calls may complete without yielding to the event loop."""
 
 
 async def _call(
@@ -432,9 +453,9 @@ async def _call(
     lift: Callable[[Any], Any],
     errors: Any,
 ) -> Any:
-    """Takes a result as soon as there is one, so that it can't be lost if the call is cancelled.
+    """Awaits a Rust future, and takes its result as soon as it is ready.
 
-    What uniffi 0.31 generates takes it one turn of the loop later, and drops it if the call was cancelled meanwhile.
+    uniffi 0.31 takes it one loop iteration later, and loses it if the call is cancelled in between.
     """
     loop = asyncio.get_running_loop()
     is_ready = False
@@ -443,26 +464,26 @@ async def _call(
         if not woken.done():
             woken.set_result(None)
 
-    def go_on(code: int) -> None:
+    def resume(code: int) -> None:
         nonlocal is_ready
         if code == _ffi._UNIFFI_RUST_FUTURE_POLL_READY:
-            is_ready = True  # said within `poll`, or when nobody listens any more
+            is_ready = True  # reported inside `poll`, or after the caller is gone
         else:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(wake)
 
     try:
-        if loop.time() > _process.lets_others_run_at:
-            await asyncio.sleep(0)  # nothing waits while a program reads what is there
-            _process.lets_others_run_at = loop.time() + _TURN
+        if loop.time() > _process.next_yield_at:
+            await asyncio.sleep(0)  # reads of buffered data would starve other tasks
+            _process.next_yield_at = loop.time() + _TIME_SLICE
         while True:
             _check_process()
             woken = loop.create_future()
-            poll(call, _CONTINUE, _ffi._UniffiContinuationHandleMap.insert(go_on))
+            poll(call, _CONTINUE, _ffi._UniffiContinuationHandleMap.insert(resume))
             if is_ready:
                 return lift(_ffi._uniffi_rust_call_with_error(errors, complete, call))
             await woken
-            _process.lets_others_run_at = loop.time() + _TURN
+            _process.next_yield_at = loop.time() + _TIME_SLICE
     finally:
         if not _process.is_forked:
             free(call)
@@ -474,14 +495,14 @@ def _continue(handle: int, code: int) -> None:
 
 
 class _Process:
-    """What all calls of this process have to know."""
+    """Process-wide state shared by all calls."""
 
     has_threads = False
-    """Whether Rust's threads run in it."""
+    """Whether the Rust runtime has started."""
     is_forked = False
-    """Whether they run in the one that it was forked from."""
-    lets_others_run_at = 0.0
-    """When the next call gives the loop's other tasks a turn, if none has to wait before."""
+    """Whether this process was forked after the runtime had started."""
+    next_yield_at = 0.0
+    """The loop time after which the next call yields to other tasks."""
 
 
 _process = _Process()
@@ -489,18 +510,18 @@ _process = _Process()
 
 def _check_process() -> None:
     if _process.is_forked:
-        raise DiscoveryError("this process was forked from one with a node: start it by multiprocessing's method `spawn`")
+        raise DiscoveryError("process was forked from one with a node: use multiprocessing's `spawn` start method")
 
 
 def _after_fork() -> None:
-    """A forked process has none of the threads, but their sockets: what it did there, it would do to the other one's node."""
+    """Disables the package in a forked child, which has the parent's sockets but not its threads."""
     if _process.has_threads:
         _process.is_forked = True
         _ffi._uniffi_rust_call_with_error = _refuse
 
 
 def _refuse(_errors: object, function: Any, *_args: object) -> None:
-    if "_fn_free_" not in function.__name__:  # Python has done with it, and the other process may not have
+    if "_fn_free_" not in function.__name__:  # frees are ignored: the parent may still use the object
         _check_process()
 
 
