@@ -1,0 +1,69 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  CARGO_INCREMENTAL: 0
+  CARGO_TERM_COLOR: always
+
+jobs:
+  linux:
+    name: Linux, all checks
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # .ci/run installs Debian packages as root. The lab and systemd-nspawn need namespaces, and
+    # --init reaps the nodes that tests kill.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --shm-size=1g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The compatibility checks build earlier releases from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - name: Install the prerequisites of .ci/run
+        run: |
+          git config --system --add safe.directory '*'
+          apt-get update
+          apt-get install --yes --no-install-recommends python3-pip
+          GOBIN=/usr/local/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+      - run: bash .ci/run
+
+  # The tests of id-discovery, id-node and id-cli use Unix signals, file modes or loopback
+  # addresses other than 127.0.0.1, so here these crates are built and exercised by the demo.
+  portable:
+    name: ${{ matrix.os }}, build, demo and portable tests
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-15, windows-2025]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal --no-self-update
+      - run: rustup default 1.95
+      - name: Build the programs and the bindings
+        run: cargo build --locked --package id-node --package id-cli --package id-ffi
+      - name: Crawl five nodes on loopback
+        run: cargo xtask demo
+      - name: Test the wire format, the client and the renderer
+        run: cargo test --locked --all-features --package id-proto --package id-client --package id-render
