@@ -1,8 +1,10 @@
-//! `cargo xtask released`: what was made for earlier releases works with today's programs and libraries.
+//! `cargo xtask released`: checks compatibility with earlier releases.
 
 mod examples;
+mod features;
 mod interface;
 mod network;
+mod python;
 mod reexports;
 mod release;
 mod secret;
@@ -10,26 +12,29 @@ mod secret;
 use anyhow::Result;
 use clap::Args;
 
-use self::release::{RELEASES, Release};
+use self::{
+    examples::Compiler,
+    release::{RELEASES, Release},
+};
 use crate::project::{Binaries, Project};
 
-/// How many nodes are enough to show that releases understand each other.
+/// Default size of the mixed network: three nodes of each version.
 const N_NODES: u16 = 12;
 
-/// Checks what docs/upgrading.md promises of earlier releases: their nodes and today's share a network, each `id-cli`
-/// reads all, their examples run with today's libraries, and no public item is gone.
+/// Checks the promises of docs/upgrading.md: nodes of all releases share a network, each `id-cli`
+/// queries all of them, released examples run with today's libraries, and no public item is gone.
 ///
-/// Each release is built once, from git, into the target directory. Public items are compared with the last one, by
-/// cargo-semver-checks, if it is installed.
+/// Each release is built once, from git, into the target directory. The Rust APIs are compared by
+/// cargo-semver-checks.
 #[derive(Debug, Args)]
 pub(crate) struct Released {
-    /// How many nodes the network has, a third of them of each release; beyond 45, those of the first don't come to rest
-    #[arg(long, default_value_t = N_NODES, value_parser = clap::value_parser!(u16).range(4..=999))]
+    /// Number of nodes, shared evenly among the versions; above 45, the first release's never settle
+    #[arg(long, default_value_t = N_NODES, value_parser = clap::value_parser!(u16).range(5..=999))]
     nodes: u16,
 }
 
 impl Released {
-    /// Builds today's programs, and compares them with the release.
+    /// Builds today's programs and compares them with the releases.
     pub(crate) fn run(&self, project: &Project) -> Result<()> {
         let binaries = project.build_binaries()?;
         if let Some(missing) = compare(project, &binaries, self.nodes)? {
@@ -39,7 +44,7 @@ impl Released {
     }
 }
 
-/// Compares programs that are built already; what was left out, if anything was.
+/// Compares programs that are already built. Returns the missing tool, if a check needs one.
 pub(crate) fn check(project: &Project, todays: &Binaries) -> Result<Option<&'static str>> {
     compare(project, todays, N_NODES)
 }
@@ -52,10 +57,14 @@ fn compare(project: &Project, todays: &Binaries, n_nodes: u16) -> Result<Option<
             None => return Ok(Some("git lacks the commit of a release (git fetch --unshallow)")),
         }
     }
+    let mut compiler = Compiler::new(project)?;
+    let missing_for_rust = interface::compare(project, &releases, &compiler)?;
     network::share(&releases, todays, n_nodes)?;
-    network::change_secret(&releases, todays)?;
+    secret::change(&releases, todays)?;
+    let mut missing_for_python = None;
     for release in &releases {
-        examples::run(project, release, todays)?;
+        let programs = examples::run(&mut compiler, release, todays)?;
+        missing_for_python = missing_for_python.or(python::check(project, release, &programs)?);
     }
-    interface::compare(project, &releases[0])
+    Ok(missing_for_rust.or(missing_for_python))
 }

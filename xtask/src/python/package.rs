@@ -17,32 +17,32 @@ use crate::{
     swarm::{Loopback, no_loopback},
 };
 
-/// How long a line may take on its way, before it is said once more.
+/// Time after which an undelivered chat line is sent again.
 const MOMENT: Duration = Duration::from_millis(100);
 
-/// Checks its types, and runs its tests and examples; what is missing for it, if anything is.
+/// Why the package cannot be assembled without its generator.
+pub(crate) const NO_BINDGEN: &str =
+    "uniffi-bindgen is missing (pip install uniffi-bindgen==0.31.0)";
+
+/// Checks the package's types, and runs its tests and examples. Returns the missing tool, if any.
 pub(crate) fn check(project: &Project) -> Result<Option<String>> {
     if !succeeds(Command::new("uniffi-bindgen").arg("--version")) {
-        return Ok(Some("uniffi-bindgen is missing (pip install uniffi-bindgen==0.31.0)".into()));
+        return Ok(Some(NO_BINDGEN.into()));
+    }
+    if !succeeds(Command::new("python3").args(["-m", "mypy", "--version"])) {
+        return Ok(Some("mypy is missing (pip install mypy)".into()));
     }
     pass(project.workspace("build").args(["--lib", "--examples"]))?;
     let package = Package::assemble(project, "debug")?;
-    if succeeds(Command::new("python3").args(["-m", "mypy", "--version"])) {
-        let mut mypy = package.python(["-m", "mypy", "--strict", "--follow-imports=silent"]);
-        mypy.env("MYPYPATH", &package.path).arg(package.path.join("id_discovery/__init__.py"));
-        pass(mypy.args(["examples", "tests"].map(|dir| package.sources.join(dir))))?;
-    }
+    let mut mypy = package.python(["-m", "mypy", "--strict", "--follow-imports=silent"]);
+    mypy.env("MYPYPATH", &package.path).arg(package.path.join("id_discovery/__init__.py"));
+    pass(mypy.args(["examples", "tests"].map(|dir| package.sources.join(dir))))?;
     let tests = package.sources.join("tests");
     pass(package.python(["-m", "unittest", "discover", "--start-directory"]).arg(tests))?;
     if let Some(obstacle) = no_loopback() {
         return Ok(Some(obstacle));
     }
-    let programs = project.target_dir().join("debug/examples");
-    let scratch = tempfile::tempdir()?;
-    let watchdog = Watchdog::start(scratch.path())?;
-    let stage = Stage { loopback: Loopback::new(&watchdog)?, watchdog, package, programs };
-    stage.chat()?;
-    stage.count_primes()?;
+    package.run_examples(&project.target_dir().join("debug/examples"))?;
     Ok(None)
 }
 
@@ -51,6 +51,7 @@ pub(crate) fn check(project: &Project) -> Result<Option<String>> {
 pub(crate) struct Package {
     /// Where Python finds it.
     path: PathBuf,
+    /// The crate whose tests and examples are run.
     sources: PathBuf,
 }
 
@@ -79,12 +80,28 @@ impl Package {
         Ok(Self { path, sources })
     }
 
-    /// One of its examples.
+    /// Takes tests and examples from another copy of the crate, such as a release's.
+    pub(crate) fn with_sources(self, sources: PathBuf) -> Self {
+        Self { sources, ..self }
+    }
+
+    /// Runs the Python examples with their Rust counterparts in `programs`, in a network namespace.
+    pub(crate) fn run_examples(self, programs: &Path) -> Result<()> {
+        let scratch = tempfile::tempdir()?;
+        let watchdog = Watchdog::start(scratch.path())?;
+        let (loopback, programs) = (Loopback::new(&watchdog)?, programs.to_owned());
+        let stage = Stage { loopback, watchdog, package: self, programs };
+        stage.chat()?;
+        stage.count_primes()
+    }
+
+    /// Returns a command that runs one of the examples.
     pub(crate) fn example(&self, name: &str) -> Command {
         self.python([self.sources.join("examples").join(name)])
     }
 
-    fn python(&self, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
+    /// Returns a Python command that can import the package.
+    pub(crate) fn python(&self, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
         let mut python = Command::new("python3");
         python.args(args).env("PYTHONPATH", &self.path);
         python
@@ -157,8 +174,8 @@ impl Stage {
     }
 }
 
-/// Has `speaker` say hi until it is heard. A neighbour in the table needs another moment to be one in the room, and what is said
-/// until then is lost.
+/// Sends a line until `listener` prints it. A listed peer joins the topic a moment later, and
+/// messages broadcast before that are lost.
 fn tell(speaker: &mut Program, listener: &Program, heard: &str) -> Result<()> {
     let mut n_said = 0;
     while listener.hear_within(MOMENT, &[heard]).is_none() {

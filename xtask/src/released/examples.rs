@@ -17,53 +17,68 @@ use crate::{
     project::{Binaries, Project, capture, pass},
 };
 
-/// Packages and their examples. Those that the feature `test-util` of id-node makes possible are measurements of ours.
-const EXAMPLES: [(&str, &str); 6] = [
+/// Packages and their examples. Benchmarks that need id-node's `test-util` feature are left out.
+const EXAMPLES: [(&str, &str); 11] = [
     ("id-client", "list_peers"),
     ("id-client", "crawl"),
     ("id-client", "crawl_speed"),
     ("id-client", "offline_test"),
     ("id-node", "embed"),
     ("id-node", "gate_speed"),
+    ("id-discovery", "address_book"),
+    ("id-discovery", "chat"),
+    ("id-discovery", "jobs"),
+    ("id-discovery", "pipe"),
+    ("id-ffi", "stream"),
 ];
 
-/// Compiles all of them, and has them and the scripts do what today's do.
-pub(super) fn run(project: &Project, release: &Release, todays: &Binaries) -> Result<()> {
+/// Compiles the release's examples, and runs those for id-client and id-node, and its scripts.
+///
+/// Returns a directory with today's programs and the compiled `examples`.
+pub(super) fn run(
+    compiler: &mut Compiler,
+    release: &Release,
+    todays: &Binaries,
+) -> Result<PathBuf> {
     let programs = release.dir().join("todays");
+    let _ = fs::remove_dir_all(&programs);
     let examples = programs.join("examples");
     fs::create_dir_all(&examples)?;
-    let libraries = Libraries::built(project)?;
     for (package, example) in EXAMPLES {
-        let mut rustc = libraries.rustc(package)?;
-        rustc.arg("--out-dir").arg(&examples).arg(release.example(package, example));
-        pass(&mut rustc)?;
+        let source = release.package(package).join("examples").join(example).with_extension("rs");
+        // Some examples are newer than the release.
+        if source.exists() {
+            compiler.build(package, &source, &examples.join(example))?;
+        }
     }
     for program in [&todays.node, &todays.cli] {
-        let link = programs.join(program.file_name().context("programs have names")?);
-        let _ = fs::remove_file(&link);
-        symlink(program, link)?;
+        symlink(program, programs.join(program.file_name().context("program has no name")?))?;
     }
     examples::check(&release.scripts(), &programs)?;
-    println!("  its examples run with today's libraries and programs");
-    Ok(())
+    println!("  the examples of {} work with today's libraries and programs", release.name);
+    Ok(programs)
 }
 
-/// The libraries of today's build. The release's examples could be a package that depends on them, but that would be a
-/// workspace of its own, for which all of them would be compiled again.
-struct Libraries {
-    /// By package id.
+/// Runs rustc against the libraries of today's build.
+///
+/// A package that depends on them would be a separate workspace, and would recompile them.
+pub(super) struct Compiler {
+    /// Compiled examples by source text. Most are identical in all releases.
+    programs: BTreeMap<String, PathBuf>,
+    /// Library files by package id.
     files: BTreeMap<String, PathBuf>,
-    /// By what names each package knows its dependencies, and the ids of these.
+    /// Names and ids of the dependencies of each package.
     dependencies: BTreeMap<String, Vec<(String, String)>>,
     /// Where the dependencies of dependencies are.
     dir: PathBuf,
 }
 
-impl Libraries {
-    /// Asks cargo, which has nothing left to build.
-    fn built(project: &Project) -> Result<Self> {
+impl Compiler {
+    /// Builds today's libraries, and reads their locations from cargo's messages.
+    pub(super) fn new(project: &Project) -> Result<Self> {
         let mut build = project.workspace("build");
-        let messages = capture(build.args(["--bins", "--examples", "--message-format", "json"]))?;
+        let messages =
+            capture(build.args(["--lib", "--bins", "--examples", "--message-format", "json"]))?;
         let mut built: BTreeMap<String, (String, PathBuf)> = BTreeMap::new();
         for message in messages.lines() {
             let Some((package, library)) = library(&serde_json::from_str(message)?) else {
@@ -78,14 +93,26 @@ impl Libraries {
         let metadata: Value = serde_json::from_str(&capture(&mut project.cargo(metadata))?)?;
         let packages = metadata["resolve"]["nodes"].as_array().context("no graph of packages")?;
         Ok(Self {
+            programs: BTreeMap::new(),
             files: built.into_iter().map(|(package, (_, file))| (package, file)).collect(),
             dependencies: packages.iter().map(|it| (text(&it["id"]), dependencies(it))).collect(),
             dir: project.target_dir().join("debug").join("deps"),
         })
     }
 
-    /// A compiler that knows what the examples of `package` know.
-    fn rustc(&self, package: &str) -> Result<Command> {
+    /// Compiles the example `source` of `package` into `program`.
+    fn build(&mut self, package: &str, source: &Path, program: &Path) -> Result<()> {
+        let text = fs::read_to_string(source)?;
+        if let Some(built) = self.programs.get(&text) {
+            return Ok(symlink(built, program)?);
+        }
+        pass(self.rustc(package)?.arg("-o").arg(program).arg(source))?;
+        self.programs.insert(text, program.to_owned());
+        Ok(())
+    }
+
+    /// Returns a rustc command with the dependencies that examples of `package` have.
+    pub(super) fn rustc(&self, package: &str) -> Result<Command> {
         let is_meant = |id: &&String| id.contains(&format!("/{package}#"));
         let id = self.dependencies.keys().find(is_meant);
         let id = id.with_context(|| format!("there is no {package} any more"))?;
@@ -127,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn libraries_are_found_among_what_cargo_says() {
+    fn rlib_is_found_in_cargo_message() {
         let files = json!(["/t/debug/deps/liba-1.rmeta", "/t/debug/deps/liba-1.rlib"]);
         let message = json!({"package_id": "a", "profile": {"opt_level": "1"}, "filenames": files});
         let file = PathBuf::from("/t/debug/deps/liba-1.rlib");

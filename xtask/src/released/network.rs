@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use id_harness::forget_settings;
 use tempfile::TempDir;
 
-use super::{release::Release, secret};
+use super::release::Release;
 use crate::{
     project::{Binaries, capture},
     swarm::{Node, Swarm},
@@ -27,7 +27,7 @@ pub(super) struct Mixed<'a> {
     pub(super) swarm: Swarm,
     /// Today's is the last.
     pub(super) sides: Vec<Side<'a>>,
-    /// What the swarm starts: a script that runs the `id-node` of the side whose turn it is.
+    /// The script that the swarm starts. It is rewritten to run each side's `id-node`.
     program: PathBuf,
     _dir: TempDir,
 }
@@ -35,39 +35,45 @@ pub(super) struct Mixed<'a> {
 /// The programs of one release.
 #[derive(Clone, Copy)]
 pub(super) struct Side<'a> {
-    name: &'static str,
+    pub(super) name: &'static str,
     pub(super) binaries: &'a Binaries,
-    /// What its nodes are told besides.
+    /// Additional flags of its nodes.
     pub(super) flags: &'a str,
+    /// Whether its nodes support secret rotation.
+    pub(super) has_keyring: bool,
 }
 
 impl<'a> Side<'a> {
-    fn of(release: &'a Release) -> Self {
-        Self { name: release.name, binaries: &release.binaries, flags: "" }
+    /// Returns all versions, oldest first: the first node is the bootstrap peer of the others.
+    pub(super) fn all(releases: &'a [Release], todays: &'a Binaries) -> Vec<Self> {
+        let released = releases.iter().rev().map(|release| Self {
+            name: release.name,
+            binaries: &release.binaries,
+            flags: "",
+            has_keyring: release.has_keyring(),
+        });
+        let flags = "--tag release=today";
+        released
+            .chain([Self { name: "today", binaries: todays, flags, has_keyring: true }])
+            .collect()
+    }
+
+    pub(super) fn node_name(&self, number: u16) -> String {
+        format!("{}-{number:02}", self.name)
     }
 }
 
 /// Starts a network of nodes of all releases and today's, and asks it everything that nodes are asked.
 pub(super) fn share(releases: &[Release], todays: &Binaries, n_nodes: u16) -> Result<()> {
-    let mut mixed = Mixed::new(releases, todays)?;
+    let mut mixed = Mixed::new(Side::all(releases, todays))?;
     mixed.phases(n_nodes)?;
     mixed.swarm.stop()
 }
 
-/// The same of a private network whose secret is changed.
-pub(super) fn change_secret(releases: &[Release], todays: &Binaries) -> Result<()> {
-    let mut mixed = Mixed::new(releases, todays)?;
-    secret::change(&mut mixed)?;
-    mixed.swarm.stop()
-}
-
 impl<'a> Mixed<'a> {
-    fn new(releases: &'a [Release], todays: &'a Binaries) -> Result<Self> {
+    pub(super) fn new(sides: Vec<Side<'a>>) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let program = dir.path().join("id-node");
-        // The oldest comes first, for all others are told of that one.
-        let mut sides: Vec<_> = releases.iter().rev().map(Side::of).collect();
-        sides.push(Side { name: "today", binaries: todays, flags: "--tag release=today" });
         Ok(Self { swarm: Swarm::new(&program)?, sides, program, _dir: dir })
     }
 
@@ -79,7 +85,7 @@ impl<'a> Mixed<'a> {
         self.agree(&format!("{n_nodes} nodes, of {n_sides} versions in turns, know each other"))?;
         self.ask_everything()?;
 
-        // One of each release leaves. Whoever comes now is told of one of today's.
+        // One node of each release leaves, so that today's becomes the bootstrap peer.
         let gone = (1..n_sides).map(|_| self.swarm.stop_one(0)).collect::<Result<Vec<_>>>()?;
         let names: Vec<&str> = gone.iter().map(|node| node.name.as_str()).collect();
         self.agree(&format!("goodbyes of {} are heard by all", names.join(" and ")))?;
@@ -93,7 +99,7 @@ impl<'a> Mixed<'a> {
         let _ = fs::remove_file(&self.program);
         fs::write(&self.program, format!("#!/bin/sh\nexec '{node}' {flags} \"$@\"\n"))?;
         fs::set_permissions(&self.program, fs::Permissions::from_mode(0o755))?;
-        self.swarm.start(&format!("{}-{number:02}", side.name)).map(drop)
+        self.swarm.start(&side.node_name(number)).map(drop)
     }
 
     /// Waits until every table holds exactly the others, as the `id-cli` of either release reads it.
@@ -144,7 +150,7 @@ impl<'a> Mixed<'a> {
     }
 }
 
-/// Asks the node of `data_dir` by `by`; and `other` reads what came of it.
+/// Queries a node with the `id-cli` of `by`, and reads its ticket and blob with that of `other`.
 fn ask(data_dir: &Path, asked: &Node, peer: &Node, by: Side<'_>, other: Side<'_>) -> Result<()> {
     let run = |side: Side<'_>, args: &[&str]| {
         let mut command = Command::new(&side.binaries.cli);

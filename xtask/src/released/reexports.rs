@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_re_exported_is_found_at_its_old_path() {
+    fn reexported_item_resolves_after_join() {
         let paths = json!({ "1": { "crate_id": 7, "kind": "struct", "path": ["inner", "Moved"] } });
         let items = json!({
             "0": { "id": 0, "inner": { "module": { "items": [2] } } },

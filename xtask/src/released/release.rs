@@ -8,19 +8,23 @@ use std::{
 
 use anyhow::{Context, Result};
 
+use super::features;
 use crate::project::{Binaries, Project, capture, cargo, pass, succeeds};
 
-/// The commits of all releases, the last one first. What the first of them left is in the tests, too.
-pub(super) const RELEASES: [&str; 2] =
-    ["a7b9fe77aeba994adfe4990f84264125ae4b49e3", "9d15a8b5ad1602e685d1bbc6934f628d7cd49c3a"];
+/// Commits of all releases, newest first. Their fixtures are in `crates/*/tests/released`.
+pub(super) const RELEASES: [&str; 3] = [
+    "ec6c41ba85f1320223f10c5812e3e37919041570",
+    "a7b9fe77aeba994adfe4990f84264125ae4b49e3",
+    "9d15a8b5ad1602e685d1bbc6934f628d7cd49c3a",
+];
 
-/// What its build builds besides: only with an example do its dependencies get the features that ours have.
+/// Building an example enables dev-dependencies, so that dependencies get the same features as ours.
 const SHARE_DEPENDENCIES: [&str; 2] = ["--example", "offline_test"];
 
 /// A release, on this machine.
 #[derive(Debug)]
 pub(super) struct Release {
-    /// How people name its commit.
+    /// The abbreviated commit.
     pub(super) name: &'static str,
     /// Its programs.
     pub(super) binaries: Binaries,
@@ -48,18 +52,32 @@ impl Release {
         Ok(Some(Self { name, binaries: Binaries::in_dir(&programs)?, dir }))
     }
 
-    /// Its scripts that show what operators and scripts do.
+    /// Returns the directory of its example scripts.
     pub(super) fn scripts(&self) -> PathBuf {
-        self.dir.join("source").join("examples")
+        self.source().join("examples")
     }
 
-    /// The source of an example of one of its libraries.
-    pub(super) fn example(&self, package: &str, name: &str) -> PathBuf {
-        let examples = self.dir.join("source").join(self.name).join(package).join("examples");
-        examples.join(name).with_extension("rs")
+    /// Returns the root of its workspace.
+    pub(super) fn source(&self) -> PathBuf {
+        self.dir.join("source")
     }
 
-    /// Where what is made of it is kept.
+    /// Returns the source directory of one of its packages.
+    pub(super) fn package(&self, package: &str) -> PathBuf {
+        self.source().join(self.name).join(package)
+    }
+
+    /// Returns whether the release contains `package`.
+    pub(super) fn has(&self, package: &str) -> bool {
+        self.package(package).exists()
+    }
+
+    /// Returns whether its nodes support secret rotation.
+    pub(super) fn has_keyring(&self) -> bool {
+        self.package("id-proto").join("src/keyring.rs").exists()
+    }
+
+    /// Returns its target directory.
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -78,7 +96,7 @@ fn in_source(project: &Project, command: &str, dir: &Path) -> Command {
 }
 
 fn unpack(project: &Project, commit: &str, source: &Path) -> Result<()> {
-    // It gets its name when it is whole.
+    // Renamed once complete.
     let unfinished = source.with_extension("unfinished");
     if unfinished.exists() {
         fs::remove_dir_all(&unfinished)?;
@@ -96,6 +114,8 @@ fn unpack(project: &Project, commit: &str, source: &Path) -> Result<()> {
     fs::rename(unfinished.join("crates"), unfinished.join(crates))?;
     let manifest = unfinished.join("Cargo.toml");
     let text = fs::read_to_string(&manifest)?.replace("\"crates/", &format!("\"{crates}/"));
+    features::write_package(project, &unfinished.join("todays-features"))?;
+    let text = text.replacen("members = [", "members = [\"todays-features\", ", 1);
     let without_profiles = &text[..text.find("\n[profile.").unwrap_or(text.len())];
     fs::write(manifest, without_profiles.to_owned() + &project.profiles()?)?;
     fs::copy(project.root.join("Cargo.lock"), unfinished.join("Cargo.lock"))?;

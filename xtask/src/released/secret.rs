@@ -1,66 +1,119 @@
-//! Nodes of earlier releases, which know one network, while today's change the secret of theirs.
+//! Secret rotation in a private network of mixed versions.
 
-use std::{fs, process::Command, time::Instant};
+use std::{fs, mem::discriminant, process::Command, time::Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use id_harness::{forget_settings, poll};
 use serde_json::Value;
 
-use super::network::{LIMIT, Mixed};
-use crate::{project::capture, swarm::REST, tables};
+use super::{
+    network::{LIMIT, Mixed, Side},
+    release::Release,
+};
+use crate::{
+    project::{Binaries, capture},
+    swarm::REST,
+    tables,
+};
 
 const SECRET: &str = "correct horse battery staple";
 
-/// They are listed until the old secret is removed, and never after.
-pub(super) fn change(mixed: &mut Mixed<'_>) -> Result<()> {
+/// Rotates the secret once from each version that supports rotation.
+pub(super) fn change(releases: &[Release], todays: &Binaries) -> Result<()> {
+    let sides = Side::all(releases, todays);
+    for leader in sides.iter().filter(|side| side.has_keyring) {
+        let mut mixed = Mixed::new(sides.clone())?;
+        rotate(&mut mixed, *leader).with_context(|| format!("rotation by {}", leader.name))?;
+        mixed.swarm.stop()?;
+    }
+    Ok(())
+}
+
+/// Checks that nodes with a keyring adopt the new secret, and that the others stay listed until
+/// the old secret is removed.
+fn rotate(mixed: &mut Mixed<'_>, leader: Side<'_>) -> Result<()> {
     let secret = mixed.swarm.dir().join("secret");
     fs::write(&secret, SECRET)?;
-    let secret = secret.to_str().context("an odd path")?.to_owned();
+    let secret = secret.to_str().context("path is not UTF-8")?.to_owned();
     mixed.swarm.add_flags(&["--topic", "office", "--topic-secret-file", &secret]);
 
-    let (todays, releases) = mixed.sides.split_last().context("there is no side")?;
-    let (mut todays, releases) = (*todays, releases.to_vec());
-    mixed.start(todays, 0)?;
+    mixed.start(leader, 0)?;
+    let step = |mixed: &Mixed<'_>, args: &[&str]| run(mixed, leader, 0, args);
     let status: Value = serde_json::from_str(&step(mixed, &["status", "--json"])?)?;
-    let operator = status["operators"][0].as_str().context("no operator")?.to_owned();
-    for (number, release) in (1..).zip(&releases) {
-        mixed.start(*release, number)?;
-    }
+    let operator = status["operators"][0].as_str().context("no operator")?;
     let flags = format!("--secret-operator {operator}");
-    todays.flags = &flags;
-    mixed.start(todays, 1)?;
+    let (followers, legacy): (Vec<_>, Vec<_>) =
+        mixed.sides.iter().copied().partition(|side| side.has_keyring);
+    let mut statuses: Vec<Value> = Vec::new();
+    for side in &followers {
+        let shown =
+            run(mixed, Side { binaries: side.binaries, ..leader }, 0, &["status", "--json"])?;
+        statuses.push(serde_json::from_str(&shown)?);
+    }
+    let todays = statuses.last().context("no version has a keyring")?;
+    ensure!(statuses.iter().all(|it| has_fields(todays, it)), "lost fields: {statuses:#?}");
+    for side in &followers {
+        mixed.start(Side { flags: &flags, ..*side }, 1)?;
+    }
+    for side in &legacy {
+        mixed.start(*side, 1)?;
+    }
+    await_full_tables(mixed).context("before the rotation")?;
 
-    all_are_listed(mixed, "nodes of all versions share a private network")?;
-    let Err(told) = step(mixed, &["add", "--timeout", "5"]) else {
-        bail!("`secret add` doesn't say that earlier releases lack it");
+    let Err(error) = step(mixed, &["add", "--timeout", "5"]) else {
+        bail!("`secret add` did not report the releases without a keyring");
     };
-    let told = format!("{told:#}");
-    ensure!(told.matches("it runs an earlier release").count() == releases.len(), "{told}");
+    let told = format!("{error:#}");
+    ensure!(told.matches("it runs an earlier release").count() == legacy.len(), "{told}");
     step(mixed, &["use"])?;
-    all_are_listed(mixed, "all are listed while today's accept a second secret")?;
-    step(mixed, &["remove", "--yes"])?;
-    let is_alone = poll(Instant::now() + LIMIT, REST, || {
-        mixed.swarm.follow_logs()?;
-        let mut todays = mixed.swarm.nodes().iter().filter(|node| node.name.starts_with("today"));
-        Ok(todays.all(|node| node.log.n_held() == 1).then_some(()))
+    let new_secret = step(mixed, &["show"])?;
+    ensure!(new_secret.trim() != SECRET, "the old secret is still in use");
+    let adopted = poll(Instant::now() + LIMIT, REST, || {
+        let shown = followers.iter().map(|side| run(mixed, *side, 1, &["show"]));
+        let shown = shown.collect::<Result<Vec<_>>>()?;
+        Ok(shown.iter().all(|secret| *secret == new_secret).then_some(()))
     })?;
-    ensure!(is_alone.is_some(), "today's nodes aren't alone without the old secret");
-    println!("  without the old secret, today's list each other alone");
+    adopted.context("a node with a keyring did not adopt the new secret")?;
+    await_full_tables(mixed).context("while two secrets are accepted")?;
+
+    step(mixed, &["remove", "--yes"])?;
+    let separated = poll(Instant::now() + LIMIT, REST, || {
+        mixed.swarm.follow_logs()?;
+        let rotated = &mixed.swarm.nodes()[..=followers.len()];
+        let is_separated = rotated.iter().all(|node| {
+            let others = rotated.iter().map(|other| other.id.clone()).filter(|id| *id != node.id);
+            node.log.n_held() == followers.len()
+                && node.log.holds_since(&others.collect()).is_some()
+        });
+        Ok(is_separated.then_some(()))
+    })?;
+    separated.context("the nodes with the new secret do not list exactly each other")?;
+    println!("  a secret rotation by {} reaches all nodes with a keyring", leader.name);
     Ok(())
 }
 
-fn all_are_listed(mixed: &mut Mixed<'_>, what: &str) -> Result<()> {
+/// Returns whether `now` has every field of `then`, with the same JSON type.
+fn has_fields(now: &Value, then: &Value) -> bool {
+    match (now, then) {
+        (Value::Object(now), Value::Object(then)) => {
+            then.iter().all(|(key, then)| now.get(key).is_some_and(|now| has_fields(now, then)))
+        }
+        (Value::Array(now), Value::Array(then)) => {
+            now.len() == then.len() && now.iter().zip(then).all(|(now, then)| has_fields(now, then))
+        }
+        _ => discriminant(now) == discriminant(then),
+    }
+}
+
+fn await_full_tables(mixed: &mut Mixed<'_>) -> Result<()> {
     let since = tables::await_logs(&mut mixed.swarm, Instant::now() + LIMIT)?;
-    ensure!(since.is_some(), "{what}? Not by their logs");
-    println!("  {what}");
-    Ok(())
+    since.map(drop).context("the nodes do not all list each other")
 }
 
-/// Runs a step at the first node.
-fn step(mixed: &Mixed<'_>, args: &[&str]) -> Result<String> {
-    let todays = mixed.sides.last().context("there is no side")?;
-    let mut command = Command::new(&todays.binaries.cli);
+/// Runs `id-cli secret` of `side` on the data directory of that side's node `number`.
+fn run(mixed: &Mixed<'_>, side: Side<'_>, number: u16, args: &[&str]) -> Result<String> {
+    let mut command = Command::new(&side.binaries.cli);
     forget_settings(&mut command);
-    command.arg("secret").args(args).arg("--data-dir").arg(mixed.swarm.dir().join("today-00"));
-    capture(&mut command)
+    let data_dir = mixed.swarm.dir().join(side.node_name(number));
+    capture(command.arg("secret").args(args).arg("--data-dir").arg(data_dir))
 }
