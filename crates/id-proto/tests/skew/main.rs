@@ -1,14 +1,11 @@
-//! Two releases talk: a frozen copy of the wire types of the last one, and an imagined next one.
+//! Version skew between today's wire types, a frozen copy of the last release's, and a
+//! hypothetical next release's.
 //!
-//! **New reads old is promised for everything**: what a release ever wrote keeps its meaning, and
-//! every later one reads it.
+//! **New reads old**: every later release decodes all released encodings with the same meaning.
 //!
-//! **Old reads new is promised only so far**: what a release doesn't know is refused by its number,
-//! and alone (one gossip message, one request, one entry of a page, one address), while what is
-//! around it is read. It is never taken for something else.
-//!
-//! So an old client is answered by a new server as ever, and a new client that asks an old server
-//! something new gets `Unsupported`, and can go on with what is old.
+//! **Old reads new**: an unknown variant is rejected by its number, never misread. Only the
+//! enclosing unit is lost: one gossip message, request, page entry or address. A new client that
+//! sends a new request to an old server gets `Unsupported`, and can continue with older requests.
 #![cfg(feature = "service")]
 
 mod next;
@@ -21,9 +18,10 @@ use std::fmt::Debug;
 
 use id_proto::{
     About, DecodeError, DiscoverReport, ErrorCode, Explanation, GossipMessage, IntroducersReport,
-    Leave, MetaRequest, MetaResponse, NameChange, NamedBlob, PeerAnnouncement, PeerEntry,
-    PeersPage, Statement, StatusReport, Ticket, UnverifiedAnnouncement, UnverifiedLeave,
-    WhoamiResponse, iroh_base::SecretKey,
+    LaterRequest, Leave, MetaRequest, MetaResponse, NameChange, NamedBlob, PeerAnnouncement,
+    PeerEntry, PeersPage, SignedKeyring, StatedPeer, Statement, StatusReport, Ticket,
+    UnverifiedAnnouncement, UnverifiedLeave, WhoamiResponse, iroh_base::SecretKey,
+    version::REGISTRY,
 };
 use iroh_tickets::Ticket as _;
 use serde::{Serialize, de::DeserializeOwned};
@@ -35,7 +33,7 @@ const SIGNATURE_LEN: usize = 64;
 // ---- New reads old: promised for everything ----
 
 #[test]
-fn the_frozen_types_are_what_this_release_writes() {
+fn frozen_types_round_trip_the_vectors() {
     reads_and_writes_back::<released::Gossip>(GOSSIP);
     reads_and_writes_back::<released::Request>(REQUESTS);
     reads_and_writes_back::<released::Response>(RESPONSES);
@@ -63,10 +61,22 @@ fn the_frozen_types_are_what_this_release_writes() {
     addrs().iter().for_each(|addr| reread::<released::Addr>(addr));
     SOURCES.iter().for_each(|source| reread::<released::Source>(source));
     reread::<released::SuspicionBody>(&body(&vectors::SUSPICION));
+    reads_and_writes_back::<released::StatedPeer>(&[&vectors::STATED_PEER]);
+    reread::<released::KeyringBody>(&body(&vectors::KEYRING));
+    let released::AnnouncementBody::V1(it) = decode(&body(&vectors::KEYRING_ANNOUNCEMENT));
+    assert!(matches!(decode(&it.addrs[1]), released::Addr::Keyring(1_763_632_860_000)));
 }
 
 #[test]
-fn the_next_release_reads_everything_of_the_last_one() {
+fn requests_of_versions_5_and_6_round_trip_through_todays_types() {
+    for vector in REQUESTS.iter().filter(|vector| vector.bytes()[0] >= 13) {
+        let bytes = encode(&decode::<released::Request>(&vector.bytes()));
+        assert_eq!(LaterRequest::decode(&bytes).unwrap().encode(), bytes);
+    }
+}
+
+#[test]
+fn next_release_round_trips_the_vectors() {
     reads_and_writes_back::<next::Gossip>(GOSSIP);
     reads_and_writes_back::<next::Request>(REQUESTS);
     reads_and_writes_back::<next::Response>(RESPONSES);
@@ -90,6 +100,8 @@ fn the_next_release_reads_everything_of_the_last_one() {
     reread::<next::LeaveBody>(&body(&vectors::LEAVE));
     addrs().iter().for_each(|addr| reread::<next::Addr>(addr));
     SOURCES.iter().for_each(|source| reread::<next::Source>(source));
+    reads_and_writes_back::<next::StatedPeer>(&[&vectors::STATED_PEER]);
+    reread::<next::KeyringBody>(&body(&vectors::KEYRING));
 }
 
 const GOSSIP: &[&Vector] =
@@ -116,6 +128,13 @@ const REQUESTS: &[&Vector] = &[
     &vectors::REQUEST_RENAME,
     &vectors::REQUEST_COPY,
     &vectors::REQUEST_FIND,
+    &vectors::REQUEST_STATES,
+    &vectors::REQUEST_FORGET,
+    &vectors::REQUEST_KEYRING,
+    &vectors::REQUEST_SECRETS_ADD,
+    &vectors::REQUEST_SECRETS_USE,
+    &vectors::REQUEST_SECRETS_REMOVE,
+    &vectors::REQUEST_SECRETS_EXCLUDE,
 ];
 const RESPONSES: &[&Vector] = &[
     &vectors::RESPONSE_ERROR,
@@ -130,6 +149,7 @@ const RESPONSES: &[&Vector] = &[
     &vectors::RESPONSE_BLOBS,
     &vectors::RESPONSE_BLOB,
     &vectors::RESPONSE_CHANGED,
+    &vectors::RESPONSE_KEYRING,
 ];
 const ENTRIES: &[&Vector] = &[&vectors::ENTRY_OWN, &vectors::ENTRY_GOSSIP, &vectors::ENTRY_TOLD];
 const SOURCES: &[&[u8]] = &[&[0], &[1], &[2; 33]];
@@ -157,7 +177,7 @@ fn reread<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) {
 // ---- Old reads new: unknown things are refused by number, and alone ----
 
 #[test]
-fn a_future_statement_is_refused_by_its_number_not_misread() {
+fn unknown_statement_version_is_rejected() {
     let released::AnnouncementBody::V1(announcement) = decode(&body(&vectors::ANNOUNCEMENT));
     let future = next::AnnouncementBody::V2(announcement, 9);
     let future = sign(PeerAnnouncement::DOMAIN, &encode(&future));
@@ -171,33 +191,36 @@ fn a_future_statement_is_refused_by_its_number_not_misread() {
 }
 
 #[test]
-fn a_future_gossip_message_is_refused_by_its_number_not_misread() {
+fn unknown_gossip_variant_is_rejected() {
     assert_unknown(GossipMessage::decode(&encode(&next::Gossip::Praise([1; 32]))), 3);
 }
 
 /// The server answers `Unsupported` to what it can name so.
 #[test]
-fn a_future_request_is_refused_by_its_number_not_misread() {
-    assert_unknown(MetaRequest::decode(&encode(&next::Request::Forget(1))), 13);
+fn unknown_request_variant_is_rejected() {
+    assert_unknown(MetaRequest::decode(&encode(&next::Request::Reboot(1))), 17);
+    // Today's release uses 17 itself.
+    let number = REGISTRY.iter().find(|it| it.name == "MetaRequest").unwrap().variants.len() as u32;
+    assert_unknown(LaterRequest::decode(&encode(&(number, 1u8))), number);
 }
 
 /// What a release decodes by: it refuses a number that it doesn't know before anything else, and
 /// answers `Unsupported`.
 #[test]
-fn a_release_knows_the_requests_of_the_next_one_by_number_only() {
+fn released_request_numbers_are_contiguous() {
     let numbers = REQUESTS.iter().map(|vector| vector.bytes()[0]);
-    assert!(numbers.eq([0, 1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 10, 11, 12]));
-    let future = encode(&next::Request::Forget(1));
+    assert!(numbers.eq([0, 1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 16, 16, 16]));
+    let future = encode(&next::Request::Reboot(1));
     assert!(postcard::from_bytes::<released::Request>(&future).is_err());
 }
 
 #[test]
-fn a_future_response_is_refused_by_its_number_not_misread() {
+fn unknown_response_variant_is_rejected() {
     assert_unknown(MetaResponse::decode(&encode(&next::Response::Forgotten(1))), 10);
 }
 
 #[test]
-fn a_future_item_is_refused_by_its_number_not_misread() {
+fn unknown_item_version_is_rejected() {
     let released::About::V1(about) = decode(&vectors::ABOUT.bytes());
     assert_unknown(About::decode(&encode(&next::About::V2(about, true))), 1);
     let released::Report::V1(report) = decode(&vectors::STATUS.bytes());
@@ -211,10 +234,15 @@ fn a_future_item_is_refused_by_its_number_not_misread() {
     assert_unknown(DiscoverReport::decode(&encode(&next::DiscoverReport::V2(report, 1))), 1);
     let released::NameChange::V1(change) = decode(&vectors::NAME_CHANGE.bytes());
     assert_unknown(NameChange::decode(&encode(&next::NameChange::V2(change, 1))), 1);
+    let released::StatedPeer::V1(peer) = decode(&vectors::STATED_PEER.bytes());
+    assert_unknown(StatedPeer::decode(&encode(&next::StatedPeer::V2(peer, 1))), 1);
+    let released::KeyringBody::V1(keyring) = decode(&body(&vectors::KEYRING));
+    let future = sign(b"id-keyring-v1:", &encode(&next::KeyringBody::V2(keyring, 1)));
+    assert_unknown(SignedKeyring::decode(&future), 1);
 }
 
 #[test]
-fn a_future_name_of_a_blob_is_skipped_alone_not_misread() {
+fn unknown_blob_item_leaves_page_readable() {
     let released::NamedBlob::V1(named) = decode(&vectors::NAMED_BLOB.bytes());
     let future = encode(&next::NamedBlob::V2(named, 7));
     let items = [&future, &vectors::NAMED_BLOB_LARGE.bytes()];
@@ -233,7 +261,7 @@ fn a_future_name_of_a_blob_is_skipped_alone_not_misread() {
 
 /// The response around an item that isn't known is read all the same.
 #[test]
-fn a_future_about_leaves_the_rest_of_whoami_readable() {
+fn unknown_about_leaves_whoami_readable() {
     let released::About::V1(about) = decode(&vectors::ABOUT.bytes());
     let about = Some(ByteBuf::from(encode(&next::About::V2(about, true))));
     let bytes =
@@ -244,7 +272,7 @@ fn a_future_about_leaves_the_rest_of_whoami_readable() {
 }
 
 #[test]
-fn a_future_entry_is_skipped_alone_not_misread() {
+fn unknown_entry_leaves_page_readable() {
     let released::Entry::V1(entry) = decode(&vectors::ENTRY_TOLD.bytes());
     let future = encode(&next::Entry::V2(entry, 7));
     let page = served(&[&vectors::ENTRY_OWN.bytes(), &future, &vectors::ENTRY_GOSSIP.bytes()]);
@@ -258,7 +286,7 @@ fn a_future_entry_is_skipped_alone_not_misread() {
 /// Nothing of an entry can be read around a source that isn't known. So a new source comes with a
 /// new version of the entry; should a release forget that, the damage stays in the entry.
 #[test]
-fn a_future_source_refuses_its_entry_alone() {
+fn unknown_source_rejects_only_its_entry() {
     let mut entry = vectors::ENTRY_OWN.bytes();
     let source_at = entry.len() - 2;
     entry.splice(source_at..=source_at, encode(&next::Source::Mdns(1)));
@@ -268,7 +296,7 @@ fn a_future_source_refuses_its_entry_alone() {
 }
 
 #[test]
-fn a_future_address_is_skipped_alone_and_its_statement_verifies() {
+fn unknown_address_is_skipped_and_signature_verifies() {
     let onion = encode(&next::Addr::Onion("abcdef.onion".to_owned()));
     let addrs = addrs().into_iter().chain([onion]).map(ByteBuf::from).collect::<Vec<_>>();
     let released::AnnouncementBody::V1(announcement) = decode(&body(&vectors::BARE_ANNOUNCEMENT));
@@ -281,14 +309,14 @@ fn a_future_address_is_skipped_alone_and_its_statement_verifies() {
 }
 
 #[test]
-fn a_future_ticket_is_refused_as_newer_not_misread() {
+fn unknown_ticket_version_is_reported_as_newer() {
     let released::Ticket::V1(ticket) = decode(&vectors::TICKET.bytes());
     let refused = Ticket::decode_bytes(&encode(&next::Ticket::V2(ticket, "note".to_owned())));
     assert!(refused.unwrap_err().to_string().contains("newer release"));
 }
 
 #[test]
-fn a_future_error_code_is_kept_as_its_number() {
+fn unknown_error_code_is_preserved() {
     let MetaResponse::Error(error) = MetaResponse::error(ErrorCode::Other(99), "later") else {
         unreachable!()
     };
@@ -300,7 +328,7 @@ fn a_future_error_code_is_kept_as_its_number() {
 /// Why a version is never given one more field: a release refuses it without knowing why, and the
 /// next version can't read what version 1 wrote.
 #[test]
-fn a_field_appended_to_a_version_that_is_out_breaks_both_ways() {
+fn appending_a_field_breaks_both_directions() {
     let released::LeaveBody::V1(leave) = decode(&body(&vectors::LEAVE));
     let longer = encode(&next::LongerLeave { version: 0, leave, reason: 1 });
     let refused = UnverifiedLeave::decode(&sign(Leave::DOMAIN, &longer)).unwrap_err();

@@ -1,12 +1,13 @@
-//! What a next release may write: every enum has one more variant, behind the known ones.
+//! Wire types of a hypothetical next release: each enum has one more variant at its end.
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::released::{
-    AboutV1, Announcement, Delete, Discover, DiscoverReportV1, EntryV1, Error, Explain,
-    ExplanationV1, Find, FromTo, Get, Iam, IntroducerV1, Introducers, IntroducersReportV1, Leave,
-    List, ListPeers, NameChangeV1, NamedBlobV1, Page, Put, ReportV1, Status, TicketV1, Whoami,
+    AboutV1, Announcement, ChangeSecrets, Delete, Discover, DiscoverReportV1, EntryV1, Error,
+    Explain, ExplanationV1, Find, Forget, FromTo, Get, Iam, IntroducerV1, Introducers,
+    IntroducersReportV1, Keyring, KeyringV1, Leave, List, ListPeers, NameChangeV1, NamedBlobV1,
+    Page, Put, ReportV1, StatedPeerV1, States, Status, TicketV1, Whoami,
 };
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -55,7 +56,11 @@ pub(crate) enum Request {
     Rename(FromTo),
     Copy(FromTo),
     Find(Find),
-    Forget(u8),
+    States(States),
+    Forget(Forget),
+    Keyring(Keyring),
+    ChangeSecrets(ChangeSecrets),
+    Reboot(u8),
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -146,4 +151,16 @@ pub(crate) struct LongerLeave {
     pub(crate) version: u8,
     pub(crate) leave: Leave,
     pub(crate) reason: u8,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum StatedPeer {
+    V1(StatedPeerV1),
+    V2(StatedPeerV1, u64),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum KeyringBody {
+    V1(KeyringV1),
+    V2(KeyringV1, u64),
 }

@@ -1,4 +1,5 @@
-//! The wire types as release a7b9fe7 wrote them. What 9d15a8b wrote is a part of it. Never edited.
+//! Frozen wire types of release ec6c41b (protocol versions 1 to 6), a superset of those of a7b9fe7
+//! and 9d15a8b. A release appends variants and types; nothing else is edited.
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -32,6 +33,7 @@ pub(crate) enum Addr {
     V6([u8; 16], u16),
     Capabilities(u64),
     Tags(Vec<(String, String)>),
+    Keyring(u64),
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -49,6 +51,10 @@ pub(crate) enum Request {
     Rename(FromTo),
     Copy(FromTo),
     Find(Find),
+    States(States),
+    Forget(Forget),
+    Keyring(Keyring),
+    ChangeSecrets(ChangeSecrets),
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -349,4 +355,77 @@ pub(crate) struct NameChangeV1 {
     size: u64,
     n_names: u64,
     replaced: Option<[u8; 32]>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct States {
+    proof: Option<[u8; 32]>,
+    max_entries: u32,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Forget {
+    proof: Option<[u8; 32]>,
+    node_id: [u8; 32],
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum StatedPeer {
+    V1(StatedPeerV1),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StatedPeerV1 {
+    entry: ByteBuf,
+    state: String,
+    gone_for_ms: u64,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Keyring {
+    proof: Option<[u8; 32]>,
+    version: u64,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ChangeSecrets {
+    proof: Option<[u8; 32]>,
+    change: SecretChange,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum SecretChange {
+    Add(Option<String>),
+    Use,
+    Remove,
+    Exclude(Exclusion),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Exclusion {
+    excluded: ByteBuf,
+    members: ByteBuf,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum KeyringBody {
+    V1(KeyringV1),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct KeyringV1 {
+    operator: [u8; 32],
+    version: u64,
+    topic: String,
+    secrets: Vec<(String, SecretState)>,
+    excluded: ByteBuf,
+    members: ByteBuf,
+    stolen: u64,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum SecretState {
+    Removed,
+    Accepted,
+    Used,
 }
