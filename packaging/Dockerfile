@@ -1,9 +1,9 @@
-# id-node and id-cli in an image of their own: no secrets, no root, nothing but the two programs above a base.
+# An image with id-node and id-cli. It runs without root and contains no keys.
 #
-#   docker build --file packaging/Dockerfile --tag id-node .
+#   docker build --file packaging/Dockerfile --build-arg ID_COMMIT="$(git rev-parse HEAD)" --tag id-node .
 #   docker run --name cellar --volume id-node:/var/lib/id-node --network host id-node --name cellar
 #
-# A node wants its own port on the machine's address: --network host, or --publish 4433:4433/udp with
+# A node needs a UDP port on the host's address: --network host, or --publish 4433:4433/udp with
 # `--bind 0.0.0.0:4433 --advertise HOST`. The secret of a private network comes as a file:
 #
 #   docker run … --volume /etc/id/secret:/run/secrets/topic-secret:ro id-node \
@@ -15,6 +15,8 @@ COPY Cargo.toml Cargo.lock ./
 COPY crates crates
 COPY testing testing
 COPY xtask xtask
+# The commit for --version and the agent string. The build context has no .git.
+ARG ID_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     cargo build --release --locked --package id-node --package id-cli --bins \
@@ -27,12 +29,13 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/* \
     && install --directory --mode 700 --owner 65532 --group 65532 /var/lib/id-node
 COPY --from=build /out/id-node /out/id-cli /usr/bin/
-# Both programs look here, whoever runs them.
+COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/id-node/
+# Both programs use this data directory, as any user.
 ENV ID_NODE_DATA_DIR=/var/lib/id-node ID_CLI_DATA_DIR=/var/lib/id-node
 VOLUME /var/lib/id-node
-# By number: who checks that it isn't root needn't look into the image.
+# Numeric, so that runAsNonRoot can be verified without reading /etc/passwd.
 USER 65532:65532
 STOPSIGNAL SIGTERM
-# A node that has to do with few answers id-cli in any case, by a key in the data directory.
+# Also works with an allow list: id-cli authenticates with a key from the data directory.
 HEALTHCHECK --interval=30s --timeout=10s --start-period=10s --retries=3 CMD ["id-cli", "ping", "--timeout", "5"]
 ENTRYPOINT ["id-node"]

@@ -1,4 +1,4 @@
-# `cargo xtask package` fills in what is between @.
+# `cargo xtask package` replaces the @placeholders@.
 class Id < Formula
   desc "Peer discovery on iroh: nodes find each other without configuration"
   homepage "@homepage@"
@@ -16,6 +16,7 @@ class Id < Formula
       man1.mkpath
       system bin/name, "man", man1
     end
+    prefix.install "LICENSE-APACHE", "LICENSE-MIT"
   end
 
   service do
@@ -25,6 +26,6 @@ class Id < Formula
   end
 
   test do
-    assert_match version.to_s, shell_output("#{bin}/id-node --version")
+    assert_match "#{version}+@commit@", shell_output("#{bin}/id-node --version")
   end
 end

@@ -15,8 +15,10 @@ use crate::{
 };
 
 const PROGRAMS: [&str; 2] = ["id-node", "id-cli"];
-/// What every archive has besides the programs.
-const TEXTS: [&str; 4] = ["README.md", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE"];
+/// Files that every package must contain.
+const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
+/// Files of each binary archive besides the programs.
+const TEXTS: [&str; 4] = ["README.md", "CHANGELOG.md", LICENCES[0], LICENCES[1]];
 
 /// A system whose programs can be built here, if it has the linker.
 struct Archive {
@@ -95,6 +97,9 @@ impl Package {
         if is_wanted(PYTHON) {
             self.wheel(project, &dir)?;
         }
+        for file in fs::read_dir(&dir)? {
+            check_licences(project, &file?.path())?;
+        }
         sum(&dir)
     }
 
@@ -164,7 +169,7 @@ impl Package {
         pass(maturin.args(["build", "--locked", "--profile", &self.profile, "--out"]).arg(dir))
     }
 
-    /// The source, and what builds it on a Mac.
+    /// Writes the source archive and its Homebrew formula.
     fn source(&self, project: &Project, dir: &Path) -> Result<()> {
         let version = version(project)?;
         let name = format!("id-{version}-source.tar.gz");
@@ -176,8 +181,33 @@ impl Package {
         let formula = fs::read_to_string(project.root.join("packaging/homebrew/id.rb"))?;
         let formula = formula.replace("@url@", &format!("{}/{name}", self.url));
         let formula = formula.replace("@homepage@", &self.url).replace("@sha256@", &hash);
+        let mut git = Command::new("git");
+        let commit = capture(git.current_dir(&project.root).args(["rev-parse", "HEAD"]))?;
+        let formula = formula.replace("@commit@", &commit[..7]);
         fs::write(dir.join("id.rb"), formula.replace("@version@", &version)).map_err(Into::into)
     }
+}
+
+/// Unpacks `package`, and fails unless it contains the full text of both licences.
+fn check_licences(project: &Project, package: &Path) -> Result<()> {
+    let (program, args): (_, &[&str]) = match package.extension().and_then(|it| it.to_str()) {
+        Some("gz") => ("tar", &["--extract", "--file"]),
+        Some("zip" | "whl") => ("python3", &["-m", "zipfile", "--extract"]),
+        Some("deb") => ("dpkg-deb", &["--extract"]),
+        // The Homebrew formula installs them from the source archive.
+        _ => return Ok(()),
+    };
+    let unpacked = tempfile::tempdir()?;
+    let mut unpack = Command::new(program);
+    unpack.current_dir(unpacked.path()).args(args).arg(package);
+    capture(unpack.args((program != "tar").then_some(".")))?;
+    for licence in LICENCES {
+        let text = fs::read(project.root.join(licence))?;
+        let found = capture(Command::new("find").arg(unpacked.path()).args(["-name", licence]))?;
+        let is_included = found.lines().any(|file| fs::read(file).is_ok_and(|it| it == text));
+        ensure!(is_included, "{} lacks {licence}", package.display());
+    }
+    Ok(())
 }
 
 fn version(project: &Project) -> Result<String> {
@@ -191,7 +221,7 @@ fn copy(file: &Path, dir: &Path) -> Result<()> {
     fs::copy(file, dir.join(name)).with_context(|| file.display().to_string()).map(drop)
 }
 
-/// The same bytes for the same content, on every machine.
+/// Creates a reproducible archive of the directory `name`.
 fn tar(dir: &Path, name: &str) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--numeric-owner"]);
@@ -224,4 +254,26 @@ fn sum(dir: &Path) -> Result<()> {
 fn sha256(file: &Path) -> Result<String> {
     let sum = capture(Command::new("sha256sum").arg(file))?;
     Ok(sum.split_whitespace().next().context("sha256sum says nothing")?.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archive_without_both_licence_texts_is_rejected() {
+        let (project, dir) = (Project::load().unwrap(), tempfile::tempdir().unwrap());
+        let (dir, content) = (dir.path(), dir.path().join("id"));
+        let check = || {
+            tar(dir, "id").and(zip(dir, "id")).unwrap();
+            ["id.tar.gz", "id.zip"].map(|name| check_licences(&project, &dir.join(name)).is_ok())
+        };
+        fs::create_dir(&content).unwrap();
+        copy(&project.root.join(LICENCES[0]), &content).unwrap();
+        // A symbolic link that was checked out as a plain file.
+        fs::write(content.join(LICENCES[1]), "../../LICENSE-APACHE").unwrap();
+        assert_eq!(check(), [false; 2]);
+        TEXTS.iter().for_each(|text| copy(&project.root.join(text), &content).unwrap());
+        assert_eq!(check(), [true; 2]);
+    }
 }

@@ -1,11 +1,11 @@
-//! What a package holds besides the program.
+//! Package contents: completions, manual pages and licence texts.
 
-use std::{fs, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use crate::lab::id_node;
 
 #[tokio::test]
-async fn completions_are_printed_for_every_shell_and_bash_takes_them() {
+async fn completions_cover_all_shells_and_work_in_bash() {
     let home = tempfile::tempdir().unwrap();
     for shell in ["elvish", "fish", "powershell", "zsh", "bash"] {
         let ended = id_node().args(["completions", shell]).run().await;
@@ -27,7 +27,7 @@ async fn completions_are_printed_for_every_shell_and_bash_takes_them() {
 }
 
 #[tokio::test]
-async fn manual_page_tells_every_flag_and_no_secret() {
+async fn manual_page_lists_all_flags_and_no_secret() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("made/man1");
     let man = id_node().args(["man", dir.to_str().unwrap()]);
@@ -42,4 +42,30 @@ async fn manual_page_tells_every_flag_and_no_secret() {
         assert!(page.contains(&name), "{flag}: {page}");
     }
     assert!(!page.contains("hunter2"));
+}
+
+/// `cargo xtask package` checks the built packages; this checks their manifests.
+#[test]
+fn debian_packages_and_wheel_list_both_licence_texts() {
+    let read = |path: &Path| fs::read_to_string(path).unwrap();
+    let manifest = |path: &str| read(&Path::new("..").join(path)).parse::<toml::Table>().unwrap();
+    let debian = |package: &str| {
+        let manifest = manifest(&format!("{package}/Cargo.toml"));
+        let assets = manifest["package"]["metadata"]["deb"]["assets"].as_array().unwrap();
+        assets.iter().map(|asset| asset[0].clone()).collect()
+    };
+    let wheel = manifest("id-ffi/pyproject.toml")["project"]["license-files"].clone();
+    let packages: [(_, Vec<toml::Value>); 3] = [
+        ("id-node", debian("id-node")),
+        ("id-cli", debian("id-cli")),
+        ("id-ffi", wheel.try_into().unwrap()),
+    ];
+    for (package, files) in packages {
+        for licence in ["LICENSE-APACHE", "LICENSE-MIT"] {
+            let file = files.iter().filter_map(|it| it.as_str()).find(|it| it.ends_with(licence));
+            let file = file.unwrap_or_else(|| panic!("{package} lacks {licence}"));
+            let text = read(&Path::new("..").join(package).join(file));
+            assert_eq!(text, read(&Path::new("../..").join(licence)), "{package}");
+        }
+    }
 }
