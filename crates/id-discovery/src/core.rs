@@ -1,0 +1,37 @@
+//! Layer 1: the protocol as state machines.
+//!
+//! Nothing here does I/O, reads a clock or uses global randomness. Time and seeds are arguments, so
+//! the runtime and the simulator drive the same code. [`overlay::Core`] is the entry point.
+
+pub(crate) mod access;
+pub(crate) mod backoff;
+pub(crate) mod counters;
+pub(crate) mod event;
+pub(crate) mod failure_detector;
+pub(crate) mod keyring;
+pub(crate) mod keyring_sync;
+pub mod membership;
+pub(crate) mod overlay;
+pub(crate) mod rate_limit;
+pub(crate) mod reconnect;
+
+use id_proto::iroh_base::{EndpointAddr, RelayUrl, TransportAddr};
+
+/// Whether a node is a member of its network or only observes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// Announces itself and serves requests.
+    Member,
+    /// Lists peers, but does not announce itself or serve requests.
+    Observer,
+}
+
+/// Adds `relays` to the address of a peer that uses a relay or has no known address.
+///
+/// The peer's last relay may have failed, in which case it has probably moved to one of ours.
+pub fn at_relays(mut addr: EndpointAddr, relays: &[RelayUrl]) -> EndpointAddr {
+    if addr.is_empty() || addr.relay_urls().next().is_some() {
+        addr.addrs.extend(relays.iter().cloned().map(TransportAddr::Relay));
+    }
+    addr
+}

@@ -1,0 +1,89 @@
+//! Exponential backoff with jitter.
+
+use std::time::Duration;
+
+/// The first delay. Origin: covers a node that starts just before its bootstrap peer.
+pub(crate) const FIRST: Duration = Duration::from_secs(1);
+/// The longest delay. Origin: with maximum jitter, the default announce interval.
+const LONGEST: Duration = Duration::from_secs(20);
+
+/// The retry schedule of an operation. Idle while no retry is needed.
+#[derive(Debug, Default)]
+pub(crate) struct Backoff {
+    due: Option<Duration>,
+    n_attempts: u32,
+}
+
+impl Backoff {
+    /// Starts a schedule whose first attempt is made at `now`.
+    pub(crate) fn new(now: Duration) -> Self {
+        Self { due: Some(now + FIRST), n_attempts: 1 }
+    }
+
+    /// Returns the time of the next attempt, or `None` while idle.
+    pub(crate) fn due(&self) -> Option<Duration> {
+        self.due
+    }
+
+    /// Returns the number of attempts since the schedule was last idle.
+    pub(crate) fn n_attempts(&self) -> u32 {
+        self.n_attempts
+    }
+
+    /// Starts or stops the schedule. A new schedule makes its first attempt after `delay`.
+    pub(crate) fn observe(&mut self, is_needed: bool, now: Duration, delay: Duration) {
+        match (is_needed, self.due) {
+            (true, None) => *self = Self { due: Some(now + delay), n_attempts: 0 },
+            (false, Some(_)) => self.due = None,
+            _ => {}
+        }
+    }
+
+    /// Moves the next attempt forward to `at`, if one is planned for later.
+    pub(crate) fn hurry(&mut self, at: Duration) {
+        self.due = self.due.map(|due| due.min(at));
+    }
+
+    /// Records an attempt. `spread`, in 0..1, desynchronises nodes that lost the same peer.
+    pub(crate) fn attempted(&mut self, now: Duration, spread: f64) {
+        let wait = FIRST.saturating_mul(1 << self.n_attempts.saturating_sub(1).min(16));
+        self.n_attempts = self.n_attempts.saturating_add(1);
+        self.due = Some(now + spread_out(wait.min(LONGEST), spread));
+    }
+}
+
+/// Scales `wait` by a factor from 0.5 to 1.5, for `spread` in 0..1.
+pub(crate) fn spread_out(wait: Duration, spread: f64) -> Duration {
+    wait.mul_f64(0.5 + spread.clamp(0.0, 1.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const T: Duration = Duration::from_secs(100);
+
+    #[test]
+    fn delay_doubles_up_to_the_maximum() {
+        let mut backoff = Backoff::new(T);
+        let mut waits = Vec::new();
+        for _ in 0..8 {
+            let now = backoff.due().unwrap();
+            backoff.attempted(now, 0.5);
+            waits.push((backoff.due().unwrap() - now).as_secs());
+        }
+        assert_eq!(waits, [1, 2, 4, 8, 16, 20, 20, 20]);
+    }
+
+    #[test]
+    fn restart_resets_the_delay() {
+        let mut backoff = Backoff::new(T);
+        backoff.attempted(T, 0.0);
+        backoff.observe(false, T, FIRST);
+        assert_eq!(backoff.due(), None);
+        backoff.observe(true, 2 * T, FIRST);
+        assert_eq!((backoff.due(), backoff.n_attempts()), (Some(2 * T + FIRST), 0));
+        backoff.observe(true, 3 * T, FIRST);
+        assert_eq!(backoff.due(), Some(2 * T + FIRST), "it isn't put off");
+    }
+}

@@ -1,0 +1,163 @@
+//! The accept loop of an endpoint without a router.
+//!
+//! Most connections to a node carry one request and last for milliseconds. A
+//! [`Router`](iroh::protocol::Router) runs MTU discovery and hole punching on each, which is more
+//! than half of their bytes. This loop defers both until a connection has lasted for a while.
+
+use std::sync::Arc;
+
+use id_client::limited_transport;
+use id_proto::version::META_ALPN;
+use iroh::{
+    Endpoint,
+    endpoint::{Accepting, Connection, Incoming, ServerConfig, VarInt},
+    protocol::{AcceptError, IncomingFilterOutcome, ProtocolHandler},
+};
+use tokio::{sync::mpsc, task::JoinSet};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tracing::{debug, error};
+
+use crate::runtime::registration::Handlers;
+
+/// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
+/// is 4096.
+const MAX_WAITING: usize = 1024;
+/// The close reason for connections that overflow the queue.
+const BUSY: &[u8] = b"busy";
+
+/// A handle to the accept loop, which stops when the handle is dropped.
+#[derive(Debug)]
+pub struct Acceptor {
+    stop: CancellationToken,
+    task: AbortOnDropHandle<()>,
+}
+
+impl Acceptor {
+    /// Starts the loop. With `has_hooks`, every connection takes the regular path, which runs the
+    /// endpoint's hooks.
+    pub(crate) fn spawn(endpoint: Endpoint, handlers: Handlers, has_hooks: bool) -> Self {
+        let alpns = handlers.alpns();
+        endpoint.set_alpns(alpns.clone());
+        let brief = endpoint.create_server_config_builder(alpns);
+        let brief = brief
+            .set_transport_config(id_client::for_questions(limited_transport()).build())
+            .build();
+        let brief = (!has_hooks).then(|| Arc::new(brief));
+        let stop = CancellationToken::new();
+        let accepting = run(endpoint, Arc::new(handlers), brief, stop.clone());
+        Self { stop, task: AbortOnDropHandle::new(tokio::spawn(accepting)) }
+    }
+
+    /// Closes all connections and the endpoint.
+    pub async fn shutdown(self) {
+        self.stop.cancel();
+        let _ = self.task.await;
+    }
+}
+
+async fn run(
+    endpoint: Endpoint,
+    handlers: Arc<Handlers>,
+    brief: Option<Arc<ServerConfig>>,
+    stop: CancellationToken,
+) {
+    let filter = handlers.incoming_filter();
+    let mut connections = JoinSet::new();
+    loop {
+        let incoming = tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            Some(ended) = connections.join_next() => {
+                log_result(ended);
+                continue;
+            }
+            incoming = endpoint.accept() => incoming,
+        };
+        let Some(incoming) = incoming else { break };
+        match filter(&incoming) {
+            IncomingFilterOutcome::Accept => {
+                connections.spawn(accept(incoming, handlers.clone(), brief.clone()));
+            }
+            IncomingFilterOutcome::Retry => {
+                if let Err(validated) = incoming.retry() {
+                    validated.into_incoming().refuse();
+                }
+            }
+            IncomingFilterOutcome::Ignore => incoming.ignore(),
+            _ => incoming.refuse(),
+        }
+    }
+    handlers.shutdown().await;
+    endpoint.close().await;
+    connections.shutdown().await;
+}
+
+fn log_result(ended: Result<Result<(), AcceptError>, tokio::task::JoinError>) {
+    match ended {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => debug!(%error, "connection failed"),
+        Err(error) if error.is_panic() => error!(%error, "a connection's task has panicked"),
+        Err(_) => {}
+    }
+}
+
+async fn accept(
+    incoming: Incoming,
+    handlers: Arc<Handlers>,
+    brief: Option<Arc<ServerConfig>>,
+) -> Result<(), AcceptError> {
+    match brief.filter(|_| is_rpc(&incoming)) {
+        Some(config) => handlers.answer(incoming.accept_with(config)?).await,
+        None => {
+            let mut accepting: Accepting = incoming.accept()?;
+            let alpn = accepting.alpn().await.map_err(AcceptError::from_err)?;
+            handlers.accept(&alpn, accepting).await
+        }
+    }
+}
+
+/// Returns whether the caller offers only the RPC protocol.
+fn is_rpc(incoming: &Incoming) -> bool {
+    let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
+    alpns.is_some_and(|mut alpns| alpns.all(|alpn| alpn.is_ok_and(|alpn| alpn == META_ALPN)))
+}
+
+/// The incoming connections for an application's own protocols, returned by
+/// [`Discovery::accept`](crate::Discovery::accept).
+#[derive(Debug)]
+#[must_use = "dropping this makes the node unreachable"]
+pub struct Connections {
+    waiting: mpsc::Receiver<Connection>,
+    _acceptor: Acceptor,
+}
+
+impl Connections {
+    pub(crate) fn accept(endpoint: Endpoint, mut handlers: Handlers, alpns: &[&[u8]]) -> Self {
+        let (sender, waiting) = mpsc::channel(MAX_WAITING);
+        for alpn in alpns {
+            handlers.add(alpn, Enqueue(sender.clone()));
+        }
+        // The application's endpoint may have hooks.
+        Self { waiting, _acceptor: Acceptor::spawn(endpoint, handlers, true) }
+    }
+
+    /// Returns the next connection, or `None` once the endpoint is closed. Cancel safe.
+    ///
+    /// [`Connection::alpn`] returns its protocol.
+    pub async fn next(&mut self) -> Option<Connection> {
+        self.waiting.recv().await
+    }
+}
+
+/// A protocol handler that queues connections for the application.
+#[derive(Debug)]
+struct Enqueue(mpsc::Sender<Connection>);
+
+impl ProtocolHandler for Enqueue {
+    async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
+        if let Err(error) = self.0.try_send(connection) {
+            error.into_inner().close(VarInt::from_u32(0), BUSY);
+        }
+        Ok(())
+    }
+}

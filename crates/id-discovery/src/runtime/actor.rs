@@ -1,0 +1,464 @@
+//! The task that owns the core: it turns I/O into inputs, and performs the outputs.
+
+mod addresses;
+mod requests;
+mod snapshot;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::StreamExt;
+use id_client::Client;
+use id_proto::{
+    PeerState, PeersPage, SignedAnnouncement, Tags,
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl},
+};
+use iroh::Watcher;
+use iroh_gossip::api::Event as GossipEvent;
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    task::JoinSet,
+    time::sleep_until,
+};
+use tracing::{info, warn};
+
+use self::requests::{Outcome, probe, sync};
+use crate::{
+    core::{
+        Role,
+        access::AccessList,
+        event::PeerEvent,
+        keyring_sync::KeyringNote,
+        membership::{self, Entry, Event, News, OwnFacts, Stats, View},
+        overlay::{Core, Input, Output, Source},
+    },
+    gossip::{self, Events, Topic},
+    net::context::{Context, KeyringNotes},
+    rpc::{
+        networks::Networks,
+        operator::{Imported, Request, Verdicts},
+    },
+    runtime::events::{EventSender, Subscribe},
+    store::data_dir::DataDir,
+};
+
+/// Timeout of a probe. Origin: protocol.md.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay between sending a leave and closing the connections. Origin: a few continental round
+/// trips; iroh-gossip does not report when a message has been sent.
+const LEAVE_LINGER: Duration = Duration::from_millis(250);
+/// Delay before the peers are first saved. Origin: a joining node has the table by then.
+pub(crate) const FIRST_SAVE: Duration = Duration::from_secs(5);
+
+/// A request to the actor. The response channels signal completion.
+#[derive(Debug)]
+pub(crate) enum Command {
+    SetName(Option<String>),
+    SetBlobCount(u64),
+    SetTags(Tags),
+    /// Announce this keyring version; immediately if the flag is set, for a version that originates
+    /// here.
+    SetKeyring(Option<u64>, bool),
+    /// Try to join through peers from another of the node's networks.
+    Introduce(Vec<EndpointAddr>),
+    /// Take over the peers and counters of the network whose secret was replaced.
+    Inherit(Vec<(SignedAnnouncement, PeerState, Duration)>, Box<Stats>),
+    /// Set how long gone peers are listed.
+    RememberGone(Duration),
+    /// Forget a gone peer. The response is whether it was known.
+    Forget(PublicKey, oneshot::Sender<bool>),
+    /// Replace the access list.
+    SetAccess(AccessList, oneshot::Sender<()>),
+    /// Replace the bootstrap peers.
+    SetBootstrap(Vec<EndpointAddr>, oneshot::Sender<()>),
+    /// Set the relays that the endpoint may use.
+    SetRelays(Vec<RelayUrl>),
+    /// Respond, to publish_view that the actor is running.
+    Ping(oneshot::Sender<()>),
+    /// Save the peers, broadcast a leave, and stop.
+    Leave(oneshot::Sender<()>),
+}
+
+/// The configured addresses of the bootstrap peers.
+pub(crate) type Configured = BTreeMap<PublicKey, EndpointAddr>;
+
+/// Merges the addresses of each peer.
+pub(crate) fn by_id<'a>(peers: impl IntoIterator<Item = &'a EndpointAddr>) -> Configured {
+    let mut all = Configured::new();
+    for peer in peers {
+        let known = all.entry(peer.id).or_insert_with(|| peer.id.into());
+        known.addrs.extend(peer.addrs.iter().cloned());
+    }
+    all
+}
+
+/// A page of a peer's table, received during a sync.
+#[derive(Debug)]
+pub(crate) struct SyncPage {
+    by: PublicKey,
+    page: PeersPage,
+    /// The channel for whether to fetch the next page.
+    wants_more: oneshot::Sender<bool>,
+}
+
+/// The actor's input channels.
+pub(crate) struct Sources {
+    pub(crate) commands: mpsc::Receiver<Command>,
+    pub(crate) subscriptions: mpsc::Receiver<Subscribe>,
+    /// Pages from sync tasks.
+    pub(crate) pages: mpsc::Receiver<SyncPage>,
+    /// Requests of operators.
+    pub(crate) handed: mpsc::Receiver<Request>,
+    /// Results of the bootstrap channels.
+    pub(crate) found: mpsc::Receiver<Input<'static>>,
+    pub(crate) topic: Option<Events>,
+}
+
+pub(crate) struct Actor {
+    pub(crate) context: Context,
+    pub(crate) networks: Networks,
+    pub(crate) core: Core,
+    pub(crate) facts: OwnFacts,
+    pub(crate) client: Client,
+    pub(crate) topic: Option<Topic>,
+    /// The endpoint's direct addresses.
+    pub(crate) own_addrs: BTreeSet<SocketAddr>,
+    /// The endpoint's configured relays, if known.
+    pub(crate) relays: Vec<RelayUrl>,
+    /// The current or last home relay.
+    pub(crate) relay: Option<RelayUrl>,
+    /// The bootstrap peers.
+    pub(crate) configured: Configured,
+    pub(crate) view: watch::Sender<Arc<View>>,
+    pub(crate) events: EventSender,
+    /// Events held back until the next view, so that the view is never older than an event.
+    pub(crate) pending_events: Vec<PeerEvent>,
+    pub(crate) data_dir: Option<Arc<DataDir>>,
+    pub(crate) published_at: Duration,
+    pub(crate) save_at: Duration,
+    pub(crate) tasks: JoinSet<Outcome>,
+    /// The sender that sync tasks use.
+    pub(crate) told: mpsc::Sender<SyncPage>,
+    /// The recipient of hints about newer keyrings.
+    pub(crate) keyrings: Option<KeyringNotes>,
+}
+
+impl Actor {
+    /// Runs until [`Command::Leave`], or until the handle is dropped. The `remembered` peers of the
+    /// last run are joined like bootstrap peers.
+    pub(crate) async fn run(
+        mut self,
+        first: Vec<membership::Effect>,
+        remembered: Vec<EndpointAddr>,
+        sources: Sources,
+    ) {
+        self.perform_all(first.into_iter().map(Output::Effect).collect());
+        self.step(Input::Configured(self.configured.clone()));
+        for peer in remembered {
+            self.step(Input::Found { peer, source: Source::Remembered });
+        }
+        let goodbye = self.take_inputs(sources).await;
+        self.leave().await;
+        if let Some(goodbye) = goodbye {
+            let _ = goodbye.send(());
+        }
+    }
+
+    /// Processes inputs until the actor must stop. Returns the response channel of
+    /// [`Command::Leave`].
+    async fn take_inputs(&mut self, mut sources: Sources) -> Option<oneshot::Sender<()>> {
+        let mut addrs = self.context.endpoint.watch_addr().stream();
+        loop {
+            let deadline =
+                tokio::time::Instant::from_std(self.context.clock.instant(self.deadline()));
+            tokio::select! {
+                command = sources.commands.recv() => match command {
+                    Some(Command::Leave(goodbye)) => return Some(goodbye),
+                    Some(command) => self.on_command(command),
+                    None => return None,
+                },
+                event = next_event(&mut sources.topic) => self.on_topic(event),
+                Some(page) = sources.pages.recv() => self.on_sync_page(page),
+                Some(request) = sources.handed.recv() => match request {
+                    Request::Import(import) => self.on_import(import),
+                    Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)),
+                },
+                Some(request) = sources.subscriptions.recv() => {
+                    self.publish_view(self.context.clock.now().mono);
+                    self.events.subscribe(request, self.view.borrow().entries.clone());
+                }
+                Some(found) = sources.found.recv() => self.step(found),
+                Some(ended) = self.tasks.join_next() => self.on_task_ended(ended),
+                Some(addr) = addrs.next() => self.on_addr(&addr),
+                () = sleep_until(deadline) => self.step(Event::Tick),
+            }
+            self.run_due();
+        }
+    }
+
+    fn deadline(&self) -> Duration {
+        let publish_view =
+            (self.members().news() != News::Nothing).then_some(self.published_at + self.view_gap());
+        let next = self.core.next_deadline();
+        let save = self.data_dir.is_some().then_some(self.save_at);
+        [publish_view, save].into_iter().flatten().fold(next, Duration::min)
+    }
+
+    fn members(&self) -> &membership::Membership {
+        self.core.membership()
+    }
+
+    fn step<'a>(&mut self, input: impl Into<Input<'a>>) {
+        let outputs = self.core.handle(input, self.context.clock.now());
+        self.perform_all(outputs);
+    }
+
+    fn on_command(&mut self, command: Command) {
+        match command {
+            Command::SetName(name) => self.change(OwnFacts { name, ..self.facts.clone() }),
+            Command::SetBlobCount(blob_count) => {
+                self.change(OwnFacts { blob_count, ..self.facts.clone() });
+            }
+            Command::SetTags(tags) => self.step(Input::Tags(tags)),
+            Command::SetKeyring(version, is_news) => self.step(Input::Keyring(version, is_news)),
+            Command::Introduce(peers) => {
+                for peer in peers {
+                    self.context.addresses.found.note(peer.clone());
+                    self.step(Input::Found { peer, source: Source::Remembered });
+                }
+            }
+            Command::Inherit(known, counted) => self.step(Input::Inherited(known, counted)),
+            Command::RememberGone(time) => self.step(Input::RememberGone(time)),
+            Command::Forget(peer, done) => {
+                let was_known = self.members().is_gone(&peer);
+                self.step(Input::Forget(peer));
+                self.publish_view(self.context.clock.now().mono);
+                let _ = done.send(was_known);
+            }
+            Command::SetAccess(list, done) => {
+                self.set_access(Arc::new(list));
+                let _ = done.send(());
+            }
+            Command::SetBootstrap(peers, done) => {
+                self.set_bootstrap(&peers);
+                let _ = done.send(());
+            }
+            Command::SetRelays(relays) => self.set_relays(relays),
+            Command::Ping(done) => {
+                let _ = done.send(());
+            }
+            Command::Leave(_) => unreachable!("the loop ends with it"),
+        }
+    }
+
+    fn change(&mut self, facts: OwnFacts) {
+        self.facts = facts;
+        self.step(Event::OwnChanged(self.facts.clone()));
+    }
+
+    /// Closes connections first, so that no message of a denied peer is processed afterwards.
+    fn set_access(&mut self, list: Arc<AccessList>) {
+        self.context.access.set(list.clone());
+        self.networks.update_access();
+        self.step(Event::AccessChanged(list));
+        self.publish_view(self.context.clock.now().mono);
+        self.save();
+    }
+
+    fn on_addr(&mut self, addr: &EndpointAddr) {
+        let has_gained = addr.ip_addrs().any(|addr| !self.own_addrs.contains(addr));
+        self.own_addrs = addr.ip_addrs().copied().collect();
+        self.step(Input::OwnAddrs(self.own_addrs.clone()));
+        self.open_policy(addr);
+        self.announce_addrs(addr);
+        self.note_relay(addr);
+        if has_gained {
+            self.step(Input::AddressGained);
+        }
+    }
+
+    fn on_topic(&mut self, event: gossip::Event) {
+        match event {
+            gossip::Event::Gossip(event) => self.on_gossip(event),
+            gossip::Event::Silent(peer) => self.on_silence(peer, true),
+            gossip::Event::Heard(peer) => self.on_silence(peer, false),
+            gossip::Event::Notice(peer, notice) => self.on_notice(peer, notice),
+            gossip::Event::LimitReached => {
+                self.step(Input::LimitReached(self.context.endpoint.id()))
+            }
+        }
+    }
+
+    fn on_silence(&mut self, peer: PublicKey, is_silent: bool) {
+        info!(event = "neighbour_silence", %peer, is_silent, "neighbour silent, or heard again");
+        self.step(Input::Silence { peer, is_silent });
+    }
+
+    fn on_gossip(&mut self, event: GossipEvent) {
+        match event {
+            GossipEvent::NeighborUp(peer) => {
+                info!(event = "neighbour_up", peer = %peer, "neighbour up");
+                self.step(Event::NeighbourUp(peer));
+            }
+            GossipEvent::NeighborDown(peer) => {
+                info!(event = "neighbour_down", peer = %peer, "neighbour down");
+                self.step(Event::NeighbourDown(peer));
+            }
+            GossipEvent::Received(message) => {
+                let (message, from) = (&message.content, message.delivered_from);
+                self.step(Event::Gossip { message, from });
+            }
+            GossipEvent::Lagged => self.step(Event::Lagged),
+        }
+    }
+
+    fn on_sync_page(&mut self, told: SyncPage) {
+        for item in told.page.items().filter_map(Result::ok) {
+            self.step(Event::Told { item, by: told.by });
+        }
+        let _ = told.wants_more.send(self.members().wants_more_of(&told.by));
+    }
+
+    fn on_import(&mut self, handed: Imported) {
+        let (by, mut verdicts) = (handed.by, Verdicts::default());
+        // An item with an invalid length becomes empty, and is refused as malformed.
+        for signed in handed.request.items().map(Result::unwrap_or_default) {
+            for effect in self.core.handle(Event::Handed { signed, by }, self.context.clock.now()) {
+                match effect {
+                    Output::Effect(membership::Effect::Judged(verdict)) => verdicts.count(verdict),
+                    other => self.perform(other),
+                }
+            }
+        }
+        // Publish the view before responding, unless the table is large enough for views to be
+        // throttled.
+        self.run_due();
+        // An error means that the caller has disconnected.
+        let _ = handed.report.send(verdicts.report());
+    }
+
+    fn on_task_ended(&mut self, ended: Result<Outcome, tokio::task::JoinError>) {
+        match ended {
+            Ok(Outcome::Probed { peer, route, from, answer }) => {
+                self.context.routes.dialled(peer, route);
+                from.into_iter().for_each(|addr| self.context.routes.reached_at(peer, addr));
+                self.step(Event::Probed { peer, answer });
+            }
+            Ok(Outcome::Synced { peer, route, end }) => {
+                // A failed sync reveals nothing about the route: the peer may have refused it.
+                route.into_iter().for_each(|route| self.context.routes.dialled(peer, Some(route)));
+                self.step(Event::Synced { peer, end });
+            }
+            Err(error) => warn!(%error, "probe or sync task failed"),
+        }
+    }
+
+    fn perform_all(&mut self, outputs: Vec<Output>) {
+        outputs.into_iter().for_each(|output| self.perform(output));
+    }
+
+    fn perform(&mut self, output: Output) {
+        use membership::Effect;
+        let effect = match output {
+            Output::Effect(effect) => effect,
+            Output::ObservedAddrsChanged => {
+                return self.announce_addrs(&self.context.endpoint.addr());
+            }
+            Output::Tell(event) => return self.pending_events.push(event),
+            Output::AskForSecret(peer) => {
+                return self.note_keyring(KeyringNote::Elsewhere(self.with_configured(peer)));
+            }
+            joining => return self.join(&joining),
+        };
+        match effect {
+            Effect::Broadcast(message) => self.broadcast(message),
+            Effect::Probe(addr) => {
+                let time = self.members().dial_timeout(&addr.id).unwrap_or(PROBE_TIMEOUT);
+                let addr = self.context.routes.with_last_addr(addr);
+                let client = self.client.clone().with_timeout(time);
+                let (endpoint, access) =
+                    (self.context.endpoint.clone(), self.context.access.clone());
+                self.tasks.spawn(probe(client, endpoint, addr, access));
+            }
+            Effect::SyncFrom(peer) => {
+                let (told, access) = (self.told.clone(), self.context.access.clone());
+                self.tasks.spawn(sync(self.client.clone(), peer, told, access));
+            }
+            Effect::Learned { entry, is_new } => self.learned(&entry, is_new),
+            Effect::Forgotten { peer, reason } => {
+                let (reason, table_size) = (reason.as_str(), self.members().table_size());
+                self.context.address_book.remove(&peer);
+                self.note_configured(&peer);
+                let network = self.context.network.tag();
+                info!(event = "peer_removed", peer = %peer, reason, table_size, %network, "peer removed");
+            }
+            Effect::ReserveSeq(seq) => self.reserve_seq(seq),
+            // `on_import` reports verdicts, and the overlay consumes joins.
+            Effect::Judged(_) | Effect::Join(_) => {}
+        }
+    }
+
+    fn broadcast(&self, message: Vec<u8>) {
+        if let (Role::Member, Some(topic)) = (self.context.role, &self.topic) {
+            topic.broadcast(message);
+        }
+    }
+
+    fn learned(&self, entry: &Entry, is_new: bool) {
+        let addr = self.context.routes.with_last_addr(self.members().dialable(&entry.announcement));
+        self.context.address_book.set(self.with_configured(addr));
+        if let Some(version) = entry.announcement.keyring() {
+            self.note_keyring(KeyringNote::Has(entry.node_id(), version));
+        }
+        if is_new {
+            let (peer, source) = (entry.node_id(), entry.source);
+            let table_size = self.members().table_size();
+            let network = self.context.network.tag();
+            info!(event = "peer_added", %peer, ?source, table_size, %network, "peer added");
+        }
+    }
+
+    fn note_keyring(&self, note: KeyringNote) {
+        if let Some(notes) = &self.keyrings {
+            // If the queue is full, the hints in it are enough.
+            let _ = notes.try_send(note);
+        }
+    }
+
+    fn reserve_seq(&self, seq: u64) {
+        let reserved = self.data_dir.as_ref().map(|dir| dir.reserve_seq(seq));
+        if let Some(Err(error)) = reserved {
+            warn!(%error, "cannot reserve sequence numbers: if the clock steps back, peers may ignore this node after a restart");
+        }
+    }
+
+    async fn leave(mut self) {
+        self.tasks.shutdown().await;
+        self.publish_view(self.context.clock.now().mono);
+        self.save();
+        self.step(Event::Leaving);
+        if let Some(topic) = self.topic.take() {
+            topic.flush().await;
+            if !self.members().is_isolated() && self.context.role == Role::Member {
+                tokio::time::sleep(LEAVE_LINGER).await;
+            }
+            topic.shutdown().await;
+        }
+    }
+}
+
+/// Returns the next gossip event. Never completes if gossip is disabled or has ended.
+async fn next_event(topic: &mut Option<Events>) -> gossip::Event {
+    if let Some(events) = topic {
+        if let Some(event) = events.recv().await {
+            return event;
+        }
+        warn!("gossip has ended");
+        *topic = None;
+    }
+    std::future::pending().await
+}

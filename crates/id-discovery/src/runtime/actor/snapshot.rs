@@ -1,0 +1,101 @@
+//! Publishes views to readers and saves peers to disk, each at a limited rate.
+
+use std::{sync::Arc, time::Duration};
+
+use tracing::warn;
+
+use super::Actor;
+use crate::{
+    core::{Role, membership::News},
+    rpc::operator,
+};
+
+/// Table size below which every change of peers is published at once. Larger tables are published
+/// at most every [`VIEW_GAP`], scaled by [`VIEW_SIZE`].
+const SMALL_TABLE: usize = 1024;
+
+/// Origin: copying 65,536 shared entries takes 2 ms; this makes it at most 2 % of a core.
+const VIEW_GAP: Duration = Duration::from_millis(100);
+
+/// Number of entries for which the gap grows by one [`VIEW_GAP`], since the cost of a view is
+/// linear. Origin: views of a few thousand entries took a tenth of the CPU time of flooded nodes.
+const VIEW_SIZE: usize = 4096;
+
+/// Number of pending events that forces a view. Origin: the capacity of a subscriber's queue.
+const MAX_PENDING_EVENTS: usize = 1024;
+
+/// Interval between saves. Origin: the state that a crash may lose.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Actor {
+    pub(super) fn view_gap(&self) -> Duration {
+        let sizes = 1 + self.members().table_size() / VIEW_SIZE;
+        VIEW_GAP * u32::try_from(sizes).unwrap_or(u32::MAX)
+    }
+
+    pub(super) fn publish_view(&mut self, now: Duration) {
+        self.published_at = now;
+        let view = Arc::new(self.core.view());
+        let before = self.view.send_replace(view.clone());
+        self.pending_events.drain(..).for_each(|event| self.events.send(event));
+        if before.duplicate().is_none()
+            && let Some(what) = operator::duplicate(&view, now)
+        {
+            warn!(event = "duplicate_identity", "this node's identity: {what}");
+        }
+        if before.neighbour_limit().is_none()
+            && let Some(what) = view.neighbour_limit()
+        {
+            warn!(event = "neighbour_limit", "{what}: add a node that all can reach, or a relay");
+        }
+        for peer in view.elsewhere().difference(before.elsewhere()) {
+            warn!(
+                event = "other_network",
+                %peer,
+                "a --bootstrap peer answers from another network: is its topic or its secret another one? If the secret was replaced, a node that was off for too long needs a new invitation"
+            );
+        }
+    }
+
+    pub(super) fn run_due(&mut self) {
+        let now = self.context.clock.now().mono;
+        let at_once = self.members().table_size() <= SMALL_TABLE;
+        let is_due = match self.members().news() {
+            _ if self.pending_events.len() >= MAX_PENDING_EVENTS => true,
+            News::Nothing => !self.pending_events.is_empty(),
+            News::Peers if at_once => true,
+            News::Peers | News::Counters => now >= self.published_at + self.view_gap(),
+        };
+        if is_due {
+            self.publish_view(now);
+        }
+        if now >= self.save_at {
+            self.save_at = now + SAVE_INTERVAL;
+            self.save();
+        }
+    }
+
+    /// Saves the peers: verified ones first, then the most recently heard, then the recently lost.
+    pub(super) fn save(&self) {
+        let Some(dir) = self.data_dir.as_ref().filter(|_| self.context.role == Role::Member) else {
+            return;
+        };
+        let mut entries: Vec<_> = self.members().entries().cloned().collect();
+        entries.sort_by_key(|entry| std::cmp::Reverse((entry.verified, entry.heard)));
+        let peers =
+            entries.iter().map(|entry| &entry.announcement).chain(self.members().lost()).cloned();
+        let (tag, peers) = (self.context.network.tag(), peers.collect::<Vec<_>>());
+        // An isolated node's empty table must not erase the peers to rejoin through.
+        if !peers.is_empty()
+            && let Err(error) = dir.save_peers_of(tag, peers)
+        {
+            warn!(%error, "cannot save the peers: a restart will need a bootstrap peer");
+        }
+        let now = self.context.clock.now();
+        let known = self.members().known(now.mono);
+        let known = known.map(|(peer, state, age)| (peer, state, now.unix.saturating_sub(age)));
+        if let Err(error) = dir.save_known_of(tag, known) {
+            warn!(%error, "cannot save the gone peers: a restart will forget them");
+        }
+    }
+}

@@ -1,0 +1,410 @@
+//! Changes the secret of a node's network without interruption.
+//!
+//! For a while the node is in the networks of both secrets, which are presented as one. An operator
+//! adds a secret, switches to it, and removes the old one. Each step produces a new keyring, which
+//! spreads from node to node:
+//!
+//! 1. Announcements carry their author's keyring version. A node with an older version requests the
+//!    keyring from a peer ([`crate::core::keyring_sync`]).
+//! 2. [`crate::core::keyring`] validates it, and decides which callers may fetch it.
+//! 3. The [`task`] saves it, and joins and leaves networks: an old one only once the new one is joined.
+//! 4. [`merged_view`] combines the views and events of all networks.
+
+mod merged_view;
+mod settings;
+mod task;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use id_proto::{
+    Network, NetworkTag, PeerEntry, Seed, SignedAnnouncement, Tags, Ticket,
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl, SecretKey},
+};
+use iroh::Endpoint;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
+
+use self::{
+    merged_view::{Merger, Networks},
+    settings::Settings,
+    task::{Request, RotationTask},
+};
+use super::{
+    acceptor::Acceptor,
+    actor::Command,
+    config::{NodeConfig, check_name},
+    error::{NobodyMet, NodeError},
+    events::{PeerEvents, Subscribe},
+    host::Host,
+    instance::{self, Change, Instance},
+};
+use crate::{
+    core::{
+        access::AccessList,
+        event::{Peer, RegisterError},
+        keyring::{Earlier, Secrets, Wanted},
+        membership::View,
+    },
+    net::hosts::HostConfig,
+    rpc::{Answerer, SecretsHandle, operator::ReloadEnd},
+    store::data_dir::{DataDir, KeptKeyring, last_network},
+};
+
+/// Capacity of the task's request queues. Origin: a guess; an operator makes one request at a time.
+const MAX_REQUESTS: usize = 16;
+/// Capacity of the queue of keyring hints. Origin: a guess; one hint is enough.
+const MAX_NOTES: usize = 64;
+
+/// The configured secrets of a node's network.
+#[derive(Debug, Clone)]
+pub struct SecretSettings {
+    /// The network to join.
+    pub network: Network,
+    /// The networks of further accepted secrets.
+    pub accepted: Vec<Network>,
+    /// The operators that may change the secret, besides the operator key in the data directory.
+    pub operators: BTreeSet<PublicKey>,
+    /// The peers that invited the node. It trusts the operators that they name.
+    pub inviters: BTreeSet<PublicKey>,
+}
+
+impl SecretSettings {
+    /// Returns settings with a single secret and no further operator.
+    pub fn of(network: Network) -> Self {
+        let (operators, inviters) = (BTreeSet::new(), BTreeSet::new());
+        Self { network, accepted: Vec::new(), operators, inviters }
+    }
+}
+
+impl SecretSettings {
+    /// Returns the network that a node with this data directory uses, and whether the configured
+    /// secret was replaced.
+    pub fn in_use(&self, dir: &DataDir) -> (Network, bool) {
+        let me = dir.identity().unwrap_or_else(|_| SecretKey::generate()).public();
+        let (secrets, _) = self.resume(me, Some(dir));
+        (secrets.wanted().used, secrets.is_configured_replaced())
+    }
+
+    fn wanted(&self) -> Wanted {
+        Wanted { used: self.network.clone(), accepted: self.accepted.clone() }
+    }
+
+    /// Returns the secrets at startup, and the saved keyring.
+    fn resume(&self, me: PublicKey, dir: Option<&DataDir>) -> (Secrets, KeptKeyring) {
+        let kept = dir.map(DataDir::load_keyring).unwrap_or_default();
+        let used = dir.and_then(|dir| last_network(dir.path()).ok()??.network().ok());
+        let earlier =
+            Earlier { keyring: kept.keyring.clone(), history: kept.history.clone(), used };
+        // The signer was validated when the keyring was adopted.
+        (Secrets::new(me, self.wanted(), BTreeSet::new(), earlier), kept)
+    }
+}
+
+/// A node that is in one network per accepted secret.
+#[derive(Debug)]
+pub struct Rotation {
+    host: Arc<Host>,
+    /// The network in which the node started.
+    first: Network,
+    networks: watch::Receiver<Networks>,
+    live: Arc<Settings>,
+    handle: SecretsHandle,
+    view: watch::Receiver<Arc<View>>,
+    /// Subscriptions to the merged events of all networks.
+    requests: mpsc::Sender<Request>,
+    subscriptions: mpsc::Sender<Subscribe>,
+    task: AbortOnDropHandle<()>,
+    merger: AbortOnDropHandle<()>,
+}
+
+#[expect(missing_docs, reason = "undocumented methods match those of `Discovery`")]
+impl Rotation {
+    /// Starts a node in the networks that `settings` and the data directory name. The network of
+    /// `config` is ignored.
+    pub async fn start(
+        endpoint: Endpoint,
+        config: NodeConfig,
+        tags: Tags,
+        settings: SecretSettings,
+        hosts: HostConfig,
+    ) -> Result<Self, NodeError> {
+        let dir = config.data_dir.as_deref();
+        let own_key = dir.and_then(|dir| dir.make_operator_key().ok());
+        let (mut secrets, kept) = settings.resume(endpoint.id(), dir);
+        // Operators of another network are not trusted in this one. Their file stays, in case the
+        // settings are a mistake.
+        let is_same = kept.network.is_none_or(|network| secrets.knows(network));
+        let kept_trust = if is_same { kept.trusted } else { BTreeSet::new() };
+        let is_step = is_same || !settings.accepted.is_empty();
+        if let Some(dir) = dir.filter(|_| is_step && settings.network.is_private())
+            && *secrets.history() != kept.history
+            && let Err(error) = dir.save_keyring(&task::kept(&secrets, &kept_trust))
+        {
+            warn!(%error, "cannot save which secrets were replaced");
+        }
+        secrets.trust(task::trusted(&settings, &kept_trust, own_key.as_ref()));
+        let live = Settings::new(config, hosts, tags);
+        let (notes, noted) = mpsc::channel(MAX_NOTES);
+        let first = live.start_first(endpoint, &secrets, notes.clone()).await?;
+        let host = first.host.clone();
+        let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
+        let (networks_sender, networks) = watch::channel(vec![Arc::new(first)]);
+        let (merger, view) = Merger::new(host.clock, networks.clone());
+        let (subscriptions, subscription_queue) = mpsc::channel(MAX_REQUESTS);
+        let (changes, change_queue) = mpsc::channel(MAX_REQUESTS);
+        let handle = SecretsHandle::new(secrets, view.clone(), changes);
+        host.networks.set_secrets(handle.clone());
+        let live = Arc::new(live);
+        let task = RotationTask::new(task::Parts {
+            host: host.clone(),
+            live: live.clone(),
+            handle: handle.clone(),
+            networks: networks_sender,
+            notes,
+            own_key,
+            settings,
+            kept_trust,
+        });
+        let first = networks.borrow()[0].network().clone();
+        let merger = tokio::spawn(merger.run(subscription_queue));
+        let task = tokio::spawn(task.run(request_queue, change_queue, noted));
+        Ok(Self {
+            first,
+            host,
+            networks,
+            live,
+            handle,
+            view,
+            requests,
+            subscriptions,
+            task: AbortOnDropHandle::new(task),
+            merger: AbortOnDropHandle::new(merger),
+        })
+    }
+
+    /// Returns the network of the secret in use, followed by those of the accepted secrets.
+    pub fn networks(&self) -> Vec<Network> {
+        self.networks.borrow().iter().map(|it| it.network().clone()).collect()
+    }
+
+    /// Subscribes to changes of [`Self::networks`].
+    pub fn watch_networks(&self) -> NetworkChanges {
+        let seen = self.networks().iter().map(Network::tag).collect();
+        NetworkChanges { networks: self.networks.clone(), seen }
+    }
+
+    /// Returns the network in which the node started.
+    pub fn first_network(&self) -> &Network {
+        &self.first
+    }
+
+    /// Applies reloaded settings.
+    pub async fn set_secrets(&self, settings: SecretSettings) {
+        let (done, is_done) = oneshot::channel();
+        let _ = self.requests.send(Request::Configure(settings.into(), done)).await;
+        let _ = is_done.await;
+    }
+
+    /// Returns whether the secret of `network` is or was accepted.
+    pub fn knows(&self, network: &Network) -> bool {
+        self.handle.lock().knows(network.tag())
+    }
+
+    /// Returns whether the configured secret was replaced.
+    pub fn is_configured_replaced(&self) -> bool {
+        self.handle.lock().is_configured_replaced()
+    }
+
+    fn all(&self) -> Networks {
+        self.networks.borrow().clone()
+    }
+
+    fn current(&self) -> Arc<Instance> {
+        self.networks.borrow()[0].clone()
+    }
+
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.host.endpoint
+    }
+
+    /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.
+    pub fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
+        self.host.serve_alone(has_hooks)
+    }
+
+    /// Returns the merged view of all networks.
+    pub fn view(&self) -> Arc<View> {
+        self.view.borrow().clone()
+    }
+
+    /// Returns a receiver of merged views.
+    pub fn watch(&self) -> watch::Receiver<Arc<View>> {
+        self.view.clone()
+    }
+
+    pub fn events(&self) -> PeerEvents {
+        PeerEvents::new(self.subscriptions.clone())
+    }
+
+    pub fn entries(&self) -> Vec<PeerEntry<SignedAnnouncement>> {
+        self.view().to_wire(self.host.clock.now().mono).collect()
+    }
+
+    pub fn gone(&self) -> impl Iterator<Item = Peer> + use<> {
+        let now = self.host.clock.now();
+        self.view().gone().into_iter().map(move |peer| peer.shown(now))
+    }
+
+    pub async fn forget(&self, peer: PublicKey) -> bool {
+        let mut was_known = false;
+        for network in self.all() {
+            was_known |= network.forget(peer).await;
+        }
+        was_known
+    }
+
+    pub async fn joined(&self, within: Duration) -> Result<(), NobodyMet> {
+        instance::joined(self.watch(), within).await
+    }
+
+    pub fn ticket(&self) -> Ticket {
+        self.current().ticket()
+    }
+
+    pub async fn set_name(&self, name: Option<String>) -> Result<(), NodeError> {
+        name.as_deref().map_or(Ok(()), check_name).map_err(NodeError::Name)?;
+        self.live.set(Change::Name(name), &self.networks).await;
+        Ok(())
+    }
+
+    pub async fn set_tags(&self, tags: Tags) {
+        self.live.set(Change::Tags(tags), &self.networks).await;
+    }
+
+    pub async fn set_blob_count(&self, count: u64) {
+        for network in self.all() {
+            network.send(Command::SetBlobCount(count)).await;
+        }
+    }
+
+    pub async fn set_access(&self, list: AccessList) {
+        self.live.set(Change::Access(list), &self.networks).await;
+    }
+
+    pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
+        self.live.set(Change::Bootstrap(peers), &self.networks).await;
+    }
+
+    pub async fn set_seeds(&self, seeds: Vec<Seed>) {
+        self.live.set(Change::Seeds(seeds), &self.networks).await;
+    }
+
+    pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
+        self.live.set(Change::Relays(relays), &self.networks).await;
+    }
+
+    pub async fn remember_gone(&self, time: Duration) {
+        self.live.set(Change::RememberGone(time), &self.networks).await;
+    }
+
+    pub fn note_reload(&self, end: ReloadEnd) {
+        self.all().iter().for_each(|network| network.note_reload(end));
+    }
+
+    /// Returns a read-only handle that may outlive this one.
+    pub fn reader(&self) -> Reader {
+        Reader(ReadFrom::Node { networks: self.networks.clone(), view: self.view.clone() })
+    }
+
+    /// Returns whether the actors of all networks respond. Cancel safe.
+    pub async fn turn(&self) -> bool {
+        self.reader().turn().await
+    }
+
+    /// Broadcasts a leave in all networks.
+    pub async fn say_goodbye(&self) {
+        let all = self.all();
+        join_all(all.iter().map(|network| network.leave())).await;
+    }
+
+    /// Stops the tasks and releases the data directory.
+    pub async fn close(self) {
+        let _ = self.requests.send(Request::Stop).await;
+        let _ = self.task.await;
+        self.merger.abort();
+        let _ = self.merger.await;
+        #[cfg(feature = "blobs")]
+        self.host.close_blobs().await;
+    }
+}
+
+/// A subscription to changes of a node's networks.
+#[derive(Debug)]
+pub struct NetworkChanges {
+    networks: watch::Receiver<Networks>,
+    seen: Vec<NetworkTag>,
+}
+
+impl NetworkChanges {
+    /// Waits for a change and returns the networks, the one in use first, or `None` once the node
+    /// has stopped. Cancel safe.
+    pub async fn next(&mut self) -> Option<Vec<Network>> {
+        let tags = |networks: &Networks| -> Vec<_> {
+            networks.iter().map(|it| it.network().tag()).collect()
+        };
+        let seen = &self.seen;
+        let changed = self.networks.wait_for(|now| tags(now) != *seen).await.ok()?.clone();
+        self.seen = tags(&changed);
+        Some(changed.iter().map(|it| it.network().clone()).collect())
+    }
+}
+
+/// A read-only handle to a node's state in all its networks.
+#[derive(Debug, Clone)]
+pub struct Reader(ReadFrom);
+
+#[derive(Debug, Clone)]
+enum ReadFrom {
+    Node {
+        networks: watch::Receiver<Networks>,
+        view: watch::Receiver<Arc<View>>,
+    },
+    /// A fixed table, for tests.
+    #[cfg(feature = "test-util")]
+    Table(Arc<Answerer>),
+}
+
+impl Reader {
+    /// Returns a reader of a fixed table.
+    #[cfg(feature = "test-util")]
+    pub fn of_table(answerer: Answerer) -> Self {
+        Self(ReadFrom::Table(answerer.into()))
+    }
+
+    /// Returns the service state of the network in use, with the merged view.
+    pub fn answerer(&self) -> Arc<Answerer> {
+        match &self.0 {
+            ReadFrom::Node { networks, view } => {
+                let current = networks.borrow()[0].answerer.clone();
+                Arc::new(Answerer { view: view.clone(), ..(*current).clone() })
+            }
+            #[cfg(feature = "test-util")]
+            ReadFrom::Table(answerer) => answerer.clone(),
+        }
+    }
+
+    /// Returns whether the actors of all networks respond. Cancel safe.
+    pub async fn turn(&self) -> bool {
+        let all = match &self.0 {
+            ReadFrom::Node { networks, .. } => networks.borrow().clone(),
+            #[cfg(feature = "test-util")]
+            ReadFrom::Table(_) => return false,
+        };
+        join_all(all.iter().map(|it| it.is_responsive()))
+            .await
+            .into_iter()
+            .all(|has_turned| has_turned)
+    }
+}
