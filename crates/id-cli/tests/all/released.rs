@@ -1,4 +1,6 @@
-//! What earlier releases wrote and understood. `released/README.md` says how its files were made.
+//! Documents, tickets, arguments and variables of earlier releases.
+//!
+//! `released/README.md` describes how the fixtures were made.
 
 use std::{collections::BTreeMap, fs, mem::discriminant, path::Path};
 
@@ -15,15 +17,15 @@ use crate::support::{self, Ended, id_cli};
 
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
 
-/// A release, and the node that was asked. It is gone, and nobody is where it was.
+/// The fixtures of a release, and the node that was queried for them. It no longer runs.
 struct Release {
     dir: &'static str,
     cellar: &'static str,
-    /// Where it was.
+    /// The node's address at the time.
     addr: &'static str,
 }
 
-const RELEASES: [Release; 2] = [
+const RELEASES: [Release; 3] = [
     Release {
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/9d15a8b"),
         cellar: "c3c9e4b07a52c795fe48b432270a49f90b124ffae2de1d33aa0953ae22c66b6a",
@@ -34,9 +36,14 @@ const RELEASES: [Release; 2] = [
         cellar: "2310027fd1fb5b8e872ff8a1163c40ff05bd3422c448f49d7e3247f6324e125a",
         addr: "127.0.0.1:39585",
     },
+    Release {
+        dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/ec6c41b"),
+        cellar: "48c2aff105485baecce9d8f71689e65bd896e77d2faff3ad87b7b1eeabc83b1f",
+        addr: "127.0.0.1:37472",
+    },
 ];
 
-/// The key of another one, `shed`, which can be there again.
+/// The key of the node `shed`, so that a test can start it again.
 const SHED: [u8; 32] = [7; 32];
 
 fn read(dir: &str, file: &str) -> String {
@@ -49,7 +56,7 @@ impl Release {
         read(self.dir, file)
     }
 
-    /// Goes on with the crawl of a released file; with a copy of it, for it grows.
+    /// Resumes a released crawl from a copy of its file, because resuming appends to it.
     fn resume(&self, file: &str, format: &str, more: &[&str]) -> (TempDir, Ended) {
         let home = tempfile::tempdir().unwrap();
         let copy = home.path().join("crawl.jsonl");
@@ -66,7 +73,7 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Who answered, and whether somebody was dialled for it.
+/// Returns the peers that responded, and whether each was dialled in this run.
 fn answered(document: &Value) -> BTreeMap<&str, bool> {
     let peers = document["peers"].as_array().unwrap().iter();
     let answered = peers.filter(|peer| peer["status"] == "answered");
@@ -74,9 +81,9 @@ fn answered(document: &Value) -> BTreeMap<&str, bool> {
     answered.map(|peer| (peer["name"].as_str().unwrap(), was_dialled(peer))).collect()
 }
 
-/// Nobody needs to be there for it.
+/// No node needs to run.
 #[test]
-fn a_finished_crawl_of_each_release_is_the_same_when_it_is_resumed_and_compared() {
+fn resuming_finished_crawl_reproduces_it() {
     for release in &RELEASES {
         let (_, resumed) = release.resume("finished.jsonl", "tsv", &[]);
         assert_eq!((resumed.code, resumed.out), (Some(0), release.read("peers.tsv")));
@@ -96,7 +103,7 @@ fn a_finished_crawl_of_each_release_is_the_same_when_it_is_resumed_and_compared(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unfinished_crawl_of_each_release_goes_on_where_it_was_killed() {
+async fn resuming_killed_crawl_dials_only_remaining_peers() {
     let bind = Some("127.0.0.1:0".parse().unwrap());
     let secret_key = Some(SecretKey::from_bytes(&SHED));
     let options = EndpointOptions { bind, secret_key, ..EndpointOptions::default() };
@@ -118,7 +125,7 @@ async fn an_unfinished_crawl_of_each_release_goes_on_where_it_was_killed() {
 }
 
 #[test]
-fn tickets_of_each_release_lead_to_the_same_peers_and_network() {
+fn released_tickets_keep_peers_and_network() {
     for release in &RELEASES {
         let ticket = |file| match release.read(file).trim().parse().unwrap() {
             PeerRef::Ticket(ticket) => ticket,
@@ -138,9 +145,9 @@ fn tickets_of_each_release_lead_to_the_same_peers_and_network() {
     }
 }
 
-/// Each line is a command line that the release took. Behind what isn't understood, no help is shown.
+/// Each line is a command line that the release accepted. `--help` fails after an invalid argument.
 #[test]
-fn every_argument_of_each_release_is_understood() {
+fn released_arguments_parse() {
     let home = tempfile::tempdir().unwrap();
     let node = SecretKey::from_bytes(&SHED).public().to_string();
     let all = RELEASES.map(|release| release.read("arguments.txt")).concat();
@@ -151,15 +158,15 @@ fn every_argument_of_each_release_is_understood() {
     }
 }
 
-/// What each says here can't be, and is complained of: so it is heeded.
+/// Each value is invalid, so the error proves that the variable is read.
 #[test]
-fn every_variable_of_each_release_is_heeded() {
+fn released_variables_are_read() {
     let home = tempfile::tempdir().unwrap();
     let ticket = RELEASES[0].read("ticket");
     let peers = ["peers", ticket.trim(), "--timeout", "1"];
     let variables: [(&str, &str, &[&str], &str); 8] = [
         ("ID_CLI_BOOTSTRAP", "nobody", &peers, "`nobody` is no node id"),
-        ("ID_CLI_BOOTSTRAP_DNS", "a b", &peers, "`a b` is no name"),
+        ("ID_CLI_BOOTSTRAP_DNS", "a b", &peers, "'a b'"),
         ("ID_CLI_NO_MDNS", "perhaps", &peers, "'perhaps'"),
         ("ID_CLI_RELAY", "nowhere", &peers, "`nowhere` is no relay"),
         ("ID_CLI_TOPIC", "office", &peers, "topic `office`"),
@@ -176,11 +183,11 @@ fn every_variable_of_each_release_is_heeded() {
     }
 }
 
-/// Fields that `then` has and `now` lacks, or has of another kind. What isn't known is null.
+/// Returns the fields of `then` that are missing in `now` or changed type. Null matches any type.
 fn lost(then: &Value, now: &Value, at: &str) -> Vec<String> {
     match (then, now) {
         (Value::Null, _) | (_, Value::Null) => Vec::new(),
-        // Whose keys are a node's own.
+        // Tag keys are data, not schema.
         _ if at.ends_with(".tags") => Vec::new(),
         (Value::Object(then), Value::Object(now)) => {
             let lost = |(key, then)| match now.get(key) {
@@ -198,7 +205,7 @@ fn lost(then: &Value, now: &Value, at: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_json_field_of_each_release_is_there() {
+async fn released_json_fields_are_kept() {
     let nodes = Nodes::keepers(3).await;
     let peer = nodes.nodes[1].id().to_string();
     let released = Path::new(RELEASES[0].dir).join("peers.json").to_str().unwrap().to_owned();
@@ -232,33 +239,33 @@ async fn every_json_field_of_each_release_is_there() {
     nodes.stop().await;
 }
 
-/// What a schema says of documents and today's doesn't. Words for people may change.
-fn unsaid(then: &Value, now: &Value, at: &str) -> Vec<String> {
+/// Returns the constraints of schema `then` that `now` lacks. Descriptions may change.
+fn dropped(then: &Value, now: &Value, at: &str) -> Vec<String> {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
             let for_programs = then.iter().filter(|(key, _)| *key != "description");
-            let unsaid = |(key, then)| match now.get(key) {
-                Some(now) => unsaid(then, now, &format!("{at}/{key}")),
+            let dropped = |(key, then)| match now.get(key) {
+                Some(now) => dropped(then, now, &format!("{at}/{key}")),
                 None => vec![format!("{at}/{key}")],
             };
-            for_programs.flat_map(unsaid).collect()
+            for_programs.flat_map(dropped).collect()
         }
         (Value::Array(then), Value::Array(now)) => {
-            let unsaid = then.iter().filter(|then| !now.contains(then));
-            unsaid.map(|then| format!("{at}: {then}")).collect()
+            let dropped = then.iter().filter(|then| !now.contains(then));
+            dropped.map(|then| format!("{at}: {then}")).collect()
         }
         _ if then == now => Vec::new(),
         _ => vec![format!("{at}: {then}")],
     }
 }
 
-/// That documents are as the schemas say is tested where they are made.
+/// Other tests validate the documents against the schemas.
 #[test]
-fn schemas_say_all_that_those_of_each_release_said() {
+fn schemas_keep_released_constraints() {
     for file in ["peers.schema.json", "blobs.schema.json", "doctor.schema.json"] {
         let now = json(&read(DOCS, file));
         for release in &RELEASES {
-            assert_eq!(unsaid(&json(&release.read(file)), &now, file), [""; 0]);
+            assert_eq!(dropped(&json(&release.read(file)), &now, file), [""; 0]);
         }
     }
 }

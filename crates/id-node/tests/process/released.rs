@@ -1,41 +1,47 @@
-//! What earlier releases left and understood. `tests/released/README.md` says how its files were made.
+//! Data directories, arguments, settings and metrics of earlier releases.
+//!
+//! `tests/released/README.md` describes how the fixtures were made.
 
 use std::{
     fs,
-    io::{Read, Write},
+    io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     os::unix::fs::PermissionsExt,
     path::Path,
+    time::{Duration, SystemTime},
 };
 
 use futures::TryStreamExt;
-use id_node::{data_dir::DataDir, id_client::id_proto::Network};
+use id_node::{
+    data_dir::{self, DataDir},
+    id_client::id_proto::{Network, iroh_base::PublicKey},
+};
 use iroh_blobs::{Hash, store::mem::MemStore};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::lab::{asking_in, at, ephemeral, id_node};
+use crate::lab::{Running, asking_in, at, ephemeral, id_node};
 
-/// A release, and what its node left.
+/// The fixtures of a release.
 struct Release {
-    /// Its directory. It is relative, as some settings name files in it: tests run in the package's directory.
+    /// Their directory, relative to the package, where tests run.
     dir: &'static str,
     network: fn() -> Network,
-    /// The node whose data directory it is.
+    /// The id of the node that wrote the data directory.
     cellar: &'static str,
     /// The last sequence number that it may have used.
     seq: u64,
-    /// Whom it remembers.
-    peers: [&'static str; 2],
+    /// The ids in its `peers` file, sorted.
+    peers: &'static [&'static str],
 }
 
-const RELEASES: [Release; 2] = [
+const RELEASES: [Release; 3] = [
     Release {
         dir: "tests/released/9d15a8b",
         network: Network::public,
         cellar: "c3c9e4b07a52c795fe48b432270a49f90b124ffae2de1d33aa0953ae22c66b6a",
         seq: 1797565852521,
-        peers: [
+        peers: &[
             "b91321ef4f7826d1916b680460e0c8a8d5699d4155d9fde89d6ed54d9a51e3f1",
             "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c",
         ],
@@ -45,12 +51,24 @@ const RELEASES: [Release; 2] = [
         network: || Network::derive("office", "released").unwrap(),
         cellar: "576993fa9b2e1302da3686b6ea9db42971d93bff42fb5e45880ad25971860042",
         seq: 1797920992299,
-        peers: [
+        peers: &[
             "1d8d3132ff457560e7ae6ae87dd62211e84b2b31d178189ec9d9936a81c7a381",
             "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c",
         ],
     },
+    EC6C41B,
 ];
+
+const EC6C41B: Release = Release {
+    dir: "tests/released/ec6c41b",
+    network: || Network::derive("office", "rotated").unwrap(),
+    cellar: "bb496d22dd9dd8af607030a91d76d79f7019702846a1d2f3df59547679c443bd",
+    seq: 1798224144953,
+    peers: &[
+        "281cc9aee9d422a150592ac402038ae550bcf5642d940dc2c2af177b5be915b3",
+        "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c",
+    ],
+};
 
 impl Release {
     fn read(&self, file: &str) -> String {
@@ -91,15 +109,15 @@ fn files(dir: &Path) -> Vec<String> {
     names
 }
 
-/// The first release's node was stopped, the other one killed. Both find their network without a flag.
+/// The node of a7b9fe7 was killed, the others were stopped. None needs a flag to find its network.
 #[tokio::test]
-async fn a_data_directory_of_each_release_opens_whole() {
+async fn released_data_directories_open_without_loss() {
     for release in &RELEASES {
-        opens_whole(release).await;
+        check_data_dir(release).await;
     }
 }
 
-async fn opens_whole(release: &Release) {
+async fn check_data_dir(release: &Release) {
     let home = release.data_dir();
     let before = DataDir::open(home.path()).unwrap();
     assert_eq!(before.seq_floor(), release.seq);
@@ -110,7 +128,7 @@ async fn opens_whole(release: &Release) {
         let node = at(home.path()).start().await;
         assert_eq!(node.id().to_string(), release.cellar);
         let about = asking.whoami(node.addr()).await.unwrap().about.unwrap();
-        assert!(about.announcement.seq > release.seq, "else others refuse what it says");
+        assert!(about.announcement.seq > release.seq, "peers would reject its announcements");
 
         let numbers: String = (1..=8000).map(|n| format!("{n}\n")).collect();
         let held = [
@@ -133,7 +151,7 @@ async fn opens_whole(release: &Release) {
     })
     .await;
 
-    // Nobody whom it remembers was there, and it remembers them all the same. Nothing was set aside.
+    // The stored peers were unreachable, but are kept. No file was set aside.
     assert_eq!(remembered(&DataDir::open(home.path()).unwrap()), release.peers);
     let mut expected = vec![
         "blobs",
@@ -152,9 +170,52 @@ async fn opens_whole(release: &Release) {
     assert_eq!(files(home.path()), expected);
 }
 
-/// Each line is a command line that the release took. Behind what isn't understood, no help is shown.
+/// The settings still name the secret that the keyring has replaced.
 #[tokio::test]
-async fn every_argument_of_each_release_is_understood() {
+async fn released_keyring_overrides_replaced_secret() {
+    const LAPTOP: &str = "1da32ec55b827236611a2f8c835f529efdaeeaf21313f3d11f00c2c8a23b7774";
+    let home = EC6C41B.data_dir();
+    let keyring = data_dir::keyring(home.path()).unwrap().unwrap();
+    assert_eq!(keyring.used(), Some("rotated"));
+    assert_eq!(keyring.excluded, [LAPTOP.parse::<PublicKey>().unwrap()].into());
+
+    let node = at(home.path()).args(["--topic", "office", "--topic-secret", "released"]);
+    let node = node.start().await;
+    let secrets = [("rotated", true), ("released", false)];
+    for (secret, is_member) in secrets {
+        asking_in(Network::derive("office", secret).unwrap(), async |asking| {
+            let about = asking.whoami(node.addr()).await.unwrap().about;
+            assert_eq!(about.is_some(), is_member, "{secret}");
+        })
+        .await;
+    }
+    node.terminate().await.assert_code(0);
+    assert_eq!(data_dir::keyring(home.path()).unwrap().unwrap().bytes(), keyring.bytes());
+}
+
+#[tokio::test]
+async fn released_known_file_restores_gone_peers() {
+    let home = EC6C41B.data_dir();
+    let node = at(home.path()).args(["--remember-gone", "65535"]).start().await;
+    let mut response = String::new();
+    get(&node, "/peers.json").read_to_string(&mut response).unwrap();
+    let document: Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
+    let barn = document["gone"].as_array().unwrap().iter().find(|peer| peer["name"] == "barn");
+
+    // The longest retention is seven years. After that, the peer must be forgotten.
+    let left_at = SystemTime::UNIX_EPOCH + Duration::from_secs(1798224097);
+    let is_retained = SystemTime::now() < left_at + Duration::from_secs(65535 * 3600);
+    assert_eq!(
+        barn.and_then(|it| it["state"].as_str()),
+        is_retained.then_some("left"),
+        "{document}"
+    );
+    node.terminate().await.assert_code(0);
+}
+
+/// Each line is a command line that the release accepted. `--help` fails after an invalid argument.
+#[tokio::test]
+async fn released_arguments_parse() {
     let all = RELEASES.map(|release| release.read("arguments.txt")).concat();
     for line in all.lines() {
         let node = line.split(' ').fold(id_node(), |node, word| node.arg(word));
@@ -163,10 +224,10 @@ async fn every_argument_of_each_release_is_understood() {
     }
 }
 
-/// Each line is a key, how a flag or a variable says its value, how the file does, and what is in force then; and what if the file says it, if that is
-/// shown in another way.
+/// The columns are the key, its value as a flag or variable, its value in TOML, the value that is
+/// shown, and optionally a different shown value for TOML.
 #[tokio::test]
-async fn every_setting_of_each_release_means_the_same_as_flag_as_variable_and_in_the_file() {
+async fn released_settings_work_as_flag_variable_and_file() {
     let home = tempfile::tempdir().unwrap();
     let config = home.path().join("id-node.toml");
     let all = RELEASES.map(|release| release.read("settings.tsv")).concat();
@@ -175,7 +236,14 @@ async fn every_setting_of_each_release_means_the_same_as_flag_as_variable_and_in
         let [key, text, toml, in_force, in_file @ ..] = &columns[..] else { panic!("{line}") };
         fs::write(&config, format!("{key} = {toml}\n")).unwrap();
         let variable = format!("ID_NODE_{}", key.to_uppercase().replace('-', "_"));
-        let somewhere = || id_node().env("HOME", home.path().to_str().unwrap());
+        let somewhere = || {
+            let node = id_node().env("HOME", home.path().to_str().unwrap());
+            match *key {
+                // Only a private network accepts a second secret.
+                "accept-secret-file" => node.env("ID_NODE_TOPIC_SECRET", "hunter2"),
+                _ => node,
+            }
+        };
         let ways = [
             ("flag", somewhere().arg(&format!("--{key}={text}"))),
             ("variable", somewhere().env(&variable, text)),
@@ -197,26 +265,29 @@ async fn every_setting_of_each_release_means_the_same_as_flag_as_variable_and_in
     }
 }
 
-fn get(host: &str, path: &str) -> String {
+/// Sends a request in HTTP/1.0, so that the response is not chunked.
+fn get(node: &Running, path: &str) -> BufReader<TcpStream> {
+    let host = node.said("http").strip_prefix("http://").unwrap().strip_suffix("/peers").unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    write!(stream, "GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n").unwrap();
+    BufReader::new(stream)
 }
 
 #[tokio::test]
-async fn every_route_and_metric_of_each_release_is_served() {
-    let node = ephemeral().start().await;
-    let http = node.said("http").to_owned();
-    let host = http.strip_prefix("http://").unwrap().strip_suffix("/peers").unwrap();
-    for path in ["/peers", "/peers.json", "/peers.svg", "/livez", "/readyz?min_peers=0", "/metrics"]
-    {
-        let answer = get(host, path);
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{path}: {answer}");
+async fn released_routes_and_metrics_are_served() {
+    // Only a private network serves `/targets`.
+    let node = ephemeral().args(["--topic", "office", "--topic-secret", "released"]).start().await;
+    let routes =
+        "/peers /peers.json /peers.svg /livez /readyz?min_peers=0 /metrics /events /targets";
+    for path in routes.split(' ') {
+        let status = get(&node, path).lines().next().unwrap().unwrap();
+        assert!(status.ends_with(" 200 OK"), "{path}: {status}");
     }
-    let metrics = get(host, "/metrics");
+    let mut metrics = String::new();
+    get(&node, "/metrics").read_to_string(&mut metrics).unwrap();
     for sample in RELEASES.map(|release| release.read("metrics.txt")).concat().lines() {
+        // The value of the label `version` changes with each release.
+        let sample = sample.trim_end_matches("0.1.0\"}");
         assert!(metrics.lines().any(|line| line.starts_with(sample)), "{sample}: {metrics}");
     }
     node.terminate().await.assert_code(0);
