@@ -40,8 +40,6 @@ jobs:
       - name: Install the prerequisites of .ci/run
         run: |
           git config --system --add safe.directory '*'
-          apt-get update
-          apt-get install --yes --no-install-recommends python3-pip
           GOBIN=/usr/local/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
       - run: bash .ci/run
 
