@@ -14,6 +14,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use id_harness::{Program, Watchdog};
 
+pub(crate) use self::readme::check_pipe;
 use crate::project::{Project, capture, pass};
 
 /// What such a program needs of ours, each behind what it needs itself.

@@ -7,7 +7,7 @@ use std::{
     process::Stdio,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use id_harness::{Program, Watchdog};
 
 use super::compile;
@@ -24,8 +24,7 @@ const PIPE: &str = "crates/id-discovery/examples/pipe.rs";
 pub(super) fn check(project: &Project, dir: &Path) -> Result<()> {
     let program = build(project, dir)?;
     if let Some(obstacle) = no_loopback() {
-        println!("SKIPPED running README's program: {obstacle}");
-        return Ok(());
+        bail!("cannot run the README's program: {obstacle}");
     }
     let scratch = tempfile::tempdir()?;
     let watchdog = Watchdog::start(scratch.path())?;
@@ -38,9 +37,16 @@ pub(super) fn check(project: &Project, dir: &Path) -> Result<()> {
         ensure!(program.ended()?.success(), "README's program fails");
     }
     println!("README's program finds another one");
+    check_pipe(&program.with_file_name("pipe"))
+}
 
+/// Runs both ends of the `pipe` example in a network namespace, and sends a line each way.
+pub(crate) fn check_pipe(program: &Path) -> Result<()> {
+    let scratch = tempfile::tempdir()?;
+    let watchdog = Watchdog::start(scratch.path())?;
+    let loopback = Loopback::new(&watchdog)?;
     let pipe = |role| {
-        let mut pipe = loopback.command(&program.with_file_name("pipe"));
+        let mut pipe = loopback.command(program);
         Program::start(&watchdog, pipe.args([role, "cellar"]).stdin(Stdio::piped()))
     };
     let mut ends = [pipe("listen")?, pipe("connect")?];

@@ -92,7 +92,8 @@ impl Package {
         let (loopback, programs) = (Loopback::new(&watchdog)?, programs.to_owned());
         let stage = Stage { loopback, watchdog, package: self, programs };
         stage.chat()?;
-        stage.count_primes()
+        stage.count_primes()?;
+        stage.stream()
     }
 
     /// Returns a command that runs one of the examples.
@@ -108,7 +109,7 @@ impl Package {
     }
 }
 
-/// A machine without a network, where programs in Python and Rust run.
+/// A network namespace in which Python and Rust examples run.
 struct Stage {
     // Dropped in this order.
     loopback: Loopback,
@@ -132,7 +133,7 @@ impl Stage {
         Program::start(&self.watchdog, command.stdin(Stdio::piped()).stderr(Stdio::piped()))
     }
 
-    /// One in each language: they find each other, talk, and the one in Python knows soon that the other has crashed.
+    /// Runs a chat between Python and Rust, then kills the Rust side and waits for `LOST`.
     fn chat(&self) -> Result<()> {
         let (mut ash, mut birch) =
             (self.rust("chat", &["ash"])?, self.python("chat.py", &["birch"])?);
@@ -156,7 +157,15 @@ impl Stage {
         Ok(())
     }
 
-    /// Bosses of both languages have workers of both, one of whom is killed.
+    /// Starts a transfer between two Python processes, and waits for its end.
+    fn stream(&self) -> Result<()> {
+        let receiver = self.python("stream.py", &["receive"])?;
+        let _sender = self.python("stream.py", &["send", &receiver.value("ticket")?])?;
+        println!("{}", receiver.hear(&["received: 1073741824 bytes"])?);
+        Ok(())
+    }
+
+    /// Runs clients and workers in both languages, and kills one worker.
     fn count_primes(&self) -> Result<()> {
         let workers = [self.rust("jobs", &["work"])?, self.python("jobs.py", &["work"])?];
         let mut victim = self.python("jobs.py", &["work"])?;

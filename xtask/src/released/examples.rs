@@ -13,8 +13,9 @@ use serde_json::Value;
 
 use super::release::Release;
 use crate::{
-    examples,
+    examples, outside,
     project::{Binaries, Project, capture, pass},
+    swarm::no_loopback,
 };
 
 /// Packages and their examples. Benchmarks that need id-node's `test-util` feature are left out.
@@ -32,7 +33,8 @@ const EXAMPLES: [(&str, &str); 11] = [
     ("id-ffi", "stream"),
 ];
 
-/// Compiles the release's examples, and runs those for id-client and id-node, and its scripts.
+/// Compiles the release's examples, and runs them and its scripts, except for benchmarks and
+/// the examples that the Python check runs.
 ///
 /// Returns a directory with today's programs and the compiled `examples`.
 pub(super) fn run(
@@ -55,6 +57,10 @@ pub(super) fn run(
         symlink(program, programs.join(program.file_name().context("program has no name")?))?;
     }
     examples::check(&release.scripts(), &programs)?;
+    // Without a namespace, the Python check reports that these examples did not run.
+    if examples.join("pipe").exists() && no_loopback().is_none() {
+        outside::check_pipe(&examples.join("pipe"))?;
+    }
     println!("  the examples of {} work with today's libraries and programs", release.name);
     Ok(programs)
 }

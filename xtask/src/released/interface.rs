@@ -1,6 +1,6 @@
 //! Checks that the libraries keep every released public item.
 //!
-//! cargo-semver-checks compares signatures, but treats a hidden item as removed. Released items
+//! cargo-semver-checks compares the items, but treats a hidden one as removed. Released items
 //! that the documentation omits are therefore marked `cfg_attr(not(semver_check), doc(hidden))`,
 //! and today's rustdoc JSON is built with that cfg. In addition, rustc imports every released path
 //! from the ordinary build, which also covers re-exports of other crates.

@@ -30,7 +30,7 @@ pub(super) fn check(
     let script = project.root.join("xtask/src/released/python_api.py");
     pass(&mut package.python([script, release.package("id-ffi")]))?;
     if no_loopback().is_some() {
-        return Ok(Some("no network namespace for the released Python examples (unshare -rn)"));
+        return Ok(Some("no network namespace for the released examples (unshare -rn)"));
     }
     package.run_examples(&programs.join("examples"))?;
     println!("  the Python API, tests and examples of {} work with today's package", release.name);
