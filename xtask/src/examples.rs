@@ -182,7 +182,7 @@ impl Readers<'_> {
         command.env("ID_CLI_DATA_DIR", swarm.dir().join("ash")).env("ID_CLI_RELAY", "disabled");
         let mut alarm = swarm.run(command.env("EVERY", "0.2").stderr(Stdio::piped()))?;
         // What it knows at its first look is no news.
-        alarm.hear_log(&["what changes is printed"])?;
+        alarm.hear_log(&["watching for changes"])?;
         let gone = swarm.stop_one(last)?;
         alarm.hear(&["gone: ", &gone.name])?;
         alarm.signal(Signal::SIGTERM)?;

@@ -10,7 +10,6 @@ mod dispatch;
 mod handlers;
 mod keyrings;
 #[cfg(any(test, feature = "test-util"))]
-#[path = "rpc/synthetic.rs"]
 pub(crate) mod made_up;
 #[cfg(feature = "blobs")]
 mod names;

@@ -155,7 +155,7 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn new(seed: u64) -> Self {
-        membership::memo::turn_on();
+        membership::decode_cache::turn_on();
         Self {
             rng: StdRng::seed_from_u64(seed),
             now: Duration::ZERO,

@@ -259,13 +259,13 @@ mod tests {
     #[test]
     fn errors_name_line_and_key() {
         assert!(error("name = \"n\"\n\nnmae = 1").starts_with("line 3: unknown field `nmae`"));
-        let expected = "line 2: announce-addrs: `most`: auto, all, relay or none is expected";
+        let expected = "line 2: announce-addrs: invalid address policy \"most\": expected auto, all, relay or none";
         assert_eq!(error("name = \"n\"\nannounce-addrs = \"most\""), expected);
         assert!(error("[tag]\nrole = \"db\"\nport = [1]").starts_with("line 3: tag.port: "));
         assert!(error("bind = \"nowhere\"").starts_with("line 1: bind: "), "{}", error("bind = 1"));
         assert!(error("log-format = \"xml\"").contains("log-format: invalid log format"));
         assert!(
-            error("name = \"n\"\ntopic =\u{a0}\"t\"").starts_with("line 2: there is a no-break")
+            error("name = \"n\"\ntopic =\u{a0}\"t\"").starts_with("line 2: contains a no-break")
         );
     }
 

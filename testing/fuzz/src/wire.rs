@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use id_proto::{
     About, BlobKey, BlobName, DecodeError, DiscoverReport, DiscoverRequest, ErrorCode, Explanation,
-    GossipMessage, IntroducersReport, LaterRequest, Leave, MetaRequest, MetaResponse, NameChange,
+    GossipMessage, IntroducersReport, Leave, RpcRequest, RpcResponse, NameChange,
     NamedBlob, PeerAnnouncement, PeerEntry, SecretChange, Signed, SignedKeyring, StatedPeer,
     Statement, StatusReport, Unverified, UnverifiedAnnouncement, UnverifiedLeave,
     iroh_base::{SecretKey, TransportAddr},
@@ -131,47 +131,38 @@ fn check_announcement(unverified: &UnverifiedAnnouncement) {
 }
 
 pub(crate) fn request(bytes: &[u8]) -> Outcome {
-    let Ok(request) = MetaRequest::decode(bytes) else {
-        return later_request(bytes);
+    let Ok(request) = RpcRequest::decode(bytes) else {
+        return Refused;
     };
-    assert!(bytes.len() <= MAX_REQUEST_LEN);
-    is_strict(bytes, MetaRequest::decode);
-    is_fixed_point(&request, MetaRequest::encode, MetaRequest::decode);
+    let is_long = matches!(request, RpcRequest::ChangeSecrets(_));
+    assert!(bytes.len() <= if is_long { MAX_KEYRING_LEN } else { MAX_REQUEST_LEN });
+    is_strict(bytes, RpcRequest::decode);
+    is_fixed_point(&request, RpcRequest::encode, RpcRequest::decode);
     match &request {
-        MetaRequest::Discover(request) => handed(request),
+        RpcRequest::Discover(request) => handed(request),
+        RpcRequest::ChangeSecrets(request) => {
+            if let SecretChange::Exclude(exclusion) = &request.change {
+                let _ = (exclusion.excluded(), exclusion.members());
+            }
+        }
         _ => names(&request).into_iter().flatten().for_each(|name| is_name(&name)),
     }
     Understood
 }
 
-fn later_request(bytes: &[u8]) -> Outcome {
-    let Ok(request) = LaterRequest::decode(bytes) else {
-        return Refused;
-    };
-    assert!(bytes.len() <= MAX_REQUEST_LEN);
-    is_strict(bytes, LaterRequest::decode);
-    is_fixed_point(&request, LaterRequest::encode, LaterRequest::decode);
-    if let LaterRequest::ChangeSecrets(request) = &request
-        && let SecretChange::Exclude(exclusion) = &request.change
-    {
-        let _ = (exclusion.excluded(), exclusion.members());
-    }
-    Understood
-}
-
 /// The names in a request, as far as they are any.
-fn names(request: &MetaRequest) -> Vec<Option<BlobName>> {
+fn names(request: &RpcRequest) -> Vec<Option<BlobName>> {
     match request {
-        MetaRequest::Put(request) => vec![request.name().ok()],
-        MetaRequest::Get(request) => match request.key() {
+        RpcRequest::Put(request) => vec![request.name().ok()],
+        RpcRequest::Get(request) => match request.key() {
             Ok(BlobKey::Name(name)) => vec![Some(name)],
             _ => Vec::new(),
         },
-        MetaRequest::List(request) => vec![request.after().ok().flatten()],
-        MetaRequest::Delete(request) => vec![request.name().ok()],
-        MetaRequest::Rename(request) => vec![request.from().ok(), request.to().ok()],
-        MetaRequest::Copy(request) => vec![request.from().ok(), request.to().ok()],
-        MetaRequest::Find(request) => vec![request.query().ok()],
+        RpcRequest::List(request) => vec![request.after().ok().flatten()],
+        RpcRequest::Delete(request) => vec![request.name().ok()],
+        RpcRequest::Rename(request) => vec![request.from().ok(), request.to().ok()],
+        RpcRequest::Copy(request) => vec![request.from().ok(), request.to().ok()],
+        RpcRequest::Find(request) => vec![request.query().ok()],
         _ => Vec::new(),
     }
 }
@@ -209,25 +200,25 @@ fn handed(request: &DiscoverRequest) {
 }
 
 pub(crate) fn response(bytes: &[u8]) -> Outcome {
-    let Ok(response) = MetaResponse::decode(bytes) else {
+    let Ok(response) = RpcResponse::decode(bytes) else {
         return Refused;
     };
     assert!(bytes.len() <= MAX_RESPONSE_LEN);
-    is_strict(bytes, MetaResponse::decode);
-    is_fixed_point(&response, MetaResponse::encode, MetaResponse::decode);
+    is_strict(bytes, RpcResponse::decode);
+    is_fixed_point(&response, RpcResponse::encode, RpcResponse::decode);
     match response {
-        MetaResponse::Error(error) => {
+        RpcResponse::Error(error) => {
             assert_eq!(error.code().number(), error.code);
             // Of the codes that we know, each has one number.
             let is_named = !matches!(error.code(), ErrorCode::Other(_));
             assert_eq!(is_named, (1..=12).contains(&error.code));
         }
-        MetaResponse::Whoami(whoami) => {
+        RpcResponse::Whoami(whoami) => {
             if let Some(item) = &whoami.about {
                 about(item);
             }
         }
-        MetaResponse::Peers(page) => {
+        RpcResponse::Peers(page) => {
             let mut len = 0;
             for item in page.items().flatten() {
                 len += item.len();
@@ -235,21 +226,22 @@ pub(crate) fn response(bytes: &[u8]) -> Outcome {
             }
             assert!(len <= MAX_RESPONSE_LEN);
         }
-        MetaResponse::Status(report) => {
+        RpcResponse::Status(report) => {
             status_report(&report);
         }
-        MetaResponse::Introducers(report) => {
+        RpcResponse::Introducers(report) => {
             introducers_report(&report);
         }
-        MetaResponse::Explanation(bytes) => {
+        RpcResponse::Explanation(bytes) => {
             explanation(&bytes);
         }
-        MetaResponse::Discovered(report) => {
+        RpcResponse::Discovered(report) => {
             discover_report(&report);
         }
-        MetaResponse::Blobs(page) => page.items().flatten().for_each(named_blob),
-        MetaResponse::Blob(item) => named_blob(&item),
-        MetaResponse::Changed(item) => name_change(&item),
+        RpcResponse::Blobs(page) => page.items().flatten().for_each(named_blob),
+        RpcResponse::Blob(item) => named_blob(&item),
+        RpcResponse::Changed(item) => name_change(&item),
+        other => panic!("a response without a check: {other:?}"),
     }
     Understood
 }

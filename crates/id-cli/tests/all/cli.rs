@@ -44,8 +44,8 @@ fn bad_arguments_are_usage_errors() {
         (&["peers", "--edges"], "this format has no edges"),
         (&["peers", "--check", "--gossip"], "cannot be used with"),
         (&["peers", "--rpc", "--gossip"], "cannot be used with"),
-        (&["peers", "--relay", "maybe"], "`maybe` is no relay"),
-        (&["peers", "--bootstrap", "nobody"], "`nobody` is no node id"),
+        (&["peers", "--relay", "maybe"], "invalid relay \"maybe\""),
+        (&["peers", "--bootstrap", "nobody"], "invalid peer \"nobody\""),
         (&["peers", "--topic", ""], "the topic is empty"),
         (&["status", "--colour"], "--colour"),
         (&["gossip"], "gossip"),
@@ -59,10 +59,10 @@ fn bad_arguments_are_usage_errors() {
 fn invalid_node_is_usage_error() {
     let id = SecretKey::from_bytes(&[7; 32]).public().to_string();
     let cases = [
-        ("nonsense", "`nonsense` is no node id"),
-        (&id[..63], "is no node id"),
-        (&*format!("{id}@localhost:x"), "`localhost:x` is no address"),
-        ("idticketnonsense", "the ticket is damaged"),
+        ("nonsense", "invalid peer \"nonsense\""),
+        (&id[..63], "invalid peer"),
+        (&*format!("{id}@localhost:x"), "invalid address \"localhost:x\""),
+        ("idticketnonsense", "invalid ticket"),
     ];
     for (node, says) in cases {
         for command in ["peers", "status", "ping", "explain"] {
@@ -182,7 +182,7 @@ fn explain_needs_one_node_and_one_peer() {
     assert_error(&run(&["explain", &id]), 5, "no node runs on this machine");
     let at = ["explain", &id, "--at", &nobody(), "--no-relay", "--timeout", "0.3"];
     assert_error(&run(&at), 5, "timeout");
-    assert_error(&run(&["explain", &id, "--at", "elsewhere"]), 2, "`elsewhere` is no node id");
+    assert_error(&run(&["explain", &id, "--at", "elsewhere"]), 2, "invalid peer \"elsewhere\"");
     assert_error(&run(&["explain"]), 2, "required");
     let [a, b] = [7, 8].map(|seed| SecretKey::from_bytes(&[seed; 32]).public().into());
     let network_tag = Network::public().tag();

@@ -44,6 +44,7 @@ fn image_copies_existing_files_and_no_secrets() {
     let instructions = instructions();
     let known = [
         "FROM",
+        "ARG",
         "WORKDIR",
         "COPY",
         "RUN",

@@ -165,10 +165,10 @@ fn released_variables_are_read() {
     let ticket = RELEASES[0].read("ticket");
     let peers = ["peers", ticket.trim(), "--timeout", "1"];
     let variables: [(&str, &str, &[&str], &str); 8] = [
-        ("ID_CLI_BOOTSTRAP", "nobody", &peers, "`nobody` is no node id"),
+        ("ID_CLI_BOOTSTRAP", "nobody", &peers, "invalid peer \"nobody\""),
         ("ID_CLI_BOOTSTRAP_DNS", "a b", &peers, "'a b'"),
         ("ID_CLI_NO_MDNS", "perhaps", &peers, "'perhaps'"),
-        ("ID_CLI_RELAY", "nowhere", &peers, "`nowhere` is no relay"),
+        ("ID_CLI_RELAY", "nowhere", &peers, "invalid relay \"nowhere\""),
         ("ID_CLI_TOPIC", "office", &peers, "topic `office`"),
         ("ID_CLI_TOPIC_SECRET", "hunter2", &peers, "the ticket is in network"),
         ("ID_CLI_TOPIC_SECRET_FILE", "nowhere", &peers, "from nowhere"),

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 #[cfg(feature = "mdns")]
 use id_proto::iroh_base::EndpointAddr;
-use id_proto::{Network, iroh_base::PublicKey};
+#[cfg(any(feature = "dht", feature = "mdns"))]
+use id_proto::Network;
+use id_proto::iroh_base::PublicKey;
 
 #[cfg(feature = "mdns")]
 use crate::bootstrap;

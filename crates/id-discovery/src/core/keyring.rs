@@ -78,7 +78,7 @@ pub(crate) struct Secrets {
 
 /// The state persisted by the previous run.
 #[derive(Debug, Default)]
-pub(crate) struct Earlier {
+pub(crate) struct PersistedSecrets {
     pub(crate) keyring: Option<SignedKeyring>,
     pub(crate) history: SecretHistory,
     /// The network of its primary secret.
@@ -92,9 +92,9 @@ impl Secrets {
         me: PublicKey,
         configured: Wanted,
         trusted: BTreeSet<PublicKey>,
-        persisted: Earlier,
+        persisted: PersistedSecrets,
     ) -> Self {
-        let Earlier { keyring, history, used } = persisted;
+        let PersistedSecrets { keyring, history, used } = persisted;
         let networks = keyring.iter().flat_map(|it| it.networks().unwrap_or_default()).collect();
         let mut secrets = Self {
             me,

@@ -55,8 +55,6 @@ use std::{sync::Arc, time::Duration};
 use id_client::AddressPolicy;
 use id_proto::iroh_base::{PublicKey, RelayUrl, SecretKey};
 
-#[cfg(test)]
-pub(crate) use self::decode_cache as memo;
 use self::{
     announcer::Announcer,
     budgets::{Budget, Budgets},

@@ -44,7 +44,7 @@ use crate::{
     core::{
         access::AccessList,
         event::{Peer, RegisterError},
-        keyring::{Earlier, Secrets, Wanted},
+        keyring::{PersistedSecrets, Secrets, Wanted},
         membership::View,
     },
     net::hosts::HostConfig,
@@ -96,7 +96,7 @@ impl SecretSettings {
         let kept = dir.map(DataDir::load_keyring).unwrap_or_default();
         let used = dir.and_then(|dir| last_network(dir.path()).ok()??.network().ok());
         let earlier =
-            Earlier { keyring: kept.keyring.clone(), history: kept.history.clone(), used };
+            PersistedSecrets { keyring: kept.keyring.clone(), history: kept.history.clone(), used };
         // The signer was validated when the keyring was adopted.
         (Secrets::new(me, self.wanted(), BTreeSet::new(), earlier), kept)
     }

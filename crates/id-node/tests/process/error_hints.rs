@@ -36,7 +36,7 @@ async fn bad_identity_file_has_a_hint() {
     fs::write(&identity, "no key").unwrap();
     fs::set_permissions(&identity, fs::Permissions::from_mode(0o600)).unwrap();
     let ended = at(home.path()).run().await;
-    ended.assert_code(1).assert_one_line(&["holds no key", "restore it from a backup"]);
+    ended.assert_code(1).assert_one_line(&["invalid key in", "restore it from a backup"]);
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ fn wanted(used: &str, accepted: &[&str]) -> Wanted {
 
 /// Returns a node that trusts operator 100.
 fn node(seed: u8, used: &str) -> Secrets {
-    Secrets::new(id(seed), wanted(used, &[]), [id(100)].into(), Earlier::default())
+    Secrets::new(id(seed), wanted(used, &[]), [id(100)].into(), PersistedSecrets::default())
 }
 
 fn changed(node: &Secrets, change: SecretChange, fresh: &str) -> SignedKeyring {
@@ -30,7 +30,7 @@ fn changed(node: &Secrets, change: SecretChange, fresh: &str) -> SignedKeyring {
 
 fn restarted(node: &Secrets, configured: Wanted) -> Secrets {
     let (keyring, history) = (node.keyring.clone(), node.history.clone());
-    let persisted = Earlier { keyring, history, used: Some(node.wanted().used) };
+    let persisted = PersistedSecrets { keyring, history, used: Some(node.wanted().used) };
     Secrets::new(node.me, configured, node.trusted.clone(), persisted)
 }
 
@@ -240,7 +240,7 @@ fn rotation_removes_config_only_secret() {
 #[test]
 fn public_network_has_no_secret_to_change() {
     let public = Wanted { used: Network::public(), accepted: Vec::new() };
-    let node = Secrets::new(id(1), public, [id(100)].into(), Earlier::default());
+    let node = Secrets::new(id(1), public, [id(100)].into(), PersistedSecrets::default());
     let change = node.changed(
         SecretChange::Add(None),
         &key(100),
