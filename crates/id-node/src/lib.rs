@@ -59,12 +59,40 @@ pub mod terminal {
         takes_escapes(stream) && env::var_os("NO_COLOR").is_none_or(|wish| wish.is_empty())
     }
 
-    /// Extends the `id_node` directives of a log filter to `id_discovery`, so that filters written
-    /// before the crates were split keep working.
+    /// The modules of `id_discovery` in earlier releases, by the layer that they moved into under
+    /// the same name.
+    const MOVED: [(&str, &[&str]); 4] = [
+        ("core", &["membership", "overlay"]),
+        ("net", &["address_book", "interfaces", "relays"]),
+        ("store", &["blobs", "data_dir"]),
+        ("runtime", &["acceptor", "actor", "host", "registration", "rotation"]),
+    ];
+    /// The modules that were renamed, and their paths.
+    const RENAMED: [(&str, &str); 4] = [
+        ("discovery", "runtime::instance"),
+        ("rendezvous", "bootstrap::dht"),
+        ("service", "rpc"),
+        ("topic", "gossip"),
+    ];
+
+    /// Extends a log filter so that directives for the modules of earlier releases keep working.
     pub fn log_filter(filter: &str) -> String {
-        let of_node = filter.split(',').filter(|it| it.trim().starts_with("id_node"));
-        let of_discovery = of_node.map(|it| it.replacen("id_node", "id_discovery", 1));
+        let added = filter.split(',').filter_map(|it| current_directive(it.trim()));
         // Of two equally specific directives, the last one wins.
-        of_discovery.chain([filter.to_owned()]).collect::<Vec<_>>().join(",")
+        added.chain([filter.to_owned()]).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the directive for the current path of code that has moved within or out of `id_node`.
+    fn current_directive(directive: &str) -> Option<String> {
+        let rest = directive.strip_prefix("id_node").or(directive.strip_prefix("id_discovery"))?;
+        let path = rest.strip_prefix("::").unwrap_or_default();
+        let (module, tail) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
+        let moved = MOVED.iter().find(|(_, modules)| modules.contains(&module));
+        let renamed = RENAMED.iter().find(|(old, _)| *old == module);
+        match (moved, renamed) {
+            (Some((layer, _)), _) => Some(format!("id_discovery::{layer}::{path}")),
+            (_, Some((_, new))) => Some(format!("id_discovery::{new}{tail}")),
+            _ => directive.starts_with("id_node").then(|| format!("id_discovery{rest}")),
+        }
     }
 }

@@ -113,9 +113,11 @@ mod tests {
     #[test]
     fn node_directives_extend_to_discovery() {
         let filter = "warn,id_node::topic=debug,id_node=info,id_discovery=error";
-        let both = format!("id_discovery::topic=debug,id_discovery=info,{filter}");
+        let both = format!("id_discovery::gossip=debug,id_discovery=info,{filter}");
         assert_eq!(log_filter(filter), both);
         assert_eq!(log_filter("info"), "info");
+        let moved = "id_discovery::runtime::actor=info,id_discovery::actor=info";
+        assert_eq!(log_filter("id_discovery::actor=info"), moved);
     }
 
     const CHILD: &str = "ID_NODE_TEST_PANICS";

@@ -35,7 +35,7 @@ pub(super) enum Query {
 }
 
 impl Query {
-    /// Returns the queries for [`crate::runtime::config::NodeConfig::bootstrap_dns`] and the seeds.
+    /// Returns the queries for [`crate::NodeConfig::bootstrap_dns`] and the seeds.
     pub(super) fn all(names: &[String], seeds: &[Seed]) -> BTreeSet<Self> {
         let of_name = |name: &String| match name.parse::<HostPort>() {
             Ok(host) if host.port().is_some() || host.ip().is_some() => Self::Host(host.into()),

@@ -39,7 +39,7 @@ async fn sync_reports_the_route_only_on_success() {
     let (told, mut pages) = mpsc::channel(4);
     let reading = tokio::spawn(async move {
         let page: SyncPage = pages.recv().await.unwrap();
-        page.go_on.send(true).unwrap();
+        page.wants_more.send(true).unwrap();
     });
     let access = Access::new(AccessList::default());
     let sync_from = |peer| sync(Client::new(here.clone()), peer, told.clone(), access.clone());
