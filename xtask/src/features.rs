@@ -90,7 +90,7 @@ fn pins(tree: &str) -> String {
 pub(crate) fn check_minimum_rust(project: &Project) -> Result<String> {
     let (bin, version) = minimum_toolchain(project)?;
     let mut check = in_dir(Command::new(bin.join("cargo")), &project.root);
-    check.args(["check", "--quiet", "--workspace", "--all-features", "--locked"]);
+    check.args(["check", "--quiet", "--keep-going", "--workspace", "--all-features", "--locked"]);
     check.env("RUSTC", bin.join("rustc")).env("CARGO_INCREMENTAL", "0");
     capture(check.env("CARGO_TARGET_DIR", project.target_dir().join("msrv")))?;
     Ok(version)
