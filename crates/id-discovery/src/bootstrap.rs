@@ -34,8 +34,8 @@ use crate::{
         overlay::{Input, Source},
     },
     net::{
-        address_book::Book,
-        context::{Context, KeyringNotes},
+        address_book::CandidateBook,
+        context::{Context, KeyringHints},
         hosts::HostConfig,
         status::{DISABLED, GossipCount, Reports},
     },
@@ -57,7 +57,7 @@ pub(crate) struct Config {
     pub(crate) mdns: bool,
     pub(crate) dns_names: Vec<String>,
     pub(crate) hosts: HostConfig,
-    pub(crate) keyrings: Option<KeyringNotes>,
+    pub(crate) keyrings: Option<KeyringHints>,
     /// Returns whether the endpoint is in other networks, too.
     pub(crate) has_other_networks: Box<dyn Fn() -> bool + Send + Sync>,
 }
@@ -174,7 +174,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver {
     pub(crate) context: Context,
-    book: Book,
+    book: CandidateBook,
     found: mpsc::Sender<Input<'static>>,
 }
 

@@ -9,13 +9,13 @@ pub(crate) mod callers;
 mod dispatch;
 mod handlers;
 mod keyrings;
-#[cfg(any(test, feature = "test-util"))]
-pub(crate) mod made_up;
 #[cfg(feature = "blobs")]
 mod names;
 pub(crate) mod networks;
 pub(crate) mod operator;
 mod secrets;
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) mod synthetic;
 
 use std::{
     future::{pending, ready},
@@ -35,7 +35,7 @@ use iroh::{
     },
     protocol::{AcceptError, IncomingFilter, IncomingFilterOutcome, ProtocolHandler},
 };
-pub(crate) use secrets::{ChangeRequest, SecretsHandle, ToldSecrets};
+pub(crate) use secrets::{ChangeRequest, KeyringResponse, SecretsHandle};
 use tokio::{
     sync::Semaphore,
     task::JoinSet,

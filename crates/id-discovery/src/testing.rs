@@ -20,7 +20,7 @@ use crate::{
         clock::Clock,
         context::{Addresses, Context},
     },
-    rpc::made_up::answerer,
+    rpc::synthetic::answerer,
 };
 
 /// Binds an endpoint to loopback, with the daemon's transport settings.

@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 
 use id_proto::{
     About, BlobKey, BlobName, DecodeError, DiscoverReport, DiscoverRequest, ErrorCode, Explanation,
-    GossipMessage, IntroducersReport, Leave, RpcRequest, RpcResponse, NameChange,
-    NamedBlob, PeerAnnouncement, PeerEntry, SecretChange, Signed, SignedKeyring, StatedPeer,
-    Statement, StatusReport, Unverified, UnverifiedAnnouncement, UnverifiedLeave,
+    GossipMessage, IntroducersReport, Leave, NameChange, NamedBlob, PeerAnnouncement, PeerEntry,
+    RpcRequest, RpcResponse, SecretChange, Signed, SignedKeyring, StatedPeer, Statement,
+    StatusReport, Unverified, UnverifiedAnnouncement, UnverifiedLeave,
     iroh_base::{SecretKey, TransportAddr},
     limits::{
         INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN, MAX_BLOB_ENTRY_LEN, MAX_BLOB_NAME_LEN,

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 #[cfg(feature = "mdns")]
 use std::time::Duration;
 
-#[cfg(feature = "mdns")]
-use id_proto::iroh_base::EndpointAddr;
 #[cfg(any(feature = "dht", feature = "mdns"))]
 use id_proto::Network;
+#[cfg(feature = "mdns")]
+use id_proto::iroh_base::EndpointAddr;
 use id_proto::iroh_base::PublicKey;
 
 #[cfg(feature = "mdns")]

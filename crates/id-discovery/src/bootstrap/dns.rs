@@ -31,10 +31,10 @@ use self::{
 };
 use super::{Channel, Config, DISABLED, Report, Resolver};
 use crate::{
-    core::{keyring_sync::KeyringNote, membership::Event, overlay::Source},
+    core::{keyring_sync::KeyringHint, membership::Event, overlay::Source},
     net::{
         announce::most_useful,
-        context::{Context, KeyringNotes},
+        context::{Context, KeyringHints},
         interfaces::{Interfaces, NameServers},
     },
 };
@@ -82,7 +82,7 @@ struct Driver {
     peers: BTreeMap<PublicKey, EndpointAddr>,
     warnings: BTreeSet<String>,
     n_policy_changes: usize,
-    keyrings: Option<KeyringNotes>,
+    keyrings: Option<KeyringHints>,
     has_other_networks: Box<dyn Fn() -> bool + Send + Sync>,
     resolver: Resolver,
     report: Report,
@@ -182,7 +182,7 @@ impl Driver {
         // The secret may have been rotated while this node was down.
         if let (Err(ProbeError::OtherNetwork(id)), Some(keyrings)) = (&result, &self.keyrings) {
             let _ = keyrings
-                .try_send(KeyringNote::Elsewhere(EndpointAddr::new(*id).with_ip_addr(addr)));
+                .try_send(KeyringHint::Elsewhere(EndpointAddr::new(*id).with_ip_addr(addr)));
         }
         let found = result.iter().copied().collect();
         self.schedule.on_probe(addr, result, self.resolver.context.clock.now().mono);

@@ -48,12 +48,12 @@ impl Backoff {
     pub(crate) fn attempted(&mut self, now: Duration, spread: f64) {
         let wait = FIRST.saturating_mul(1 << self.n_attempts.saturating_sub(1).min(16));
         self.n_attempts = self.n_attempts.saturating_add(1);
-        self.due = Some(now + spread_out(wait.min(LONGEST), spread));
+        self.due = Some(now + with_jitter(wait.min(LONGEST), spread));
     }
 }
 
 /// Scales `wait` by a factor from 0.5 to 1.5, for `spread` in 0..1.
-pub(crate) fn spread_out(wait: Duration, spread: f64) -> Duration {
+pub(crate) fn with_jitter(wait: Duration, spread: f64) -> Duration {
     wait.mul_f64(0.5 + spread.clamp(0.0, 1.0))
 }
 

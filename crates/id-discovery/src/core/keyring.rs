@@ -21,14 +21,14 @@ const MAX_MEMBERS: usize = 8000;
 
 /// The networks that a node should be in.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct ActiveNetworks {
     /// The network of the primary secret, which invitations contain.
     pub(crate) used: Network,
     /// The networks of the other accepted secrets.
     pub(crate) accepted: Vec<Network>,
 }
 
-impl Wanted {
+impl ActiveNetworks {
     pub(crate) fn all(&self) -> impl Iterator<Item = &Network> {
         std::iter::once(&self.used).chain(&self.accepted)
     }
@@ -65,7 +65,7 @@ pub(crate) enum Refusal {
 #[derive(Debug)]
 pub(crate) struct Secrets {
     me: PublicKey,
-    configured: Wanted,
+    configured: ActiveNetworks,
     /// The network used instead of a configured secret that was replaced.
     successor: Option<Network>,
     history: SecretHistory,
@@ -90,7 +90,7 @@ impl Secrets {
     /// none of them.
     pub(crate) fn new(
         me: PublicKey,
-        configured: Wanted,
+        configured: ActiveNetworks,
         trusted: BTreeSet<PublicKey>,
         persisted: PersistedSecrets,
     ) -> Self {
@@ -127,7 +127,7 @@ impl Secrets {
     }
 
     /// Returns the networks that the node should be in.
-    pub(crate) fn wanted(&self) -> Wanted {
+    pub(crate) fn wanted(&self) -> ActiveNetworks {
         let with = |state| self.networks.iter().filter(move |it| it.1 == state).map(|it| &it.0);
         let used = with(SecretState::Used).next().or(self.successor.as_ref());
         let used = used.unwrap_or(&self.configured.used).clone();
@@ -138,11 +138,11 @@ impl Secrets {
             it.tag() != used.tag() && !self.is_in_keyring(it.tag()) && !is_removed
         };
         let own = self.configured.accepted.iter().filter(is_own);
-        Wanted { accepted: with(SecretState::Accepted).chain(own).cloned().collect(), used }
+        ActiveNetworks { accepted: with(SecretState::Accepted).chain(own).cloned().collect(), used }
     }
 
     /// Applies a new configuration. Returns whether it still names the same network.
-    pub(crate) fn configure(&mut self, configured: Wanted) -> bool {
+    pub(crate) fn configure(&mut self, configured: ActiveNetworks) -> bool {
         let is_same = configured.all().any(|network| self.knows(network.tag()));
         self.successor =
             Some(self.wanted().used).filter(|it| self.history.outdates(&configured, it));

@@ -12,11 +12,11 @@ use std::{
 
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
-use crate::core::{backoff::spread_out, rate_limit::make_room};
+use crate::core::{backoff::with_jitter, rate_limit::make_room};
 
 /// A hint that a peer may have a newer keyring.
 #[derive(Debug)]
-pub(crate) enum KeyringNote {
+pub(crate) enum KeyringHint {
     /// The peer announces this version.
     Has(PublicKey, u64),
     /// A former member responds from a different network.
@@ -36,7 +36,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 const FIRST_POLL_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct Asking {
+pub(crate) struct KeyringSync {
     /// The peers with a newer version, and their versions.
     holders: BTreeMap<PublicKey, u64>,
     /// The newest announced version, if it is newer than ours.
@@ -53,7 +53,7 @@ pub(crate) struct Asking {
     n_polls: u32,
 }
 
-impl Asking {
+impl KeyringSync {
     /// Creates the schedule for a starting node, which may have missed a rotation.
     pub(crate) fn new(now: Duration) -> Self {
         Self {
@@ -108,7 +108,7 @@ impl Asking {
         if self.newest.is_some() && self.request_at.is_none() {
             let wait = MIN_BACKOFF.saturating_mul(1 << self.n_failed.min(16)).min(MAX_BACKOFF);
             self.n_failed = self.n_failed.saturating_add(1);
-            (self.request_at, self.is_backing_off) = (Some(now + spread_out(wait, random)), true);
+            (self.request_at, self.is_backing_off) = (Some(now + with_jitter(wait, random)), true);
         }
     }
 
@@ -117,7 +117,7 @@ impl Asking {
         match (is_alone, self.poll_at) {
             (true, None) => {
                 let wait = MIN_BACKOFF.saturating_mul(1 << self.n_polls.clamp(1, 16));
-                self.poll_at = Some(now + spread_out(wait.min(MAX_BACKOFF), random));
+                self.poll_at = Some(now + with_jitter(wait.min(MAX_BACKOFF), random));
             }
             // The first poll always runs: the visible peers may have missed the rotation too.
             (false, Some(_)) if self.n_polls > 0 => {
@@ -149,7 +149,7 @@ impl Asking {
     }
 
     /// Returns whether a poll of previously known peers is due, and clears its deadline if so.
-    pub(crate) fn is_time_for_known(&mut self, now: Duration) -> bool {
+    pub(crate) fn take_due_poll(&mut self, now: Duration) -> bool {
         let is_due = self.poll_at.take_if(|at| now >= *at).is_some();
         self.n_polls += u32::from(is_due);
         is_due
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn queries_newest_holders_first_then_neighbour() {
-        let mut sync = Asking::new(T);
+        let mut sync = KeyringSync::new(T);
         sync.note(id(1), 7, 1000, T, 0.5);
         sync.note(id(2), 8, 1000, T, 0.0);
         sync.note(id(3), 8, 1000, T, 0.0);
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn backoff_for_one_peer_does_not_delay_others() {
-        let mut sync = Asking::new(T);
+        let mut sync = KeyringSync::new(T);
         let mut now = T;
         for _ in 0..10 {
             sync.note(id(1), 7, 3, now, 0.5);
@@ -211,9 +211,9 @@ mod tests {
 
     #[test]
     fn known_peers_are_polled_at_start_and_while_isolated() {
-        let mut sync = Asking::new(T);
+        let mut sync = KeyringSync::new(T);
         sync.observe(false, T, 0.5);
-        assert!(!sync.is_time_for_known(T) && sync.is_time_for_known(T + FIRST_POLL_DELAY));
+        assert!(!sync.take_due_poll(T) && sync.take_due_poll(T + FIRST_POLL_DELAY));
         let mut now = T + FIRST_POLL_DELAY;
         sync.observe(false, now, 0.5);
         assert_eq!(sync.due(), None);
@@ -223,7 +223,7 @@ mod tests {
             let due = sync.due().unwrap();
             waits.push((due - now).as_secs());
             now = due;
-            assert!(sync.is_time_for_known(now));
+            assert!(sync.take_due_poll(now));
         }
         assert_eq!(waits, [1, 2, 4, 8, 16, 32, 60, 60]);
     }

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
 use crate::core::{
-    backoff::spread_out,
+    backoff::with_jitter,
     rate_limit::{Bucket, Rate},
 };
 
@@ -245,7 +245,7 @@ impl Candidates {
         for (id, candidate) in due {
             if connectivity == Connectivity::Connected && is_heard(id) {
                 (candidate.n_tries, candidate.left_at) = (0, None);
-                candidate.due = now + spread_out(RETRY_INTERVAL, spread());
+                candidate.due = now + with_jitter(RETRY_INTERVAL, spread());
                 continue;
             }
             let (bucket, rate) = match (connectivity, candidate.source) {
@@ -255,7 +255,7 @@ impl Candidates {
             };
             if bucket.take(rate, now) {
                 candidate.n_tries = candidate.n_tries.saturating_add(1);
-                candidate.due = now + spread_out(candidate.wait(connectivity), spread());
+                candidate.due = now + with_jitter(candidate.wait(connectivity), spread());
                 tried.push(candidate.addr.clone());
             } else {
                 candidate.due = now + bucket.next_in(rate, now).max(Duration::from_millis(1));
@@ -276,7 +276,7 @@ impl Candidates {
 
 /// Returns how long a node with neighbours waits for news of a candidate before it dials.
 fn gossip_wait(n_nodes: Option<usize>, spread: f64) -> Duration {
-    let longest = spread_out(GOSSIP_WAIT, spread);
+    let longest = with_jitter(GOSSIP_WAIT, spread);
     n_nodes.map_or(longest, |n| GOSSIP_WAIT_PER_NODE.mul_f64(1.0 + n as f64 * spread).min(longest))
 }
 

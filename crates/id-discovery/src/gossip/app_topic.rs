@@ -176,7 +176,7 @@ impl GossipReceiver {
 
 /// The application topics of a node.
 #[derive(Debug)]
-pub(crate) struct ProgramTopics {
+pub(crate) struct AppTopics {
     context: Context,
     /// `None` if gossip is disabled.
     topics: Option<Topics>,
@@ -184,7 +184,7 @@ pub(crate) struct ProgramTopics {
     joined: Mutex<Vec<mpsc::WeakSender<TopicCommand>>>,
 }
 
-impl ProgramTopics {
+impl AppTopics {
     pub(crate) fn new(context: Context, topics: Option<&Topics>) -> Self {
         Self { context, topics: topics.cloned(), joined: Mutex::default() }
     }

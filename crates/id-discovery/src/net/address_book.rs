@@ -84,10 +84,10 @@ struct AllLookups {
 
 /// A guard that removes its lookup when dropped.
 #[derive(Debug)]
-pub(crate) struct LookupInUse(Lookups, u64);
+pub(crate) struct LookupGuard(Lookups, u64);
 
 impl Lookups {
-    pub(crate) fn add(&self, lookup: impl AddressLookup + 'static) -> LookupInUse {
+    pub(crate) fn add(&self, lookup: impl AddressLookup + 'static) -> LookupGuard {
         let mut all = self.write();
         if let Some(data) = &all.published {
             lookup.publish(data);
@@ -95,7 +95,7 @@ impl Lookups {
         all.n_added += 1;
         let number = all.n_added;
         all.lookups.insert(number, Box::new(lookup));
-        LookupInUse(self.clone(), number)
+        LookupGuard(self.clone(), number)
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, AllLookups> {
@@ -117,32 +117,32 @@ impl AddressLookup for Lookups {
     }
 }
 
-impl Drop for LookupInUse {
+impl Drop for LookupGuard {
     fn drop(&mut self) {
         self.0.write().lookups.remove(&self.1);
     }
 }
 
-/// Maximum number of peers in a [`Book`]. Origin: four times the results of one bootstrap channel.
+/// Maximum number of peers in a [`CandidateBook`]. Origin: four times the results of one bootstrap channel.
 const MAX_PEERS: usize = 256;
 
 /// The unauthenticated addresses that bootstrap channels have found, with eviction of the oldest.
 /// Clones share their state.
 #[derive(Debug, Clone)]
-pub(crate) struct Book {
+pub(crate) struct CandidateBook {
     lookup: MemoryLookup,
     /// The peers in the book, oldest first.
     order: Arc<Mutex<VecDeque<PublicKey>>>,
 }
 
-impl Default for Book {
+impl Default for CandidateBook {
     fn default() -> Self {
         let lookup = MemoryLookup::with_provenance("bootstrap");
         Self { lookup, order: Arc::default() }
     }
 }
 
-impl Book {
+impl CandidateBook {
     /// Returns the lookup to add to the endpoint.
     pub(crate) fn lookup(&self) -> MemoryLookup {
         self.lookup.clone()
@@ -325,13 +325,13 @@ mod book_tests {
         EndpointAddr::new(id).with_ip_addr(([192, 0, 2, 1], port).into())
     }
 
-    fn n_addrs(book: &Book, id: PublicKey) -> usize {
+    fn n_addrs(book: &CandidateBook, id: PublicKey) -> usize {
         book.lookup.get_endpoint_info(id).map_or(0, |info| info.addrs().count())
     }
 
     #[test]
     fn addresses_of_one_peer_are_merged() {
-        let book = Book::default();
+        let book = CandidateBook::default();
         book.note(at(id(1), 1));
         book.note(at(id(1), 2));
         assert_eq!(n_addrs(&book, id(1)), 2);
@@ -339,14 +339,14 @@ mod book_tests {
 
     #[test]
     fn flood_of_addresses_for_one_peer_is_bounded() {
-        let book = Book::default();
+        let book = CandidateBook::default();
         (1..1000).for_each(|port| book.note(at(id(1), port)));
         assert!((1..=2 * MAX_ADDRS).contains(&n_addrs(&book, id(1))));
     }
 
     #[test]
     fn overflow_evicts_the_oldest_peer() {
-        let book = Book::default();
+        let book = CandidateBook::default();
         (0..MAX_PEERS + 1).for_each(|seed| book.note(at(id(seed), 1)));
         assert_eq!(n_addrs(&book, id(0)), 0);
         assert_eq!(n_addrs(&book, id(1)), 1);

@@ -12,16 +12,16 @@ use tokio::sync::{mpsc, watch};
 
 use super::{
     access::Access,
-    address_book::{AddressBook, Book, Lookups, Routes},
+    address_book::{AddressBook, CandidateBook, Lookups, Routes},
     advertise::Advertised,
     announce::AnnounceAddrs,
     clock::Clock,
     status::GossipCount,
 };
-use crate::core::{Role, counters::Counts, keyring_sync::KeyringNote, membership::View};
+use crate::core::{Role, counters::Counts, keyring_sync::KeyringHint, membership::View};
 
 /// A sender of hints that a peer may have a newer keyring.
-pub(crate) type KeyringNotes = mpsc::Sender<KeyringNote>;
+pub(crate) type KeyringHints = mpsc::Sender<KeyringHint>;
 
 /// Handles to the state of a node in one network. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -62,7 +62,7 @@ pub(crate) struct Addresses {
     /// The address lookups of the networks.
     pub(crate) lookups: Lookups,
     /// The addresses of bootstrap candidates, which are not in a table yet.
-    pub(crate) found: Book,
+    pub(crate) found: CandidateBook,
     pub(crate) advertised: Advertised,
 }
 

@@ -12,7 +12,7 @@ use tokio::{sync::watch, time::sleep_until};
 use tracing::warn;
 
 use crate::{
-    core::{backoff::spread_out, membership::View},
+    core::{backoff::with_jitter, membership::View},
     net::{clock::Clock, interfaces::NameServers},
 };
 
@@ -105,7 +105,7 @@ impl Schedule {
     fn measured(&mut self, now: Duration, spread: f64) {
         self.n_measured = (self.n_measured + 1).min(MAX_IN_A_ROW);
         let wait = RECONNECT_TIMEOUT * 2_u32.pow(self.n_measured);
-        self.due = self.wants_more().then(|| now + spread_out(wait, spread));
+        self.due = self.wants_more().then(|| now + with_jitter(wait, spread));
     }
 
     fn update(&mut self, now: Duration) {

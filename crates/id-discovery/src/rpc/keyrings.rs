@@ -13,7 +13,7 @@ use super::{
     dispatch::{malformed, send_items},
     handlers::not_a_member,
 };
-use crate::rpc::{ToldSecrets, networks::Networks};
+use crate::rpc::{KeyringResponse, networks::Networks};
 
 /// Longest chunk of a keyring, in bytes. Origin: fits into a page with its overhead.
 const MAX_PART: usize = MAX_RESPONSE_LEN - 64;
@@ -74,7 +74,10 @@ fn unsupported() -> RpcResponse {
     RpcResponse::error(ErrorCode::Unsupported, "this program does not support secret rotation")
 }
 
-async fn send(pages: &mpsc::Sender<RpcResponse>, response: &ToldSecrets) -> Result<(), SendError> {
+async fn send(
+    pages: &mpsc::Sender<RpcResponse>,
+    response: &KeyringResponse,
+) -> Result<(), SendError> {
     let operators = response.operators.iter().flat_map(|id| *id.as_bytes()).collect();
     let keyring = response.keyring.as_ref().map_or(&[][..], SignedKeyring::bytes);
     let chunks = keyring.chunks(MAX_PART).map(Vec::from);

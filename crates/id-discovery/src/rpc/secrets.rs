@@ -14,11 +14,11 @@ use crate::core::{
 };
 
 /// A change that the owner of the data directory requests, and the channel for its result.
-pub(crate) type ChangeRequest = (SecretChange, oneshot::Sender<Result<ToldSecrets, Refusal>>);
+pub(crate) type ChangeRequest = (SecretChange, oneshot::Sender<Result<KeyringResponse, Refusal>>);
 
 /// The content of a response to `Keyring`.
 #[derive(Debug)]
-pub(crate) struct ToldSecrets {
+pub(crate) struct KeyringResponse {
     pub(crate) operators: BTreeSet<PublicKey>,
     pub(crate) keyring: Option<SignedKeyring>,
 }
@@ -49,27 +49,30 @@ impl SecretsHandle {
         &self,
         caller: &PublicKey,
         request: &KeyringRequest,
-    ) -> Result<ToldSecrets, Refusal> {
+    ) -> Result<KeyringResponse, Refusal> {
         let secrets = self.lock();
         let is_known = || {
             let view = self.view.borrow();
             view.entry(caller).is_some() || view.gone_entry(caller).is_some()
         };
         let keyring = secrets.tell(caller, request.proof.as_ref(), request.version, is_known)?;
-        Ok(ToldSecrets { operators: secrets.trusted().clone(), keyring: keyring.cloned() })
+        Ok(KeyringResponse { operators: secrets.trusted().clone(), keyring: keyring.cloned() })
     }
 
     /// Returns the keyring unconditionally, for the owner of the data directory.
-    pub(crate) fn for_owner(&self) -> ToldSecrets {
+    pub(crate) fn for_owner(&self) -> KeyringResponse {
         let secrets = self.lock();
-        ToldSecrets { operators: secrets.trusted().clone(), keyring: secrets.keyring().cloned() }
+        KeyringResponse {
+            operators: secrets.trusted().clone(),
+            keyring: secrets.keyring().cloned(),
+        }
     }
 
     /// Changes the secrets. Returns `None` if the node has no operator key to sign with.
     pub(crate) async fn change(
         &self,
         change: SecretChange,
-    ) -> Option<Result<ToldSecrets, Refusal>> {
+    ) -> Option<Result<KeyringResponse, Refusal>> {
         let (done, changed) = oneshot::channel();
         self.changes.send((change, done)).await.ok()?;
         changed.await.ok()

@@ -22,7 +22,7 @@ use iroh::{Endpoint, endpoint::ConnectionError, protocol::Router};
 
 use super::{
     dispatch::{PAGE_TIMEOUT, REQUEST_TIMEOUT},
-    made_up::answerer,
+    synthetic::answerer,
     *,
 };
 use crate::{

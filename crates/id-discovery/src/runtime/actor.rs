@@ -32,12 +32,12 @@ use crate::{
         Role,
         access::AccessList,
         event::PeerEvent,
-        keyring_sync::KeyringNote,
+        keyring_sync::KeyringHint,
         membership::{self, Entry, Event, News, OwnFacts, Stats, View},
         overlay::{Core, Input, Output, Source},
     },
     gossip::{self, Events, Topic},
-    net::context::{Context, KeyringNotes},
+    net::context::{Context, KeyringHints},
     rpc::{
         networks::Networks,
         operator::{Imported, Request, Verdicts},
@@ -144,7 +144,7 @@ pub(crate) struct Actor {
     /// The sender that sync tasks use.
     pub(crate) told: mpsc::Sender<SyncPage>,
     /// The recipient of hints about newer keyrings.
-    pub(crate) keyrings: Option<KeyringNotes>,
+    pub(crate) keyrings: Option<KeyringHints>,
 }
 
 impl Actor {
@@ -370,7 +370,7 @@ impl Actor {
             }
             Output::Tell(event) => return self.pending_events.push(event),
             Output::AskForSecret(peer) => {
-                return self.note_keyring(KeyringNote::Elsewhere(self.with_configured(peer)));
+                return self.note_keyring(KeyringHint::Elsewhere(self.with_configured(peer)));
             }
             joining => return self.join(&joining),
         };
@@ -412,7 +412,7 @@ impl Actor {
         let addr = self.context.routes.with_last_addr(self.members().dialable(&entry.announcement));
         self.context.address_book.set(self.with_configured(addr));
         if let Some(version) = entry.announcement.keyring() {
-            self.note_keyring(KeyringNote::Has(entry.node_id(), version));
+            self.note_keyring(KeyringHint::Has(entry.node_id(), version));
         }
         if is_new {
             let (peer, source) = (entry.node_id(), entry.source);
@@ -422,7 +422,7 @@ impl Actor {
         }
     }
 
-    fn note_keyring(&self, note: KeyringNote) {
+    fn note_keyring(&self, note: KeyringHint) {
         if let Some(notes) = &self.keyrings {
             // If the queue is full, the hints in it are enough.
             let _ = notes.try_send(note);

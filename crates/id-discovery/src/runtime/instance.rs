@@ -25,8 +25,8 @@ use super::{
 use crate::{
     bootstrap::Channels,
     core::{access::AccessList, membership::View},
-    gossip::ProgramTopics,
-    net::{address_book::LookupInUse, announce::AnnounceAddrs, context::Context, hosts::MAX_SEEDS},
+    gossip::AppTopics,
+    net::{address_book::LookupGuard, announce::AnnounceAddrs, context::Context, hosts::MAX_SEEDS},
     rpc::{Answerer, networks::Joined, operator::ReloadEnd},
 };
 
@@ -55,11 +55,11 @@ pub(crate) struct Instance {
     subscriptions: mpsc::Sender<Subscribe>,
     pub(crate) answerer: Arc<Answerer>,
     joined: Joined,
-    pub(crate) programs: ProgramTopics,
+    pub(crate) programs: AppTopics,
     /// The relays that the endpoint was configured with.
     relays: watch::Sender<Vec<RelayUrl>>,
     channels: Channels,
-    _lookup: LookupInUse,
+    _lookup: LookupGuard,
     _tasks: Vec<AbortOnDropHandle<()>>,
 }
 

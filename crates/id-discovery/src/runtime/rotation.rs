@@ -44,7 +44,7 @@ use crate::{
     core::{
         access::AccessList,
         event::{Peer, RegisterError},
-        keyring::{PersistedSecrets, Secrets, Wanted},
+        keyring::{ActiveNetworks, PersistedSecrets, Secrets},
         membership::View,
     },
     net::hosts::HostConfig,
@@ -87,8 +87,8 @@ impl SecretSettings {
         (secrets.wanted().used, secrets.is_configured_replaced())
     }
 
-    fn wanted(&self) -> Wanted {
-        Wanted { used: self.network.clone(), accepted: self.accepted.clone() }
+    fn wanted(&self) -> ActiveNetworks {
+        ActiveNetworks { used: self.network.clone(), accepted: self.accepted.clone() }
     }
 
     /// Returns the secrets at startup, and the saved keyring.

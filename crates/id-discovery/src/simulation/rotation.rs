@@ -1,5 +1,5 @@
 //! Secret rotation: the networks of the old and the new secret run in lockstep, and each machine
-//! runs the production `Secrets` and `Asking`.
+//! runs the production `Secrets` and `KeyringSync`.
 //!
 //! The runtime's rotation task is modelled. A keyring request takes a fixed time, and a server
 //! handles one at a time. Machines watch only the first machine's announcements for new versions,
@@ -12,8 +12,8 @@ use rand::seq::IteratorRandom;
 
 use super::*;
 use crate::core::{
-    keyring::{Secrets, Wanted},
-    keyring_sync::Asking,
+    keyring::{ActiveNetworks, Secrets},
+    keyring_sync::KeyringSync,
 };
 
 /// Interval at which machines poll their state.
@@ -40,7 +40,7 @@ fn operator() -> SecretKey {
 struct Machine {
     id: PublicKey,
     secrets: Secrets,
-    sync: Asking,
+    sync: KeyringSync,
     /// Its node ids in the old and the new network.
     nodes: [Option<Id>; 2],
     /// The newest version that it has seen announced.
@@ -68,11 +68,11 @@ impl Cluster {
         new.run_for(old.now);
         let machine = |node_id: Id| {
             let id = key(node_id).public();
-            let wanted = Wanted { used: network("old"), accepted: Vec::new() };
+            let wanted = ActiveNetworks { used: network("old"), accepted: Vec::new() };
             Machine {
                 id,
                 secrets: Secrets::new(id, wanted, [operator().public()].into(), Default::default()),
-                sync: Asking::new(old.now),
+                sync: KeyringSync::new(old.now),
                 nodes: [Some(node_id), None],
                 seen_version: 0,
                 pending: None,
@@ -212,7 +212,7 @@ impl Cluster {
             node_id.take().into_iter().for_each(|node_id| network.leave(node_id));
         }
         self.missing_since.retain(|(by, of), _| *by != at && *of != at);
-        self.machines[at].sync = Asking::new(self.networks[0].now);
+        self.machines[at].sync = KeyringSync::new(self.networks[0].now);
         self.join(at);
     }
 

@@ -24,7 +24,7 @@ use tracing::debug;
 
 use super::client::Dht;
 use crate::net::{
-    address_book::LookupInUse, advertise::Advertised, announce::AnnounceAddrs, context::Context,
+    address_book::LookupGuard, advertise::Advertised, announce::AnnounceAddrs, context::Context,
     status::DhtOutcome,
 };
 
@@ -48,7 +48,7 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PACKETS: usize = 8;
 
 /// The registered lookup and its publishing task. Dropping it stops both.
-pub(crate) type DhtLookup = (LookupInUse, AbortOnDropHandle<()>);
+pub(crate) type DhtLookup = (LookupGuard, AbortOnDropHandle<()>);
 
 /// Adds a DHT lookup to the endpoint, and publishes the addresses that the node announces.
 pub(crate) fn add_to(context: &Context, dht: Dht) -> DhtLookup {

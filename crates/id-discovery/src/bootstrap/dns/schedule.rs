@@ -15,7 +15,7 @@ use super::{
     probe::ProbeError,
 };
 use crate::core::{
-    backoff::spread_out,
+    backoff::with_jitter,
     rate_limit::{Bucket, Rate},
 };
 
@@ -91,7 +91,7 @@ impl Timer {
     fn finish(&mut self, now: Duration, max: Duration, rng: &mut StdRng) {
         let delay = (FIRST_DELAY * (1 << self.n_attempts.min(16))).min(max);
         let n_attempts = self.n_attempts.saturating_add(1);
-        *self = Self { due: now + spread_out(delay, rng.random()), n_attempts, is_running: false };
+        *self = Self { due: now + with_jitter(delay, rng.random()), n_attempts, is_running: false };
     }
 }
 
@@ -156,7 +156,7 @@ impl Schedule {
                 && matches!(result, Some(Ok(id)) if *id == self.me || is_present(id))
             {
                 *timer = Timer {
-                    due: now + spread_out(PROBE_INTERVAL, self.rng.random()),
+                    due: now + with_jitter(PROBE_INTERVAL, self.rng.random()),
                     ..Timer::default()
                 };
             } else if self.probes.take(PROBES, now) {

@@ -5,7 +5,7 @@
 
 use id_proto::{Network, NetworkTag, SecretState};
 
-use super::Wanted;
+use super::ActiveNetworks;
 
 /// Maximum number of remembered secrets. Origin: a weekly change for twenty years.
 pub(crate) const MAX_HISTORY: usize = 1024;
@@ -38,7 +38,7 @@ impl SecretHistory {
     /// Records the active secrets and the ones that a keyring has removed. A secret that is no
     /// longer active is marked as removed if it is older than the primary one. A newer one belongs
     /// to an abandoned rotation, and is forgotten.
-    pub(super) fn record(&mut self, wanted: &Wanted, removed: &[NetworkTag]) {
+    pub(super) fn record(&mut self, wanted: &ActiveNetworks, removed: &[NetworkTag]) {
         removed.iter().for_each(|tag| self.set(*tag, SecretState::Removed));
         self.set(wanted.used.tag(), SecretState::Used);
         wanted.accepted.iter().for_each(|it| self.set(it.tag(), SecretState::Accepted));
@@ -53,7 +53,7 @@ impl SecretHistory {
     }
 
     /// Drops the oldest removed secrets beyond the limit, except configured ones.
-    pub(super) fn trim(&mut self, configured: &Wanted) {
+    pub(super) fn trim(&mut self, configured: &ActiveNetworks) {
         let mut n_over = self.0.len().saturating_sub(MAX_HISTORY);
         self.0.retain(|(tag, state)| {
             let is_dropped = n_over > 0 && *state == SecretState::Removed && !configured.has(*tag);
@@ -63,7 +63,7 @@ impl SecretHistory {
     }
 
     /// Returns whether `configured` predates a rotation and would move the node off `current`.
-    pub(super) fn outdates(&self, configured: &Wanted, current: &Network) -> bool {
+    pub(super) fn outdates(&self, configured: &ActiveNetworks, current: &Network) -> bool {
         self.is_removed(configured.used.tag()) && self.has(current.tag())
     }
 
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn trim_keeps_configured_secrets() {
-        let only = |n: usize| Wanted {
+        let only = |n: usize| ActiveNetworks {
             used: Network::derive("office", &n.to_string()).unwrap(),
             accepted: Vec::new(),
         };

@@ -14,8 +14,11 @@ fn network(secret: &str) -> Network {
     Network::derive("office", secret).unwrap()
 }
 
-fn wanted(used: &str, accepted: &[&str]) -> Wanted {
-    Wanted { used: network(used), accepted: accepted.iter().map(|it| network(it)).collect() }
+fn wanted(used: &str, accepted: &[&str]) -> ActiveNetworks {
+    ActiveNetworks {
+        used: network(used),
+        accepted: accepted.iter().map(|it| network(it)).collect(),
+    }
 }
 
 /// Returns a node that trusts operator 100.
@@ -28,7 +31,7 @@ fn changed(node: &Secrets, change: SecretChange, fresh: &str) -> SignedKeyring {
     node.changed(change, &key(100), known, fresh.to_owned(), UNIX).unwrap()
 }
 
-fn restarted(node: &Secrets, configured: Wanted) -> Secrets {
+fn restarted(node: &Secrets, configured: ActiveNetworks) -> Secrets {
     let (keyring, history) = (node.keyring.clone(), node.history.clone());
     let persisted = PersistedSecrets { keyring, history, used: Some(node.wanted().used) };
     Secrets::new(node.me, configured, node.trusted.clone(), persisted)
@@ -41,7 +44,7 @@ fn replace(node: &mut Secrets, fresh: &str) {
     }
 }
 
-fn secrets_of(wanted: &Wanted) -> String {
+fn secrets_of(wanted: &ActiveNetworks) -> String {
     let secrets = wanted.all().map(|network| network.invitation().secret);
     secrets.collect::<Vec<_>>().join(" ")
 }
@@ -239,7 +242,7 @@ fn rotation_removes_config_only_secret() {
 
 #[test]
 fn public_network_has_no_secret_to_change() {
-    let public = Wanted { used: Network::public(), accepted: Vec::new() };
+    let public = ActiveNetworks { used: Network::public(), accepted: Vec::new() };
     let node = Secrets::new(id(1), public, [id(100)].into(), PersistedSecrets::default());
     let change = node.changed(
         SecretChange::Add(None),

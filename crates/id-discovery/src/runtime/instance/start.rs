@@ -23,12 +23,12 @@ use crate::{
         membership::{Effect, Membership, MembershipConfig, OwnFacts, floor_without_record},
         overlay::Core,
     },
-    gossip::{ProgramTopics, Topic},
+    gossip::{AppTopics, Topic},
     net::{
         address_book::{AddressBook, Routes},
         advertise::{AdvertiseError, Advertised, Advertiser},
         clock::Clock,
-        context::{Context, KeyringNotes},
+        context::{Context, KeyringHints},
         hosts::HostConfig,
         relays,
     },
@@ -62,7 +62,7 @@ pub(crate) struct StartOptions {
     /// The networks of replaced secrets, whose saved peers carry over to this one.
     pub(crate) former: Vec<NetworkTag>,
     /// The recipient of hints about newer keyrings.
-    pub(crate) keyrings: Option<KeyringNotes>,
+    pub(crate) keyrings: Option<KeyringHints>,
     /// Peers to join through, besides the saved ones.
     pub(crate) through: Vec<EndpointAddr>,
 }
@@ -202,7 +202,7 @@ impl Instance {
             #[cfg(feature = "blobs")]
             passes: host.passes.clone(),
         });
-        let programs = ProgramTopics::new(context.clone(), topic.is_some().then_some(&host.topics));
+        let programs = AppTopics::new(context.clone(), topic.is_some().then_some(&host.topics));
         let (told, pages) = mpsc::channel(MAX_PAGES);
         let actor = Actor {
             core: Core::new(membership, rand::random(), clock.now().mono),

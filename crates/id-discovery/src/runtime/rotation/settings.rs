@@ -16,7 +16,7 @@ use crate::{
         keyring::Secrets,
         membership::{MembershipConfig, REMEMBER_GONE},
     },
-    net::{context::KeyringNotes, hosts::HostConfig},
+    net::{context::KeyringHints, hosts::HostConfig},
     runtime::{
         config::NodeConfig,
         error::NodeError,
@@ -103,7 +103,7 @@ impl Settings {
         &self,
         endpoint: Endpoint,
         secrets: &Secrets,
-        notes: KeyringNotes,
+        notes: KeyringHints,
     ) -> Result<Instance, NodeError> {
         let mut state = self.0.lock().await;
         state.excluded = secrets.excluded().copied().collect();
@@ -179,7 +179,7 @@ async fn apply(change: Change, networks: &watch::Receiver<Networks>) {
 pub(super) fn start_options(
     secrets: &Secrets,
     through: Vec<EndpointAddr>,
-    notes: KeyringNotes,
+    notes: KeyringHints,
 ) -> StartOptions {
     StartOptions {
         former: secrets.removed().map(Network::tag).collect(),

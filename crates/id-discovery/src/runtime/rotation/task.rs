@@ -24,11 +24,11 @@ use crate::{
     core::{
         Role,
         keyring::{Refusal, Secrets},
-        keyring_sync::{Asking, KeyringNote},
+        keyring_sync::{KeyringHint, KeyringSync},
         membership::View,
     },
-    net::context::KeyringNotes,
-    rpc::{ChangeRequest, SecretsHandle, ToldSecrets},
+    net::context::KeyringHints,
+    rpc::{ChangeRequest, KeyringResponse, SecretsHandle},
     runtime::{actor::Command, host::Host, instance::Instance},
     store::data_dir::{KeptKeyring, keyring::MAX_TRUSTED},
 };
@@ -85,7 +85,7 @@ pub(super) struct Parts {
     pub(super) live: Arc<Settings>,
     pub(super) handle: SecretsHandle,
     pub(super) networks: watch::Sender<Networks>,
-    pub(super) notes: KeyringNotes,
+    pub(super) notes: KeyringHints,
     /// The operator key of the data directory.
     pub(super) own_key: Option<SecretKey>,
     pub(super) settings: SecretSettings,
@@ -95,7 +95,7 @@ pub(super) struct Parts {
 
 pub(super) struct RotationTask {
     parts: Parts,
-    asking: Asking,
+    asking: KeyringSync,
     asked: JoinSet<Response>,
     leaving: JoinSet<()>,
     /// The deadline for leaving old networks even if the new one is not joined.
@@ -123,7 +123,7 @@ impl RotationTask {
         };
         Self {
             parts,
-            asking: Asking::new(now),
+            asking: KeyringSync::new(now),
             asked: JoinSet::new(),
             leaving: JoinSet::new(),
             keep_until: Duration::ZERO,
@@ -140,7 +140,7 @@ impl RotationTask {
         mut self,
         mut requests: mpsc::Receiver<Request>,
         mut changes: mpsc::Receiver<ChangeRequest>,
-        mut noted: mpsc::Receiver<KeyringNote>,
+        mut noted: mpsc::Receiver<KeyringHint>,
     ) {
         let mut views = self.parts.handle.view.clone();
         self.apply(false).await;
@@ -213,15 +213,15 @@ impl RotationTask {
         }
     }
 
-    fn on_hint(&mut self, note: KeyringNote) {
+    fn on_hint(&mut self, note: KeyringHint) {
         match note {
-            KeyringNote::Has(peer, version) if version > self.parts.handle.lock().version() => {
+            KeyringHint::Has(peer, version) if version > self.parts.handle.lock().version() => {
                 let n_peers = self.parts.handle.view.borrow().entries.len();
                 self.asking.note(peer, version, n_peers, self.now(), rand::random());
             }
-            KeyringNote::Has(..) => {}
+            KeyringHint::Has(..) => {}
             // No backoff is needed: the dial that produced this hint was rate limited.
-            KeyringNote::Elsewhere(peer) => {
+            KeyringHint::Elsewhere(peer) => {
                 if self.may_ask() {
                     self.ask(peer);
                 }
@@ -238,7 +238,7 @@ impl RotationTask {
             if let Some(peer) = self.asking.take_peer(now, rand::random(), neighbour) {
                 self.ask(peer.into());
             }
-            if self.asking.is_time_for_known(now) {
+            if self.asking.take_due_poll(now) {
                 self.known_before().await.into_iter().for_each(|peer| self.ask(peer));
             }
         }
@@ -323,7 +323,7 @@ impl RotationTask {
             self.adopt(true).await;
         }
         let operators = self.parts.handle.lock().trusted().clone();
-        let told = |keyring| ToldSecrets { operators, keyring: Some(keyring) };
+        let told = |keyring| KeyringResponse { operators, keyring: Some(keyring) };
         // An error means that the caller has disconnected.
         let _ = response.send(changed.map(told));
     }
@@ -334,7 +334,7 @@ impl RotationTask {
         if !self.parts.handle.lock().configure(configured) {
             // This is a different network, whose inviter names its own operators.
             self.parts.kept_trust.clear();
-            self.asking = Asking::new(self.now());
+            self.asking = KeyringSync::new(self.now());
         }
         self.trust();
         self.adopt(false).await;

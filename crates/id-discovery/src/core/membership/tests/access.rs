@@ -154,10 +154,10 @@ fn denied_neighbour_loses_protection_unless_configured() {
 
 #[test]
 fn denying_an_introducer_removes_its_peers_and_resyncs() {
-    let (mut made_up, mut real, liar) = (Peer::new(1), Peer::new(2), Peer::new(3).id());
+    let (mut synthetic, mut real, liar) = (Peer::new(1), Peer::new(2), Peer::new(3).id());
     let mut world = World::settled();
     world.handle(Event::NeighbourUp(liar));
-    world.told_by(liar, &mut made_up);
+    world.told_by(liar, &mut synthetic);
     world.told_by(liar, &mut real);
     let answer = real.announce(world.now);
     world.probe_answers(&real, &answer);
@@ -165,7 +165,7 @@ fn denying_an_introducer_removes_its_peers_and_resyncs() {
     world.advance(secs(10));
 
     let effects = world.access(deny(&[liar]));
-    assert_eq!(forgotten(&effects), [(made_up.id(), RemovalReason::Denied)]);
+    assert_eq!(forgotten(&effects), [(synthetic.id(), RemovalReason::Denied)]);
     let entry = world.entry(&real);
     assert_eq!((entry.introducer, entry.source), (real.id(), Source::Gossip));
     assert!(world.node.view().introducers.iter().all(|it| it.share.introducer != liar));

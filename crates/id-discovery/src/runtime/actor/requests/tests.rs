@@ -7,7 +7,7 @@ use super::*;
 use crate::{
     core::{access::AccessList, membership::SyncEnd},
     net::{access::Access, address_book::AddressBook},
-    rpc::{Service, made_up::answerer},
+    rpc::{Service, synthetic::answerer},
     testing::endpoint,
 };
 
