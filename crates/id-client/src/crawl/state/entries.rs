@@ -198,7 +198,7 @@ impl CrawlState {
         let peer = self.peers.get_mut(&from).expect("the peer is known");
         let Progress::InFlight(in_flight) = &mut peer.progress else { return Ok(()) };
         if !in_flight.told.named.insert(number) {
-            let why = format_args!("duplicate entry for {}", id.fmt_short());
+            let why = format!("duplicate entry for {}", id.fmt_short());
             return Err(self.on_done(from, Err(AskError::new(FailKind::Protocol, why))));
         }
         in_flight.told.n_entries += 1;
