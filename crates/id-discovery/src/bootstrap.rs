@@ -30,14 +30,13 @@ use tracing::{debug, info};
 use crate::net::status::DhtOutcome;
 use crate::{
     core::{
-        counters::Counts,
+        Counts,
         overlay::{Input, Source},
     },
     net::{
+        Context, GossipCount, HostConfig, KeyringHints,
         address_book::CandidateBook,
-        context::{Context, KeyringHints},
-        hosts::HostConfig,
-        status::{DISABLED, GossipCount, Reports},
+        status::{DISABLED, Reports},
     },
 };
 

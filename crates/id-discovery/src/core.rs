@@ -15,6 +15,16 @@ pub(crate) mod overlay;
 pub(crate) mod rate_limit;
 pub(crate) mod reconnect;
 
+pub(crate) use self::{
+    access::AccessList,
+    backoff::with_jitter,
+    counters::Counts,
+    event::{Peer, PeerEvent, RegisterError},
+    keyring_sync::KeyringHint,
+    membership::{Now, View},
+    rate_limit::{Bucket, PeerBuckets, Rate, make_room},
+};
+
 use id_proto::iroh_base::{EndpointAddr, RelayUrl, TransportAddr};
 
 /// Whether a node is a member of its network or only observes it.

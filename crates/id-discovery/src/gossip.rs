@@ -53,7 +53,7 @@ use self::{
     swarm::{Channels, Swarm, TopicKind},
     wire::FrameRules,
 };
-use crate::net::{access::Access, context::Context, status::GossipCount};
+use crate::net::{Access, Context, GossipCount};
 
 /// Timeout for flushing queued commands. Origin: a node must exit within 1.5 s even if peers hang;
 /// this, [`SHUTDOWN_TIMEOUT`] and closing the endpoint share that budget.

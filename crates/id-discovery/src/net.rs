@@ -11,6 +11,18 @@ pub(crate) mod interfaces;
 pub(crate) mod relays;
 pub(crate) mod status;
 
+pub(crate) use self::{
+    access::Access,
+    address_book::{AddressBook, Routes},
+    advertise::{Advertised, Advertiser},
+    announce::AnnounceAddrs,
+    clock::Clock,
+    context::{Context, KeyringHints},
+    hosts::HostConfig,
+    interfaces::Interfaces,
+    status::GossipCount,
+};
+
 use iroh::endpoint::{RecvStream, SendStream, VarInt};
 
 /// Closes both halves of a stream with an error code.

@@ -43,7 +43,7 @@ use tokio::{
 };
 
 use self::callers::{Busy, MAX_STREAMS, Stream};
-use crate::{core::counters::Counts, rpc::networks::Networks};
+use crate::{core::Counts, rpc::networks::Networks};
 
 /// Most requests served concurrently on one connection; others wait. Origin: a guess.
 const MAX_REQUESTS: usize = 16;

@@ -13,3 +13,12 @@ pub(crate) mod host;
 pub(crate) mod instance;
 mod registration;
 pub(crate) mod rotation;
+
+pub(crate) use self::{
+    actor::Command,
+    config::NodeConfig,
+    error::{NobodyMet, NodeError},
+    events::{EventSender, PeerEvents},
+    host::Host,
+    instance::{Change, Instance, StartOptions},
+};

@@ -11,14 +11,9 @@ use iroh::{Endpoint, RelayMode, endpoint::presets};
 use tokio::sync::watch;
 
 use crate::{
-    core::{Role, access::AccessList, counters::Counts},
+    core::{AccessList, Counts, Role},
     net::{
-        access::Access,
-        address_book::{AddressBook, Routes},
-        advertise::Advertised,
-        announce::AnnounceAddrs,
-        clock::Clock,
-        context::{Addresses, Context},
+        Access, AddressBook, Advertised, AnnounceAddrs, Clock, Context, Routes, context::Addresses,
     },
     rpc::synthetic::answerer,
 };

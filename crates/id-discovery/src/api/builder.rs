@@ -9,14 +9,8 @@ use super::discovery::Discovery;
 use crate::{
     bootstrap::DhtBootstrap,
     core::{Role, membership::REMEMBER_GONE},
-    net::hosts::{HostConfig, MAX_SEEDS},
-    runtime::{
-        config::NodeConfig,
-        error::NodeError,
-        events::EventSender,
-        host::Host,
-        instance::{Instance, StartOptions},
-    },
+    net::{HostConfig, hosts::MAX_SEEDS},
+    runtime::{EventSender, Host, Instance, NodeConfig, NodeError, StartOptions},
 };
 
 /// A builder for [`Discovery`], returned by [`Discovery::builder`] and [`Discovery::join`].

@@ -16,21 +16,15 @@ use tokio::sync::watch;
 
 use super::builder::Builder;
 use crate::{
-    core::{
-        access::AccessList,
-        event::{Peer, RegisterError},
-        membership::View,
-    },
+    core::{AccessList, Peer, RegisterError, View},
     gossip::{GossipError, GossipTopic},
-    net::advertise::Advertiser,
+    net::Advertiser,
     rpc::{Answerer, operator::ReloadEnd},
     runtime::{
+        Change, Command, Instance, NobodyMet, NodeConfig, NodeError, PeerEvents, StartOptions,
         acceptor::{Acceptor, Connections},
-        actor::Command,
-        config::{NodeConfig, check_name},
-        error::{NobodyMet, NodeError},
-        events::PeerEvents,
-        instance::{self, Change, Instance, StartOptions},
+        config::check_name,
+        instance,
     },
 };
 

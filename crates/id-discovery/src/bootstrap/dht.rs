@@ -41,8 +41,8 @@ use self::{
 };
 use crate::{
     bootstrap::{Channel, Resolver},
-    core::{membership::View, overlay::Source},
-    net::{announce::AnnounceAddrs, clock::Clock},
+    core::{View, overlay::Source},
+    net::{AnnounceAddrs, Clock},
 };
 
 /// Maximum number of concurrent address lookups. Origin: the peers of one poll; further ones wait

@@ -31,12 +31,8 @@ use self::{
 };
 use super::{Channel, Config, DISABLED, Report, Resolver};
 use crate::{
-    core::{keyring_sync::KeyringHint, membership::Event, overlay::Source},
-    net::{
-        announce::most_useful,
-        context::{Context, KeyringHints},
-        interfaces::{Interfaces, NameServers},
-    },
+    core::{KeyringHint, membership::Event, overlay::Source},
+    net::{Context, Interfaces, KeyringHints, announce::most_useful, interfaces::NameServers},
 };
 
 /// Maximum number of times that records widen the address policy. Origin: a guess; a network has

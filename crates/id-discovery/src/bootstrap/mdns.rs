@@ -35,8 +35,8 @@ use super::{Channel, Report, Resolver};
 #[cfg(feature = "daemon")]
 use crate::bootstrap::checkup::{LocalNetworkCheck, MdnsCheck};
 use crate::{
-    core::{Role, membership::View, overlay::Source, rate_limit::make_room},
-    net::{context::Context, interfaces::Interfaces},
+    core::{Role, View, make_room, overlay::Source},
+    net::{Context, Interfaces},
 };
 
 const CONTEXT_SERVICE: &str = "id 2026-11-21 network v1 mdns service";

@@ -12,7 +12,7 @@ use std::{
 
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
-use crate::core::{backoff::with_jitter, rate_limit::make_room};
+use crate::core::{make_room, with_jitter};
 
 /// A hint that a peer may have a newer keyring.
 #[derive(Debug)]

@@ -86,7 +86,7 @@ pub use self::{
 pub(crate) use self::{
     announcer::floor_without_record, dials::DialReason, event::ProbeResult, presence::REMEMBER_GONE,
 };
-use crate::core::access::AccessList;
+use crate::core::AccessList;
 
 /// The membership state machine of one node in one network.
 #[derive(Debug)]

@@ -37,12 +37,9 @@ use self::{
 };
 pub(crate) use super::reconnect::Source;
 use crate::core::{
+    Bucket, Now, PeerEvent, Rate, View,
     backoff::{Backoff, FIRST},
-    event::PeerEvent,
-    membership::{
-        DialReason, Effect, Event, Membership, Now, ProbeResult, RemovalReason, Stats, View,
-    },
-    rate_limit::{Bucket, Rate},
+    membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason, Stats},
     reconnect::{Candidates, Connectivity},
 };
 

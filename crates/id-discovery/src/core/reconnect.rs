@@ -11,10 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
-use crate::core::{
-    backoff::with_jitter,
-    rate_limit::{Bucket, Rate},
-};
+use crate::core::{Bucket, Rate, with_jitter};
 
 /// Maximum number of candidates besides the configured ones. Origin: one neighbour is enough, and
 /// 64 dials a minute are no burden even if all candidates are fake.

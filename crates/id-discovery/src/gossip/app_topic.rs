@@ -22,8 +22,8 @@ use super::{
     wire::FrameRules,
 };
 use crate::{
-    core::{backoff::Backoff, counters::Counts, event::Peer, membership::View},
-    net::{address_book::Routes, context::Context},
+    core::{Counts, Peer, View, backoff::Backoff},
+    net::{Context, Routes},
 };
 
 /// Maximum length of a message in an application topic, in bytes.

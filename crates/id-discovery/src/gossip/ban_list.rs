@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use id_proto::iroh_base::PublicKey;
 use tokio::time::Instant;
 
-use crate::core::rate_limit::{Bucket, PeerBuckets, Rate, make_room};
+use crate::core::{Bucket, PeerBuckets, Rate, make_room};
 
 /// Length of the first ban; each further offence doubles it. Origin: a node that was only slow is
 /// excluded for a minute, and a deliberate offender costs one second in sixty.

@@ -45,7 +45,7 @@ use crate::{
         failure_detector::{FailureDetector, POLL_INTERVAL},
         overlay::Priority,
     },
-    net::context::Context,
+    net::Context,
 };
 
 /// Maximum number of frames queued per pending dial. Origin: a guess; a new peer gets two or three.

@@ -11,7 +11,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 use tokio::sync::watch;
 
-use crate::core::access::AccessList;
+use crate::core::AccessList;
 
 /// The current access list, with change notification. Clones share their state.
 #[derive(Debug, Clone)]

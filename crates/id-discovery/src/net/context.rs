@@ -18,7 +18,7 @@ use super::{
     clock::Clock,
     status::GossipCount,
 };
-use crate::core::{Role, counters::Counts, keyring_sync::KeyringHint, membership::View};
+use crate::core::{Counts, KeyringHint, Role, View};
 
 /// A sender of hints that a peer may have a newer keyring.
 pub(crate) type KeyringHints = mpsc::Sender<KeyringHint>;

@@ -12,8 +12,8 @@ use tokio::{sync::watch, time::sleep_until};
 use tracing::warn;
 
 use crate::{
-    core::{backoff::with_jitter, membership::View},
-    net::{clock::Clock, interfaces::NameServers},
+    core::{View, with_jitter},
+    net::{Clock, interfaces::NameServers},
 };
 
 /// Time without a relay before the first measurement. Origin: iroh reconnects to a working relay

@@ -2,7 +2,7 @@
 
 use tokio::sync::watch;
 
-use crate::core::counters::{Counts, named};
+use crate::core::{Counts, counters::named};
 
 /// The status of a channel that is not in use.
 pub(crate) const DISABLED: &str = "disabled";

@@ -32,7 +32,7 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
-    core::counters::Counts,
+    core::Counts,
     net::refuse,
     rpc::{
         callers::{Busy, Callers, DONE, Limits, Stream, host_of},

@@ -20,11 +20,8 @@ use iroh::{
 use tokio::{sync::oneshot, task::JoinSet, time::timeout};
 
 use crate::{
-    core::{
-        counters::{Counts, named},
-        rate_limit::{Bucket, PeerBuckets, Rate},
-    },
-    net::{access::Access, refuse},
+    core::{Bucket, Counts, PeerBuckets, Rate, counters::named},
+    net::{Access, refuse},
 };
 
 /// The limits that apply to callers.
@@ -385,7 +382,7 @@ mod tests {
     use id_proto::iroh_base::SecretKey;
 
     use super::*;
-    use crate::core::access::AccessList;
+    use crate::core::AccessList;
 
     fn with_limits(limits: Limits) -> Callers {
         Callers::new(limits, Access::new(AccessList::default()), Counts::default())

@@ -20,17 +20,8 @@ use super::{
 #[cfg(feature = "blobs")]
 use crate::store::blobs::{Blobs, Passes};
 use crate::{
-    core::{
-        Role,
-        counters::{Counts, Named},
-        membership::View,
-    },
-    net::{
-        access::Access,
-        address_book::Routes,
-        clock::Clock,
-        status::{GossipCount, Reports},
-    },
+    core::{Counts, Role, View, counters::Named},
+    net::{Access, Clock, GossipCount, Routes, status::Reports},
     rpc::operator::{self, Handover, Reloads},
 };
 

@@ -12,8 +12,8 @@ use id_proto::{MembershipProof, NetworkTag, iroh_base::PublicKey};
 
 use super::{Answerer, SecretsHandle};
 use crate::{
-    core::{Role, access::AccessList},
-    net::access::Access,
+    core::{AccessList, Role},
+    net::Access,
 };
 
 /// The networks that an endpoint is in. Cheap to clone.

@@ -12,7 +12,10 @@ use id_proto::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::membership::{Refusal, Verdict, View};
+use crate::core::{
+    View,
+    membership::{Refusal, Verdict},
+};
 
 /// Capacity of the queue to the actor; further callers wait. Origin: a request takes it about a
 /// millisecond, for twenty signatures.

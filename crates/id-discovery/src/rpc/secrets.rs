@@ -9,8 +9,8 @@ use id_proto::{KeyringRequest, SecretChange, SignedKeyring, iroh_base::PublicKey
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::core::{
+    View,
     keyring::{Refusal, Secrets},
-    membership::View,
 };
 
 /// A change that the owner of the data directory requests, and the channel for its result.

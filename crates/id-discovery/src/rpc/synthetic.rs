@@ -10,12 +10,10 @@ use tokio::sync::watch;
 use super::Answerer;
 use crate::{
     core::{
-        Role,
-        access::AccessList,
-        counters::Counts,
-        membership::{Entry, Moment, Stats, View, view::Knowledge},
+        AccessList, Counts, Role, View,
+        membership::{Entry, Moment, Stats, view::Knowledge},
     },
-    net::{access::Access, address_book::Routes, clock::Clock, status::Reports},
+    net::{Access, Clock, Routes, status::Reports},
     rpc::operator::{self, Reloads},
 };
 

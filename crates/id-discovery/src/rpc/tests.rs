@@ -26,8 +26,8 @@ use super::{
     *,
 };
 use crate::{
-    core::{access::AccessList, counters::Counts, rate_limit::Rate},
-    net::access::Access,
+    core::{AccessList, Counts, Rate},
+    net::Access,
     testing::endpoint as bind_on_loopback,
 };
 

@@ -29,20 +29,17 @@ use tracing::{info, warn};
 use self::requests::{Outcome, probe, sync};
 use crate::{
     core::{
-        Role,
-        access::AccessList,
-        event::PeerEvent,
-        keyring_sync::KeyringHint,
-        membership::{self, Entry, Event, News, OwnFacts, Stats, View},
+        AccessList, KeyringHint, PeerEvent, Role, View,
+        membership::{self, Entry, Event, News, OwnFacts, Stats},
         overlay::{Core, Input, Output, Source},
     },
     gossip::{self, Events, Topic},
-    net::context::{Context, KeyringHints},
+    net::{Context, KeyringHints},
     rpc::{
         networks::Networks,
         operator::{Imported, Request, Verdicts},
     },
-    runtime::events::{EventSender, Subscribe},
+    runtime::{EventSender, events::Subscribe},
     store::data_dir::DataDir,
 };
 

@@ -11,7 +11,7 @@ use crate::store::blobs::BlobStore;
 use crate::{
     bootstrap::DhtBootstrap,
     core::{Role, membership::MembershipConfig},
-    net::announce::AnnounceAddrs,
+    net::AnnounceAddrs,
     store::data_dir::DataDir,
 };
 

@@ -13,10 +13,7 @@ use tokio::sync::{
     mpsc, oneshot,
 };
 
-use crate::core::{
-    event::{Peer, PeerEvent},
-    membership::Entry,
-};
+use crate::core::{Peer, PeerEvent, membership::Entry};
 
 /// Maximum number of events queued per subscriber. Origin: a guess at the joins in one second of a
 /// large network.

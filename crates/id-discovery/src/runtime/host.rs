@@ -22,9 +22,9 @@ use super::{
     registration::{EndpointClaim, Filter, Handlers, Registration},
 };
 use crate::{
-    core::{Role, counters::Counts, event::RegisterError},
+    core::{Counts, RegisterError, Role},
     gossip::{GossipHandler, Topics},
-    net::{advertise::Advertiser, clock::Clock, context::Addresses},
+    net::{Advertiser, Clock, context::Addresses},
     rpc::{callers::Busy, networks::Networks},
 };
 #[cfg(feature = "blobs")]

@@ -24,9 +24,9 @@ use super::{
 };
 use crate::{
     bootstrap::Channels,
-    core::{access::AccessList, membership::View},
+    core::{AccessList, View},
     gossip::AppTopics,
-    net::{address_book::LookupGuard, announce::AnnounceAddrs, context::Context, hosts::MAX_SEEDS},
+    net::{AnnounceAddrs, Context, address_book::LookupGuard, hosts::MAX_SEEDS},
     rpc::{Answerer, networks::Joined, operator::ReloadEnd},
 };
 

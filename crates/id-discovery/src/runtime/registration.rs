@@ -28,11 +28,7 @@ use tracing::error;
 #[cfg(feature = "blobs")]
 use crate::rpc::Provider;
 use crate::{
-    core::{
-        Role,
-        counters::Counts,
-        event::{PeerEvent, RegisterError},
-    },
+    core::{Counts, PeerEvent, RegisterError, Role},
     gossip::GossipHandler,
     rpc::{Service, callers::Busy, networks::Networks},
     runtime::events::WeakEventSender,

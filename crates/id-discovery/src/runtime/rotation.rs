@@ -42,12 +42,10 @@ use super::{
 };
 use crate::{
     core::{
-        access::AccessList,
-        event::{Peer, RegisterError},
+        AccessList, Peer, RegisterError, View,
         keyring::{ActiveNetworks, PersistedSecrets, Secrets},
-        membership::View,
     },
-    net::hosts::HostConfig,
+    net::HostConfig,
     rpc::{Answerer, SecretsHandle, operator::ReloadEnd},
     store::data_dir::{DataDir, KeptKeyring, last_network},
 };

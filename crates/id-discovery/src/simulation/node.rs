@@ -17,10 +17,11 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use super::{DIAL_TIMEOUT, FALSE_ALARM_MS, Id, Message, SimEvent, World};
 use crate::{
     core::{
+        Now,
         backoff::Backoff,
         membership::{
-            Effect as MemberEffect, Event, Membership, MembershipConfig, Now, OwnFacts,
-            RemovalReason, SyncEnd,
+            Effect as MemberEffect, Event, Membership, MembershipConfig, OwnFacts, RemovalReason,
+            SyncEnd,
         },
         overlay::{Core, Input, Output},
     },

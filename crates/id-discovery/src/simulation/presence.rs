@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Id, Network, Release, World};
-use crate::core::event::{Peer, PeerEvent};
+use crate::core::{Peer, PeerEvent};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

@@ -30,7 +30,7 @@ use self::{
     open_store::{OpenStore, Upload},
     writer::{Job, NameCommand, Writer},
 };
-use crate::core::rate_limit::make_room;
+use crate::core::make_room;
 
 /// Capacity of the writer's queue; further callers wait. Origin: a guess; one batch writes them
 /// all.

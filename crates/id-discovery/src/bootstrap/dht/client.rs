@@ -24,7 +24,7 @@ use super::{
     Item, PublishError, Storage,
     record::{InfoHash, Slot},
 };
-use crate::{bootstrap::DhtBootstrap, core::counters::Counts, net::status::DhtOutcome};
+use crate::{bootstrap::DhtBootstrap, core::Counts, net::status::DhtOutcome};
 
 /// Timeout of one DHT request. Origin: two round trips around the world. With mainline's default,
 /// every query that meets a dead node takes 2 s.

@@ -24,8 +24,7 @@ use tracing::debug;
 
 use super::client::Dht;
 use crate::net::{
-    address_book::LookupGuard, advertise::Advertised, announce::AnnounceAddrs, context::Context,
-    status::DhtOutcome,
+    Advertised, AnnounceAddrs, Context, address_book::LookupGuard, status::DhtOutcome,
 };
 
 /// The lookup's name in iroh's logs.

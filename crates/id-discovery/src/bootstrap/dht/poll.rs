@@ -11,7 +11,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 
 use super::record::{SlotId, SlotKind};
-use crate::core::rate_limit::make_room;
+use crate::core::make_room;
 
 /// Maximum number of announced slots read per poll. Origin: as many nodes may start together, and
 /// each slot costs a query.

@@ -25,11 +25,7 @@ use super::{
     poll::{Attempts, More, Poll, PollSchedule},
     record::{Record, Records, SlotId, SlotKind},
 };
-use crate::core::{
-    Role,
-    counters::Counts,
-    membership::{Now, View},
-};
+use crate::core::{Counts, Now, Role, View};
 use crate::net::status::DhtOutcome;
 
 /// Timeout of a poll. Origin: distributed-topic-tracker's timeout of a get.

@@ -19,7 +19,10 @@ use rand::seq::SliceRandom;
 use tokio::time::timeout;
 
 use super::txt;
-use crate::net::hosts::{HostConfig, LOOKUP_TIMEOUT, lookup_ips, records};
+use crate::net::{
+    HostConfig,
+    hosts::{LOOKUP_TIMEOUT, lookup_ips, records},
+};
 
 /// Maximum number of peers, SRV targets or addresses taken from one name. Origin: HyParView's
 /// passive view.

@@ -9,7 +9,7 @@ use super::{
     lookup::{Lookup, Query, Records},
     probe::{self, ProbeError},
 };
-use crate::net::hosts::{HostConfig, LOOKUP_TIMEOUT};
+use crate::net::{HostConfig, hosts::LOOKUP_TIMEOUT};
 
 /// Returns the first node that responds at an address of `seed` and, if `network` is private,
 /// proves one of its secrets. A seed with an id is only resolved.

@@ -14,10 +14,7 @@ use super::{
     lookup::{Query, Records},
     probe::ProbeError,
 };
-use crate::core::{
-    backoff::with_jitter,
-    rate_limit::{Bucket, Rate},
-};
+use crate::core::{Bucket, Rate, with_jitter};
 
 /// First retry delay; it doubles with each attempt. Origin: nodes that start together appear within
 /// a second.

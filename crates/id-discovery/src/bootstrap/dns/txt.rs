@@ -9,7 +9,7 @@ use id_proto::{
 };
 use iroh::dns::TxtRecordData;
 
-use crate::net::{announce::most_useful, interfaces::Interfaces};
+use crate::net::{Interfaces, announce::most_useful};
 
 /// Maximum number of records read from one response. Origin: a guess; 64 tickets fill a response
 /// over TCP.

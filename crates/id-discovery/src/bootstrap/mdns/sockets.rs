@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::packet::MAX_LEN;
-use crate::net::interfaces::{Interface, Interfaces};
+use crate::net::{Interfaces, interfaces::Interface};
 
 /// The mDNS groups and port. Origin: RFC 6762, 3.
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);

@@ -19,7 +19,7 @@ use super::{
     table::{EvictionPriority, TableFull},
     verifier::VERIFY_AFTER,
 };
-use crate::core::event::PeerEvent;
+use crate::core::PeerEvent;
 
 impl Membership {
     pub(super) fn on_gossip(&mut self, message: &[u8], from: PublicKey, now: Now) {

@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-use crate::core::rate_limit::{Bucket, Rate};
+use crate::core::{Bucket, Rate};
 
 /// The reason for a series of early comparisons. One is not enough, since the neighbour may have
 /// been cut off too, or be just as new.

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use id_proto::iroh_base::PublicKey;
 
-use crate::core::rate_limit::{PeerBuckets, Rate};
+use crate::core::{PeerBuckets, Rate};
 
 /// One introducer may fill this fraction of the table with unverified peers while there is room.
 ///

@@ -9,7 +9,7 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{DialReason, Suspicions, Table};
-use crate::core::rate_limit::{Bucket, Rate};
+use crate::core::{Bucket, Rate};
 
 /// Two deaths within this time may have one cause, which may also have killed all neighbours of a
 /// third peer.

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, num::NonZeroU64, time::Duration};
 use id_client::AddressPolicy;
 use id_proto::{Network, NetworkTag, iroh_base::PublicKey, limits};
 
-use crate::core::access::AccessList;
+use crate::core::AccessList;
 
 /// Maximum time between two sweeps for stale peers. Origin: protocol.md; a sweep of 65,536 entries
 /// takes a millisecond.

@@ -10,7 +10,7 @@ use id_proto::{
 };
 
 use super::{Entry, OwnFacts, Refusal};
-use crate::core::access::AccessList;
+use crate::core::AccessList;
 
 /// The announcement with which a peer answered a dial, or the reason for the failure.
 pub(crate) type ProbeResult = Result<UnverifiedAnnouncement, FailKind>;

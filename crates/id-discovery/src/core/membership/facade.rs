@@ -11,7 +11,7 @@ use super::{
     DialReason, Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
     neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
 };
-use crate::core::{at_relays, event::PeerEvent};
+use crate::core::{PeerEvent, at_relays};
 
 /// Maximum number of relays at which a peer is dialled. Origin: twice the configurable number.
 const MAX_RELAYS: usize = 8;

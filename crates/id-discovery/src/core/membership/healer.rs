@@ -17,7 +17,7 @@ use super::{
     jitter::{bits, spread},
     table::Dialled,
 };
-use crate::core::rate_limit::make_room;
+use crate::core::make_room;
 
 /// How long a lost peer is redialled. Origin: a guess; a machine that was off for a month is set up
 /// anew.

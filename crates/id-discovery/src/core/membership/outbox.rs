@@ -7,7 +7,7 @@ use id_proto::iroh_base::{EndpointAddr, PublicKey};
 use super::{
     Effect, Refusal, Removal, RemovalReason, refusals::Refusals, suspicions::SuspicionCounts,
 };
-use crate::core::event::PeerEvent;
+use crate::core::PeerEvent;
 
 /// How a view differs from the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

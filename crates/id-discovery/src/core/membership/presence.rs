@@ -15,10 +15,7 @@ use std::{
 use id_proto::{PeerState, SignedAnnouncement, Source, StatedPeer, iroh_base::PublicKey};
 
 use super::{Entry, Moment, Now, Outbox, Removal, Table, View, dials::CHECK_TIMEOUT};
-use crate::core::{
-    event::{Peer, PeerEvent},
-    rate_limit::make_room,
-};
+use crate::core::{Peer, PeerEvent, make_room};
 
 /// How long a node is isolated before its peers are out of reach. Origin: it dials them at once,
 /// and this is the timeout for dialling a silent peer.

@@ -9,7 +9,7 @@ use id_proto::{DecodeError, iroh_base::PublicKey};
 
 use crate::core::{
     counters::{Named, named},
-    rate_limit::make_room,
+    make_room,
 };
 
 /// Maximum number of known authors with a recorded refusal, and of unknown ones. Origin: a guess;

@@ -16,7 +16,7 @@ use super::{
     event::{Now, SyncEnd},
     table::Table,
 };
-use crate::core::rate_limit::make_room;
+use crate::core::make_room;
 
 /// A sync without a result is abandoned after this time, so that a lost result cannot block all
 /// syncs. Origin: a guess; 65,536 entries take seconds.

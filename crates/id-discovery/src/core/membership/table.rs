@@ -16,7 +16,7 @@ use super::{
     budgets::{self, Space},
     event::Moment,
 };
-use crate::core::rate_limit::Bucket;
+use crate::core::Bucket;
 
 /// How many unverified peers count toward the network's size, besides [`TRUST_FACTOR`] per verified
 /// peer. Origin: this many give an announcement interval of half an hour; neighbours detect

@@ -13,7 +13,7 @@ use super::{
     event::{Now, valid_for},
     table::{Dialled, Entry},
 };
-use crate::core::rate_limit::Bucket;
+use crate::core::Bucket;
 
 /// Maximum number of tombstones. Origin: an eighth of the table; 2 MiB. A network of 20,000 peers
 /// with a mean stay of an hour has 4,000 leaves in a tombstone's twelve minutes.

@@ -9,7 +9,7 @@ use super::{
     Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd, anti_entropy::Cause,
     syncs::NEWCOMER,
 };
-use crate::core::access::AccessList;
+use crate::core::AccessList;
 
 /// A network with fewer peers may still be forming. Origin: a guess at the size of one site.
 const SMALL_NETWORK: usize = 32;

@@ -32,7 +32,7 @@ use crate::{
         shared_connection::SharedConnection,
         wire,
     },
-    net::status::GossipCount,
+    net::GossipCount,
 };
 
 impl Swarm {

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::{
-    core::access::AccessList,
+    core::AccessList,
     rpc::operator::{self, Imported, Request},
 };
 

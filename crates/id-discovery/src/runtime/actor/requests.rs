@@ -21,7 +21,7 @@ use tracing::info;
 use super::SyncPage;
 use crate::{
     core::membership::SyncEnd,
-    net::{access::Access, address_book::socket_of},
+    net::{Access, address_book::socket_of},
 };
 
 /// Maximum number of entries per sync. Origin: the default table size.

@@ -18,30 +18,22 @@ use crate::store::blobs::Blobs;
 use crate::{
     bootstrap::{self, Channels},
     core::{
-        Role,
-        counters::Counts,
+        Counts, Role,
         membership::{Effect, Membership, MembershipConfig, OwnFacts, floor_without_record},
         overlay::Core,
     },
     gossip::{AppTopics, Topic},
     net::{
-        address_book::{AddressBook, Routes},
-        advertise::{AdvertiseError, Advertised, Advertiser},
-        clock::Clock,
-        context::{Context, KeyringHints},
-        hosts::HostConfig,
-        relays,
+        AddressBook, Advertised, Advertiser, Clock, Context, HostConfig, KeyringHints, Routes,
+        advertise::AdvertiseError, relays,
     },
     rpc::{
         Answerer,
         operator::{self, Reloads},
     },
     runtime::{
+        EventSender, Host, NodeConfig, NodeError,
         actor::{Actor, FIRST_SAVE, Sources, by_id},
-        config::NodeConfig,
-        error::NodeError,
-        events::EventSender,
-        host::Host,
     },
 };
 

@@ -10,15 +10,9 @@ use id_proto::{NetworkTag, PeerState, iroh_base::PublicKey};
 use tokio::sync::{mpsc, watch};
 
 use crate::{
-    core::{
-        event::{Peer, PeerEvent},
-        membership::View,
-    },
-    net::clock::Clock,
-    runtime::{
-        events::{EventSender, Subscribe},
-        instance::Instance,
-    },
+    core::{Peer, PeerEvent, View},
+    net::Clock,
+    runtime::{EventSender, Instance, events::Subscribe},
 };
 
 /// The networks of a node, the one in use first.

@@ -12,18 +12,12 @@ use tokio::sync::{Mutex, watch};
 use super::merged_view::Networks;
 use crate::{
     core::{
-        access::AccessList,
+        AccessList,
         keyring::Secrets,
         membership::{MembershipConfig, REMEMBER_GONE},
     },
-    net::{context::KeyringHints, hosts::HostConfig},
-    runtime::{
-        config::NodeConfig,
-        error::NodeError,
-        events::EventSender,
-        host::Host,
-        instance::{Change, Instance, StartOptions},
-    },
+    net::{HostConfig, KeyringHints},
+    runtime::{Change, EventSender, Host, Instance, NodeConfig, NodeError, StartOptions},
     store::data_dir::DataDir,
 };
 

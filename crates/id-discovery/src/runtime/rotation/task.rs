@@ -22,14 +22,13 @@ use super::{
 };
 use crate::{
     core::{
-        Role,
+        KeyringHint, Role, View,
         keyring::{Refusal, Secrets},
-        keyring_sync::{KeyringHint, KeyringSync},
-        membership::View,
+        keyring_sync::KeyringSync,
     },
-    net::context::KeyringHints,
+    net::KeyringHints,
     rpc::{ChangeRequest, KeyringResponse, SecretsHandle},
-    runtime::{actor::Command, host::Host, instance::Instance},
+    runtime::{Command, Host, Instance},
     store::data_dir::{KeptKeyring, keyring::MAX_TRUSTED},
 };
 

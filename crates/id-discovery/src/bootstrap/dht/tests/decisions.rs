@@ -18,7 +18,7 @@ use crate::{
             TRACKER_SEQ,
         },
     },
-    core::{Role, counters::Counts},
+    core::{Counts, Role},
 };
 
 /// Returns a node with neighbours 1 and 2 and table entries 1 to 9, during a poll.

@@ -28,8 +28,8 @@ use crate::{
             search::{POLL_TIMEOUT, Search},
         },
     },
-    core::{Role, membership::View},
-    net::clock::Clock,
+    core::{Role, View},
+    net::Clock,
 };
 
 /// A timeout that suffices on a busy machine, and is shorter than that of a stalled poll.

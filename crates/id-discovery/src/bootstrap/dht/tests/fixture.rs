@@ -14,8 +14,8 @@ use crate::{
         search::{Effect, Event, Search, Severity},
     },
     core::{
-        Role,
-        membership::{Entry, Moment, Now, Stats, View, view::Knowledge},
+        Now, Role, View,
+        membership::{Entry, Moment, Stats, view::Knowledge},
     },
 };
 

@@ -24,7 +24,7 @@ use crate::{
         record::{Records, SlotId, SlotKind},
         search::{Effect, Event, Search, TRACKER_SEQ},
     },
-    core::{Role, membership::Now},
+    core::{Now, Role},
 };
 
 const N_SERVERS: usize = 12;

@@ -6,7 +6,7 @@ use id_proto::{GossipMessage, PeerEntry, Source, iroh_base::PublicKey};
 
 use super::fixture::{Peer, World, asked_for_table, forgotten, millis, probed, secs, unverified};
 use crate::core::{
-    access::AccessList,
+    AccessList,
     membership::{Effect, Event, Membership, Refusal, RemovalReason, SyncEnd},
 };
 

@@ -8,11 +8,11 @@ use super::fixture::{
     Peer, World, announced, facts, forge, gossip_message, millis, secret, secs, unverified,
 };
 use crate::core::{
+    Bucket, Rate,
     membership::{
         Effect, Event, MembershipConfig, OwnFacts, Refusal, SyncEnd,
         budgets::{AUTHOR_BURST, Budget, Budgets, MAX_BUDGETED_PEERS, Space},
     },
-    rate_limit::{Bucket, Rate},
 };
 
 /// A table size that gives introducers a quota of 128.

@@ -4,7 +4,7 @@ use super::{
     detection::network,
     fixture::{Peer, World, secs},
 };
-use crate::core::{event::PeerEvent, membership::Event};
+use crate::core::{PeerEvent, membership::Event};
 
 /// Returns the events of the last input, each with the peer's seed.
 fn told(world: &mut World) -> Vec<(&'static str, u16)> {

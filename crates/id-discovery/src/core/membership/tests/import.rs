@@ -10,7 +10,7 @@ use id_proto::{
 
 use super::fixture::{Peer, VERIFY_GAP, World, effects_of, forge, forgotten, probed, secret, secs};
 use crate::core::{
-    access::AccessList,
+    AccessList,
     membership::{
         Effect, Event, MembershipConfig, Refusal, RemovalReason,
         Verdict::{self, New, Newer, Refused},

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 use super::fixture::{Peer, World, facts, forgotten, millis, secret, unverified};
 use crate::core::{
-    access::AccessList,
+    AccessList,
     membership::{Effect, Event, OwnFacts, RemovalReason, SyncEnd},
 };
 

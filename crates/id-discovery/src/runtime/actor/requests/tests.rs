@@ -5,8 +5,8 @@ use iroh::{Endpoint, protocol::Router};
 
 use super::*;
 use crate::{
-    core::{access::AccessList, membership::SyncEnd},
-    net::{access::Access, address_book::AddressBook},
+    core::{AccessList, membership::SyncEnd},
+    net::{Access, AddressBook},
     rpc::{Service, synthetic::answerer},
     testing::endpoint,
 };
