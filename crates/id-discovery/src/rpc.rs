@@ -27,7 +27,7 @@ use std::{
 pub(crate) use blob_provider::Provider;
 use callers::{Callers, Host, Limits, host_of};
 use dispatch::respond;
-pub use handlers::{Answerer, n_tasks};
+pub use handlers::{Responder, n_tasks};
 use id_proto::{iroh_base::PublicKey, limits::MAX_REQUEST_LEN};
 use iroh::{
     endpoint::{
@@ -69,7 +69,7 @@ impl Service {
 
     /// Creates a service for one network.
     #[cfg(any(test, feature = "test-util"))]
-    pub(crate) fn of(node: Answerer) -> Self {
+    pub(crate) fn of(node: Responder) -> Self {
         let (networks, busy) = (Networks::default(), node.busy.clone());
         // Dropping the handle does not remove the last network.
         drop(networks.add(node.into()));

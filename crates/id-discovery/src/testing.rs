@@ -11,11 +11,11 @@ use iroh::{Endpoint, RelayMode, endpoint::presets};
 use tokio::sync::watch;
 
 use crate::{
-    core::{AccessList, Counts, Role},
+    core::{Counts, Role},
     net::{
         Access, AddressBook, Advertised, AnnounceAddrs, Clock, Context, Routes, context::Addresses,
     },
-    rpc::synthetic::answerer,
+    rpc::synthetic::responder,
 };
 
 /// Binds an endpoint to loopback, with the daemon's transport settings.
@@ -48,9 +48,9 @@ pub(crate) fn context(endpoint: Endpoint) -> Context {
         role: Role::Member,
         announce_addrs: AnnounceAddrs::Auto,
         clock: Clock::start(),
-        view: answerer(own, Vec::new()).view,
+        view: responder(own, Vec::new()).view,
         policy: watch::Sender::new(AddressPolicy::new(&network)),
-        access: Access::new(AccessList::default()),
+        access: Access::default(),
         address_book: AddressBook::default(),
         routes: Routes::default(),
         gossip: Counts::default(),

@@ -28,7 +28,7 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
     routing::get,
 };
-use id_discovery::daemon::{Answerer, Reader, Rotation};
+use id_discovery::daemon::{Reader, Responder, Rotation};
 use id_proto::iroh_base::PublicKey;
 use iroh::Endpoint;
 use tokio::{
@@ -146,8 +146,8 @@ impl ServerState {
     }
 
     /// Returns the state of the current network.
-    fn answerer(&self) -> Arc<Answerer> {
-        self.reader.answerer()
+    fn responder(&self) -> Arc<Responder> {
+        self.reader.responder()
     }
 
     /// Returns whether the membership actors respond.
@@ -196,7 +196,7 @@ async fn readyz(State(node): State<Arc<ServerState>>, uri: Uri) -> Response {
     if !node.is_alive().await {
         return unavailable("the node is unresponsive\n".to_owned());
     }
-    let view = node.answerer().view.borrow().clone();
+    let view = node.responder().view.borrow().clone();
     match (view.entries.len(), view.n_reachable()) {
         (known, reachable) if reachable >= min_peers => {
             format!("ready: {known} peers known\n").into_response()

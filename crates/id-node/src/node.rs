@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_discovery::daemon::{Acceptor, HostConfig, NetworkChanges, Rotation, SecretSettings};
+use id_discovery::daemon::{
+    Acceptor, Change, HostConfig, NetworkChanges, Rotation, SecretSettings,
+};
 use id_proto::{
     Network, PeerEntry, Seed, SignedAnnouncement, Source, Tags, Ticket,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
@@ -195,7 +197,7 @@ impl Node {
     /// Sets how long gone peers are remembered. See
     /// [`Discovery::remember_gone`](crate::Discovery::remember_gone). Cancel safe.
     pub async fn remember_gone(&self, time: Duration) {
-        self.discovery.remember_gone(time).await;
+        self.discovery.apply(Change::RememberGone(time)).await;
     }
 
     /// Waits until the node has joined. See [`Discovery::joined`](crate::Discovery::joined). Cancel
@@ -226,7 +228,7 @@ impl Node {
     /// Replaces the announced tags. See [`Discovery::set_tags`](crate::Discovery::set_tags). Cancel
     /// safe.
     pub async fn set_tags(&self, tags: Tags) {
-        self.discovery.set_tags(tags).await;
+        self.discovery.apply(Change::Tags(tags)).await;
     }
 
     /// Sets the announced number of blobs. Cancel safe.
@@ -238,26 +240,26 @@ impl Node {
     /// [`Discovery::set_access`](crate::Discovery::set_access). If cancelled, the change may or may
     /// not be applied.
     pub async fn set_access(&self, list: AccessList) {
-        self.discovery.set_access(list).await;
+        self.discovery.apply(Change::Access(list)).await;
     }
 
     /// Replaces the bootstrap peers. See
     /// [`Discovery::set_bootstrap`](crate::Discovery::set_bootstrap). If cancelled, the change may
     /// or may not be applied.
     pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
-        self.discovery.set_bootstrap(peers).await;
+        self.discovery.apply(Change::Bootstrap(peers)).await;
     }
 
     /// Replaces the bootstrap hosts. See [`Discovery::set_seeds`](crate::Discovery::set_seeds).
     /// Cancel safe.
     pub async fn set_seeds(&self, seeds: Vec<Seed>) {
-        self.discovery.set_seeds(seeds).await;
+        self.discovery.apply(Change::Seeds(seeds)).await;
     }
 
     /// Informs the node of its endpoint's relays. See
     /// [`Discovery::set_relays`](crate::Discovery::set_relays). Cancel safe.
     pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
-        self.discovery.set_relays(relays).await;
+        self.discovery.apply(Change::Relays(relays)).await;
     }
 
     /// Waits for a response from the membership actor, as a liveness check. Returns `false` if the

@@ -19,7 +19,7 @@ use crate::{
     core::{AccessList, Peer, RegisterError, View},
     gossip::{GossipError, GossipTopic},
     net::Advertiser,
-    rpc::{Answerer, operator::ReloadEnd},
+    rpc::{Responder, operator::ReloadEnd},
     runtime::{
         Change, Command, Instance, NobodyMet, NodeConfig, NodeError, PeerEvents, StartOptions,
         acceptor::{Acceptor, Connections},
@@ -346,8 +346,8 @@ impl Discovery {
 
     /// Returns the state from which requests are served.
     #[doc(hidden)]
-    pub fn answerer(&self) -> Arc<Answerer> {
-        self.0.answerer.clone()
+    pub fn answerer(&self) -> Arc<Responder> {
+        self.0.responder.clone()
     }
 
     /// Releases resources: the second half of [`Discovery::leave`].

@@ -26,10 +26,11 @@ pub mod daemon {
             hosts::{HostConfig, MAX_SEEDS},
             interfaces::interface_index,
         },
-        rpc::{Answerer, n_tasks},
+        rpc::{Responder, n_tasks},
         runtime::{
             acceptor::Acceptor,
             actor::PROBE_TIMEOUT,
+            instance::Change,
             rotation::{NetworkChanges, Reader, Rotation, SecretSettings},
         },
     };

@@ -22,7 +22,7 @@ use crate::{
         dht::record::{Records, Slot, SlotId, SlotKind},
     },
     core::membership::{Entry, Moment},
-    rpc::{Answerer, Service, synthetic},
+    rpc::{Responder, Service, synthetic},
     store::data_dir::{KeptKeyring, files, keyring, known},
 };
 
@@ -32,7 +32,7 @@ pub fn serve_table(
     own: SignedAnnouncement,
     peers: Vec<SignedAnnouncement>,
 ) -> RouterBuilder {
-    let service = Service::of(synthetic::answerer(own, peers));
+    let service = Service::of(synthetic::responder(own, peers));
     let router = Router::builder(endpoint).incoming_filter(service.incoming_filter());
     router.accept(META_ALPN, service)
 }
@@ -51,14 +51,14 @@ pub struct MadeUp {
 }
 
 /// Returns the request handler of a public-network node that announces `own` and lists `peers`.
-pub fn answerer(own: SignedAnnouncement, mut peers: Vec<MadeUp>) -> Answerer {
+pub fn answerer(own: SignedAnnouncement, mut peers: Vec<MadeUp>) -> Responder {
     peers.sort_by_key(|peer| peer.announcement.node_id);
     let routes =
         peers.iter().map(|it| (it.announcement.node_id, it.last_dial.and_then(Result::ok)));
     let routes: Vec<_> = routes.collect();
-    let answerer = synthetic::answerer_of(own, peers.into_iter().map(entry).collect());
-    routes.into_iter().for_each(|(peer, route)| answerer.routes.dialled(peer, route));
-    answerer
+    let responder = synthetic::responder_of(own, peers.into_iter().map(entry).collect());
+    routes.into_iter().for_each(|(peer, route)| responder.routes.dialled(peer, route));
+    responder
 }
 
 fn entry(peer: MadeUp) -> Arc<Entry> {

@@ -44,14 +44,8 @@ macro_rules! named {
 pub(crate) use named;
 
 /// One counter for each variant of `K`. Clones share their state.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Counts<K>(Arc<[AtomicU64]>, PhantomData<K>);
-
-impl<K> Clone for Counts<K> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone(), PhantomData)
-    }
-}
 
 impl<K: Named> Default for Counts<K> {
     fn default() -> Self {

@@ -123,10 +123,10 @@ pub(crate) enum Output {
     /// Close the connection to this neighbour: the peer or the link is dead.
     Disconnect(PublicKey),
     /// Deliver the event to applications.
-    Tell(PeerEvent),
+    Emit(PeerEvent),
     /// Request the keyring of this peer. It answers from another network, so the secret may have
     /// been rotated.
-    AskForSecret(EndpointAddr),
+    RequestKeyring(EndpointAddr),
     /// Announce [`Core::observed_addrs`] anew.
     ObservedAddrsChanged,
 }
@@ -215,10 +215,10 @@ impl Core {
         self.perform_effects(now.mono);
         let dead = self.membership.take_dead_links().into_iter().map(Output::Disconnect);
         self.outputs.extend(dead);
-        let events = self.membership.take_events().into_iter().map(Output::Tell);
+        let events = self.membership.take_events().into_iter().map(Output::Emit);
         self.outputs.extend(events);
         let elsewhere = self.membership.take_found_elsewhere();
-        self.outputs.extend(elsewhere.into_iter().map(Output::AskForSecret));
+        self.outputs.extend(elsewhere.into_iter().map(Output::RequestKeyring));
         std::mem::take(&mut self.outputs)
     }
 

@@ -14,28 +14,17 @@ use tokio::sync::watch;
 use crate::core::AccessList;
 
 /// The current access list, with change notification. Clones share their state.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Access(Arc<Inner>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Inner {
     list: watch::Sender<Arc<AccessList>>,
     /// Shared by all networks of an endpoint.
     n_refused: Arc<AtomicU64>,
 }
 
-impl Default for Access {
-    fn default() -> Self {
-        Self::new(AccessList::default())
-    }
-}
-
 impl Access {
-    pub(crate) fn new(list: AccessList) -> Self {
-        let list = watch::Sender::new(Arc::new(list));
-        Self(Arc::new(Inner { list, n_refused: Arc::default() }))
-    }
-
     /// Returns a handle with its own list, which shares this handle's count of refused callers.
     pub(crate) fn beside(&self, list: AccessList) -> Self {
         let list = watch::Sender::new(Arc::new(list));
@@ -112,7 +101,7 @@ mod tests {
 
     #[tokio::test]
     async fn revoked_completes_only_for_its_peer() {
-        let access = Access::new(AccessList::default());
+        let access = Access::default();
         let revoked = access.revoked(id(1));
         tokio::pin!(revoked);
         assert!(futures::poll!(&mut revoked).is_pending());

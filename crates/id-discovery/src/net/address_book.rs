@@ -156,10 +156,6 @@ impl CandidateBook {
             true => drop(self.lookup.set_endpoint_info(addr)),
             false => self.lookup.add_endpoint_info(addr),
         }
-        self.remember(id);
-    }
-
-    pub(crate) fn remember(&self, id: PublicKey) {
         let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         order.retain(|peer| *peer != id);
         order.push_back(id);

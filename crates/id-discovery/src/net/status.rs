@@ -51,11 +51,11 @@ named! {
     /// The result of a DHT operation.
     pub enum DhtOutcome {
         /// A lookup found records of other nodes.
-        LookFound = "look_found",
+        PollFound = "look_found",
         /// A lookup found no record, or the DHT is unreachable.
-        LookEmpty = "look_empty",
+        PollEmpty = "look_empty",
         /// A lookup timed out.
-        LookTimedOut = "look_timed_out",
+        PollTimedOut = "look_timed_out",
         /// Our record was published.
         RecordPublished = "leave_done",
         /// Publishing our record failed.
@@ -89,22 +89,14 @@ named! {
 
 /// Returns the suffix of the gossip status line. Empty if nothing was counted.
 fn describe(counts: &Counts<GossipCount>) -> String {
-    let cut_off = match counts.get(GossipCount::CutOff) {
+    let part = |what, one: &str, many: &str| match counts.get(what) {
         0 => String::new(),
-        1 => ", a stalled one cut off".to_owned(),
-        n => format!(", {n} stalled ones cut off"),
+        1 => format!(", {one}"),
+        n => format!(", {}", many.replace("{n}", &n.to_string())),
     };
-    let poisoned = match counts.get(GossipCount::Poisoned) {
-        0 => String::new(),
-        1 => ", a poisoner cut off".to_owned(),
-        n => format!(", {n} poisoners cut off"),
-    };
-    let rebuilt = match counts.get(GossipCount::Rebuilt) {
-        0 => String::new(),
-        1 => ", started anew once".to_owned(),
-        n => format!(", started anew {n} times"),
-    };
-    cut_off + &poisoned + &rebuilt
+    part(GossipCount::CutOff, "a stalled one cut off", "{n} stalled ones cut off")
+        + &part(GossipCount::Poisoned, "a poisoner cut off", "{n} poisoners cut off")
+        + &part(GossipCount::Rebuilt, "started anew once", "started anew {n} times")
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub(crate) struct Limits {
     /// An operator's rate limit for `Discover` requests. Origin: at fifteen peers each, the burst
     /// is one introducer's quota in a default table, and the sustained rate takes 2 % of the
     /// actor's time.
-    pub(crate) handovers: Rate,
+    pub(crate) imports: Rate,
 }
 
 impl Default for Limits {
@@ -52,7 +52,7 @@ impl Default for Limits {
             max_per_host: 256,
             idle: Duration::from_secs(60),
             listings: Rate { burst: 5, gap: Duration::from_secs(1) },
-            handovers: Rate { burst: 300, gap: Duration::from_millis(50) },
+            imports: Rate { burst: 300, gap: Duration::from_millis(50) },
         }
     }
 }
@@ -165,8 +165,8 @@ impl Callers {
     }
 
     /// Charges a request to an operator's higher rate limit, and returns whether it is within it.
-    pub(crate) fn charge_handover(&self, caller: PublicKey, now: Instant) -> bool {
-        self.lock().buckets.take(caller, HANDOVERS, self.limits.handovers, self.at(now))
+    pub(crate) fn charge_import(&self, caller: PublicKey, now: Instant) -> bool {
+        self.lock().buckets.take(caller, HANDOVERS, self.limits.imports, self.at(now))
     }
 
     /// Returns whether a new attempt must validate its address by a QUIC retry. That is required
@@ -286,7 +286,7 @@ named! {
         /// A listing or explanation above the caller's rate limit.
         Listing = "listing",
         /// A `Discover` request above the operator's rate limit.
-        Handover = "handover",
+        OperatorQueue = "handover",
         /// A handshake evicted by newer ones.
         Handshake = "handshake",
         /// An attempt without an ALPN, above the rate limit for those.
@@ -385,7 +385,7 @@ mod tests {
     use crate::core::AccessList;
 
     fn with_limits(limits: Limits) -> Callers {
-        Callers::new(limits, Access::new(AccessList::default()), Counts::default())
+        Callers::new(limits, Access::default(), Counts::default())
     }
 
     fn caller(n: u32) -> PublicKey {
@@ -455,11 +455,11 @@ mod tests {
     #[test]
     fn discover_has_separate_rate_limit() {
         let (callers, now) = (with_limits(Limits::default()), Instant::now());
-        let n_handed = |now| (0..1000).filter(|_| callers.charge_handover(caller(1), now)).count();
+        let n_handed = |now| (0..1000).filter(|_| callers.charge_import(caller(1), now)).count();
         assert_eq!(n_handed(now), 300);
         assert_eq!(n_handed(now + Duration::from_millis(49)), 0);
         assert_eq!(n_handed(now + Duration::from_secs(1)), 20);
-        assert!(callers.charge_handover(caller(2), now), "other callers are unaffected");
+        assert!(callers.charge_import(caller(2), now), "other callers are unaffected");
         assert!(callers.charge_list(caller(1), now));
     }
 

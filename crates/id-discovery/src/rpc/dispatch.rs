@@ -112,7 +112,7 @@ async fn dispatch(
     (send, recv): Stream,
 ) -> Result<(), SendError> {
     let proof = request.proof().copied();
-    let node = networks.answerer_for(&caller, proof.as_ref());
+    let node = networks.responder_for(&caller, proof.as_ref());
     match (request.with_remote_channels(recv, send), node) {
         (Message::Keyring(call), _) => {
             keyrings::keyring(networks, caller, callers, &call.inner, call.tx).await

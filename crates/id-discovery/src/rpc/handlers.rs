@@ -22,13 +22,13 @@ use crate::store::blobs::{Blobs, Passes};
 use crate::{
     core::{Counts, Role, View, counters::Named},
     net::{Access, Clock, GossipCount, Routes, status::Reports},
-    rpc::operator::{self, Handover, Reloads},
+    rpc::operator::{self, OperatorQueue, Reloads},
 };
 
 /// The state of one network that requests are served from.
 #[derive(Debug, Clone)]
 #[expect(missing_docs, reason = "the field types are documented")]
-pub struct Answerer {
+pub struct Responder {
     pub me: PublicKey,
     pub network: Network,
     /// An observer serves no requests.
@@ -44,7 +44,7 @@ pub struct Answerer {
     pub access: Access,
     pub busy: Counts<Busy>,
     pub(crate) reloads: Reloads,
-    pub(crate) handover: Handover,
+    pub(crate) operator_queue: OperatorQueue,
     /// The known route to each peer.
     pub routes: Routes,
     /// The table's capacity.
@@ -63,7 +63,7 @@ pub fn n_tasks() -> u64 {
     Handle::current().metrics().num_alive_tasks() as u64
 }
 
-impl Answerer {
+impl Responder {
     pub(super) fn admits(&self, caller: PublicKey, proof: Option<MembershipProof>) -> bool {
         let is_member =
             self.network.admits(&caller, &self.me, proof.as_ref()) && self.access.admits(&caller);
@@ -219,11 +219,11 @@ impl Answerer {
         if !self.access.is_operator(&caller) {
             return not_an_operator("submit");
         }
-        if !callers.charge_handover(caller, Instant::now()) {
-            self.busy.count(Busy::Handover);
+        if !callers.charge_import(caller, Instant::now()) {
+            self.busy.count(Busy::OperatorQueue);
             return RpcResponse::error(ErrorCode::Busy, "rate limit exceeded: retry in a second");
         }
-        match self.handover.submit(caller, request).await {
+        match self.operator_queue.submit(caller, request).await {
             Some(report) => RpcResponse::Discovered(report.encode()),
             None => shutting_down(),
         }
@@ -281,7 +281,7 @@ impl Answerer {
         let view = self.view.borrow().clone();
         let known =
             view.stated(self.clock.now().mono).find(|it| it.entry.announcement.node_id == peer);
-        let was_known = self.handover.forget(peer).await.ok_or_else(shutting_down)?;
+        let was_known = self.operator_queue.forget(peer).await.ok_or_else(shutting_down)?;
         Ok(known.filter(|_| was_known).map(|peer| peer.encode()))
     }
 
@@ -290,7 +290,7 @@ impl Answerer {
     pub(super) fn charge_list(&self, caller: PublicKey, callers: &Callers) -> bool {
         let now = Instant::now();
         match self.access.list().is_owner(&caller) {
-            true => callers.charge_handover(caller, now),
+            true => callers.charge_import(caller, now),
             false => callers.charge_list(caller, now),
         }
     }

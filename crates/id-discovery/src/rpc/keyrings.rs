@@ -47,7 +47,7 @@ pub(super) async fn change_secrets(
 ) -> Result<(), SendError> {
     let Some(secrets) = networks.secrets() else { return pages.send(unsupported()).await };
     let is_member = networks
-        .answerer_for(&caller, request.proof.as_ref())
+        .responder_for(&caller, request.proof.as_ref())
         .is_some_and(|it| it.network.admits(&caller, &it.me, request.proof.as_ref()));
     if !is_member {
         return pages.send(not_a_member()).await;

@@ -11,13 +11,13 @@ use irpc::channel::{SendError, mpsc};
 use super::{
     callers::Callers,
     dispatch::{Message, malformed, send_page},
-    handlers::{Answerer, no_blobs, not_a_member},
+    handlers::{Responder, no_blobs, not_a_member},
 };
 use crate::store::blobs::{Blobs, Change, NameRefusal, StoreError};
 
 type Response = Result<RpcResponse, RpcResponse>;
 
-impl Answerer {
+impl Responder {
     pub(super) async fn dispatch_names(
         &self,
         caller: PublicKey,
@@ -85,7 +85,7 @@ impl Answerer {
         let blobs = self.readable(caller, proof)?;
         let now = Instant::now();
         let is_allowed = match self.access.is_writer(&caller) {
-            true => callers.charge_handover(caller, now),
+            true => callers.charge_import(caller, now),
             false => callers.charge_list(caller, now),
         };
         if is_allowed { Ok(blobs) } else { Err(self.too_many_listings()) }

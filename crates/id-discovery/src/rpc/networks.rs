@@ -10,7 +10,7 @@ use std::sync::{
 
 use id_proto::{MembershipProof, NetworkTag, iroh_base::PublicKey};
 
-use super::{Answerer, SecretsHandle};
+use super::{Responder, SecretsHandle};
 use crate::{
     core::{AccessList, Role},
     net::Access,
@@ -23,7 +23,7 @@ pub(crate) struct Networks(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     /// In the order of joining.
-    joined: RwLock<Vec<Arc<Answerer>>>,
+    joined: RwLock<Vec<Arc<Responder>>>,
     /// Whether the last network was left. Changed only while `joined` is locked.
     has_left: Arc<AtomicBool>,
     /// The union of the networks' access lists.
@@ -34,15 +34,15 @@ struct Inner {
 
 impl Networks {
     /// Serves another network until the returned handle is dropped.
-    pub(crate) fn add(&self, answerer: Arc<Answerer>) -> Joined {
+    pub(crate) fn add(&self, responder: Arc<Responder>) -> Joined {
         let mut joined = self.write();
         if self.0.has_left.swap(false, Ordering::Relaxed) {
             joined.clear();
         }
-        joined.push(answerer.clone());
+        joined.push(responder.clone());
         drop(joined);
         self.update_access();
-        Joined { networks: self.clone(), answerer }
+        Joined { networks: self.clone(), responder }
     }
 
     pub(crate) fn has(&self, tag: NetworkTag) -> bool {
@@ -62,11 +62,11 @@ impl Networks {
 
     /// Stops serving a network unless it is the last one, and returns whether it is. If the node
     /// `leaves` its last network, it serves no caller until it joins another.
-    fn remove(&self, answerer: &Arc<Answerer>, leaves: bool) -> bool {
+    fn remove(&self, responder: &Arc<Responder>, leaves: bool) -> bool {
         let mut joined = self.write();
-        let is_only = joined.iter().all(|it| Arc::ptr_eq(it, answerer));
+        let is_only = joined.iter().all(|it| Arc::ptr_eq(it, responder));
         if !is_only {
-            joined.retain(|it| !Arc::ptr_eq(it, answerer));
+            joined.retain(|it| !Arc::ptr_eq(it, responder));
         } else if leaves {
             self.0.has_left.store(true, Ordering::Relaxed);
         }
@@ -77,17 +77,17 @@ impl Networks {
 
     /// Selects the network for a request: the private one that `proof` is valid for, else a public
     /// one, else the first. The handler must still check the proof.
-    pub(crate) fn answerer_for(
+    pub(crate) fn responder_for(
         &self,
         caller: &PublicKey,
         proof: Option<&MembershipProof>,
-    ) -> Option<Arc<Answerer>> {
+    ) -> Option<Arc<Responder>> {
         let joined = self.read();
         let joined: Vec<_> = joined.iter().filter(|it| it.role == Role::Member).collect();
         if let [only] = joined[..] {
             return Some(only.clone());
         }
-        let is_known = |it: &&&Arc<Answerer>| {
+        let is_known = |it: &&&Arc<Responder>| {
             it.network.is_private() && it.network.admits(caller, &it.me, proof)
         };
         let known = joined.iter().find(is_known);
@@ -104,11 +104,6 @@ impl Networks {
     /// Returns the access control that applies before a caller's network is known.
     pub(crate) fn access(&self) -> &Access {
         &self.0.access
-    }
-
-    /// Creates the access control for another network.
-    pub(crate) fn access_by(&self, list: AccessList) -> Access {
-        self.0.access.beside(list)
     }
 
     /// Recomputes the union of the access lists.
@@ -133,11 +128,11 @@ impl Networks {
         self.0.secrets.get()
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Vec<Arc<Answerer>>> {
+    fn read(&self) -> RwLockReadGuard<'_, Vec<Arc<Responder>>> {
         self.0.joined.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Vec<Arc<Answerer>>> {
+    fn write(&self) -> RwLockWriteGuard<'_, Vec<Arc<Responder>>> {
         self.0.joined.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -146,18 +141,18 @@ impl Networks {
 #[derive(Debug)]
 pub(crate) struct Joined {
     networks: Networks,
-    answerer: Arc<Answerer>,
+    responder: Arc<Responder>,
 }
 
 impl Joined {
     /// Stops serving the network, unless it is the last one. Returns whether it is.
     pub(crate) fn end(&self) -> bool {
-        self.networks.remove(&self.answerer, false)
+        self.networks.remove(&self.responder, false)
     }
 
     /// Stops serving the network after a leave, even if it is the last one.
     pub(crate) fn leave(&self) {
-        self.networks.remove(&self.answerer, true);
+        self.networks.remove(&self.responder, true);
     }
 }
 

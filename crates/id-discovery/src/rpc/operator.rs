@@ -39,14 +39,14 @@ pub(crate) enum Request {
 
 /// The sender of operators' requests to the actor. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Handover(mpsc::Sender<Request>);
+pub(crate) struct OperatorQueue(mpsc::Sender<Request>);
 
-pub(crate) fn channel() -> (Handover, mpsc::Receiver<Request>) {
+pub(crate) fn channel() -> (OperatorQueue, mpsc::Receiver<Request>) {
     let (sender, queue) = mpsc::channel(MAX_WAITING);
-    (Handover(sender), queue)
+    (OperatorQueue(sender), queue)
 }
 
-impl Handover {
+impl OperatorQueue {
     /// Submits announcements, and returns the report, or `None` if the node stops first. Cancel
     /// safe: the request is applied entirely or not at all.
     pub(crate) async fn submit(

@@ -7,10 +7,10 @@ use id_proto::{Network, SignedAnnouncement, Source};
 use iroh::metrics::EndpointMetrics;
 use tokio::sync::watch;
 
-use super::Answerer;
+use super::Responder;
 use crate::{
     core::{
-        AccessList, Counts, Role, View,
+        Counts, Role, View,
         membership::{Entry, Moment, Stats, view::Knowledge},
     },
     net::{Access, Clock, Routes, status::Reports},
@@ -18,17 +18,17 @@ use crate::{
 };
 
 /// Returns the state of a public node whose table contains `peers`, in this order.
-pub(crate) fn answerer(own: SignedAnnouncement, peers: Vec<SignedAnnouncement>) -> Answerer {
+pub(crate) fn responder(own: SignedAnnouncement, peers: Vec<SignedAnnouncement>) -> Responder {
     let heard = |announcement: SignedAnnouncement| {
         let introducer = announcement.node_id;
         let heard = Moment::before(Duration::ZERO, Duration::ZERO);
         Arc::new(Entry::new(announcement, Source::Gossip, introducer, heard))
     };
-    answerer_of(own, peers.into_iter().map(heard).collect())
+    responder_of(own, peers.into_iter().map(heard).collect())
 }
 
 /// Returns the state of a public node whose table contains `entries`.
-pub(crate) fn answerer_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) -> Answerer {
+pub(crate) fn responder_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) -> Responder {
     let view = View {
         own: own.clone(),
         entries,
@@ -39,7 +39,7 @@ pub(crate) fn answerer_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) -> 
         stats: Stats::default(),
         knowledge: Knowledge::default(),
     };
-    Answerer {
+    Responder {
         me: own.node_id,
         network: Network::public(),
         role: Role::Member,
@@ -51,10 +51,10 @@ pub(crate) fn answerer_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) -> 
         #[cfg(feature = "daemon")]
         endpoint: EndpointMetrics::default(),
         gossip: Counts::default(),
-        access: Access::new(AccessList::default()),
+        access: Access::default(),
         busy: Counts::default(),
         reloads: Reloads::default(),
-        handover: operator::channel().0,
+        operator_queue: operator::channel().0,
         routes: Routes::default(),
         max_entries: 65_536,
         max_probes: 64,

@@ -22,7 +22,7 @@ use iroh::{Endpoint, endpoint::ConnectionError, protocol::Router};
 
 use super::{
     dispatch::{PAGE_TIMEOUT, REQUEST_TIMEOUT},
-    synthetic::answerer,
+    synthetic::responder,
     *,
 };
 use crate::{
@@ -57,9 +57,9 @@ impl Served {
     async fn start(peers: Vec<SignedAnnouncement>, limits: Limits) -> Self {
         let (endpoint, caller) = (bind_on_loopback().await, bind_on_loopback().await);
         let own = sign(endpoint.secret_key(), short);
-        let answerer = answerer(own, peers);
-        let busy = answerer.busy.clone();
-        let mut service = Service::of(answerer);
+        let responder = responder(own, peers);
+        let busy = responder.busy.clone();
+        let mut service = Service::of(responder);
         service.callers = Callers::new(limits, service.networks.access().clone(), busy.clone());
         let router = Router::builder(endpoint).incoming_filter(service.incoming_filter());
         Self { router: router.accept(META_ALPN, service).spawn(), caller, busy }
@@ -237,8 +237,12 @@ async fn only_owner_may_send_large_change_secrets() {
     assert!(request.len() > MAX_REQUEST_LEN);
     let (endpoint, owner) = (bind_on_loopback().await, bind_on_loopback().await);
     let own = BTreeSet::from([owner.id()]);
-    let access = Access::new(AccessList { operators: own.clone(), own, ..AccessList::default() });
-    let node = Answerer { access, ..answerer(sign(endpoint.secret_key(), short), Vec::new()) };
+    let access = Access::default().beside(AccessList {
+        operators: own.clone(),
+        own,
+        ..AccessList::default()
+    });
+    let node = Responder { access, ..responder(sign(endpoint.secret_key(), short), Vec::new()) };
     let router = Router::builder(endpoint).accept(META_ALPN, Service::of(node)).spawn();
     let other = bind_on_loopback().await;
     for (caller, code) in [(&owner, ErrorCode::Unsupported), (&other, ErrorCode::TooLarge)] {

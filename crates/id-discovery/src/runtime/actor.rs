@@ -109,7 +109,7 @@ pub(crate) struct Sources {
     /// Pages from sync tasks.
     pub(crate) pages: mpsc::Receiver<SyncPage>,
     /// Requests of operators.
-    pub(crate) handed: mpsc::Receiver<Request>,
+    pub(crate) operator_requests: mpsc::Receiver<Request>,
     /// Results of the bootstrap channels.
     pub(crate) found: mpsc::Receiver<Input<'static>>,
     pub(crate) topic: Option<Events>,
@@ -139,7 +139,7 @@ pub(crate) struct Actor {
     pub(crate) save_at: Duration,
     pub(crate) tasks: JoinSet<Outcome>,
     /// The sender that sync tasks use.
-    pub(crate) told: mpsc::Sender<SyncPage>,
+    pub(crate) page_sender: mpsc::Sender<SyncPage>,
     /// The recipient of hints about newer keyrings.
     pub(crate) keyrings: Option<KeyringHints>,
 }
@@ -158,7 +158,7 @@ impl Actor {
         for peer in remembered {
             self.step(Input::Found { peer, source: Source::Remembered });
         }
-        let goodbye = self.take_inputs(sources).await;
+        let goodbye = self.process_inputs(sources).await;
         self.leave().await;
         if let Some(goodbye) = goodbye {
             let _ = goodbye.send(());
@@ -167,7 +167,7 @@ impl Actor {
 
     /// Processes inputs until the actor must stop. Returns the response channel of
     /// [`Command::Leave`].
-    async fn take_inputs(&mut self, mut sources: Sources) -> Option<oneshot::Sender<()>> {
+    async fn process_inputs(&mut self, mut sources: Sources) -> Option<oneshot::Sender<()>> {
         let mut addrs = self.context.endpoint.watch_addr().stream();
         loop {
             let deadline =
@@ -180,7 +180,7 @@ impl Actor {
                 },
                 event = next_event(&mut sources.topic) => self.on_topic(event),
                 Some(page) = sources.pages.recv() => self.on_sync_page(page),
-                Some(request) = sources.handed.recv() => match request {
+                Some(request) = sources.operator_requests.recv() => match request {
                     Request::Import(import) => self.on_import(import),
                     Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)),
                 },
@@ -313,17 +313,17 @@ impl Actor {
         }
     }
 
-    fn on_sync_page(&mut self, told: SyncPage) {
-        for item in told.page.items().filter_map(Result::ok) {
-            self.step(Event::Told { item, by: told.by });
+    fn on_sync_page(&mut self, sync: SyncPage) {
+        for item in sync.page.items().filter_map(Result::ok) {
+            self.step(Event::Told { item, by: sync.by });
         }
-        let _ = told.wants_more.send(self.members().wants_more_of(&told.by));
+        let _ = sync.wants_more.send(self.members().wants_more_of(&sync.by));
     }
 
-    fn on_import(&mut self, handed: Imported) {
-        let (by, mut verdicts) = (handed.by, Verdicts::default());
+    fn on_import(&mut self, import: Imported) {
+        let (by, mut verdicts) = (import.by, Verdicts::default());
         // An item with an invalid length becomes empty, and is refused as malformed.
-        for signed in handed.request.items().map(Result::unwrap_or_default) {
+        for signed in import.request.items().map(Result::unwrap_or_default) {
             for effect in self.core.handle(Event::Handed { signed, by }, self.context.clock.now()) {
                 match effect {
                     Output::Effect(membership::Effect::Judged(verdict)) => verdicts.count(verdict),
@@ -335,7 +335,7 @@ impl Actor {
         // throttled.
         self.run_due();
         // An error means that the caller has disconnected.
-        let _ = handed.report.send(verdicts.report());
+        let _ = import.report.send(verdicts.report());
     }
 
     fn on_task_ended(&mut self, ended: Result<Outcome, tokio::task::JoinError>) {
@@ -365,8 +365,8 @@ impl Actor {
             Output::ObservedAddrsChanged => {
                 return self.announce_addrs(&self.context.endpoint.addr());
             }
-            Output::Tell(event) => return self.pending_events.push(event),
-            Output::AskForSecret(peer) => {
+            Output::Emit(event) => return self.pending_events.push(event),
+            Output::RequestKeyring(peer) => {
                 return self.note_keyring(KeyringHint::Elsewhere(self.with_configured(peer)));
             }
             joining => return self.join(&joining),
@@ -382,8 +382,8 @@ impl Actor {
                 self.tasks.spawn(probe(client, endpoint, addr, access));
             }
             Effect::SyncFrom(peer) => {
-                let (told, access) = (self.told.clone(), self.context.access.clone());
-                self.tasks.spawn(sync(self.client.clone(), peer, told, access));
+                let (page_sender, access) = (self.page_sender.clone(), self.context.access.clone());
+                self.tasks.spawn(sync(self.client.clone(), peer, page_sender, access));
             }
             Effect::Learned { entry, is_new } => self.learned(&entry, is_new),
             Effect::Forgotten { peer, reason } => {

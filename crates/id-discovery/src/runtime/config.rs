@@ -19,7 +19,7 @@ use crate::{
 pub const MAX_DNS_NAMES: usize = 8;
 
 /// The configuration of a node.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct NodeConfig {
     /// The network to join.
     pub network: Network,

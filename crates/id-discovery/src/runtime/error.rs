@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use id_proto::TagError;
 
-use crate::net::advertise::AdvertiseError;
-
 /// An error starting or configuring a node. The endpoint stays open.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -35,15 +33,6 @@ pub enum NodeError {
     /// [`Discovery::join`](crate::Discovery::join).
     #[error("advertised addresses must be set for the endpoint's first network")]
     AdvertiseOnJoin,
-}
-
-impl AdvertiseError {
-    pub(super) fn into_node_error(self) -> NodeError {
-        match self {
-            Self::TooMany => NodeError::OutOfBounds("advertise"),
-            Self::EndpointClosed => NodeError::EndpointClosed,
-        }
-    }
 }
 
 /// The timeout error of [`Discovery::joined`](crate::Discovery::joined).

@@ -85,8 +85,9 @@ impl Default for EventSender {
 }
 
 impl EventSender {
-    pub(crate) fn downgrade(&self) -> WeakEventSender {
-        WeakEventSender(self.0.downgrade())
+    /// Returns a sender that does not keep the subscriptions open.
+    pub(crate) fn downgrade(&self) -> broadcast::WeakSender<PeerEvent> {
+        self.0.downgrade()
     }
 
     pub(crate) fn send(&self, event: PeerEvent) {
@@ -98,18 +99,6 @@ impl EventSender {
     pub(crate) fn subscribe(&self, request: Subscribe, peers: Vec<Arc<Entry>>) {
         // An error means that the stream was dropped.
         let _ = request.send(Subscription { peers, events: self.0.subscribe() });
-    }
-}
-
-/// An event sender that does not keep the subscriptions open.
-#[derive(Debug)]
-pub(crate) struct WeakEventSender(broadcast::WeakSender<PeerEvent>);
-
-impl WeakEventSender {
-    pub(crate) fn send(&self, event: PeerEvent) {
-        if let Some(sender) = self.0.upgrade() {
-            EventSender(sender).send(event);
-        }
     }
 }
 

@@ -27,7 +27,7 @@ use crate::{
     core::{AccessList, View},
     gossip::AppTopics,
     net::{AnnounceAddrs, Context, address_book::LookupGuard, hosts::MAX_SEEDS},
-    rpc::{Answerer, networks::Joined, operator::ReloadEnd},
+    rpc::{Responder, networks::Joined, operator::ReloadEnd},
 };
 
 /// Timeout for leaving a network. Origin: the sum of the timeouts of its steps.
@@ -35,7 +35,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A setting that can change while a node runs.
 #[derive(Debug, Clone)]
-pub(crate) enum Change {
+#[expect(missing_docs, reason = "the variants match the setters of `Discovery`")]
+pub enum Change {
     /// A validated name.
     Name(Option<String>),
     Tags(Tags),
@@ -53,7 +54,7 @@ pub(crate) struct Instance {
     pub(crate) context: Context,
     commands: mpsc::Sender<Command>,
     subscriptions: mpsc::Sender<Subscribe>,
-    pub(crate) answerer: Arc<Answerer>,
+    pub(crate) responder: Arc<Responder>,
     joined: Joined,
     pub(crate) programs: AppTopics,
     /// The relays that the endpoint was configured with.
@@ -132,7 +133,7 @@ impl Instance {
     }
 
     pub(crate) fn note_reload(&self, end: ReloadEnd) {
-        self.answerer.reloads.note(end, self.context.clock.now().mono);
+        self.responder.reloads.note(end, self.context.clock.now().mono);
     }
 
     /// Broadcasts a leave and stops serving the network.

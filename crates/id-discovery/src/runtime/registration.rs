@@ -20,7 +20,7 @@ use iroh::{
 };
 use iroh_gossip::ALPN as GOSSIP_ALPN;
 use tokio::{
-    sync::watch,
+    sync::{broadcast, watch},
     time::{sleep, timeout},
 };
 use tracing::error;
@@ -31,7 +31,6 @@ use crate::{
     core::{Counts, PeerEvent, RegisterError, Role},
     gossip::GossipHandler,
     rpc::{Service, callers::Busy, networks::Networks},
-    runtime::events::WeakEventSender,
 };
 
 /// Time for the application to register the protocols. Origin: a guess; the calls are usually
@@ -91,7 +90,10 @@ impl Registration {
     }
 
     /// Returns a future that reports when the node is unreachable.
-    pub(crate) fn watch(&self, events: WeakEventSender) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn watch(
+        &self,
+        events: broadcast::WeakSender<PeerEvent>,
+    ) -> impl Future<Output = ()> + use<> {
         let mut states = self.state.subscribe();
         async move {
             let registered = states.wait_for(|state| *state != RegistrationState::Unregistered);
@@ -103,7 +105,7 @@ impl Registration {
                 sleep(GRACE).await;
             }
             error!(event = "unreachable", %why, "peers cannot reach this node");
-            events.send(PeerEvent::Unreachable(why));
+            let _ = events.upgrade().map(|events| events.send(PeerEvent::Unreachable(why)));
         }
     }
 }

@@ -18,8 +18,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use id_proto::{
-    Network, NetworkTag, PeerEntry, Seed, SignedAnnouncement, Tags, Ticket,
-    iroh_base::{EndpointAddr, PublicKey, RelayUrl, SecretKey},
+    Network, NetworkTag, PeerEntry, SignedAnnouncement, Tags, Ticket,
+    iroh_base::{PublicKey, SecretKey},
 };
 use iroh::Endpoint;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -42,11 +42,11 @@ use super::{
 };
 use crate::{
     core::{
-        AccessList, Peer, RegisterError, View,
+        Peer, RegisterError, View,
         keyring::{ActiveNetworks, PersistedSecrets, Secrets},
     },
     net::HostConfig,
-    rpc::{Answerer, SecretsHandle, operator::ReloadEnd},
+    rpc::{Responder, SecretsHandle, operator::ReloadEnd},
     store::data_dir::{DataDir, KeptKeyring, last_network},
 };
 
@@ -74,9 +74,7 @@ impl SecretSettings {
         let (operators, inviters) = (BTreeSet::new(), BTreeSet::new());
         Self { network, accepted: Vec::new(), operators, inviters }
     }
-}
 
-impl SecretSettings {
     /// Returns the network that a node with this data directory uses, and whether the configured
     /// secret was replaced.
     pub fn in_use(&self, dir: &DataDir) -> (Network, bool) {
@@ -219,10 +217,6 @@ impl Rotation {
         self.networks.borrow().clone()
     }
 
-    fn current(&self) -> Arc<Instance> {
-        self.networks.borrow()[0].clone()
-    }
-
     pub fn endpoint(&self) -> &Endpoint {
         &self.host.endpoint
     }
@@ -268,43 +262,24 @@ impl Rotation {
     }
 
     pub fn ticket(&self) -> Ticket {
-        self.current().ticket()
+        self.networks.borrow()[0].ticket()
     }
 
     pub async fn set_name(&self, name: Option<String>) -> Result<(), NodeError> {
         name.as_deref().map_or(Ok(()), check_name).map_err(NodeError::Name)?;
-        self.live.set(Change::Name(name), &self.networks).await;
+        self.apply(Change::Name(name)).await;
         Ok(())
     }
 
-    pub async fn set_tags(&self, tags: Tags) {
-        self.live.set(Change::Tags(tags), &self.networks).await;
+    /// Applies a change to all networks. A [`Change::Name`] must be valid.
+    pub async fn apply(&self, change: Change) {
+        self.live.set(change, &self.networks).await;
     }
 
     pub async fn set_blob_count(&self, count: u64) {
         for network in self.all() {
             network.send(Command::SetBlobCount(count)).await;
         }
-    }
-
-    pub async fn set_access(&self, list: AccessList) {
-        self.live.set(Change::Access(list), &self.networks).await;
-    }
-
-    pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
-        self.live.set(Change::Bootstrap(peers), &self.networks).await;
-    }
-
-    pub async fn set_seeds(&self, seeds: Vec<Seed>) {
-        self.live.set(Change::Seeds(seeds), &self.networks).await;
-    }
-
-    pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
-        self.live.set(Change::Relays(relays), &self.networks).await;
-    }
-
-    pub async fn remember_gone(&self, time: Duration) {
-        self.live.set(Change::RememberGone(time), &self.networks).await;
     }
 
     pub fn note_reload(&self, end: ReloadEnd) {
@@ -371,25 +346,25 @@ enum ReadFrom {
     },
     /// A fixed table, for tests.
     #[cfg(feature = "test-util")]
-    Table(Arc<Answerer>),
+    Table(Arc<Responder>),
 }
 
 impl Reader {
     /// Returns a reader of a fixed table.
     #[cfg(feature = "test-util")]
-    pub fn of_table(answerer: Answerer) -> Self {
-        Self(ReadFrom::Table(answerer.into()))
+    pub fn of_table(responder: Responder) -> Self {
+        Self(ReadFrom::Table(responder.into()))
     }
 
     /// Returns the service state of the network in use, with the merged view.
-    pub fn answerer(&self) -> Arc<Answerer> {
+    pub fn responder(&self) -> Arc<Responder> {
         match &self.0 {
             ReadFrom::Node { networks, view } => {
-                let current = networks.borrow()[0].answerer.clone();
-                Arc::new(Answerer { view: view.clone(), ..(*current).clone() })
+                let current = networks.borrow()[0].responder.clone();
+                Arc::new(Responder { view: view.clone(), ..(*current).clone() })
             }
             #[cfg(feature = "test-util")]
-            ReadFrom::Table(answerer) => answerer.clone(),
+            ReadFrom::Table(responder) => responder.clone(),
         }
     }
 

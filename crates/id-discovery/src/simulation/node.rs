@@ -353,8 +353,8 @@ impl Node {
                     self.gossip(mesh::Input::Join(vec![peer]), world);
                 }
                 Output::RequestNeighbour(..) if is_first => {}
-                Output::Tell(event) => world.record_event(&event),
-                Output::AskForSecret(_) | Output::ObservedAddrsChanged => {}
+                Output::Emit(event) => world.record_event(&event),
+                Output::RequestKeyring(_) | Output::ObservedAddrsChanged => {}
                 Output::Disconnect(peer) => {
                     let id = world.id(&peer);
                     if let Some(link) = self.links.open.remove(&id) {

@@ -123,11 +123,11 @@ const TOOL: Tool = Tool { name: env!("CARGO_PKG_NAME"), version: crate::VERSION 
 
 /// Returns the node's current view as a document.
 pub(in crate::http) fn document(node: &ServerState) -> Document {
-    let view = node.answerer().view.borrow().clone();
-    let now = node.answerer().clock.now().mono;
-    let header = Header::new(TOOL, &node.answerer().network, SystemTime::now());
+    let view = node.responder().view.borrow().clone();
+    let now = node.responder().clock.now().mono;
+    let header = Header::new(TOOL, &node.responder().network, SystemTime::now());
     let tree = Introductions::of(&view);
-    let routes = node.answerer().routes.all();
+    let routes = node.responder().routes.all();
     let peer = |entry: &Arc<Entry>| {
         let route = routes.get(&entry.node_id());
         peer(entry, &tree, now).routed(route.copied())
@@ -141,11 +141,11 @@ pub(in crate::http) fn document(node: &ServerState) -> Document {
 
 /// Returns the reachability, tags and gone peers that accompany `document`.
 pub(in crate::http) fn extras(node: &ServerState, document: &Document) -> Extras {
-    let view = node.answerer().view.borrow().clone();
+    let view = node.responder().view.borrow().clone();
     let announcements = view.entries.iter().map(|entry| &entry.announcement);
     let mut extras = Extras::of_announcements(announcements.chain([&view.own]));
     extras.reach = Some(document.reach_of_node(view.isolated));
-    extras.absence = Some(absence(&view, node.answerer().clock.now().mono));
+    extras.absence = Some(absence(&view, node.responder().clock.now().mono));
     extras
 }
 
@@ -174,9 +174,9 @@ fn crawl(node: &ServerState, now: Duration) -> Crawl {
         stopped_by: None,
         duration_ms: millis(now),
         limits: LimitsInfo {
-            max_peers: node.answerer().max_entries,
+            max_peers: node.responder().max_entries,
             timeout_secs: PROBE_TIMEOUT.as_secs_f64(),
-            concurrency: node.answerer().max_probes,
+            concurrency: node.responder().max_probes,
         },
     }
 }

@@ -116,7 +116,7 @@ struct ProcessMetrics {
 
 impl ProcessMetrics {
     fn of(node: &ServerState) -> Self {
-        let now = node.answerer().clock.now();
+        let now = node.responder().clock.now();
         let started = now.unix.saturating_sub(now.mono).as_secs();
         let metrics = Self::default();
         metrics.start_time_seconds.set(signed(started));
@@ -126,11 +126,11 @@ impl ProcessMetrics {
 
 impl IdMetrics {
     fn of(node: &ServerState) -> Self {
-        let view = node.answerer().view.borrow().clone();
+        let view = node.responder().view.borrow().clone();
         let metrics = Self::default();
-        metrics.table_capacity.set(signed(node.answerer().max_entries as u64));
+        metrics.table_capacity.set(signed(node.responder().max_entries as u64));
         metrics.record_view(&view);
-        let bootstrap = view.bootstrap_peers(node.answerer().clock.now().mono);
+        let bootstrap = view.bootstrap_peers(node.responder().clock.now().mono);
         for (state, n) in [("heard", bootstrap.heard), ("unheard", bootstrap.unheard)] {
             metrics.bootstrap_peers.get_or_create(&ByState { state }).set(signed(n));
         }
@@ -186,23 +186,23 @@ impl IdMetrics {
     }
 
     fn record_services(&self, node: &ServerState) {
-        for (event, n) in node.answerer().gossip.all() {
+        for (event, n) in node.responder().gossip.all() {
             self.gossip_events.get_or_create(&ByEvent { event }).inc_by(n);
         }
-        let access = &node.answerer().access;
+        let access = &node.responder().access;
         self.callers_refused.inc_by(access.n_refused());
-        for (what, n) in node.answerer().busy.all() {
+        for (what, n) in node.responder().busy.all() {
             self.busy.get_or_create(&ByWhat { what }).inc_by(n);
         }
         #[cfg(feature = "dht")]
-        for (name, n) in node.answerer().channels.dht_counts.all() {
+        for (name, n) in node.responder().channels.dht_counts.all() {
             let (what, outcome) = name.split_once('_').unwrap_or((name, ""));
             self.dht.get_or_create(&ByEnd { what, outcome }).inc_by(n);
         }
         for (list, n) in access.list_sizes() {
             self.access_listed.get_or_create(&ByList { list }).set(signed(n));
         }
-        for (channel, is_on) in node.answerer().channels.in_use() {
+        for (channel, is_on) in node.responder().channels.in_use() {
             self.channel_enabled.get_or_create(&ByChannel { channel }).set(is_on.into());
         }
     }

@@ -44,7 +44,7 @@ const MAX_DIALS: usize = 16;
 const REDIAL_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
-    if !node.answerer().network.is_private() {
+    if !node.responder().network.is_private() {
         let why = "/targets requires a private network: anyone can join this one\n";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
@@ -57,7 +57,7 @@ pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
 
 /// Dials peers that serve metrics but have no confirmed address; a node dials few peers otherwise.
 async fn locate(node: &ServerState) {
-    let (view, places) = (node.answerer().view.borrow().clone(), node.answerer().routes.places());
+    let (view, places) = (node.responder().view.borrow().clone(), node.responder().routes.places());
     let is_missing =
         |it: &&SignedAnnouncement| port(it).is_some() && !places.contains_key(&it.node_id);
     let missing = view.entries.iter().map(|entry| &entry.announcement).filter(is_missing);
@@ -78,7 +78,7 @@ async fn locate(node: &ServerState) {
                 TransportAddr::Ip(addr) => Some(addr.ip()),
                 _ => None,
             });
-            ip.into_iter().for_each(|ip| node.answerer().routes.answered_from(peer, ip));
+            ip.into_iter().for_each(|ip| node.responder().routes.answered_from(peer, ip));
         }
     };
     join_all(missing.into_iter().map(dial)).await;
@@ -87,8 +87,8 @@ async fn locate(node: &ServerState) {
 /// Returns this node, the live peers, and the lost ones, which Prometheus should report as down.
 /// Peers that left gracefully are omitted.
 fn all(node: &ServerState) -> Vec<Target> {
-    let view = node.answerer().view.borrow().clone();
-    let places = node.answerer().routes.places();
+    let view = node.responder().view.borrow().clone();
+    let places = node.responder().routes.places();
     let own = view.own.endpoint_addr();
     let own_ip = own.ip_addrs().map(SocketAddr::ip).find(|ip| !ip.is_loopback());
     let ip_of = |it: &SignedAnnouncement| match it.node_id == view.own.node_id {
@@ -97,7 +97,7 @@ fn all(node: &ServerState) -> Vec<Target> {
     };
     let live = view.entries.iter().map(|entry| &entry.announcement).chain([&view.own]);
     let live = live.map(|it| (it.clone(), PeerState::Here));
-    let stated = stated(&view, node.answerer().clock.now().mono);
+    let stated = stated(&view, node.responder().clock.now().mono);
     let missed = stated.filter(|it| matches!(it.state, PeerState::Lost | PeerState::OutOfReach));
     let missed = missed.map(|it| (it.entry.announcement, it.state));
     let target = |(it, state): (SignedAnnouncement, _)| {

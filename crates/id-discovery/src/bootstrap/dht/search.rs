@@ -314,9 +314,9 @@ impl Search {
         let more = if expects_changes { More::Soon } else { More::Later };
         self.schedule.on_polled(now.mono, more, self.rng.random());
         self.counts.count(match end {
-            End::TimedOut => DhtOutcome::LookTimedOut,
-            End::Complete if n_authors == 0 => DhtOutcome::LookEmpty,
-            End::Complete => DhtOutcome::LookFound,
+            End::TimedOut => DhtOutcome::PollTimedOut,
+            End::Complete if n_authors == 0 => DhtOutcome::PollEmpty,
+            End::Complete => DhtOutcome::PollFound,
         });
         self.status.poll = Some(LastPoll { n_values: poll.values.len(), n_authors, end });
         self.report();

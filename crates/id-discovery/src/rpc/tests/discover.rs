@@ -14,15 +14,15 @@ use crate::{
 async fn started(network: &Network, operators: &[&Endpoint]) -> (Router, mpsc::Receiver<Request>) {
     let endpoint = bind_on_loopback().await;
     let own = sign(endpoint.secret_key(), short);
-    let (handover, queue) = operator::channel();
+    let (operator_queue, queue) = operator::channel();
     let operators = operators.iter().map(|endpoint| endpoint.id()).collect();
-    let answerer = Answerer {
+    let responder = Responder {
         network: network.clone(),
-        access: Access::new(AccessList { operators, ..AccessList::default() }),
-        handover,
-        ..answerer(own, Vec::new())
+        access: Access::default().beside(AccessList { operators, ..AccessList::default() }),
+        operator_queue,
+        ..responder(own, Vec::new())
     };
-    let router = Router::builder(endpoint).accept(META_ALPN, Service::of(answerer)).spawn();
+    let router = Router::builder(endpoint).accept(META_ALPN, Service::of(responder)).spawn();
     (router, queue)
 }
 
@@ -110,11 +110,12 @@ async fn removed_operator_is_refused() {
     let operator = bind_on_loopback().await;
     let endpoint = bind_on_loopback().await;
     let own = sign(endpoint.secret_key(), short);
-    let (handover, mut queue) = operator::channel();
+    let (operator_queue, mut queue) = operator::channel();
     let operators = AccessList { operators: [operator.id()].into(), ..AccessList::default() };
-    let access = Access::new(operators);
-    let answerer = Answerer { access: access.clone(), handover, ..answerer(own, Vec::new()) };
-    let router = Router::builder(endpoint).accept(META_ALPN, Service::of(answerer)).spawn();
+    let access = Access::default().beside(operators);
+    let responder =
+        Responder { access: access.clone(), operator_queue, ..responder(own, Vec::new()) };
+    let router = Router::builder(endpoint).accept(META_ALPN, Service::of(responder)).spawn();
     let (reports, _) = futures::join!(submit(&operator, &router, 1), accept(&mut queue, 1));
     assert_eq!(reports.unwrap().len(), 1);
     access.set(Arc::new(AccessList::default()));
@@ -145,10 +146,10 @@ async fn rate_limit_spares_other_requests() {
                 [RpcResponse::Discovered(_)] => n_taken += 1,
                 busy => break assert_error(busy, ErrorCode::Busy),
             }
-            let earned = started.elapsed().as_millis() / limits.handovers.gap.as_millis();
-            assert!(n_taken <= u128::from(limits.handovers.burst) + earned + 1);
+            let earned = started.elapsed().as_millis() / limits.imports.gap.as_millis();
+            assert!(n_taken <= u128::from(limits.imports.burst) + earned + 1);
         }
-        assert!(n_taken >= u128::from(limits.handovers.burst));
+        assert!(n_taken >= u128::from(limits.imports.burst));
         assert_lives(&connection).await;
     };
     tokio::select! {

@@ -9,8 +9,9 @@ async fn explained_to(network: &Network) -> [Result<(), FailKind>; 2] {
     let private = Network::derive("orchard", "correct horse battery staple").unwrap();
     let endpoint = bind_on_loopback().await;
     let own = sign(endpoint.secret_key(), short);
-    let answerer = Answerer { network: private, ..answerer(own, peers(3, short)) };
-    let router = Router::builder(endpoint.clone()).accept(META_ALPN, Service::of(answerer)).spawn();
+    let responder = Responder { network: private, ..responder(own, peers(3, short)) };
+    let router =
+        Router::builder(endpoint.clone()).accept(META_ALPN, Service::of(responder)).spawn();
     let caller = bind_on_loopback().await;
     let client = Client::new(caller.clone()).with_network(network.clone());
     let session = client.connect(endpoint.addr()).await.unwrap();

@@ -27,8 +27,8 @@ impl Actor {
             Output::Disconnect(peer) => TopicCommand::Disconnect(*peer),
             Output::Effect(_)
             | Output::ObservedAddrsChanged
-            | Output::Tell(_)
-            | Output::AskForSecret(_) => return,
+            | Output::Emit(_)
+            | Output::RequestKeyring(_) => return,
         };
         if let Some(topic) = &self.topic {
             topic.command(command);

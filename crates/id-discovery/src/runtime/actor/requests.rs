@@ -80,13 +80,13 @@ fn own_announcement(whoami: Whoami) -> Result<UnverifiedAnnouncement, FailKind> 
 pub(super) async fn sync(
     client: Client,
     peer: PublicKey,
-    told: mpsc::Sender<SyncPage>,
+    page_sender: mpsc::Sender<SyncPage>,
     access: Access,
 ) -> Outcome {
     let synced = tokio::select! {
         biased;
         () = access.revoked(peer) => Err(AskError::new(FailKind::Lost, "denied meanwhile")),
-        synced = fetch(client, peer, told) => synced,
+        synced = fetch(client, peer, page_sender) => synced,
     };
     if let Err(error) = &synced {
         info!(peer = %peer.fmt_short(), %error, "a sync failed");
@@ -112,13 +112,13 @@ fn end_of(failure: FailKind) -> SyncEnd {
 async fn fetch(
     client: Client,
     peer: PublicKey,
-    told: mpsc::Sender<SyncPage>,
+    page_sender: mpsc::Sender<SyncPage>,
 ) -> Result<Route, AskError> {
     let session: Session = client.connect(peer.into()).await?;
     let mut pages = std::pin::pin!(session.list_peers(MAX_SYNC_ENTRIES));
     while let Some(page) = pages.next().await {
         let (wants_more, goes_on) = oneshot::channel();
-        let sent = told.send(SyncPage { by: peer, page: page?, wants_more }).await;
+        let sent = page_sender.send(SyncPage { by: peer, page: page?, wants_more }).await;
         // Stop if the actor has ended or wants no more pages.
         if sent.is_err() || goes_on.await != Ok(true) {
             break;

@@ -24,11 +24,11 @@ use crate::{
     },
     gossip::{AppTopics, Topic},
     net::{
-        AddressBook, Advertised, Advertiser, Clock, Context, HostConfig, KeyringHints, Routes,
+        AddressBook, Advertiser, Clock, Context, HostConfig, KeyringHints, Routes,
         advertise::AdvertiseError, relays,
     },
     rpc::{
-        Answerer,
+        Responder,
         operator::{self, Reloads},
     },
     runtime::{
@@ -75,13 +75,11 @@ impl Instance {
         options: StartOptions,
     ) -> Result<Self, NodeError> {
         let advertiser = Advertiser::start(&endpoint, &options.hosts.advertise).await;
-        Self::start(
-            endpoint,
-            config,
-            tags,
-            options,
-            advertiser.map_err(AdvertiseError::into_node_error)?,
-        )
+        let advertiser = advertiser.map_err(|error| match error {
+            AdvertiseError::TooMany => NodeError::OutOfBounds("advertise"),
+            AdvertiseError::EndpointClosed => NodeError::EndpointClosed,
+        })?;
+        Self::start(endpoint, config, tags, options, advertiser)
     }
 
     pub(crate) fn start(
@@ -119,7 +117,9 @@ impl Instance {
         let remembered = remembered_peers(&config, &options);
         let addrs = remembered.iter().map(|peer| here.select(peer.endpoint_addr()));
         let remembered_addrs: Vec<_> = addrs.chain(options.through.iter().cloned()).collect();
-        let facts = own_facts(&endpoint, &config, &host.addresses.advertised);
+        let addrs = config.announce_addrs.select(&endpoint.addr(), config.network.is_private());
+        let addrs = host.addresses.advertised.prepend_to(addrs);
+        let facts = OwnFacts { name: config.name.clone(), blob_count: 0, addrs };
         let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
         first.extend(membership.begin_with_tags(tags, clock.now()));
         membership.remember(remembered, clock.now());
@@ -138,18 +138,15 @@ impl Instance {
             clock,
             view,
             policy: watch::Sender::new(policy),
-            access: host.networks.access_by(config.membership.access.clone()),
+            access: host.networks.access().beside(config.membership.access.clone()),
             address_book,
             routes: Routes::default(),
             gossip: Counts::default(),
             addresses: host.addresses.clone(),
             endpoint: endpoint.clone(),
         };
-        let (topic, topic_events) =
-            match config.gossip.then(|| Topic::subscribe(&context, &host.topics)) {
-                Some((topic, events)) => (Some(topic), Some(events)),
-                None => (None, None),
-            };
+        let subscribe = || Topic::subscribe(&context, &host.topics);
+        let (topic, topic_events) = config.gossip.then(subscribe).unzip();
         // Without gossip there is no topic to join, so bootstrap is pointless.
         let (finder, found) = mpsc::channel(MAX_FOUND);
         let networks = host.networks.clone();
@@ -164,13 +161,13 @@ impl Instance {
         let channels = topic.is_some().then(|| Channels::open(sources, &context, finder));
         let channels = channels.unwrap_or_default();
         let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
-        let (handover, handed) = operator::channel();
+        let (operator_queue, operator_requests) = operator::channel();
         let (subscriptions, subscription_queue) = mpsc::channel(MAX_COMMANDS);
         #[cfg(feature = "blobs")]
         let has_blobs = options.blobs.is_some();
         #[cfg(not(feature = "blobs"))]
         let has_blobs = false;
-        let answerer = Arc::new(Answerer {
+        let responder = Arc::new(Responder {
             me: endpoint.id(),
             network: context.network.clone(),
             role,
@@ -185,7 +182,7 @@ impl Instance {
             access: context.access.clone(),
             busy: host.busy.clone(),
             reloads: Reloads::default(),
-            handover,
+            operator_queue,
             routes: context.routes.clone(),
             max_entries: config.membership.max_entries,
             max_probes: config.membership.max_probes,
@@ -195,7 +192,7 @@ impl Instance {
             passes: host.passes.clone(),
         });
         let programs = AppTopics::new(context.clone(), topic.is_some().then_some(&host.topics));
-        let (told, pages) = mpsc::channel(MAX_PAGES);
+        let (page_sender, pages) = mpsc::channel(MAX_PAGES);
         let actor = Actor {
             core: Core::new(membership, rand::random(), clock.now().mono),
             networks: host.networks.clone(),
@@ -213,7 +210,7 @@ impl Instance {
             published_at: clock.now().mono,
             save_at: clock.now().mono + FIRST_SAVE,
             tasks: JoinSet::new(),
-            told,
+            page_sender,
             keyrings: options.keyrings,
             context: context.clone(),
         };
@@ -221,25 +218,26 @@ impl Instance {
             commands: command_queue,
             subscriptions: subscription_queue,
             pages,
-            handed,
+            operator_requests,
             found,
             topic: topic_events,
         };
         let acting = actor.run(first, remembered_addrs, sources);
         info!(event = "serving", node_id = %endpoint.id(), network = %context.network.tag(), "serving");
-        let (relays, told_relays) = watch::channel(Vec::new());
-        let keeper = relays::keep_connected(endpoint, clock, context.view.clone(), told_relays);
-        let tasks = [tokio::spawn(keeper), tokio::spawn(acting)].into_iter();
+        let (relays, configured_relays) = watch::channel(Vec::new());
+        let failover =
+            relays::keep_connected(endpoint, clock, context.view.clone(), configured_relays);
+        let tasks = [tokio::spawn(failover), tokio::spawn(acting)].into_iter();
         #[cfg(feature = "blobs")]
         let tasks = tasks
             .chain(options.blobs.map(|blobs| tokio::spawn(count_blobs(blobs, commands.clone()))));
         Ok(Self {
-            joined: host.networks.add(answerer.clone()),
+            joined: host.networks.add(responder.clone()),
             host,
             context,
             commands,
             subscriptions,
-            answerer,
+            responder,
             programs,
             relays,
             channels,
@@ -251,11 +249,11 @@ impl Instance {
 
 /// Forwards the blob count to the actor, whose announce schedule coalesces rapid changes.
 #[cfg(feature = "blobs")]
-async fn count_blobs(blobs: Blobs, commands: mpsc::Sender<crate::runtime::actor::Command>) {
+async fn count_blobs(blobs: Blobs, commands: mpsc::Sender<crate::runtime::Command>) {
     let mut count = blobs.count();
     while count.changed().await.is_ok() {
         let now = *count.borrow_and_update();
-        if commands.send(crate::runtime::actor::Command::SetBlobCount(now)).await.is_err() {
+        if commands.send(crate::runtime::Command::SetBlobCount(now)).await.is_err() {
             return;
         }
     }
@@ -281,11 +279,6 @@ fn known_peers(
     let tags = options.tags(&config.network);
     let known = config.data_dir.iter().flat_map(|dir| dir.known_of(&tags));
     known.map(|(peer, state, since)| (peer, state, unix.saturating_sub(since))).collect()
-}
-
-fn own_facts(endpoint: &Endpoint, config: &NodeConfig, advertised: &Advertised) -> OwnFacts {
-    let addrs = config.announce_addrs.select(&endpoint.addr(), config.network.is_private());
-    OwnFacts { name: config.name.clone(), blob_count: 0, addrs: advertised.prepend_to(addrs) }
 }
 
 fn membership(

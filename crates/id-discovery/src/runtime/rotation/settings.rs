@@ -46,21 +46,7 @@ impl State {
             access: self.access(),
             ..config.membership.clone()
         };
-        NodeConfig {
-            name: config.name.clone(),
-            role: config.role,
-            bootstrap: config.bootstrap.clone(),
-            gossip: config.gossip,
-            dht: config.dht.clone(),
-            mdns: config.mdns,
-            bootstrap_dns: config.bootstrap_dns.clone(),
-            announce_addrs: config.announce_addrs,
-            membership,
-            data_dir: config.data_dir.clone(),
-            #[cfg(feature = "blobs")]
-            blobs: config.blobs.clone(),
-            network,
-        }
+        NodeConfig { network, membership, ..config.clone() }
     }
 
     fn access(&self) -> AccessList {

@@ -94,8 +94,8 @@ pub(super) struct Parts {
 
 pub(super) struct RotationTask {
     parts: Parts,
-    asking: KeyringSync,
-    asked: JoinSet<Response>,
+    sync: KeyringSync,
+    in_flight: JoinSet<Response>,
     leaving: JoinSet<()>,
     /// The deadline for leaving old networks even if the new one is not joined.
     keep_until: Duration,
@@ -122,8 +122,8 @@ impl RotationTask {
         };
         Self {
             parts,
-            asking: KeyringSync::new(now),
-            asked: JoinSet::new(),
+            sync: KeyringSync::new(now),
+            in_flight: JoinSet::new(),
             leaving: JoinSet::new(),
             keep_until: Duration::ZERO,
             introduce_at: now,
@@ -156,7 +156,7 @@ impl RotationTask {
                 },
                 Some(request) = changes.recv() => self.on_change(request).await,
                 Some(note) = noted.recv() => self.on_hint(note),
-                Some(Ok((peer, told))) = self.asked.join_next() => self.on_response(peer, told).await,
+                Some(Ok((peer, response))) = self.in_flight.join_next() => self.on_response(peer, response).await,
                 Some(_) = self.leaving.join_next() => {}
                 changed = views.changed() => match changed {
                     Ok(()) => drop(views.borrow_and_update()),
@@ -167,7 +167,7 @@ impl RotationTask {
             self.run_due().await;
         }
         // These tasks hold the data directory.
-        self.asked.shutdown().await;
+        self.in_flight.shutdown().await;
         self.leaving.shutdown().await;
     }
 
@@ -178,12 +178,12 @@ impl RotationTask {
     fn due(&self) -> Option<Duration> {
         let leave = (!self.unwanted().is_empty()).then_some(self.keep_until);
         let introduce = (!self.isolated().is_empty()).then_some(self.introduce_at);
-        let ask = self.asking.due().filter(|_| self.may_ask());
-        [ask, leave, introduce, self.join_at].into_iter().flatten().min()
+        let request_keyring = self.sync.due().filter(|_| self.may_request());
+        [request_keyring, leave, introduce, self.join_at].into_iter().flatten().min()
     }
 
     /// Returns whether the node requests keyrings: only a member of a private network does.
-    fn may_ask(&self) -> bool {
+    fn may_request(&self) -> bool {
         self.parts.host.role == Role::Member && self.parts.handle.lock().wanted().used.is_private()
     }
 
@@ -216,13 +216,13 @@ impl RotationTask {
         match note {
             KeyringHint::Has(peer, version) if version > self.parts.handle.lock().version() => {
                 let n_peers = self.parts.handle.view.borrow().entries.len();
-                self.asking.note(peer, version, n_peers, self.now(), rand::random());
+                self.sync.note(peer, version, n_peers, self.now(), rand::random());
             }
             KeyringHint::Has(..) => {}
             // No backoff is needed: the dial that produced this hint was rate limited.
             KeyringHint::Elsewhere(peer) => {
-                if self.may_ask() {
-                    self.ask(peer);
+                if self.may_request() {
+                    self.request_keyring(peer);
                 }
             }
         }
@@ -230,15 +230,15 @@ impl RotationTask {
 
     async fn run_due(&mut self) {
         let (now, is_alone) = (self.now(), self.parts.handle.view.borrow().isolated);
-        self.asking.observe(is_alone, now, rand::random());
-        if self.may_ask() {
+        self.sync.observe(is_alone, now, rand::random());
+        if self.may_request() {
             let view = self.parts.handle.view.borrow().clone();
             let neighbour = || view.neighbours.iter().copied().choose(&mut rand::rng());
-            if let Some(peer) = self.asking.take_peer(now, rand::random(), neighbour) {
-                self.ask(peer.into());
+            if let Some(peer) = self.sync.take_peer(now, rand::random(), neighbour) {
+                self.request_keyring(peer.into());
             }
-            if self.asking.take_due_poll(now) {
-                self.known_before().await.into_iter().for_each(|peer| self.ask(peer));
+            if self.sync.take_due_poll(now) {
+                self.known_before().await.into_iter().for_each(|peer| self.request_keyring(peer));
             }
         }
         if self.join_at.take_if(|at| now >= *at).is_some() {
@@ -248,13 +248,13 @@ impl RotationTask {
         self.leave_unwanted().await;
     }
 
-    fn ask(&mut self, peer: EndpointAddr) {
+    fn request_keyring(&mut self, peer: EndpointAddr) {
         let secrets = self.parts.handle.lock();
         let networks: Vec<_> = secrets.wanted().all().cloned().collect();
         let version = secrets.version();
         drop(secrets);
         let client = Client::new(self.parts.host.endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
-        self.asked.spawn(ask(client, networks, peer, version));
+        self.in_flight.spawn(request_keyring(client, networks, peer, version));
     }
 
     /// Returns the bootstrap peers and a sample of formerly known peers.
@@ -277,24 +277,23 @@ impl RotationTask {
         AddressPolicy::new(network).open(&self.parts.host.endpoint.addr())
     }
 
-    async fn on_response(&mut self, peer: PublicKey, told: Result<ToldKeyring, AskError>) {
-        let told = match told {
-            Ok(told) => told,
-            Err(_) => return self.asking.refused(&peer, self.now(), rand::random()),
+    async fn on_response(&mut self, peer: PublicKey, response: Result<ToldKeyring, AskError>) {
+        let Ok(response) = response else {
+            return self.sync.refused(&peer, self.now(), rand::random());
         };
         if self.parts.settings.inviters.contains(&peer) && self.parts.kept_trust.is_empty() {
-            self.parts.kept_trust = told.operators.into_iter().take(MAX_TRUSTED).collect();
+            self.parts.kept_trust = response.operators.into_iter().take(MAX_TRUSTED).collect();
             self.trust();
             self.save().await;
         }
-        let Some(keyring) = told.keyring else {
-            return self.asking.refused(&peer, self.now(), rand::random());
+        let Some(keyring) = response.keyring else {
+            return self.sync.refused(&peer, self.now(), rand::random());
         };
         let (operator, version) = (keyring.operator, keyring.version);
         if self.parts.handle.lock().offer(keyring) {
             return self.adopt(false).await;
         }
-        self.asking.refused(&peer, self.now(), rand::random());
+        self.sync.refused(&peer, self.now(), rand::random());
         let trusts = self.parts.handle.lock().trusted().contains(&operator);
         // The inviter may still name its operators.
         let is_learning =
@@ -322,9 +321,9 @@ impl RotationTask {
             self.adopt(true).await;
         }
         let operators = self.parts.handle.lock().trusted().clone();
-        let told = |keyring| KeyringResponse { operators, keyring: Some(keyring) };
+        let with_operators = |keyring| KeyringResponse { operators, keyring: Some(keyring) };
         // An error means that the caller has disconnected.
-        let _ = response.send(changed.map(told));
+        let _ = response.send(changed.map(with_operators));
     }
 
     async fn configure(&mut self, settings: SecretSettings) {
@@ -333,7 +332,7 @@ impl RotationTask {
         if !self.parts.handle.lock().configure(configured) {
             // This is a different network, whose inviter names its own operators.
             self.parts.kept_trust.clear();
-            self.asking = KeyringSync::new(self.now());
+            self.sync = KeyringSync::new(self.now());
         }
         self.trust();
         self.adopt(false).await;
@@ -369,7 +368,7 @@ impl RotationTask {
             let secrets = self.parts.handle.lock();
             (secrets.version(), secrets.wanted())
         };
-        self.asking.adopted(version);
+        self.sync.adopted(version);
         let known = (version, wanted.all().map(Network::tag).collect());
         if std::mem::replace(&mut self.logged, known.clone()) != known {
             let (n_accepted, network) = (wanted.accepted.len(), wanted.used.tag());
@@ -487,15 +486,20 @@ impl RotationTask {
 }
 
 /// Requests a peer's keyring, with the proof of each network in turn until one is accepted.
-async fn ask(client: Client, networks: Vec<Network>, peer: EndpointAddr, version: u64) -> Response {
-    let (id, mut answer) = (peer.id, Err(AskError::new(FailKind::NotMember, "no network")));
+async fn request_keyring(
+    client: Client,
+    networks: Vec<Network>,
+    peer: EndpointAddr,
+    version: u64,
+) -> Response {
+    let (id, mut result) = (peer.id, Err(AskError::new(FailKind::NotMember, "no network")));
     for network in networks {
         let client = client.clone().with_network(network);
-        let asked = async { client.connect(peer.clone()).await?.keyring(version).await };
-        answer = asked.await;
-        if !answer.as_ref().is_err_and(|error| error.kind == FailKind::NotMember) {
+        let in_flight = async { client.connect(peer.clone()).await?.keyring(version).await };
+        result = in_flight.await;
+        if !result.as_ref().is_err_and(|error| error.kind == FailKind::NotMember) {
             break;
         }
     }
-    (id, answer)
+    (id, result)
 }

@@ -112,16 +112,20 @@ enum PeersFile<'a> {
 }
 
 pub(super) fn load(path: &Path) -> Vec<SignedAnnouncement> {
-    let read = read_bounded(path, MAX_LEN).and_then(|bytes| match bytes {
-        None => Ok(Vec::new()),
-        Some(bytes) => decode(&bytes).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidData, "invalid checksum or content")
-        }),
-    });
-    read.unwrap_or_else(|error| {
-        quarantine(path, &error.to_string());
-        Vec::new()
-    })
+    load_list(path, MAX_LEN, decode)
+}
+
+/// Reads and decodes a list. A missing file is an empty list, and so is a damaged one, which is
+/// quarantined.
+pub(super) fn load_list<T>(
+    path: &Path,
+    max_len: u64,
+    decode: fn(&[u8]) -> Option<Vec<T>>,
+) -> Vec<T> {
+    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "invalid checksum or content");
+    let decode = |bytes: Vec<u8>| decode(&bytes).ok_or_else(invalid);
+    let read = read_bounded(path, max_len).and_then(|bytes| bytes.map_or(Ok(Vec::new()), decode));
+    read.inspect_err(|error| quarantine(path, &error.to_string())).unwrap_or_default()
 }
 
 /// Returns the network tag of the saved peers, or `None` if there are none or the file is corrupt.

@@ -1,10 +1,10 @@
 //! The `known` file: announcements and states of live and departed peers, with a checksum.
 
-use std::{io, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 use id_proto::{PeerState, SignedAnnouncement, UnverifiedAnnouncement, limits::MAX_SIGNED_LEN};
 
-use super::files::{quarantine, read_bounded, verify_checksum, with_checksum};
+use super::files::{load_list, verify_checksum, with_checksum};
 
 /// Maximum number of peers in the file. Origin: the limit of departed peers, and as many live ones.
 const MAX_KNOWN: usize = 2048;
@@ -18,16 +18,7 @@ const VERSION: u8 = 0;
 pub(crate) type KnownPeer = (SignedAnnouncement, PeerState, Duration);
 
 pub(super) fn load(path: &Path) -> Vec<KnownPeer> {
-    let read = read_bounded(path, MAX_LEN).and_then(|bytes| match bytes {
-        None => Ok(Vec::new()),
-        Some(bytes) => decode(&bytes).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidData, "invalid checksum or content")
-        }),
-    });
-    read.unwrap_or_else(|error| {
-        quarantine(path, &error.to_string());
-        Vec::new()
-    })
+    load_list(path, MAX_LEN, decode)
 }
 
 pub(crate) fn encode<'a>(

@@ -61,7 +61,7 @@ async fn render_page(
     let started = Instant::now();
     let query = Query::read(query.as_deref().unwrap_or_default());
     let mut response = respond(node, "text/html; charset=utf-8", move |node| {
-        let (document, own) = (document(node), node.answerer().me.to_string());
+        let (document, own) = (document(node), node.responder().me.to_string());
         let extras = extras(node, &document);
         let reach = extras.reach.unwrap_or_else(|| document.reach());
         let cx = Context { document: &document, extras: &extras, reach, own: &own, query: &query };

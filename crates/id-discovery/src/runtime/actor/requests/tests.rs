@@ -5,9 +5,9 @@ use iroh::{Endpoint, protocol::Router};
 
 use super::*;
 use crate::{
-    core::{AccessList, membership::SyncEnd},
+    core::membership::SyncEnd,
     net::{Access, AddressBook},
-    rpc::{Service, synthetic::answerer},
+    rpc::{Service, synthetic::responder},
     testing::endpoint,
 };
 
@@ -33,16 +33,17 @@ async fn sync_reports_the_route_only_on_success() {
     let book = AddressBook::default();
     here.address_lookup().unwrap().add(book.clone());
     book.set(there.addr());
-    let service = Service::of(answerer(announcement(&there), Vec::new()));
+    let service = Service::of(responder(announcement(&there), Vec::new()));
     let router = Router::builder(there.clone()).accept(META_ALPN, service).spawn();
 
-    let (told, mut pages) = mpsc::channel(4);
+    let (page_sender, mut pages) = mpsc::channel(4);
     let reading = tokio::spawn(async move {
         let page: SyncPage = pages.recv().await.unwrap();
         page.wants_more.send(true).unwrap();
     });
-    let access = Access::new(AccessList::default());
-    let sync_from = |peer| sync(Client::new(here.clone()), peer, told.clone(), access.clone());
+    let access = Access::default();
+    let sync_from =
+        |peer| sync(Client::new(here.clone()), peer, page_sender.clone(), access.clone());
     let answered = sync_from(there.id()).await;
     assert!(
         matches!(&answered, Outcome::Synced { route: Some(_), end: SyncEnd::Complete, .. }),
