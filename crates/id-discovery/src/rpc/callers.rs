@@ -382,7 +382,6 @@ mod tests {
     use id_proto::iroh_base::SecretKey;
 
     use super::*;
-    use crate::core::AccessList;
 
     fn with_limits(limits: Limits) -> Callers {
         Callers::new(limits, Access::default(), Counts::default())

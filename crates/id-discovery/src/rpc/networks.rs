@@ -11,10 +11,7 @@ use std::sync::{
 use id_proto::{MembershipProof, NetworkTag, iroh_base::PublicKey};
 
 use super::{Responder, SecretsHandle};
-use crate::{
-    core::{AccessList, Role},
-    net::Access,
-};
+use crate::{core::Role, net::Access};
 
 /// The networks that an endpoint is in. Cheap to clone.
 #[derive(Debug, Clone, Default)]
