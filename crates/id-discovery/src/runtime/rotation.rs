@@ -38,7 +38,7 @@ use super::{
     error::{NobodyMet, NodeError},
     events::{PeerEvents, Subscribe},
     host::Host,
-    instance::{self, Change, Instance},
+    instance::{self, Change},
 };
 use crate::{
     core::{
