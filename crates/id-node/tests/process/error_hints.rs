@@ -46,7 +46,7 @@ async fn invalid_settings_name_their_flag() {
     let config = config.to_str().unwrap();
     let ticket = ephemeral().start().await;
     let cases: [(&[&str], &[&str]); 7] = [
-        (&["--bootstrap", "localhost"], &["--bootstrap", "`[ID@]HOST:PORT`", "ticket"]),
+        (&["--bootstrap", "localhost"], &["--bootstrap", "[ID@]HOST:PORT", "ticket"]),
         (
             &["--bootstrap", ticket.ticket(), "--topic", "x"],
             &["for network", "use the ticket's topic"],
