@@ -25,23 +25,30 @@ pub(super) fn run_all(
         println!("{}", report::lines(scenario, &findings, &verdict));
         Ok((verdict, findings.iter().map(Finding::summary).collect::<Vec<_>>().join(", ")))
     };
-    let queue = Mutex::new(scenarios.iter());
+    let (alone, together): (Vec<&Scenario>, Vec<_>) =
+        scenarios.iter().partition(|scenario| scenario.runs_alone());
+    let queue = Mutex::new(together.iter());
     let work = || -> Result<Vec<_>> {
         let next = || queue.lock().ok()?.next();
         std::iter::from_fn(next).map(|scenario| Ok((*scenario, judge(scenario)?))).collect()
     };
-    let results: Vec<_> = thread::scope(|scope| {
+    let mut results: Vec<_> = thread::scope(|scope| {
         let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(work)).collect();
         let results = workers.into_iter().map(|worker| worker.join().expect("worker panicked"));
         results.collect::<Result<_>>()
     })?;
+    for scenario in alone {
+        results.push(vec![(scenario, judge(scenario)?)]);
+    }
 
     let (mut outcome, mut slow, mut failed) = (Outcome::default(), Vec::new(), Vec::new());
     for (scenario, (verdict, figures)) in results.into_iter().flatten() {
         match verdict {
             Verdict::Pass(_) | Verdict::Seen(_) => {}
             Verdict::Skip(cause) => outcome.skip(scenario.name, cause),
-            Verdict::Slow(_) if at_once > 1 => slow.push((scenario, figures)),
+            Verdict::Slow(_) if at_once > 1 && !scenario.runs_alone() => {
+                slow.push((scenario, figures))
+            }
             Verdict::Slow(_) | Verdict::Fail(_) => failed.push(scenario.name),
         }
     }
@@ -99,6 +106,20 @@ mod tests {
             let (outcome, n_runs) = run_scripted(name, script);
             assert!(outcome.is_err() && n_runs == 1, "{name}: {outcome:?}");
         }
+    }
+
+    #[test]
+    fn fast_clock_scenario_runs_after_the_others() {
+        let names = ["heal-dns-cut-65m", "ticket"].map(str::to_owned);
+        let mut scenarios = scenarios::named(&names).unwrap();
+        scenarios.sort_by_key(|scenario| scenario.name);
+        let order = Mutex::new(Vec::new());
+        let run = |scenario: &Scenario| {
+            order.lock().unwrap().push(scenario.name);
+            Ok(vec![seconds(1)])
+        };
+        run_all(&scenarios, 1, run).unwrap();
+        assert_eq!(order.into_inner().unwrap(), ["ticket", "heal-dns-cut-65m"]);
     }
 
     #[test]

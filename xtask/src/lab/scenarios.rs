@@ -56,6 +56,13 @@ pub(crate) struct Scenario {
     pub(crate) shows: &'static str,
 }
 
+impl Scenario {
+    /// Returns whether the scenario needs all processors: nodes with fast clocks do.
+    pub(crate) fn runs_alone(&self) -> bool {
+        self.name.ends_with("-cut-65m")
+    }
+}
+
 type Play = &'static (dyn Fn(&mut World) -> Result<Finding> + Sync);
 
 /// All scenarios, in the order of `all`.
