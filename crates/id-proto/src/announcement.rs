@@ -8,7 +8,10 @@ use serde_bytes::Bytes;
 
 use crate::{
     error::{DecodeError, SignError},
-    limits::{self, INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN, MAX_NAME_LEN, MAX_SIGNED_LEN},
+    limits::{
+        self, DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUTS, INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN,
+        MAX_NAME_LEN, MAX_SIGNED_LEN,
+    },
     network::NetworkTag,
     signed::{SIGNATURE_LEN, Signed, Statement, Unverified, sealed::DecodeWithKey},
     tags::Tags,
@@ -136,11 +139,32 @@ impl SignedAnnouncement {
         keyring: Option<u64>,
         key: &SecretKey,
     ) -> Result<Self, SignError> {
+        Self::sign_with_timeout(announcement, tags, keyring, DEFAULT_FAILURE_TIMEOUT, key)
+    }
+
+    /// Signs like [`Self::sign_with_keyring`], and announces a `failure_timeout` within
+    /// [`FAILURE_TIMEOUTS`].
+    ///
+    /// Releases up to ec6c41b know only the default. A longer timeout therefore hides from them
+    /// that the author refutes suspicions, and they remove it only when it is stale.
+    pub fn sign_with_timeout(
+        announcement: PeerAnnouncement,
+        tags: &Tags,
+        keyring: Option<u64>,
+        failure_timeout: Duration,
+        key: &SecretKey,
+    ) -> Result<Self, SignError> {
         if announcement.node_id != key.public() {
             return Err(SignError::NotTheAuthor);
         }
-        let items = std::iter::once(wire::refutes()).chain(wire::tags(tags.iter()));
-        let items = items.chain(keyring.map(wire::keyring));
+        if !FAILURE_TIMEOUTS.contains(&failure_timeout) {
+            return Err(SignError::OutOfBounds { field: "failure_timeout" });
+        }
+        let refutes = (failure_timeout <= DEFAULT_FAILURE_TIMEOUT).then(wire::refutes);
+        let timeout = (failure_timeout != DEFAULT_FAILURE_TIMEOUT)
+            .then(|| wire::failure_timeout(failure_timeout.as_millis() as u32));
+        let items = refutes.into_iter().chain(wire::tags(tags.iter()));
+        let items = items.chain(keyring.map(wire::keyring)).chain(timeout);
         let body = announcement.encode_with(items.collect())?;
         Self::sign_body(announcement, &body, key)
     }
@@ -153,7 +177,16 @@ impl SignedAnnouncement {
     /// Returns whether the author refutes suspicions. Only then is a missing refutation evidence of
     /// failure.
     pub fn refutes(&self) -> bool {
-        self.items().into_iter().any(wire::decode_refutes)
+        let refutes = |it| wire::decode_refutes(it) || wire::decode_failure_timeout(it).is_some();
+        self.items().into_iter().any(refutes)
+    }
+
+    /// Returns the author's failure timeout, clamped to [`FAILURE_TIMEOUTS`]: about how long it may
+    /// be unresponsive before its peers report it lost.
+    pub fn failure_timeout(&self) -> Duration {
+        let millis = self.items().into_iter().find_map(wire::decode_failure_timeout);
+        let timeout = millis.map_or(DEFAULT_FAILURE_TIMEOUT, |it| Duration::from_millis(it.into()));
+        timeout.clamp(*FAILURE_TIMEOUTS.start(), *FAILURE_TIMEOUTS.end())
     }
 
     /// Returns the author's tags, sorted by key.
@@ -298,4 +331,52 @@ pub(crate) fn decode_author(bytes: &[u8; 32]) -> Result<(PublicKey, VerifyingKey
     let key = VerifyingKey::from_bytes(bytes)
         .map_err(|_| DecodeError::OutOfBounds { field: "node_id" })?;
     Ok((PublicKey::from_verifying_key(key), key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Network;
+
+    fn key() -> SecretKey {
+        SecretKey::from_bytes(&[1; 32])
+    }
+
+    fn draft() -> PeerAnnouncement {
+        PeerAnnouncement {
+            node_id: key().public(),
+            name: None,
+            blob_count: 0,
+            timestamp_secs: 0,
+            seq: 0,
+            network_tag: Network::public().tag(),
+            interval_secs: 30,
+            addrs: Vec::new(),
+            agent: String::new(),
+        }
+    }
+
+    #[test]
+    fn announced_failure_timeout_is_clamped() {
+        let secs = |millis| {
+            let body = draft().encode_with(vec![wire::failure_timeout(millis)]).unwrap();
+            let signed = SignedAnnouncement::sign_body(draft(), &body, &key()).unwrap();
+            signed.failure_timeout().as_secs()
+        };
+        assert_eq!([0, 20_000, u32::MAX].map(secs), [1, 20, 600]);
+    }
+
+    #[test]
+    fn earlier_releases_suspect_only_peers_that_tolerate_their_timers() {
+        let items = |secs| {
+            let (timeout, tags) = (Duration::from_secs(secs), Tags::default());
+            let signed =
+                SignedAnnouncement::sign_with_timeout(draft(), &tags, None, timeout, &key());
+            let signed = signed.ok()?;
+            assert!(signed.refutes() && signed.failure_timeout() == timeout);
+            Some((signed.items().len(), signed.items().into_iter().any(wire::decode_refutes)))
+        };
+        let expected = [None, Some((2, true)), Some((1, true)), Some((1, false)), None];
+        assert_eq!([0, 1, 5, 6, 601].map(items), expected);
+    }
 }

@@ -47,6 +47,17 @@ pub const MAX_ADDR_LEN: usize = 128;
 /// longer than a day is not discoverable.
 pub const INTERVAL_SECS: std::ops::RangeInclusive<u32> = 1..=86_400;
 
+/// The failure timeout of a node that announces none. Origin: twice as fast as Serf's `lan`
+/// profile, and longer than a pause of 4 s.
+pub const DEFAULT_FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Shortest and longest failure timeout. An announced one is clamped to this range.
+///
+/// Origin: busy machines stall for hundreds of milliseconds; a peer should not be able to stay
+/// listed for hours after its crash.
+pub const FAILURE_TIMEOUTS: std::ops::RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(600);
+
 /// How far a timestamp may be ahead of the receiver's clock.
 ///
 /// Origin: Kerberos' default skew (RFC 4120), which machines without NTP usually stay within.

@@ -57,7 +57,10 @@ pub const REGISTRY: &[WireEnum] = &[
     WireEnum { name: "AnnouncementBody", variants: &["V1"] },
     WireEnum { name: "LeaveBody", variants: &["V1"] },
     WireEnum { name: "SuspicionBody", variants: &["V1"] },
-    WireEnum { name: "Addr", variants: &["Relay", "V4", "V6", "Capabilities", "Tags", "Keyring"] },
+    WireEnum {
+        name: "Addr",
+        variants: &["Relay", "V4", "V6", "Capabilities", "Tags", "Keyring", "FailureTimeout"],
+    },
     WireEnum {
         name: "MetaRequest",
         variants: &[

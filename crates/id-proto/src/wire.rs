@@ -103,13 +103,15 @@ enum Addr<'a> {
     Tags(Vec<(&'a str, &'a str)>),
     /// Extension: the version of the author's keyring.
     Keyring(u64),
+    /// Extension: the author's failure timeout, in milliseconds.
+    FailureTimeout(u32),
 }
 
 /// Number of [`Addr`] variants that are addresses. Address decoding skips the others unread, as
 /// older releases do.
 const N_ADDR_KINDS: usize = 3;
 /// Number of [`Addr`] variants, extensions included.
-const N_ITEM_KINDS: usize = 6;
+const N_ITEM_KINDS: usize = 7;
 
 /// Capability bit: the author refutes suspicions.
 const REFUTES: u64 = 1;
@@ -461,7 +463,7 @@ pub(crate) fn decode_addr(bytes: &[u8]) -> Result<Option<TransportAddr>, DecodeE
         Ok(Addr::V6(ip, port)) => {
             TransportAddr::Ip(SocketAddrV6::new(ip.into(), port, 0, 0).into())
         }
-        Ok(Addr::Capabilities(_) | Addr::Tags(_) | Addr::Keyring(_))
+        Ok(Addr::Capabilities(_) | Addr::Tags(_) | Addr::Keyring(_) | Addr::FailureTimeout(_))
         | Err(DecodeError::UnknownVersion { .. }) => {
             return Ok(None);
         }
@@ -494,7 +496,20 @@ pub(crate) fn decode_keyring(addr: &[u8]) -> Option<u64> {
     }
 }
 
-/// Packs tags into as bounded_list extension items as possible.
+/// Encodes the extension item with the author's failure timeout.
+pub(crate) fn failure_timeout(millis: u32) -> Vec<u8> {
+    encode(&Addr::FailureTimeout(millis))
+}
+
+/// Returns the failure timeout in an item of the address list, in milliseconds.
+pub(crate) fn decode_failure_timeout(addr: &[u8]) -> Option<u32> {
+    match decode(addr, MAX_ADDR_LEN, N_ITEM_KINDS) {
+        Ok(Addr::FailureTimeout(millis)) => Some(millis),
+        _ => None,
+    }
+}
+
+/// Packs tags into as few extension items as possible.
 pub(crate) fn tags<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Vec<u8>> {
     let mut items: Vec<Vec<(&str, &str)>> = Vec::new();
     for tag in tags {

@@ -261,6 +261,11 @@ fn limits_table() -> String {
         ("MAX_ADDRS", limits::MAX_ADDRS.to_string()),
         ("MAX_ADDR_LEN", limits::MAX_ADDR_LEN.to_string()),
         ("INTERVAL_SECS", format!("{} to {}", interval.start(), interval.end())),
+        ("DEFAULT_FAILURE_TIMEOUT", seconds(limits::DEFAULT_FAILURE_TIMEOUT)),
+        ("FAILURE_TIMEOUTS", {
+            let (shortest, longest) = limits::FAILURE_TIMEOUTS.into_inner();
+            format!("{} to {}", seconds(shortest), seconds(longest))
+        }),
         ("MAX_CLOCK_SKEW", seconds(limits::MAX_CLOCK_SKEW)),
         ("STALE_INTERVALS", limits::STALE_INTERVALS.to_string()),
         ("LEAVE_LIFETIME", seconds(limits::LEAVE_LIFETIME)),

@@ -81,6 +81,15 @@ const CASES: &[Case] = &[
         },
     },
     Case {
+        vector: &vectors::TIMEOUT_ANNOUNCEMENT,
+        write: || timeout_announcement().bytes().to_vec(),
+        check_read: |bytes| {
+            let read = UnverifiedAnnouncement::decode(bytes).unwrap().verify().unwrap();
+            assert_eq!(*read, *bare_announcement());
+            assert!(read.refutes() && read.failure_timeout() == Duration::from_secs(30));
+        },
+    },
+    Case {
         vector: &vectors::LEAVE,
         write: || leave().bytes().to_vec(),
         check_read: |bytes| {
@@ -742,6 +751,13 @@ fn tagged_announcement() -> SignedAnnouncement {
     let announcement = bare_announcement().statement().clone();
     let tags = Tags::new([("role", "db"), ("version", "1.2")]).unwrap();
     SignedAnnouncement::sign_tagged(announcement, &tags, &secret(2)).unwrap()
+}
+
+fn timeout_announcement() -> SignedAnnouncement {
+    let (announcement, timeout) =
+        (bare_announcement().statement().clone(), Duration::from_secs(30));
+    SignedAnnouncement::sign_with_timeout(announcement, &Tags::default(), None, timeout, &secret(2))
+        .unwrap()
 }
 
 fn keyring_announcement() -> SignedAnnouncement {

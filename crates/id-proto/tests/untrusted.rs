@@ -271,6 +271,7 @@ proptest! {
                 &vectors::REFUTING_ANNOUNCEMENT,
                 &vectors::TAGGED_ANNOUNCEMENT,
                 &vectors::KEYRING_ANNOUNCEMENT,
+                &vectors::TIMEOUT_ANNOUNCEMENT,
             ];
             prop_assert!(signed.iter().any(|vector| vector.bytes() == bytes));
             prop_assert_eq!(verified.bytes(), bytes);

@@ -55,7 +55,12 @@ fn statements() -> Vec<Seed> {
     [
         of(
             ANNOUNCEMENT,
-            &[&vectors::ANNOUNCEMENT, &vectors::BARE_ANNOUNCEMENT, &vectors::KEYRING_ANNOUNCEMENT],
+            &[
+                &vectors::ANNOUNCEMENT,
+                &vectors::BARE_ANNOUNCEMENT,
+                &vectors::KEYRING_ANNOUNCEMENT,
+                &vectors::TIMEOUT_ANNOUNCEMENT,
+            ],
         ),
         of(KEYRING, &[&vectors::KEYRING]),
         of(LEAVE, &[&vectors::LEAVE]),

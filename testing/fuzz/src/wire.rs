@@ -5,13 +5,14 @@ use std::sync::LazyLock;
 use id_proto::{
     About, BlobKey, BlobName, DecodeError, DiscoverReport, DiscoverRequest, ErrorCode, Explanation,
     GossipMessage, IntroducersReport, Leave, NameChange, NamedBlob, NamedFile, PeerAnnouncement,
-    PeerEntry, RpcRequest, RpcResponse, SecretChange, Signed, SignedKeyring, StatedPeer, Statement,
-    StatusReport, Unverified, UnverifiedAnnouncement, UnverifiedLeave,
+    PeerEntry, RpcRequest, RpcResponse, SecretChange, Signed, SignedAnnouncement, SignedKeyring,
+    StatedPeer, Statement, StatusReport, Unverified, UnverifiedAnnouncement, UnverifiedLeave,
     iroh_base::{SecretKey, TransportAddr},
     limits::{
-        INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN, MAX_BLOB_ENTRY_LEN, MAX_BLOB_NAME_LEN,
-        MAX_ENTRY_LEN, MAX_EXPLANATION_LEN, MAX_GOSSIP_LEN, MAX_INTRODUCERS, MAX_KEYRING_LEN,
-        MAX_LIST_LEN, MAX_NAME_LEN, MAX_REQUEST_LEN, MAX_RESPONSE_LEN, MAX_SECRETS, MAX_SIGNED_LEN,
+        DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUTS, INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN,
+        MAX_BLOB_ENTRY_LEN, MAX_BLOB_NAME_LEN, MAX_ENTRY_LEN, MAX_EXPLANATION_LEN, MAX_GOSSIP_LEN,
+        MAX_INTRODUCERS, MAX_KEYRING_LEN, MAX_LIST_LEN, MAX_NAME_LEN, MAX_REQUEST_LEN,
+        MAX_RESPONSE_LEN, MAX_SECRETS, MAX_SIGNED_LEN,
     },
     roster::BucketDigests,
 };
@@ -78,8 +79,20 @@ pub(crate) fn announcement(bytes: &[u8]) -> Outcome {
     if ours.addrs.iter().all(PeerAnnouncement::can_hold) {
         check_signing(ours);
     }
+    // Extension items are read only from verified announcements, so the body is signed anew.
+    if let Some(signed) = signed_by_us(bytes) {
+        assert!(FAILURE_TIMEOUTS.contains(&signed.failure_timeout()));
+        assert!(signed.refutes() || signed.failure_timeout() == DEFAULT_FAILURE_TIMEOUT);
+    }
     let is_signed = verifies(announcement, bytes);
     Outcome::understood_if(is_signed)
+}
+
+/// Replaces the author and signature of a well-formed announcement.
+fn signed_by_us(bytes: &[u8]) -> Option<SignedAnnouncement> {
+    let body = [&[0][..], KEY.public().as_bytes(), bytes.get(64 + 1 + 32..)?].concat();
+    let signature = KEY.sign(&[PeerAnnouncement::DOMAIN, &body].concat()).to_bytes();
+    UnverifiedAnnouncement::decode(&[&signature[..], &body].concat()).ok()?.verify().ok()
 }
 
 pub(crate) fn leave(bytes: &[u8]) -> Outcome {

@@ -114,6 +114,7 @@ const ANNOUNCEMENTS: &[&Vector] = &[
     &vectors::REFUTING_ANNOUNCEMENT,
     &vectors::TAGGED_ANNOUNCEMENT,
     &vectors::KEYRING_ANNOUNCEMENT,
+    &vectors::TIMEOUT_ANNOUNCEMENT,
 ];
 const REQUESTS: &[&Vector] = &[
     &vectors::REQUEST_WHOAMI,

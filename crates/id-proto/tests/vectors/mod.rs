@@ -81,6 +81,7 @@ pub(crate) static ALL: &[&Vector] = &[
     &REFUTING_ANNOUNCEMENT,
     &TAGGED_ANNOUNCEMENT,
     &KEYRING_ANNOUNCEMENT,
+    &TIMEOUT_ANNOUNCEMENT,
     &LEAVE,
     &SUSPICION,
     &GOSSIP_ANNOUNCE,
@@ -346,6 +347,31 @@ pub(crate) static KEYRING_ANNOUNCEMENT: Vector = Vector {
         Field("07", "addrs[1]: 7 bytes follow"),
         Variant("05", "Addr", "Keyring"),
         Field("e096d785aa33", "version: 1763632860000"),
+        Field("00", "agent: 0 bytes follow"),
+    ],
+};
+
+pub(crate) static TIMEOUT_ANNOUNCEMENT: Vector = Vector {
+    name: "announcement-failure-timeout",
+    title: "The same for a node with a long failure timeout, which omits its capabilities",
+    parts: &[
+        Field("3477a3c233a41a0e60d4ced6fc86855db6dffd076c9b8a034f492e98b77c5dd5", "signature: R"),
+        Field("43a84d4014964aed40f7e965eb9ad8b568fa839bc69aab7565b6e7f1a8fa5809", "signature: S"),
+        Variant("00", "AnnouncementBody", "V1"),
+        Field(
+            "8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394",
+            "node_id: public key 2",
+        ),
+        Field("00", "name: none"),
+        Field("00", "blob_count: 0"),
+        Field("a5cdfbc806", "timestamp_secs: 1763632805"),
+        Field("88e9d385aa33", "seq: 1763632805000"),
+        Field("ea9de46506b721073c821d427a4b25e3", "network_tag: the public network"),
+        Field("80a305", "interval_secs: 86400"),
+        Field("01", "addrs: 1 item"),
+        Field("04", "addrs[0]: 4 bytes follow"),
+        Variant("06", "Addr", "FailureTimeout"),
+        Field("b0ea01", "30000 ms"),
         Field("00", "agent: 0 bytes follow"),
     ],
 };
