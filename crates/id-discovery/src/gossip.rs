@@ -9,6 +9,7 @@
 //! - `swarm` runs a topic and never blocks on a peer,
 //! - `wire` rejects or truncates frames that could not be forwarded,
 //! - `link` disconnects stalled peers,
+//! - `congestion` keeps connections moving under heavy loss,
 //! - `ban_list` bans offenders temporarily and rate-limits statements of unknown authors,
 //! - `peer_addr_cache` applies the address policy to dials,
 //! - `backlog` advertises application messages that a neighbour missed,
@@ -17,6 +18,7 @@
 mod app_topic;
 mod backlog;
 mod ban_list;
+pub(crate) mod congestion;
 mod link;
 mod links;
 pub(crate) mod mesh;
@@ -53,7 +55,10 @@ use self::{
     swarm::{Channels, Swarm, TopicKind},
     wire::FrameRules,
 };
-use crate::net::{Access, Context, GossipCount};
+use crate::{
+    core::failure_detector::LinkCounters,
+    net::{Access, Context, GossipCount},
+};
 
 /// Timeout for flushing queued commands. Origin: a node must exit within 1.5 s even if peers hang;
 /// this, [`SHUTDOWN_TIMEOUT`] and closing the endpoint share that budget.
@@ -82,10 +87,10 @@ pub(crate) struct Topic {
 pub(crate) enum Event {
     /// An event of iroh-gossip.
     Gossip(GossipEvent),
-    /// A neighbour has stopped responding.
-    Silent(PublicKey),
-    /// A silent neighbour responds again.
-    Heard(PublicKey),
+    /// The response to [`TopicCommand::Poll`].
+    Links(Duration, Vec<(PublicKey, LinkCounters)>),
+    /// The connection to a neighbour has ended without a `Disconnect`.
+    LinkLost(PublicKey),
     /// A peer has sent a notice.
     Notice(PublicKey, Notice),
     /// A peer was refused at the neighbour limit.

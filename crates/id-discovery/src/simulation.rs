@@ -1,28 +1,26 @@
 //! A deterministic discrete-event simulation of whole nodes. The same seed gives the same history.
 //!
-//! Each node runs the production `Core` and `Mesh`: their decisions, timers and encoded messages
-//! are real. So are signatures, though each is verified once for all nodes. The runtime, `Swarm`,
-//! QUIC and bootstrap do not run. Models replace them:
+//! Each node runs the production `Core`, with its failure detector, and `Mesh`: their decisions,
+//! timers and encoded messages are real. So are signatures, though each is verified once for all
+//! nodes. The runtime, `Swarm`, QUIC and bootstrap do not run. Models replace them:
 //!
-//! - **Failure detection.** `FailureDetector` is not simulated. A broken link is reported silent
-//!   after a random delay of 1.5 to 3 s, which is part of every crash detection time measured
-//!   here, and closes after iroh's idle timeout.
-//! - **False alarms** are drawn from a formula of the packet loss rate. Without loss there are
-//!   none, so a lossless run says little about false positives.
-//! - **Traffic** is message bytes plus measured constants per message, link and request.
-//!   Keep-alives and pings cost no bytes, so a real node sends more.
-//! - **Links** open in 1.5 round trips, with a fixed one-way latency of 2 to 40 ms and unlimited
-//!   bandwidth. A lost message arrives late, and may be overtaken, which QUIC would prevent.
-//! - **Probes and table requests** read the peer's state directly, and suffer no packet loss.
+//! - **Links** have a fixed one-way latency of 2 to 40 ms and unlimited bandwidth. `transport`
+//!   sends packets and acknowledgements, retransmits and times out, without congestion control,
+//!   multiple paths or iroh's keep-alive, which matters only for failure timeouts above 20 s.
+//! - **Handshakes** take 1.5 round trips, and longer under loss.
+//! - **Probes and table requests** read the peer's state directly after their handshake.
+//! - **Traffic** is the bytes of those packets, plus a measured constant per handshake.
 //! - **Processing** takes no time. Send queues, bans and the swarm's rate limits are absent.
 
 mod convergence;
+mod faults;
 mod node;
 mod presence;
 mod rotation;
 mod tests;
 #[cfg(unix)]
 mod topologies;
+mod transport;
 
 use std::{
     cmp::Reverse,
@@ -37,7 +35,10 @@ use id_proto::{
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 pub(super) use self::node::Release;
-use self::node::{Node, NodeParams};
+use self::{
+    node::{Node, NodeParams},
+    transport::{End, Faults},
+};
 use crate::core::membership::{self, MembershipConfig};
 
 /// A node's index, in order of starting.
@@ -49,20 +50,8 @@ type Message = Vec<u8>;
 /// loopback.
 const LINK_BYTES: u64 = 15_000;
 const REQUEST_BYTES: u64 = 8_000;
-/// Overhead per message, in bytes: headers and a share of the ACKs. Origin: measured on loopback.
-const MESSAGE_OVERHEAD: u64 = 100;
-/// Delay until a broken link is reported silent, in milliseconds. Origin: it stands in for
-/// `core/failure_detector.rs`.
-const SILENT_AFTER: std::ops::Range<u64> = 1500..3000;
-/// Timeouts of a broken link, and of a dial to an unreachable peer.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout of a dial to an unreachable peer.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Retransmission delay beyond one round trip.
-const RETRANSMIT_DELAY: Duration = Duration::from_millis(50);
-/// Number of consecutive lost pings that cause a false alarm.
-const LOST_PINGS: i32 = 7;
-/// Duration of a false alarm, in milliseconds.
-const FALSE_ALARM_MS: std::ops::Range<u64> = 200..1500;
 
 /// An event for one node.
 #[derive(Debug)]
@@ -73,12 +62,8 @@ enum SimEvent {
     Dialled { peer: Id, link: Option<u64> },
     /// The peer has closed the link.
     Closed { peer: Id, link: u64 },
-    /// The modelled failure detector checks the link.
-    Silence { peer: Id, link: u64 },
-    /// A false alarm due to packet loss starts or ends.
-    FalseAlarm { peer: Id, link: u64, is_over: bool },
-    /// The idle timeout expires, if the link is still broken.
-    Idle { peer: Id, link: u64 },
+    /// The link's retransmission timer may have expired.
+    Retransmit { peer: Id, link: u64 },
     /// A timer of the mesh expires.
     Timer(crate::gossip::mesh::Timer),
     /// A deadline of the core expires.
@@ -118,7 +103,7 @@ impl Ord for Scheduled {
 /// Totals over all nodes.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Counts {
-    /// Bytes sent, without keep-alives.
+    /// Bytes of IP packets.
     pub(super) bytes: u64,
     /// Connections opened for links and requests.
     pub(super) connections: u64,
@@ -135,12 +120,12 @@ pub(super) struct Network {
     now: Duration,
     queue: BinaryHeap<Reverse<Scheduled>>,
     n_sent: u64,
-    n_links: u64,
+    /// Both ends of every link, by its number.
+    ends: Vec<[End; 2]>,
     nodes: Vec<Node>,
     ids: HashMap<[u8; 8], Id>,
     counts: Counts,
-    /// The links that carry no packets, by node.
-    broken: HashSet<(Id, u64)>,
+    faults: Vec<Faults>,
     /// The packet loss rate.
     loss: f64,
     /// An isolated node, and the only peer with which it can exchange packets.
@@ -161,11 +146,11 @@ impl Network {
             now: Duration::ZERO,
             queue: BinaryHeap::new(),
             n_sent: 0,
-            n_links: 0,
+            ends: Vec::new(),
             nodes: Vec::new(),
             ids: HashMap::new(),
             counts: Counts::default(),
-            broken: HashSet::new(),
+            faults: Vec::new(),
             loss: 0.0,
             isolated: None,
             undialable: HashSet::new(),
@@ -190,6 +175,7 @@ impl Network {
             clock_error,
             max_retained: self.max_retained,
         };
+        self.faults.push(Faults::default());
         self.nodes.push(Node::new(release, key, config, params));
         self.with(id, |node, world| node.begin(&seeds, world));
         id
@@ -207,7 +193,6 @@ impl Network {
     /// Crashes a node.
     pub(super) fn kill(&mut self, id: Id) {
         self.nodes[id].is_alive = false;
-        self.break_links();
     }
 
     /// Shuts a node down gracefully.
@@ -221,63 +206,11 @@ impl Network {
         for (id, node) in self.nodes.iter_mut().enumerate() {
             node.group = group_of(id);
         }
-        self.break_links();
-        // Links within a group carry packets again.
-        for id in 0..self.nodes.len() {
-            let links = self.nodes[id].links.open();
-            let whole: Vec<_> = links.filter(|(peer, _)| self.reaches(id, *peer)).collect();
-            for (peer, link) in whole {
-                self.broken.remove(&(id, link));
-                self.schedule_at(self.now + RETRANSMIT_DELAY, id, SimEvent::Silence { peer, link });
-            }
-        }
-    }
-
-    /// Schedules the silence report and the idle timeout of each newly broken link.
-    fn break_links(&mut self) {
-        for id in 0..self.nodes.len() {
-            let links = self.nodes[id].links.open();
-            let broken: Vec<_> = links.filter(|(peer, _)| !self.reaches(id, *peer)).collect();
-            for (peer, link) in broken {
-                if !self.broken.insert((id, link)) {
-                    continue;
-                }
-                let silent_after = Duration::from_millis(self.rng.random_range(SILENT_AFTER));
-                self.schedule_at(self.now + silent_after, id, SimEvent::Silence { peer, link });
-                self.schedule_at(self.now + IDLE_TIMEOUT, id, SimEvent::Idle { peer, link });
-            }
-        }
-    }
-
-    /// Schedules a link's next false alarm, as a Poisson process whose rate depends on the loss.
-    fn schedule_false_alarm(&mut self, id: Id, peer: Id, link: u64) {
-        let lost = 1.0 - (1.0 - self.loss).powi(2);
-        let per_second = lost.powi(LOST_PINGS);
-        if per_second > 0.0 {
-            let after = -self.rng.random::<f64>().max(1e-9).ln() / per_second;
-            let at = self.now + Duration::from_secs_f64(after.min(1e9));
-            self.schedule_at(at, id, SimEvent::FalseAlarm { peer, link, is_over: false });
-        }
-    }
-
-    /// Sets the packet loss rate.
-    pub(super) fn set_loss(&mut self, loss: f64) {
-        self.loss = loss;
-        for id in 0..self.nodes.len() {
-            for (peer, link) in self.nodes[id].links.open().collect::<Vec<_>>() {
-                self.schedule_false_alarm(id, peer, link);
-            }
-        }
     }
 
     /// Cuts `id` off from all nodes except `bridge`.
     pub(super) fn isolate(&mut self, id: Id, bridge: Id) {
         self.isolated = Some((id, bridge));
-        self.break_links();
-    }
-
-    fn reaches(&self, from: Id, to: Id) -> bool {
-        self.nodes[from].is_alive && self.nodes[to].is_alive && self.are_connected(from, to)
     }
 
     /// Returns whether packets pass between two nodes.
@@ -301,19 +234,13 @@ impl Network {
                 break;
             };
             self.now = at;
-            if self.nodes[to].is_alive && self.arrives(to, &event) {
+            if at < self.faults[to].paused_until {
+                self.schedule_at(self.faults[to].paused_until, to, *event);
+            } else if self.nodes[to].is_alive {
                 self.with(to, |node, world| node.on_event(*event, world));
             }
         }
         self.now = end;
-    }
-
-    /// Returns `false` for a message that was in flight when a partition began.
-    fn arrives(&self, to: Id, event: &SimEvent) -> bool {
-        match event {
-            SimEvent::Message { from, .. } => self.are_connected(*from, to),
-            _ => true,
-        }
     }
 
     /// Runs `act` on a node, with access to the rest of the network.
@@ -430,14 +357,12 @@ impl World<'_> {
         Duration::from_micros(2_000 + mixed % 38_000)
     }
 
-    fn reaches(&self, peer: Id) -> bool {
-        self.network.nodes[peer].is_alive && self.network.are_connected(self.me, peer)
-    }
-
     /// iroh sends a dial over the path of an open connection, which passes NATs and firewalls.
     fn can_dial(&self, peer: Id) -> bool {
         let is_linked = || self.network.nodes[peer].links.open().any(|(it, _)| it == self.me);
-        self.reaches(peer) && (!self.network.undialable.contains(&(self.me, peer)) || is_linked())
+        self.carries(self.me, peer)
+            && self.carries(peer, self.me)
+            && (!self.network.undialable.contains(&(self.me, peer)) || is_linked())
     }
 
     fn is_alive(&self, peer: &PublicKey) -> bool {
@@ -451,55 +376,36 @@ impl World<'_> {
 
     /// Opens a link, after one and a half round trips.
     fn dial(&mut self, peer: Id) {
-        if !self.can_dial(peer) {
+        let Some(after) = self.handshake(peer, 3, DIAL_TIMEOUT) else {
             return self.schedule(DIAL_TIMEOUT, SimEvent::Dialled { peer, link: None });
-        }
+        };
         self.network.counts.connections += 1;
         self.network.counts.bytes += LINK_BYTES;
-        self.network.n_links += 1;
-        let (link, me) = (Some(self.network.n_links), self.me);
-        let after = self.latency(peer) * 3;
+        let (link, me, at) = (Some(self.network.ends.len() as u64), self.me, self.now() + after);
+        self.network.ends.push([End::new(at), End::new(at)]);
         self.schedule(after, SimEvent::Dialled { peer, link });
-        let at = self.network.now + after;
         self.network.schedule_at(at, peer, SimEvent::Dialled { peer: me, link });
     }
 
-    fn send(&mut self, to: Id, link: u64, message: Message) {
-        self.network.counts.bytes += message.len() as u64 + MESSAGE_OVERHEAD;
-        let mut delay = self.latency(to);
-        if self.network.loss > 0.0 && self.network.rng.random_bool(self.network.loss) {
-            delay += delay * 2 + RETRANSMIT_DELAY;
-        }
-        let (at, from) = (self.network.now + delay, self.me);
-        self.network.schedule_at(at, to, SimEvent::Message { from, link, message });
-    }
-
-    /// Closes a link. The peer learns of it after one latency.
-    fn close(&mut self, peer: Id, link: u64) {
-        let at = self.network.now + self.latency(peer);
-        let me = self.me;
-        self.network.schedule_at(at, peer, SimEvent::Closed { peer: me, link });
-    }
-
     fn probe(&mut self, peer: Id, timeout: Duration) {
-        if !self.can_dial(peer) {
+        let Some(after) = self.handshake(peer, 4, timeout) else {
             return self.schedule(timeout, SimEvent::Probed { peer, answer: None });
-        }
+        };
         self.network.counts.connections += 1;
         self.network.counts.bytes += REQUEST_BYTES;
         let answer = self.network.nodes[peer].own_announcement();
-        self.schedule(self.latency(peer) * 4, SimEvent::Probed { peer, answer });
+        self.schedule(after, SimEvent::Probed { peer, answer });
     }
 
     fn request_table(&mut self, of: Id) {
-        if !self.can_dial(of) {
+        let Some(after) = self.handshake(of, 4, DIAL_TIMEOUT) else {
             return self.schedule(DIAL_TIMEOUT, SimEvent::Table { of, entries: None });
-        }
+        };
         let entries = self.network.nodes[of].encoded_table(self.network.now);
         let len: usize = entries.iter().map(Vec::len).sum();
         self.network.counts.connections += 1;
         self.network.counts.bytes += REQUEST_BYTES + len as u64 * 11 / 10;
-        self.schedule(self.latency(of) * 4, SimEvent::Table { of, entries: Some(entries) });
+        self.schedule(after, SimEvent::Table { of, entries: Some(entries) });
     }
 }
 

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{HostPort, Network, Seed, TagError, Tags, iroh_base::EndpointAddr};
+use id_proto::{
+    HostPort, Network, Seed, TagError, Tags, iroh_base::EndpointAddr,
+    limits::DEFAULT_FAILURE_TIMEOUT,
+};
 use iroh::Endpoint;
 
 use super::discovery::Discovery;
@@ -10,7 +13,7 @@ use crate::{
     bootstrap::DhtBootstrap,
     core::{Role, membership::REMEMBER_GONE},
     net::{HostConfig, hosts::MAX_SEEDS},
-    runtime::{EventSender, Host, Instance, NodeConfig, NodeError, StartOptions},
+    runtime::{Change, EventSender, Host, Instance, NodeConfig, NodeError, StartOptions},
 };
 
 /// A builder for [`Discovery`], returned by [`Discovery::builder`] and [`Discovery::join`].
@@ -24,6 +27,7 @@ pub struct Builder {
     config: NodeConfig,
     tags: Result<Tags, TagError>,
     remember_gone: Duration,
+    failure_timeout: Duration,
 }
 
 impl Builder {
@@ -38,7 +42,15 @@ impl Builder {
         };
         config.membership.agent = concat!("id-discovery/", env!("ID_VERSION")).to_owned();
         let (hosts, tags) = (HostConfig::default(), Ok(Tags::default()));
-        Self { endpoint, host, hosts, config, tags, remember_gone: REMEMBER_GONE }
+        Self {
+            endpoint,
+            host,
+            hosts,
+            config,
+            tags,
+            remember_gone: REMEMBER_GONE,
+            failure_timeout: DEFAULT_FAILURE_TIMEOUT,
+        }
     }
 
     /// Sets the name that the node announces: at most 64 bytes, and not necessarily unique.
@@ -124,6 +136,16 @@ impl Builder {
         self
     }
 
+    /// Sets about how long a node may be unresponsive before it is reported lost: from one second,
+    /// for one rack, to ten minutes, for mobile links. The default is 5 s.
+    ///
+    /// The node announces its value, and two nodes treat each other by the longer of theirs. Packet
+    /// loss, delays and simultaneous failures extend the wait.
+    pub fn failure_timeout(mut self, timeout: Duration) -> Self {
+        self.failure_timeout = timeout;
+        self
+    }
+
     /// Makes the node an observer, which lists peers but does not announce itself, serves no
     /// requests and needs no router.
     pub fn observer(mut self) -> Self {
@@ -149,6 +171,7 @@ impl Builder {
         if self.hosts.seeds.len() > MAX_SEEDS {
             return Err(NodeError::OutOfBounds("seeds"));
         }
+        let failure_timeout = Change::failure_timeout(self.failure_timeout)?;
         let (tags, options) =
             (self.tags?, StartOptions { hosts: self.hosts, ..StartOptions::default() });
         let discovery = Discovery(match self.host {
@@ -160,6 +183,7 @@ impl Builder {
                 Instance::enter(host, self.config, tags, EventSender::default(), options)?
             }
         });
+        discovery.0.apply(failure_timeout).await;
         discovery.remember_gone(self.remember_gone).await;
         Ok(discovery)
     }

@@ -174,6 +174,16 @@ impl Discovery {
         self.0.apply(Change::RememberGone(time)).await;
     }
 
+    /// Changes the [failure timeout](Builder::failure_timeout). Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless it is between one second and ten minutes. The previous value stays.
+    pub async fn set_failure_timeout(&self, timeout: Duration) -> Result<(), NodeError> {
+        self.0.apply(Change::failure_timeout(timeout)?).await;
+        Ok(())
+    }
+
     /// Waits until this node has joined the network and fetched a peer's table, so that
     /// [`Discovery::peers`] is complete. Cancel safe.
     ///

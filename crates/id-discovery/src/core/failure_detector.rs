@@ -1,145 +1,280 @@
-//! Detects silent neighbours by polling the number of packets received from each.
+//! Detects neighbours that have stopped responding.
 //!
-//! A connected peer acknowledges a keep-alive every [`KEEP_ALIVE`], and QUIC retransmits lost ones,
-//! so silence over several polls is neither idleness nor a single loss. Silence is measured in
-//! polls, and late polls are not counted: a process starved of CPU suspects no peer.
+//! The detector polls the packet counters of each link, and pings an idle one. Only an
+//! acknowledgement shows that a neighbour is alive, since a node that receives nothing may still
+//! send.
+//!
+//! Silence is evidence against a peer only as far as nothing else explains it:
+//!
+//! - A timeout is at least twice the longest recent delay, and grows with the measured loss
+//!   (`estimates`).
+//! - Another neighbour must have responded meanwhile. If none has, this node is isolated.
+//! - After a stall or an isolation, the node draws no conclusions for a while (`health`).
+//! - The more peers fail at once, the longer the wait ([`FailureTimeout::for_many`]).
+//!
+//! The membership applies the same rules to suspicions.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+mod estimates;
+mod health;
+#[cfg(test)]
+mod tests;
+mod timeout;
+
+use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-/// Keep-alive interval of gossip connections. Origin: Serf's probe interval; each costs 0.1 kB.
-pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Interval between polls.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The gap from which a poll is late. Origin: 1.5 intervals.
-const LATE: Duration = Duration::from_millis(750);
-/// Number of silent polls before a ping. Origin: one keep-alive interval and a round trip. Older
-/// releases send keep-alives only every 5 s.
-const PING_AFTER: u32 = 3;
-/// Number of silent polls before a report. Origin: one more second, in which QUIC retransmits the
-/// ping six times on a short path.
-const SILENT_AFTER: u32 = 5;
-/// Number of polls between repeated reports. Origin: a suspicion may be lost, or arrive before the
-/// suspect is known.
-const REPEAT_AFTER: u32 = 20;
+use self::estimates::Loss;
+pub(crate) use self::{
+    estimates::{MAX_DELAY_STEPS, PeakDelay},
+    health::LocalHealth,
+    timeout::FailureTimeout,
+};
 
-/// The result of a poll for one neighbour.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Finding {
-    /// The neighbour should be pinged.
-    Ping,
-    /// The neighbour has not responded.
-    Silent,
-    /// A silent neighbour responds again.
-    Recovered,
+/// Number of polls without a packet before a ping.
+const IDLE_POLLS: u32 = 2;
+/// Number of polls without an acknowledgement before a ping. It applies if the neighbour does all
+/// the pinging.
+const UNACKNOWLEDGED_POLLS: u32 = 5;
+/// Number of packets without an acknowledgement before a ping. Origin: a neighbour that receives
+/// nothing retransmits more than this within one poll.
+const UNACKNOWLEDGED_PACKETS: u64 = 4;
+/// Number of polls after which an unanswered ping is repeated at every poll. QUIC retransmits it
+/// too, but backs off.
+const REPEAT_POLLS: u32 = 2;
+/// Number of neighbours that are pinged to test this node's own connectivity. Origin: one response
+/// suffices, and one neighbour may have failed too.
+const WITNESSES: usize = 2;
+
+/// The totals of all connections to one neighbour.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct LinkCounters {
+    /// Packets received.
+    pub(crate) received: u64,
+    /// Acknowledgements received.
+    pub(crate) acks: u64,
+    /// Packets sent.
+    pub(crate) sent: u64,
+    /// Sent packets that were found lost.
+    pub(crate) lost: u64,
 }
 
-#[derive(Debug, Default)]
-struct Neighbour {
-    n_received: u64,
-    n_silent: u32,
+/// The result of a poll.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Findings {
+    /// The neighbours to ping.
+    pub(crate) pings: Vec<PublicKey>,
+    /// The neighbours that have fallen silent.
+    pub(crate) silent: Vec<PublicKey>,
+    /// The silent neighbours that respond again.
+    pub(crate) recovered: Vec<PublicKey>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct FailureDetector {
-    polled_at: Option<Instant>,
-    neighbours: BTreeMap<PublicKey, Neighbour>,
+    /// This node's setting.
+    timeout: FailureTimeout,
+    health: LocalHealth,
+    links: BTreeMap<PublicKey, Link>,
+    polled_at: Duration,
 }
 
 impl FailureDetector {
-    /// Returns whether the last poll had no neighbours.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.neighbours.is_empty()
+    pub(crate) fn timeout(&self) -> FailureTimeout {
+        self.timeout
     }
 
-    /// Processes each neighbour's total of received packets. Neighbours not listed are forgotten.
+    pub(crate) fn set_timeout(&mut self, timeout: FailureTimeout) {
+        self.timeout = timeout;
+    }
+
+    pub(crate) fn health(&self) -> &LocalHealth {
+        &self.health
+    }
+
+    /// Returns whether a ping to the neighbour is neither answered nor timed out.
+    pub(crate) fn awaits(&self, peer: &PublicKey) -> bool {
+        self.links.get(peer).is_some_and(|link| link.waiting_since.is_some() && !link.is_silent)
+    }
+
+    /// Drops the state of a former neighbour.
+    pub(crate) fn forget(&mut self, peer: &PublicKey) {
+        self.links.remove(peer);
+    }
+
+    /// Records that this node has not run for `length`. Responses may be waiting in its buffers,
+    /// so pending pings start over.
+    pub(crate) fn on_stall(&mut self, length: Duration, now: Duration) {
+        self.health.on_fault(length, self.timeout, now);
+        self.links.values_mut().for_each(|link| link.waiting_since = None);
+    }
+
+    /// Records a dial that failure detection does not need.
+    pub(crate) fn on_optional_dial(&mut self, now: Duration) {
+        self.health.on_optional_dial(now);
+    }
+
+    /// Records that the node is isolated.
+    pub(crate) fn on_isolated(&mut self, now: Duration) {
+        self.health.set_isolated(true, now);
+    }
+
+    /// Records that the node is not isolated. There is no hold if it has already reported its
+    /// peers as gone.
+    pub(crate) fn on_connected(&mut self, has_reported: bool, now: Duration) {
+        if let Some(length) = self.health.set_isolated(false, now).filter(|_| !has_reported) {
+            self.health.on_fault(length, self.timeout, now);
+        }
+    }
+
+    /// Processes the counters of all neighbours, each with the timeout that applies to it.
     pub(crate) fn poll(
         &mut self,
-        received: impl Iterator<Item = (PublicKey, u64)>,
-        now: Instant,
-    ) -> Vec<(PublicKey, Finding)> {
-        let is_late = self.polled_at.replace(now).is_some_and(|last| now >= last + LATE);
-        let mut before = std::mem::take(&mut self.neighbours);
-        let mut findings = Vec::new();
-        for (peer, n_received) in received {
-            let mut neighbour = before.remove(&peer).unwrap_or_default();
-            let finding = neighbour.poll(n_received, is_late);
-            findings.extend(finding.map(|finding| (peer, finding)));
-            self.neighbours.insert(peer, neighbour);
+        samples: impl Iterator<Item = (PublicKey, LinkCounters, FailureTimeout)>,
+        now: Duration,
+    ) -> Findings {
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.polled_at, now));
+        // Delay and loss during a local fault say nothing about a link.
+        let learns = self.health.is_healthy(now);
+        let mut findings = Findings::default();
+        for (peer, counters, timeout) in samples {
+            let link = self.links.entry(peer).or_insert_with(|| Link::new(counters, now));
+            link.timeout = timeout;
+            if link.update(counters, learns.then_some(elapsed), now) {
+                findings.recovered.push(peer);
+            }
+        }
+        let mut slowdowns: Vec<_> = self.links.values().map(|link| link.slowdown).collect();
+        slowdowns.sort_by(f64::total_cmp);
+        let median = slowdowns.get(slowdowns.len().saturating_sub(1) / 2);
+        self.health.set_slowdown(median.copied().unwrap_or(1.0), now);
+        // Polls are never exactly on time, so each deadline counts from the nearest one.
+        let rounded = now + self.timeout.poll_interval() / 2;
+        let needs_witness = self.find_silent(rounded, &mut findings.silent);
+        findings.pings = self.choose_pings(needs_witness, rounded);
+        for peer in &findings.pings {
+            if let Some(link) = self.links.get_mut(peer) {
+                link.pinged_at = now;
+                link.waiting_since.get_or_insert(now);
+            }
         }
         findings
     }
-}
 
-impl Neighbour {
-    fn poll(&mut self, n_received: u64, is_late: bool) -> Option<Finding> {
-        // The total falls when one of several connections ends, which is not a sign of life.
-        let is_active = n_received > std::mem::replace(&mut self.n_received, n_received);
-        if is_active {
-            let was_silent = self.n_silent >= SILENT_AFTER;
-            self.n_silent = 0;
-            return was_silent.then_some(Finding::Recovered);
-        }
-        if is_late {
-            return None;
-        }
-        self.n_silent = self.n_silent.saturating_add(1);
-        match self.n_silent {
-            PING_AFTER => Some(Finding::Ping),
-            n if n >= SILENT_AFTER && (n - SILENT_AFTER).is_multiple_of(REPEAT_AFTER) => {
-                Some(Finding::Silent)
-            }
-            _ => None,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn peer() -> PublicKey {
-        id_proto::iroh_base::SecretKey::from_bytes(&[1; 32]).public()
-    }
-
-    /// Polls with these packet totals, `gap` apart. Returns the findings by poll index.
-    fn found(gap: Duration, received: &[u64]) -> Vec<(usize, Finding)> {
-        let (mut detector, start) = (FailureDetector::default(), Instant::now());
-        let poll = |(n, received): (usize, &u64)| {
-            let now = start + gap * n as u32;
-            let found = detector.poll([(peer(), *received)].into_iter(), now);
-            found.into_iter().map(|(_, finding)| (n, finding)).collect::<Vec<_>>()
+    /// Marks the links that have timed out. Returns whether one lacks a witness: a neighbour that
+    /// has responded in the second half of its timeout.
+    fn find_silent(&mut self, now: Duration, silent: &mut Vec<PublicKey>) -> bool {
+        let slowdown = self.health.slowdown();
+        let last_reply = self.links.values().map(|link| link.replied_at).max().unwrap_or_default();
+        let is_overdue = |link: &Link| {
+            link.waiting_since.is_some_and(|since| now >= since + link.silence(slowdown, now))
         };
-        received.iter().enumerate().flat_map(poll).collect()
+        let is_isolated = self.links.values().all(|link| link.is_silent || is_overdue(link));
+        let mut needs_witness = false;
+        for (peer, link) in self.links.iter_mut().filter(|(_, link)| !link.is_silent) {
+            let Some(since) = link.waiting_since else { continue };
+            let halfway = since + link.silence(slowdown, now) / 2;
+            let has_witness = last_reply >= halfway;
+            needs_witness |= now >= halfway && !has_witness;
+            if is_overdue(link) && (has_witness || is_isolated) {
+                link.is_silent = true;
+                silent.push(*peer);
+            }
+        }
+        needs_witness
     }
 
-    #[test]
-    fn responsive_neighbour_is_not_pinged() {
-        let received: Vec<_> = (0..100).map(|poll| 1 + poll / 2).collect();
-        assert_eq!(found(POLL_INTERVAL, &received), []);
+    fn choose_pings(&self, needs_witness: bool, now: Duration) -> Vec<PublicKey> {
+        let due = self.links.iter().filter(|(_, link)| now >= link.next_ping());
+        let mut pings: Vec<_> = due.map(|(peer, _)| *peer).collect();
+        if needs_witness {
+            let is_idle = |link: &Link| link.waiting_since.is_none() && now < link.next_ping();
+            let mut idle: Vec<_> = self.links.iter().filter(|(_, link)| is_idle(link)).collect();
+            idle.sort_by_key(|(_, link)| link.timeout);
+            pings.extend(idle.into_iter().take(WITNESSES).map(|(peer, _)| *peer));
+        }
+        pings
+    }
+}
+
+/// The state of the link to one neighbour.
+#[derive(Debug)]
+struct Link {
+    timeout: FailureTimeout,
+    counters: LinkCounters,
+    heard_at: Duration,
+    replied_at: Duration,
+    /// The packets that had been received at `replied_at`.
+    received_by_reply: u64,
+    pinged_at: Duration,
+    /// The time of the oldest unanswered ping.
+    waiting_since: Option<Duration>,
+    is_silent: bool,
+    delay: PeakDelay,
+    loss: Loss,
+    slowdown: f64,
+}
+
+impl Link {
+    /// Creates the state of a new neighbour, whose handshake counts as a response.
+    fn new(counters: LinkCounters, now: Duration) -> Self {
+        Self {
+            timeout: FailureTimeout::default(),
+            counters,
+            heard_at: now,
+            replied_at: now,
+            received_by_reply: counters.received,
+            pinged_at: now,
+            waiting_since: None,
+            is_silent: false,
+            delay: PeakDelay::default(),
+            loss: Loss::default(),
+            slowdown: 1.0,
+        }
     }
 
-    #[test]
-    fn silent_neighbour_is_pinged_then_reported() {
-        let received = [[1; 6].as_slice(), &[2]].concat();
-        let expected = [(3, Finding::Ping), (5, Finding::Silent), (6, Finding::Recovered)];
-        assert_eq!(found(POLL_INTERVAL, &received), expected);
-        let repeated = found(POLL_INTERVAL, &[1; 27]);
-        assert_eq!(repeated[1..], [(5, Finding::Silent), (25, Finding::Silent)]);
+    /// Applies new counters, and updates the estimates if the `elapsed` time is given. Returns
+    /// whether the link has recovered.
+    fn update(&mut self, new: LinkCounters, elapsed: Option<Duration>, now: Duration) -> bool {
+        // Totals fall when one of several connections ends.
+        let old = std::mem::replace(&mut self.counters, new);
+        if let Some(elapsed) = elapsed {
+            let (sent, lost) =
+                (new.sent.saturating_sub(old.sent), new.lost.saturating_sub(old.lost));
+            self.loss.record(sent, lost, elapsed.div_duration_f64(self.timeout.step()));
+            self.slowdown = self.loss.slowdown();
+        }
+        if new.received > old.received {
+            self.heard_at = now;
+        }
+        if new.acks <= old.acks {
+            return false;
+        }
+        (self.replied_at, self.received_by_reply) = (now, new.received);
+        // A response by the first poll shows only the interval of polls.
+        let is_late = |since: &Duration| elapsed.is_some_and(|elapsed| *since + elapsed < now);
+        if let Some(since) = self.waiting_since.take().filter(is_late) {
+            self.delay.record(now - since, self.timeout, now);
+        }
+        std::mem::take(&mut self.is_silent)
     }
 
-    #[test]
-    fn falling_packet_total_is_not_activity() {
-        let received = [[7; 7].as_slice(), &[3; 10]].concat();
-        assert_eq!(found(POLL_INTERVAL, &received), [(3, Finding::Ping), (5, Finding::Silent)]);
+    /// Returns how long a ping may stay unanswered, given the node's own `slowdown`.
+    fn silence(&self, slowdown: f64, now: Duration) -> Duration {
+        let lossy = self.timeout.silence().mul_f64(slowdown.max(self.slowdown));
+        lossy.max(self.delay.timeout(now))
     }
 
-    #[test]
-    fn late_polls_are_not_counted() {
-        assert_eq!(found(LATE, &[1; 100]), []);
+    /// Returns when to ping. Loss multiplies the cost of a ping, so the gaps grow with the timeout.
+    fn next_ping(&self) -> Duration {
+        let poll = self.timeout.poll_interval();
+        if let Some(since) = self.waiting_since {
+            return (since + poll * REPEAT_POLLS).max(self.pinged_at + poll);
+        }
+        let is_retransmitting =
+            self.counters.received >= self.received_by_reply + UNACKNOWLEDGED_PACKETS;
+        let n_polls = if is_retransmitting { IDLE_POLLS } else { UNACKNOWLEDGED_POLLS };
+        let gap = poll.mul_f64(self.slowdown);
+        (self.heard_at + gap * IDLE_POLLS).min(self.replied_at + gap * n_polls)
     }
 }

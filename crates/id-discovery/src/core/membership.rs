@@ -9,14 +9,16 @@
 //!   another node with the same key.
 //! - `table`, `tombstones`, `presence`: live peers, removed peers, and the states shown for both.
 //! - `neighbours`, `configured`: the active view, and the operator's bootstrap peers.
+//! - `detector`: pings the neighbours, and tracks this node's own health.
 //! - `suspicions`, `checks`: SWIM-style suspicion timers, and the dials that confirm a failure.
 //! - `dials`, `verifier`: dials in flight, probes of stale peers, and dials of unverified peers.
 //! - `syncs`, `anti_entropy`: table fetches and comparisons.
 //! - `healer`: redials lost peers to heal partitions.
 //! - `budgets`: rate limits per peer.
 //!
-//! [`Membership`] connects them: `admission` handles statements, `liveness` silence and dials,
-//! `topology` neighbours and syncs, and `facade` the calls of the overlay and the runtime.
+//! [`Membership`] connects them: `admission` handles statements, `links` silent neighbours,
+//! `liveness` suspicions and dials, `topology` neighbours and syncs, and `facade` the calls of the
+//! overlay and the runtime.
 
 mod admission;
 mod announcer;
@@ -33,6 +35,7 @@ mod event;
 mod facade;
 mod healer;
 mod jitter;
+mod links;
 mod liveness;
 mod merge;
 mod neighbours;
@@ -55,8 +58,21 @@ use std::{sync::Arc, time::Duration};
 use id_client::AddressPolicy;
 use id_proto::iroh_base::{PublicKey, RelayUrl, SecretKey};
 
+pub use self::{
+    announcer::OwnFacts,
+    config::MembershipConfig,
+    event::{Effect, Event, Moment, Now, RemovalReason, SyncEnd, Verdict},
+    outbox::{News, Stats},
+    presence::stated,
+    refusals::Refusal,
+    table::{Entry, Share},
+    view::{Introducer, View},
+};
+pub(crate) use self::{
+    announcer::floor_without_record, dials::DialReason, event::ProbeResult, presence::REMEMBER_GONE,
+};
 use self::{
-    announcer::Announcer,
+    announcer::{Announcer, Audience},
     budgets::{Budget, Budgets},
     checks::Checks,
     configured::ConfiguredPeers,
@@ -73,20 +89,7 @@ use self::{
     verifier::Verifier,
     view::{DialTimes, Knowledge},
 };
-pub use self::{
-    announcer::OwnFacts,
-    config::MembershipConfig,
-    event::{Effect, Event, Moment, Now, RemovalReason, SyncEnd, Verdict},
-    outbox::{News, Stats},
-    presence::stated,
-    refusals::Refusal,
-    table::{Entry, Share},
-    view::{Introducer, View},
-};
-pub(crate) use self::{
-    announcer::floor_without_record, dials::DialReason, event::ProbeResult, presence::REMEMBER_GONE,
-};
-use crate::core::{AccessList, roster::ReservedNames};
+use crate::core::{AccessList, failure_detector::FailureDetector, roster::ReservedNames};
 
 /// The membership state machine of one node in one network.
 #[derive(Debug)]
@@ -104,6 +107,7 @@ pub struct Membership {
     presence: Presence,
     neighbours: Neighbours,
     configured: ConfiguredPeers,
+    detector: FailureDetector,
     suspicions: Suspicions,
     checks: Checks,
     dials: Dials,
@@ -142,6 +146,7 @@ impl Membership {
             presence: Presence::new(),
             neighbours: Neighbours::default(),
             configured: ConfiguredPeers::new(config.configured.clone()),
+            detector: FailureDetector::default(),
             suspicions: Suspicions::default(),
             checks: Checks::new(me),
             dials: Dials::new(config.max_probes, now.mono + config.sweep_interval()),
@@ -200,8 +205,11 @@ impl Membership {
             return sweep;
         }
         let sync = self.syncs.due(self.neighbours.all(), &self.table);
+        let sync = sync.map(|due| due.max(self.sync_allowed_at()));
         let verification = self.verifier.due(&self.table).filter(|_| !self.is_isolated());
-        let suspect = self.suspicions.due(self.table.len() + 1);
+        let verification =
+            verification.map(|due| due.max(self.detector.health().optional_dial_at()));
+        let suspect = self.suspicions.due(self.table.len(), self.detector.health());
         let lost = self.healer.due().map(|due| due.max(self.dials.lost_until()));
         let others = [sync, lost, verification, suspect, self.presence.due()];
         let next = sweep.min(self.announcer.next_due());
@@ -220,17 +228,36 @@ impl Membership {
         if self.announcer.is_leaving() {
             return;
         }
-        self.announcer.poll(&self.table, !self.is_isolated(), now, &mut self.out);
-        self.verify(now);
-        if let Some(peer) = self.syncs.start(self.neighbours.all(), &self.table, now) {
+        self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
+        if now.mono >= self.sync_allowed_at()
+            && let Some(peer) = self.syncs.start(self.neighbours.all(), &self.table, now)
+        {
+            self.detector.on_optional_dial(now.mono);
             self.out.stats.syncs += 1;
             self.out.effects.push(Effect::SyncFrom(peer));
+        }
+        if now.mono >= self.detector.health().optional_dial_at() {
+            self.verify(now);
         }
         if now.mono >= self.dials.lost_until()
             && let Some(entry) = self.healer.start(self.table.len() + 1, now)
         {
             let addr = self.search_addr(self.dialable(&entry.announcement));
             self.dial(addr, DialReason::Lost, now.mono);
+        }
+    }
+
+    /// Returns from when a sync may start. Under heavy loss, only joins and merges do not wait.
+    fn sync_allowed_at(&self) -> Duration {
+        let is_needed = !self.presence.has_synced() || self.syncs.has_strangers();
+        if is_needed { Duration::ZERO } else { self.detector.health().optional_dial_at() }
+    }
+
+    fn audience(&self) -> Audience {
+        match (self.is_isolated(), self.neighbours().is_empty()) {
+            (false, _) => Audience::Responsive,
+            (true, false) => Audience::Silent,
+            (true, true) => Audience::Nobody,
         }
     }
 
@@ -284,7 +311,7 @@ impl Membership {
     /// restoring the peer, and the healer redials it if it may return.
     fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
         let Some(entry) = self.table.remove(&peer) else { return };
-        self.suspicions.clear(&peer);
+        self.suspicions.on_removed(peer);
         self.out.changed = true;
         self.out.stats.count_removal(why);
         self.presence.on_gone(&entry, why, &self.table, now, &mut self.out);

@@ -14,6 +14,7 @@
 //!   partition, and a single link merges the two. The membership redials lost peers itself.
 
 mod observed;
+mod polls;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -33,12 +34,14 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use self::{
     observed::{ObservedAddrs, Report},
+    polls::Polls,
     search::NeighbourSearch,
 };
 pub(crate) use super::reconnect::Source;
 use crate::core::{
     Bucket, Now, PeerEvent, Rate, View,
     backoff::{Backoff, FIRST},
+    failure_detector::{FailureTimeout, LinkCounters},
     membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason, Stats},
     reconnect::{Candidates, Connectivity},
     roster::ReservedNames,
@@ -49,6 +52,9 @@ pub(crate) const ACTIVE_VIEW: usize = 5;
 /// Maximum number of known peers that an isolated node dials at once. Origin: half may be dead, and
 /// one live peer is enough.
 const MAX_DIALLED: usize = 16;
+/// The same while its silent connections are still open. Origin: most outages end before they
+/// close, and every other node may be dialling too.
+const MAX_DIALLED_AT_FIRST: usize = 4;
 /// The rate at which an isolated node joins peers that answered. Origin: one is enough but may
 /// vanish; each join costs up to ten nodes a neighbour.
 const JOINS: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
@@ -62,8 +68,12 @@ const MOVED_FOR: Duration = Duration::from_secs(30);
 pub(crate) enum Input<'a> {
     /// An event for the membership.
     Event(Event<'a>),
-    /// The connection to a neighbour has fallen silent or recovered.
-    Silence { peer: PublicKey, is_silent: bool },
+    /// The counters of all neighbours, in response to [`Output::PollLinks`] with this time.
+    Links(Duration, Vec<(PublicKey, LinkCounters)>),
+    /// The connection to a neighbour has ended without a `Disconnect`.
+    LinkLost(PublicKey),
+    /// Sets this node's failure timeout.
+    FailureTimeout(FailureTimeout),
     /// A source names a peer.
     Found { peer: EndpointAddr, source: Source },
     /// A source no longer names a peer.
@@ -125,6 +135,15 @@ pub(crate) enum Output {
     RequestNeighbour(PublicKey, Priority),
     /// Close the connection to this neighbour: the peer or the link is dead.
     Disconnect(PublicKey),
+    /// Report the counters of all neighbours by [`Input::Links`], with this time. The report must
+    /// not overtake their messages.
+    PollLinks(Duration),
+    /// Send these neighbours a frame that they must acknowledge.
+    Ping(Vec<PublicKey>),
+    /// Log that a neighbour has fallen silent or recovered.
+    Silence { peer: PublicKey, is_silent: bool },
+    /// Log that this node has not run for this long.
+    Stalled(Duration),
     /// Deliver the event to applications.
     Emit(PeerEvent),
     /// Request the keyring of this peer. It answers from another network, so the secret may have
@@ -145,6 +164,7 @@ pub(crate) struct Core {
     /// Finds more neighbours while there are few.
     search: NeighbourSearch,
     observed: ObservedAddrs,
+    polls: Polls,
     joins: Bucket,
     /// Until when a silent connection may lead through the previous relay.
     moved_until: Duration,
@@ -161,6 +181,7 @@ impl Core {
             isolated: Backoff::new(now),
             search: NeighbourSearch::default(),
             observed: ObservedAddrs::default(),
+            polls: Polls::default(),
             joins: Bucket::default(),
             moved_until: Duration::ZERO,
             outputs: Vec::new(),
@@ -182,14 +203,23 @@ impl Core {
 
     /// Handles one input. The caller must perform the outputs in order.
     pub(crate) fn handle<'a>(&mut self, input: impl Into<Input<'a>>, now: Now) -> Vec<Output> {
-        match input.into() {
+        let input = input.into();
+        // Before any timer or closed connection is taken at face value.
+        let requested_at = if let Input::Links(at, _) = &input { Some(*at) } else { None };
+        if let Some(length) = self.polls.stall(requested_at, now.mono) {
+            self.membership.on_stall(length, now);
+            self.outputs.push(Output::Stalled(length));
+        }
+        match input {
             Input::Event(Event::Probed { peer, answer }) => self.on_probed(peer, answer, now),
             Input::Event(event @ Event::NeighbourDown(peer)) => {
                 self.search.on_neighbour_down(peer, now.mono);
                 self.membership.take_in(event, now);
             }
             Input::Event(event) => self.membership.take_in(event, now),
-            Input::Silence { peer, is_silent } => self.membership.on_silence(peer, is_silent, now),
+            Input::Links(_, links) => self.on_links(&links, now),
+            Input::LinkLost(peer) => self.membership.on_link_lost(peer, now),
+            Input::FailureTimeout(timeout) => self.membership.set_failure_timeout(timeout, now),
             Input::Found { peer, source } => self.on_found(peer, source, now.mono),
             Input::Gone { peer, source } => self.candidates.remove(&peer, source),
             Input::Configured(peers) => {
@@ -217,6 +247,9 @@ impl Core {
         self.perform_effects(now.mono);
         self.run_due(now.mono);
         self.perform_effects(now.mono);
+        if self.polls.is_due(self.membership.poll_interval(), now.mono) {
+            self.outputs.push(Output::PollLinks(now.mono));
+        }
         let dead = self.membership.take_dead_links().into_iter().map(Output::Disconnect);
         self.outputs.extend(dead);
         let events = self.membership.take_events().into_iter().map(Output::Emit);
@@ -229,7 +262,7 @@ impl Core {
     /// Returns when [`Event::Tick`] is due, unless another input comes first.
     pub(crate) fn next_deadline(&self) -> Duration {
         let is_in_use = self.membership.is_in_topic();
-        let due = [self.candidates.due(), self.isolated.due(), self.search.due()];
+        let due = [self.candidates.due(), self.isolated.due(), self.search.due(), self.polls.due()];
         let due = due.into_iter().flatten().filter(|_| is_in_use);
         due.fold(self.membership.next_deadline(), Duration::min)
     }
@@ -252,6 +285,16 @@ impl Core {
                     self.outputs.push(Output::Effect(effect));
                 }
             }
+        }
+    }
+
+    fn on_links(&mut self, links: &[(PublicKey, LinkCounters)], now: Now) {
+        let findings = self.membership.on_links(links, now);
+        for (peers, is_silent) in [(findings.recovered, false), (findings.silent, true)] {
+            self.outputs.extend(peers.into_iter().map(|peer| Output::Silence { peer, is_silent }));
+        }
+        if !findings.pings.is_empty() {
+            self.outputs.push(Output::Ping(findings.pings));
         }
     }
 
@@ -372,14 +415,16 @@ impl Core {
     /// Dials a sample of the table. Most peers may be gone, so only the ones that answer are
     /// joined.
     fn dial_known_peers(&mut self, now: Duration) {
+        let has_links = !self.membership.neighbours().is_empty();
+        let max = if has_links { MAX_DIALLED_AT_FIRST } else { MAX_DIALLED };
         // Behind NAT, only the few that have answered before may be reachable.
         let verified = self.membership.entries().filter(|entry| entry.verified.is_some());
-        let mut sample = verified.sample(&mut self.rng, MAX_DIALLED / 2);
+        let mut sample = verified.sample(&mut self.rng, max / 2);
         let others = self
             .membership
             .entries()
             .filter(|entry| sample.iter().all(|it| it.node_id() != entry.node_id()));
-        sample.extend(others.sample(&mut self.rng, MAX_DIALLED - sample.len()));
+        sample.extend(others.sample(&mut self.rng, max - sample.len()));
         let addrs = sample.into_iter().map(|entry| self.membership.dialable(&entry.announcement));
         for addr in addrs.map(|addr| self.membership.search_addr(addr)).collect::<Vec<_>>() {
             self.membership.dial(addr, DialReason::Isolated, now);

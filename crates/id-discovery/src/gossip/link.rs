@@ -24,7 +24,7 @@ use super::{
     shared_connection::{Frames, SharedConnection, UNKNOWN_TOPIC},
     wire::{self, FrameRules, InboundFrame, MAX_FRAME},
 };
-use crate::net::address_book::remote_addr;
+use crate::{core::failure_detector::LinkCounters, net::address_book::remote_addr};
 
 /// Capacity of the send queue; further frames are dropped. Origin: a one-second burst, or 0.5 MB of
 /// membership messages.
@@ -144,9 +144,14 @@ impl Link {
         }
     }
 
-    /// Returns the number of UDP datagrams received on the connection.
-    pub(super) fn n_received(&self) -> u64 {
-        self.shared_connection.connection().stats().udp_rx.datagrams
+    /// Adds the connection's counters to `total`.
+    pub(super) fn count(&self, total: &mut LinkCounters) {
+        let stats = self.shared_connection.connection().stats();
+        total.received += stats.udp_rx.datagrams;
+        // QUIC sends these frames only in response to a packet.
+        total.acks += stats.frame_rx.acks + stats.frame_rx.path_acks;
+        total.sent += stats.udp_tx.datagrams;
+        total.lost += stats.lost_packets;
     }
 
     /// Closes the send queue. The link ends soon after its last frame is written.

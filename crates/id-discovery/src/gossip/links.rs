@@ -14,6 +14,7 @@ use super::{
     shared_connection::{Frames, SharedConnection},
     wire::FrameRules,
 };
+use crate::core::failure_detector::LinkCounters;
 
 /// Maximum number of links besides one per retained neighbour. Origin: HyParView keeps 5, and a few
 /// more while it refills; the rest absorbs a burst of joins.
@@ -122,9 +123,11 @@ impl Links {
         self.links_to(peer).next().is_some()
     }
 
-    /// Returns the number of datagrams received from `peer` on its open links.
-    pub(super) fn n_received(&self, peer: &PublicKey) -> u64 {
-        self.links_to(peer).map(|(_, link)| link.n_received()).sum()
+    /// Returns the totals of the open links to `peer`.
+    pub(super) fn counters(&self, peer: &PublicKey) -> LinkCounters {
+        let mut total = LinkCounters::default();
+        self.links_to(peer).for_each(|(_, link)| link.count(&mut total));
+        total
     }
 
     pub(super) fn is_empty(&self) -> bool {

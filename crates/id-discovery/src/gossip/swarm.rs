@@ -40,13 +40,7 @@ use super::{
     shared_connection::{Incoming, NetworkTopics, SharedConnection, Topics},
     wire::{FrameRules, InboundFrame},
 };
-use crate::{
-    core::{
-        failure_detector::{FailureDetector, POLL_INTERVAL},
-        overlay::Priority,
-    },
-    net::Context,
-};
+use crate::{core::overlay::Priority, net::Context};
 
 /// Maximum number of frames queued per pending dial. Origin: a guess; a new peer gets two or three.
 const MAX_QUEUED: usize = 16;
@@ -70,6 +64,9 @@ pub(crate) enum TopicCommand {
     Join(Vec<PublicKey>),
     RequestNeighbour(PublicKey, Priority),
     Disconnect(PublicKey),
+    /// Reports the counters of all neighbours, with this time.
+    Poll(Duration),
+    Ping(Vec<PublicKey>),
     /// Responds once all earlier commands have been processed.
     Flush(oneshot::Sender<()>),
     /// Leaves the topic, and responds once the links are flushed.
@@ -107,7 +104,6 @@ pub(super) struct Swarm {
     links: Links,
     ban_list: BanList,
     peer_addrs: PeerAddrCache,
-    failures: FailureDetector,
     /// Frames queued until a dial completes.
     pending: BTreeMap<PublicKey, Vec<Vec<u8>>>,
     backlog: Backlog,
@@ -164,7 +160,6 @@ impl Swarm {
             topics,
             ban_list: BanList::default(),
             peer_addrs: PeerAddrCache::default(),
-            failures: FailureDetector::default(),
             pending: BTreeMap::new(),
             backlog: Backlog::default(),
             dials: JoinSet::new(),
@@ -194,9 +189,8 @@ impl Swarm {
         let mut addrs = self.context.endpoint.watch_addr().stream();
         let mut lists = self.context.access.changes();
         let mut maintenance = tokio::time::interval(MAINTENANCE_INTERVAL);
-        let mut polls = tokio::time::interval(POLL_INTERVAL);
         let mut ihaves = tokio::time::interval(IHAVE_INTERVAL);
-        for interval in [&mut maintenance, &mut polls, &mut ihaves] {
+        for interval in [&mut maintenance, &mut ihaves] {
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
         loop {
@@ -234,7 +228,6 @@ impl Swarm {
                     self.on_timers();
                 }
                 _ = ihaves.tick(), if !self.backlog.is_empty() => self.advertise_backlog(),
-                _ = polls.tick(), if !is_idle => self.poll_failure_detector(),
                 _ = maintenance.tick(), if !is_idle => self.on_maintenance_tick(),
             }
         }
@@ -251,6 +244,8 @@ impl Swarm {
                 self.request_neighbour(peer, priority)
             }
             TopicCommand::Disconnect(peer) => self.links.close(End::Closed, |it| *it == peer),
+            TopicCommand::Poll(at) => self.report_counters(at),
+            TopicCommand::Ping(peers) => self.ping(peers),
             TopicCommand::Flush(done) | TopicCommand::Leave(done) => drop(done.send(())),
         }
     }
@@ -399,7 +394,7 @@ impl Swarm {
             // A peer that changes neighbours sends `Disconnect` first, so this one has exited or
             // lost its path.
             if end == End::Closed && self.mesh.neighbours().contains(&peer) {
-                self.events.push_back(super::Event::Silent(peer));
+                self.events.push_back(super::Event::LinkLost(peer));
             }
             self.step(Input::Disconnected(peer));
         }

@@ -122,7 +122,7 @@ pub(crate) fn is_plumtree(frame: &[u8]) -> bool {
 }
 
 /// Liveness ping: an empty `IHave`. The QUIC ACK is the reply.
-pub(super) const PING: [u8; 3] = [1, 3, 0];
+pub(crate) const PING: [u8; 3] = [1, 3, 0];
 
 /// `Disconnect` by a node that stays in the topic.
 pub(super) const DISCONNECT: [u8; 4] = [0, 5, 1, 0];

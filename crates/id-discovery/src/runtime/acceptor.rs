@@ -10,20 +10,27 @@ use id_client::limited_transport;
 use id_proto::version::META_ALPN;
 use iroh::{
     Endpoint,
-    endpoint::{Accepting, Connection, Incoming, ServerConfig, VarInt},
+    endpoint::{Accepting, Connection, Incoming, QuicTransportConfigBuilder, ServerConfig, VarInt},
     protocol::{AcceptError, IncomingFilterOutcome, ProtocolHandler},
 };
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{debug, error};
 
-use crate::runtime::registration::Handlers;
+use crate::{gossip::congestion, runtime::registration::Handlers};
 
 /// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
 /// is 4096.
 const MAX_WAITING: usize = 1024;
 /// The close reason for connections that overflow the queue.
 const BUSY: &[u8] = b"busy";
+
+/// The server settings that replace the endpoint's for a protocol.
+#[derive(Clone)]
+struct Configs {
+    rpc: Option<Arc<ServerConfig>>,
+    gossip: Arc<ServerConfig>,
+}
 
 /// A handle to the accept loop, which stops when the handle is dropped.
 #[derive(Debug)]
@@ -38,13 +45,16 @@ impl Acceptor {
     pub(crate) fn spawn(endpoint: Endpoint, handlers: Handlers, has_hooks: bool) -> Self {
         let alpns = handlers.alpns();
         endpoint.set_alpns(alpns.clone());
-        let brief = endpoint.create_server_config_builder(alpns);
-        let brief = brief
-            .set_transport_config(id_client::for_questions(limited_transport()).build())
-            .build();
-        let brief = (!has_hooks).then(|| Arc::new(brief));
+        let config = |transport: QuicTransportConfigBuilder| {
+            let builder = endpoint.create_server_config_builder(alpns.clone());
+            Arc::new(builder.set_transport_config(transport.build()).build())
+        };
+        let configs = Configs {
+            rpc: (!has_hooks).then(|| config(id_client::for_questions(limited_transport()))),
+            gossip: config(congestion::transport()),
+        };
         let stop = CancellationToken::new();
-        let accepting = run(endpoint, Arc::new(handlers), brief, stop.clone());
+        let accepting = run(endpoint, Arc::new(handlers), configs, stop.clone());
         Self { stop, task: AbortOnDropHandle::new(tokio::spawn(accepting)) }
     }
 
@@ -58,7 +68,7 @@ impl Acceptor {
 async fn run(
     endpoint: Endpoint,
     handlers: Arc<Handlers>,
-    brief: Option<Arc<ServerConfig>>,
+    configs: Configs,
     stop: CancellationToken,
 ) {
     let filter = handlers.incoming_filter();
@@ -76,7 +86,7 @@ async fn run(
         let Some(incoming) = incoming else { break };
         match filter(&incoming) {
             IncomingFilterOutcome::Accept => {
-                connections.spawn(accept(incoming, handlers.clone(), brief.clone()));
+                connections.spawn(accept(incoming, handlers.clone(), configs.clone()));
             }
             IncomingFilterOutcome::Retry => {
                 if let Err(validated) = incoming.retry() {
@@ -104,22 +114,24 @@ fn log_result(ended: Result<Result<(), AcceptError>, tokio::task::JoinError>) {
 async fn accept(
     incoming: Incoming,
     handlers: Arc<Handlers>,
-    brief: Option<Arc<ServerConfig>>,
+    configs: Configs,
 ) -> Result<(), AcceptError> {
-    match brief.filter(|_| is_rpc(&incoming)) {
-        Some(config) => handlers.answer(incoming.accept_with(config)?).await,
-        None => {
-            let mut accepting: Accepting = incoming.accept()?;
-            let alpn = accepting.alpn().await.map_err(AcceptError::from_err)?;
-            handlers.accept(&alpn, accepting).await
+    let mut accepting: Accepting = match (sole_alpn(&incoming).as_deref(), configs.rpc) {
+        (Some(META_ALPN), Some(config)) => {
+            return handlers.answer(incoming.accept_with(config)?).await;
         }
-    }
+        (Some(iroh_gossip::ALPN), _) => incoming.accept_with(configs.gossip)?,
+        _ => incoming.accept()?,
+    };
+    let alpn = accepting.alpn().await.map_err(AcceptError::from_err)?;
+    handlers.accept(&alpn, accepting).await
 }
 
-/// Returns whether the caller offers only the RPC protocol.
-fn is_rpc(incoming: &Incoming) -> bool {
-    let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
-    alpns.is_some_and(|mut alpns| alpns.all(|alpn| alpn.is_ok_and(|alpn| alpn == META_ALPN)))
+/// Returns the protocol that the caller offers, if it offers only one.
+fn sole_alpn(incoming: &Incoming) -> Option<Vec<u8>> {
+    let mut alpns = incoming.decrypt()?.alpns()?;
+    let first = alpns.next()?.ok()?;
+    alpns.all(|other| other.is_ok_and(|other| other == first)).then(|| first.to_vec())
 }
 
 /// The incoming connections for an application's own protocols, returned by

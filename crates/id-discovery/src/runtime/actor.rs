@@ -30,6 +30,7 @@ use self::requests::{Outcome, probe, sync};
 use crate::{
     core::{
         AccessList, KeyringHint, PeerEvent, Role, View,
+        failure_detector::FailureTimeout,
         membership::{self, Entry, Event, News, OwnFacts, Stats},
         overlay::{Core, Input, Output, Source},
         roster::ReservedNames,
@@ -68,6 +69,7 @@ pub(crate) enum Command {
     Inherit(Vec<(SignedAnnouncement, PeerState, Duration)>, Box<Stats>),
     /// Set how long gone peers are listed.
     RememberGone(Duration),
+    SetFailureTimeout(FailureTimeout),
     /// Forget a gone peer. The response is whether it was known.
     Forget(PublicKey, oneshot::Sender<bool>),
     /// Replace the access list.
@@ -76,7 +78,7 @@ pub(crate) enum Command {
     SetBootstrap(Vec<EndpointAddr>, oneshot::Sender<()>),
     /// Set the relays that the endpoint may use.
     SetRelays(Vec<RelayUrl>),
-    /// Respond, to publish_view that the actor is running.
+    /// Respond, to show that the actor is running.
     Ping(oneshot::Sender<()>),
     /// Save the peers, broadcast a leave, and stop.
     Leave(oneshot::Sender<()>),
@@ -233,6 +235,7 @@ impl Actor {
             }
             Command::Inherit(known, counted) => self.step(Input::Inherited(known, counted)),
             Command::RememberGone(time) => self.step(Input::RememberGone(time)),
+            Command::SetFailureTimeout(timeout) => self.step(Input::FailureTimeout(timeout)),
             Command::Forget(peer, done) => {
                 let was_known = self.members().is_gone(&peer);
                 self.step(Input::Forget(peer));
@@ -284,18 +287,16 @@ impl Actor {
     fn on_topic(&mut self, event: gossip::Event) {
         match event {
             gossip::Event::Gossip(event) => self.on_gossip(event),
-            gossip::Event::Silent(peer) => self.on_silence(peer, true),
-            gossip::Event::Heard(peer) => self.on_silence(peer, false),
+            gossip::Event::Links(at, links) => self.step(Input::Links(at, links)),
+            gossip::Event::LinkLost(peer) => {
+                log_silence(peer, true);
+                self.step(Input::LinkLost(peer));
+            }
             gossip::Event::Notice(peer, notice) => self.on_notice(peer, notice),
             gossip::Event::LimitReached => {
                 self.step(Input::LimitReached(self.context.endpoint.id()))
             }
         }
-    }
-
-    fn on_silence(&mut self, peer: PublicKey, is_silent: bool) {
-        info!(event = "neighbour_silence", %peer, is_silent, "neighbour silent, or heard again");
-        self.step(Input::Silence { peer, is_silent });
     }
 
     fn on_gossip(&mut self, event: GossipEvent) {
@@ -372,12 +373,18 @@ impl Actor {
             Output::RequestKeyring(peer) => {
                 return self.note_keyring(KeyringHint::Elsewhere(self.with_configured(peer)));
             }
-            joining => return self.join(&joining),
+            Output::Silence { peer, is_silent } => return log_silence(peer, is_silent),
+            Output::Stalled(length) => {
+                let millis = length.as_millis() as u64;
+                return info!(event = "stalled", millis, "this node was paused or overloaded");
+            }
+            command => return self.command_topic(command),
         };
         match effect {
             Effect::Broadcast(message) => self.broadcast(message),
             Effect::Probe(addr) => {
-                let time = self.members().dial_timeout(&addr.id).unwrap_or(PROBE_TIMEOUT);
+                let time = self.members().dial_timeout(&addr.id);
+                let time = time.map_or(PROBE_TIMEOUT, |time| time.min(PROBE_TIMEOUT));
                 let addr = self.context.routes.with_last_addr(addr);
                 let client = self.client.clone().with_timeout(time);
                 let (endpoint, access) =
@@ -449,6 +456,10 @@ impl Actor {
             topic.shutdown().await;
         }
     }
+}
+
+fn log_silence(peer: PublicKey, is_silent: bool) {
+    info!(event = "neighbour_silence", %peer, is_silent, "neighbour silent, or heard again");
 }
 
 /// Returns the next gossip event. Never completes if gossip is disabled or has ended.

@@ -18,13 +18,13 @@ use tracing::warn;
 pub(crate) use self::start::StartOptions;
 use super::{
     actor::Command,
-    error::NobodyMet,
+    error::{NobodyMet, NodeError},
     events::{PeerEvents, Subscribe},
     host::Host,
 };
 use crate::{
     bootstrap::Channels,
-    core::{AccessList, View},
+    core::{AccessList, View, failure_detector::FailureTimeout},
     gossip::AppTopics,
     net::{AnnounceAddrs, Context, address_book::LookupGuard, hosts::MAX_SEEDS},
     rpc::{Responder, networks::Joined, operator::ReloadEnd},
@@ -45,6 +45,19 @@ pub enum Change {
     Seeds(Vec<Seed>),
     Relays(Vec<RelayUrl>),
     RememberGone(Duration),
+    FailureTimeout(FailureTimeout),
+}
+
+impl Change {
+    /// Validates a failure timeout.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it is out of range.
+    pub fn failure_timeout(timeout: Duration) -> Result<Self, NodeError> {
+        let timeout = FailureTimeout::new(timeout).map(Self::FailureTimeout);
+        timeout.ok_or(NodeError::OutOfBounds("failure_timeout"))
+    }
 }
 
 /// The handle to the tasks of one network. Dropping it aborts them without sending a leave.
@@ -114,6 +127,7 @@ impl Instance {
                 self.send(Command::SetRelays(relays)).await;
             }
             Change::RememberGone(time) => self.send(Command::RememberGone(time)).await,
+            Change::FailureTimeout(timeout) => self.send(Command::SetFailureTimeout(timeout)).await,
         }
     }
 

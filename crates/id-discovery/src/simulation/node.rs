@@ -14,7 +14,7 @@ use id_proto::{
 use iroh_gossip::{TopicId, api::Event as TopicEvent, proto::PeerData};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
-use super::{DIAL_TIMEOUT, FALSE_ALARM_MS, Id, Message, SimEvent, World};
+use super::{DIAL_TIMEOUT, Id, Message, SimEvent, World};
 use crate::{
     core::{
         Now,
@@ -244,7 +244,6 @@ impl Node {
             SimEvent::Message { .. } => {}
             SimEvent::Dialled { peer, link: Some(link) } => {
                 self.links.open.insert(peer, link);
-                world.network.schedule_false_alarm(world.me, peer, link);
                 let waiting = self.links.waiting.remove(&peer).unwrap_or_default();
                 waiting.into_iter().for_each(|message| world.send(peer, link, message));
             }
@@ -255,34 +254,14 @@ impl Node {
                 }
             }
             SimEvent::Closed { peer, link } if self.links.open.get(&peer) == Some(&link) => {
-                self.links.open.remove(&peer);
-                self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
+                self.on_link_ended(peer, world);
             }
-            SimEvent::Closed { .. } => {}
-            SimEvent::Silence { peer, link } if self.links.open.get(&peer) == Some(&link) => {
-                self.on_silence(peer, !world.reaches(peer), world);
-            }
-            SimEvent::Silence { .. } => {}
-            SimEvent::FalseAlarm { peer, link, is_over }
-                if self.links.open.get(&peer) == Some(&link) =>
-            {
-                self.on_silence(peer, !is_over || !world.reaches(peer), world);
-                if is_over {
-                    world.network.schedule_false_alarm(world.me, peer, link);
-                } else {
-                    let lasts =
-                        Duration::from_millis(world.network.rng.random_range(FALSE_ALARM_MS));
-                    world.schedule(lasts, SimEvent::FalseAlarm { peer, link, is_over: true });
+            SimEvent::Retransmit { peer, link } if self.links.open.get(&peer) == Some(&link) => {
+                if !world.retransmit(peer, link) {
+                    self.on_link_ended(peer, world);
                 }
             }
-            SimEvent::FalseAlarm { .. } => {}
-            SimEvent::Idle { peer, link } => {
-                let is_open = self.links.open.get(&peer) == Some(&link);
-                if is_open && !world.reaches(peer) {
-                    self.links.open.remove(&peer);
-                    self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
-                }
-            }
+            SimEvent::Closed { .. } | SimEvent::Retransmit { .. } => {}
             SimEvent::Timer(timer) => self.gossip(mesh::Input::Timer(timer), world),
             SimEvent::Tick => {
                 let inner = self.inner.as_mut().expect("not a placeholder");
@@ -292,6 +271,7 @@ impl Node {
                 }
             }
             SimEvent::Probed { peer, answer } => {
+                let answer = answer.filter(|_| world.network.nodes[peer].is_alive);
                 let (peer, is_reachable) = (world.key(peer), answer.is_some());
                 self.step(Event::Probed { peer, answer: answer.ok_or(FailKind::Timeout) }, world);
                 self.first_release_on_probed(peer, is_reachable, world);
@@ -300,15 +280,24 @@ impl Node {
         }
     }
 
-    /// Reports a change of silence to the core. The first release has no failure detector.
-    fn on_silence(&mut self, peer: Id, is_silent: bool, world: &mut World<'_>) {
-        let (peer, now) = (world.key(peer), self.clock(world));
-        let inner = self.inner.as_mut().expect("not a placeholder");
-        if inner.first.is_none() {
-            let effects = inner.core.handle(Input::Silence { peer, is_silent }, now);
-            self.perform_all(effects, world);
-            self.schedule_tick(world);
+    /// Handles the end of a connection as `Swarm::on_ended` does.
+    fn on_link_ended(&mut self, peer: Id, world: &mut World<'_>) {
+        self.links.open.remove(&peer);
+        let (peer, inner) = (world.key(peer), self.inner());
+        if inner.first.is_none() && inner.topic.neighbours().contains(&peer) {
+            self.step(Input::LinkLost(peer), world);
         }
+        self.gossip(mesh::Input::Disconnected(peer), world);
+    }
+
+    fn poll_links(&mut self, at: Duration, world: &mut World<'_>) {
+        let counters = |peer: &PublicKey| {
+            let id = world.id(peer);
+            let link = self.links.open.get(&id);
+            (*peer, link.map(|link| world.counters(id, *link)).unwrap_or_default())
+        };
+        let links = self.members().neighbours().iter().map(counters).collect();
+        self.step(Input::Links(at, links), world);
     }
 
     fn on_table(&mut self, by: PublicKey, entries: Option<Vec<Vec<u8>>>, world: &mut World<'_>) {
@@ -342,6 +331,7 @@ impl Node {
 
     fn perform_all(&mut self, outputs: Vec<Output>, world: &mut World<'_>) {
         let is_first = self.inner().first.is_some();
+        let mut poll = None;
         for output in outputs {
             match output {
                 Output::Effect(effect) => self.perform(effect, world),
@@ -352,14 +342,20 @@ impl Node {
                 {
                     self.gossip(mesh::Input::Join(vec![peer]), world);
                 }
-                Output::RequestNeighbour(..) if is_first => {}
+                // It has no failure detector either.
+                Output::RequestNeighbour(..) | Output::PollLinks(_) if is_first => {}
+                Output::PollLinks(at) => poll = Some(at),
+                Output::Ping(peers) => {
+                    peers.into_iter().for_each(|peer| self.send(peer, wire::PING.to_vec(), world));
+                }
+                Output::Silence { .. } | Output::Stalled(_) => {}
                 Output::Emit(event) => world.record_event(&event),
                 Output::RequestKeyring(_) | Output::ObservedAddrsChanged => {}
                 Output::Disconnect(peer) => {
                     let id = world.id(&peer);
-                    if let Some(link) = self.links.open.remove(&id) {
-                        world.close(id, link);
-                        self.gossip(mesh::Input::Disconnected(peer), world);
+                    if let Some(link) = self.links.open.get(&id) {
+                        world.close(id, *link);
+                        world.schedule(Duration::ZERO, SimEvent::Closed { peer: id, link: *link });
                     }
                 }
                 Output::RequestNeighbour(peer, priority) => {
@@ -367,6 +363,7 @@ impl Node {
                 }
             }
         }
+        poll.into_iter().for_each(|at| self.poll_links(at, world));
     }
 
     fn perform(&mut self, effect: MemberEffect, world: &mut World<'_>) {
@@ -375,7 +372,8 @@ impl Node {
                 self.gossip(mesh::Input::Broadcast(bytes), world);
             }
             MemberEffect::Probe(addr) => {
-                let timeout = self.members().dial_timeout(&addr.id).unwrap_or(DIAL_TIMEOUT);
+                let timeout = self.members().dial_timeout(&addr.id);
+                let timeout = timeout.map_or(DIAL_TIMEOUT, |it| it.min(DIAL_TIMEOUT));
                 world.probe(world.id(&addr.id), timeout);
             }
             MemberEffect::SyncFrom(peer) => world.request_table(world.id(&peer)),

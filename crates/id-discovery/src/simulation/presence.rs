@@ -28,7 +28,7 @@ impl World<'_> {
 
 impl Network {
     /// Returns a converged network that records application events.
-    fn settled(seed: u64, n: usize) -> Self {
+    pub(super) fn settled(seed: u64, n: usize) -> Self {
         let mut network = Self::new(seed);
         network.start_many(n, Release::Current, Duration::from_millis(50));
         assert!(network.time_to_converge(MINUTE).is_some());
@@ -58,14 +58,15 @@ impl Network {
 
 #[test]
 fn sole_survivor_reports_peers_lost_within_seconds() {
-    for (seed, n) in [(1, 2), (2, 3), (3, 4)] {
+    // Several simultaneous crashes look like an outage of the network, and take longer.
+    for (seed, n, within) in [(1, 2, 6), (2, 3, 11), (3, 4, 16)] {
         let mut network = Network::settled(seed, n);
         let killed_at = network.now;
         (1..n).for_each(|id| network.kill(id));
-        network.run_for(10 * SECOND);
+        network.run_for(20 * SECOND);
         let (lost, took) = network.events_of(0, "lost", killed_at);
         assert_eq!(lost, (1..n).collect::<Vec<_>>());
-        assert!(took <= 7 * SECOND, "{took:?}");
+        assert!(took <= within * SECOND, "{took:?}");
         assert_eq!(network.counts_of(0), (0, n - 1));
         assert_eq!(network.table_size(0), n - 1, "an isolated node keeps its table");
     }

@@ -13,7 +13,7 @@ use id_proto::{
 use super::decode_cache::{decode, verify};
 use super::{
     Effect, Entry, Membership, Moment, Now, Refusal, Removal, Verdict,
-    budgets::{Budget, Space, author_rate},
+    budgets::{Budget, MEMBER_RATE, Space, author_rate},
     event::{Provenance, valid_for},
     refusals::Refused,
     table::{EvictionPriority, TableFull},
@@ -140,7 +140,7 @@ impl Membership {
                 if !entry.is_overdue(now.mono) {
                     self.healer.found(&author);
                 }
-                let is_refuted = self.suspicions.heard(&author, now.mono.saturating_sub(age));
+                let is_refuted = self.on_refutation(author, now.mono.saturating_sub(age), now);
                 if let Some(old) = &old
                     && self.neighbours.on_announced(old, &entry, now.mono)
                 {
@@ -201,7 +201,8 @@ impl Membership {
         if !self.names.permits(&claimed.node_id, claimed.name.as_deref()) {
             return Err(Refusal::Denied);
         }
-        let (author, rate) = (claimed.node_id, author_rate(claimed.interval_secs));
+        let author = claimed.node_id;
+        let rate = if self.is_private() { MEMBER_RATE } else { author_rate(claimed.interval_secs) };
         let old = self.table.get(&author).cloned();
         let mut budget =
             old.as_ref().map_or_else(|| self.tombstones.author(&author), |it| it.author);

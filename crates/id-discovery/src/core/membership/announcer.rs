@@ -15,6 +15,7 @@ use super::{
     jitter,
     schedule::AnnounceSchedule,
 };
+use crate::core::failure_detector::FailureTimeout;
 
 /// One in this many announcements is periodic; the others report a change. Origin: a guess.
 const HEARTBEATS: u64 = 2;
@@ -30,6 +31,15 @@ pub struct OwnFacts {
     pub addrs: Vec<TransportAddr>,
 }
 
+/// The neighbours that a broadcast would reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    Nobody,
+    /// None responds. This node may be receiving nothing, and must not seem alive then.
+    Silent,
+    Responsive,
+}
+
 /// The source of all statements that this node signs.
 #[derive(Debug)]
 pub(super) struct Announcer {
@@ -41,6 +51,8 @@ pub(super) struct Announcer {
     seq: Seq,
     schedule: AnnounceSchedule,
     duplicates: Duplicates,
+    /// Whether an announcement was withheld from silent neighbours.
+    has_withheld: bool,
     is_leaving: bool,
 }
 
@@ -55,7 +67,8 @@ impl Announcer {
     ) -> Self {
         let (network_tag, agent, tags) =
             (config.network_tag, config.agent.clone(), Tags::default());
-        let signer = Signer { key, network_tag, agent, facts, tags, keyring: None };
+        let timeout = FailureTimeout::default();
+        let signer = Signer { key, network_tag, agent, facts, tags, keyring: None, timeout };
         let mut seq = Seq::new(seq_floor);
         Self {
             own: signer.sign(config.announce_interval, seq.next(now, &mut out.effects), now),
@@ -65,6 +78,7 @@ impl Announcer {
             seq,
             schedule: AnnounceSchedule::new(now),
             duplicates: Duplicates::new(now.mono),
+            has_withheld: false,
             is_leaving: false,
         }
     }
@@ -87,9 +101,25 @@ impl Announcer {
         }
     }
 
-    pub(super) fn set_tags(&mut self, tags: Tags, now: Now) {
+    pub(super) fn set_tags(&mut self, tags: Tags, is_private: bool, now: Now) {
         if std::mem::replace(&mut self.signer.tags, tags) != self.signer.tags {
             self.schedule.on_change(now);
+            if is_private {
+                self.schedule.expedite(now);
+            }
+        }
+    }
+
+    pub(super) fn set_failure_timeout(&mut self, timeout: FailureTimeout, now: Now) {
+        if std::mem::replace(&mut self.signer.timeout, timeout) != timeout {
+            self.schedule.on_change(now);
+        }
+    }
+
+    /// Sends the announcement that was withheld from silent neighbours, if any.
+    pub(super) fn on_connected(&mut self, now: Now) {
+        if std::mem::take(&mut self.has_withheld) {
+            self.refute(now);
         }
     }
 
@@ -114,7 +144,7 @@ impl Announcer {
 
     /// Schedules an announcement that refutes a suspicion.
     pub(super) fn refute(&mut self, now: Now) {
-        self.schedule.refute(now);
+        self.schedule.refute(self.signer.timeout, now);
     }
 
     /// Returns when [`Self::poll`] next has work to do.
@@ -124,13 +154,17 @@ impl Announcer {
 
     /// Broadcasts an announcement if one is due. A change that must wait for the rate limit of
     /// gossip is signed anyway, so that queries see it.
-    pub(super) fn poll(&mut self, table: &Table, has_neighbours: bool, now: Now, out: &mut Outbox) {
+    pub(super) fn poll(&mut self, table: &Table, audience: Audience, now: Now, out: &mut Outbox) {
         if self.schedule.is_due(now) {
             self.renew(table, now, out);
             let seed = jitter::bits(&self.own.node_id) ^ self.own.seq;
-            self.schedule.announced(self.interval(table), seed, has_neighbours, now);
-            out.stats.announced += 1;
-            out.effects.push(Effect::Broadcast(GossipMessage::announce(&self.own)));
+            let was_sent = audience == Audience::Responsive;
+            self.schedule.announced(self.interval(table), seed, was_sent, now);
+            self.has_withheld = audience == Audience::Silent;
+            if !self.has_withheld {
+                out.stats.announced += 1;
+                out.effects.push(Effect::Broadcast(GossipMessage::announce(&self.own)));
+            }
         } else if self.schedule.is_renewal_due(now) {
             self.renew(table, now, out);
         }
@@ -150,7 +184,12 @@ impl Announcer {
     fn interval(&self, table: &Table) -> Duration {
         let n_peers = table.len().min(table.n_credible()) as u64;
         let by_budget = (HEARTBEATS * n_peers).div_ceil(self.max_received_per_sec.get());
-        clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)))
+        // The node must not be stale before its failure timeout, even at the end of an interval.
+        let by_timeout = match self.signer.timeout > FailureTimeout::default() {
+            true => self.signer.timeout.get() / (limits::STALE_INTERVALS - 1),
+            false => Duration::ZERO,
+        };
+        clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)).max(by_timeout))
     }
 
     /// Broadcasts a suspicion of the author of `suspect`.
@@ -218,7 +257,10 @@ impl Announcer {
         out.changed = true;
         let sent_at = self.schedule.last_sent();
         match self.duplicates.on_announcement(theirs, &self.own, age, sent_at, now.mono) {
-            Response::Answer => self.schedule.retry_announcement(now),
+            Response::Answer => {
+                self.refute(now);
+                self.schedule.confirm_later(now);
+            }
             Response::Yield(until) => {
                 self.schedule.hold(until);
                 let beacon =
@@ -247,7 +289,7 @@ impl Announcer {
         self.seq.last = self.seq.last.max(seq);
         self.duplicates.stop_yielding();
         self.schedule.hold(Duration::ZERO);
-        self.schedule.refute(now);
+        self.refute(now);
     }
 }
 
@@ -267,14 +309,16 @@ struct Signer {
     tags: Tags,
     /// The version of the network's keyring that this node holds.
     keyring: Option<u64>,
+    timeout: FailureTimeout,
 }
 
 impl Signer {
     /// Signs an announcement. Omits addresses that do not fit or that the protocol cannot encode.
     fn sign(&self, interval: Duration, seq: u64, now: Now) -> SignedAnnouncement {
         let interval = clamp_interval(interval);
+        let Self { tags, keyring, timeout, key, .. } = self;
         let sign =
-            |it| SignedAnnouncement::sign_with_keyring(it, &self.tags, self.keyring, &self.key);
+            |it| SignedAnnouncement::sign_with_timeout(it, tags, *keyring, timeout.get(), key);
         let mut announcement = PeerAnnouncement {
             node_id: self.key.public(),
             name: self.facts.name.clone(),

@@ -70,8 +70,12 @@ const AUTHOR_GAP: Duration = Duration::from_secs(5);
 /// restart within seconds.
 pub(super) const AUTHOR_BURST: u32 = 5;
 
-/// Returns the rate limit for an author with this announcement interval. An interval below five
-/// seconds, as in tests, is honoured, less the eighth by which nodes jitter.
+/// The rate limit for an author in a private network. Origin: members change their tags twice a
+/// second at most; the rest is margin for announcements that overtake each other.
+pub(super) const MEMBER_RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(400) };
+
+/// Returns the public network's rate limit for an author with this announcement interval. An
+/// interval below five seconds, as in tests, is honoured, less the eighth by which nodes jitter.
 pub(super) fn author_rate(interval_secs: u32) -> Rate {
     let interval = Duration::from_secs(interval_secs.into());
     Rate { burst: AUTHOR_BURST, gap: AUTHOR_GAP.min(interval * 7 / 8) }

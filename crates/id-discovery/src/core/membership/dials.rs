@@ -19,12 +19,12 @@ use std::{
 
 use id_proto::iroh_base::PublicKey;
 
-/// Timeout of a [`DialReason::Final`] dial. Origin: a handshake takes two round trips, and a longer
-/// wait delays the removal.
-pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of a dial whose failure only raises a refutable suspicion. Origin: a node behind NAT has
-/// one neighbour, and its crash should be known within 8 s.
-const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1750);
+/// Timeout of a [`DialReason::Final`] dial, in steps. Origin: a handshake takes two round trips,
+/// and a longer wait delays the removal.
+const FINAL_STEPS: f64 = 3.0;
+/// Timeout of a dial whose failure only raises a refutable suspicion, in steps. Origin: a node
+/// behind NAT has one neighbour, and its crash should be known within 8 s.
+const CHECK_STEPS: f64 = 1.75;
 /// A dial without a result is abandoned after this time, so that a lost result does not leak its
 /// slot. Origin: far longer than any dial may take (10 s).
 pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(60);
@@ -124,10 +124,10 @@ impl Dials {
         self.is_for(peer, DialReason::is_probe)
     }
 
-    /// Returns the timeout of the peer's dial, if failure detection waits for it.
-    pub(super) fn timeout(&self, peer: &PublicKey) -> Option<Duration> {
+    /// Returns the timeout of the peer's dial in steps, if failure detection waits for it.
+    pub(super) fn timeout(&self, peer: &PublicKey) -> Option<f64> {
         let reasons = &self.in_flight.get(peer)?.reasons;
-        let timeouts = [(DialReason::Final, CHECK_TIMEOUT), (DialReason::Check, CONFIRM_TIMEOUT)];
+        let timeouts = [(DialReason::Final, FINAL_STEPS), (DialReason::Check, CHECK_STEPS)];
         timeouts.into_iter().find(|(reason, _)| reasons.contains(reason)).map(|(_, it)| it)
     }
 

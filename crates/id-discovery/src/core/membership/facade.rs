@@ -139,7 +139,7 @@ impl Membership {
 
     /// Returns the timeout of a dial that decides whether the peer is dead.
     pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
-        self.dials.timeout(peer)
+        self.dials.timeout(peer).map(|n_steps| self.step_of(peer).mul_f64(n_steps))
     }
 
     /// Abandons the dials in flight after a change of path, so that peers can be dialled anew.
@@ -176,7 +176,7 @@ impl Membership {
 
     /// Replaces the announced tags.
     pub(crate) fn set_tags(&mut self, tags: Tags, now: Now) {
-        self.announcer.set_tags(tags, now);
+        self.announcer.set_tags(tags, self.is_private(), now);
         self.take_in(Event::Tick, now);
     }
 
@@ -193,9 +193,9 @@ impl Membership {
         self.take_in(Event::Tick, now);
     }
 
-    /// Returns whether the node is isolated and has marked peers as out of reach.
+    /// Returns whether the node is isolated from peers that it knows.
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.is_isolated() && self.presence.has_out_of_reach()
+        self.is_isolated() && self.table.len() > 0
     }
 
     /// Returns whether a neighbour is responsive and a table has arrived.

@@ -1,4 +1,4 @@
-//! Handlers for failure detection: silent links, suspicions, dial results and sweeps.
+//! Handlers for failure detection: suspicions, dial results and sweeps.
 //!
 //! Suspicion works as in SWIM. A node whose connection to a neighbour falls silent broadcasts a
 //! suspicion, and the suspect refutes it with a newer announcement. A peer that several nodes
@@ -21,7 +21,6 @@ use super::{
     Budget, DialReason, Effect, Entry, Membership, Now, Refusal, Removal,
     anti_entropy::Cause,
     event::{ProbeResult, Provenance},
-    neighbours::Silence,
     suspicions::Decision,
     table::{DialEnd, Dialled},
 };
@@ -31,40 +30,8 @@ use super::{
 const GOSSIP_REORDERING: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Handles a neighbour's connection falling silent or recovering.
-    pub(crate) fn on_silence(&mut self, peer: PublicKey, is_silent: bool, now: Now) {
-        if !is_silent {
-            self.neighbours.on_heard(&peer);
-            self.on_sign_of_life(&peer);
-        } else if self.neighbours.contains(&peer) {
-            let age = self.table.get(&peer).map_or(Duration::MAX, |it| it.heard.age(now.mono));
-            match self.neighbours.on_silent(peer, age, now.mono) {
-                Silence::DeadLink => self.out.dead_links.push(peer),
-                Silence::Suspect => self.suspect(peer, now),
-            }
-        }
-        self.observe_presence(now);
-    }
-
-    /// Marks peers as out of reach while the node is isolated, and resyncs when that ends.
-    pub(super) fn observe_presence(&mut self, now: Now) {
-        if self.is_isolated() && !self.announcer.is_leaving() {
-            return self.presence.on_isolated(&self.table, now, &mut self.out);
-        }
-        self.presence.take_unresolved().iter().for_each(|peer| self.acquit(peer));
-        if self.presence.end_isolation() {
-            self.syncs.begin(Cause::Deaths, now.mono);
-            self.syncs.read_all();
-        }
-    }
-
-    /// Records a sign of life, and reports the peer as back if it was out of reach.
-    pub(super) fn on_sign_of_life(&mut self, peer: &PublicKey) {
-        self.presence.on_alive(peer, &self.table, &mut self.out);
-    }
-
     /// Drops a suspicion that no other node has confirmed.
-    fn acquit(&mut self, peer: &PublicKey) {
+    pub(super) fn acquit(&mut self, peer: &PublicKey) {
         self.suspicions.clear(peer);
         match self.is_isolated() {
             true => self.presence.on_unresolved(*peer, &mut self.out),
@@ -75,11 +42,9 @@ impl Membership {
     /// Broadcasts a suspicion of the peer.
     pub(super) fn suspect(&mut self, peer: PublicKey, now: Now) {
         let entry = self.table.get(&peer).filter(|entry| entry.announcement.refutes());
-        // A node that yields to a duplicate would sign in the other's name.
-        let may_send = self.neighbours.hears_any() && !self.announcer.yields_to_duplicate(now.mono);
         // A hub has hundreds of neighbours, and each suspicion reaches every node.
         let is_needed = !self.suspicions.is_certain(&peer);
-        let Some(entry) = entry.filter(|_| may_send && is_needed) else { return };
+        let Some(entry) = entry.filter(|_| is_needed && self.may_accuse(now)) else { return };
         self.announcer.suspect(&entry.announcement, now, &mut self.out);
         self.note_suspicion(peer, self.me, now);
     }
@@ -130,17 +95,38 @@ impl Membership {
     }
 
     fn note_suspicion(&mut self, peer: PublicKey, by: PublicKey, now: Now) {
-        if self.suspicions.note(peer, by, now.mono) {
-            self.presence.on_suspected(&peer, &self.table, now.mono, &mut self.out);
+        let timeout = self.timeout_of(&peer);
+        if self.suspicions.note(peer, by, timeout, now.mono) {
+            self.presence.on_suspected(&peer, timeout, &self.table, now.mono, &mut self.out);
         }
+    }
+
+    /// Handles an announcement that the peer sent at `at`. Returns whether it refutes a suspicion.
+    pub(super) fn on_refutation(&mut self, peer: PublicKey, at: Duration, now: Now) -> bool {
+        let Some(delay) = self.suspicions.refute(&peer, at) else { return false };
+        if self.detector.health().is_healthy(now.mono) {
+            self.suspicions.record_delay(peer, delay, self.timeout_of(&peer), now.mono);
+        }
+        true
     }
 
     /// Acts on the suspicions whose timers have expired.
     pub(super) fn resolve_suspicions(&mut self, now: Now) {
-        for (peer, decision) in self.suspicions.decide(self.table.len() + 1, now.mono) {
+        // A removal shrinks the table, which may bring other timers forward.
+        while self.resolve_due_suspicions(now) {}
+    }
+
+    /// Returns whether any decision was due.
+    fn resolve_due_suspicions(&mut self, now: Now) -> bool {
+        let decisions = self.suspicions.decide(self.table.len(), self.detector.health(), now.mono);
+        for &(peer, decision) in &decisions {
             let is_heard = self.neighbours.is_heard(&peer);
             if is_heard && decision == Decision::Check {
                 // The accuser may have noticed the silence sooner than this node will.
+                continue;
+            }
+            if is_heard && decision == Decision::Remove && self.detector.awaits(&peer) {
+                self.suspicions.defer(&peer, now.mono);
                 continue;
             }
             if is_heard || !self.neighbours.hears_any() {
@@ -153,6 +139,7 @@ impl Membership {
                 Decision::Acquit => self.acquit(&peer),
             }
         }
+        !decisions.is_empty()
     }
 
     /// Removes a confirmed suspect, and looks for peers that may have died with it.
@@ -245,7 +232,9 @@ impl Membership {
         self.admit_announcement(answer, Provenance::Dialled, Duration::ZERO, now);
         // The handshake proves that the peer is alive, even if its announcement is not new.
         self.mark_verified(peer, now);
-        self.suspicions.clear(&peer);
+        if self.suspicions.is_suspect(&peer) {
+            self.acquit(&peer);
+        }
     }
 
     /// Records whether a known or configured peer answered from another network.
@@ -298,6 +287,7 @@ impl Membership {
     pub(super) fn sweep(&mut self, now: Now) {
         self.tombstones.expire(now);
         self.budgets.expire(now.mono);
+        self.suspicions.expire(now.mono);
         self.out.changed |=
             self.presence.expire(now.mono) | self.announcer.expire_duplicate(now.mono);
         // Silence from all peers indicates this node's isolation, not their failure.
@@ -340,6 +330,7 @@ impl Membership {
             && !self.dials.is_probed(&entry.node_id())
         {
             self.out.stats.verifications += 1;
+            self.detector.on_optional_dial(now.mono);
             self.dial_entry(&entry, DialReason::Claimed(entry.introducer), now);
         }
     }

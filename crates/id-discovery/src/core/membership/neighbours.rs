@@ -8,6 +8,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 
 use super::Entry;
+use crate::core::failure_detector::FailureTimeout;
 
 /// Fewer neighbours than this may all be faulty, or the last ones before a partition. Origin: a
 /// guess; HyParView keeps five.
@@ -19,12 +20,15 @@ const JOINING: Duration = Duration::from_secs(60);
 /// Maximum number of complete tables that get this allowance. Origin: [`FEW_NEIGHBOURS`]; a later
 /// neighbour may have connected only because it saw the join.
 const JOINING_TABLES: usize = FEW_NEIGHBOURS;
-/// How long after a neighbour announced new addresses its silence is attributed to the move.
-/// Origin: silence is detected after 3 s.
-const MOVES_WITHIN: Duration = Duration::from_secs(5);
-/// A silent neighbour that was heard this recently by another path is alive. Origin: silence is
-/// reported every 10 s.
-const HEARD_WITHIN: Duration = Duration::from_secs(8);
+/// How long after a neighbour announced new addresses its silence is attributed to the move, in
+/// steps. Origin: silence is detected after three.
+const MOVE_STEPS: u32 = 5;
+/// The gap between repeated suspicions of a silent neighbour, in steps. Origin: a suspicion may be
+/// lost, or arrive before the suspect is known.
+const REPEAT_STEPS: u32 = 10;
+/// Number of refutations by a silent neighbour that show that only its link is dead. Origin: one
+/// may be a periodic announcement of a node that receives nothing.
+const REFUTATIONS: u32 = 2;
 
 /// The meaning of a silent connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,11 +39,19 @@ pub(super) enum Silence {
     Suspect,
 }
 
+/// This node's suspicions of a silent neighbour.
+#[derive(Debug, Default)]
+struct Accusations {
+    /// The time of the last one, and the neighbour's sequence number then.
+    last: Option<(Duration, u64)>,
+    n_refuted: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Neighbours {
     all: BTreeSet<PublicKey>,
     /// The neighbours whose connections are silent.
-    silent: BTreeSet<PublicKey>,
+    silent: BTreeMap<PublicKey, Accusations>,
     /// When neighbours announced entirely new addresses.
     moved: BTreeMap<PublicKey, Duration>,
     /// The end of the join window.
@@ -53,8 +65,8 @@ impl Neighbours {
         &self.all
     }
 
-    pub(super) fn silent(&self) -> &BTreeSet<PublicKey> {
-        &self.silent
+    pub(super) fn silent(&self) -> impl Iterator<Item = &PublicKey> {
+        self.silent.keys()
     }
 
     pub(super) fn contains(&self, peer: &PublicKey) -> bool {
@@ -63,7 +75,7 @@ impl Neighbours {
 
     /// Returns whether the peer is a neighbour whose connection is not silent.
     pub(super) fn is_heard(&self, peer: &PublicKey) -> bool {
-        self.contains(peer) && !self.silent.contains(peer)
+        self.contains(peer) && !self.silent.contains_key(peer)
     }
 
     pub(super) fn n_heard(&self) -> usize {
@@ -87,15 +99,39 @@ impl Neighbours {
         self.all.remove(peer)
     }
 
-    /// Interprets a silent connection to a neighbour that was last heard `age` ago by any path.
-    pub(super) fn on_silent(&mut self, peer: PublicKey, age: Duration, now: Duration) -> Silence {
-        debug_assert!(self.contains(&peer));
-        let has_moved = self.moved.get(&peer).is_some_and(|at| now < *at + MOVES_WITHIN);
-        if has_moved || self.silent.contains(&peer) && age < HEARD_WITHIN {
+    /// Records and interprets the silence of a connection.
+    pub(super) fn on_silent(
+        &mut self,
+        peer: PublicKey,
+        timeout: FailureTimeout,
+        now: Duration,
+    ) -> Silence {
+        let has_moved = |at: &Duration| now < *at + timeout.step() * MOVE_STEPS;
+        if !self.contains(&peer) || self.moved.get(&peer).is_some_and(has_moved) {
             return Silence::DeadLink;
         }
-        self.silent.insert(peer);
+        self.silent.entry(peer).or_default();
         Silence::Suspect
+    }
+
+    /// Returns the action that is due for a silent neighbour whose last announcement has `seq`.
+    pub(super) fn review(
+        &mut self,
+        peer: &PublicKey,
+        seq: u64,
+        step: Duration,
+        now: Duration,
+    ) -> Option<Silence> {
+        let accusations = self.silent.get_mut(peer)?;
+        if let Some((at, accused_seq)) = accusations.last {
+            let is_refuted = seq > accused_seq;
+            if now < at + step * if is_refuted { 1 } else { REPEAT_STEPS } {
+                return None;
+            }
+            accusations.n_refuted += u32::from(is_refuted);
+        }
+        accusations.last = Some((now, seq));
+        Some(if accusations.n_refuted < REFUTATIONS { Silence::Suspect } else { Silence::DeadLink })
     }
 
     /// Records that a connection is no longer silent.
@@ -114,7 +150,7 @@ impl Neighbours {
         if has_moved && self.is_heard(&new.node_id) {
             self.moved.insert(new.node_id, now);
         }
-        has_moved && self.silent.contains(&new.node_id)
+        has_moved && self.silent.contains_key(&new.node_id)
     }
 
     /// Starts the period after the first neighbour in which whole tables are accepted.

@@ -18,12 +18,13 @@ use id_client::FailKind;
 use id_proto::{PeerState, SignedAnnouncement, Source, StatedPeer, iroh_base::PublicKey};
 
 use self::newcomers::Newcomers;
-use super::{Entry, Moment, Now, Outbox, Removal, Table, View, dials::CHECK_TIMEOUT};
-use crate::core::{Peer, PeerEvent, make_room};
+use super::{Entry, Moment, Now, Outbox, Removal, Table, View};
+use crate::core::{
+    Peer, PeerEvent,
+    failure_detector::{FailureDetector, FailureTimeout},
+    make_room,
+};
 
-/// How long a node is isolated before its peers are out of reach. Origin: it dials them at once,
-/// and this is the timeout for dialling a silent peer.
-const ISOLATION_GRACE: Duration = CHECK_TIMEOUT;
 /// How often an isolated node checks for further silent peers.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a response keeps a peer reachable for an isolated node. Origin: it dials its peers at
@@ -104,6 +105,10 @@ impl Presence {
         !self.out_of_reach.is_empty()
     }
 
+    pub(super) fn has_reachable(&self, table: &Table) -> bool {
+        table.len() > self.out_of_reach.len()
+    }
+
     pub(super) fn is_out_of_reach(&self, peer: &PublicKey) -> bool {
         self.out_of_reach.contains_key(peer)
     }
@@ -155,14 +160,25 @@ impl Presence {
     }
 
     /// Records that the node is isolated, and marks silent peers as out of reach when that is due.
-    pub(super) fn on_isolated(&mut self, table: &Table, now: Now, out: &mut Outbox) {
-        let Some((since, check_at)) = self.isolated else {
-            self.isolated = Some((now.mono, now.mono + ISOLATION_GRACE));
-            return;
+    /// They get as long as if all were suspected at once.
+    pub(super) fn on_isolated(
+        &mut self,
+        table: &Table,
+        detector: &FailureDetector,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        let (health, n_peers) = (detector.health(), table.len().max(self.earlier.len()));
+        let grace = |timeout: FailureTimeout| {
+            timeout.refutation().mul_f64(health.slowdown()) + timeout.for_many(n_peers, n_peers)
         };
-        if now.mono < check_at {
+        let (since, check_at) =
+            self.isolated.get_or_insert_with(|| (now.mono, now.mono + grace(detector.timeout())));
+        *check_at = health.held_until().max(*check_at);
+        if now.mono < *check_at {
             return;
         }
+        let since = *since;
         self.isolated = Some((since, now.mono + RECHECK_INTERVAL));
         self.has_synced = false;
         out.changed |= !self.earlier.is_empty();
@@ -176,7 +192,12 @@ impl Presence {
                     matches!(dial.end.result(), Err(FailKind::Refused | FailKind::NotMember));
                 is_refusal && now.mono.saturating_sub(dial.at) < silent_for
             });
-            if (silent_for >= may_be_silent_for || has_refused) && !self.is_out_of_reach(&peer) {
+            let timeout = || detector.timeout().with(&entry.announcement);
+            let is_due = || timeout() == detector.timeout() || now.mono >= since + grace(timeout());
+            if (silent_for >= may_be_silent_for || has_refused)
+                && !self.is_out_of_reach(&peer)
+                && is_due()
+            {
                 let since = Moment::before(now.mono, may_be_silent_for);
                 self.out_of_reach.insert(peer, since);
                 self.unresolved.remove(&peer);
@@ -245,12 +266,15 @@ impl Presence {
     pub(super) fn on_suspected(
         &mut self,
         peer: &PublicKey,
+        timeout: FailureTimeout,
         table: &Table,
         now: Duration,
         out: &mut Outbox,
     ) {
         if let Some(entry) = table.get(peer).filter(|_| !self.is_out_of_reach(peer)) {
-            self.newcomers.on_suspected(entry, now);
+            // With a longer timeout, more time has passed since the peer fell silent.
+            let longer = timeout.step().saturating_sub(FailureTimeout::default().step()) * 3;
+            self.newcomers.on_suspected(entry, now.saturating_sub(longer));
         }
         let event = |it: Peer| PeerEvent::Suspect(it.in_state(PeerState::Suspected, None));
         self.report(peer, event, table, out);

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::{Now, jitter};
+use crate::core::{Bucket, Rate, failure_detector::FailureTimeout};
 
 /// Minimum gap between announcements that new neighbours trigger. Origin: a guess; a joining node
 /// gets up to five neighbours within a second.
@@ -12,7 +13,8 @@ const NEIGHBOUR_GAP: Duration = Duration::from_secs(1);
 /// How long after the first neighbour further ones trigger an announcement. Origin: twice that
 /// second. Later the network knows this node, and a new neighbour fetches a table anyway.
 const JOINING: Duration = Duration::from_secs(2);
-/// Minimum gap between refutations. Origin: half the time that peers wait for one.
+/// Minimum gap between refutations, unless the failure timeout needs a shorter one. Origin: about a
+/// fifth of the time that peers wait for one by default.
 const REFUTATION_GAP: Duration = Duration::from_millis(500);
 /// How long a change is held back to batch it with further ones. Origin: a guess; too short for
 /// people to notice.
@@ -29,6 +31,8 @@ const KEPT_FOR_RESTART: u32 = 1;
 const TRAVEL_SLACK: Duration = Duration::from_secs(1);
 /// The time that one announcement is charged against the rate limit.
 const CHARGE: Duration = AUTHOR_GAP.saturating_add(TRAVEL_SLACK);
+/// The rate of tag changes in a private network. Origin: below [`super::budgets::MEMBER_RATE`].
+const EXPEDITED: Rate = Rate { burst: 8, gap: Duration::from_millis(500) };
 
 #[derive(Debug, Default)]
 pub(super) struct AnnounceSchedule {
@@ -36,6 +40,9 @@ pub(super) struct AnnounceSchedule {
     regular_at: Duration,
     /// When an announcement that an event triggered is due.
     wanted_at: Option<Duration>,
+    /// When an announcement that bypasses the public rate limit is due.
+    expedited_at: Option<Duration>,
+    expedited: Bucket,
     /// When to sign a change for queries, unless it is broadcast by then.
     renewal_at: Option<Duration>,
     /// When to refute a suspicion.
@@ -76,18 +83,23 @@ impl AnnounceSchedule {
         self.renewal_at.get_or_insert(now.mono + CHANGE_DEBOUNCE);
     }
 
+    /// Sends a change within the higher rate limit of private networks.
+    pub(super) fn expedite(&mut self, now: Now) {
+        let wait = CHANGE_DEBOUNCE.max(self.expedited.next_in(EXPEDITED, now.mono));
+        self.expedited_at.get_or_insert(now.mono + wait);
+    }
+
     /// Schedules a refutation. One announcement refutes all earlier suspicions, and peers that
     /// received them exempt it from the rate limit.
-    pub(super) fn refute(&mut self, now: Now) {
-        let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + REFUTATION_GAP);
+    pub(super) fn refute(&mut self, timeout: FailureTimeout, now: Now) {
+        let gap = REFUTATION_GAP.min(timeout.refutation() / 5);
+        let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + gap);
         let at = now.mono.max(after_gap);
         self.refutation_at = Some(self.refutation_at.map_or(at, |wanted| wanted.min(at)));
     }
 
-    /// Overrides a duplicate's announcement now, and again when the peers' rate limit for this key
-    /// has recovered.
-    pub(super) fn retry_announcement(&mut self, now: Now) {
-        self.refute(now);
+    /// Announces again when the peers' rate limit for this key has recovered from a duplicate.
+    pub(super) fn confirm_later(&mut self, now: Now) {
         self.confirmation_at = Some(now.mono + CHARGE * AUTHOR_BURST);
     }
 
@@ -112,12 +124,16 @@ impl AnnounceSchedule {
         renewal.map_or(self.announcement_at(), |at| at.min(self.announcement_at()))
     }
 
-    fn announcement_at(&self) -> Duration {
+    /// Returns when the public rate limit admits the next announcement.
+    fn within_budget(&self) -> Duration {
         let at_once = AUTHOR_BURST - KEPT_FOR_RESTART;
-        let within_budget = self.charged_until.saturating_sub(CHARGE * (at_once - 1));
-        let caused = self.wanted_at.map(|at| at.max(within_budget));
-        let others = [caused, self.refutation_at, self.confirmation_at].into_iter().flatten();
-        others.fold(self.regular_at, Duration::min).max(self.held_until)
+        self.charged_until.saturating_sub(CHARGE * (at_once - 1))
+    }
+
+    fn announcement_at(&self) -> Duration {
+        let caused = self.wanted_at.map(|at| at.max(self.within_budget()));
+        let others = [caused, self.expedited_at, self.refutation_at, self.confirmation_at];
+        others.into_iter().flatten().fold(self.regular_at, Duration::min).max(self.held_until)
     }
 
     /// Returns whether an announcement is due.
@@ -145,8 +161,19 @@ impl AnnounceSchedule {
         self.wanted_at = None;
         self.refutation_at = None;
         self.confirmation_at = self.confirmation_at.filter(|at| *at > now.mono);
-        if was_sent {
-            self.last_sent = Some(now.mono);
+        let is_expedited = self.expedited_at.take().is_some();
+        if !was_sent {
+            return;
+        }
+        self.last_sent = Some(now.mono);
+        if is_expedited {
+            self.expedited.take(EXPEDITED, now.mono);
+        }
+        if is_expedited && now.mono < self.within_budget() {
+            // Releases up to ec6c41b apply the public limit everywhere, and may have dropped it.
+            self.charged_until = now.mono + CHARGE * (AUTHOR_BURST - KEPT_FOR_RESTART);
+            self.want(now.mono);
+        } else {
             self.charged_until = self.charged_until.max(now.mono) + CHARGE;
         }
     }

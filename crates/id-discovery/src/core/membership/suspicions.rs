@@ -1,5 +1,5 @@
 //! The open suspicions and their timers. As in Lifeguard, independent confirmations shorten the
-//! timeout. See [`super::liveness`].
+//! timeout, and poor local health extends it. See [`super::liveness`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,21 +8,28 @@ use std::{
 
 use id_proto::iroh_base::PublicKey;
 
-use super::dials::CHECK_TIMEOUT;
+use crate::core::{
+    failure_detector::{FailureTimeout, LocalHealth, MAX_DELAY_STEPS, PeakDelay},
+    make_room,
+};
 
 /// How many independent accusers make a failure certain. Origin: three of five neighbours do not
 /// lose their connections to a live peer by chance.
 const CERTAIN: usize = 3;
-/// The base time to refute a certain suspicion. Origin: among thousands of nodes, suspicion and
-/// refutation each spread within half a second; the rest is margin for a busy machine.
-const REFUTED_WITHIN: Duration = Duration::from_millis(1500);
-/// The extra time for each tenfold growth of the network. Origin: a few more hops.
-const PER_DECADE: Duration = Duration::from_millis(500);
-/// How long an unconfirmed suspicion is kept. Origin: its lifetime.
+/// The extra time to refute for each tenfold growth beyond 32 nodes, in steps. Origin: a few more
+/// hops.
+const STEPS_PER_DECADE: f64 = 0.5;
+/// The extra time to refute two accusers, in steps. Origin: a third may need that long to notice.
+const TWO_ACCUSERS_STEPS: f64 = 1.75;
+/// The extra time to refute a sole accuser whose dial has failed, in steps. Origin: a guess.
+const UNREACHABLE_STEPS: f64 = 0.5;
+/// How long an unconfirmed suspicion outlasts the time to refute it. Origin: its lifetime.
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent suspects; further failures are found by staleness. Origin: half of
 /// a network of thousands may be cut off at once.
 const MAX_SUSPECTS: usize = 4096;
+/// Maximum number of peers whose refutation delay is remembered. Origin: a guess; 80 kB.
+const MAX_HISTORIES: usize = 1024;
 
 /// The action for a suspect whose timer has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,13 +44,33 @@ pub(super) enum Decision {
 
 #[derive(Debug)]
 struct Suspect {
+    timeout: FailureTimeout,
     since: Duration,
     /// When the last accuser was added.
     confirmed_at: Duration,
+    /// The earliest removal.
+    not_before: Duration,
+    /// The longest wait that concurrent suspects have called for. It outlasts their refutations,
+    /// which are the first signs that an outage has ended.
+    shared_wait: Duration,
     by: BTreeSet<PublicKey>,
     is_checked: bool,
     /// Whether this node suspects it, and has failed to dial it.
     is_unreachable: bool,
+}
+
+/// How a peer has responded to recent suspicions.
+#[derive(Debug, Default)]
+struct History {
+    delay: PeakDelay,
+    /// The start of the suspicion for which it was removed, and until when a return refutes it.
+    removed: Option<(Duration, Duration)>,
+}
+
+impl History {
+    fn until(&self) -> Duration {
+        self.delay.until().max(self.removed.map_or(Duration::ZERO, |(_, until)| until))
+    }
 }
 
 /// Counters of suspicions.
@@ -58,6 +85,7 @@ pub(crate) struct SuspicionCounts {
 #[derive(Debug, Default)]
 pub(super) struct Suspicions {
     suspects: BTreeMap<PublicKey, Suspect>,
+    histories: BTreeMap<PublicKey, History>,
 }
 
 impl Suspicions {
@@ -90,14 +118,24 @@ impl Suspicions {
     }
 
     /// Records a suspicion. Returns whether it is the first for this peer.
-    pub(super) fn note(&mut self, peer: PublicKey, by: PublicKey, now: Duration) -> bool {
+    pub(super) fn note(
+        &mut self,
+        peer: PublicKey,
+        by: PublicKey,
+        timeout: FailureTimeout,
+        now: Duration,
+    ) -> bool {
         let is_first = !self.is_suspect(&peer);
         if is_first && self.suspects.len() >= MAX_SUSPECTS {
             return false;
         }
+        let granted = self.histories.get(&peer).map(|it| it.delay.timeout(now));
         let new = || Suspect {
+            timeout,
             since: now,
             confirmed_at: now,
+            not_before: now + granted.unwrap_or_default(),
+            shared_wait: Duration::ZERO,
             by: BTreeSet::new(),
             is_checked: false,
             is_unreachable: false,
@@ -109,73 +147,113 @@ impl Suspicions {
         is_first
     }
 
-    /// Records that the peer was heard at `at`. Returns whether that refutes a suspicion.
-    pub(super) fn heard(&mut self, peer: &PublicKey, at: Duration) -> bool {
-        let is_refuted = self.suspects.get(peer).is_some_and(|suspect| at >= suspect.since);
-        if is_refuted {
+    /// Records an announcement that the peer sent at `at`. Returns how long after a suspicion that
+    /// was, if it refutes one. It may come too late, after the removal.
+    pub(super) fn refute(&mut self, peer: &PublicKey, at: Duration) -> Option<Duration> {
+        if let Some(suspect) = self.suspects.get(peer) {
+            let delay = at.checked_sub(suspect.since)?;
             self.clear(peer);
+            return Some(delay);
         }
-        is_refuted
+        let (since, until) = self.histories.get_mut(peer)?.removed.take()?;
+        at.checked_sub(since).filter(|_| at < until)
     }
 
-    /// Drops the suspicions of a peer that is alive or was removed.
+    /// Gives a peer that needed `delay` to refute a suspicion more time for the next.
+    pub(super) fn record_delay(
+        &mut self,
+        peer: PublicKey,
+        delay: Duration,
+        timeout: FailureTimeout,
+        now: Duration,
+    ) {
+        self.history(peer).delay.record(delay, timeout, now);
+    }
+
+    /// Drops the suspicions of a peer that is alive.
     pub(super) fn clear(&mut self, peer: &PublicKey) {
         self.suspects.remove(peer);
     }
 
-    /// Returns when the next timer expires, in a network of `n_nodes`.
-    pub(super) fn due(&self, n_nodes: usize) -> Option<Duration> {
-        self.suspects.values().map(|suspect| suspect.due(n_nodes)).min()
+    /// Drops the suspicions of a peer that was removed. If it returns so soon that more time would
+    /// have saved it, it gets that time in future.
+    pub(super) fn on_removed(&mut self, peer: PublicKey) {
+        if let Some(Suspect { since, timeout, .. }) = self.suspects.remove(&peer) {
+            self.history(peer).removed = Some((since, since + timeout.step() * MAX_DELAY_STEPS));
+        }
     }
 
-    /// Returns the decisions that are due. Each is returned once.
-    pub(super) fn decide(&mut self, n_nodes: usize, now: Duration) -> Vec<(PublicKey, Decision)> {
-        let mut decisions = Vec::new();
-        self.suspects.retain(|peer, suspect| {
-            let is_due = now >= suspect.due(n_nodes);
-            if is_due && (suspect.by.len() > 1 || suspect.is_unreachable) {
-                decisions.push((*peer, Decision::Remove));
-                return false;
-            }
-            if is_due && !suspect.is_checked {
-                suspect.is_checked = true;
-                decisions.push((*peer, Decision::Check));
-                return now < suspect.due(n_nodes);
-            }
-            if is_due {
-                decisions.push((*peer, Decision::Acquit));
-            }
-            !is_due
-        });
-        decisions
+    fn history(&mut self, peer: PublicKey) -> &mut History {
+        make_room(&mut self.histories, MAX_HISTORIES, &peer, History::until);
+        self.histories.entry(peer).or_default()
+    }
+
+    /// Postpones the removal of a suspect by one poll.
+    pub(super) fn defer(&mut self, peer: &PublicKey, now: Duration) {
+        if let Some(suspect) = self.suspects.get_mut(peer) {
+            suspect.not_before = now + suspect.timeout.poll_interval();
+        }
+    }
+
+    /// Drops the histories that no longer matter.
+    pub(super) fn expire(&mut self, now: Duration) {
+        self.histories.retain(|_, history| now < history.until());
+    }
+
+    /// Returns when the next timer expires, for a table of `n_peers`.
+    pub(super) fn due(&self, n_peers: usize, health: &LocalHealth) -> Option<Duration> {
+        self.suspects.values().map(|suspect| suspect.next(n_peers, health).0).min()
+    }
+
+    /// Returns the decisions that are due. The caller must remove, clear or defer each suspect,
+    /// unless it is to be checked.
+    pub(super) fn decide(
+        &mut self,
+        n_peers: usize,
+        health: &LocalHealth,
+        now: Duration,
+    ) -> Vec<(PublicKey, Decision)> {
+        let n_suspects = self.suspects.len();
+        let decide = |(peer, suspect): (&PublicKey, &mut Suspect)| {
+            suspect.shared_wait =
+                suspect.shared_wait.max(suspect.timeout.for_many(n_suspects, n_peers));
+            let (due, decision) = suspect.next(n_peers, health);
+            suspect.is_checked |= now >= due;
+            (now >= due).then_some((*peer, decision))
+        };
+        self.suspects.iter_mut().filter_map(decide).collect()
     }
 
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
-        assert!(self.suspects.len() <= MAX_SUSPECTS);
+        assert!(self.suspects.len() <= MAX_SUSPECTS && self.histories.len() <= MAX_HISTORIES);
         assert!(self.suspects.values().all(|it| (1..=CERTAIN).contains(&it.by.len())));
     }
 }
 
 impl Suspect {
-    fn due(&self, n_nodes: usize) -> Duration {
-        let within = refuted_within(n_nodes);
-        // Each further suspicion gets its own time to be refuted.
-        let last = self.confirmed_at + within / 2;
+    /// Returns the next decision and its time.
+    fn next(&self, n_peers: usize, health: &LocalHealth) -> (Duration, Decision) {
+        let steps = |n: f64| self.timeout.step().mul_f64(n * health.slowdown());
+        let n_decades = ((n_peers + 1) as f64 / 32.0).log10().max(0.0);
+        let refuted_by = self.since
+            + self.timeout.refutation().mul_f64(health.slowdown())
+            + steps(STEPS_PER_DECADE * n_decades);
+        let removal = |n_more_steps: f64| {
+            let more = steps(n_more_steps).max(self.shared_wait);
+            // Each further suspicion gets its own time to be refuted.
+            let due = (refuted_by + more).max(self.confirmed_at + steps(1.0));
+            (due.max(self.not_before), Decision::Remove)
+        };
         // In a network of three nodes there are only two accusers.
-        let is_certain = self.by.len() >= CERTAIN.min((n_nodes - 1).max(2));
-        match self.by.len() {
-            _ if is_certain => last.max(self.since + within),
-            _ if self.is_unreachable => self.since + CHECK_TIMEOUT,
-            2 => last.max(self.since + within * 2),
-            _ if self.is_checked => self.since + REMEMBERED,
-            _ => self.since + within / 2,
-        }
+        let (due, decision) = match self.by.len() {
+            n if n >= CERTAIN.min(n_peers.max(2)) => removal(0.0),
+            _ if self.is_unreachable => removal(UNREACHABLE_STEPS),
+            2 => removal(TWO_ACCUSERS_STEPS),
+            _ if self.is_checked => (refuted_by + REMEMBERED, Decision::Acquit),
+            _ => (self.since + steps(1.0), Decision::Check),
+        };
+        (due.max(health.held_until()), decision)
     }
-}
-
-/// Returns the time to refute a certain suspicion.
-fn refuted_within(n_nodes: usize) -> Duration {
-    REFUTED_WITHIN + PER_DECADE.mul_f64((n_nodes.max(1) as f64).log10())
 }

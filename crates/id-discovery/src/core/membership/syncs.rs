@@ -219,6 +219,11 @@ impl Syncs {
         !self.reads_all && self.n_known_in_a_row >= MAX_KNOWN_IN_A_ROW
     }
 
+    /// Returns whether a sync is wanted from a neighbour that may be in another partition.
+    pub(super) fn has_strangers(&self) -> bool {
+        !self.strangers.is_empty()
+    }
+
     /// Returns whether the peer's table is being fetched, or will be.
     pub(super) fn is_pending(&self, peer: &PublicKey) -> bool {
         self.is_asking(peer) || self.strangers.contains(peer)

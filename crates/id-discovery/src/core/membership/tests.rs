@@ -76,7 +76,7 @@ impl Membership {
         self.dials.check_invariants(may_dial);
         self.healer.check_invariants();
         self.suspicions.check_invariants();
-        assert!(self.neighbours.silent().is_subset(self.neighbours()));
+        assert!(self.neighbours.silent().all(|peer| self.neighbours.contains(peer)));
         self.check_access();
         self.out.refusals.check_invariants();
         assert!(self.next_deadline() > now.mono, "a due timer did not run");

@@ -43,10 +43,6 @@ impl Membership {
         }
         self.out.changed |= self.neighbours.insert(peer);
         self.on_sign_of_life(&peer);
-        if is_first {
-            // Suspicions that were withheld during isolation can be broadcast now.
-            self.neighbours.silent().clone().into_iter().for_each(|peer| self.suspect(peer, now));
-        }
         self.announcer.on_neighbour_up(is_first, now);
     }
 
@@ -60,6 +56,7 @@ impl Membership {
 
     fn remove_neighbour(&mut self, peer: &PublicKey) {
         self.out.changed |= self.neighbours.remove(peer);
+        self.detector.forget(peer);
         self.syncs.neighbour_down(peer);
         if !self.configured.contains(peer) {
             self.table.unprotect(peer);

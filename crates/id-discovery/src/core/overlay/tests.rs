@@ -54,6 +54,16 @@ fn neighbour(core: &mut Core, has_relay: bool, now: Duration) -> PublicKey {
     from
 }
 
+/// Polls an unresponsive link until it is reported silent, and returns the outputs of that poll.
+fn fall_silent(core: &mut Core, peer: PublicKey, from: Duration) -> Vec<Output> {
+    let poll = |n| {
+        let now = from + FailureTimeout::default().poll_interval() * n;
+        core.handle(Input::Links(now, vec![(peer, LinkCounters::default())]), at(now))
+    };
+    let is_silent = |output: &Output| matches!(output, Output::Silence { is_silent: true, .. });
+    (0..10).map(poll).find(|outputs| outputs.iter().any(is_silent)).unwrap()
+}
+
 /// Returns the relays at which the peer is dialled.
 fn asked_at(effects: &[Output], peer: PublicKey) -> Vec<RelayUrl> {
     let asked = effects.iter().filter_map(|effect| match effect {
@@ -67,7 +77,7 @@ fn asked_at(effects: &[Output], peer: PublicKey) -> Vec<RelayUrl> {
 fn silent_last_neighbour_is_dialled_at_all_relays() {
     let mut core = core();
     let peer = neighbour(&mut core, true, SECOND);
-    let effects = core.handle(Input::Silence { peer, is_silent: true }, at(2 * SECOND));
+    let effects = fall_silent(&mut core, peer, SECOND);
     assert_eq!(asked_at(&effects, peer), [relay("a"), relay("b")]);
 }
 
@@ -75,7 +85,7 @@ fn silent_last_neighbour_is_dialled_at_all_relays() {
 fn peer_without_a_relay_is_not_dialled_at_relays() {
     let mut core = core();
     let peer = neighbour(&mut core, false, SECOND);
-    let effects = core.handle(Input::Silence { peer, is_silent: true }, at(2 * SECOND));
+    let effects = fall_silent(&mut core, peer, SECOND);
     let is_probe = |effect: &Output| matches!(effect, Output::Effect(Effect::Probe(_)));
     assert!(effects.iter().any(is_probe));
     assert!(asked_at(&effects, peer).is_empty());
@@ -88,10 +98,10 @@ fn relay_change_closes_silent_links_and_redials() {
     let is_disconnect = |effect: &Output| matches!(effect, Output::Disconnect(it) if *it == peer);
     // A neighbour that is still heard uses another path.
     assert!(!core.handle(Input::RelayChanged, at(2 * SECOND)).iter().any(is_disconnect));
-    let effects = core.handle(Input::Silence { peer, is_silent: true }, at(3 * SECOND));
+    let effects = fall_silent(&mut core, peer, 2 * SECOND);
     assert!(effects.iter().any(is_disconnect));
     assert_eq!(asked_at(&effects, peer).len(), 2);
-    let again = core.handle(Input::RelayChanged, at(4 * SECOND));
+    let again = core.handle(Input::RelayChanged, at(6 * SECOND));
     assert!(again.iter().any(is_disconnect) && asked_at(&again, peer).len() == 2);
 }
 

@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use id_client::limited_transport;
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 use iroh::{
     Endpoint,
@@ -24,7 +23,6 @@ use tracing::{info, warn};
 
 use super::{MAX_EVENTS, MAX_QUEUED, Swarm, new_mesh};
 use crate::{
-    core::failure_detector::{Finding, KEEP_ALIVE},
     gossip::{
         self, TopicKind,
         backlog::Backlog,
@@ -152,11 +150,9 @@ pub(super) enum DialKind {
     Referred,
 }
 
-/// Dials with a short keep-alive interval for the failure detector. Gossip uses only unidirectional
-/// streams.
+/// Dials a peer. Gossip uses only unidirectional streams.
 pub(super) async fn connect(endpoint: &Endpoint, addr: EndpointAddr) -> Option<Connection> {
-    let config = limited_transport().max_concurrent_bidi_streams(0_u32.into());
-    let config = config.keep_alive_interval(KEEP_ALIVE).build();
+    let config = gossip::congestion::transport().max_concurrent_bidi_streams(0_u32.into()).build();
     let options = ConnectOptions::new().with_transport_config(config);
     id_client::connect(endpoint, addr, ALPN, options).await.ok()
 }
@@ -235,21 +231,19 @@ impl Swarm {
         matches!(self.kind, TopicKind::Membership)
             && self.links.is_empty()
             && self.mesh.neighbours().is_empty()
-            && self.failures.is_empty()
             && self.evicted.is_empty()
             && self.to_rejoin.is_empty()
     }
 
-    pub(super) fn poll_failure_detector(&mut self) {
-        let (links, neighbours) = (&self.links, self.mesh.neighbours().iter());
-        let received = neighbours.map(|peer| (peer, links.n_received(&peer)));
-        for (peer, finding) in self.failures.poll(received, Instant::now().into_std()) {
-            match finding {
-                Finding::Ping => self.send(peer, wire::PING.to_vec()),
-                Finding::Silent => self.events.push_back(gossip::Event::Silent(peer)),
-                Finding::Recovered => self.events.push_back(gossip::Event::Heard(peer)),
-            }
-        }
+    pub(super) fn report_counters(&mut self, at: Duration) {
+        let neighbours = self.mesh.neighbours().iter();
+        let counters = neighbours.map(|peer| (peer, self.links.counters(&peer))).collect();
+        self.emit_for_node(gossip::Event::Links(at, counters));
+    }
+
+    pub(super) fn ping(&mut self, mut peers: Vec<PublicKey>) {
+        peers.retain(|peer| self.mesh.neighbours().contains(peer));
+        peers.into_iter().for_each(|peer| self.send(peer, wire::PING.to_vec()));
     }
 
     /// Replaces the mesh after a panic, which may have left it inconsistent.

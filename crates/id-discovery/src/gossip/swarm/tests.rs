@@ -65,15 +65,12 @@ fn overflowing_hop_count() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn idle_only_without_tracked_neighbours() {
+async fn idle_only_without_neighbours() {
     let (mut swarm, endpoint) = swarm().await;
     assert!(swarm.is_idle());
     swarm.receive(JOIN);
     assert!(!swarm.is_idle());
-    swarm.poll_failure_detector();
     swarm.step(Input::Disconnected(peer()));
-    assert!(!swarm.is_idle(), "the detector still tracks the peer");
-    swarm.poll_failure_detector();
     assert!(swarm.is_idle());
     endpoint.close().await;
 }

@@ -18,16 +18,20 @@ use crate::{
 
 impl Actor {
     /// Translates an overlay output into a gossip command.
-    pub(super) fn join(&self, output: &Output) {
+    pub(super) fn command_topic(&self, output: Output) {
         let command = match output {
-            Output::Join(peer) => TopicCommand::Join(vec![*peer]),
+            Output::Join(peer) => TopicCommand::Join(vec![peer]),
             Output::RequestNeighbour(peer, priority) => {
-                TopicCommand::RequestNeighbour(*peer, *priority)
+                TopicCommand::RequestNeighbour(peer, priority)
             }
-            Output::Disconnect(peer) => TopicCommand::Disconnect(*peer),
+            Output::Disconnect(peer) => TopicCommand::Disconnect(peer),
+            Output::PollLinks(at) => TopicCommand::Poll(at),
+            Output::Ping(peers) => TopicCommand::Ping(peers),
             Output::Effect(_)
             | Output::ObservedAddrsChanged
             | Output::Emit(_)
+            | Output::Silence { .. }
+            | Output::Stalled(_)
             | Output::RequestKeyring(_) => return,
         };
         if let Some(topic) = &self.topic {

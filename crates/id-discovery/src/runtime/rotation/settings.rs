@@ -14,6 +14,7 @@ use super::merged_view::Networks;
 use crate::{
     core::{
         AccessList,
+        failure_detector::FailureTimeout,
         keyring::{Restrictions, Secrets},
         membership::{MembershipConfig, REMEMBER_GONE},
     },
@@ -34,6 +35,7 @@ struct State {
     tags: Tags,
     relays: Vec<RelayUrl>,
     remember_gone: Duration,
+    failure_timeout: FailureTimeout,
     restrictions: Restrictions,
 }
 
@@ -83,6 +85,7 @@ impl Settings {
             tags,
             relays: Vec::new(),
             remember_gone: REMEMBER_GONE,
+            failure_timeout: FailureTimeout::default(),
             restrictions: Restrictions::default(),
             me,
         }))
@@ -135,6 +138,7 @@ impl Settings {
         let options = StartOptions { blobs: host.blobs(), ..options };
         let events = EventSender::default();
         let joined = Instance::enter(host.clone(), config, state.tags.clone(), events, options)?;
+        joined.apply(Change::FailureTimeout(state.failure_timeout)).await;
         joined.send(Command::ReserveNames(state.restrictions.names.clone())).await;
         joined.apply(Change::RememberGone(state.remember_gone)).await;
         joined.apply(Change::Relays(state.relays.clone())).await;
@@ -160,6 +164,7 @@ impl Settings {
             Change::Seeds(seeds) => state.hosts.seeds.clone_from(seeds),
             Change::Relays(relays) => state.relays.clone_from(relays),
             Change::RememberGone(time) => state.remember_gone = *time,
+            Change::FailureTimeout(timeout) => state.failure_timeout = *timeout,
         }
         apply(change, networks).await;
     }

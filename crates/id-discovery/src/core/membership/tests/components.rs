@@ -8,6 +8,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, UNIX_START, secs};
+use crate::core::failure_detector::FailureTimeout;
 use crate::core::membership::{
     Checks, ConfiguredPeers, DialReason, Dials, Entry, Moment, Neighbours, Now, Suspicions, Table,
     Verifier, neighbours::Silence,
@@ -40,26 +41,30 @@ fn one_neighbour() -> (Neighbours, PublicKey) {
 }
 
 #[test]
-fn repeated_silence_of_a_heard_peer_is_a_dead_link() {
-    let (mut neighbours, peer) = one_neighbour();
-    assert_eq!(neighbours.on_silent(peer, secs(1), secs(10)), Silence::Suspect);
+fn silent_neighbour_that_refutes_twice_has_a_dead_link() {
+    let ((mut neighbours, peer), timeout) = (one_neighbour(), FailureTimeout::default());
+    assert_eq!(neighbours.on_silent(peer, timeout, secs(10)), Silence::Suspect);
     assert!(!neighbours.hears_any());
-    assert_eq!(neighbours.on_silent(peer, secs(11), secs(20)), Silence::Suspect);
-    assert_eq!(neighbours.on_silent(peer, secs(1), secs(30)), Silence::DeadLink);
+    let reviews = [(1, 10), (1, 19), (1, 20), (2, 20), (2, 21), (3, 22)];
+    let (suspect, dead) = (Some(Silence::Suspect), Some(Silence::DeadLink));
+    assert_eq!(
+        reviews.map(|(seq, now)| neighbours.review(&peer, seq, timeout.step(), secs(now))),
+        [suspect, None, suspect, None, suspect, dead]
+    );
 }
 
 #[test]
 fn silence_soon_after_a_move_is_a_dead_link() {
-    let (mut neighbours, peer) = one_neighbour();
+    let ((mut neighbours, peer), timeout) = (one_neighbour(), FailureTimeout::default());
     assert!(!neighbours.on_announced(&entry(1, &[1]), &entry(1, &[2]), secs(10)));
-    assert_eq!(neighbours.on_silent(peer, secs(4), secs(14)), Silence::DeadLink);
-    assert_eq!(neighbours.on_silent(peer, secs(5), secs(15)), Silence::Suspect);
+    assert_eq!(neighbours.on_silent(peer, timeout, secs(14)), Silence::DeadLink);
+    assert_eq!(neighbours.on_silent(peer, timeout, secs(15)), Silence::Suspect);
 }
 
 #[test]
 fn only_entirely_new_addresses_are_a_move() {
     let (mut neighbours, peer) = one_neighbour();
-    neighbours.on_silent(peer, secs(3), secs(10));
+    neighbours.on_silent(peer, FailureTimeout::default(), secs(10));
     let mut is_dead_link = |old: &[u16], new: &[u16]| {
         neighbours.on_announced(&entry(1, old), &entry(1, new), secs(11))
     };
@@ -72,7 +77,7 @@ fn only_entirely_new_addresses_are_a_move() {
 fn accuser_and_next_three_nodes_check_a_suspect() {
     let duty = |me: usize| {
         let ((ids, table), mut suspicions) = (ring(8, me), Suspicions::default());
-        suspicions.note(ids[5], ids[6], secs(0));
+        suspicions.note(ids[5], ids[6], FailureTimeout::default(), secs(0));
         Checks::new(ids[me]).duty(&ids[5], &table, &suspicions, secs(1))
     };
     assert_eq!(duty(6), Some(DialReason::Final));

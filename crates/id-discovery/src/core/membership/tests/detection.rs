@@ -10,7 +10,7 @@ use super::fixture::{Peer, World, announced, effects_of, forgotten, millis, prob
 use crate::core::membership::{Effect, Event, MembershipConfig, Refusal, RemovalReason};
 
 /// Longer than the time to refute three accusers in a small network.
-const SOON: Duration = Duration::from_millis(2200);
+const SOON: Duration = Duration::from_millis(2500);
 
 impl Peer {
     /// Returns this peer's suspicion of `suspect`, for its latest announcement.
@@ -77,13 +77,17 @@ fn silent_neighbour_is_suspected_unless_isolated() {
 }
 
 #[test]
-fn withheld_suspicions_are_sent_when_isolation_ends() {
+fn withheld_suspicions_are_sent_after_isolation_and_hold() {
     let (mut world, peers) = network(2);
     let (silent, other) = (peers[0].id(), world.neighbour());
     world.handle(Event::NeighbourUp(silent));
     world.silence(other, true);
     assert_eq!(suspected(&world.silence(silent, true)), [], "it may be us");
-    assert_eq!(suspected(&world.handle(Event::NeighbourUp(peers[1].id()))), [silent]);
+    world.run_for(secs(1));
+    let new = peers[1].id();
+    assert_eq!(suspected(&world.handle(Event::NeighbourUp(new))), [], "it may be recovering too");
+    world.run_for(secs(2));
+    assert_eq!(suspected(&world.silence(new, false)), [silent]);
 }
 
 #[test]
@@ -196,11 +200,13 @@ fn sole_accuser_removes_after_a_failed_dial() {
     let (dead, alive) = (&peers[0], &peers[1]);
     for peer in [dead, alive] {
         world.handle(Event::NeighbourUp(peer.id()));
-        world.node.on_silence(peer.id(), true, world.now);
+        world.silence(peer.id(), true);
     }
     let asked = probed(&effects_of(world.run_for(secs(2))));
     assert!(asked.contains(&dead.id()) && asked.contains(&alive.id()), "{asked:?}");
     assert!(forgotten(&world.probe_fails(dead)).is_empty(), "it may still refute");
+    // Two suspects at once get more time.
+    assert!(forgotten(&effects_of(world.run_for(secs(2)))).is_empty());
     let gone = forgotten(&effects_of(world.run_for(secs(1))));
     assert_eq!(gone, [(dead.id(), RemovalReason::ProbeFailed)]);
     let answer = alive.clone().announce(world.now);
@@ -214,7 +220,7 @@ fn refutation_outweighs_a_failed_dial() {
     let (mut world, mut peers) = network(9);
     let mut alive = peers.remove(0);
     world.handle(Event::NeighbourUp(alive.id()));
-    world.node.on_silence(alive.id(), true, world.now);
+    world.silence(alive.id(), true);
     assert!(probed(&effects_of(world.run_for(secs(2)))).contains(&alive.id()));
     world.meet(&mut alive);
     // The refutation came at once, and the timeout fires late.

@@ -9,9 +9,12 @@ use id_proto::{
     iroh_base::{PublicKey, SecretKey},
 };
 
-use crate::core::membership::{
-    Effect, Entry, Event, Membership, MembershipConfig, Now, OwnFacts, Refusal, RemovalReason,
-    SyncEnd,
+use crate::core::{
+    failure_detector::Findings,
+    membership::{
+        Effect, Entry, Event, Membership, MembershipConfig, Now, OwnFacts, Refusal, RemovalReason,
+        SyncEnd,
+    },
 };
 
 /// Unix time at the zero of the node's own clock.
@@ -185,7 +188,9 @@ impl World {
 
     /// Reports that a neighbour has fallen silent or recovered.
     pub(super) fn silence(&mut self, peer: PublicKey, is_silent: bool) -> Vec<Effect> {
-        self.node.on_silence(peer, is_silent, self.now);
+        let (silent, recovered) =
+            if is_silent { (vec![peer], vec![]) } else { (vec![], vec![peer]) };
+        self.node.on_findings(&Findings { silent, recovered, pings: Vec::new() }, self.now);
         self.node.take_effects()
     }
 

@@ -1,0 +1,83 @@
+//! Local health, after Lifeguard: how far this node can trust its own observations.
+
+use std::time::Duration;
+
+use super::FailureTimeout;
+
+/// The longest hold after a local fault, in steps. Origin: after an outage of a relay, its clients
+/// reconnect up to 10.3 s apart.
+const MAX_HOLD_STEPS: u32 = 15;
+/// The slowdown from which optional dials are rationed. Origin: 30 % loss; at 50 %, a handshake
+/// costs several times its usual 8 kB, and most fail.
+const HEAVY_LOSS: f64 = 2.0;
+/// The gap between optional dials under heavy loss. Origin: a guess; a few hundred bytes a second.
+const OPTIONAL_DIAL_GAP: Duration = Duration::from_secs(120);
+
+#[derive(Debug)]
+pub(crate) struct LocalHealth {
+    /// When the current isolation began.
+    isolated_since: Option<Duration>,
+    held_until: Duration,
+    slowdown: f64,
+    /// Under heavy loss, when the next optional dial may start.
+    optional_dial_at: Option<Duration>,
+}
+
+impl Default for LocalHealth {
+    fn default() -> Self {
+        Self {
+            isolated_since: None,
+            held_until: Duration::ZERO,
+            slowdown: 1.0,
+            optional_dial_at: None,
+        }
+    }
+}
+
+impl LocalHealth {
+    /// Returns until when the node suspects and removes no peer. After a local fault its knowledge
+    /// is out of date, and peers that shared the fault may still be recovering.
+    pub(crate) fn held_until(&self) -> Duration {
+        self.held_until
+    }
+
+    /// Returns whether a peer's silence is evidence against that peer.
+    pub(crate) fn is_healthy(&self, now: Duration) -> bool {
+        self.isolated_since.is_none() && now >= self.held_until
+    }
+
+    /// Returns the factor by which packet loss on most links extends all timeouts.
+    pub(crate) fn slowdown(&self) -> f64 {
+        self.slowdown
+    }
+
+    /// Returns from when the node may dial for verification or anti-entropy.
+    pub(crate) fn optional_dial_at(&self) -> Duration {
+        self.optional_dial_at.unwrap_or_default()
+    }
+
+    pub(super) fn on_optional_dial(&mut self, now: Duration) {
+        self.optional_dial_at = self.optional_dial_at.map(|_| now + OPTIONAL_DIAL_GAP);
+    }
+
+    pub(super) fn set_slowdown(&mut self, slowdown: f64, now: Duration) {
+        self.slowdown = slowdown;
+        let at = self.optional_dial_at.unwrap_or(now + OPTIONAL_DIAL_GAP);
+        self.optional_dial_at = (slowdown >= HEAVY_LOSS).then_some(at);
+    }
+
+    /// Records a local fault that has just ended, and holds for twice its `length`.
+    pub(super) fn on_fault(&mut self, length: Duration, timeout: FailureTimeout, now: Duration) {
+        let hold = (length * 2).min(timeout.step() * MAX_HOLD_STEPS);
+        self.held_until = self.held_until.max(now + hold);
+    }
+
+    /// Records whether the node is isolated. Returns the length of an isolation that has ended.
+    pub(super) fn set_isolated(&mut self, is_isolated: bool, now: Duration) -> Option<Duration> {
+        if is_isolated {
+            self.isolated_since.get_or_insert(now);
+            return None;
+        }
+        self.isolated_since.take().map(|since| now.saturating_sub(since))
+    }
+}

@@ -1,0 +1,101 @@
+//! The failure timeout, from which all timers of failure detection derive.
+
+use std::time::Duration;
+
+use id_proto::{SignedAnnouncement, limits};
+
+/// The longest [`FailureTimeout::step`]. Origin: iroh sends keep-alives every 5 s anyway, and
+/// closes a connection after 15 s of silence, so a neighbour must be suspected sooner than that.
+const MAX_STEP: Duration = Duration::from_secs(5);
+
+/// The time after which a crashed node is reported lost, within [`limits::FAILURE_TIMEOUTS`]. An
+/// outage of up to four fifths of it is never reported.
+///
+/// Two nodes treat each other by the longer of their timeouts, so a peer cannot make this node
+/// send more, or decide sooner, than its own setting allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FailureTimeout(Duration);
+
+impl Default for FailureTimeout {
+    fn default() -> Self {
+        Self(limits::DEFAULT_FAILURE_TIMEOUT)
+    }
+}
+
+impl FailureTimeout {
+    /// Returns `None` if `timeout` is out of range.
+    pub fn new(timeout: Duration) -> Option<Self> {
+        limits::FAILURE_TIMEOUTS.contains(&timeout).then_some(Self(timeout))
+    }
+
+    pub(crate) fn get(self) -> Duration {
+        self.0
+    }
+
+    /// Returns the timeout that applies between this node and the author of `announcement`.
+    pub(crate) fn with(self, announcement: &SignedAnnouncement) -> Self {
+        self.max(Self(announcement.failure_timeout()))
+    }
+
+    /// Returns the unit of all short timers, and the mean gap between two pings on an idle link:
+    /// one second by default. Origin: Serf's probe interval; each ping costs 0.1 kB.
+    pub(crate) fn step(self) -> Duration {
+        (self.0 / 5).min(MAX_STEP)
+    }
+
+    /// Returns the interval at which links are polled. The ends of an idle link take turns, and
+    /// each pings every fifth poll.
+    pub(crate) fn poll_interval(self) -> Duration {
+        self.step() * 2 / 5
+    }
+
+    /// Returns how long a ping may stay unanswered. Origin: QUIC retransmits it six times on a
+    /// short path.
+    pub(crate) fn silence(self) -> Duration {
+        self.step() * 2
+    }
+
+    /// Returns how long a suspect has to refute. The rest of the timeout is for the wait until
+    /// the first ping, and for the broadcast.
+    pub(crate) fn refutation(self) -> Duration {
+        self.0 * 85 / 100 - self.silence()
+    }
+
+    /// Returns the additional wait when `n_failing` of `n_peers` peers fail at once.
+    ///
+    /// The larger their share, the likelier it is that the network is at fault. Each further peer
+    /// adds up to five steps, and all peers together 17.5. Origin: after an outage of 8 s, iroh
+    /// reconnects to its relay within another 10.3 s.
+    pub(crate) fn for_many(self, n_failing: usize, n_peers: usize) -> Duration {
+        let n_others = n_peers.saturating_sub(1).max(1) as f64;
+        let n_further = (n_failing.saturating_sub(1) as f64).min(n_others);
+        self.step().mul_f64(n_further * (17.5 / n_others).min(5.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn range_is_enforced() {
+        let valid = [999, 1000, 600_000, 600_001].map(Duration::from_millis);
+        assert_eq!(valid.map(|it| FailureTimeout::new(it).is_some()), [false, true, true, false]);
+    }
+
+    #[test]
+    fn neighbour_is_suspected_before_its_connection_times_out() {
+        for secs in 1..=600 {
+            let timeout = FailureTimeout::new(Duration::from_secs(secs)).unwrap();
+            assert!(timeout.silence() <= Duration::from_secs(10));
+            assert_eq!(timeout.silence() + timeout.refutation(), timeout.get() * 85 / 100);
+        }
+    }
+
+    #[test]
+    fn wait_grows_with_the_failing_share() {
+        let wait = |(k, n)| FailureTimeout::default().for_many(k, n).as_millis();
+        let cases = [(1, 1), (1, 15), (2, 15), (2, 2), (8, 15), (15, 15), (99, 15), (2, 10_001)];
+        assert_eq!(cases.map(wait), [0, 0, 1250, 5000, 8750, 17_500, 17_500, 1]);
+    }
+}

@@ -1,0 +1,121 @@
+//! Handlers for the failure detector: polls of the links, silent neighbours and local faults.
+
+use std::time::Duration;
+
+use id_proto::iroh_base::PublicKey;
+
+use super::{Membership, Now, anti_entropy::Cause, neighbours::Silence};
+use crate::core::failure_detector::{FailureTimeout, Findings, LinkCounters};
+
+impl Membership {
+    /// Returns the failure timeout that applies between this node and `peer`.
+    pub(super) fn timeout_of(&self, peer: &PublicKey) -> FailureTimeout {
+        let own = self.detector.timeout();
+        self.table.get(peer).map_or(own, |entry| own.with(&entry.announcement))
+    }
+
+    /// Returns the unit of timers for `peer`, extended for packet loss.
+    pub(super) fn step_of(&self, peer: &PublicKey) -> Duration {
+        self.timeout_of(peer).step().mul_f64(self.detector.health().slowdown())
+    }
+
+    /// Sets and announces this node's failure timeout.
+    pub(crate) fn set_failure_timeout(&mut self, timeout: FailureTimeout, now: Now) {
+        self.detector.set_timeout(timeout);
+        self.announcer.set_failure_timeout(timeout, now);
+    }
+
+    /// Returns the interval at which [`Self::on_links`] is due, unless no peer can be lost. A lone
+    /// node does not wake up for it.
+    pub(crate) fn poll_interval(&self) -> Option<Duration> {
+        let has_peers = !self.neighbours().is_empty() || self.presence.has_reachable(&self.table);
+        (self.is_in_topic() && has_peers).then(|| self.detector.timeout().poll_interval())
+    }
+
+    /// Records that this node has not run for `length`.
+    pub(crate) fn on_stall(&mut self, length: Duration, now: Now) {
+        self.detector.on_stall(length, now.mono);
+    }
+
+    /// Runs the failure detector on the counters of all links.
+    pub(crate) fn on_links(&mut self, links: &[(PublicKey, LinkCounters)], now: Now) -> Findings {
+        let links = links.iter().filter(|(peer, _)| self.neighbours.contains(peer));
+        let samples: Vec<_> =
+            links.map(|(peer, counters)| (*peer, *counters, self.timeout_of(peer))).collect();
+        let findings = self.detector.poll(samples.into_iter(), now.mono);
+        self.on_findings(&findings, now);
+        findings
+    }
+
+    pub(super) fn on_findings(&mut self, findings: &Findings, now: Now) {
+        let was_isolated = self.is_isolated();
+        for peer in &findings.recovered {
+            self.neighbours.on_heard(peer);
+            self.on_sign_of_life(peer);
+        }
+        for peer in &findings.silent {
+            if self.neighbours.on_silent(*peer, self.timeout_of(peer), now.mono)
+                == Silence::DeadLink
+            {
+                self.out.dead_links.push(*peer);
+            }
+        }
+        self.out.changed |= self.is_isolated() != was_isolated;
+        self.observe_presence(now);
+        self.accuse_silent(now);
+    }
+
+    /// Handles a connection that ended without a `Disconnect`: the neighbour has exited or lost its
+    /// path. After a local fault, it may instead have given up on this node.
+    pub(crate) fn on_link_lost(&mut self, peer: PublicKey, now: Now) {
+        let timeout = self.timeout_of(&peer);
+        if self.neighbours.on_silent(peer, timeout, now.mono) == Silence::Suspect {
+            self.suspect(peer, now);
+        }
+    }
+
+    /// Suspects the silent neighbours, and closes the links of those that are alive nevertheless.
+    pub(super) fn accuse_silent(&mut self, now: Now) {
+        if !self.may_accuse(now) {
+            return;
+        }
+        for peer in self.neighbours.silent().copied().collect::<Vec<_>>() {
+            let Some(seq) = self.table.get(&peer).map(|it| it.announcement.seq) else { continue };
+            match self.neighbours.review(&peer, seq, self.step_of(&peer), now.mono) {
+                Some(Silence::Suspect) => self.suspect(peer, now),
+                Some(Silence::DeadLink) => self.out.dead_links.push(peer),
+                None => {}
+            }
+        }
+    }
+
+    /// Returns whether this node is fit to suspect a peer.
+    pub(super) fn may_accuse(&self, now: Now) -> bool {
+        // A node that yields to a duplicate would sign in the other's name.
+        self.neighbours.hears_any()
+            && self.detector.health().is_healthy(now.mono)
+            && !self.announcer.yields_to_duplicate(now.mono)
+    }
+
+    /// Marks peers as out of reach while the node is isolated, and resyncs when that ends.
+    pub(super) fn observe_presence(&mut self, now: Now) {
+        if self.is_isolated() && !self.announcer.is_leaving() {
+            if self.table.len() > 0 {
+                self.detector.on_isolated(now.mono);
+            }
+            return self.presence.on_isolated(&self.table, &self.detector, now, &mut self.out);
+        }
+        self.detector.on_connected(self.presence.has_out_of_reach(), now.mono);
+        self.announcer.on_connected(now);
+        self.presence.take_unresolved().iter().for_each(|peer| self.acquit(peer));
+        if self.presence.end_isolation() {
+            self.syncs.begin(Cause::Deaths, now.mono);
+            self.syncs.read_all();
+        }
+    }
+
+    /// Records a sign of life, and reports the peer as back if it was out of reach.
+    pub(super) fn on_sign_of_life(&mut self, peer: &PublicKey) {
+        self.presence.on_alive(peer, &self.table, &mut self.out);
+    }
+}

@@ -1,0 +1,223 @@
+//! A model of the QUIC connections between neighbours: packets, acknowledgements, loss and
+//! retransmission. It yields the counters that the real failure detector reads.
+
+use std::{collections::VecDeque, time::Duration};
+
+use rand::RngExt;
+
+use super::{Id, Message, SimEvent, World};
+use crate::{core::failure_detector::LinkCounters, gossip::wire::PING};
+
+/// Bytes of a packet without frames: IPv4, UDP, QUIC's short header and the authentication tag.
+const PACKET_BYTES: u64 = 20 + 8 + 10 + 16;
+/// Bytes per gossip frame: its length prefix, and the header of a `STREAM` frame.
+const FRAME_BYTES: u64 = 4 + 6;
+/// Bytes of a packet with only an `ACK` frame.
+const ACK_BYTES: u64 = PACKET_BYTES + 10;
+/// QUIC's `max_ack_delay`.
+const ACK_DELAY: Duration = Duration::from_millis(25);
+/// The longest gap between two retransmissions. Origin: noq.
+const MAX_PTO: Duration = Duration::from_secs(2);
+/// The timeout of a handshake packet, which doubles. Origin: QUIC's initial round trip of 333 ms.
+const HANDSHAKE_PTO: Duration = Duration::from_secs(1);
+/// Packets of a handshake that must all arrive.
+const HANDSHAKE_PACKETS: usize = 3;
+/// The idle timeout of a path. Origin: iroh.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The faults of one node.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Faults {
+    /// Until when the process is stopped. Its socket buffers the packets.
+    pub(super) paused_until: Duration,
+    /// Whether it receives no packets.
+    pub(super) is_deaf: bool,
+    /// The additional delay of the packets that it sends.
+    pub(super) delay: Duration,
+}
+
+/// One end of a connection.
+#[derive(Debug, Default)]
+pub(super) struct End {
+    is_closed: bool,
+    counters: LinkCounters,
+    /// Future increments of `counters`, in order of time.
+    arriving: VecDeque<(Duration, LinkCounters)>,
+    /// The frames that the peer has not received.
+    undelivered: Vec<Message>,
+    /// The bytes of all frames that it has not acknowledged.
+    unacknowledged: u64,
+    /// Lost packets that no acknowledgement has revealed yet.
+    n_dropped: u64,
+    n_timeouts: u32,
+    /// When the retransmission timer expires.
+    retransmit_at: Option<Duration>,
+    /// When the last acknowledged packet was sent. Frames of the same instant share it.
+    sent_at: Option<Duration>,
+    /// When the last packet of this end arrives, and the last one of the peer.
+    arrives_at: Duration,
+    heard_at: Duration,
+}
+
+impl End {
+    pub(super) fn new(now: Duration) -> Self {
+        Self { heard_at: now, arrives_at: now, ..Self::default() }
+    }
+
+    fn receive(&mut self, at: Duration, increment: LinkCounters) {
+        self.heard_at = self.heard_at.max(at);
+        self.arriving.push_back((self.heard_at, increment));
+    }
+}
+
+impl World<'_> {
+    fn end(&mut self, of: Id, peer: Id, link: u64) -> &mut End {
+        &mut self.network.ends[link as usize][usize::from(of > peer)]
+    }
+
+    /// Returns the counters of this node's end.
+    pub(super) fn counters(&mut self, peer: Id, link: u64) -> LinkCounters {
+        let now = self.now();
+        let end = self.end(self.me, peer, link);
+        while let Some((_, new)) = end.arriving.pop_front_if(|(at, _)| *at <= now) {
+            end.counters.received += new.received;
+            end.counters.acks += new.acks;
+            end.counters.lost += new.lost;
+        }
+        end.counters
+    }
+
+    pub(super) fn send(&mut self, peer: Id, link: u64, message: Message) {
+        let now = self.now();
+        let (len, end) = (message.len() as u64 + FRAME_BYTES, self.end(self.me, peer, link));
+        let shares_packet = end.sent_at == Some(now);
+        // A ping has no effect on the peer's mesh.
+        end.undelivered.extend((message != PING).then_some(message));
+        if shares_packet {
+            self.counts().bytes += len;
+            return self.deliver(peer, link);
+        }
+        end.unacknowledged += len;
+        self.transmit(peer, link);
+    }
+
+    /// Handles the retransmission timer. Returns `false` if the connection has timed out.
+    pub(super) fn retransmit(&mut self, peer: Id, link: u64) -> bool {
+        let now = self.now();
+        let end = self.end(self.me, peer, link);
+        if end.retransmit_at.is_some() && now >= end.heard_at + IDLE_TIMEOUT {
+            end.is_closed = true;
+            return false;
+        }
+        if end.retransmit_at.is_none_or(|at| now < at) {
+            return true;
+        }
+        end.n_timeouts += 1;
+        // A probe timeout sends two packets.
+        self.transmit(peer, link);
+        if self.end(self.me, peer, link).retransmit_at.is_some() {
+            self.transmit(peer, link);
+        }
+        true
+    }
+
+    /// Sends one packet with all unacknowledged frames, and decides its fate and that of its
+    /// acknowledgement.
+    fn transmit(&mut self, peer: Id, link: u64) {
+        let (me, now) = (self.me, self.now());
+        let is_open = !self.end(peer, me, link).is_closed;
+        let arrival = self.passage(me, peer, now).filter(|_| is_open);
+        let end = self.end(me, peer, link);
+        end.counters.sent += 1;
+        let len = PACKET_BYTES + end.unacknowledged;
+        self.counts().bytes += len;
+        let Some(arrival) = arrival else {
+            self.end(me, peer, link).n_dropped += 1;
+            return self.arm_timer(peer, link);
+        };
+        let end = self.end(me, peer, link);
+        end.arrives_at = end.arrives_at.max(arrival);
+        let arrival = end.arrives_at;
+        self.deliver(peer, link);
+        self.counts().bytes += ACK_BYTES;
+        let theirs = self.end(peer, me, link);
+        theirs.receive(arrival, LinkCounters { received: 1, ..LinkCounters::default() });
+        theirs.counters.sent += 1;
+        let Some(acknowledged) = self.passage(peer, me, arrival + ACK_DELAY) else {
+            self.end(peer, me, link).n_dropped += 1;
+            return self.arm_timer(peer, link);
+        };
+        let end = self.end(me, peer, link);
+        let lost = std::mem::take(&mut end.n_dropped);
+        end.receive(acknowledged, LinkCounters { received: 1, acks: 1, sent: 0, lost });
+        (end.unacknowledged, end.n_timeouts) = (0, 0);
+        (end.retransmit_at, end.sent_at) = (None, Some(now));
+    }
+
+    fn arm_timer(&mut self, peer: Id, link: u64) {
+        let (now, pto) = (self.now(), self.latency(peer) * 3 + ACK_DELAY);
+        let end = self.end(self.me, peer, link);
+        let after = (pto * (1 << end.n_timeouts.min(8))).min(MAX_PTO);
+        if end.retransmit_at.replace(now + after) != Some(now + after) {
+            self.schedule(after, SimEvent::Retransmit { peer, link });
+        }
+    }
+
+    /// Delivers the waiting frames with the last packet.
+    fn deliver(&mut self, peer: Id, link: u64) {
+        let from = self.me;
+        let end = self.end(from, peer, link);
+        let (at, messages) = (end.arrives_at, std::mem::take(&mut end.undelivered));
+        for message in messages {
+            self.network.schedule_at(at, peer, SimEvent::Message { from, link, message });
+        }
+    }
+
+    /// Closes this end. The last frames and the close are never lost to chance.
+    pub(super) fn close(&mut self, peer: Id, link: u64) {
+        let (me, arrival) = (self.me, self.now() + self.latency(peer));
+        let end = self.end(me, peer, link);
+        (end.is_closed, end.arrives_at) = (true, end.arrives_at.max(arrival));
+        let at = end.arrives_at;
+        if self.carries(me, peer) {
+            self.deliver(peer, link);
+            self.network.schedule_at(at, peer, SimEvent::Closed { peer: me, link });
+        }
+    }
+
+    /// Returns whether packets can pass in this direction.
+    pub(super) fn carries(&self, from: Id, to: Id) -> bool {
+        let network = &self.network;
+        network.nodes[to].is_alive && network.are_connected(from, to) && !network.faults[to].is_deaf
+    }
+
+    /// Returns when a packet that is sent at `at` is received, unless it is lost.
+    fn passage(&mut self, from: Id, to: Id, at: Duration) -> Option<Duration> {
+        let is_lost = !self.carries(from, to) || self.loses_packet();
+        let latency = self.latency(if from == self.me { to } else { from });
+        let faults = &self.network.faults;
+        (!is_lost).then(|| (at + latency + faults[from].delay).max(faults[to].paused_until))
+    }
+
+    fn loses_packet(&mut self) -> bool {
+        self.network.loss > 0.0 && self.network.rng.random_bool(self.network.loss)
+    }
+
+    /// Returns how long a new connection with `n_flights` one-way trips takes, or `None` if that
+    /// exceeds `timeout`.
+    pub(super) fn handshake(
+        &mut self,
+        peer: Id,
+        n_flights: u32,
+        timeout: Duration,
+    ) -> Option<Duration> {
+        let faults = [self.me, peer].map(|id| self.network.faults[id]);
+        let mut took = (self.latency(peer) + (faults[0].delay + faults[1].delay) / 2) * n_flights
+            + faults[1].paused_until.saturating_sub(self.now());
+        let mut pto = HANDSHAKE_PTO;
+        while took <= timeout && (0..HANDSHAKE_PACKETS).any(|_| self.loses_packet()) {
+            (took, pto) = (took + pto, (pto * 2).min(MAX_PTO));
+        }
+        (took <= timeout && self.can_dial(peer)).then_some(took)
+    }
+}
