@@ -7,7 +7,9 @@ use std::{
 };
 
 use id_discovery::{
-    BootstrapList, Connections, DhtBootstrap, HostPort, Network, PeerEvents, Tags, id_client,
+    BootstrapList, Builder, Connections, DhtBootstrap, HostPort, Network, PeerEvents, Tags,
+    id_client,
+    id_client::id_proto::limits::FAILURE_TIMEOUTS,
     text::{ambiguity, seen},
 };
 use iroh::{
@@ -59,6 +61,10 @@ pub struct Settings {
     /// External addresses of this node, each `host[:port]`, such as a published container port.
     #[uniffi(default = [])]
     pub advertise: Vec<String>,
+    /// About how long a node may be unresponsive before it is reported lost, in seconds, from 1 to
+    /// 600. Defaults to 5.
+    #[uniffi(default = None)]
+    pub failure_timeout: Option<f64>,
 }
 
 /// A snapshot of a peer.
@@ -150,6 +156,11 @@ fn normalize(what: &str, text: &str) -> Result<String> {
     }
 }
 
+fn failure_timeout(secs: f64) -> Result<Duration> {
+    let timeout = Duration::try_from_secs_f64(secs).ok().filter(|it| FAILURE_TIMEOUTS.contains(it));
+    timeout.ok_or_else(|| invalid(format!("invalid failure_timeout {secs}: expected 1 to 600 s")))
+}
+
 impl Discovery {
     async fn start(settings: Settings) -> Result<Self> {
         let name = normalize("network", &settings.network)?;
@@ -162,6 +173,7 @@ impl Discovery {
         let BootstrapList { peers, seeds, .. } =
             settings.peers.join(",").parse().map_err(invalid)?;
         let advertise = HostPort::parse_list(&settings.advertise.join(",")).map_err(invalid)?;
+        let failure_timeout = settings.failure_timeout.map(failure_timeout).transpose()?;
         let endpoint = match settings.relay {
             true => Endpoint::builder(presets::N0),
             false => Endpoint::builder(presets::Minimal),
@@ -185,6 +197,7 @@ impl Discovery {
         let builder =
             builder.tags(&settings.tags).bootstrap(peers).seeds(seeds).advertise(advertise);
         let builder = settings.name.into_iter().fold(builder, |builder, name| builder.name(name));
+        let builder = failure_timeout.into_iter().fold(builder, Builder::failure_timeout);
         let started = async {
             let inner = builder.spawn().await.map_err(invalid)?;
             let protocols: Vec<_> = settings.protocols.iter().map(String::as_bytes).collect();

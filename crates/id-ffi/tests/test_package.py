@@ -115,6 +115,13 @@ class Tests(unittest.IsolatedAsyncioTestCase):
         with self.assertRaisesRegex(DiscoveryError, "invalid address"):
             await Discovery.start("tests", relay=False, bind="127.0.0.1:0", advertise="0.0.0.0")
 
+    async def test_failure_timeout_is_validated(self) -> None:
+        async with await Discovery.start("tests", relay=False, bind="127.0.0.1:0", failure_timeout=1.5):
+            pass
+        for seconds in (0.5, 601, -1, float("nan")):
+            with self.assertRaisesRegex(DiscoveryError, "expected 1 to 600 s"):
+                await Discovery.start("tests", relay=False, bind="127.0.0.1:0", failure_timeout=seconds)
+
     async def test_discover_echo_and_leave(self) -> None:
         async with asyncio.timeout(40), await start() as ash:
             async with await start(ash.ticket, role="asker") as birch:

@@ -184,6 +184,7 @@ async fn serve(
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
     let tags = cli::tags(settings, http);
     let node = Node::spawn_with_hosts(endpoint, config, tags, secrets, settings.hosts()).await?;
+    node.set_failure_timeout(settings.failure_timeout()).await?;
     cli::warn_if_weak(node.network());
     node.set_relays(settings.relay.urls()).await;
     node.remember_gone(settings.layers.remember_gone()).await;

@@ -202,6 +202,16 @@ impl Node {
         self.discovery.apply(Change::RememberGone(time)).await;
     }
 
+    /// Changes the [failure timeout](crate::Builder::failure_timeout). Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless it is between one second and ten minutes. The previous value stays.
+    pub async fn set_failure_timeout(&self, timeout: Duration) -> Result<(), NodeError> {
+        self.discovery.apply(Change::failure_timeout(timeout)?).await;
+        Ok(())
+    }
+
     /// Waits until the node has joined. See [`Discovery::joined`](crate::Discovery::joined). Cancel
     /// safe.
     ///

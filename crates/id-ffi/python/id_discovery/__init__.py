@@ -141,6 +141,7 @@ class Discovery:
         bind: str | None = None,
         dht: bool | None = None,
         advertise: str | Iterable[str] = (),
+        failure_timeout: float | None = None,
     ) -> Discovery:
         """Starts a node and joins the network with this name and secret.
 
@@ -156,6 +157,8 @@ class Discovery:
         - `dht` selects discovery through the BitTorrent DHT. By default it is used only with relays
           and without a secret.
         - `advertise` lists external `host[:port]` addresses, such as a published container port.
+        - `failure_timeout` is about how many seconds a node may be unresponsive before it is
+          reported lost, from 1 to 600; the default is 5. Two nodes use the longer of their values.
         """
         settings = id_ffi.Settings(
             network=network,
@@ -168,6 +171,7 @@ class Discovery:
             bind=bind,
             dht=dht,
             advertise=_list(advertise),
+            failure_timeout=failure_timeout,
         )
         _process.has_threads = True
         return cls(await id_ffi.start(settings))

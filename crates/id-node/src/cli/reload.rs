@@ -7,7 +7,8 @@ use id_node::{
     AccessList, Node, ReloadEnd,
     data_dir::DataDir,
     settings::{
-        ACCEPT_SECRET_FILE, Args, REMEMBER_GONE, SECRET_OPERATOR, Settings, TAG, Values, live,
+        ACCEPT_SECRET_FILE, Args, FAILURE_TIMEOUT, REMEMBER_GONE, SECRET_OPERATOR, Settings, TAG,
+        Values, live,
     },
 };
 use id_proto::Network;
@@ -157,6 +158,11 @@ impl<'a> Reloader<'a> {
         if changed.contains(&REMEMBER_GONE) {
             self.node.remember_gone(new.layers.remember_gone()).await;
         }
+        if changed.contains(&FAILURE_TIMEOUT)
+            && let Err(error) = self.node.set_failure_timeout(new.failure_timeout()).await
+        {
+            warn!(%error, "SIGHUP: the failure timeout can't be changed");
+        }
         if changed.contains(&"bootstrap") {
             self.node.set_seeds(new.hosts().seeds).await;
             self.node.set_bootstrap(new.live.bootstrap.clone()).await;
@@ -194,7 +200,7 @@ fn values(settings: &Settings) -> Values {
 
 /// Returns whether a reload applies this key.
 fn is_live(key: &str) -> bool {
-    let added = [TAG, REMEMBER_GONE, ACCEPT_SECRET_FILE, SECRET_OPERATOR];
+    let added = [TAG, FAILURE_TIMEOUT, REMEMBER_GONE, ACCEPT_SECRET_FILE, SECRET_OPERATOR];
     live::KEYS.contains(&key) || added.contains(&key)
 }
 

@@ -8,7 +8,10 @@ use std::{
 use id_node::{
     data_dir::{is_locked, last_network, running_settings},
     service,
-    settings::{ACCEPT_SECRET_FILE, Options, Origin, REMEMBER_GONE, Settings, named_like_settings},
+    settings::{
+        ACCEPT_SECRET_FILE, FAILURE_TIMEOUT, Options, Origin, REMEMBER_GONE, Settings,
+        named_like_settings,
+    },
 };
 use id_proto::{PeerRef, Ticket};
 use serde::{Deserialize, Serialize};
@@ -83,6 +86,8 @@ impl Report {
         let mut values = settings.layers.values(&options);
         let hours = settings.layers.remember_gone().as_secs() / 3600;
         values.insert(REMEMBER_GONE.to_owned(), hours.into());
+        let timeout = humantime::format_duration(settings.failure_timeout());
+        values.insert(FAILURE_TIMEOUT.to_owned(), timeout.to_string().into());
         let line = |(key, value): (&String, &Value)| {
             let line = Line::new(key, value.clone(), settings);
             (key.clone(), serde_json::to_value(line).expect("a line is an object"))

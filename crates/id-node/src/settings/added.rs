@@ -6,8 +6,12 @@ use std::{
     time::Duration,
 };
 
+use anyhow::Context;
 use clap::{ArgAction, FromArgMatches};
-use id_proto::{TagError, Tags};
+use id_proto::{
+    TagError, Tags,
+    limits::{DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUTS},
+};
 use serde::{Deserialize, de::IntoDeserializer};
 use serde_json::{Map, Value};
 use toml::{Spanned, de::DeValue};
@@ -21,6 +25,8 @@ pub const REMEMBER_GONE: &str = "remember-gone";
 pub const ACCEPT_SECRET_FILE: &str = "accept-secret-file";
 /// The key of `--secret-operator`.
 pub const SECRET_OPERATOR: &str = "secret-operator";
+/// The key of `--failure-timeout`.
+pub const FAILURE_TIMEOUT: &str = "failure-timeout";
 const ADVERTISE: &str = "advertise";
 
 // No doc comment: clap would use it as the program's description.
@@ -37,6 +43,12 @@ pub(crate) struct Added {
     /// Also run a DHT server node at this address [default: off]
     #[arg(help_heading = "Discovery", long, value_name = "IP:PORT", env = "ID_NODE_DHT_SERVER")]
     dht_server: Option<SocketAddrV4>,
+    /// Time after which an unresponsive node is reported lost, 1s to 10m [default: 5s]
+    ///
+    /// Two nodes treat each other by the longer of their values. Packet loss, delays and
+    /// simultaneous failures extend the wait.
+    #[arg(help_heading = "Monitoring", long, value_name = "TIME", env = "ID_NODE_FAILURE_TIMEOUT")]
+    failure_timeout: Option<String>,
     /// Hours for which gone peers stay listed; 0 forgets them at once [default: 72]
     #[arg(help_heading = "Monitoring", long, value_name = "HOURS", env = "ID_NODE_REMEMBER_GONE")]
     remember_gone: Option<u16>,
@@ -72,6 +84,7 @@ impl Added {
             tag,
             tag_items,
             dht_server: self.dht_server.or(other.dht_server),
+            failure_timeout: self.failure_timeout.or(other.failure_timeout),
             remember_gone: self.remember_gone.or(other.remember_gone),
             accept_secret_file: self.accept_secret_file.or(other.accept_secret_file),
             secret_operator: self.secret_operator.or(other.secret_operator),
@@ -91,6 +104,7 @@ impl Added {
         let all = [
             (TAG, tag),
             (DHT_SERVER, dht_server),
+            (FAILURE_TIMEOUT, self.failure_timeout.clone().into()),
             (REMEMBER_GONE, self.remember_gone.into()),
             (ACCEPT_SECRET_FILE, file.into()),
             (SECRET_OPERATOR, self.secret_operator.clone().into()),
@@ -124,6 +138,16 @@ impl Added {
         self.secret_operator.as_deref()
     }
 
+    /// Parses the failure timeout. A bare number means seconds.
+    pub(super) fn failure_timeout(&self) -> anyhow::Result<Duration> {
+        let Some(text) = &self.failure_timeout else { return Ok(DEFAULT_FAILURE_TIMEOUT) };
+        let secs = text.trim().parse().ok().and_then(|it| Duration::try_from_secs_f64(it).ok());
+        let timeout = secs.or_else(|| humantime::parse_duration(text).ok());
+        timeout.filter(|it| FAILURE_TIMEOUTS.contains(it)).with_context(|| {
+            format!("invalid time {text:?}: expected 1s to 10m, such as 1500ms, 30s or 2m")
+        })
+    }
+
     /// Returns how long gone peers are remembered.
     pub(super) fn remember_gone(&self) -> Duration {
         const HOUR: Duration = Duration::from_secs(3600);
@@ -140,6 +164,7 @@ impl Added {
         let remember_gone = table.remove(REMEMBER_GONE);
         let remember_gone =
             remember_gone.map(|value| u16::deserialize(value.into_deserializer())).transpose()?;
+        let failure_timeout = table.remove(FAILURE_TIMEOUT).map(text_of).transpose()?;
         let accept_secret_file = table.remove(ACCEPT_SECRET_FILE).map(text_of).transpose()?;
         let secret_operator = table.remove(SECRET_OPERATOR).map(list_of).transpose()?;
         let advertise = table.remove(ADVERTISE).map(list_of).transpose()?;
@@ -147,6 +172,7 @@ impl Added {
             tag,
             tag_items,
             dht_server,
+            failure_timeout,
             remember_gone,
             accept_secret_file: accept_secret_file.map(PathBuf::from),
             secret_operator,
@@ -223,6 +249,18 @@ mod tests {
             tags("tag = \"note=a,b=c\""),
             Tags::new([("b", "c"), ("note", "a")]).unwrap().to_string()
         );
+    }
+
+    #[test]
+    fn failure_timeout_takes_units_or_seconds_within_its_range() {
+        let millis = |value: &str| {
+            let toml = format!("failure-timeout = {value}");
+            let mut table = toml::de::DeTable::parse(&toml).unwrap().into_inner();
+            Added::take_from(&mut table).unwrap().failure_timeout().ok().map(|it| it.as_millis())
+        };
+        let valid = ["'1500ms'", "'2m'", "'1m 30s'", "30", "1.5", "'600'"];
+        assert_eq!(valid.map(millis), [1500, 120_000, 90_000, 30_000, 1500, 600_000].map(Some));
+        assert_eq!(["'999ms'", "'11m'", "0", "-5", "nan", "''", "'soon'"].map(millis), [None; 7]);
     }
 
     #[test]

@@ -194,6 +194,10 @@ impl Layers {
         Ok(tags)
     }
 
+    pub(super) fn failure_timeout(&self) -> Result<Duration> {
+        self.added.failure_timeout().context("--failure-timeout")
+    }
+
     /// Returns the advertised addresses.
     pub(super) fn advertise(&self) -> Result<Vec<HostPort>> {
         let list = self.added.advertise().unwrap_or_default();

@@ -128,6 +128,7 @@ impl Settings {
         let options = &layers.options;
         layers.tags(&network)?;
         layers.advertise()?;
+        layers.failure_timeout()?;
         let data_dir = data_dir(options)?;
         check_tickets(
             &parse_bootstrap(options.bootstrap.as_deref())?,
@@ -184,6 +185,12 @@ impl Settings {
     /// Returns the configured tags.
     pub fn tags(&self) -> Tags {
         self.layers.tags(&self.network).expect("validated on construction")
+    }
+
+    /// Returns the failure timeout.
+    #[doc(hidden)]
+    pub fn failure_timeout(&self) -> Duration {
+        self.layers.failure_timeout().expect("validated on construction")
     }
 
     /// Returns the settings that contain host names.

@@ -194,6 +194,7 @@ async fn example_config_lists_every_key_and_sets_none() {
                 let is_live = [
                     "name",
                     "tag",
+                    "failure-timeout",
                     "remember-gone",
                     "bootstrap",
                     "deny",

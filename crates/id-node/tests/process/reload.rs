@@ -72,6 +72,26 @@ async fn deny_file_is_reloaded() {
 }
 
 #[tokio::test]
+async fn failure_timeout_is_announced_and_reloaded() {
+    asking(async |asking| {
+        let dir = files([("node.toml", "failure-timeout = \"1500ms\"\n")]);
+        let config = path(&dir, "node.toml");
+        let [node, other] = two(asking, ["--config", &config]).await;
+        let is_announced = async |millis| {
+            let entry = asking.entry(&other, node.id()).await;
+            entry.is_some_and(|it| it.announcement.failure_timeout().as_millis() == millis)
+        };
+        eventually("the peer knows the timeout", async || is_announced(1500).await).await;
+        write(&config, "failure-timeout = 120\n");
+        node.signal("HUP");
+        eventually("the peer knows the new one", async || is_announced(120_000).await).await;
+        let refused = ephemeral().args(["--failure-timeout", "1h"]).run().await;
+        refused.assert_code(2).assert_one_line(&["--failure-timeout", "1s to 10m"]);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn invalid_list_is_logged_and_not_applied() {
     asking(async |asking| {
         let bad = stranger(1);
