@@ -22,7 +22,10 @@ use std::{
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 
-pub(crate) use self::sandbox::obstacle;
+pub(crate) use self::{
+    network::{add_wire, batch, in_namespace, make_namespace, no_tap},
+    sandbox::{SET_UP, obstacle},
+};
 use self::{
     report::{Figure, Finding, Verdict},
     sandbox::{Programs, Sandbox},

@@ -264,14 +264,14 @@ pub(crate) fn has_ipv6() -> bool {
     Path::new("/proc/sys/net/ipv6").exists()
 }
 
-fn make_namespace(path: &Path) -> Result<()> {
+pub(crate) fn make_namespace(path: &Path) -> Result<()> {
     File::create(path)?;
     let mut file = std::ffi::OsString::from("--net=");
     file.push(path);
     pass(Command::new("unshare").arg(file).arg("true"))
 }
 
-fn in_namespace(path: &Path, program: &str) -> Command {
+pub(crate) fn in_namespace(path: &Path, program: &str) -> Command {
     let mut net = std::ffi::OsString::from("--net=");
     net.push(path);
     let mut command = Command::new("nsenter");
@@ -280,7 +280,7 @@ fn in_namespace(path: &Path, program: &str) -> Command {
 }
 
 /// A wire from a port of the hub to an interface of a namespace.
-fn add_wire(port: &str, namespace: &Path, interface: &str) -> Result<()> {
+pub(crate) fn add_wire(port: &str, namespace: &Path, interface: &str) -> Result<()> {
     let mut link = Command::new("ip");
     link.args(["link", "add", port, "type", "veth", "peer", "name", interface, "netns"]);
     pass(link.arg(namespace))
@@ -355,7 +355,7 @@ fn dht_names() -> String {
 }
 
 /// Runs `command` with `script` as its input; `ip` then reads one command a line.
-fn batch(mut command: Command, script: &str) -> Result<()> {
+pub(crate) fn batch(mut command: Command, script: &str) -> Result<()> {
     if command.get_program() == "ip" {
         command.args(["-batch", "-"]);
     }
