@@ -5,6 +5,7 @@ mod blobs;
 mod crawl;
 mod far;
 mod farm;
+mod faults;
 mod list;
 mod local;
 mod micro;
@@ -22,16 +23,27 @@ pub(crate) use self::record::judged;
 use self::{farm::Programs, record::Report};
 use crate::project::{Project, pass};
 
-/// Measures how fast what has to be fast is, in release builds: everything, unless one thing is named.
+/// Runs the named benchmark in release builds, or all of them except `faults`.
 ///
 /// The exit code is 1 if a figure misses what is asked of it. The machine should have nothing else to do.
 #[derive(Debug, Args)]
 pub(crate) struct Bench {
     #[command(subcommand)]
-    what: Option<What>,
+    command: Option<Command>,
     /// Write what was found into docs/benchmarks.md
     #[arg(long, global = true)]
     write: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    #[command(flatten)]
+    Speed(What),
+    /// Failure detection under network faults, beside Serf; runs only if named
+    Faults(faults::Faults),
+    /// Runs one trial of `faults`; only inside its sandbox
+    #[command(hide = true)]
+    FaultsTrial(faults::TrialArgs),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Subcommand)]
@@ -94,7 +106,12 @@ struct Built<'a> {
 impl Bench {
     /// Measures what was asked for.
     pub(crate) fn run(&self, project: &Project) -> Result<()> {
-        let wanted = self.what.as_ref().map_or(What::ALL, std::slice::from_ref);
+        let wanted = match &self.command {
+            None => What::ALL,
+            Some(Command::Speed(what)) => std::slice::from_ref(what),
+            Some(Command::Faults(faults)) => return faults.run(project, self.write),
+            Some(Command::FaultsTrial(trial)) => return trial.run(),
+        };
         let dir = match wanted {
             // It builds what it needs, which is little.
             [What::Python] => project.target_dir().join("release"),

@@ -58,7 +58,7 @@ enum Command {
     Adversary(adversary::Adversary),
     /// Feeds every reader of strangers' bytes with what libFuzzer makes up
     Fuzz(fuzz::Fuzz),
-    /// Measures how fast what has to be fast is
+    /// Runs the named benchmark, or all of them except `faults`
     Bench(bench::Bench),
     /// Looks at the peers page of real nodes in Chromium
     Page(page::Page),

@@ -22,7 +22,12 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn begin(name: &'static str) -> Self {
-        let command = format!("cargo xtask bench {name}");
+        Self::with_arguments(name, name)
+    }
+
+    /// Begins the report between the marks of `name`, for a command with other arguments.
+    pub(super) fn with_arguments(name: &'static str, arguments: &str) -> Self {
+        let command = format!("cargo xtask bench {arguments}");
         println!("==> {command}");
         Self { name, command, lines: String::new(), n_missed: 0 }
     }
@@ -55,6 +60,11 @@ impl Report {
         self.line(&line);
     }
 
+    /// Records a measurement that failed, and counts it as missed.
+    pub(super) fn failure(&mut self, what: &str) {
+        self.repeat(&format!("{what}{MISSED}"));
+    }
+
     /// Says a line that another report has judged.
     pub(super) fn repeat(&mut self, line: &str) {
         self.n_missed += usize::from(line.ends_with(MISSED));
@@ -74,6 +84,11 @@ impl Report {
         let document = replaced(&fs::read_to_string(&path)?, self.name, &block)?;
         Ok(fs::write(path, document)?)
     }
+}
+
+/// Fails if the document has no marks for the report `name`.
+pub(super) fn ensure_marks(project: &Project, name: &str) -> Result<()> {
+    replaced(&fs::read_to_string(project.root.join(DOCUMENT))?, name, "").map(drop)
 }
 
 /// How a line ends whose figure misses what is asked of it.
