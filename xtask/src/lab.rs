@@ -24,7 +24,7 @@ use clap::{Args, Subcommand};
 
 pub(crate) use self::{
     network::{add_wire, batch, in_namespace, make_namespace, no_tap},
-    sandbox::{SET_UP, obstacle},
+    sandbox::obstacle,
 };
 use self::{
     report::{Figure, Finding, Verdict},

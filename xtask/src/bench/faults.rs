@@ -101,7 +101,7 @@ impl Faults {
             let selected: Vec<_> =
                 measurements.iter().filter(|it| it.scenario.case.section() == section).collect();
             let mut report = Report::with_arguments(section, &self.arguments());
-            report.line(&format!("{versions}; {} runs at once; no link delay", self.at_once));
+            report.line(&format!("{versions}; no link delay; runs at once: {}", self.at_once));
             if section == Case::Plot.section() {
                 self.plot(&selected, write.then_some(project), &mut report)?;
             } else {

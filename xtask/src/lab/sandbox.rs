@@ -32,7 +32,7 @@ const PROBE: &str = "mount -t tmpfs lab /mnt && ip link add bridge type bridge &
                      ip link add one type veth peer name other";
 
 /// Mounts memory over its first argument.
-pub(crate) const SET_UP: &str = r#"
+const SET_UP: &str = r#"
 scratch=$1; shift
 mount -t tmpfs -o mode=0700 lab "$scratch" || exit
 clear() { umount -l "$scratch" && rm -r "$scratch"; }

@@ -15,15 +15,20 @@ use super::{
     case::{Case, Fault, Scenario, System},
     trial::{Outcome, Trial},
 };
-use crate::{lab, namespaces};
+use crate::namespaces;
 
 /// Least time between the starts of two runs. Origin: 32 members of each system start in less.
 const STAGGER: Duration = Duration::from_secs(5);
-/// Hides the machine's resolver from the members, so that lookups fail at once.
-const NO_RESOLVER: &str = "
+/// Mounts memory over the scratch directory, and hides the machine's resolver from the members.
+///
+/// `clear` ignores signals: after Ctrl-C, the closing lifeline sends a second one.
+const SET_UP: &str = r#"
+scratch=$1; shift
+mount -t tmpfs -o mode=0700 faults "$scratch" || exit
+clear() { trap '' HUP INT TERM; umount -l "$scratch" && rmdir "$scratch"; }
 [ ! -e /etc/resolv.conf ] || mount --bind /dev/null /etc/resolv.conf || exit
-[ ! -d /run/nscd ] || mount -t tmpfs lab /run/nscd || exit
-";
+[ ! -d /run/nscd ] || mount -t tmpfs faults /run/nscd || exit
+"#;
 
 /// The outcomes of all runs of a scenario.
 #[derive(Debug)]
@@ -64,7 +69,7 @@ impl Runner {
     pub(super) fn run(&self, scenarios: Vec<Scenario>) -> Vec<Measurement> {
         let runs = schedule(&scenarios, self.n_runs);
         let (start, n_total) = (Instant::now(), runs.len());
-        println!("{n_total} runs, {} at once", self.at_once);
+        println!("runs: {n_total}, at once: {}", self.at_once);
         let queue = Mutex::new((runs.into_iter(), start));
         let next = || {
             let (runs, earliest) = &mut *queue.lock().expect("a worker panicked");
@@ -111,7 +116,7 @@ impl Runner {
             scratch: scratch.path().to_owned(),
             log_dir: kept.unwrap_or_else(|| scratch.path().to_owned()),
         };
-        let mut command = namespaces::command(&format!("{}{NO_RESOLVER}", lab::SET_UP));
+        let mut command = namespaces::command(SET_UP);
         command.arg(scratch.path()).arg(&self.xtask).args(["bench", "faults-trial"]);
         command.arg(serde_json::to_string(&trial)?).stdout(Stdio::piped());
         let mut child = namespaces::start(&mut command)?;

@@ -164,7 +164,8 @@ pub(super) fn print_validity(measurements: &[&Measurement], report: &mut Report)
             };
             if let n @ 1.. = measurement.outcomes(system).iter().filter(overlaps).count() {
                 let scenario = &measurement.scenario;
-                report.line(&format!("{scenario}: {system} began a fault unrecovered in {n} runs"));
+                let what = "had not recovered before the next fault";
+                report.line(&format!("{scenario}: runs in which {system} {what}: {n}"));
             }
         }
     }
