@@ -94,6 +94,8 @@ impl Faults {
         };
         ensure_settings_accepted(&runner.programs, &scenarios)?;
         let versions = versions(&runner.programs, serf.as_deref())?;
+        // Determined now, because writing the first result makes the work tree dirty.
+        let setting = write.then(|| record::setting(project)).transpose()?;
         let measurements = runner.run(scenarios);
 
         let mut reports = Vec::new();
@@ -110,8 +112,8 @@ impl Faults {
             table::print_validity(&selected, &mut report);
             reports.push(report);
         }
-        if write {
-            reports.iter().try_for_each(|report| report.write_into(project))?;
+        if let Some(setting) = setting {
+            reports.iter().try_for_each(|report| report.write_with_setting(project, &setting))?;
         }
         let n_missed: usize = reports.iter().map(Report::n_missed).sum();
         ensure!(n_missed == 0, "{n_missed} figures miss their targets");

@@ -78,9 +78,13 @@ impl Report {
 
     /// Puts the lines where the document has those of an earlier run.
     pub(super) fn write_into(&self, project: &Project) -> Result<()> {
+        self.write_with_setting(project, &setting(project)?)
+    }
+
+    /// Writes the lines under a [`setting`] that was determined earlier.
+    pub(super) fn write_with_setting(&self, project: &Project, setting: &str) -> Result<()> {
         let path = project.root.join(DOCUMENT);
-        let block =
-            format!("{}, release profile\n$ {}\n{}", setting(project)?, self.command, self.lines);
+        let block = format!("{setting}, release profile\n$ {}\n{}", self.command, self.lines);
         let document = replaced(&fs::read_to_string(&path)?, self.name, &block)?;
         Ok(fs::write(path, document)?)
     }
@@ -111,7 +115,7 @@ fn replaced(document: &str, name: &str, block: &str) -> Result<String> {
 }
 
 /// The machine, the versions and the commit.
-fn setting(project: &Project) -> Result<String> {
+pub(super) fn setting(project: &Project) -> Result<String> {
     let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     let model = model.map_or("an unknown processor", |(_, model)| model);
