@@ -13,9 +13,9 @@ const TOP: f64 = 50.0;
 const BOTTOM: f64 = 370.0;
 /// Space between the vertical axis and zero false events.
 const INSET: f64 = 20.0;
-const LINE_HEIGHT: f64 = 16.0;
+const LINE_HEIGHT: f64 = 14.0;
 /// An estimate of a character's width, for keeping labels apart.
-const CHAR_WIDTH: f64 = 7.0;
+const CHAR_WIDTH: f64 = 7.5;
 const GREY: &str = "#747d87";
 const TITLE: &str = "Crash detection time against false events";
 
@@ -43,8 +43,9 @@ pub(super) fn render(points: &[Point]) -> String {
     svg.extend(captions());
     svg.extend(axes.grid());
     svg.extend([System::Id, System::Serf].map(|system| curve(&axes, points, system)));
-    let mut labels = Vec::new();
-    svg.extend(points.iter().flat_map(|point| marker(&axes, point, &mut labels)));
+    let positions = points.iter().map(|point| (axes.x(point.n_false), axes.y(point.detection)));
+    let mut taken = positions.map(|(x, y)| [x - 6.0, x + 6.0, y + 5.0]).collect();
+    svg.extend(points.iter().flat_map(|point| marker(&axes, point, &mut taken)));
     svg.join("\n") + "\n</svg>\n"
 }
 
@@ -125,28 +126,34 @@ fn curve(axes: &Axes, points: &[Point], system: System) -> String {
     )
 }
 
-/// Returns a point's marker and label. `labels` has the left, right and baseline of earlier labels.
-fn marker(axes: &Axes, point: &Point, labels: &mut Vec<[f64; 3]>) -> [String; 2] {
+/// The left edge, right edge and baseline of a label or marker.
+type TextBox = [f64; 3];
+
+/// Returns a point's marker, and its label outside the boxes in `taken`.
+fn marker(axes: &Axes, point: &Point, taken: &mut Vec<TextBox>) -> [String; 2] {
     let (x, y) = (axes.x(point.n_false), axes.y(point.detection));
     let fill = format!(r#"fill="{}""#, colour(point.system));
     let shape = match point.system {
         System::Id => format!(r#"<circle cx="{x:.1}" cy="{y:.1}" r="5.5" {fill}/>"#),
         System::Serf => format!(r#"<path d="M{x:.1} {y:.1}m-5-5h10v10h-10z" {fill}/>"#),
     };
-    let width = point.label.len() as f64 * CHAR_WIDTH;
-    let left = if x + 10.0 + width < WIDTH { x + 10.0 } else { x - 14.0 - width };
-    let overlaps = |baseline: f64| {
-        labels.iter().any(|[other_left, other_right, other_baseline]| {
-            (left < *other_right && *other_left < left + width)
-                && (baseline - other_baseline).abs() < LINE_HEIGHT
-        })
-    };
-    let mut baseline = y - 7.0;
-    while overlaps(baseline) {
-        baseline += LINE_HEIGHT / 4.0;
-    }
-    labels.push([left, left + width, baseline]);
+    let [left, _, baseline] = place(x, y, point.label.len() as f64 * CHAR_WIDTH, taken);
     [shape, text(left, baseline, &format!(r#"{fill} font-weight="bold""#), &point.label)]
+}
+
+/// Takes the nearest free box beside a point, or the first choice if none is free.
+fn place(x: f64, y: f64, width: f64, taken: &mut Vec<TextBox>) -> TextBox {
+    let sides = |dy: f64| [x + 10.0, x - 10.0 - width].map(|left| [left, left + width, y + dy]);
+    let choices = [-7.0, 5.0, 17.0, -19.0, 29.0, -31.0].map(sides);
+    let is_free = |&[left, right, baseline]: &TextBox| {
+        let overlaps = |other: &TextBox| {
+            left < other[1] && other[0] < right && (baseline - other[2]).abs() < LINE_HEIGHT
+        };
+        LEFT < left && right < WIDTH && !taken.iter().any(overlaps)
+    };
+    let chosen = choices.into_iter().flatten().find(is_free).unwrap_or(choices[0][0]);
+    taken.push(chosen);
+    chosen
 }
 
 fn text(x: f64, y: f64, attributes: &str, content: &str) -> String {
@@ -180,10 +187,11 @@ mod tests {
     }
 
     #[test]
-    fn labels_of_equal_points_do_not_overlap() {
-        let points = [point(5.0, 0.0), point(5.0, 0.0)];
-        let (axes, mut labels) = (Axes::fit(&points), Vec::new());
-        points.iter().for_each(|point| _ = marker(&axes, point, &mut labels));
-        assert!(labels[1][2] - labels[0][2] >= LINE_HEIGHT, "{labels:?}");
+    fn label_moves_to_a_free_side() {
+        let mut taken = Vec::new();
+        assert_eq!(place(300.0, 100.0, 50.0, &mut taken), [310.0, 360.0, 93.0]);
+        assert_eq!(place(300.0, 100.0, 50.0, &mut taken), [240.0, 290.0, 93.0]);
+        assert_eq!(place(300.0, 100.0, 50.0, &mut taken), [310.0, 360.0, 117.0]);
+        assert!(place(RIGHT, 100.0, 50.0, &mut taken)[1] < RIGHT);
     }
 }
