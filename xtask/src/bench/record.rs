@@ -22,7 +22,12 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn begin(name: &'static str) -> Self {
-        let command = format!("cargo xtask bench {name}");
+        Self::with_arguments(name, name)
+    }
+
+    /// Begins the report between the marks of `name`, for a command with other arguments.
+    pub(super) fn with_arguments(name: &'static str, arguments: &str) -> Self {
+        let command = format!("cargo xtask bench {arguments}");
         println!("==> {command}");
         Self { name, command, lines: String::new(), n_missed: 0 }
     }
@@ -55,6 +60,11 @@ impl Report {
         self.line(&line);
     }
 
+    /// Records a measurement that failed, and counts it as missed.
+    pub(super) fn failure(&mut self, what: &str) {
+        self.repeat(&format!("{what}{MISSED}"));
+    }
+
     /// Says a line that another report has judged.
     pub(super) fn repeat(&mut self, line: &str) {
         self.n_missed += usize::from(line.ends_with(MISSED));
@@ -68,12 +78,21 @@ impl Report {
 
     /// Puts the lines where the document has those of an earlier run.
     pub(super) fn write_into(&self, project: &Project) -> Result<()> {
+        self.write_with_setting(project, &setting(project)?)
+    }
+
+    /// Writes the lines under a [`setting`] that was determined earlier.
+    pub(super) fn write_with_setting(&self, project: &Project, setting: &str) -> Result<()> {
         let path = project.root.join(DOCUMENT);
-        let block =
-            format!("{}, release profile\n$ {}\n{}", setting(project)?, self.command, self.lines);
+        let block = format!("{setting}, release profile\n$ {}\n{}", self.command, self.lines);
         let document = replaced(&fs::read_to_string(&path)?, self.name, &block)?;
         Ok(fs::write(path, document)?)
     }
+}
+
+/// Fails if the document has no marks for the report `name`.
+pub(super) fn ensure_marks(project: &Project, name: &str) -> Result<()> {
+    replaced(&fs::read_to_string(project.root.join(DOCUMENT))?, name, "").map(drop)
 }
 
 /// How a line ends whose figure misses what is asked of it.
@@ -96,7 +115,7 @@ fn replaced(document: &str, name: &str, block: &str) -> Result<String> {
 }
 
 /// The machine, the versions and the commit.
-fn setting(project: &Project) -> Result<String> {
+pub(super) fn setting(project: &Project) -> Result<String> {
     let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     let model = model.map_or("an unknown processor", |(_, model)| model);
