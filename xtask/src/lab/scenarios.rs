@@ -101,6 +101,7 @@ const SINGLE: &[Scenario] = &[
     s(All,      "two-of-three-killed",          3,  within(12),    &presence::others_killed,           "3 programs, 2 are killed at once: the third is told of both"),
     s(All,      "one-of-two-stopped",           2,  within(1),     &presence::other_stopped,           "one of 2 programs is stopped for 30 s: lost, and back after it continues"),
     s(All,      "cable-pulled",                 6,  within(2),     &presence::cable_pulled,            "6 programs, the cable of one is pulled for a minute: all know all again"),
+    s(All,      "switch-restarts",              6,  NONE,          &presence::switch_restarts,         "6 programs lose their links for 8 s: reports of lost peers"),
     s(All,      "quick-restarts",               3,  NONE,          &presence::quick_restarts,          "a program that others found by mDNS is killed and started again 5 times, after 0.2 to 2 s: times that it is lost"),
     s(Rotating, "quick-restarts-two",           2,  NONE,          &presence::quick_restarts,          "the same with 2 programs"),
     s(All,      "quick-restarts-nodes",         3,  NONE,          &presence::quick_restarts_of_nodes, "the same with a node"),

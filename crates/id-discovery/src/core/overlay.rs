@@ -138,6 +138,9 @@ pub(crate) enum Output {
     /// Report the counters of all neighbours by [`Input::Links`], with this time. The report must
     /// not overtake their messages.
     PollLinks(Duration),
+    /// Push the next broadcast to all neighbours. The only eager one may be dead or slow, and a
+    /// lazy one would request it a round trip later.
+    GraftAll,
     /// Send these neighbours a frame that they must acknowledge.
     Ping(Vec<PublicKey>),
     /// Log that a neighbour has fallen silent or recovered.
@@ -269,6 +272,9 @@ impl Core {
 
     /// Turns the membership's effects into outputs.
     fn perform_effects(&mut self, now: Duration) {
+        if self.membership.take_urgency() {
+            self.outputs.push(Output::GraftAll);
+        }
         for effect in self.membership.take_effects() {
             match effect {
                 // A lost peer answered, or any peer during isolation.

@@ -52,9 +52,8 @@ const NOTICE_DELAY: Duration = Duration::from_millis(50);
 /// How long after a ban the offender is expected back under another key. Origin: the length of the
 /// first ban.
 const BAN_ALERT: Duration = Duration::from_secs(60);
-/// The first bytes of `GossipMessage`'s variants.
+/// The first byte of `GossipMessage::Announce`.
 const ANNOUNCE: u8 = 0;
-const LEAVE: u8 = 1;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Config {
@@ -85,6 +84,8 @@ impl Config {
 pub(crate) enum Input {
     Frame(PublicKey, InboundFrame),
     Broadcast(Vec<u8>),
+    /// Makes all neighbours eager peers of Plumtree, until duplicates prune them again.
+    GraftAll,
     Join(Vec<PublicKey>),
     RequestNeighbour(PublicKey, Priority),
     /// The link to a peer has ended, or couldn't be opened.
@@ -177,6 +178,10 @@ impl Mesh {
         match input {
             Input::Frame(peer, frame) => self.on_frame(peer, frame),
             Input::Broadcast(content) => self.broadcast(content),
+            Input::GraftAll => {
+                let all: Vec<_> = self.neighbours.iter().collect();
+                all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
+            }
             Input::Join(peers) => self.command(Command::Join(peers)),
             Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
             // The state machine only sends requests to peers of its own choice, so this bypasses
@@ -210,11 +215,6 @@ impl Mesh {
     }
 
     fn broadcast(&mut self, content: Vec<u8>) {
-        // The only eager neighbour may be dead, and a lazy one would request the leave too late.
-        if self.config.has_statements && content.first() == Some(&LEAVE) {
-            let all: Vec<_> = self.neighbours.iter().collect();
-            all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
-        }
         self.start_trial(&content, None);
         self.command(Command::Broadcast(content.into(), Scope::Swarm));
     }

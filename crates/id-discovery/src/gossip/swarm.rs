@@ -61,6 +61,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum TopicCommand {
     Broadcast(Vec<u8>),
+    GraftAll,
     Join(Vec<PublicKey>),
     RequestNeighbour(PublicKey, Priority),
     Disconnect(PublicKey),
@@ -239,6 +240,7 @@ impl Swarm {
                 self.on_broadcast(&message);
                 self.step(Input::Broadcast(message));
             }
+            TopicCommand::GraftAll => self.step(Input::GraftAll),
             TopicCommand::Join(peers) => self.join(peers),
             TopicCommand::RequestNeighbour(peer, priority) => {
                 self.request_neighbour(peer, priority)

@@ -344,6 +344,7 @@ impl Node {
                 }
                 // It has no failure detector either.
                 Output::RequestNeighbour(..) | Output::PollLinks(_) if is_first => {}
+                Output::GraftAll => self.gossip(mesh::Input::GraftAll, world),
                 Output::PollLinks(at) => poll = Some(at),
                 Output::Ping(peers) => {
                     peers.into_iter().for_each(|peer| self.send(peer, wire::PING.to_vec(), world));

@@ -389,14 +389,15 @@ fn any_number_by_hand() {
     let (wrong, degrees) = (network.n_wrong(), network.degrees());
     report(&format!("{n} nodes: agreed {took:?}, {wrong} wrong, neighbours {degrees:?}"));
     network.why_missing().iter().for_each(|why| report(why));
-    // First while the network settles, then in the steady state.
-    for minutes in [7, 10] {
+    // The windows of `cargo xtask testnet --settle 120 --rest 60`, then the steady state.
+    for minutes in [2, 1, 10] {
         let rest = network.measure(minutes * MINUTE);
         report(&format!("{rest:?}, {} wrong, after {:?}", network.n_wrong(), started.elapsed()));
     }
     let mut crash = |id| {
         network.kill(id);
         let took = network.time_to_converge(MINUTE);
+        network.start(Release::Current, 0, &[0]);
         network.run_for(secs(3));
         took.unwrap_or(MINUTE)
     };

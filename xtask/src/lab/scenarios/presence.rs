@@ -78,6 +78,24 @@ pub(super) fn cable_pulled(world: &mut World) -> Result<Finding> {
     Ok(finding(world, back, plugged_at)?.noting(noticed))
 }
 
+/// Every host loses its link for 8 s, as when a switch restarts.
+pub(super) fn switch_restarts(world: &mut World) -> Result<Finding> {
+    const OUTAGE: Duration = Duration::from_secs(8);
+    /// Longer than an isolated node waits before it reports its peers.
+    const OBSERVED: Duration = Duration::from_secs(20);
+    start_members(world, Meeting::ByAddress)?;
+    let hosts = 1..=world.n_hosts();
+    for (is_up, time) in [(false, OUTAGE), (true, OBSERVED)] {
+        hosts.clone().try_for_each(|host| world.network().set_cable(host, is_up))?;
+        thread::sleep(time);
+    }
+    let mut n_lost = 0;
+    for host in hosts {
+        n_lost += world.told(&format!("m{host}"))?.iter().filter(|it| it.what == "lost").count();
+    }
+    Ok(Finding::count(n_lost))
+}
+
 /// How long a program runs before it is killed again. Origin: what others accept of its announcements, of which each start
 /// takes two.
 const RUNS_FOR: Duration = Duration::from_secs(11);

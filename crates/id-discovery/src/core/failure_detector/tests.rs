@@ -110,8 +110,9 @@ fn loss_extends_its_link_and_only_most_links_the_node() {
     assert_eq!(script.detector.health().slowdown(), 1.0);
     let at = script.run(50, &[Alive, Dead, Dead]);
     assert!(is_within(at[1], 2.0..=3.2) && is_within(at[2], 4.0..=12.0), "{at:?}");
-    script.run(50, &[Alive, Lossy, Lossy]);
-    assert!(script.detector.health().slowdown() > 4.0);
+    script.run(100, &[Alive, Lossy, Lossy]);
+    let health = script.detector.health();
+    assert!(health.slowdown() > 3.0 && health.optional_dial_at() > script.now, "{health:?}");
 }
 
 #[test]

@@ -32,9 +32,9 @@ impl FailureTimeout {
         self.0
     }
 
-    /// Returns the timeout that applies between this node and the author of `announcement`.
-    pub(crate) fn with(self, announcement: &SignedAnnouncement) -> Self {
-        self.max(Self(announcement.failure_timeout()))
+    /// Returns the timeout that the author of `announcement` asks for.
+    pub(crate) fn of(announcement: &SignedAnnouncement) -> Self {
+        Self(announcement.failure_timeout())
     }
 
     /// Returns the unit of all short timers, and the mean gap between two pings on an idle link:

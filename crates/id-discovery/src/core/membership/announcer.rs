@@ -156,12 +156,15 @@ impl Announcer {
     /// gossip is signed anyway, so that queries see it.
     pub(super) fn poll(&mut self, table: &Table, audience: Audience, now: Now, out: &mut Outbox) {
         if self.schedule.is_due(now) {
+            // A node that has received a suspicion is not deaf.
+            let is_refutation = self.schedule.is_refuting();
+            self.has_withheld = audience == Audience::Silent && !is_refutation;
             self.renew(table, now, out);
             let seed = jitter::bits(&self.own.node_id) ^ self.own.seq;
-            let was_sent = audience == Audience::Responsive;
+            let was_sent = audience != Audience::Nobody && !self.has_withheld;
             self.schedule.announced(self.interval(table), seed, was_sent, now);
-            self.has_withheld = audience == Audience::Silent;
             if !self.has_withheld {
+                out.is_urgent |= is_refutation;
                 out.stats.announced += 1;
                 out.effects.push(Effect::Broadcast(GossipMessage::announce(&self.own)));
             }
@@ -221,6 +224,7 @@ impl Announcer {
             network_tag: self.signer.network_tag,
         };
         let signed = SignedLeave::sign(leave, &self.signer.key).expect("always in bounds");
+        out.is_urgent = true;
         out.effects.push(Effect::Broadcast(GossipMessage::leave(&signed)));
     }
 

@@ -22,6 +22,11 @@ impl Membership {
         std::mem::take(&mut self.out.dead_links)
     }
 
+    /// Returns whether the pending effects include a leave or a refutation, and resets that.
+    pub(crate) fn take_urgency(&mut self) -> bool {
+        std::mem::take(&mut self.out.is_urgent)
+    }
+
     /// Takes the peers that answered from another network. The secret may have been rotated.
     pub(crate) fn take_found_elsewhere(&mut self) -> Vec<EndpointAddr> {
         std::mem::take(&mut self.out.found_elsewhere)

@@ -24,6 +24,8 @@ pub enum News {
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pub(super) effects: Vec<Effect>,
+    /// Whether a broadcast among the effects must not wait for a lazy link.
+    pub(super) is_urgent: bool,
     /// The peer events that the last input caused.
     pub(super) events: Vec<PeerEvent>,
     /// Neighbours whose connections lead to a former address.

@@ -192,11 +192,11 @@ impl Presence {
                     matches!(dial.end.result(), Err(FailKind::Refused | FailKind::NotMember));
                 is_refusal && now.mono.saturating_sub(dial.at) < silent_for
             });
-            let timeout = || detector.timeout().with(&entry.announcement);
-            let is_due = || timeout() == detector.timeout() || now.mono >= since + grace(timeout());
+            let is_due =
+                entry.timeout <= detector.timeout() || now.mono >= since + grace(entry.timeout);
             if (silent_for >= may_be_silent_for || has_refused)
                 && !self.is_out_of_reach(&peer)
-                && is_due()
+                && is_due
             {
                 let since = Moment::before(now.mono, may_be_silent_for);
                 self.out_of_reach.insert(peer, since);

@@ -98,6 +98,11 @@ impl AnnounceSchedule {
         self.refutation_at = Some(self.refutation_at.map_or(at, |wanted| wanted.min(at)));
     }
 
+    /// Returns whether the next announcement is a refutation.
+    pub(super) fn is_refuting(&self) -> bool {
+        self.refutation_at.is_some()
+    }
+
     /// Announces again when the peers' rate limit for this key has recovered from a duplicate.
     pub(super) fn confirm_later(&mut self, now: Now) {
         self.confirmation_at = Some(now.mono + CHARGE * AUTHOR_BURST);

@@ -16,7 +16,7 @@ use crate::core::{
 /// How many independent accusers make a failure certain. Origin: three of five neighbours do not
 /// lose their connections to a live peer by chance.
 const CERTAIN: usize = 3;
-/// The extra time to refute for each tenfold growth beyond 32 nodes, in steps. Origin: a few more
+/// The extra time to refute for each tenfold growth beyond 100 nodes, in steps. Origin: a few more
 /// hops.
 const STEPS_PER_DECADE: f64 = 0.5;
 /// The extra time to refute two accusers, in steps. Origin: a third may need that long to notice.
@@ -236,7 +236,7 @@ impl Suspect {
     /// Returns the next decision and its time.
     fn next(&self, n_peers: usize, health: &LocalHealth) -> (Duration, Decision) {
         let steps = |n: f64| self.timeout.step().mul_f64(n * health.slowdown());
-        let n_decades = ((n_peers + 1) as f64 / 32.0).log10().max(0.0);
+        let n_decades = ((n_peers + 1) as f64 / 100.0).log10().max(0.0);
         let refuted_by = self.since
             + self.timeout.refutation().mul_f64(health.slowdown())
             + steps(STEPS_PER_DECADE * n_decades);

@@ -16,7 +16,7 @@ use super::{
     budgets::{self, Space},
     event::Moment,
 };
-use crate::core::Bucket;
+use crate::core::{Bucket, failure_detector::FailureTimeout};
 
 /// How many unverified peers count toward the network's size, besides [`TRUST_FACTOR`] per verified
 /// peer. Origin: this many give an announcement interval of half an hour; neighbours detect
@@ -86,6 +86,8 @@ pub struct Entry {
     pub(super) last_dial: Option<Dialled>,
     /// The rate limit on the peer's announcements.
     pub(super) author: Bucket,
+    /// The announced failure timeout, which each poll of a link needs.
+    pub(super) timeout: FailureTimeout,
 }
 
 impl Entry {
@@ -97,6 +99,7 @@ impl Entry {
         heard: Moment,
     ) -> Self {
         Self {
+            timeout: FailureTimeout::of(&announcement),
             announcement,
             source,
             introducer,
@@ -120,6 +123,7 @@ impl Entry {
     pub(super) fn after(self, old: &Self) -> Self {
         Self {
             announcement: self.announcement,
+            timeout: self.timeout,
             heard: self.heard.max(old.heard),
             relayed: self.relayed.max(old.relayed),
             // Listed singly, because `..old.clone()` would copy the old announcement.

@@ -114,3 +114,15 @@ fn bare_id_is_dialled_at_local_relays() {
         (2..20).flat_map(|second| core.handle(Event::Tick, at(second * SECOND))).collect();
     assert!(asked_at(&later, peer).contains(&relay("b")));
 }
+
+#[test]
+fn leave_follows_a_graft_of_all_neighbours() {
+    let mut core = core();
+    neighbour(&mut core, false, SECOND);
+    let outputs = core.handle(Event::Leaving, at(SECOND));
+    let position = |is_meant: fn(&Output) -> bool| outputs.iter().position(is_meant).unwrap();
+    assert!(
+        position(|it| matches!(it, Output::GraftAll))
+            < position(|it| matches!(it, Output::Effect(Effect::Broadcast(_))))
+    );
+}

@@ -118,12 +118,13 @@ fn one_sided_neighbour_is_corrected() {
 }
 
 #[test]
-fn leave_is_pushed_to_lazy_neighbours_too() {
+fn graft_all_pushes_to_lazy_neighbours_too() {
     const PRUNE: &[u8] = &[1, 1];
     let mut hub = hub(3);
     hub.frame(peer(1), PRUNE);
     assert_eq!(receivers(&hub.input(Input::Broadcast(CONTENT.into())), is_content).len(), 2);
-    assert_eq!(receivers(&hub.input(Input::Broadcast(vec![LEAVE])), is_content).len(), 3);
+    hub.input(Input::GraftAll);
+    assert_eq!(receivers(&hub.input(Input::Broadcast(vec![1])), is_content).len(), 3);
 }
 
 #[test]

@@ -25,6 +25,7 @@ impl Actor {
                 TopicCommand::RequestNeighbour(peer, priority)
             }
             Output::Disconnect(peer) => TopicCommand::Disconnect(peer),
+            Output::GraftAll => TopicCommand::GraftAll,
             Output::PollLinks(at) => TopicCommand::Poll(at),
             Output::Ping(peers) => TopicCommand::Ping(peers),
             Output::Effect(_)

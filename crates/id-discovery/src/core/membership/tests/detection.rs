@@ -91,6 +91,51 @@ fn withheld_suspicions_are_sent_after_isolation_and_hold() {
 }
 
 #[test]
+fn node_with_only_silent_neighbours_announces_only_to_refute() {
+    let (mut world, mut peers) = network(2);
+    let (me, neighbour) = (world.node.me, world.neighbour());
+    world.silence(neighbour, true);
+    assert_eq!(announced(&effects_of(world.run_for(secs(40)))), []);
+    world.silence(neighbour, false);
+    assert_eq!(announced(&world.tick()).len(), 1, "the withheld one");
+    world.run_for(secs(1));
+    world.silence(neighbour, true);
+    assert_eq!(announced(&world.gossip(&peers[0].suspect_id(&world, me, u64::MAX))).len(), 1);
+}
+
+#[test]
+fn late_refutation_extends_the_next_suspicion() {
+    let (mut world, mut peers) = network(9);
+    let mut slow = peers.pop().unwrap();
+    let mut is_removed_after = |world: &mut World, slow: &Peer, time| {
+        peers[..3].iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(world, slow))));
+        world.run_for(time);
+        !world.has(slow)
+    };
+    assert!(is_removed_after(&mut world, &slow, secs(4)));
+    world.meet(&mut slow);
+    assert!(!is_removed_after(&mut world, &slow, secs(7)));
+    world.meet(&mut slow);
+    world.run_for(secs(60));
+    assert!(is_removed_after(&mut world, &slow, SOON), "the delay is forgotten");
+}
+
+#[test]
+fn stalled_node_neither_suspects_nor_removes_at_once() {
+    let (mut world, mut peers) = network(9);
+    let (suspect, silent) = (peers.pop().unwrap(), peers[0].id());
+    world.handle(Event::NeighbourUp(silent));
+    peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &suspect))));
+    world.advance(secs(3));
+    world.node.on_stall(secs(3), world.now);
+    assert_eq!(suspected(&world.silence(silent, true)), []);
+    world.run_for(secs(5));
+    assert!(world.has(&suspect));
+    world.run_for(secs(1));
+    assert!(!world.has(&suspect));
+}
+
+#[test]
 fn more_accusers_shorten_the_suspicion_timeout() {
     for (n, within) in [(3, SOON), (2, SOON * 2), (1, Duration::MAX)] {
         let (mut world, mut peers) = network(9);

@@ -7,7 +7,7 @@ use id_proto::{
     iroh_base::{RelayUrl, TransportAddr},
 };
 
-use super::fixture::{Peer, World, announced, config, facts, millis, secret, secs};
+use super::fixture::{Peer, World, announced, config, effects_of, facts, millis, secret, secs};
 use crate::core::membership::{Effect, Event, Membership, OwnFacts, Refusal};
 
 /// Returns the announcements with their times.
@@ -170,6 +170,21 @@ fn queries_see_a_change_before_gossip_does() {
 }
 
 /// Peers measure the gap on arrival, and a refused announcement is repeated only an interval later.
+#[test]
+fn private_tag_changes_are_limited_and_repeated_for_earlier_releases() {
+    let mut world = World::settled();
+    world.node.begin_with_known(Vec::new(), true, world.now);
+    world.run_for(secs(12));
+    let mut sent = Vec::new();
+    for value in 0..100 {
+        world.node.set_tags(id_proto::Tags::new([("n", value.to_string())]).unwrap(), world.now);
+        sent.extend(announced(&effects_of(world.run_for(millis(100)))));
+    }
+    assert_eq!(sent.len(), 8 + 19, "a burst, and two a second");
+    assert_eq!(announced(&effects_of(world.run_for(secs(1)))).len(), 1, "the last value");
+    assert_eq!(announced(&effects_of(world.run_for(secs(20)))).len(), 1, "and its repetition");
+}
+
 #[test]
 fn jitter_does_not_trip_author_rate_limit() {
     let (mut author, mut other) = (World::settled(), other());
