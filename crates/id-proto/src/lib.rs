@@ -82,7 +82,10 @@ pub use signed::{Signed, Statement, Unverified};
 pub use state::PeerState;
 #[cfg(feature = "service")]
 pub use states::StatedPeer;
-pub use suspicion::{SignedSuspicion, Suspicion, UnverifiedSuspicion};
+pub use suspicion::{
+    Retraction, SignedRetraction, SignedSuspicion, Suspicion, UnverifiedRetraction,
+    UnverifiedSuspicion,
+};
 pub use tags::{TagError, TagFilter, Tags};
 
 /// Runs the README's example as a doctest.

@@ -8,7 +8,7 @@ use crate::{
     },
     error::DecodeError,
     limits::MAX_GOSSIP_LEN,
-    suspicion::{SignedSuspicion, UnverifiedSuspicion},
+    suspicion::{SignedRetraction, SignedSuspicion, UnverifiedRetraction, UnverifiedSuspicion},
     wire,
 };
 
@@ -22,6 +22,8 @@ pub enum GossipMessage {
     Leave(UnverifiedLeave),
     /// The author suspects that a peer has failed.
     Suspect(UnverifiedSuspicion),
+    /// The author withdraws its suspicion of a peer.
+    Retract(UnverifiedRetraction),
 }
 
 impl GossipMessage {
@@ -32,7 +34,7 @@ impl GossipMessage {
     /// accepted, any peer could rebroadcast a statement once for each encoding of the variant
     /// number and the length. Padding is rejected before the statement is decoded.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let message: wire::Gossip<'_> = wire::decode(bytes, MAX_GOSSIP_LEN, 3)?;
+        let message: wire::Gossip<'_> = wire::decode(bytes, MAX_GOSSIP_LEN, 4)?;
         let signed = message.signed();
         if bytes.len() > wire::VARIANT_LEN + wire::varint_len(signed.len()) + signed.len() {
             return Err(DecodeError::Padded);
@@ -43,6 +45,7 @@ impl GossipMessage {
             }
             wire::Gossip::Leave(signed) => Self::Leave(UnverifiedLeave::decode(signed)?),
             wire::Gossip::Suspect(signed) => Self::Suspect(UnverifiedSuspicion::decode(signed)?),
+            wire::Gossip::Retract(signed) => Self::Retract(UnverifiedRetraction::decode(signed)?),
         })
     }
 
@@ -62,6 +65,11 @@ impl GossipMessage {
     /// Encodes a `Leave` message.
     pub fn leave(signed: &SignedLeave) -> Vec<u8> {
         wire::encode(&wire::Gossip::Leave(Bytes::new(signed.bytes())))
+    }
+
+    /// Encodes a `Retract` message.
+    pub fn retract(signed: &SignedRetraction) -> Vec<u8> {
+        wire::encode(&wire::Gossip::Retract(Bytes::new(signed.bytes())))
     }
 
     /// Encodes a `Suspect` message.

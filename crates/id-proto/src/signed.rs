@@ -14,7 +14,7 @@ use crate::{
     network::NetworkTag,
 };
 
-/// A message that a node signs: an announcement, a leave or a suspicion.
+/// A message that a node signs: an announcement, a leave, a suspicion or a retraction.
 pub trait Statement: sealed::DecodeWithKey + Sized {
     /// The domain separator, prepended to the body before signing.
     const DOMAIN: &'static [u8];

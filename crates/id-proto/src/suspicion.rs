@@ -1,4 +1,4 @@
-//! Suspicions, for SWIM-style failure detection.
+//! Suspicions and their retractions, for SWIM-style failure detection.
 
 use std::time::Duration;
 
@@ -86,5 +86,49 @@ impl DecodeWithKey for Suspicion {
             suspect_seq: v1.suspect_seq,
         };
         Ok((suspicion, key))
+    }
+}
+
+/// A retraction with its author's signature.
+pub type SignedRetraction = Signed<Retraction>;
+/// A retraction whose signature is not yet checked.
+pub type UnverifiedRetraction = Unverified<Retraction>;
+
+/// A report that a suspect responds again. It withdraws the author's earlier suspicions of that
+/// peer, and has the same fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Retraction(pub Suspicion);
+
+impl Statement for Retraction {
+    const DOMAIN: &'static [u8] = b"id-retraction-v1:";
+
+    fn author(&self) -> PublicKey {
+        self.0.author()
+    }
+
+    fn seq(&self) -> u64 {
+        self.0.seq
+    }
+
+    fn network_tag(&self) -> NetworkTag {
+        self.0.network_tag
+    }
+
+    fn timestamp_secs(&self) -> u64 {
+        self.0.timestamp_secs
+    }
+
+    fn lifetime(&self) -> Duration {
+        self.0.lifetime()
+    }
+
+    fn encode_body(&self) -> Result<Vec<u8>, SignError> {
+        self.0.encode_body()
+    }
+}
+
+impl DecodeWithKey for Retraction {
+    fn decode_with_key(body: &[u8]) -> Result<(Self, VerifyingKey), DecodeError> {
+        Suspicion::decode_with_key(body).map(|(fields, key)| (Self(fields), key))
     }
 }

@@ -53,7 +53,7 @@ pub struct WireEnum {
 
 /// Every wire enum of this release. docs/protocol.md shows the same list; a test compares them.
 pub const REGISTRY: &[WireEnum] = &[
-    WireEnum { name: "GossipMessage", variants: &["Announce", "Leave", "Suspect"] },
+    WireEnum { name: "GossipMessage", variants: &["Announce", "Leave", "Suspect", "Retract"] },
     WireEnum { name: "AnnouncementBody", variants: &["V1"] },
     WireEnum { name: "LeaveBody", variants: &["V1"] },
     WireEnum { name: "SuspicionBody", variants: &["V1"] },

@@ -75,12 +75,16 @@ pub(crate) enum Gossip<'a> {
     Announce(#[serde(borrow)] &'a Bytes),
     Leave(#[serde(borrow)] &'a Bytes),
     Suspect(#[serde(borrow)] &'a Bytes),
+    Retract(#[serde(borrow)] &'a Bytes),
 }
 
 impl<'a> Gossip<'a> {
     /// Returns the signed statement.
     pub(crate) fn signed(&self) -> &'a Bytes {
-        let (Self::Announce(signed) | Self::Leave(signed) | Self::Suspect(signed)) = self;
+        let (Self::Announce(signed)
+        | Self::Leave(signed)
+        | Self::Suspect(signed)
+        | Self::Retract(signed)) = self;
         signed
     }
 }

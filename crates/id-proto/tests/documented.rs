@@ -93,8 +93,9 @@ fn spec_names_fixed_strings() {
     let doc = read("protocol.md");
     let kind = <Ticket as iroh_tickets::Ticket>::KIND;
     let alpn = std::str::from_utf8(META_ALPN).unwrap();
-    let domains = [PeerAnnouncement::DOMAIN, Leave::DOMAIN, Suspicion::DOMAIN]
-        .map(|d| std::str::from_utf8(d).unwrap());
+    let domains =
+        [PeerAnnouncement::DOMAIN, Leave::DOMAIN, Suspicion::DOMAIN, id_proto::Retraction::DOMAIN]
+            .map(|d| std::str::from_utf8(d).unwrap());
     for fixed in [DEFAULT_TOPIC, DEFAULT_SECRET, kind, alpn].into_iter().chain(domains) {
         assert!(doc.contains(&format!("`{fixed}`")), "{fixed}");
     }

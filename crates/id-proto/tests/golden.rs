@@ -17,10 +17,10 @@ use id_proto::{
     Invitation, Keyring, KeyringRequest, KeyringSecret, LastDial, LastRefusal, LaterRequest, Leave,
     ListPeersRequest, ListRequest, Lost, MetaRequest, MetaResponse, NameChange, NamedBlob, Network,
     NextDial, PeerAnnouncement, PeerEntry, PeerState, PeersPage, PutRequest, RenameRequest,
-    RpcRequest, RpcResponse, SecretChange, SecretState, Signed, SignedAnnouncement, SignedKeyring,
-    SignedLeave, SignedSuspicion, Source, StatedPeer, StatesRequest, StatusReport, StatusRequest,
-    Suspicion, Tags, Ticket, UnverifiedAnnouncement, UnverifiedLeave, UnverifiedSuspicion,
-    WhoamiRequest, WhoamiResponse, Word,
+    Retraction, RpcRequest, RpcResponse, SecretChange, SecretState, Signed, SignedAnnouncement,
+    SignedKeyring, SignedLeave, SignedSuspicion, Source, StatedPeer, StatesRequest, StatusReport,
+    StatusRequest, Suspicion, Tags, Ticket, UnverifiedAnnouncement, UnverifiedLeave,
+    UnverifiedRetraction, UnverifiedSuspicion, WhoamiRequest, WhoamiResponse, Word,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
     version::{META_ALPN, REGISTRY},
 };
@@ -106,6 +106,14 @@ const CASES: &[Case] = &[
         },
     },
     Case {
+        vector: &vectors::RETRACTION,
+        write: || retraction().bytes().to_vec(),
+        check_read: |bytes| {
+            assert_eq!(UnverifiedRetraction::decode(bytes).unwrap().verify(), Ok(retraction()));
+            assert!(UnverifiedSuspicion::decode(bytes).unwrap().verify().is_err());
+        },
+    },
+    Case {
         vector: &vectors::GOSSIP_ANNOUNCE,
         write: || GossipMessage::announce(&announcement()),
         check_read: |bytes| match GossipMessage::decode(bytes).unwrap() {
@@ -126,6 +134,14 @@ const CASES: &[Case] = &[
         write: || GossipMessage::suspect(&suspicion()),
         check_read: |bytes| match GossipMessage::decode(bytes).unwrap() {
             GossipMessage::Suspect(read) => assert_eq!(read.verify().unwrap(), suspicion()),
+            other => panic!("{other:?}"),
+        },
+    },
+    Case {
+        vector: &vectors::GOSSIP_RETRACT,
+        write: || GossipMessage::retract(&retraction()),
+        check_read: |bytes| match GossipMessage::decode(bytes).unwrap() {
+            GossipMessage::Retract(read) => assert_eq!(read.verify().unwrap(), retraction()),
             other => panic!("{other:?}"),
         },
     },
@@ -765,6 +781,11 @@ fn keyring_announcement() -> SignedAnnouncement {
     let version = Some(keyring().version);
     let no_tags = Tags::default();
     SignedAnnouncement::sign_with_keyring(announcement, &no_tags, version, &secret(2)).unwrap()
+}
+
+fn retraction() -> Signed<Retraction> {
+    let fields = Suspicion { seq: suspicion().seq + 1, ..suspicion().statement().clone() };
+    Signed::sign(Retraction(fields), &secret(1)).unwrap()
 }
 
 fn suspicion() -> SignedSuspicion {

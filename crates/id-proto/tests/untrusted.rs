@@ -11,7 +11,7 @@ use id_proto::{
     NameChange, NamedBlob, Network, NextDial, ParseBlobError, PeerAnnouncement, PeerEntry, PeerRef,
     PeersPage, PutRequest, RenameRequest, RpcRequest, RpcResponse, SignError, Signed,
     SignedAnnouncement, SignedKeyring, StatedPeer, Statement, StatusReport, Ticket, Unverified,
-    UnverifiedAnnouncement, UnverifiedLeave, UnverifiedSuspicion, Word,
+    UnverifiedAnnouncement, UnverifiedLeave, UnverifiedRetraction, UnverifiedSuspicion, Word,
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
     limits::{
         INTERVAL_SECS, MAX_ADDR_LEN, MAX_ADDRS, MAX_AGENT_LEN, MAX_BLOB_ENTRY_LEN,
@@ -65,11 +65,23 @@ const DECODERS: &[Decoder] = &[
         accepts: &[&vectors::SUSPICION],
     },
     Decoder {
+        decode: |bytes| UnverifiedRetraction::decode(bytes).map(drop),
+        limit: MAX_SIGNED_LEN,
+        variant_at: 64,
+        wire_enum: "SuspicionBody",
+        accepts: &[&vectors::RETRACTION],
+    },
+    Decoder {
         decode: |bytes| GossipMessage::decode(bytes).map(drop),
         limit: MAX_GOSSIP_LEN,
         variant_at: 0,
         wire_enum: "GossipMessage",
-        accepts: &[&vectors::GOSSIP_ANNOUNCE, &vectors::GOSSIP_LEAVE, &vectors::GOSSIP_SUSPECT],
+        accepts: &[
+            &vectors::GOSSIP_ANNOUNCE,
+            &vectors::GOSSIP_LEAVE,
+            &vectors::GOSSIP_SUSPECT,
+            &vectors::GOSSIP_RETRACT,
+        ],
     },
     Decoder {
         decode: |bytes| RpcRequest::decode(bytes).map(drop),
@@ -567,7 +579,12 @@ fn signature_covers_non_canonical_varints() {
 /// Padding the envelope must not yield a second message for one statement.
 #[test]
 fn gossip_envelope_must_be_canonical() {
-    for vector in [&vectors::GOSSIP_ANNOUNCE, &vectors::GOSSIP_LEAVE, &vectors::GOSSIP_SUSPECT] {
+    for vector in [
+        &vectors::GOSSIP_ANNOUNCE,
+        &vectors::GOSSIP_LEAVE,
+        &vectors::GOSSIP_SUSPECT,
+        &vectors::GOSSIP_RETRACT,
+    ] {
         let message = vector.bytes();
         let n_len = if message[1] < 0x80 { 1 } else { 2 };
         let (variant, len) = (u64::from(message[0]), (message.len() - 1 - n_len) as u64);

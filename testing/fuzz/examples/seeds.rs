@@ -64,7 +64,10 @@ fn statements() -> Vec<Seed> {
         ),
         of(KEYRING, &[&vectors::KEYRING]),
         of(LEAVE, &[&vectors::LEAVE]),
-        of(GOSSIP_MESSAGE, &[&vectors::GOSSIP_ANNOUNCE, &vectors::GOSSIP_LEAVE]),
+        of(
+            GOSSIP_MESSAGE,
+            &[&vectors::GOSSIP_ANNOUNCE, &vectors::GOSSIP_LEAVE, &vectors::GOSSIP_RETRACT],
+        ),
         of(PEER_ENTRY, &[&vectors::ENTRY_OWN, &vectors::ENTRY_GOSSIP, &vectors::ENTRY_TOLD]),
         of(ABOUT, &[&vectors::ABOUT]),
         of(STATUS_REPORT, &[&vectors::STATUS]),

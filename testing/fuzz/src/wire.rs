@@ -63,6 +63,11 @@ pub(crate) fn gossip_message(bytes: &[u8]) -> Outcome {
             };
             assert_eq!(again.bytes(), signed.bytes());
         }
+        GossipMessage::Retract(retraction) => {
+            assert_eq!(claimed_author, Some(*retraction.claimed().author().as_bytes()));
+            let Ok(signed) = retraction.verify() else { return Refused };
+            assert_eq!(GossipMessage::retract(&signed), bytes);
+        }
         _ => {}
     }
     Understood

@@ -21,6 +21,14 @@ impl Network {
         self.events.iter().flatten().filter(|it| it.2 == kind && matches(it.1, it.3)).count()
     }
 
+    /// Sets each node's failure timeout, in seconds.
+    pub(super) fn set_failure_timeouts(&mut self, timeout_of: impl Fn(Id) -> u64) {
+        for id in 0..self.nodes.len() {
+            let timeout = FailureTimeout::new(secs(timeout_of(id))).unwrap();
+            self.with(id, |node, world| node.step(Input::FailureTimeout(timeout), world));
+        }
+    }
+
     fn n_lost(&self) -> usize {
         self.n_events("lost", |_, _| true)
     }
@@ -211,12 +219,21 @@ fn bufferbloat(mut network: Network) {
     assert_eq!(network.n_lost(), 0);
 }
 
+#[test]
+fn sudden_delay_below_the_timeout_loses_no_peer() {
+    for_seeds(1..2, sudden_delay);
+}
+
+/// The refutation comes too late, since it takes as long again as the response to the ping.
+fn sudden_delay(mut network: Network) {
+    network.faults[0].delay = Duration::from_millis(3500);
+    network.run_for(secs(30));
+    assert_eq!(network.n_lost(), 0);
+}
+
 fn with_timeouts(n: usize, timeout_of: impl Fn(Id) -> u64) -> Network {
     let mut network = Network::settled(1, n);
-    for id in 0..n {
-        let timeout = FailureTimeout::new(secs(timeout_of(id))).unwrap();
-        network.with(id, |node, world| node.step(Input::FailureTimeout(timeout), world));
-    }
+    network.set_failure_timeouts(timeout_of);
     network.run_for(secs(10));
     network
 }

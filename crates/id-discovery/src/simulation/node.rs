@@ -432,9 +432,9 @@ impl Node {
                 self.step(Event::NeighbourDown(peer), world);
             }
             TopicEvent::Lagged => {}
-            // The first release ignores suspicions.
+            // The first release ignores suspicions and retractions.
             TopicEvent::Received(it)
-                if self.inner().first.is_some() && it.content.first() == Some(&2) => {}
+                if self.inner().first.is_some() && it.content.first() >= Some(&2) => {}
             TopicEvent::Received(it) => {
                 self.step(Event::Gossip { message: &it.content, from: it.delivered_from }, world);
             }

@@ -306,6 +306,10 @@ fn check_healing(cases: &[(u64, usize, Duration)]) {
     for &(seed, n, cut) in cases {
         let mut network = converged(seed, n, Release::Current);
         network.forget_seeds();
+        if cut > 60 * MINUTE {
+            // Polls of the failure detector are most of the work, and this makes them rare.
+            network.set_failure_timeouts(|_| 25);
+        }
         network.run_for(MINUTE);
         network.partition(|id| id * 2 / n);
         network.run_for(cut);

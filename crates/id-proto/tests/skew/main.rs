@@ -195,7 +195,7 @@ fn unknown_statement_version_is_rejected() {
 
 #[test]
 fn unknown_gossip_variant_is_rejected() {
-    assert_unknown(GossipMessage::decode(&encode(&next::Gossip::Praise([1; 32]))), 3);
+    assert_unknown(GossipMessage::decode(&encode(&next::Gossip::Praise([1; 32]))), 4);
 }
 
 /// The server answers `Unsupported` to what it can name so.

@@ -15,6 +15,7 @@ pub(crate) enum Gossip {
     Announce(ByteBuf),
     Leave(ByteBuf),
     Suspect(ByteBuf),
+    Retract(ByteBuf),
     Praise([u8; 32]),
 }
 

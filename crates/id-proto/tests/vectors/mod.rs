@@ -84,9 +84,11 @@ pub(crate) static ALL: &[&Vector] = &[
     &TIMEOUT_ANNOUNCEMENT,
     &LEAVE,
     &SUSPICION,
+    &RETRACTION,
     &GOSSIP_ANNOUNCE,
     &GOSSIP_LEAVE,
     &GOSSIP_SUSPECT,
+    &GOSSIP_RETRACT,
     &REQUEST_WHOAMI,
     &REQUEST_LIST_PEERS,
     &REQUEST_STATUS,
@@ -415,6 +417,28 @@ pub(crate) static SUSPICION: Vector = Vector {
     ],
 };
 
+pub(crate) static RETRACTION: Vector = Vector {
+    name: "retraction",
+    title: "A signed retraction of that suspicion",
+    parts: &[
+        Field("02c6233c472b17a0b0a4327f327363471579ad3a002b830a932895f17f7e332d", "signature: R"),
+        Field("b731ca1da55d63697b0e14c522eb81dfb97dfb6fb26779d1fd041f432eec980d", "signature: S"),
+        Variant("00", "SuspicionBody", "V1"),
+        Field(
+            "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
+            "node_id: public key 1",
+        ),
+        Field("dccdfbc806", "timestamp_secs: 1763632860"),
+        Field("e196d785aa33", "seq: 1763632860001"),
+        Field("ea9de46506b721073c821d427a4b25e3", "network_tag: the public network"),
+        Field(
+            "8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394",
+            "suspect: public key 2",
+        ),
+        Field("fbc2d385aa33", "suspect_seq: 1763632800123"),
+    ],
+};
+
 pub(crate) static GOSSIP_ANNOUNCE: Vector = Vector {
     name: "gossip-announce",
     title: "A gossip message with an announcement",
@@ -442,6 +466,16 @@ pub(crate) static GOSSIP_SUSPECT: Vector = Vector {
         Variant("02", "GossipMessage", "Suspect"),
         Field("a201", "162 bytes follow"),
         Whole(&SUSPICION),
+    ],
+};
+
+pub(crate) static GOSSIP_RETRACT: Vector = Vector {
+    name: "gossip-retract",
+    title: "A gossip message with a retraction",
+    parts: &[
+        Variant("03", "GossipMessage", "Retract"),
+        Field("a201", "162 bytes follow"),
+        Whole(&RETRACTION),
     ],
 };
 

@@ -36,6 +36,11 @@ impl Membership {
                     self.out.stats.count_refusal(refusal);
                 }
             }
+            Ok(GossipMessage::Retract(retraction)) => {
+                if let Err(refusal) = self.admit_retraction(retraction, from, now) {
+                    self.out.stats.count_refusal(refusal);
+                }
+            }
             Ok(_) => self.out.stats.count_refusal(Refusal::UnknownVersion),
             Err(error) => self.out.stats.count_refusal(Refusal::from(&error)),
         }

@@ -3,8 +3,8 @@
 use std::{num::NonZeroU64, time::Duration};
 
 use id_proto::{
-    GossipMessage, Leave, NetworkTag, PeerAnnouncement, SignedAnnouncement, SignedLeave,
-    SignedSuspicion, Statement, Suspicion, Tags,
+    GossipMessage, Leave, NetworkTag, PeerAnnouncement, Retraction, SignedAnnouncement,
+    SignedLeave, SignedRetraction, SignedSuspicion, Statement, Suspicion, Tags,
     iroh_base::{SecretKey, TransportAddr},
     limits,
 };
@@ -195,19 +195,42 @@ impl Announcer {
         clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)).max(by_timeout))
     }
 
-    /// Broadcasts a suspicion of the author of `suspect`.
-    pub(super) fn suspect(&mut self, suspect: &PeerAnnouncement, now: Now, out: &mut Outbox) {
-        let suspicion = Suspicion {
+    /// Broadcasts a suspicion of the author of `suspect`, and returns its sequence number.
+    pub(super) fn suspect(
+        &mut self,
+        suspect: &PeerAnnouncement,
+        now: Now,
+        out: &mut Outbox,
+    ) -> u64 {
+        let suspicion = self.draft_suspicion(suspect, now, out);
+        let signed = SignedSuspicion::sign(suspicion, &self.signer.key).expect("always in bounds");
+        out.broadcast_urgently(GossipMessage::suspect(&signed));
+        out.suspicions.raised += 1;
+        signed.seq
+    }
+
+    /// Broadcasts the retraction of a suspicion.
+    pub(super) fn retract(&mut self, suspect: &PeerAnnouncement, now: Now, out: &mut Outbox) {
+        let retraction = Retraction(self.draft_suspicion(suspect, now, out));
+        let signed =
+            SignedRetraction::sign(retraction, &self.signer.key).expect("always in bounds");
+        out.broadcast_urgently(GossipMessage::retract(&signed));
+    }
+
+    fn draft_suspicion(
+        &mut self,
+        suspect: &PeerAnnouncement,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Suspicion {
+        Suspicion {
             node_id: self.own.node_id,
             timestamp_secs: now.unix.as_secs(),
             suspect: suspect.node_id,
             suspect_seq: suspect.seq,
             seq: self.seq.next(now, &mut out.effects),
             network_tag: self.signer.network_tag,
-        };
-        let signed = SignedSuspicion::sign(suspicion, &self.signer.key).expect("always in bounds");
-        out.effects.push(Effect::Broadcast(GossipMessage::suspect(&signed)));
-        out.suspicions.raised += 1;
+        }
     }
 
     /// Broadcasts a leave.
@@ -224,8 +247,7 @@ impl Announcer {
             network_tag: self.signer.network_tag,
         };
         let signed = SignedLeave::sign(leave, &self.signer.key).expect("always in bounds");
-        out.is_urgent = true;
-        out.effects.push(Effect::Broadcast(GossipMessage::leave(&signed)));
+        out.broadcast_urgently(GossipMessage::leave(&signed));
     }
 
     /// Returns whether `seq` is at most the last sequence number that this node used.

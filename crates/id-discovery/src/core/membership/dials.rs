@@ -68,6 +68,8 @@ impl DialReason {
 struct Dial {
     since: Duration,
     reasons: Vec<DialReason>,
+    /// Whether the suspicion that it checks was refuted meanwhile.
+    is_moot: bool,
 }
 
 /// The dials in flight, and the peers that wait for a probe.
@@ -97,9 +99,10 @@ impl Dials {
     pub(super) fn start(&mut self, peer: PublicKey, reason: DialReason, now: Duration) -> bool {
         self.since.remove(&peer);
         let dial = self.in_flight.remove(&peer).filter(|dial| now < dial.since + ABANDON_AFTER);
-        let mut dial = dial.unwrap_or(Dial { since: now, reasons: Vec::new() });
+        let mut dial = dial.unwrap_or(Dial { since: now, reasons: Vec::new(), is_moot: false });
         let is_waited_for = !reason.is_urgent() || dial.reasons.iter().any(DialReason::is_urgent);
         let is_new = dial.reasons.is_empty() || !is_waited_for;
+        dial.is_moot &= !reason.is_urgent();
         if !dial.reasons.contains(&reason) {
             dial.reasons.push(reason);
         }
@@ -109,7 +112,19 @@ impl Dials {
 
     /// Records the end of a dial, and returns its reasons.
     pub(super) fn ended(&mut self, peer: &PublicKey) -> Vec<DialReason> {
-        self.in_flight.remove(peer).map_or_else(Vec::new, |dial| dial.reasons)
+        let Some(Dial { mut reasons, is_moot, .. }) = self.in_flight.remove(peer) else {
+            return Vec::new();
+        };
+        reasons.retain(|reason| !(is_moot && reason.is_urgent()));
+        reasons
+    }
+
+    /// Makes the failure of a running check meaningless, because the peer has proved alive. A slow
+    /// peer answers no dial in time.
+    pub(super) fn disregard_checks(&mut self, peer: &PublicKey) {
+        if let Some(dial) = self.in_flight.get_mut(peer) {
+            dial.is_moot = true;
+        }
     }
 
     pub(super) fn abandon_all(&mut self) {

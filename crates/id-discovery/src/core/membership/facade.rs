@@ -22,7 +22,7 @@ impl Membership {
         std::mem::take(&mut self.out.dead_links)
     }
 
-    /// Returns whether the pending effects include a leave or a refutation, and resets that.
+    /// Returns whether the pending effects include an urgent broadcast, and resets that.
     pub(crate) fn take_urgency(&mut self) -> bool {
         std::mem::take(&mut self.out.is_urgent)
     }

@@ -7,6 +7,10 @@ use id_proto::iroh_base::PublicKey;
 use super::{Membership, Now, anti_entropy::Cause, neighbours::Silence};
 use crate::core::failure_detector::{FailureTimeout, Findings, LinkCounters};
 
+/// Maximum number of suspicions per poll; the rest follow at the next. Origin: the burst that peers
+/// accept from one author, and half of the queue of gossip commands.
+const MAX_PER_POLL: usize = 32;
+
 impl Membership {
     /// Returns the failure timeout that applies between this node and `peer`.
     pub(super) fn timeout_of(&self, peer: &PublicKey) -> FailureTimeout {
@@ -62,6 +66,7 @@ impl Membership {
         }
         self.out.changed |= self.is_isolated() != was_isolated;
         self.observe_presence(now);
+        findings.recovered.iter().for_each(|peer| self.retract(*peer, now));
         self.accuse_silent(now);
     }
 
@@ -79,12 +84,19 @@ impl Membership {
         if !self.may_accuse(now) {
             return;
         }
-        for peer in self.neighbours.silent().copied().collect::<Vec<_>>() {
+        // A neighbour with enough accusers is reviewed as soon as one of them retracts.
+        let open = self.neighbours.silent().filter(|peer| !self.suspicions.is_certain(peer));
+        let mut n_sent = 0;
+        for peer in open.copied().collect::<Vec<_>>() {
             let Some(seq) = self.table.get(&peer).map(|it| it.announcement.seq) else { continue };
             match self.neighbours.review(&peer, seq, self.step_of(&peer), now.mono) {
                 Some(Silence::Suspect) => self.suspect(peer, now),
                 Some(Silence::DeadLink) => self.out.dead_links.push(peer),
-                None => {}
+                None => continue,
+            }
+            n_sent += 1;
+            if n_sent == MAX_PER_POLL {
+                break;
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Handlers for failure detection: suspicions, dial results and sweeps.
 //!
 //! Suspicion works as in SWIM. A node whose connection to a neighbour falls silent broadcasts a
-//! suspicion, and the suspect refutes it with a newer announcement. A peer that several nodes
+//! suspicion, and the suspect refutes it with a newer announcement, or the accuser retracts it.
+//! A peer that several nodes
 //! suspect is removed unless it refutes in time. If only one node suspects it, a few others dial
 //! it, and suspect it too if the dial fails.
 //!
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use id_client::FailKind;
 use id_proto::{
-    Statement, UnverifiedSuspicion,
+    Suspicion, UnverifiedRetraction, UnverifiedSuspicion,
     iroh_base::{EndpointAddr, PublicKey},
 };
 
@@ -45,8 +46,42 @@ impl Membership {
         // A hub has hundreds of neighbours, and each suspicion reaches every node.
         let is_needed = !self.suspicions.is_certain(&peer);
         let Some(entry) = entry.filter(|_| is_needed && self.may_accuse(now)) else { return };
-        self.announcer.suspect(&entry.announcement, now, &mut self.out);
-        self.note_suspicion(peer, self.me, now);
+        let seq = self.announcer.suspect(&entry.announcement, now, &mut self.out);
+        self.note_suspicion(peer, (self.me, seq), now);
+    }
+
+    /// Withdraws this node's suspicion of a neighbour that responds again. On a slow path, that is
+    /// a round trip sooner than its refutation.
+    pub(super) fn retract(&mut self, peer: PublicKey, now: Now) {
+        if let Some(entry) =
+            self.table.get(&peer).filter(|_| self.suspicions.is_by(&self.me, &peer))
+        {
+            self.announcer.retract(&entry.announcement, now, &mut self.out);
+            self.note_retraction(peer, self.me, now);
+        }
+    }
+
+    pub(super) fn admit_retraction(
+        &mut self,
+        retraction: UnverifiedRetraction,
+        from: PublicKey,
+        now: Now,
+    ) -> Result<(), Refusal> {
+        self.check_origin(retraction.claimed(), now)?;
+        let Suspicion { node_id: by, suspect, seq, .. } = retraction.claimed().0;
+        if !self.suspicions.is_retractable(&suspect, &by, seq) {
+            return Err(Refusal::NotNewer);
+        }
+        self.check_signature(retraction, Provenance::Gossip(from), now)?;
+        self.note_retraction(suspect, by, now);
+        Ok(())
+    }
+
+    fn note_retraction(&mut self, peer: PublicKey, by: PublicKey, now: Now) {
+        if self.suspicions.retract(&peer, &by) {
+            self.on_refutation(peer, now.mono, now);
+            self.acquit(&peer);
+        }
     }
 
     pub(super) fn admit_suspicion(
@@ -57,7 +92,7 @@ impl Membership {
     ) -> Result<(), Refusal> {
         let claimed = suspicion.claimed();
         self.check_origin(claimed, now)?;
-        let (by, suspect, suspect_seq) = (claimed.author(), claimed.suspect, claimed.suspect_seq);
+        let Suspicion { node_id: by, seq, suspect, suspect_seq, .. } = *claimed;
         if suspect == self.me {
             self.check_signature(suspicion, Provenance::Gossip(from), now)?;
             self.out.suspicions.refuted += 1;
@@ -82,7 +117,7 @@ impl Membership {
             self.check_outdated_suspect(suspect, now);
             return Err(Refusal::NotNewer);
         }
-        self.note_suspicion(suspect, by, now);
+        self.note_suspicion(suspect, (by, seq), now);
         Ok(())
     }
 
@@ -94,7 +129,7 @@ impl Membership {
         }
     }
 
-    fn note_suspicion(&mut self, peer: PublicKey, by: PublicKey, now: Now) {
+    fn note_suspicion(&mut self, peer: PublicKey, by: (PublicKey, u64), now: Now) {
         let timeout = self.timeout_of(&peer);
         if self.suspicions.note(peer, by, timeout, now.mono) {
             self.presence.on_suspected(&peer, timeout, &self.table, now.mono, &mut self.out);
@@ -104,6 +139,7 @@ impl Membership {
     /// Handles an announcement that the peer sent at `at`. Returns whether it refutes a suspicion.
     pub(super) fn on_refutation(&mut self, peer: PublicKey, at: Duration, now: Now) -> bool {
         let Some(delay) = self.suspicions.refute(&peer, at) else { return false };
+        self.dials.disregard_checks(&peer);
         if self.detector.health().is_healthy(now.mono) {
             self.suspicions.record_delay(peer, delay, self.timeout_of(&peer), now.mono);
         }

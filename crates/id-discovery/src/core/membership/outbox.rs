@@ -43,6 +43,11 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
+    pub(super) fn broadcast_urgently(&mut self, message: Vec<u8>) {
+        self.is_urgent = true;
+        self.effects.push(Effect::Broadcast(message));
+    }
+
     pub(super) fn news(&self) -> News {
         match (self.changed, self.stats == self.published) {
             (true, _) => News::Peers,

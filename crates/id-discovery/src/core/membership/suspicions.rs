@@ -1,10 +1,7 @@
 //! The open suspicions and their timers. As in Lifeguard, independent confirmations shorten the
 //! timeout, and poor local health extends it. See [`super::liveness`].
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
@@ -53,7 +50,8 @@ struct Suspect {
     /// The longest wait that concurrent suspects have called for. It outlasts their refutations,
     /// which are the first signs that an outage has ended.
     shared_wait: Duration,
-    by: BTreeSet<PublicKey>,
+    /// The accusers, each with the sequence number of its last suspicion.
+    by: BTreeMap<PublicKey, u64>,
     is_checked: bool,
     /// Whether this node suspects it, and has failed to dial it.
     is_unreachable: bool,
@@ -103,7 +101,7 @@ impl Suspicions {
 
     /// Returns whether `by` suspects the peer.
     pub(super) fn is_by(&self, by: &PublicKey, peer: &PublicKey) -> bool {
-        self.suspects.get(peer).is_some_and(|suspect| suspect.by.contains(by))
+        self.suspects.get(peer).is_some_and(|suspect| suspect.by.contains_key(by))
     }
 
     /// Returns whether further suspicions of the peer would change nothing.
@@ -121,7 +119,7 @@ impl Suspicions {
     pub(super) fn note(
         &mut self,
         peer: PublicKey,
-        by: PublicKey,
+        (by, seq): (PublicKey, u64),
         timeout: FailureTimeout,
         now: Duration,
     ) -> bool {
@@ -136,15 +134,36 @@ impl Suspicions {
             confirmed_at: now,
             not_before: now + granted.unwrap_or_default(),
             shared_wait: Duration::ZERO,
-            by: BTreeSet::new(),
+            by: BTreeMap::new(),
             is_checked: false,
             is_unreachable: false,
         };
         let suspect = self.suspects.entry(peer).or_insert_with(new);
-        if suspect.by.len() < CERTAIN && suspect.by.insert(by) {
+        if let Some(last) = suspect.by.get_mut(&by) {
+            *last = seq.max(*last);
+        } else if suspect.by.len() < CERTAIN {
+            suspect.by.insert(by, seq);
             suspect.confirmed_at = now;
         }
         is_first
+    }
+
+    /// Returns whether a retraction with `seq` would withdraw a suspicion.
+    pub(super) fn is_retractable(&self, peer: &PublicKey, by: &PublicKey, seq: u64) -> bool {
+        self.suspects.get(peer).and_then(|it| it.by.get(by)).is_some_and(|last| *last < seq)
+    }
+
+    /// Withdraws the suspicion by `by`. Returns `true` instead if it is the only one, which the
+    /// caller must then treat as refuted.
+    pub(super) fn retract(&mut self, peer: &PublicKey, by: &PublicKey) -> bool {
+        let Some(suspect) = self.suspects.get_mut(peer) else { return false };
+        let is_last = suspect.by.len() == 1;
+        if !is_last {
+            suspect.by.remove(by);
+            // A failed dial counts for less than a response to another node.
+            suspect.is_unreachable = false;
+        }
+        is_last
     }
 
     /// Records an announcement that the peer sent at `at`. Returns how long after a suspicion that

@@ -144,7 +144,7 @@ fn garbage_is_malformed() {
 fn later_wire_version_is_counted() {
     let mut world = World::settled();
     let signed = Peer::new(1).announce(world.now).bytes().to_vec();
-    assert_refused(&mut world, &gossip_message(3, &signed), Refusal::UnknownVersion);
+    assert_refused(&mut world, &gossip_message(4, &signed), Refusal::UnknownVersion);
     let mut later_body = signed;
     later_body[64] = 1;
     let message = gossip_message(ANNOUNCE, &later_body);

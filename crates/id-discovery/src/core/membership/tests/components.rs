@@ -77,7 +77,7 @@ fn only_entirely_new_addresses_are_a_move() {
 fn accuser_and_next_three_nodes_check_a_suspect() {
     let duty = |me: usize| {
         let ((ids, table), mut suspicions) = (ring(8, me), Suspicions::default());
-        suspicions.note(ids[5], ids[6], FailureTimeout::default(), secs(0));
+        suspicions.note(ids[5], (ids[6], 1), FailureTimeout::default(), secs(0));
         Checks::new(ids[me]).duty(&ids[5], &table, &suspicions, secs(1))
     };
     assert_eq!(duty(6), Some(DialReason::Final));

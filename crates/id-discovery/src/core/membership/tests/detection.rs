@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use id_proto::{
-    GossipMessage, SignedAnnouncement, SignedSuspicion, Suspicion, iroh_base::PublicKey,
+    GossipMessage, Retraction, SignedAnnouncement, SignedRetraction, SignedSuspicion, Suspicion,
+    iroh_base::PublicKey,
 };
 
 use super::fixture::{Peer, World, announced, effects_of, forgotten, millis, probed, secs};
@@ -133,6 +134,38 @@ fn stalled_node_neither_suspects_nor_removes_at_once() {
     assert!(world.has(&suspect));
     world.run_for(secs(1));
     assert!(!world.has(&suspect));
+}
+
+#[test]
+fn retraction_withdraws_only_its_authors_earlier_suspicion() {
+    let retraction = |by: &Peer, suspicion: &[u8], seq| {
+        let Ok(GossipMessage::Suspect(it)) = GossipMessage::decode(suspicion) else { panic!() };
+        let fields = Suspicion { node_id: by.id(), seq, ..it.claimed().clone() };
+        GossipMessage::retract(&SignedRetraction::sign(Retraction(fields), &by.key).unwrap())
+    };
+    // The indices of the peers that retract, and their sequence numbers.
+    for (retracting, seq, stays) in [(0..2, 200, true), (0..2, 50, false), (3..5, 200, false)] {
+        let (mut world, mut peers) = network(9);
+        let suspect = peers.pop().unwrap();
+        let suspicions: Vec<_> = peers.iter_mut().map(|it| it.suspect(&world, &suspect)).collect();
+        suspicions[..3].iter().for_each(|suspicion| drop(world.gossip(suspicion)));
+        retracting.for_each(|n| drop(world.gossip(&retraction(&peers[n], &suspicions[n], seq))));
+        world.run_for(secs(10));
+        assert_eq!(world.has(&suspect), stays);
+    }
+}
+
+#[test]
+fn accuser_retracts_and_disregards_its_dial() {
+    let (mut world, peers) = network(9);
+    let slow = &peers[0];
+    world.handle(Event::NeighbourUp(slow.id()));
+    world.silence(slow.id(), true);
+    assert_eq!(probed(&effects_of(world.run_for(secs(1)))), [slow.id()]);
+    let is_retraction = |effect: &Effect| matches!(effect, Effect::Broadcast(it) if it[0] == 3);
+    assert!(world.silence(slow.id(), false).iter().any(is_retraction));
+    assert!(!world.node.suspicions.is_suspect(&slow.id()));
+    assert_eq!(suspected(&world.probe_fails(slow)), []);
 }
 
 #[test]

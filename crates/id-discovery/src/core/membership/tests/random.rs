@@ -238,7 +238,7 @@ proptest! {
                     Effect::Broadcast(bytes) => {
                         let message = GossipMessage::decode(bytes);
                         prop_assert!(
-                            matches!(message, Ok(GossipMessage::Announce(_) | GossipMessage::Suspect(_))),
+                            matches!(message, Ok(GossipMessage::Announce(_) | GossipMessage::Suspect(_) | GossipMessage::Retract(_))),
                             "{message:?}"
                         );
                     }
