@@ -79,7 +79,8 @@ impl World<'_> {
     pub(super) fn counters(&mut self, peer: Id, link: u64) -> LinkCounters {
         let now = self.now();
         let end = self.end(self.me, peer, link);
-        while let Some((_, new)) = end.arriving.pop_front_if(|(at, _)| *at <= now) {
+        let n_arrived = end.arriving.partition_point(|(at, _)| *at <= now);
+        for (_, new) in end.arriving.drain(..n_arrived) {
             end.counters.received += new.received;
             end.counters.acks += new.acks;
             end.counters.lost += new.lost;
