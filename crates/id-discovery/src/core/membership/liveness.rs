@@ -1,10 +1,9 @@
 //! Handlers for failure detection: suspicions, dial results and sweeps.
 //!
 //! Suspicion works as in SWIM. A node whose connection to a neighbour falls silent broadcasts a
-//! suspicion, and the suspect refutes it with a newer announcement, or the accuser retracts it.
-//! A peer that several nodes
-//! suspect is removed unless it refutes in time. If only one node suspects it, a few others dial
-//! it, and suspect it too if the dial fails.
+//! suspicion, and the suspect refutes it with a newer announcement, or the accuser retracts it. A
+//! peer that several nodes suspect is removed unless that happens in time. If only one node
+//! suspects it, a few others dial it, and suspect it too if the dial fails.
 //!
 //! Forged suspicions cannot remove a peer that is able to refute them, and no node removes a
 //! neighbour whose connection is alive. A dead peer that no neighbour watches is probed once it is

@@ -236,9 +236,10 @@ proptest! {
                         prop_assert!(play.world.node.access.admits(peer), "dialled though denied");
                     }
                     Effect::Broadcast(bytes) => {
+                        use GossipMessage::{Announce, Retract, Suspect};
                         let message = GossipMessage::decode(bytes);
                         prop_assert!(
-                            matches!(message, Ok(GossipMessage::Announce(_) | GossipMessage::Suspect(_) | GossipMessage::Retract(_))),
+                            matches!(message, Ok(Announce(_) | Suspect(_) | Retract(_))),
                             "{message:?}"
                         );
                     }
