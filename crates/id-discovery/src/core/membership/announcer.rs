@@ -116,6 +116,14 @@ impl Announcer {
         }
     }
 
+    /// Schedules an announcement after a stall in which peers may have removed this node. Their
+    /// suspicions may never arrive.
+    pub(super) fn on_stall(&mut self, length: Duration, now: Now) {
+        if length >= self.signer.timeout.silence() + self.signer.timeout.refutation() {
+            self.schedule.on_change(now);
+        }
+    }
+
     /// Sends the announcement that was withheld from silent neighbours, if any.
     pub(super) fn on_connected(&mut self, now: Now) {
         if std::mem::take(&mut self.has_withheld) {

@@ -39,6 +39,7 @@ impl Membership {
     /// Records that this node has not run for `length`.
     pub(crate) fn on_stall(&mut self, length: Duration, now: Now) {
         self.detector.on_stall(length, now.mono);
+        self.announcer.on_stall(length, now);
     }
 
     /// Runs the failure detector on the counters of all links.

@@ -169,6 +169,16 @@ fn accuser_retracts_and_disregards_its_dial() {
 }
 
 #[test]
+fn only_a_stall_that_may_cause_a_removal_is_followed_by_an_announcement() {
+    for (length, n_announced) in [(4, 0), (5, 1)] {
+        let (mut world, _) = network(2);
+        world.advance(secs(length));
+        world.node.on_stall(secs(length), world.now);
+        assert_eq!(announced(&effects_of(world.run_for(secs(1)))).len(), n_announced);
+    }
+}
+
+#[test]
 fn more_accusers_shorten_the_suspicion_timeout() {
     for (n, within) in [(3, SOON), (2, SOON * 2), (1, Duration::MAX)] {
         let (mut world, mut peers) = network(9);
