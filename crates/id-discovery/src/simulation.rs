@@ -9,7 +9,7 @@
 //!   multiple paths or iroh's keep-alive, which matters only for failure timeouts above 20 s.
 //! - **Handshakes** take 1.5 round trips, and longer under loss.
 //! - **Probes and table requests** read the peer's state directly after their handshake.
-//! - **Traffic** is the bytes of those packets, plus a measured constant per handshake.
+//! - **Traffic** is the bytes of all link packets, plus a measured constant per handshake.
 //! - **Processing** takes no time. Send queues, bans and the swarm's rate limits are absent.
 
 mod convergence;

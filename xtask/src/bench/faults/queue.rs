@@ -49,7 +49,7 @@ fn forward(packets: &Receiver<Vec<u8>>, tun: &Tun, mut queue: Queue) {
     }
 }
 
-/// Delayed IPv4 packets. Those with the same source and destination stay in order.
+/// A queue of delayed IPv4 packets, in order for each source and destination.
 #[derive(Debug, Default)]
 struct Queue {
     duration: Duration,

@@ -80,7 +80,7 @@ impl Membership {
         }
     }
 
-    /// Suspects the silent neighbours, and closes the links of those that are alive nevertheless.
+    /// Suspects the silent neighbours, and closes the dead links of live neighbours.
     pub(super) fn accuse_silent(&mut self, now: Now) {
         if !self.may_accuse(now) {
             return;
