@@ -6,7 +6,7 @@ use iroh::endpoint::{self, VarInt};
 
 use crate::{
     error::Result,
-    run,
+    process::run,
     stream::{RecvStream, SendStream},
 };
 

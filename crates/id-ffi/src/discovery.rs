@@ -19,10 +19,10 @@ use iroh::{
 use tokio::{sync::OnceCell, time::timeout};
 
 use crate::{
-    RUNTIME,
     connection::Connection,
     error::{DiscoveryError, Result, failed, invalid},
-    lock, run,
+    lock,
+    process::{run, runtime},
     topic::Topic,
 };
 
@@ -245,7 +245,7 @@ impl Node {
 impl Drop for Discovery {
     fn drop(&mut self) {
         if !self.0.left.initialized() {
-            RUNTIME.spawn(self.0.clone().leave());
+            runtime().spawn(self.0.clone().leave());
         }
     }
 }
@@ -355,7 +355,7 @@ impl Discovery {
             Some((key, value)) => peer.tag(key) == Some(value),
             None => peer.tag(&tag).is_some(),
         };
-        let _entered = RUNTIME.enter();
+        let _entered = runtime().enter();
         let joined = self.inner()?.join_topic(topic, is_member);
         Ok(Arc::new(joined.map_err(invalid)?.into()))
     }
@@ -363,7 +363,7 @@ impl Discovery {
     /// Announces the leave and closes all connections. Cancelling the call does not stop the
     /// shutdown.
     pub async fn leave(&self) {
-        let _ = RUNTIME.spawn(self.0.clone().leave()).await;
+        let _ = runtime().spawn(self.0.clone().leave()).await;
     }
 }
 

@@ -7,16 +7,12 @@ pub mod data;
 pub mod discovery;
 pub mod error;
 pub mod exit;
+pub mod log;
+mod process;
 pub mod stream;
 pub mod topic;
 
-use std::{
-    future::poll_fn,
-    pin::pin,
-    sync::{LazyLock, MutexGuard, PoisonError},
-};
-
-use tokio::runtime::{Builder, Runtime};
+use std::sync::{MutexGuard, PoisonError};
 
 uniffi::setup_scaffolding!();
 
@@ -28,20 +24,4 @@ pub fn version() -> String {
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// The runtime that drives all I/O, independently of the caller's event loop.
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
-    let runtime = Builder::new_multi_thread().enable_all().thread_name("id-discovery").build();
-    runtime.expect("failed to start the runtime")
-});
-
-/// Polls `task` from the caller's event loop, within the context of [`RUNTIME`].
-async fn run<T>(task: impl Future<Output = T> + Send) -> T {
-    let mut task = pin!(task);
-    poll_fn(|context| {
-        let _entered = RUNTIME.enter();
-        task.as_mut().poll(context)
-    })
-    .await
 }

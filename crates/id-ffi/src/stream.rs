@@ -8,10 +8,9 @@ use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    RUNTIME,
     data::{Data, MAX_LEN},
     error::{DiscoveryError, Result, failed, invalid},
-    run,
+    process::{run, runtime},
 };
 
 /// Maximum number of chunks per read. Origin: that many packets make about a megabyte, an efficient
@@ -115,7 +114,7 @@ impl SendStream {
         let outflow = self.0.clone();
         // Spawned, so that the caller's event loop wakes once and not for each packet.
         let writing = async move { outflow.lock().await.write_all(data).await };
-        AbortOnDropHandle::new(RUNTIME.spawn(writing)).await.map_err(failed)?
+        AbortOnDropHandle::new(runtime().spawn(writing)).await.map_err(failed)?
     }
 
     /// Finishes the stream and waits until the peer has received all data. May be called again.

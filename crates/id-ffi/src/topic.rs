@@ -5,7 +5,7 @@ use tokio::sync::Mutex;
 
 use crate::{
     error::{DiscoveryError, Result, invalid},
-    run,
+    process::run,
 };
 
 /// A gossip topic. Delivery is best effort: messages may be lost or reordered.
