@@ -15,6 +15,18 @@ impl Data {
     }
 }
 
+impl From<Vec<u8>> for Data {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(vec![bytes.into()])
+    }
+}
+
+impl From<Data> for Vec<u8> {
+    fn from(data: Data) -> Self {
+        data.0.concat()
+    }
+}
+
 /// Maximum length of a buffer. Origin: uniffi's length prefix is an `i32`.
 pub(crate) const MAX_LEN: usize = i32::MAX as usize;
 
