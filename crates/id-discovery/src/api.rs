@@ -1,7 +1,10 @@
 //! Layer 5: the public API.
 
 pub(crate) mod builder;
+mod daemon;
 pub(crate) mod discovery;
+mod find;
 pub(crate) mod hidden;
+pub(crate) mod invitation;
 #[cfg(feature = "test-util")]
 pub mod untrusted;

@@ -47,7 +47,10 @@ pub use self::app_topic::{
     GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN,
 };
 pub(crate) use self::{
-    app_topic::AppTopics, notice::Notice, shared_connection::Topics, swarm::TopicCommand,
+    app_topic::{AppTopics, Audience},
+    notice::Notice,
+    shared_connection::Topics,
+    swarm::TopicCommand,
 };
 use self::{
     link::End,

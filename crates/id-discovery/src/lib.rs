@@ -39,7 +39,7 @@ pub use iroh_gossip::api::Event as GossipEvent;
 #[cfg(feature = "blobs")]
 pub use crate::store::blobs::BlobStore;
 pub use crate::{
-    api::{builder::Builder, discovery::Discovery},
+    api::{builder::Builder, discovery::Discovery, invitation::Invitation},
     bootstrap::DhtBootstrap,
     core::{
         Role,
@@ -48,12 +48,17 @@ pub use crate::{
         membership::MembershipConfig,
     },
     gossip::{GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN},
-    net::announce::AnnounceAddrs,
+    net::{
+        announce::AnnounceAddrs,
+        relay_preset::{MAX_RELAYS, ParseRelayError, Relay},
+    },
     runtime::{
         acceptor::Connections,
         config::NodeConfig,
-        error::{NobodyMet, NodeError},
+        error::{NoMatch, NobodyMet, NodeError},
         events::PeerEvents,
+        gate::{ConnectMemberError, MembersOnly, NOT_A_MEMBER},
+        rotation::{NetworkChanges, SecretSettings, enrolment::EnrolError},
     },
     store::data_dir::{DataDir, DataDirError},
 };

@@ -8,7 +8,10 @@ pub(crate) mod clock;
 pub(crate) mod context;
 pub(crate) mod hosts;
 pub(crate) mod interfaces;
+mod peer_ip;
+pub(crate) mod relay_preset;
 pub(crate) mod relays;
+mod resolver;
 pub(crate) mod status;
 
 pub(crate) use self::{

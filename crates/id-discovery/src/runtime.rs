@@ -2,13 +2,15 @@
 //!
 //! A [`host::Host`] serves an endpoint. It carries one [`instance::Instance`] per network, whose
 //! [`actor::Actor`] owns the core. [`rotation::Rotation`] starts and stops instances while the
-//! network secret changes.
+//! network secret changes, and is what an application's handle wraps. The [`gate`] admits members to
+//! the application's protocols.
 
 pub(crate) mod acceptor;
 pub(crate) mod actor;
 pub(crate) mod config;
 pub(crate) mod error;
 pub(crate) mod events;
+pub(crate) mod gate;
 pub(crate) mod host;
 pub(crate) mod instance;
 mod registration;
@@ -19,6 +21,6 @@ pub(crate) use self::{
     config::NodeConfig,
     error::{NobodyMet, NodeError},
     events::{EventSender, PeerEvents},
-    host::Host,
+    host::{ClaimedHost, Host},
     instance::{Change, Instance, StartOptions},
 };

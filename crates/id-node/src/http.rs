@@ -21,7 +21,10 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
     routing::get,
 };
-use id_discovery::daemon::{Reader, Responder, Rotation};
+use id_discovery::{
+    Discovery,
+    daemon::{Reader, Responder},
+};
 use iroh::Endpoint;
 use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -115,7 +118,7 @@ pub(crate) struct ServerState {
 }
 
 impl ServerState {
-    pub(crate) fn of(node: &Rotation, data_dir: Option<Arc<DataDir>>) -> Self {
+    pub(crate) fn of(node: &Discovery, data_dir: Option<Arc<DataDir>>) -> Self {
         let served = Self::new(node.reader(), node.endpoint().clone());
         let following = Some(served.journal.follow(node.events()));
         Self { targets: Targets::new(data_dir), _journal_task: following, ..served }

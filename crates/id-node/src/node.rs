@@ -2,8 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_discovery::daemon::{
-    Acceptor, Change, HostConfig, NetworkChanges, Rotation, SecretSettings,
+use id_discovery::{
+    Builder, Discovery, NetworkChanges, SecretSettings,
+    daemon::{Acceptor, HostConfig, MAX_SEEDS},
 };
 use id_proto::{
     Network, PeerEntry, Seed, SignedAnnouncement, Source, Tags, Ticket,
@@ -31,7 +32,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// announcement, and leaves the endpoint open.
 #[derive(Debug)]
 pub struct Node {
-    discovery: Rotation,
+    discovery: Discovery,
     acceptor: Acceptor,
     #[cfg(feature = "http")]
     served: Arc<ServerState>,
@@ -109,7 +110,15 @@ impl Node {
     ) -> Result<Self, NodeError> {
         #[cfg(feature = "http")]
         let data_dir = config.data_dir.clone();
-        let discovery = Rotation::start(endpoint, config, tags, secrets, hosts).await?;
+        let builder = Discovery::builder(endpoint, config.network.clone())
+            .configure(|defaults| *defaults = config)
+            .secrets(secrets)
+            .tags(tags.iter())
+            .seeds(hosts.seeds.into_iter().take(MAX_SEEDS))
+            .advertise(hosts.advertise);
+        let builder = hosts.default_port.into_iter().fold(builder, Builder::default_port);
+        let builder = if hosts.uses_system_dns { builder.uses_system_dns() } else { builder };
+        let discovery = builder.spawn().await?;
         let acceptor = discovery.serve_alone(has_hooks).expect("nothing serves it yet");
         Ok(Self {
             #[cfg(feature = "http")]
@@ -132,7 +141,7 @@ impl Node {
     /// Returns the network that the node started in. After a secret rotation, see
     /// [`Node::networks`].
     pub fn network(&self) -> &Network {
-        self.discovery.first_network()
+        self.discovery.network()
     }
 
     /// Returns the current networks: one, or several during a secret rotation. The first is the
@@ -156,13 +165,13 @@ impl Node {
     /// Returns whether the secret of `network` is a current or former secret of this node.
     #[doc(hidden)]
     pub fn knows_secret_of(&self, network: &Network) -> bool {
-        self.discovery.knows(network)
+        self.discovery.knows_secret_of(network)
     }
 
     /// Returns whether the configured secret has been rotated out.
     #[doc(hidden)]
     pub fn is_secret_replaced(&self) -> bool {
-        self.discovery.is_configured_replaced()
+        self.discovery.is_secret_replaced()
     }
 
     /// Returns a snapshot of the membership state.
@@ -199,7 +208,7 @@ impl Node {
     /// Sets how long gone peers are remembered. See
     /// [`Discovery::remember_gone`](crate::Discovery::remember_gone). Cancel safe.
     pub async fn remember_gone(&self, time: Duration) {
-        self.discovery.apply(Change::RememberGone(time)).await;
+        self.discovery.remember_gone(time).await;
     }
 
     /// Changes the [failure timeout](crate::Builder::failure_timeout). Cancel safe.
@@ -208,8 +217,7 @@ impl Node {
     ///
     /// Fails unless it is between one second and ten minutes. The previous value stays.
     pub async fn set_failure_timeout(&self, timeout: Duration) -> Result<(), NodeError> {
-        self.discovery.apply(Change::failure_timeout(timeout)?).await;
-        Ok(())
+        self.discovery.set_failure_timeout(timeout).await
     }
 
     /// Waits until the node has joined. See [`Discovery::joined`](crate::Discovery::joined). Cancel
@@ -240,7 +248,7 @@ impl Node {
     /// Replaces the announced tags. See [`Discovery::set_tags`](crate::Discovery::set_tags). Cancel
     /// safe.
     pub async fn set_tags(&self, tags: Tags) {
-        self.discovery.apply(Change::Tags(tags)).await;
+        self.discovery.set_tags(tags).await;
     }
 
     /// Sets the announced number of blobs. Cancel safe.
@@ -252,26 +260,26 @@ impl Node {
     /// [`Discovery::set_access`](crate::Discovery::set_access). If cancelled, the change may or may
     /// not be applied.
     pub async fn set_access(&self, list: AccessList) {
-        self.discovery.apply(Change::Access(list)).await;
+        self.discovery.set_access(list).await;
     }
 
     /// Replaces the bootstrap peers. See
     /// [`Discovery::set_bootstrap`](crate::Discovery::set_bootstrap). If cancelled, the change may
     /// or may not be applied.
     pub async fn set_bootstrap(&self, peers: Vec<EndpointAddr>) {
-        self.discovery.apply(Change::Bootstrap(peers)).await;
+        self.discovery.set_bootstrap(peers).await;
     }
 
     /// Replaces the bootstrap hosts. See [`Discovery::set_seeds`](crate::Discovery::set_seeds).
     /// Cancel safe.
     pub async fn set_seeds(&self, seeds: Vec<Seed>) {
-        self.discovery.apply(Change::Seeds(seeds)).await;
+        self.discovery.set_seeds(seeds);
     }
 
     /// Informs the node of its endpoint's relays. See
     /// [`Discovery::set_relays`](crate::Discovery::set_relays). Cancel safe.
     pub async fn set_relays(&self, relays: Vec<RelayUrl>) {
-        self.discovery.apply(Change::Relays(relays)).await;
+        self.discovery.set_relays(relays).await;
     }
 
     /// Waits for a response from the membership actor, as a liveness check. Returns `false` if the

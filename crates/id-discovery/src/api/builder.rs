@@ -3,35 +3,57 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    HostPort, Network, Seed, TagError, Tags, iroh_base::EndpointAddr,
+    HostPort, Network, Seed, TagError, Tags,
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl},
     limits::DEFAULT_FAILURE_TIMEOUT,
+    roster::RosterInvitation,
 };
 use iroh::Endpoint;
 
-use super::discovery::Discovery;
+use super::{
+    discovery::Discovery,
+    invitation::{Invitation, Kind},
+};
 use crate::{
     bootstrap::DhtBootstrap,
-    core::{Role, membership::REMEMBER_GONE},
+    core::{AccessList, Role},
     net::{HostConfig, hosts::MAX_SEEDS},
-    runtime::{Change, EventSender, Host, Instance, NodeConfig, NodeError, StartOptions},
+    runtime::{
+        Change, ClaimedHost, NodeConfig, NodeError,
+        rotation::{Launch, Prepared, SecretSettings},
+    },
+    store::data_dir::DataDir,
 };
 
-/// A builder for [`Discovery`], returned by [`Discovery::builder`] and [`Discovery::join`].
+/// Default timeout for redeeming an invitation. Origin: that of `id-node join`.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest such timeout. Origin: an `Instant` cannot be arbitrarily far away.
+const MAX_JOIN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// A builder for [`Discovery`], returned by [`Discovery::builder`], [`Discovery::invited`] and
+/// [`Discovery::join`].
 #[derive(Debug)]
 #[must_use = "a builder does nothing until it is spawned"]
 pub struct Builder {
     endpoint: Endpoint,
     /// Set if the endpoint is in another network already.
-    host: Option<Arc<Host>>,
+    host: Option<ClaimedHost>,
     hosts: HostConfig,
     config: NodeConfig,
+    /// Its network is ignored in favour of that of `config`.
+    secrets: SecretSettings,
+    /// If set, it replaces the network of `config`.
+    roster: Option<RosterInvitation>,
+    join_timeout: Duration,
+    expected_topic: Option<String>,
     tags: Result<Tags, TagError>,
-    remember_gone: Duration,
+    relays: Option<Vec<RelayUrl>>,
+    remember_gone: Option<Duration>,
     failure_timeout: Duration,
 }
 
 impl Builder {
-    pub(super) fn new(endpoint: Endpoint, host: Option<Arc<Host>>, network: Network) -> Self {
+    pub(super) fn new(endpoint: Endpoint, host: Option<ClaimedHost>, network: Network) -> Self {
         let is_local = endpoint.bound_sockets().iter().all(|socket| socket.ip().is_loopback());
         // A private network contacts no third party by default.
         let wants_dht = cfg!(feature = "dht") && !network.is_private() && !is_local;
@@ -46,14 +68,100 @@ impl Builder {
             endpoint,
             host,
             hosts,
+            secrets: SecretSettings::of(config.network.clone()),
             config,
+            roster: None,
+            join_timeout: JOIN_TIMEOUT,
+            expected_topic: None,
             tags,
-            remember_gone: REMEMBER_GONE,
+            relays: None,
+            remember_gone: None,
             failure_timeout: DEFAULT_FAILURE_TIMEOUT,
         }
     }
 
-    /// Sets the name that the node announces: at most 64 bytes, and not necessarily unique.
+    pub(super) fn invited(
+        endpoint: Endpoint,
+        host: Option<ClaimedHost>,
+        invitation: Invitation,
+    ) -> Self {
+        let unknown = || Network::derive("invited", "unknown").expect("the names are in bounds");
+        let network = invitation.network().cloned().unwrap_or_else(unknown);
+        let me = endpoint.id();
+        let peers = invitation.peers().iter().filter(|peer| peer.id != me).cloned();
+        let mut builder = Self::new(endpoint, host, network).dht(None).bootstrap(peers);
+        match invitation.0 {
+            Kind::Roster(invitation) => builder.roster = Some(invitation),
+            Kind::Secret { inviters, .. } => {
+                builder.secrets.inviters.extend(inviters.iter().map(|peer| peer.id));
+            }
+        }
+        builder
+    }
+
+    /// Sets the directory that keeps peers, secrets and the roster across restarts.
+    ///
+    /// Without one, a node that restarts after a change of the secret needs the new secret or a new
+    /// invitation. Members know a node by its id, so the endpoint needs a stable key, too. Use a
+    /// directory for each private network.
+    ///
+    /// ```no_run
+    /// # use id_discovery::{DataDir, Discovery, Invitation, Relay, iroh::Endpoint};
+    /// # async fn join(invitation: Invitation) -> Result<(), Box<dyn std::error::Error>> {
+    /// let dir = DataDir::open("state")?;
+    /// let endpoint = Endpoint::builder(Relay::Disabled).secret_key(dir.identity()?).bind().await?;
+    /// let id = Discovery::invited(endpoint, invitation).data_dir(dir).spawn().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn data_dir(mut self, dir: impl Into<Arc<DataDir>>) -> Self {
+        self.config.data_dir = Some(dir.into());
+        self
+    }
+
+    /// Adds operators whose changes of the secret this node follows: the ids that
+    /// `id-cli secret status` prints. An invited node learns them from the network.
+    pub fn operators(mut self, operators: impl IntoIterator<Item = PublicKey>) -> Self {
+        self.secrets.operators.extend(operators);
+        self
+    }
+
+    /// Replaces the network, its further accepted secrets, and the trusted operators. See also
+    /// [`Discovery::set_secrets`].
+    pub fn secrets(mut self, secrets: SecretSettings) -> Self {
+        (self.config.network, self.secrets) = (secrets.network.clone(), secrets);
+        self
+    }
+
+    /// Sets how long [`spawn`](Self::spawn) tries to redeem an invitation to a roster. The default
+    /// is 60 s.
+    pub fn join_timeout(mut self, timeout: Duration) -> Self {
+        self.join_timeout = timeout.min(MAX_JOIN_TIMEOUT);
+        self
+    }
+
+    /// Makes [`spawn`](Self::spawn) fail unless the network has this name. An invitation to a roster
+    /// is redeemed before the name is known.
+    pub fn expect_topic(mut self, topic: &str) -> Self {
+        self.expected_topic = Some(topic.to_owned());
+        self
+    }
+
+    /// Sets the allow and deny lists. See [`Discovery::set_access`].
+    pub fn access(mut self, list: AccessList) -> Self {
+        self.config.membership.access = list;
+        self
+    }
+
+    /// Sets the relays of the endpoint, such as [`Relay::urls`](crate::Relay::urls). See
+    /// [`Discovery::set_relays`].
+    pub fn relays(mut self, relays: Vec<RelayUrl>) -> Self {
+        self.relays = Some(relays);
+        self
+    }
+
+    /// Sets the name that the node announces: at most 64 bytes, and not necessarily unique. A name in
+    /// the roster takes precedence.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.config.name = Some(name.into());
         self
@@ -99,6 +207,20 @@ impl Builder {
         self
     }
 
+    /// Sets the port of seeds and DNS records that name none, instead of 4433.
+    pub fn default_port(mut self, port: u16) -> Self {
+        self.hosts.default_port = Some(port);
+        self
+    }
+
+    /// Declares that the endpoint uses the system's name servers, as with the preset
+    /// [`Relay`](crate::Relay). SRV records are then looked up for every name in
+    /// [`NodeConfig::bootstrap_dns`].
+    pub fn uses_system_dns(mut self) -> Self {
+        self.hosts.uses_system_dns = true;
+        self
+    }
+
     /// Adds up to six addresses at which peers reach this endpoint, such as a published container
     /// port or a 1:1 NAT address.
     ///
@@ -132,7 +254,7 @@ impl Builder {
 
     /// Sets how long [`Discovery::gone`] lists a peer. The default is 72 hours.
     pub fn remember_gone(mut self, time: Duration) -> Self {
-        self.remember_gone = time;
+        self.remember_gone = Some(time);
         self
     }
 
@@ -159,32 +281,55 @@ impl Builder {
         self
     }
 
-    /// Starts discovery. Peers can connect once [`Discovery::register`] or [`Discovery::accept`] has
-    /// been called.
+    /// Starts discovery. Peers can connect once [`Discovery::register`] or
+    /// [`Discovery::accept_members`] has been called.
     ///
     /// # Errors
     ///
     /// Fails if the configuration is invalid or the endpoint is closed or in use by another node.
-    /// Unreachable bootstrap peers are not an error.
+    /// Unreachable bootstrap peers are not an error, unless an invitation to a roster has to be
+    /// redeemed.
     pub async fn spawn(self) -> Result<Discovery, NodeError> {
-        self.config.check()?;
-        if self.hosts.seeds.len() > MAX_SEEDS {
+        let failure_timeout = Change::failure_timeout(self.failure_timeout)?;
+        let optional =
+            [self.remember_gone.map(Change::RememberGone), self.relays.clone().map(Change::Relays)];
+        let node = self.prepare().await?.start().await?;
+        for change in optional.into_iter().flatten().chain([failure_timeout]) {
+            node.apply(change).await;
+        }
+        Ok(Discovery(node))
+    }
+
+    /// Redeems an invitation to a roster and saves the result in the [data directory](Self::data_dir),
+    /// without starting discovery. Returns the network.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`spawn`](Self::spawn).
+    pub async fn enrol(self) -> Result<Network, NodeError> {
+        Ok(self.prepare().await?.network().clone())
+    }
+
+    async fn prepare(self) -> Result<Prepared, NodeError> {
+        let Self { endpoint, host, hosts, config, secrets, roster, tags, .. } = self;
+        config.check()?;
+        if hosts.seeds.len() > MAX_SEEDS {
             return Err(NodeError::OutOfBounds("seeds"));
         }
-        let failure_timeout = Change::failure_timeout(self.failure_timeout)?;
-        let (tags, options) =
-            (self.tags?, StartOptions { hosts: self.hosts, ..StartOptions::default() });
-        let discovery = Discovery(match self.host {
-            None => Instance::start_advertised(self.endpoint, self.config, tags, options).await?,
-            Some(_) if !options.hosts.advertise.is_empty() => {
-                return Err(NodeError::AdvertiseOnJoin);
-            }
-            Some(host) => {
-                Instance::enter(host, self.config, tags, EventSender::default(), options)?
-            }
-        });
-        discovery.0.apply(failure_timeout).await;
-        discovery.remember_gone(self.remember_gone).await;
-        Ok(discovery)
+        if host.is_some() && !hosts.advertise.is_empty() {
+            return Err(NodeError::AdvertiseOnJoin);
+        }
+        // Bootstrap peers may stand in for members that have moved since the invitation was made.
+        let roster = roster.map(|it| RosterInvitation { peers: config.bootstrap.clone(), ..it });
+        let secrets = SecretSettings { network: config.network.clone(), ..secrets };
+        let launch = Launch { endpoint, host, config, tags: tags?, hosts, secrets };
+        let prepared = match roster {
+            Some(invitation) => launch.redeem(&invitation, self.join_timeout).await?,
+            None => launch.configured(),
+        };
+        match prepared.network().topic() {
+            topic if self.expected_topic.is_none_or(|expected| expected == topic) => Ok(prepared),
+            topic => Err(NodeError::OtherTopic(topic.to_owned())),
+        }
     }
 }

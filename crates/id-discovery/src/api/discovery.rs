@@ -1,6 +1,6 @@
 //! The handle that applications use.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use id_proto::{
     Network, PeerEntry, Seed, SignedAnnouncement, Tags, Ticket,
@@ -9,32 +9,36 @@ use id_proto::{
 use iroh::{
     Endpoint,
     endpoint::{ConnectError, ConnectOptions, Connection},
-    protocol::{IncomingFilter, RouterBuilder},
+    protocol::{IncomingFilter, ProtocolHandler, RouterBuilder},
 };
 use iroh_gossip::TopicId;
-use tokio::sync::watch;
+use tokio::time::Instant;
 
-use super::builder::Builder;
+use super::{builder::Builder, find::find, invitation::Invitation};
 use crate::{
-    core::{AccessList, Peer, RegisterError, View},
-    gossip::{GossipError, GossipTopic},
-    net::Advertiser,
-    rpc::{Responder, operator::ReloadEnd},
+    core::{AccessList, Peer, RegisterError},
+    gossip::{Audience, GossipError, GossipTopic},
     runtime::{
-        Change, Command, Instance, NobodyMet, NodeConfig, NodeError, PeerEvents, StartOptions,
-        acceptor::{Acceptor, Connections},
+        Change, NobodyMet, NodeError, PeerEvents,
+        acceptor::Connections,
         config::check_name,
+        error::NoMatch,
+        gate::{ConnectMemberError, MembersOnly},
         instance,
+        rotation::{NetworkChanges, Rotation, SecretSettings},
     },
 };
 
 /// A node's membership of one network, on an endpoint that the application also uses for its own
 /// protocols.
 ///
+/// The node follows changes of the secret and of the roster, if it was [invited](Self::invited) or
+/// trusts the [operator](Builder::operators). Events, topics and connections continue across them.
+///
 /// [`Discovery::leave`] notifies the network; dropping the handle does not. Both leave the endpoint
 /// open.
 #[derive(Debug)]
-pub struct Discovery(pub(super) Instance);
+pub struct Discovery(pub(super) Rotation);
 
 impl Discovery {
     /// Returns a builder for joining `network` on `endpoint`. The defaults need no bootstrap peer.
@@ -51,32 +55,68 @@ impl Discovery {
         Builder::new(endpoint, None, network)
     }
 
+    /// Returns a builder for joining the network of `invitation`.
+    ///
+    /// Discovery contacts no third party, and neither does an endpoint with the preset
+    /// [`Relay::Disabled`](crate::Relay::Disabled). With a [data directory](Builder::data_dir), the
+    /// same call works at every restart, even though the invitation is used up or its secret was
+    /// replaced.
+    pub fn invited(endpoint: Endpoint, invitation: Invitation) -> Builder {
+        Builder::invited(endpoint, None, invitation)
+    }
+
     /// Adds the discovery protocols to `router`, for all networks of the endpoint.
     ///
     /// The router must be the only acceptor of the endpoint: a second accept loop silently takes
-    /// some of its connections. Applications without a router use [`Discovery::accept`]. The
-    /// protocols include iroh-gossip, and replace an existing handler for it; use
-    /// [`Discovery::join_topic`] for your own topics.
+    /// some of its connections. Applications without a router use
+    /// [`Discovery::accept_members`]. The protocols include iroh-gossip, and replace an existing handler for it; use
+    /// [`Discovery::join_member_topic`] for your own topics.
+    ///
+    /// The router's other protocols are open to any caller, unless their handlers are wrapped in
+    /// [`Discovery::members_only`].
     ///
     /// # Errors
     ///
     /// Fails if the router belongs to another endpoint, or the protocols are served already.
     pub fn register(&self, router: RouterBuilder) -> Result<RouterBuilder, RegisterError> {
-        self.0.host.register(router)
+        self.0.host().register(router)
+    }
+
+    /// Wraps a protocol handler so that it serves only members of the network.
+    ///
+    /// A member is a node that holds an accepted secret, is not revoked, and passes the
+    /// [access lists](Self::set_access). One that has only just joined is served after a round trip
+    /// or two. Other callers, observers included, are disconnected with the code
+    /// [`NOT_A_MEMBER`](crate::NOT_A_MEMBER), and so is a peer as soon as it ceases to be a member.
+    /// After this node has left, new callers are refused and open connections stay.
+    ///
+    /// Any node can join a network without a secret. The handler's `on_accepting` is not called, so
+    /// it receives no 0-RTT data.
+    ///
+    /// ```no_run
+    /// # use id_discovery::iroh::protocol::{ProtocolHandler, Router};
+    /// # fn serve(id: &id_discovery::Discovery, handler: impl ProtocolHandler) -> Result<(), Box<dyn std::error::Error>> {
+    /// let router = id.register(Router::builder(id.endpoint().clone()))?;
+    /// let router = router.accept(b"my/protocol/1", id.members_only(handler)).spawn();
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn members_only<H: ProtocolHandler>(&self, handler: H) -> MembersOnly<H> {
+        self.0.gate.protect(handler)
     }
 
     /// Accepts connections without a router, until the returned [`Connections`] is dropped.
     ///
-    /// Serves the discovery protocols for all networks of the endpoint, and yields connections to
-    /// `alpns`, the application's own protocols, which may be empty. Callers are not checked for
-    /// membership. At most 1,024 connections are queued; further ones are closed.
+    /// Serves the discovery protocols for all networks of the endpoint, and yields the connections of
+    /// this network's [members](Self::members_only) to `alpns`, the application's own protocols,
+    /// which may be empty. At most 1,024 connections are queued; further ones are closed.
     ///
     /// This must be the only acceptor of the endpoint: a second accept loop silently takes some of
     /// its connections.
     ///
     /// ```no_run
     /// # async fn serve(id: &id_discovery::Discovery) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut connections = id.accept(&[b"my/protocol/1"])?;
+    /// let mut connections = id.accept_members(&[b"my/protocol/1"])?;
     /// while let Some(connection) = connections.next().await {
     ///     tokio::spawn(async move { connection.accept_bi().await });
     /// }
@@ -87,8 +127,18 @@ impl Discovery {
     /// # Errors
     ///
     /// Fails if the protocols are served already, by an earlier call or by a router.
+    pub fn accept_members(&self, alpns: &[&[u8]]) -> Result<Connections, RegisterError> {
+        self.0.host().accept(alpns, Some(&self.0.gate))
+    }
+
+    /// Like [`accept_members`](Self::accept_members), but yields the connections of **any caller**,
+    /// with or without the secret.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the protocols are served already, by an earlier call or by a router.
     pub fn accept(&self, alpns: &[&[u8]]) -> Result<Connections, RegisterError> {
-        self.0.host.accept(alpns)
+        self.0.host().accept(alpns, None)
     }
 
     /// Returns a filter for [`RouterBuilder::incoming_filter`] that limits connection floods.
@@ -96,7 +146,7 @@ impl Discovery {
     /// It also ignores [dials](Self::connect) that are meant for another node with the same address,
     /// which this node would otherwise cause to fail.
     pub fn incoming_filter(&self) -> IncomingFilter {
-        self.0.host.incoming_filter()
+        self.0.host().incoming_filter()
     }
 
     /// Returns a builder for joining another network with the same endpoint and identity.
@@ -105,7 +155,12 @@ impl Discovery {
     /// of one network to another. [`Discovery::leave`] leaves only the network of its handle. An
     /// endpoint that started as an [observer](Builder::observer) is one in every network.
     pub fn join(&self, network: Network) -> Builder {
-        Builder::new(self.endpoint().clone(), Some(self.0.host.clone()), network)
+        Builder::new(self.endpoint().clone(), Some(self.0.claimed_host().clone()), network)
+    }
+
+    /// Like [`join`](Self::join), for the network of an [invitation](Self::invited).
+    pub fn join_invited(&self, invitation: Invitation) -> Builder {
+        Builder::invited(self.endpoint().clone(), Some(self.0.claimed_host().clone()), invitation)
     }
 
     /// Returns the peers that are currently present. Empty while this node is isolated.
@@ -116,32 +171,58 @@ impl Discovery {
 
     /// Returns a present peer that matches `predicate`, waiting for one if necessary. Cancel safe.
     ///
-    /// Waits indefinitely, even after the endpoint is closed; bound it with
-    /// [`tokio::time::timeout`].
+    /// Of several, it returns the healthy one that was heard last. If only
+    /// [suspected](crate::PeerState::Suspected) peers match, it waits up to 3 s for a healthy one.
+    /// Without any match it waits indefinitely, even after the endpoint is closed.
     ///
     /// ```no_run
     /// # async fn call(id: &id_discovery::Discovery) -> Result<(), Box<dyn std::error::Error>> {
     /// let worker = id.find(|peer| peer.tag("role") == Some("worker")).await;
-    /// let connection = id.connect(worker.id, b"my/protocol/1").await?;
+    /// let connection = id.connect_member(worker.id, b"my/protocol/1").await?;
     /// # Ok(())
     /// # }
     /// ```
     pub async fn find(&self, predicate: impl Fn(&Peer) -> bool) -> Peer {
-        let mut views = self.watch();
-        loop {
-            views.borrow_and_update();
-            if let Some(peer) = self.peers().find(&predicate) {
-                return peer;
-            }
-            if views.changed().await.is_err() {
-                // The actor has ended: the node has left, or a panic was logged.
-                std::future::pending::<()>().await;
-            }
+        find(self.watch(), None, predicate).await.expect("only a deadline ends the search")
+    }
+
+    /// Like [`find`](Self::find), with a timeout. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no peer matches after `within`, not even a suspected one.
+    pub async fn find_within(
+        &self,
+        within: Duration,
+        predicate: impl Fn(&Peer) -> bool,
+    ) -> Result<Peer, NoMatch> {
+        let deadline = Instant::now().checked_add(within);
+        find(self.watch(), deadline, predicate).await.ok_or(NoMatch { within })
+    }
+
+    /// Like [`connect`](Self::connect), but only to a [member](Self::members_only). The connection is
+    /// closed as soon as the peer ceases to be one. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the peer cannot be reached, does not serve `alpn`, or is not a member.
+    pub fn connect_member<A: Into<EndpointAddr>>(
+        &self,
+        peer: A,
+        alpn: &[u8],
+    ) -> impl Future<Output = Result<Connection, ConnectMemberError>> + Send + use<A> {
+        let (endpoint, gate) = (self.endpoint().clone(), self.0.gate.clone());
+        let (peer, alpn) = (peer.into(), alpn.to_vec());
+        async move {
+            let connection =
+                id_client::connect(&endpoint, peer, &alpn, ConnectOptions::new()).await?;
+            gate.admit(&connection).await.then_some(connection).ok_or(ConnectMemberError::NotMember)
         }
     }
 
     /// Connects to `peer` like [`Endpoint::connect`], even if another node responds first at one of
-    /// its addresses, as happens when every host has 172.17.0.1. Cancel safe.
+    /// its addresses, as happens when every host has 172.17.0.1. The peer need not be a member. Cancel
+    /// safe.
     ///
     /// # Errors
     ///
@@ -159,7 +240,7 @@ impl Discovery {
     /// Peers that left or were lost are listed for [a limited time](Builder::remember_gone), and on
     /// the public network only if they have responded to this node.
     pub fn gone(&self) -> impl Iterator<Item = Peer> + use<> {
-        let now = self.0.context.clock.now();
+        let now = self.0.host().clock.now();
         self.view().gone().into_iter().map(move |peer| peer.shown(now))
     }
 
@@ -205,6 +286,23 @@ impl Discovery {
     /// Joins an application gossip topic through the peers that match `is_member`, typically by a
     /// tag. Delivery is best effort, and a stalled neighbour blocks no topic.
     ///
+    /// Only peers in [`Discovery::peers`] become neighbours in it. They relay the messages of their
+    /// own neighbours, so all nodes should join in this way.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the topic is joined already, or gossip is disabled.
+    pub fn join_member_topic(
+        &self,
+        topic: impl Into<TopicId>,
+        is_member: impl Fn(&Peer) -> bool + Send + Sync + 'static,
+    ) -> Result<GossipTopic, GossipError> {
+        self.0.topics.join(topic.into(), Audience::Members, is_member)
+    }
+
+    /// Like [`join_member_topic`](Self::join_member_topic), but **any node** that knows the topic's id
+    /// can send and receive its messages, with or without the secret.
+    ///
     /// # Errors
     ///
     /// Fails if the topic is joined already, or gossip is disabled.
@@ -213,7 +311,7 @@ impl Discovery {
         topic: impl Into<TopicId>,
         is_member: impl Fn(&Peer) -> bool + Send + Sync + 'static,
     ) -> Result<GossipTopic, GossipError> {
-        self.0.programs.join(topic.into(), is_member)
+        self.0.topics.join(topic.into(), Audience::Open, is_member)
     }
 
     /// Returns this node's id.
@@ -223,17 +321,45 @@ impl Discovery {
 
     /// Returns the endpoint.
     pub fn endpoint(&self) -> &Endpoint {
-        &self.0.context.endpoint
+        &self.0.host().endpoint
     }
 
-    /// Returns the network.
+    /// Returns the network in which the node started. See [`Discovery::networks`] for the current one.
     pub fn network(&self) -> &Network {
-        self.0.network()
+        &self.0.first
+    }
+
+    /// Returns the network of the secret in use, followed by those of the other accepted secrets.
+    pub fn networks(&self) -> Vec<Network> {
+        self.0.networks()
+    }
+
+    /// Subscribes to changes of [`Discovery::networks`], for example to store a new secret.
+    pub fn watch_networks(&self) -> NetworkChanges {
+        self.0.watch_networks()
+    }
+
+    /// Returns whether the secret of `network` is or was accepted.
+    pub fn knows_secret_of(&self, network: &Network) -> bool {
+        self.0.knows(network)
+    }
+
+    /// Returns whether the configured secret was replaced, so that a start without the
+    /// [data directory](Builder::data_dir) would miss the network.
+    pub fn is_secret_replaced(&self) -> bool {
+        self.0.is_configured_replaced()
+    }
+
+    /// Replaces the configured secrets and operators of a private network, to change the secret
+    /// without an operator's node. A secret that was replaced stays so. If cancelled, the change may
+    /// or may not have been applied.
+    pub async fn set_secrets(&self, secrets: SecretSettings) {
+        self.0.set_secrets(secrets).await;
     }
 
     /// Returns the table as it is served to callers: signed announcements, this node's first.
     pub fn entries(&self) -> Vec<PeerEntry<SignedAnnouncement>> {
-        self.view().to_wire(self.0.context.clock.now().mono).collect()
+        self.view().to_wire(self.0.host().clock.now().mono).collect()
     }
 
     /// Returns a ticket with this node's id and addresses, through which other nodes can join. It
@@ -301,68 +427,9 @@ impl Discovery {
         self.0.close().await;
     }
 
-    /// Like [`leave`](Self::leave), but takes `&self`, for use through an [`Arc`]. Resources are
+    /// Like [`leave`](Self::leave), but takes `&self`, for use through an [`Arc`](std::sync::Arc). Resources are
     /// released when the handle is dropped.
     pub async fn say_goodbye(&self) {
         self.0.leave().await;
-    }
-}
-
-// Methods for daemons. They are released, so cargo-semver-checks must see them.
-impl Discovery {
-    /// Returns the latest snapshot of the membership.
-    #[cfg_attr(not(semver_check), doc(hidden))]
-    pub fn view(&self) -> Arc<View> {
-        self.0.view()
-    }
-
-    /// Returns a receiver of snapshots. It may skip intermediate ones, but never the latest.
-    #[cfg_attr(not(semver_check), doc(hidden))]
-    pub fn watch(&self) -> watch::Receiver<Arc<View>> {
-        self.0.watch()
-    }
-
-    /// Sets the announced blob count of a node without a blob store. Cancel safe.
-    #[cfg_attr(not(semver_check), doc(hidden))]
-    pub async fn set_blob_count(&self, count: u64) {
-        self.0.send(Command::SetBlobCount(count)).await;
-    }
-
-    /// Waits for the actor to process a command, as a watchdog check. Returns `false` if it has
-    /// ended. Cancel safe.
-    #[cfg_attr(not(semver_check), doc(hidden))]
-    pub async fn turn(&self) -> bool {
-        self.0.is_responsive().await
-    }
-
-    /// Records the result of a configuration reload, for `status`.
-    #[cfg_attr(not(semver_check), doc(hidden))]
-    pub fn note_reload(&self, end: ReloadEnd) {
-        self.0.note_reload(end);
-    }
-
-    /// Starts discovery without a builder.
-    #[doc(hidden)]
-    pub fn start(endpoint: Endpoint, config: NodeConfig, tags: Tags) -> Result<Self, NodeError> {
-        Instance::start(endpoint, config, tags, StartOptions::default(), Advertiser::default())
-            .map(Self)
-    }
-
-    /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.
-    #[doc(hidden)]
-    pub fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
-        self.0.host.serve_alone(has_hooks)
-    }
-
-    /// Returns the state from which requests are served.
-    #[doc(hidden)]
-    pub fn answerer(&self) -> Arc<Responder> {
-        self.0.responder.clone()
-    }
-
-    /// Releases resources: the second half of [`Discovery::leave`].
-    #[doc(hidden)]
-    pub async fn close(self) {
-        self.0.close().await;
     }
 }

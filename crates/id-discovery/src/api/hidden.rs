@@ -33,8 +33,7 @@ pub mod daemon {
         runtime::{
             acceptor::Acceptor,
             actor::PROBE_TIMEOUT,
-            instance::Change,
-            rotation::{NetworkChanges, Reader, Rotation, SecretSettings, enrolment},
+            rotation::{NetworkChanges, Reader, SecretSettings, enrolment},
         },
     };
 

@@ -30,6 +30,11 @@ impl AccessList {
         (is_allowed && !self.deny.contains(peer)) || self.own.contains(peer)
     }
 
+    /// Returns whether `peer` is refused by name, so that no allow list can admit it.
+    pub(crate) fn denies(&self, peer: &PublicKey) -> bool {
+        self.deny.contains(peer) && !self.own.contains(peer)
+    }
+
     /// Returns whether `peer` is an admitted operator. Announcements that it imports are validated
     /// like any others.
     pub fn is_operator(&self, peer: &PublicKey) -> bool {

@@ -174,6 +174,15 @@ impl GossipReceiver {
     }
 }
 
+/// The nodes that may be neighbours in an application topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// Any node that knows the topic's id.
+    Open,
+    /// The peers in the table.
+    Members,
+}
+
 /// The application topics of a node.
 #[derive(Debug)]
 pub(crate) struct AppTopics {
@@ -193,6 +202,7 @@ impl AppTopics {
     pub(crate) fn join(
         &self,
         topic: TopicId,
+        audience: Audience,
         is_member: impl Fn(&Peer) -> bool + Send + Sync + 'static,
     ) -> Result<GossipTopic, GossipError> {
         let topics = self.topics.clone().ok_or(GossipError::NoGossip)?;
@@ -202,7 +212,7 @@ impl AppTopics {
         if !topics.add_app(topic, incoming, &commands) {
             return Err(GossipError::Joined);
         }
-        let selector = JoinSelector::new(self.context.view.clone(), Box::new(is_member));
+        let selector = JoinSelector::new(self.context.view.clone(), audience, Box::new(is_member));
         // Counters and routes in the status describe only the membership topic.
         let (gossip, routes) = (Counts::default(), Routes::default());
         let context = Context { gossip, routes, ..self.context.clone() };
@@ -242,6 +252,7 @@ const MAX_JOINED: usize = 3;
 #[derive(Debug)]
 pub(super) struct JoinSelector {
     view: watch::Receiver<Arc<View>>,
+    audience: Audience,
     is_member: IsMember,
     /// The number of matching peers at the last check.
     n_members: usize,
@@ -260,10 +271,16 @@ impl JoinSelector {
     /// Creates a selector of the peers in `view` that match `is_member`.
     pub(super) fn new(
         view: watch::Receiver<Arc<View>>,
+        audience: Audience,
         is_member: Box<dyn Fn(&Peer) -> bool + Send + Sync>,
     ) -> Self {
         let is_member = IsMember(is_member);
-        Self { view, is_member, n_members: 0, backoff: Backoff::default() }
+        Self { view, audience, is_member, n_members: 0, backoff: Backoff::default() }
+    }
+
+    /// Returns whether `peer` may be a neighbour.
+    pub(super) fn admits(&self, peer: &PublicKey) -> bool {
+        self.audience == Audience::Open || self.view.borrow().entry(peer).is_some()
     }
 
     /// Returns peers to join if neighbours are few, and the backoff has expired or more peers

@@ -83,6 +83,15 @@ pub(super) enum TopicKind {
     App(JoinSelector),
 }
 
+impl TopicKind {
+    fn admits(&self, peer: &PublicKey) -> bool {
+        match self {
+            Self::Membership => true,
+            Self::App(selector) => selector.admits(peer),
+        }
+    }
+}
+
 /// How long after a peer became a neighbour a second connection is taken for a simultaneous dial,
 /// not a restart. Origin: a guess; a dial takes less.
 const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
@@ -269,10 +278,10 @@ impl Swarm {
         self.step(Input::OwnAddrs(own_addrs(&self.context, addr)));
     }
 
-    /// Closes the links to peers that the access lists no longer admit.
+    /// Closes the links to peers that are no longer admitted.
     fn on_lists_changed(&mut self) {
         let access = &self.context.access;
-        self.links.close(End::Refused, |peer| !access.admits(peer));
+        self.links.close(End::Refused, |peer| !(access.admits(peer) && self.kind.admits(peer)));
     }
 
     fn on_timers(&mut self) {
@@ -331,7 +340,10 @@ impl Swarm {
 
     fn admits(&self, peer: &PublicKey) -> bool {
         let is_banned = self.ban_list.is_banned(peer, Instant::now());
-        self.context.access.admits(peer) && !is_banned && self.links.has_capacity_for(peer)
+        self.context.access.admits(peer)
+            && self.kind.admits(peer)
+            && !is_banned
+            && self.links.has_capacity_for(peer)
     }
 
     fn on_link(&mut self, link: u64, event: LinkEvent) {

@@ -111,13 +111,13 @@ fn is_scoped(ip: IpAddr) -> bool {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Reach {
+pub(super) enum Reach {
     Global,
     Local,
     Loopback,
 }
 
-fn reach(ip: IpAddr) -> Reach {
+pub(super) fn reach(ip: IpAddr) -> Reach {
     match ip {
         _ if ip.is_loopback() || ip.is_unspecified() => Reach::Loopback,
         IpAddr::V4(v4) if v4.is_private() || v4.is_link_local() || is_shared(v4) => Reach::Local,

@@ -1,4 +1,4 @@
-//! Handlers for the requests about secrets and the roster, which concern all networks of the node.
+//! Handlers for the requests about secrets and the roster.
 
 use std::{iter, time::Instant};
 
@@ -19,7 +19,7 @@ use super::{
     secrets::{KeyringResponse, SecretsChange, SecretsHandle},
 };
 use crate::core::{
-    keyring::Refusal,
+    keyring::{Refusal, Secrets},
     roster::{JoinRefusal, RosterRefusal},
 };
 
@@ -44,7 +44,8 @@ impl KeyringCall<'_> {
         request: &KeyringRequest,
         pages: Pages,
     ) -> Result<(), SendError> {
-        let response = self.secrets().and_then(|secrets| match self.is_owner() {
+        let secrets = self.secrets(|it| it.is_proven(&self.caller, request.proof.as_slice()));
+        let response = secrets.and_then(|secrets| match self.is_owner() {
             true => Ok(secrets.for_owner()),
             false if !self.callers.charge_list(self.caller, Instant::now()) => Err(busy()),
             false => secrets.for_member(&self.caller, request).map_err(refused),
@@ -59,7 +60,9 @@ impl KeyringCall<'_> {
         pages: Pages,
     ) -> Result<(), SendError> {
         let response = async {
-            let (secrets, proof) = (self.secrets()?, request.proof.as_ref());
+            let proof = request.proof.as_ref();
+            let secrets =
+                self.secrets(|it| it.is_proven(&self.caller, request.proof.as_slice()))?;
             // The owner may not have noticed yet that the node has completed an exclusion.
             let is_member = self.is_owner()
                 || (self.networks.responder_for(&self.caller, proof))
@@ -67,7 +70,7 @@ impl KeyringCall<'_> {
             if !is_member {
                 return Err(not_a_member());
             }
-            self.change_as_owner(SecretsChange::Secrets(request.change)).await?;
+            self.change_as_owner(&secrets, SecretsChange::Secrets(request.change)).await?;
             Ok(keyring_items(&secrets.for_owner()))
         };
         send_items(&pages, response.await).await
@@ -75,7 +78,8 @@ impl KeyringCall<'_> {
 
     /// Sends the records and keyrings that the caller lacks, or takes note of its summary.
     pub(super) async fn sync(&self, request: &SyncRequest, pages: Pages) -> Result<(), SendError> {
-        let response = self.secrets().and_then(|secrets| {
+        let secrets = self.secrets(|it| it.is_subject_of(&self.caller, request));
+        let response = secrets.and_then(|secrets| {
             if self.is_owner() {
                 return Ok(secrets.lock().difference(request));
             }
@@ -99,7 +103,7 @@ impl KeyringCall<'_> {
             if !self.callers.charge_list(self.caller, Instant::now()) {
                 return Err(busy());
             }
-            let secrets = self.secrets()?;
+            let secrets = self.secrets(|it| it.is_signed_for_roster(&request.record))?;
             let change = SecretsChange::Join(self.caller, request.record.into_vec());
             secrets.change(change).await.map_err(refused)?;
             secrets.for_new_member(&self.caller).map_err(refused)
@@ -115,27 +119,34 @@ impl KeyringCall<'_> {
     ) -> Result<(), SendError> {
         let response = async {
             let change = RosterChange::decode(&request.change).map_err(malformed)?;
-            self.change_as_owner(SecretsChange::Roster(change)).await?;
-            Ok(self.secrets()?.lock().header())
+            let secrets = self.secrets(|it| it.roster().is_some())?;
+            self.change_as_owner(&secrets, SecretsChange::Roster(change)).await?;
+            Ok(secrets.lock().header())
         };
         send_sync(&pages, response.await).await
     }
 
-    async fn change_as_owner(&self, change: SecretsChange) -> Result<(), RpcResponse> {
+    async fn change_as_owner(
+        &self,
+        secrets: &SecretsHandle,
+        change: SecretsChange,
+    ) -> Result<(), RpcResponse> {
         if !self.is_owner() {
             let why = "changing secrets requires read access to the node's data directory";
             return Err(RpcResponse::error(ErrorCode::NotOperator, why));
         }
-        self.secrets()?.change(change).await.map_err(refused)
+        secrets.change(change).await.map_err(refused)
     }
 
     fn is_owner(&self) -> bool {
         self.networks.access().list().is_owner(&self.caller)
     }
 
-    fn secrets(&self) -> Result<&SecretsHandle, RpcResponse> {
-        let why = "this program does not support secret rotation";
-        self.networks.secrets().ok_or_else(|| RpcResponse::error(ErrorCode::Unsupported, why))
+    fn secrets(&self, is_for: impl Fn(&Secrets) -> bool) -> Result<SecretsHandle, RpcResponse> {
+        let why = "this node is not a member of any network";
+        self.networks
+            .secrets_for(is_for)
+            .ok_or_else(|| RpcResponse::error(ErrorCode::Unsupported, why))
     }
 }
 

@@ -4,14 +4,17 @@
 //! learn nothing about another.
 
 use std::sync::{
-    Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+    Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
     atomic::{AtomicBool, Ordering},
 };
 
 use id_proto::{MembershipProof, NetworkTag, iroh_base::PublicKey};
 
 use super::{Responder, SecretsHandle};
-use crate::{core::Role, net::Access};
+use crate::{
+    core::{Role, keyring::Secrets},
+    net::Access,
+};
 
 /// The networks that an endpoint is in. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -25,8 +28,8 @@ struct Inner {
     has_left: Arc<AtomicBool>,
     /// The union of the networks' access lists.
     access: Access,
-    /// The node's secrets; set only if rotation is enabled.
-    secrets: OnceLock<SecretsHandle>,
+    /// The secrets of each network in which the node is a member.
+    secrets: RwLock<Vec<SecretsHandle>>,
 }
 
 impl Networks {
@@ -116,13 +119,25 @@ impl Networks {
         all.into_iter().for_each(|all| self.0.access.set(all));
     }
 
-    /// Enables the keyring requests.
-    pub(crate) fn set_secrets(&self, secrets: SecretsHandle) {
-        let _ = self.0.secrets.set(secrets);
+    /// Serves requests for the secrets of another network.
+    pub(crate) fn add_secrets(&self, secrets: SecretsHandle) {
+        self.0.secrets.write().unwrap_or_else(PoisonError::into_inner).push(secrets);
     }
 
-    pub(crate) fn secrets(&self) -> Option<&SecretsHandle> {
-        self.0.secrets.get()
+    pub(crate) fn remove_secrets(&self, secrets: &SecretsHandle) {
+        let mut all = self.0.secrets.write().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|it| !Arc::ptr_eq(&it.secrets, &secrets.secrets));
+    }
+
+    /// Selects the secrets for a request: those that it `is_for`, else the first private ones, else
+    /// the first. The handler must still authorize the caller.
+    pub(crate) fn secrets_for(&self, is_for: impl Fn(&Secrets) -> bool) -> Option<SecretsHandle> {
+        let all = self.0.secrets.read().unwrap_or_else(PoisonError::into_inner).clone();
+        if let [only] = &all[..] {
+            return Some(only.clone());
+        }
+        let private = || all.iter().find(|it| it.lock().wanted().used.is_private());
+        all.iter().find(|it| is_for(&it.lock())).or_else(private).or(all.first()).cloned()
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Vec<Arc<Responder>>> {

@@ -17,7 +17,8 @@ use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{debug, error};
 
-use crate::{gossip::congestion, runtime::registration::Handlers};
+use super::{gate::Gate, registration::Handlers};
+use crate::gossip::congestion;
 
 /// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
 /// is 4096.
@@ -135,6 +136,7 @@ fn sole_alpn(incoming: &Incoming) -> Option<Vec<u8>> {
 }
 
 /// The incoming connections for an application's own protocols, returned by
+/// [`Discovery::accept_members`](crate::Discovery::accept_members) and
 /// [`Discovery::accept`](crate::Discovery::accept).
 #[derive(Debug)]
 #[must_use = "dropping this makes the node unreachable"]
@@ -144,10 +146,19 @@ pub struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn accept(endpoint: Endpoint, mut handlers: Handlers, alpns: &[&[u8]]) -> Self {
+    pub(crate) fn accept(
+        endpoint: Endpoint,
+        mut handlers: Handlers,
+        alpns: &[&[u8]],
+        gate: Option<&Gate>,
+    ) -> Self {
         let (sender, waiting) = mpsc::channel(MAX_WAITING);
         for alpn in alpns {
-            handlers.add(alpn, Enqueue(sender.clone()));
+            let enqueue = Enqueue(sender.clone());
+            match gate {
+                Some(gate) => handlers.add(alpn, gate.protect(enqueue)),
+                None => handlers.add(alpn, enqueue),
+            }
         }
         // The application's endpoint may have hooks.
         Self { waiting, _acceptor: Acceptor::spawn(endpoint, handlers, true) }

@@ -190,7 +190,8 @@ impl Actor {
                 },
                 Some(request) = sources.subscriptions.recv() => {
                     self.publish_view(self.context.clock.now().mono);
-                    self.events.subscribe(request, self.view.borrow().entries.clone());
+                    let view = self.view.borrow().clone();
+                    self.events.subscribe(request, view.entries.iter().map(|it| view.peer(it)).collect());
                 }
                 Some(found) = sources.found.recv() => self.step(found),
                 Some(ended) = self.tasks.join_next() => self.on_task_ended(ended),

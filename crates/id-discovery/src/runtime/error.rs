@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use id_proto::TagError;
 
+use super::rotation::enrolment::EnrolError;
+use crate::net::advertise::AdvertiseError;
+
 /// An error starting or configuring a node. The endpoint stays open.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -33,6 +36,25 @@ pub enum NodeError {
     /// [`Discovery::join`](crate::Discovery::join).
     #[error("advertised addresses must be set for the endpoint's first network")]
     AdvertiseOnJoin,
+    /// The invitation could not be redeemed.
+    #[error(transparent)]
+    Enrol(#[from] EnrolError),
+    /// The invitation is for this network, and not for the
+    /// [expected](crate::Builder::expect_topic) one.
+    #[error("the invitation is for the network {0:?}")]
+    OtherTopic(String),
+    /// The data directory stores the secrets of another network that is joined.
+    #[error("the data directory is in use by another private network: use one for each")]
+    DataDirShared,
+}
+
+impl NodeError {
+    pub(crate) fn advertising(error: AdvertiseError) -> Self {
+        match error {
+            AdvertiseError::TooMany => Self::OutOfBounds("advertise"),
+            AdvertiseError::EndpointClosed => Self::EndpointClosed,
+        }
+    }
 }
 
 /// The timeout error of [`Discovery::joined`](crate::Discovery::joined).
@@ -40,6 +62,15 @@ pub enum NodeError {
 #[non_exhaustive]
 #[error("no peer of the network was found within {within:?}")]
 pub struct NobodyMet {
+    /// The timeout that elapsed.
+    pub within: Duration,
+}
+
+/// The timeout error of [`Discovery::find_within`](crate::Discovery::find_within).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[error("no matching peer was found within {within:?}")]
+pub struct NoMatch {
     /// The timeout that elapsed.
     pub within: Duration,
 }

@@ -3,7 +3,6 @@
 use std::{
     fmt,
     pin::Pin,
-    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -13,7 +12,7 @@ use tokio::sync::{
     mpsc, oneshot,
 };
 
-use crate::core::{Peer, PeerEvent, membership::Entry};
+use crate::core::{Peer, PeerEvent};
 
 /// Maximum number of events queued per subscriber. Origin: a guess at the joins in one second of a
 /// large network.
@@ -25,7 +24,7 @@ pub(crate) type Subscribe = oneshot::Sender<Subscription>;
 /// The current peers, and the events that follow.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    peers: Vec<Arc<Entry>>,
+    peers: Vec<Peer>,
     events: broadcast::Receiver<PeerEvent>,
 }
 
@@ -41,7 +40,7 @@ impl PeerEvents {
             let (request, response) = oneshot::channel();
             requests.send(request).await.ok()?;
             let Subscription { peers, events } = response.await.ok()?;
-            let current = stream::iter(peers).map(Peer::new).map(PeerEvent::Up);
+            let current = stream::iter(peers).map(PeerEvent::Up);
             Some(current.chain(stream::unfold(
                 events,
                 async |mut events| match events.recv().await {
@@ -96,7 +95,7 @@ impl EventSender {
     }
 
     /// Starts a subscription whose current peers are `peers`.
-    pub(crate) fn subscribe(&self, request: Subscribe, peers: Vec<Arc<Entry>>) {
+    pub(crate) fn subscribe(&self, request: Subscribe, peers: Vec<Peer>) {
         // An error means that the stream was dropped.
         let _ = request.send(Subscription { peers, events: self.0.subscribe() });
     }
@@ -104,12 +103,12 @@ impl EventSender {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::{sync::Arc, time::Duration};
 
     use id_proto::{Network, PeerAnnouncement, SignedAnnouncement, Source, iroh_base::SecretKey};
 
     use super::*;
-    use crate::core::membership::Moment;
+    use crate::core::membership::{Entry, Moment};
 
     fn entry(seed: u8) -> Arc<Entry> {
         let key = SecretKey::from_bytes(&[seed; 32]);
@@ -136,7 +135,7 @@ mod tests {
         let (subscribe, mut requests) = mpsc::channel(1);
         let mut events = PeerEvents::new(subscribe);
         let answering = async {
-            sender.subscribe(requests.recv().await.unwrap(), vec![entry(1)]);
+            sender.subscribe(requests.recv().await.unwrap(), vec![Peer::new(entry(1))]);
             for _ in 0..MAX_QUEUED + 7 {
                 sender.send(PeerEvent::Changed(Peer::new(entry(2))));
             }
@@ -156,7 +155,7 @@ mod tests {
         let (subscribe, mut requests) = mpsc::channel(1);
         let mut events = PeerEvents::new(subscribe);
         assert!(futures::poll!(std::pin::pin!(events.next())).is_pending());
-        EventSender::default().subscribe(requests.recv().await.unwrap(), vec![entry(1)]);
+        EventSender::default().subscribe(requests.recv().await.unwrap(), vec![Peer::new(entry(1))]);
         assert!(matches!(events.next().await, Some(PeerEvent::Up(_))));
     }
 

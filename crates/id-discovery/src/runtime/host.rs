@@ -1,6 +1,6 @@
 //! The state that all networks of one endpoint share.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 #[cfg(feature = "blobs")]
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use super::{
     config::NodeConfig,
     error::NodeError,
     events::EventSender,
+    gate::Gate,
     registration::{EndpointClaim, Filter, Handlers, Registration},
 };
 use crate::{
@@ -57,13 +58,20 @@ pub(crate) struct Host {
     pub(crate) blobs: Option<(Blobs, AbortOnDropHandle<()>)>,
     #[cfg(feature = "blobs")]
     pub(crate) passes: Passes,
-    _claim: EndpointClaim,
     _advertiser: Advertiser,
     /// Notifies the application if the protocols are not served.
     _watching: Option<AbortOnDropHandle<()>>,
 }
 
-impl Host {
+/// A host, and the claim on its endpoint. Only an application's handles hold one, so that dropping
+/// the last frees the endpoint at once, although aborted tasks still hold the host.
+#[derive(Debug, Clone)]
+pub(crate) struct ClaimedHost {
+    pub(crate) host: Arc<Host>,
+    _claim: Arc<EndpointClaim>,
+}
+
+impl ClaimedHost {
     /// Claims the endpoint. The first network's `config` decides which protocols are served.
     pub(crate) fn new(
         endpoint: Endpoint,
@@ -73,6 +81,18 @@ impl Host {
     ) -> Result<Self, NodeError> {
         endpoint.address_lookup().map_err(|_| NodeError::EndpointClosed)?;
         let claim = EndpointClaim::take(&endpoint).ok_or(NodeError::Taken)?;
+        let host = Host::new(endpoint, config, events, advertiser);
+        Ok(Self { host: Arc::new(host), _claim: Arc::new(claim) })
+    }
+}
+
+impl Host {
+    fn new(
+        endpoint: Endpoint,
+        config: &NodeConfig,
+        events: &EventSender,
+        advertiser: Advertiser,
+    ) -> Self {
         let addresses = Addresses::register(&endpoint, advertiser.addrs.clone());
         let (networks, topics) = (Networks::default(), Topics::default());
         let (registration, busy) =
@@ -95,7 +115,7 @@ impl Host {
                 GossipHandler::new(topics.clone(), networks.access().clone()),
             );
         }
-        Ok(Self {
+        Self {
             clock: Clock::start(),
             networks,
             addresses,
@@ -109,7 +129,6 @@ impl Host {
             blobs,
             #[cfg(feature = "blobs")]
             passes,
-            _claim: claim,
             _advertiser: advertiser,
             // An observer needs no router.
             _watching: (config.role == Role::Member).then(|| {
@@ -117,7 +136,7 @@ impl Host {
             }),
             registration,
             endpoint,
-        })
+        }
     }
 
     pub(crate) fn register(&self, router: RouterBuilder) -> Result<RouterBuilder, RegisterError> {
@@ -130,9 +149,14 @@ impl Host {
         Ok(Acceptor::spawn(self.endpoint.clone(), self.take_handlers()?, has_hooks))
     }
 
-    pub(crate) fn accept(&self, alpns: &[&[u8]]) -> Result<Connections, RegisterError> {
+    /// Accepts connections to `alpns`: those that pass `gate`, or else all.
+    pub(crate) fn accept(
+        &self,
+        alpns: &[&[u8]],
+        gate: Option<&Gate>,
+    ) -> Result<Connections, RegisterError> {
         self.registration.begin_alone()?;
-        Ok(Connections::accept(self.endpoint.clone(), self.take_handlers()?, alpns))
+        Ok(Connections::accept(self.endpoint.clone(), self.take_handlers()?, alpns, gate))
     }
 
     fn take_handlers(&self) -> Result<Handlers, RegisterError> {

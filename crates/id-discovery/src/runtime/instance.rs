@@ -20,12 +20,10 @@ use super::{
     actor::Command,
     error::{NobodyMet, NodeError},
     events::{PeerEvents, Subscribe},
-    host::Host,
 };
 use crate::{
     bootstrap::Channels,
     core::{AccessList, View, failure_detector::FailureTimeout},
-    gossip::AppTopics,
     net::{AnnounceAddrs, Context, address_book::LookupGuard, hosts::MAX_SEEDS},
     rpc::{Responder, networks::Joined, operator::ReloadEnd},
 };
@@ -35,14 +33,12 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A setting that can change while a node runs.
 #[derive(Debug, Clone)]
-#[expect(missing_docs, reason = "the variants match the setters of `Discovery`")]
-pub enum Change {
+pub(crate) enum Change {
     /// A validated name.
     Name(Option<String>),
     Tags(Tags),
     Access(AccessList),
     Bootstrap(Vec<EndpointAddr>),
-    Seeds(Vec<Seed>),
     Relays(Vec<RelayUrl>),
     RememberGone(Duration),
     FailureTimeout(FailureTimeout),
@@ -50,11 +46,7 @@ pub enum Change {
 
 impl Change {
     /// Validates a failure timeout.
-    ///
-    /// # Errors
-    ///
-    /// Fails if it is out of range.
-    pub fn failure_timeout(timeout: Duration) -> Result<Self, NodeError> {
+    pub(crate) fn failure_timeout(timeout: Duration) -> Result<Self, NodeError> {
         let timeout = FailureTimeout::new(timeout).map(Self::FailureTimeout);
         timeout.ok_or(NodeError::OutOfBounds("failure_timeout"))
     }
@@ -63,18 +55,16 @@ impl Change {
 /// The handle to the tasks of one network. Dropping it aborts them without sending a leave.
 #[derive(Debug)]
 pub(crate) struct Instance {
-    pub(crate) host: Arc<Host>,
     pub(crate) context: Context,
     commands: mpsc::Sender<Command>,
     subscriptions: mpsc::Sender<Subscribe>,
     pub(crate) responder: Arc<Responder>,
     joined: Joined,
-    pub(crate) programs: AppTopics,
     /// The relays that the endpoint was configured with.
     relays: watch::Sender<Vec<RelayUrl>>,
     channels: Channels,
     _lookup: LookupGuard,
-    _tasks: Vec<AbortOnDropHandle<()>>,
+    tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 impl Instance {
@@ -121,7 +111,6 @@ impl Instance {
                 self.request(|done| Command::SetBootstrap(peers, done)).await;
                 self.channels.resubmit();
             }
-            Change::Seeds(seeds) => self.set_seeds(seeds),
             Change::Relays(relays) => {
                 self.relays.send_replace(relays.clone());
                 self.send(Command::SetRelays(relays)).await;
@@ -152,19 +141,22 @@ impl Instance {
 
     /// Broadcasts a leave and stops serving the network.
     pub(crate) async fn leave(&self) {
-        self.programs.leave().await;
         if timeout(LEAVE_TIMEOUT, self.request(Command::Leave)).await.is_err() {
             warn!("timed out sending the leave");
         }
         self.joined.leave();
     }
 
-    /// Closes the blob store if this is the endpoint's last network.
-    pub(crate) async fn close(self) {
-        #[cfg(feature = "blobs")]
-        if self.joined.end() {
-            self.host.close_blobs().await;
-        }
+    /// Stops serving the network unless it is the endpoint's last, and returns whether it is.
+    #[cfg(feature = "blobs")]
+    pub(crate) fn end(&self) -> bool {
+        self.joined.end()
+    }
+
+    /// Stops at once, without a leave.
+    pub(crate) fn abort(&self) {
+        self.joined.leave();
+        self.tasks.iter().for_each(AbortOnDropHandle::abort);
     }
 
     pub(crate) async fn send(&self, command: Command) {

@@ -39,7 +39,7 @@ use std::{
     fs::{self, File, TryLockError},
     io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, PoisonError, atomic::AtomicBool},
 };
 
 use id_proto::{
@@ -58,14 +58,16 @@ pub use crate::core::keyring::history::SecretHistory;
 
 /// A node's data directory, which keeps its identity and its peers across restarts.
 ///
-/// The directory is locked against other instances until this value is dropped. Pass it to a node
-/// in [`NodeConfig::data_dir`](crate::NodeConfig::data_dir).
+/// The directory is locked against other instances until this value is dropped. Pass it to
+/// [`Builder::data_dir`](crate::Builder::data_dir).
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     peer_cache: Mutex<PeerCache>,
     /// The highest sequence number reserved in this run.
     reserved_seq: Mutex<u64>,
+    /// Whether a running network stores its secrets here.
+    has_secrets_owner: AtomicBool,
     // Held for its lock, which the operating system releases when the process ends.
     _lock: File,
 }
@@ -187,7 +189,13 @@ impl DataDir {
         files::remove_unfinished(&path).map_err(DataDirError::io(&path))?;
         #[cfg(unix)]
         revoke_group_access(&path);
-        Ok(Self { path, peer_cache: Mutex::default(), reserved_seq: Mutex::default(), _lock: lock })
+        Ok(Self {
+            path,
+            peer_cache: Mutex::default(),
+            reserved_seq: Mutex::default(),
+            has_secrets_owner: AtomicBool::new(false),
+            _lock: lock,
+        })
     }
 
     /// Returns the directory's path.
@@ -325,6 +333,16 @@ impl DataDir {
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn save_network(&self, network: &Network) -> Result<Option<Invitation>, DataDirError> {
         save_network(&self.path.join(NETWORK), network)
+    }
+
+    /// Returns the network that was last recorded, under its newest secret. A node records it when it
+    /// redeems an invitation or receives a secret.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the record is unreadable.
+    pub fn network(&self) -> Result<Option<Network>, DataDirError> {
+        Ok(last_network(&self.path)?.and_then(|it| it.network().ok()))
     }
 
     /// Returns the peers of the last run, most reliable first. A corrupt file is renamed.

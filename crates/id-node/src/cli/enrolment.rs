@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use id_discovery::daemon::enrolment;
+use id_discovery::{Discovery, daemon::enrolment};
 use id_node::{
     data_dir::DataDir,
     endpoint::{self, EndpointOptions},
@@ -83,7 +83,7 @@ impl Plan {
             }
             Self::Join { invitation, within, settings } => {
                 let dir = open(&settings)?;
-                if !enrolment::has_joined(&dir, &invitation) {
+                if !enrolment::has_joined(&dir, &dir.identity()?.public(), &invitation) {
                     let runtime =
                         tokio::runtime::Runtime::new().context("can't start the runtime")?;
                     let joined = runtime.block_on(join(&dir, &invitation, within, settings));
@@ -138,7 +138,9 @@ async fn join(
         relay: settings.relay,
     };
     let endpoint = endpoint::bind(options).await.context("can't bind the endpoint")?;
-    let joined = enrolment::join(&endpoint, dir, invitation, settings.live.name, within).await;
+    let builder = Discovery::invited(endpoint.clone(), invitation.clone().into());
+    let builder = builder.data_dir(dir.clone()).join_timeout(within);
+    let joined = builder.configure(|config| config.name = settings.live.name).enrol().await;
     // The member that was contacted will dial this port first.
     let saved = endpoint.bound_sockets().first().map(|addr| dir.save_port(addr.port()));
     let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;

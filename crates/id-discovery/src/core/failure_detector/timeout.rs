@@ -14,7 +14,7 @@ const MAX_STEP: Duration = Duration::from_secs(5);
 /// Two nodes treat each other by the longer of their timeouts, so a peer cannot make this node
 /// send more, or decide sooner, than its own setting allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FailureTimeout(Duration);
+pub(crate) struct FailureTimeout(Duration);
 
 impl Default for FailureTimeout {
     fn default() -> Self {
@@ -24,7 +24,7 @@ impl Default for FailureTimeout {
 
 impl FailureTimeout {
     /// Returns `None` if `timeout` is out of range.
-    pub fn new(timeout: Duration) -> Option<Self> {
+    pub(crate) fn new(timeout: Duration) -> Option<Self> {
         limits::FAILURE_TIMEOUTS.contains(&timeout).then_some(Self(timeout))
     }
 

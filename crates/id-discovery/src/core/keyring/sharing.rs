@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use id_proto::{
     MembershipProof, Network, NetworkTag, SecretState, SignedKeyring, SyncRequest,
-    iroh_base::PublicKey, roster::SyncResponse,
+    iroh_base::PublicKey,
+    roster::{SignedRecord, SyncResponse},
 };
 
 use super::{MAX_MEMBERS, Refusal, Secrets};
@@ -122,6 +123,28 @@ impl Secrets {
         }
     }
 
+    /// Returns whether one of `proofs` is valid for a current or removed secret.
+    pub(crate) fn is_proven(&self, caller: &PublicKey, proofs: &[MembershipProof]) -> bool {
+        let wanted = self.wanted();
+        wanted.all().chain(self.removed()).any(|network| self.proves(network, caller, proofs))
+    }
+
+    /// Returns whether a `Sync` request is about this network, and not another of the endpoint.
+    pub(crate) fn is_subject_of(&self, caller: &PublicKey, request: &SyncRequest) -> bool {
+        self.roster.as_ref().is_some_and(|it| request.summary.roster == Some(it.id()))
+            || self.is_proven(caller, request.proof.as_slice())
+            || self.is_proven(caller, &request.more_proofs)
+    }
+
+    /// Returns whether `record` is signed for this network's roster.
+    pub(crate) fn is_signed_for_roster(&self, record: &[u8]) -> bool {
+        self.roster.as_ref().is_some_and(|it| SignedRecord::decode(it.id(), record).is_ok())
+    }
+
+    fn proves(&self, network: &Network, caller: &PublicKey, proofs: &[MembershipProof]) -> bool {
+        network.is_private() && proofs.iter().any(|it| network.admits(caller, &self.me, Some(it)))
+    }
+
     /// Authorizes a caller. `is_known` returns whether this node already knew it.
     fn clearance(
         &self,
@@ -130,10 +153,7 @@ impl Secrets {
         is_known: impl FnOnce() -> bool,
         now: u64,
     ) -> Result<Clearance, Refusal> {
-        let proves = |network: &Network| {
-            network.is_private()
-                && proofs.iter().any(|it| network.admits(caller, &self.me, Some(it)))
-        };
+        let proves = |network: &Network| self.proves(network, caller, proofs);
         let proven = self.networks.iter().rposition(|(network, _)| proves(network));
         let is_safe = |at: usize| at >= self.compromised().len();
         let is_live = |at: usize| self.networks[at].1 != SecretState::Removed;

@@ -267,6 +267,8 @@ impl Swarm {
         self.links.finish(|peer, since| is_idle(since) && !self.mesh.neighbours().contains(peer));
         if matches!(self.kind, TopicKind::Membership) {
             self.mesh.neighbours().iter().for_each(|peer| self.links.report_addr(&peer));
+        } else {
+            self.on_lists_changed();
         }
         self.prune_state();
         self.rate_limiter.expire(self.started.elapsed());

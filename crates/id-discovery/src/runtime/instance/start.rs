@@ -22,11 +22,8 @@ use crate::{
         membership::{Effect, Membership, MembershipConfig, OwnFacts, floor_without_record},
         overlay::Core,
     },
-    gossip::{AppTopics, Topic},
-    net::{
-        AddressBook, Advertiser, Clock, Context, HostConfig, KeyringHints, Routes,
-        advertise::AdvertiseError, relays,
-    },
+    gossip::Topic,
+    net::{AddressBook, Clock, Context, HostConfig, KeyringHints, Routes, relays},
     rpc::{
         Responder,
         operator::{self, Reloads},
@@ -67,42 +64,11 @@ impl StartOptions {
 }
 
 impl Instance {
-    /// Takes over `endpoint` and joins its first network.
-    pub(crate) async fn start_advertised(
-        endpoint: Endpoint,
-        config: NodeConfig,
-        tags: Tags,
-        options: StartOptions,
-    ) -> Result<Self, NodeError> {
-        let advertiser = Advertiser::start(&endpoint, &options.hosts.advertise).await;
-        let advertiser = advertiser.map_err(|error| match error {
-            AdvertiseError::TooMany => NodeError::OutOfBounds("advertise"),
-            AdvertiseError::EndpointClosed => NodeError::EndpointClosed,
-        })?;
-        Self::start(endpoint, config, tags, options, advertiser)
-    }
-
-    pub(crate) fn start(
-        endpoint: Endpoint,
-        config: NodeConfig,
-        tags: Tags,
-        options: StartOptions,
-        advertiser: Advertiser,
-    ) -> Result<Self, NodeError> {
-        config.check()?;
-        let events = EventSender::default();
-        let host = Arc::new(Host::new(endpoint, &config, &events, advertiser)?);
-        #[cfg(feature = "blobs")]
-        let options = StartOptions { blobs: host.blobs(), ..options };
-        Self::enter(host, config, tags, events, options)
-    }
-
     /// Joins the network of a validated `config`, in addition to the endpoint's other networks.
     pub(crate) fn enter(
         host: Arc<Host>,
         config: NodeConfig,
         tags: Tags,
-        events: EventSender,
         options: StartOptions,
     ) -> Result<Self, NodeError> {
         if host.networks.has(config.network.tag()) {
@@ -191,7 +157,6 @@ impl Instance {
             #[cfg(feature = "blobs")]
             passes: host.passes.clone(),
         });
-        let programs = AppTopics::new(context.clone(), topic.is_some().then_some(&host.topics));
         let (page_sender, pages) = mpsc::channel(MAX_PAGES);
         let actor = Actor {
             core: Core::new(membership, rand::random(), clock.now().mono),
@@ -204,7 +169,7 @@ impl Instance {
             relay: None,
             configured: by_id(&config.bootstrap),
             view: view_sender,
-            events,
+            events: EventSender::default(),
             pending_events: Vec::new(),
             data_dir: config.data_dir,
             published_at: clock.now().mono,
@@ -233,16 +198,14 @@ impl Instance {
             .chain(options.blobs.map(|blobs| tokio::spawn(count_blobs(blobs, commands.clone()))));
         Ok(Self {
             joined: host.networks.add(responder.clone()),
-            host,
             context,
             commands,
             subscriptions,
             responder,
-            programs,
             relays,
             channels,
             _lookup: lookup,
-            _tasks: tasks.map(AbortOnDropHandle::new).collect(),
+            tasks: tasks.map(AbortOnDropHandle::new).collect(),
         })
     }
 }

@@ -1,16 +1,17 @@
-//! Prepares a data directory for a network with a roster, before its node starts.
+//! Founds or joins a roster, before the node starts.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream::FuturesUnordered};
 use id_client::{AskError, Client, FailKind};
 use id_proto::{
-    Network, NetworkError,
-    iroh_base::EndpointAddr,
+    Network, NetworkError, SignedAnnouncement,
+    iroh_base::{EndpointAddr, PublicKey},
     roster::{RecordAction, RosterChange, RosterInvitation, SignedRecord, SyncResponse, Voucher},
 };
 use iroh::Endpoint;
 use tokio::time::{Instant, sleep};
+use tracing::warn;
 
 use super::{
     fresh_secret,
@@ -22,7 +23,7 @@ use crate::{
         roster::Roster,
     },
     net::Clock,
-    store::data_dir::{DataDir, DataDirError, KeptKeyring, last_network},
+    store::data_dir::{DataDir, DataDirError, KeptKeyring},
 };
 
 /// Timeout of each step of a join request. Origin: a few satellite round trips.
@@ -56,11 +57,20 @@ pub enum EnrolError {
     #[error("{0}: ask an operator for a new one")]
     Refused(String),
     /// The members refuse this node's id.
-    #[error("the members refuse this node's id: if it was revoked, use a new --data-dir")]
+    #[error("the members refuse this node's id: if it was revoked, use a new data directory")]
     Denied,
     /// No member has accepted the invitation in time.
     #[error("no member accepted the invitation: {0}")]
     Unreachable(String),
+}
+
+/// The result of redeeming an invitation.
+#[derive(Debug)]
+pub(super) struct Enrolled {
+    pub(super) network: Network,
+    /// The secrets and some members, if there is no data directory to load them from.
+    pub(super) unsaved: Option<Snapshot>,
+    pub(super) peers: Vec<SignedAnnouncement>,
 }
 
 /// Founds a network with a generated secret and a roster, with this node as its operator. Does
@@ -71,7 +81,7 @@ pub enum EnrolError {
 /// Fails if the node is in another private network, or its data directory cannot be written.
 pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<(), EnrolError> {
     let now = Clock::start().now().unix;
-    let last = last_network(dir.path())?.and_then(|it| it.network().ok());
+    let last = dir.network()?;
     if let Some(last) = last.filter(Network::is_private) {
         let roster = dir.load_roster(now.as_secs());
         let is_done = last.topic() == topic && roster.is_some_and(|it| it.topic() == topic);
@@ -84,34 +94,35 @@ pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<()
     let keys = SigningKeys { identity, operator: Some(operator) };
     let adopt = RosterChange::Adopt(vec![(me, name)]);
     secrets.change_roster(&adopt, &keys, fresh_secret(), now).map_err(|_| EnrolError::Name)?;
-    save(dir, &secrets)
+    save(dir, &snapshot(&secrets))
 }
 
 /// Returns whether the node is a member of the invitation's roster, according to its own copy.
-pub fn has_joined(dir: &DataDir, invitation: &RosterInvitation) -> bool {
+pub fn has_joined(dir: &DataDir, me: &PublicKey, invitation: &RosterInvitation) -> bool {
     let now = Clock::start().now().unix;
     let (persisted, _) = storage::load(dir, now);
     let is_member = |roster: &Roster| {
         roster.id() == invitation.roster
             && persisted.used.as_ref().is_some_and(|it| it.topic() == roster.topic())
-            && dir.identity().is_ok_and(|key| roster.member(&key.public(), now.as_secs()).is_some())
+            && roster.member(me, now.as_secs()).is_some()
     };
     persisted.keyring.is_some() && persisted.roster.as_ref().is_some_and(is_member)
 }
 
-/// Requests admission from the invitation's members until `timeout`, and saves the roster and the
-/// secret. `endpoint` must have the node's identity.
-///
-/// # Errors
-///
-/// Fails if the invitation is refused, no member responds, or the data directory cannot be written.
-pub async fn join(
+/// Joins the invitation's roster, unless `dir` shows that the node is a member already. Returns the
+/// node's secrets, which are saved in `dir`.
+pub(super) async fn redeem(
     endpoint: &Endpoint,
-    dir: &Arc<DataDir>,
+    dir: Option<&Arc<DataDir>>,
     invitation: &RosterInvitation,
     name: Option<String>,
     timeout: Duration,
-) -> Result<(), EnrolError> {
+) -> Result<Enrolled, EnrolError> {
+    if let Some(dir) = dir.filter(|dir| has_joined(dir, &endpoint.id(), invitation))
+        && let Some(network) = dir.network()?
+    {
+        return Ok(Enrolled { network, unsaved: None, peers: Vec::new() });
+    }
     let (clock, deadline) = (Clock::start(), Instant::now() + timeout);
     let client = Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT.min(timeout));
     let voucher = Voucher::sign(&invitation.key, invitation.roster, &endpoint.id());
@@ -119,7 +130,9 @@ pub async fn join(
     let record = SignedRecord::sign(invitation.roster, action, now, endpoint.secret_key());
     let record = record.map_err(|_| EnrolError::Name)?;
     let (sponsor, secrets) = loop {
-        let accept = |response| accept(endpoint, dir, invitation, response, clock.now().unix);
+        let accept = |response| {
+            accept(endpoint, dir.map(Arc::as_ref), invitation, response, clock.now().unix)
+        };
         match request(&client, &invitation.peers, &record, accept).await {
             Err(EnrolError::Unreachable(_)) if Instant::now() + RETRY_DELAY < deadline => {
                 sleep(RETRY_DELAY).await;
@@ -127,12 +140,29 @@ pub async fn join(
             result => break result?,
         }
     };
-    save(dir, &secrets)?;
-    // A node that is started later needs peers. Without any, it uses its bootstrap settings.
-    let listed = client.with_network(secrets.wanted().used).list_peers(sponsor);
+    let state = snapshot(&secrets);
+    dir.map_or(Ok(()), |dir| save(dir, &state))?;
+    let network = state.network().clone();
+    // The invitation's members may be gone by the next start.
+    let listed = client.with_network(network.clone()).list_peers(sponsor);
     let listed = listed.take(MAX_SAVED).map_ok(|entry| entry.announcement);
-    dir.save_peers(&listed.try_collect::<Vec<_>>().await.unwrap_or_default())?;
-    Ok(())
+    let peers = listed.try_collect::<Vec<_>>().await.unwrap_or_default();
+    let Some(dir) = dir else {
+        warn_if_used_up(&secrets, &endpoint.id(), now);
+        return Ok(Enrolled { network, unsaved: Some(state), peers });
+    };
+    dir.save_peers_of(network.tag(), peers)?;
+    Ok(Enrolled { network, unsaved: None, peers: Vec::new() })
+}
+
+fn warn_if_used_up(secrets: &Secrets, me: &PublicKey, now: u64) {
+    let member = secrets.roster().and_then(|it| it.member(me, now));
+    if member.is_some_and(|it| it.expires.is_none()) {
+        warn!(
+            event = "membership_unsaved",
+            "the invitation is used up, and without a data directory a restart needs a new one"
+        );
+    }
 }
 
 /// Adds records that are signed for `roster`, and saves it in a stopped node's data directory.
@@ -182,7 +212,7 @@ async fn request(
 /// Validates a response against the invitation, and returns the node's new state.
 fn accept(
     endpoint: &Endpoint,
-    dir: &DataDir,
+    dir: Option<&DataDir>,
     invitation: &RosterInvitation,
     mut response: SyncResponse,
     now: Duration,
@@ -193,7 +223,7 @@ fn accept(
     let network = Network::of_keyring(response.keyrings.first()?).ok()?.invitation();
     let configured = only(network.network().ok()?);
     // Settings that name an earlier secret of this network stay valid.
-    let (earlier, _) = storage::load(dir, now);
+    let (earlier, _) = dir.map(|dir| storage::load(dir, now)).unwrap_or_default();
     let history = earlier.used.filter(|it| it.topic() == network.topic).map(|_| earlier.history);
     let history = history.unwrap_or_default();
     let persisted = PersistedSecrets { roster: Some(roster), history, ..Default::default() };
@@ -206,9 +236,12 @@ fn only(used: Network) -> ActiveNetworks {
     ActiveNetworks { used, accepted: Vec::new() }
 }
 
-fn save(dir: &Arc<DataDir>, secrets: &Secrets) -> Result<(), EnrolError> {
-    let mut storage = Storage::new(Some(dir.clone()), None, KeptKeyring::default());
+fn snapshot(secrets: &Secrets) -> Snapshot {
     // With that trust, the node accepts the roster again if its file is damaged.
     let founder = secrets.roster().map(|it| it.origin().signer).into_iter().collect();
-    Ok(storage.write(&Snapshot::of(secrets, &founder))?)
+    Snapshot::of(secrets, &founder)
+}
+
+fn save(dir: &Arc<DataDir>, state: &Snapshot) -> Result<(), EnrolError> {
+    Ok(Storage::new(Some(dir.clone()), None, KeptKeyring::default()).write(state)?)
 }

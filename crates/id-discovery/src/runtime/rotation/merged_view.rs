@@ -1,17 +1,17 @@
 //! Merges the networks of a node into one view and one event stream, without duplicate events.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{
     StreamExt,
     stream::{self, BoxStream, SelectAll},
 };
 use id_proto::{NetworkTag, PeerState, iroh_base::PublicKey};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     core::{Peer, PeerEvent, View},
-    net::Clock,
+    net::{Clock, Context},
     runtime::{EventSender, Instance, events::Subscribe},
 };
 
@@ -28,6 +28,7 @@ pub(super) struct Merger {
     /// The views from which the current one was merged.
     shown: Vec<Arc<View>>,
     view: watch::Sender<Arc<View>>,
+    contexts: watch::Sender<Vec<Context>>,
     events: EventSender,
     filter: EventFilter,
 }
@@ -47,29 +48,42 @@ struct Update {
 }
 
 impl Merger {
-    /// Returns the task and a receiver of merged views.
     pub(super) fn new(
         clock: Clock,
         mut networks: watch::Receiver<Networks>,
-    ) -> (Self, watch::Receiver<Arc<View>>) {
-        let first = networks.borrow()[0].view();
-        let (view, views) = watch::channel(first);
+        events: EventSender,
+    ) -> Self {
+        let first = networks.borrow()[0].clone();
         networks.mark_changed();
-        let merger = Self {
+        Self {
             clock,
             networks,
             updates: SelectAll::new(),
             parts: Vec::new(),
             shown: Vec::new(),
-            view,
-            events: EventSender::default(),
+            view: watch::Sender::new(first.view()),
+            contexts: watch::Sender::new(vec![first.context.clone()]),
+            events,
             filter: EventFilter::default(),
-        };
-        (merger, views)
+        }
+    }
+
+    /// Returns a receiver of merged views.
+    pub(super) fn views(&self) -> watch::Receiver<Arc<View>> {
+        self.view.subscribe()
+    }
+
+    /// Returns a receiver of the current networks. It does not keep their tasks alive.
+    pub(super) fn contexts(&self) -> watch::Receiver<Vec<Context>> {
+        self.contexts.subscribe()
     }
 
     /// Runs until the sender of `networks` is dropped.
-    pub(super) async fn run(mut self, mut subscriptions: mpsc::Receiver<Subscribe>) {
+    pub(super) async fn run(
+        mut self,
+        mut subscriptions: mpsc::Receiver<Subscribe>,
+        mut flushes: mpsc::Receiver<oneshot::Sender<()>>,
+    ) {
         loop {
             tokio::select! {
                 biased;
@@ -78,8 +92,11 @@ impl Merger {
                     Err(_) => return,
                 },
                 Some(request) = subscriptions.recv() => {
+                    self.events.subscribe(request, self.filter.here.values().cloned().collect());
+                }
+                Some(done) = flushes.recv() => {
                     self.publish_view();
-                    self.events.subscribe(request, self.view.borrow().entries.clone());
+                    let _ = done.send(());
                 }
                 Some(update) = self.updates.next() => self.on_update(update),
             }
@@ -88,6 +105,7 @@ impl Merger {
 
     fn on_networks_changed(&mut self) {
         let networks = self.networks.borrow_and_update().clone();
+        self.contexts.send_replace(networks.iter().map(|it| it.context.clone()).collect());
         let mut before = std::mem::take(&mut self.parts);
         for network in &networks {
             let tag = network.network().tag();
@@ -103,7 +121,7 @@ impl Merger {
         let view = self.view.borrow().clone();
         for entry in left.iter().flat_map(|view| &view.entries) {
             let peer = entry.node_id();
-            if view.entry(&peer).is_none() && self.filter.here.remove(&peer) {
+            if view.entry(&peer).is_none() && self.filter.here.remove(&peer).is_some() {
                 let since = Some(self.clock.now().unix);
                 let peer = Peer::new(entry.clone()).in_state(PeerState::Lost, since);
                 self.events.send(PeerEvent::Lost(peer));
@@ -117,7 +135,8 @@ impl Merger {
         if let Some(PeerEvent::Missed(_)) = update.event {
             // A subscriber that receives `Missed` reads the view to catch up.
             let view = self.view.borrow().clone();
-            self.filter.here = view.entries.iter().map(|entry| entry.node_id()).collect();
+            self.filter.here =
+                view.entries.iter().map(|it| (it.node_id(), view.peer(it))).collect();
         }
         let event = update.event.and_then(|event| self.filter.pass(event, place, &self.shown));
         event.into_iter().for_each(|event| self.events.send(event));
@@ -152,8 +171,9 @@ fn updates_of(network: &Instance) -> BoxStream<'static, Update> {
 /// A filter for events that other networks have made redundant.
 #[derive(Debug, Default)]
 struct EventFilter {
-    /// The peers that subscribers know as present.
-    here: BTreeSet<PublicKey>,
+    /// The peers that subscribers know as present. A new subscriber starts with these, and not with
+    /// the view, which is ahead of the events.
+    here: BTreeMap<PublicKey, Peer>,
 }
 
 impl EventFilter {
@@ -165,17 +185,27 @@ impl EventFilter {
         };
         let has = |view: &View, peer: &PublicKey| view.entry(peer).is_some();
         let is_new = match &event {
-            PeerEvent::Up(peer) => self.here.insert(peer.id),
+            PeerEvent::Up(peer) => !self.here.contains_key(&peer.id),
             PeerEvent::Back(peer) => {
-                self.here.insert(peer.id) || !is_elsewhere(View::has_unsuspected, peer)
+                !self.here.contains_key(&peer.id) || !is_elsewhere(View::has_unsuspected, peer)
             }
             PeerEvent::Changed(peer) => views[..place].iter().all(|view| !has(view, &peer.id)),
             PeerEvent::Suspect(peer) => !is_elsewhere(View::has_unsuspected, peer),
             PeerEvent::Left(peer) | PeerEvent::Lost(peer) => {
-                !is_elsewhere(has, peer) && (self.here.remove(&peer.id) || views.len() == 1)
+                !is_elsewhere(has, peer)
+                    && (self.here.remove(&peer.id).is_some() || views.len() == 1)
             }
             PeerEvent::Missed(_) | PeerEvent::Unreachable(_) => true,
         };
+        match &event {
+            PeerEvent::Up(peer) | PeerEvent::Back(peer) if is_new => {
+                self.here.insert(peer.id, peer.clone());
+            }
+            PeerEvent::Changed(peer) | PeerEvent::Suspect(peer) if is_new => {
+                self.here.entry(peer.id).and_modify(|known| *known = peer.clone());
+            }
+            _ => {}
+        }
         is_new.then_some(event)
     }
 }

@@ -2,15 +2,20 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt;
 use id_proto::{
-    Network, NetworkTag, Tags,
+    Network, NetworkTag, Seed, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
-use iroh::Endpoint;
-use tokio::sync::{Mutex, watch};
+use tokio::{
+    sync::{Mutex, watch},
+    task::coop::unconstrained,
+};
 use tracing::warn;
 
 use super::merged_view::Networks;
+#[cfg(feature = "blobs")]
+use crate::store::blobs::Blobs;
 use crate::{
     core::{
         AccessList,
@@ -18,20 +23,28 @@ use crate::{
         keyring::{Restrictions, Secrets},
         membership::{MembershipConfig, REMEMBER_GONE},
     },
-    net::{HostConfig, KeyringHints},
-    runtime::{Change, Command, EventSender, Host, Instance, NodeConfig, NodeError, StartOptions},
+    net::{Access, HostConfig, KeyringHints},
+    runtime::{Change, Command, Host, Instance, NodeConfig, NodeError, StartOptions},
     store::data_dir::DataDir,
 };
 
 /// The settings, locked during a change so that a network joined meanwhile does not miss it.
 #[derive(Debug)]
-pub(super) struct Settings(Mutex<State>);
+pub(super) struct Settings {
+    state: Mutex<State>,
+    /// Not locked with the rest, so that the seeds can be set without waiting.
+    hosts: watch::Sender<HostConfig>,
+    /// The access list of the network in use, for the topics that outlive it.
+    pub(super) access: Access,
+    /// The blob store, which only the endpoint's first network serves.
+    #[cfg(feature = "blobs")]
+    blobs: Option<Blobs>,
+}
 
 #[derive(Debug)]
 struct State {
     me: PublicKey,
     config: NodeConfig,
-    hosts: HostConfig,
     tags: Tags,
     relays: Vec<RelayUrl>,
     remember_gone: Duration,
@@ -56,8 +69,9 @@ impl State {
         self.restrictions.narrow(&self.config.membership.access, network)
     }
 
-    async fn apply_access(&self, networks: &watch::Receiver<Networks>) {
+    async fn apply_access(&self, networks: &watch::Receiver<Networks>, in_use: &Access) {
         let networks = networks.borrow().clone();
+        in_use.set(Arc::new(self.access(networks[0].network().tag())));
         for network in networks {
             network.apply(Change::Access(self.access(network.network().tag()))).await;
         }
@@ -78,49 +92,56 @@ impl State {
 }
 
 impl Settings {
-    pub(super) fn new(me: PublicKey, config: NodeConfig, hosts: HostConfig, tags: Tags) -> Self {
-        Self(Mutex::new(State {
+    /// Joins the first network. `is_first` is whether it is also the endpoint's first.
+    pub(super) fn start(
+        (host, is_first): (&Arc<Host>, bool),
+        (config, tags, hosts): (NodeConfig, Tags, HostConfig),
+        secrets: &Secrets,
+        options: StartOptions,
+    ) -> Result<(Self, Instance), NodeError> {
+        let state = State {
+            me: host.endpoint.id(),
             config,
-            hosts,
             tags,
             relays: Vec::new(),
             remember_gone: REMEMBER_GONE,
             failure_timeout: FailureTimeout::default(),
-            restrictions: Restrictions::default(),
-            me,
-        }))
+            restrictions: secrets.restrictions(&[], host.clock.now().unix.as_secs()),
+        };
+        state.warn_of_name();
+        let (config, tags) = (state.config_for(secrets.wanted().used), state.tags.clone());
+        let names = Command::ReserveNames(state.restrictions.names.clone());
+        #[cfg(not(feature = "blobs"))]
+        let _ = is_first;
+        let settings = Self {
+            state: Mutex::new(state),
+            hosts: watch::Sender::new(hosts),
+            access: host.networks.access().beside(config.membership.access.clone()),
+            #[cfg(feature = "blobs")]
+            blobs: host.blobs().filter(|_| is_first),
+        };
+        let first = Instance::enter(host.clone(), config, tags, settings.complete(options))?;
+        unconstrained(first.send(names)).now_or_never().expect("the command queue is empty");
+        Ok((settings, first))
+    }
+
+    fn complete(&self, options: StartOptions) -> StartOptions {
+        StartOptions {
+            hosts: self.hosts.borrow().clone(),
+            #[cfg(feature = "blobs")]
+            blobs: self.blobs.clone(),
+            ..options
+        }
     }
 
     /// Returns the data directory.
     pub(super) async fn data_dir(&self) -> Option<Arc<DataDir>> {
-        self.0.lock().await.config.data_dir.clone()
+        self.state.lock().await.config.data_dir.clone()
     }
 
     /// Returns the configured bootstrap peers.
     pub(super) async fn bootstrap(&self) -> Vec<EndpointAddr> {
-        self.0.lock().await.config.bootstrap.clone()
-    }
-
-    /// Joins the first network.
-    pub(super) async fn start_first(
-        &self,
-        endpoint: Endpoint,
-        secrets: &Secrets,
-        notes: KeyringHints,
-        now: Duration,
-    ) -> Result<Instance, NodeError> {
-        let mut state = self.0.lock().await;
-        state.restrictions = secrets.restrictions(&[], now.as_secs());
-        state.warn_of_name();
-        let config = state.config_for(secrets.wanted().used);
-        let options = StartOptions {
-            hosts: state.hosts.clone(),
-            ..start_options(secrets, Vec::new(), notes)
-        };
-        let first =
-            Instance::start_advertised(endpoint, config, state.tags.clone(), options).await?;
-        first.send(Command::ReserveNames(state.restrictions.names.clone())).await;
-        Ok(first)
+        self.state.lock().await.config.bootstrap.clone()
     }
 
     /// Joins another network and appends it to `networks`.
@@ -131,24 +152,39 @@ impl Settings {
         options: StartOptions,
         networks: &watch::Sender<Networks>,
     ) -> Result<(), NodeError> {
-        let state = self.0.lock().await;
+        let state = self.state.lock().await;
         let config = state.config_for(network);
-        let options = StartOptions { hosts: state.hosts.clone(), ..options };
-        #[cfg(feature = "blobs")]
-        let options = StartOptions { blobs: host.blobs(), ..options };
-        let events = EventSender::default();
-        let joined = Instance::enter(host.clone(), config, state.tags.clone(), events, options)?;
+        let hosts = self.hosts.subscribe();
+        let joined =
+            Instance::enter(host.clone(), config, state.tags.clone(), self.complete(options))?;
         joined.apply(Change::FailureTimeout(state.failure_timeout)).await;
         joined.send(Command::ReserveNames(state.restrictions.names.clone())).await;
         joined.apply(Change::RememberGone(state.remember_gone)).await;
         joined.apply(Change::Relays(state.relays.clone())).await;
-        networks.send_modify(|networks| networks.push(Arc::new(joined)));
+        let joined = Arc::new(joined);
+        networks.send_modify(|networks| networks.push(joined.clone()));
+        let hosts = hosts.borrow();
+        if hosts.has_changed() {
+            joined.set_seeds(hosts.seeds.clone());
+        }
         Ok(())
+    }
+
+    /// Replaces the seeds of all networks.
+    pub(super) fn set_seeds(&self, seeds: Vec<Seed>, networks: &watch::Receiver<Networks>) {
+        self.hosts.send_modify(|hosts| hosts.seeds.clone_from(&seeds));
+        networks.borrow().iter().for_each(|network| network.set_seeds(seeds.clone()));
+    }
+
+    /// Updates [`Self::access`] after `network` has become the one in use.
+    pub(super) async fn use_access_of(&self, network: NetworkTag) {
+        let state = self.state.lock().await;
+        self.access.set(Arc::new(state.access(network)));
     }
 
     /// Applies a change to all networks.
     pub(super) async fn set(&self, mut change: Change, networks: &watch::Receiver<Networks>) {
-        let mut state = self.0.lock().await;
+        let mut state = self.state.lock().await;
         match &mut change {
             Change::Name(name) => {
                 state.config.name.clone_from(name);
@@ -158,10 +194,9 @@ impl Settings {
             Change::Tags(tags) => state.tags = tags.clone(),
             Change::Access(list) => {
                 state.config.membership.access = list.clone();
-                return state.apply_access(networks).await;
+                return state.apply_access(networks, &self.access).await;
             }
             Change::Bootstrap(peers) => state.config.bootstrap.clone_from(peers),
-            Change::Seeds(seeds) => state.hosts.seeds.clone_from(seeds),
             Change::Relays(relays) => state.relays.clone_from(relays),
             Change::RememberGone(time) => state.remember_gone = *time,
             Change::FailureTimeout(timeout) => state.failure_timeout = *timeout,
@@ -171,13 +206,13 @@ impl Settings {
 
     /// Applies the revocations and names of the roster or keyring to all networks.
     pub(super) async fn restrict(&self, new: Restrictions, networks: &watch::Receiver<Networks>) {
-        let mut state = self.0.lock().await;
+        let mut state = self.state.lock().await;
         let name = state.name();
         let old = std::mem::replace(&mut state.restrictions, new);
         let new = &state.restrictions;
         if (&old.denied, &old.confined, &old.members) != (&new.denied, &new.confined, &new.members)
         {
-            state.apply_access(networks).await;
+            state.apply_access(networks, &self.access).await;
         }
         if old.names != new.names {
             let all = networks.borrow().clone();

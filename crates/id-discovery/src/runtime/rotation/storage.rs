@@ -10,7 +10,7 @@ use crate::{
         keyring::{PersistedSecrets, Secrets},
         roster::Roster,
     },
-    store::data_dir::{DataDir, DataDirError, KeptKeyring, last_network},
+    store::data_dir::{DataDir, DataDirError, KeptKeyring},
 };
 
 /// Delay before retrying a failed write. Origin: a guess; a write to a full disk fails at once.
@@ -22,7 +22,7 @@ pub(super) fn load(dir: &DataDir, now: Duration) -> (PersistedSecrets, KeptKeyri
     let persisted = PersistedSecrets {
         keyring: kept.keyring.clone(),
         history: kept.history.clone(),
-        used: last_network(dir.path()).ok().flatten().and_then(|it| it.network().ok()),
+        used: dir.network().ok().flatten(),
         roster: dir.load_roster(now.as_secs()),
         is_behind: dir.is_marked_behind(&kept),
     };
@@ -48,6 +48,22 @@ impl Snapshot {
             history: secrets.history().clone(),
         };
         Self { roster: secrets.roster().cloned(), kept, used }
+    }
+
+    pub(super) fn network(&self) -> &Network {
+        &self.used
+    }
+
+    /// Returns what [`load`] would, had this been saved.
+    pub(super) fn into_loaded(self) -> (PersistedSecrets, KeptKeyring) {
+        let persisted = PersistedSecrets {
+            keyring: self.kept.keyring.clone(),
+            history: self.kept.history.clone(),
+            used: Some(self.used),
+            roster: self.roster,
+            is_behind: false,
+        };
+        (persisted, self.kept)
     }
 }
 

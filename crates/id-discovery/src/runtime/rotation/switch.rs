@@ -148,6 +148,7 @@ impl Switch {
             is_modified
         });
         let all = networks.borrow().clone();
+        self.parts.live.use_access_of(all[0].network().tag()).await;
         for network in all {
             network.send(Command::SetKeyring(version, is_news)).await;
         }

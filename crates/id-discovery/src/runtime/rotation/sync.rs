@@ -62,9 +62,11 @@ impl Syncer {
         self.remembered = saved.map(|peer| policy.select(peer.endpoint_addr())).collect();
     }
 
-    /// Returns whether the node requests keyrings: only a member of a private network does.
+    /// Returns whether the node requests keyrings. An observer is entitled to them only by a roster.
     fn may_request(&self) -> bool {
-        self.parts.host.role == Role::Member && self.parts.handle.lock().wanted().used.is_private()
+        let secrets = self.parts.handle.lock();
+        (self.parts.role == Role::Member || secrets.roster().is_some())
+            && secrets.wanted().used.is_private()
     }
 
     pub(super) fn due(&self) -> Option<Duration> {

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     core::{
-        KeyringHint, Now,
+        KeyringHint, Now, Role,
         keyring::{Refusal, SigningKeys},
         sync_queue::SyncKind,
     },
@@ -51,6 +51,7 @@ pub(super) enum Request {
 #[derive(Clone)]
 pub(super) struct Parts {
     pub(super) host: Arc<Host>,
+    pub(super) role: Role,
     pub(super) live: Arc<Settings>,
     pub(super) handle: SecretsHandle,
 }
@@ -252,7 +253,7 @@ impl RotationTask {
                     event = "secret_refused",
                     %operator,
                     version,
-                    "ignoring a keyring signed by an untrusted operator: to trust it, pass its id to --secret-operator"
+                    "ignoring a keyring signed by an untrusted operator: to trust it, pass its id to --secret-operator, or to `operators` in a program"
                 );
             }
             _ => {}

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering},
 };
 
 use id_proto::{
@@ -40,7 +41,23 @@ pub struct KeptKeyring {
     pub history: SecretHistory,
 }
 
+/// The exclusive use of a directory's files `network`, `keyring` and `roster`, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct SecretsClaim(pub(crate) Arc<DataDir>);
+
+impl Drop for SecretsClaim {
+    fn drop(&mut self) {
+        self.0.has_secrets_owner.store(false, Ordering::Release);
+    }
+}
+
 impl DataDir {
+    /// Returns `None` if another network stores its secrets here.
+    pub(crate) fn claim_secrets(self: &Arc<Self>) -> Option<SecretsClaim> {
+        let was_claimed = self.has_secrets_owner.swap(true, Ordering::Acquire);
+        (!was_claimed).then(|| SecretsClaim(self.clone()))
+    }
+
     /// Loads the state of an earlier run. A corrupt file is renamed; other members will send the
     /// keyring again.
     pub(crate) fn load_keyring(&self) -> KeptKeyring {

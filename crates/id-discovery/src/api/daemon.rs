@@ -1,0 +1,86 @@
+//! The methods of [`Discovery`] that only a daemon needs, to serve diagnostics and blobs.
+
+use std::sync::Arc;
+
+use id_proto::Tags;
+use iroh::Endpoint;
+use tokio::sync::watch;
+
+use super::discovery::Discovery;
+use crate::{
+    core::{RegisterError, View},
+    net::{Advertiser, HostConfig},
+    rpc::{Responder, operator::ReloadEnd},
+    runtime::{
+        NodeConfig, NodeError,
+        acceptor::Acceptor,
+        rotation::{Launch, Reader, SecretSettings},
+    },
+};
+
+// The first five are released, so cargo-semver-checks must see them.
+impl Discovery {
+    /// Returns the latest snapshot of the membership.
+    #[cfg_attr(not(semver_check), doc(hidden))]
+    pub fn view(&self) -> Arc<View> {
+        self.0.view()
+    }
+
+    /// Returns a receiver of snapshots. It may skip intermediate ones, but never the latest.
+    #[cfg_attr(not(semver_check), doc(hidden))]
+    pub fn watch(&self) -> watch::Receiver<Arc<View>> {
+        self.0.watch()
+    }
+
+    /// Sets the announced blob count of a node without a blob store. Cancel safe.
+    #[cfg_attr(not(semver_check), doc(hidden))]
+    pub async fn set_blob_count(&self, count: u64) {
+        self.0.set_blob_count(count).await;
+    }
+
+    /// Waits for the actor to process a command, as a watchdog check. Returns `false` if it has
+    /// ended. Cancel safe.
+    #[cfg_attr(not(semver_check), doc(hidden))]
+    pub async fn turn(&self) -> bool {
+        self.0.reader().turn().await
+    }
+
+    /// Records the result of a configuration reload, for `status`.
+    #[cfg_attr(not(semver_check), doc(hidden))]
+    pub fn note_reload(&self, end: ReloadEnd) {
+        self.0.note_reload(end);
+    }
+
+    /// Starts discovery without a builder.
+    #[doc(hidden)]
+    pub fn start(endpoint: Endpoint, config: NodeConfig, tags: Tags) -> Result<Self, NodeError> {
+        config.check()?;
+        let (secrets, hosts) = (SecretSettings::of(config.network.clone()), HostConfig::default());
+        let launch = Launch { endpoint, host: None, config, tags, hosts, secrets };
+        launch.configured().start_with(Advertiser::default()).map(Self)
+    }
+
+    /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.
+    #[doc(hidden)]
+    pub fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
+        self.0.host().serve_alone(has_hooks)
+    }
+
+    /// Returns the state from which requests are served.
+    #[doc(hidden)]
+    pub fn answerer(&self) -> Arc<Responder> {
+        self.0.reader().responder()
+    }
+
+    /// Returns a read-only handle that may outlive this one.
+    #[doc(hidden)]
+    pub fn reader(&self) -> Reader {
+        self.0.reader()
+    }
+
+    /// Releases resources: the second half of [`Discovery::leave`].
+    #[doc(hidden)]
+    pub async fn close(self) {
+        self.0.close().await;
+    }
+}

@@ -1,0 +1,228 @@
+//! Admits only members of the network to an application's protocols.
+//!
+//! The application's protocol carries no proof, so the gate judges the caller's id, which TLS has
+//! authenticated. A peer in the table is a member, since only members can add to it. Any other
+//! caller is dialled back and must prove the secret, because its announcement may be on its way.
+
+use std::{sync::Arc, time::Duration};
+
+use id_client::Client;
+use id_proto::iroh_base::{EndpointAddr, PublicKey};
+use iroh::{
+    Endpoint,
+    endpoint::{ConnectError, Connection, VarInt, WeakConnectionHandle},
+    protocol::{AcceptError, ProtocolHandler},
+};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::{sleep, timeout},
+};
+use tracing::debug;
+
+use crate::{core::View, net::Context};
+
+/// The QUIC error code that closes the connection of a peer that is not a member, or no longer.
+pub const NOT_A_MEMBER: u32 = 403;
+const REASON: &[u8] = b"not a member of the network";
+
+/// Timeout for verifying a peer that is not in the table. Origin: the timeout of a request.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that a peer without a valid proof has to appear in the table. It may run an earlier release,
+/// or be one secret ahead. Origin: a broadcast or a new secret reaches all nodes within a second.
+const GRACE: Duration = Duration::from_secs(2);
+/// Maximum number of callers that wait for a verdict. Listed peers never wait. Origin: a guess at
+/// the joins during one timeout.
+const MAX_WAITING: usize = 256;
+/// Maximum number of concurrent requests for a proof. Origin: a guess; one takes two round trips.
+const MAX_DIALS: usize = 16;
+
+/// An error from [`Discovery::connect_member`](crate::Discovery::connect_member).
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectMemberError {
+    /// The peer cannot be reached, or does not serve the protocol.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The peer is not a member, or this node has left. The connection is closed.
+    #[error("the peer is not a member of the network")]
+    NotMember,
+}
+
+/// A protocol handler that serves only members, returned by
+/// [`Discovery::members_only`](crate::Discovery::members_only).
+#[derive(Debug, Clone)]
+pub struct MembersOnly<H> {
+    gate: Gate,
+    handler: H,
+}
+
+// `on_accepting` is not passed on: it would show the handler callers whose id is still unknown.
+impl<H: ProtocolHandler> ProtocolHandler for MembersOnly<H> {
+    async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
+        match self.gate.admit_caller(&connection).await {
+            true => self.handler.accept(connection).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn shutdown(&self) {
+        self.handler.shutdown().await;
+    }
+}
+
+/// The membership check of a node's network, under all its accepted secrets. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Gate {
+    endpoint: Endpoint,
+    /// The sender is dropped when the node stops.
+    networks: watch::Receiver<Vec<Context>>,
+    /// The merged view, which changes with any network's.
+    view: watch::Receiver<Arc<View>>,
+    waiting: Arc<Semaphore>,
+    dials: Arc<Semaphore>,
+}
+
+impl Gate {
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        networks: watch::Receiver<Vec<Context>>,
+        view: watch::Receiver<Arc<View>>,
+    ) -> Self {
+        let [waiting, dials] = [MAX_WAITING, MAX_DIALS].map(Semaphore::new).map(Arc::new);
+        Self { endpoint, networks, view, waiting, dials }
+    }
+
+    pub(crate) fn protect<H>(&self, handler: H) -> MembersOnly<H> {
+        MembersOnly { gate: self.clone(), handler }
+    }
+
+    /// Closes the connection unless the peer is a member, now or once it ceases to be one. Returns
+    /// whether it is.
+    pub(crate) async fn admit(&self, connection: &Connection) -> bool {
+        let network = self.verify(connection.remote_id()).await;
+        self.decide(connection, network)
+    }
+
+    /// Like [`Self::admit`], for a connection that any node can open.
+    async fn admit_caller(&self, connection: &Connection) -> bool {
+        let network = match (self.listing(&connection.remote_id()), self.waiting.try_acquire()) {
+            (Some(network), _) => Some(network),
+            (None, Ok(_slot)) => tokio::select! {
+                network = self.verify(connection.remote_id()) => network,
+                _ = connection.closed() => None,
+            },
+            (None, Err(_)) => None,
+        };
+        self.decide(connection, network)
+    }
+
+    fn decide(&self, connection: &Connection, network: Option<Context>) -> bool {
+        let Some(network) = network else {
+            self.refuse(connection);
+            return false;
+        };
+        // The task ends with the connection or the node, and keeps neither alive.
+        let (gate, peer, handle) = (self.clone(), connection.remote_id(), connection.weak_handle());
+        tokio::spawn(gate.guard(peer, handle, network));
+        true
+    }
+
+    fn refuse(&self, connection: &Connection) {
+        debug!(peer = %connection.remote_id(), "closing the connection of a non-member");
+        self.current().iter().take(1).for_each(|network| network.access.count_refused());
+        connection.close(VarInt::from_u32(NOT_A_MEMBER), REASON);
+    }
+
+    async fn guard(self, peer: PublicKey, connection: WeakConnectionHandle, network: Context) {
+        tokio::select! {
+            _ = connection.closed() => {}
+            is_expelled = self.expulsion(peer, network) => {
+                connection.upgrade().filter(|_| is_expelled).inspect(|it| self.refuse(it));
+            }
+        }
+    }
+
+    /// Returns `true` once `peer`, a member by `network`, is no longer one, or `false` once this node
+    /// has stopped. A peer that is merely unreachable stays a member.
+    async fn expulsion(&self, peer: PublicKey, mut network: Context) -> bool {
+        let mut networks = self.networks.clone();
+        loop {
+            let tag = network.network.tag();
+            let is_left = |all: &Vec<Context>| all.iter().all(|it| it.network.tag() != tag);
+            let is_revoked = tokio::select! {
+                () = network.access.revoked(peer) => true,
+                _ = networks.wait_for(is_left) => false,
+            };
+            match if is_revoked { self.listing(&peer) } else { self.verify(peer).await } {
+                Some(other) => network = other,
+                None => return is_revoked || !self.current().is_empty(),
+            }
+        }
+    }
+
+    /// Returns a network of which `peer` is a member.
+    async fn verify(&self, peer: PublicKey) -> Option<Context> {
+        let is_denied = |it: &Context| it.access.list().denies(&peer);
+        if self.current().iter().all(is_denied) {
+            return None;
+        }
+        let proven = async {
+            let network = self.request_proof(peer).await;
+            if network.is_none() {
+                sleep(GRACE).await;
+            }
+            network
+        };
+        let verdict = async {
+            tokio::select! {
+                biased;
+                network = self.await_listing(&peer) => network,
+                network = proven => network,
+            }
+        };
+        timeout(VERIFY_TIMEOUT, verdict).await.ok().flatten()
+    }
+
+    /// Returns a network in whose table `peer` has announced itself.
+    fn listing(&self, peer: &PublicKey) -> Option<Context> {
+        let lists = |it: &&Context| {
+            // A table also has peers that were inherited from the network of an older secret.
+            let tag = it.view.borrow().entry(peer).map(|entry| entry.announcement.network_tag);
+            tag == Some(it.network.tag()) && it.access.admits(peer)
+        };
+        self.current().iter().find(lists).cloned()
+    }
+
+    async fn await_listing(&self, peer: &PublicKey) -> Option<Context> {
+        let mut view = self.view.clone();
+        loop {
+            view.mark_unchanged();
+            if let Some(network) = self.listing(peer) {
+                return Some(network);
+            }
+            view.changed().await.ok()?;
+        }
+    }
+
+    async fn request_proof(&self, peer: PublicKey) -> Option<Context> {
+        let _slot = self.dials.acquire().await.ok()?;
+        for it in self.current().into_iter().filter(|it| it.access.admits(&peer)) {
+            let client = Client::new(self.endpoint.clone()).with_network(it.network.clone());
+            // The endpoint knows the paths of the open connection.
+            let is_proven = client.authenticate(EndpointAddr::new(peer)).await.is_ok();
+            let is_joined = self.current().iter().any(|now| now.network.tag() == it.network.tag());
+            if is_proven && is_joined && it.access.admits(&peer) {
+                return Some(it);
+            }
+        }
+        None
+    }
+
+    /// Returns the networks, or none once the node has stopped.
+    fn current(&self) -> Vec<Context> {
+        match self.networks.has_changed() {
+            Ok(_) => self.networks.borrow().clone(),
+            Err(_) => Vec::new(),
+        }
+    }
+}

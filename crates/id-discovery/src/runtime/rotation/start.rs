@@ -1,0 +1,237 @@
+//! Starts a [`Rotation`], from its settings, its data directory or an invitation.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use id_client::AddressPolicy;
+use id_proto::{
+    Network, Tags,
+    iroh_base::{PublicKey, SecretKey},
+    roster::RosterInvitation,
+};
+use iroh::Endpoint;
+use tokio::sync::{mpsc, watch};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
+
+use super::{
+    Rotation, Served,
+    enrolment::{self, Enrolled},
+    merged_view::Merger,
+    settings::{Settings, start_options},
+    storage::{self, Snapshot, Storage},
+    task::{Parts, RotationTask},
+};
+use crate::{
+    core::{
+        Role,
+        keyring::{ActiveNetworks, PersistedSecrets, Secrets, SigningKeys},
+    },
+    gossip::AppTopics,
+    net::{Advertiser, Clock, Context, HostConfig},
+    rpc::SecretsHandle,
+    runtime::{ClaimedHost, EventSender, NodeConfig, NodeError, gate::Gate},
+    store::data_dir::{DataDir, KeptKeyring, keyring::SecretsClaim},
+};
+
+/// Capacity of the task's request queues. Origin: a guess; an operator makes one request at a time.
+const MAX_REQUESTS: usize = 16;
+/// Capacity of the queue of keyring hints. Origin: a guess; one hint is enough.
+const MAX_HINTS: usize = 64;
+
+/// The configured secrets of a network, and the keys that may change them.
+#[derive(Debug, Clone)]
+pub struct SecretSettings {
+    /// The network to join.
+    pub network: Network,
+    /// The networks of further accepted secrets.
+    pub accepted: Vec<Network>,
+    /// The operators that may change the secret, besides the operator key in the data directory.
+    pub operators: BTreeSet<PublicKey>,
+    /// The peers that invited the node. It trusts the operators that they name.
+    pub inviters: BTreeSet<PublicKey>,
+}
+
+impl SecretSettings {
+    /// Returns settings with a single secret and no further operator.
+    pub fn of(network: Network) -> Self {
+        let (operators, inviters) = (BTreeSet::new(), BTreeSet::new());
+        Self { network, accepted: Vec::new(), operators, inviters }
+    }
+
+    /// Returns the network that a node with this data directory uses, and whether the configured
+    /// secret was replaced.
+    pub fn in_use(&self, dir: &DataDir) -> (Network, bool) {
+        let me = dir.identity().unwrap_or_else(|_| SecretKey::generate()).public();
+        let secrets = self.resume(me, storage::load(dir, Clock::start().now().unix).0);
+        (secrets.wanted().used, secrets.is_configured_replaced())
+    }
+
+    pub(super) fn wanted(&self) -> ActiveNetworks {
+        ActiveNetworks { used: self.network.clone(), accepted: self.accepted.clone() }
+    }
+
+    fn resume(&self, me: PublicKey, earlier: PersistedSecrets) -> Secrets {
+        // The signer was validated when the keyring was adopted.
+        Secrets::new(me, self.wanted(), BTreeSet::new(), earlier)
+    }
+}
+
+/// Everything that starts a node in a network.
+#[derive(Debug)]
+pub(crate) struct Launch {
+    pub(crate) endpoint: Endpoint,
+    /// Set if the endpoint is in another network already.
+    pub(crate) host: Option<ClaimedHost>,
+    /// A validated configuration, whose network is ignored.
+    pub(crate) config: NodeConfig,
+    pub(crate) tags: Tags,
+    pub(crate) hosts: HostConfig,
+    pub(crate) secrets: SecretSettings,
+}
+
+/// A launch that has its secrets, and the place to store them.
+#[derive(Debug)]
+pub(crate) struct Prepared {
+    launch: Launch,
+    claim: Option<SecretsClaim>,
+    enrolled: Option<Enrolled>,
+}
+
+impl Launch {
+    /// Uses the configured secrets.
+    pub(crate) fn configured(self) -> Prepared {
+        let dir = self.config.data_dir.as_ref().filter(|_| self.secrets.network.is_private());
+        let claim = dir.and_then(DataDir::claim_secrets);
+        if dir.is_some() && claim.is_none() {
+            warn!(
+                event = "secrets_unsaved",
+                "another private network uses the data directory: new secrets are not saved"
+            );
+        }
+        Prepared { launch: self, claim, enrolled: None }
+    }
+
+    /// Gets the secrets with an invitation to a roster.
+    pub(crate) async fn redeem(
+        mut self,
+        invitation: &RosterInvitation,
+        timeout: Duration,
+    ) -> Result<Prepared, NodeError> {
+        let (dir, name) = (self.config.data_dir.as_ref(), self.config.name.clone());
+        let claim = dir.map(|dir| dir.claim_secrets().ok_or(NodeError::DataDirShared));
+        let claim = claim.transpose()?;
+        let enrolled = enrolment::redeem(&self.endpoint, dir, invitation, name, timeout).await?;
+        self.secrets.network = enrolled.network.clone();
+        Ok(Prepared { launch: self, claim, enrolled: Some(enrolled) })
+    }
+}
+
+impl Prepared {
+    pub(crate) fn network(&self) -> &Network {
+        &self.launch.secrets.network
+    }
+
+    /// Resolves the advertised hosts, and starts the node.
+    pub(crate) async fn start(self) -> Result<Rotation, NodeError> {
+        let Launch { endpoint, hosts, .. } = &self.launch;
+        let advertiser = match self.launch.host {
+            None => Advertiser::start(endpoint, &hosts.advertise).await,
+            Some(_) => Ok(Advertiser::default()),
+        };
+        self.start_with(advertiser.map_err(NodeError::advertising)?)
+    }
+
+    pub(crate) fn start_with(self, advertiser: Advertiser) -> Result<Rotation, NodeError> {
+        let Self { launch, claim, enrolled } = self;
+        let Launch { endpoint, host, config, tags, hosts, secrets: settings } = launch;
+        let (events, is_first) = (EventSender::default(), host.is_none());
+        let claim_host = || ClaimedHost::new(endpoint.clone(), &config, &events, advertiser);
+        let claimed = host.map_or_else(claim_host, Ok)?;
+        let host = claimed.host.clone();
+
+        let (unsaved, members) = enrolled.map(|it| (it.unsaved, it.peers)).unwrap_or_default();
+        let dir = claim.as_ref().map(|claim| claim.0.clone());
+        let own_key = config.data_dir.as_ref().and_then(|dir| dir.make_operator_key().ok());
+        let (mut secrets, storage, kept_trust) = resume(&settings, endpoint.id(), dir, unsaved);
+        secrets.trust(&settings.operators | &kept_trust, own_key.as_ref().map(SecretKey::public));
+        let keys = SigningKeys { identity: endpoint.secret_key().clone(), operator: own_key };
+
+        let (hints, hint_queue) = mpsc::channel(MAX_HINTS);
+        let policy = AddressPolicy::new(&settings.network).open(&endpoint.addr());
+        let through = members.iter().map(|it| policy.select(it.endpoint_addr())).collect();
+        let options = start_options(&secrets, through, hints.clone());
+        let has_gossip = config.gossip && host.has_gossip;
+        let (live, first) =
+            Settings::start((&host, is_first), (config, tags, hosts), &secrets, options)?;
+        let (live, context) = (Arc::new(live), first.context.clone());
+
+        let (networks_sender, networks) = watch::channel(vec![Arc::new(first)]);
+        let merger = Merger::new(host.clock, networks.clone(), events);
+        let (view, contexts) = (merger.views(), merger.contexts());
+        let (changes, change_queue) = mpsc::channel(MAX_REQUESTS);
+        let secrets = Arc::new(Mutex::new(secrets));
+        let handle =
+            SecretsHandle { secrets, view: view.clone(), clock: host.clock, changes, hints };
+        if context.role == Role::Member {
+            host.networks.add_secrets(handle.clone());
+        }
+        let parts = Parts {
+            host: host.clone(),
+            role: context.role,
+            live: live.clone(),
+            handle: handle.clone(),
+        };
+        let task = RotationTask::new(parts, networks_sender, storage, keys, settings, kept_trust);
+        let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
+        let (subscriptions, subscription_queue) = mpsc::channel(MAX_REQUESTS);
+        let (flushes, flush_queue) = mpsc::channel(MAX_REQUESTS);
+        let merger = tokio::spawn(merger.run(subscription_queue, flush_queue));
+        let task = tokio::spawn(task.run(request_queue, change_queue, hint_queue));
+        let first = context.network.clone();
+        let context = Context { view: view.clone(), access: live.access.clone(), ..context };
+        Ok(Rotation {
+            first,
+            topics: AppTopics::new(context, has_gossip.then_some(&host.topics)),
+            gate: Gate::new(endpoint, contexts, view.clone()),
+            served: Served { claimed, networks, handle, _secrets_claim: claim },
+            live,
+            view,
+            requests,
+            subscriptions,
+            flushes,
+            task: AbortOnDropHandle::new(task),
+            merger: AbortOnDropHandle::new(merger),
+        })
+    }
+}
+
+/// Returns the secrets at startup, their storage, and the operators that inviters have named.
+fn resume(
+    settings: &SecretSettings,
+    me: PublicKey,
+    dir: Option<Arc<DataDir>>,
+    unsaved: Option<Snapshot>,
+) -> (Secrets, Storage, BTreeSet<PublicKey>) {
+    let saved = || dir.as_ref().map(|dir| storage::load(dir, Clock::start().now().unix));
+    let (earlier, mut kept): (_, KeptKeyring) =
+        unsaved.map(Snapshot::into_loaded).or_else(saved).unwrap_or_default();
+    let secrets = settings.resume(me, earlier);
+    // Operators of another network are not trusted in this one. Their file stays, in case the
+    // settings are a mistake.
+    let is_same = kept.network.is_none_or(|network| secrets.knows(network));
+    let kept_trust = if is_same { kept.trusted.clone() } else { BTreeSet::new() };
+    let is_step = is_same || !settings.accepted.is_empty();
+    if let Some(dir) = dir.as_ref().filter(|_| is_step && *secrets.history() != kept.history) {
+        let current = Snapshot::of(&secrets, &kept_trust).kept;
+        match dir.save_keyring(&current) {
+            Ok(()) => kept = current,
+            Err(error) => warn!(%error, "cannot save which secrets were replaced"),
+        }
+    }
+    let storage = Storage::new(dir, secrets.roster(), kept);
+    (secrets, storage, kept_trust)
+}
