@@ -34,23 +34,20 @@ async fn main() -> Result<()> {
         .bootstrap(friends.iter().flat_map(|friend| friend.addrs().to_vec()))
         .spawn()
         .await?;
-    let router = id.register(Router::builder(endpoint.clone()))?.accept(WHISPER, Whisper).spawn();
+    let router = id.register(Router::builder(endpoint.clone()))?;
+    let router = router.accept(WHISPER, id.members_only(Whisper)).spawn();
     println!("others join by: chat NAME {}", id.ticket());
 
     let mut lines = BufReader::new(stdin()).lines();
     chat(&id, &name, &mut lines).await?;
     id.leave().await;
-    if !endpoint.is_closed() {
-        println!("you have left, and can still be whispered to, until you press Enter");
-        lines.next_line().await?;
-    }
     router.shutdown().await?;
     Ok(())
 }
 
 /// Runs until the user leaves.
 async fn chat(id: &Discovery, name: &str, lines: &mut Lines<BufReader<Stdin>>) -> Result<()> {
-    let mut room = id.join_topic(ROOM, |peer| peer.tag("status").is_some())?;
+    let mut room = id.join_member_topic(ROOM, |peer| peer.tag("status").is_some())?;
     let mut events = id.events();
     loop {
         let line = tokio::select! {
@@ -72,7 +69,7 @@ async fn chat(id: &Discovery, name: &str, lines: &mut Lines<BufReader<Stdin>>) -
             ("/status", status) => id.set_tags(Tags::new([("status", status)])?).await,
             (to, text) if to.starts_with('@') => {
                 match id.peers().find(|peer| peer.name() == Some(&to[1..])) {
-                    Some(peer) => whisper(id.endpoint(), peer.id, text).await?,
+                    Some(peer) => whisper(id, peer.id, text).await?,
                     None => println!("nobody is called {}", &to[1..]),
                 }
             }
@@ -95,8 +92,8 @@ fn print_event(event: &PeerEvent) {
 }
 
 /// Sends a direct message. The id is enough: discovery supplies the addresses.
-async fn whisper(endpoint: &Endpoint, to: EndpointId, text: &str) -> Result<()> {
-    let connection = endpoint.connect(to, WHISPER).await?;
+async fn whisper(id: &Discovery, to: EndpointId, text: &str) -> Result<()> {
+    let connection = id.connect_member(to, WHISPER).await?;
     let mut stream = connection.open_uni().await?;
     stream.write_all(text.as_bytes()).await?;
     stream.finish()?;

@@ -39,7 +39,7 @@ async fn main() -> Result<()> {
         .await?;
     let router = id.register(Router::builder(endpoint.clone()))?;
     let router = match role.as_str() {
-        "work" => router.accept(COUNT_PRIMES, Worker).spawn(),
+        "work" => router.accept(COUNT_PRIMES, id.members_only(Worker)).spawn(),
         "count-primes" => router.spawn(),
         other => bail!("{other}: `work` or `count-primes` is expected"),
     };
@@ -59,17 +59,17 @@ async fn main() -> Result<()> {
 /// Assigns each job to an idle worker, and sums the results.
 async fn hand_out(id: &Discovery, mut jobs: Vec<Range<u32>>) -> Result<u32> {
     let mut events = id.events();
-    let mut free = BTreeSet::new();
+    let mut free = BTreeSet::<EndpointId>::new();
     let mut busy = BTreeMap::new();
     let mut answers = JoinSet::new();
     let mut sum = 0;
     while !(jobs.is_empty() && busy.is_empty()) {
         while let (Some(&worker), false) = (free.first(), jobs.is_empty()) {
             free.remove(&worker);
-            let (endpoint, job) = (id.endpoint().clone(), jobs.remove(0));
+            let (connecting, job) = (id.connect_member(worker, COUNT_PRIMES), jobs.remove(0));
             let asked = job.clone();
-            let asking =
-                answers.spawn(async move { (worker, ask(&endpoint, worker, &asked).await) });
+            let request = async move { ask(connecting.await?, &asked).await };
+            let asking = answers.spawn(async move { (worker, request.await) });
             busy.insert(worker, (job, asking));
         }
         tokio::select! {
@@ -111,8 +111,7 @@ async fn hand_out(id: &Discovery, mut jobs: Vec<Range<u32>>) -> Result<u32> {
     Ok(sum)
 }
 
-async fn ask(endpoint: &Endpoint, worker: EndpointId, job: &Range<u32>) -> Result<u32> {
-    let connection = endpoint.connect(worker, COUNT_PRIMES).await?;
+async fn ask(connection: Connection, job: &Range<u32>) -> Result<u32> {
     let (mut send, mut recv) = connection.open_bi().await?;
     send.write_all(&[job.start.to_be_bytes(), job.end.to_be_bytes()].concat()).await?;
     let mut answer = [0; 4];

@@ -12,7 +12,7 @@ const NAMES: [&str; 4] = ["ash", "birch", "cedar", "dill"];
 /// How long a line may take on its way, before it is said once more.
 const MOMENT: Duration = Duration::from_millis(100);
 
-/// They find each other, talk, see who changes, who leaves and who is lost, and keep their endpoints.
+/// They find each other, talk, see who changes, who leaves and who is lost.
 pub(super) fn check(program: &Path) -> Result<()> {
     let scratch = tempfile::tempdir()?;
     let watchdog = Watchdog::start(scratch.path())?;
@@ -47,7 +47,7 @@ pub(super) fn check(program: &Path) -> Result<()> {
     birch.hear(&["* dill (", "is lost"])?;
     ash.write("/leave")?;
     birch.hear(&["* ash (", "has left"])?;
-    ash.hear(&["can still be whispered to"])?;
+    ensure!(ash.ended()?.success(), "the chat fails after its leave");
     println!("four programs chat, and tell a change, a goodbye and a loss apart");
     Ok(())
 }
