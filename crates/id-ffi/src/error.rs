@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use id_discovery::{ConnectMemberError, EnrolError, NodeError};
 use iroh::endpoint::{ConnectionError, ReadError, StoppedError, WriteError};
 
 /// An error of a node, connection, stream or topic.
@@ -48,6 +49,15 @@ pub enum DiscoveryError {
     /// The node has left the network or the topic.
     #[error("node has left the network")]
     Left,
+    /// No peer with the requested tags was found before the timeout.
+    #[error("{why}")]
+    NoMatch {
+        /// The error message, with the timeout.
+        why: String,
+    },
+    /// The peer is not a member of the network.
+    #[error("peer is not a member of the network")]
+    NotMember,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, DiscoveryError>;
@@ -68,6 +78,28 @@ pub(crate) fn failed(why: impl std::error::Error) -> DiscoveryError {
         cause = why.source();
     }
     DiscoveryError::Failed { why: text }
+}
+
+impl From<NodeError> for DiscoveryError {
+    fn from(error: NodeError) -> Self {
+        match error {
+            NodeError::Enrol(EnrolError::Unreachable(_)) => {
+                Self::NobodyMet { why: error.to_string() }
+            }
+            NodeError::Enrol(EnrolError::Name) => invalid(error),
+            NodeError::Enrol(error) => failed(error),
+            error => invalid(error),
+        }
+    }
+}
+
+impl From<ConnectMemberError> for DiscoveryError {
+    fn from(error: ConnectMemberError) -> Self {
+        match error {
+            ConnectMemberError::NotMember => Self::NotMember,
+            error => failed(error),
+        }
+    }
 }
 
 impl From<ConnectionError> for DiscoveryError {

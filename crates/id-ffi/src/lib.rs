@@ -5,14 +5,24 @@
 pub mod connection;
 pub mod data;
 pub mod discovery;
+mod endpoint;
 pub mod error;
-pub mod exit;
+mod events;
 pub mod log;
+mod network;
+mod node;
+mod parse;
+mod peer;
 mod process;
+mod settings;
+mod start;
 pub mod stream;
 pub mod topic;
+mod waker;
 
 use std::sync::{MutexGuard, PoisonError};
+
+pub use crate::process::{after_fork, leave_all};
 
 uniffi::setup_scaffolding!();
 

@@ -73,12 +73,20 @@ pub fn set_log_level(level: LogLevel) {
 /// While 1,024 records are queued, further ones are dropped, and a warning counts them.
 #[uniffi::export]
 pub async fn next_log() -> LogRecord {
-    let queue = &Process::current().logs;
     loop {
-        let pushed = queue.pushed.notified();
-        if let Some(record) = queue.pop() {
-            return record;
+        match try_next_log() {
+            Some(record) => return record,
+            None => wait_for_log().await,
         }
+    }
+}
+
+/// Waits until a log record is queued, and leaves it there.
+#[uniffi::export]
+pub async fn wait_for_log() {
+    let queue = &Process::current().logs;
+    let pushed = queue.pushed.notified();
+    if queue.is_empty() {
         pushed.await;
     }
 }
@@ -111,6 +119,11 @@ impl LogQueue {
         }
         drop(backlog);
         self.pushed.notify_waiters();
+    }
+
+    fn is_empty(&self) -> bool {
+        let backlog = lock(&self.backlog);
+        backlog.records.is_empty() && backlog.n_dropped == 0
     }
 
     fn pop(&self) -> Option<LogRecord> {

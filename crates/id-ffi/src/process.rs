@@ -1,20 +1,37 @@
 //! The state of one process. A forked child inherits neither its parent's threads nor usable locks,
 //! so it leaks the parent's state and creates its own.
 
-use std::{future::poll_fn, pin::pin, process, sync::OnceLock};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    process,
+    sync::{Mutex, OnceLock},
+};
 
 use tokio::runtime::{Builder, Runtime};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{TaskTracker, task_tracker::TaskTrackerToken},
+};
 
-use crate::log::LogQueue;
+use crate::{lock, log::LogQueue};
 
-/// The runtime and the log queue of a process.
+/// The runtime, log queue and nodes of a process.
 #[derive(Debug)]
 pub(crate) struct Process {
     pid: u32,
     runtime: OnceLock<Runtime>,
     pub(crate) logs: LogQueue,
+    nodes: Mutex<Nodes>,
     /// The state of the next descendant. It is only ever set in a forked child.
     child: OnceLock<Box<Self>>,
+}
+
+/// The tasks of a process's nodes.
+#[derive(Debug, Default)]
+struct Nodes {
+    stop: CancellationToken,
+    tasks: TaskTracker,
 }
 
 impl Process {
@@ -29,9 +46,39 @@ impl Process {
         latest
     }
 
-    fn new(pid: u32) -> Self {
-        Self { pid, runtime: OnceLock::new(), logs: LogQueue::default(), child: OnceLock::new() }
+    /// Returns the stop signal of a new node, and a token that its task holds until it has left.
+    pub(crate) fn add_node(&self) -> (CancellationToken, TaskTrackerToken) {
+        let nodes = lock(&self.nodes);
+        (nodes.stop.child_token(), nodes.tasks.token())
     }
+
+    fn new(pid: u32) -> Self {
+        Self {
+            pid,
+            runtime: OnceLock::new(),
+            logs: LogQueue::default(),
+            nodes: Mutex::default(),
+            child: OnceLock::new(),
+        }
+    }
+}
+
+/// Makes all nodes of this process leave, and waits for them, including dropped ones that are still
+/// leaving. Call it before the process exits.
+#[uniffi::export]
+pub async fn leave_all() {
+    let nodes = std::mem::take(&mut *lock(&Process::current().nodes));
+    nodes.stop.cancel();
+    nodes.tasks.close();
+    nodes.tasks.wait().await;
+}
+
+/// Prepares a forked child. Call it on the thread that has forked, whose random generator is a copy
+/// of the parent's. Inherited objects must be neither used nor dropped.
+#[uniffi::export]
+pub fn after_fork() {
+    Process::current();
+    rand::rng().reseed().expect("failed to read the system's random generator");
 }
 
 /// Returns the runtime that drives all I/O, independently of the caller's event loop.

@@ -17,6 +17,15 @@ import id_discovery
 REWORDED = {"`ash` is no id": 'invalid node id "ash"'}
 """Message patterns of released tests, and their replacements. Only exception classes are stable."""
 
+SUPERSEDED = {"test_a_forked_process_is_told_to_be_spawned_and_disturbs_nobody"}
+"""Released tests that expect an error from a call that now works: a forked child can start a node."""
+
+RELAXED = {
+    "Discovery.start: requires ['cls', 'network']": "Discovery.start: requires ['cls']",
+    "Discovery.start: relay defaults to True": "Discovery.start: relay defaults to None",
+}
+"""Released facts and their replacements. `relay=None` means `True`, except with an invitation."""
+
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
@@ -76,23 +85,44 @@ def describe(module: Path) -> Iterator[str]:
             yield from (f"exports {name}" for name in ast.literal_eval(node.value))
 
 
+def describe_package(package: Path) -> set[str]:
+    """Returns the facts about the names in `__all__`, which private modules may define."""
+    facts = {fact for module in package.glob("_*.py") for fact in describe(module)}
+    exported = {fact for fact in facts if fact.startswith("exports ")}
+    return exported | {fact for fact in facts if f"exports {subject(fact)}" in exported}
+
+
+def subject(fact: str) -> str:
+    """Returns the class or function that a fact is about."""
+    return re.split(r"\W", re.sub(r"^(@\S+ )*(async )?(def )?", "", fact))[0]
+
+
 def event_kinds(crate: Path) -> list[str]:
     """Returns the members of `EventKind`, which uniffi generates from the Rust enum."""
-    source = (crate / "src/discovery.rs").read_text(encoding="utf-8")
+    source = "".join(file.read_text(encoding="utf-8") for file in crate.glob("src/*.rs"))
     variants = source.split("pub enum EventKind {")[1].split("}")[0]
     return [name.upper() for name in re.findall(r"^ +(\w+),$", variants, re.MULTILINE)]
 
 
 def compare(crate: Path) -> list[str]:
     """Returns the facts about the released API that no longer hold."""
-    released = set(describe(crate / "python/id_discovery/__init__.py"))
-    lost = released - set(describe(Path(id_discovery.__file__)))
+    released = {RELAXED.get(fact, fact) for fact in describe_package(crate / "python/id_discovery")}
+    lost = released - describe_package(Path(id_discovery.__file__).parent)
     lost |= {f"exports {name}" for name in id_discovery.__all__ if not hasattr(id_discovery, name)}
     kinds = event_kinds(crate)
     assert released and kinds, "the released API could not be read"
     if [kind.name for kind in id_discovery.EventKind][: len(kinds)] != kinds:
         lost.add(f"EventKind starts with {kinds}")
     return sorted(lost)
+
+
+def current(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
+    """Yields the tests that are not superseded."""
+    for test in suite:
+        if isinstance(test, unittest.TestSuite):
+            yield from current(test)
+        elif test.id().rpartition(".")[2] not in SUPERSEDED:
+            yield test
 
 
 def run_tests(crate: Path) -> bool:
@@ -102,7 +132,7 @@ def run_tests(crate: Path) -> bool:
         return original(test, error, REWORDED.get(pattern, pattern))
 
     with mock.patch.object(unittest.TestCase, "assertRaisesRegex", assert_raises_regex):
-        tests = unittest.defaultTestLoader.discover(str(crate / "tests"))
+        tests = unittest.TestSuite(current(unittest.defaultTestLoader.discover(str(crate / "tests"))))
         result = unittest.TextTestRunner().run(tests)
     return result.wasSuccessful() and result.testsRun > 0
 

@@ -1,8 +1,7 @@
-"""Tests of the public API, with nodes on loopback."""
+"""Tests of the async API, with nodes on loopback."""
 
 import asyncio
 import contextlib
-import multiprocessing
 import socket
 import subprocess
 import sys
@@ -65,14 +64,6 @@ async def cancel_next(*iterators: Incoming[Any] | Topic) -> None:
         await asyncio.sleep(0)
         waiting.cancel()
         await asyncio.wait([waiting])
-
-
-def start_in_fork() -> None:
-    """Exits with 42 if the error recommends `spawn`."""
-    try:
-        asyncio.run(start())
-    except DiscoveryError as error:
-        sys.exit(42 if "spawn" in str(error) else 1)
 
 
 BUSY_AT_THE_END = """
@@ -250,19 +241,6 @@ class Tests(unittest.IsolatedAsyncioTestCase):
             self.assertIn("closed by peer", await connection.closed())
             del birch, connection
             self.assertEqual((await anext(events)).kind, EventKind.LEFT)
-
-    async def test_forked_child_fails_without_affecting_parent(self) -> None:
-        async with connected() as (ash, birch):
-            child = multiprocessing.get_context("fork").Process(target=start_in_fork)
-            child.start()
-            await asyncio.to_thread(child.join)
-            self.assertEqual(child.exitcode, 42)
-            answering = asyncio.create_task(echo(birch))
-            send, recv = await ash.open_bi()
-            await send.write_all(b"still there?")
-            await send.finish()
-            self.assertEqual(await recv.read_to_end(100), b"still there?")
-            await answering
 
     async def test_interpreter_exits_cleanly_with_busy_daemon_thread(self) -> None:
         program = await asyncio.to_thread(

@@ -1,0 +1,61 @@
+"""The exceptions of this package."""
+
+
+class DiscoveryError(Exception):
+    """The base class of this package's errors."""
+
+
+class InvalidArgument(DiscoveryError, ValueError):
+    """An argument is invalid."""
+
+
+class Left(DiscoveryError):
+    """The node has left the network or the topic."""
+
+    def __str__(self) -> str:
+        return "node has left the network"
+
+
+class NobodyMet(DiscoveryError):
+    """No peer was found before the timeout."""
+
+
+class NoMatch(DiscoveryError, TimeoutError):
+    """No peer with the requested tags was found before the timeout."""
+
+
+class NotMember(DiscoveryError):
+    """The peer is not a member of the network."""
+
+    def __str__(self) -> str:
+        return "peer is not a member of the network"
+
+
+class ConnectionClosed(DiscoveryError):
+    """The connection was closed: by the peer with `code` and `reason`, or locally if `code` is
+    `None`.
+    """
+
+    def __init__(self, code: int | None, reason: str) -> None:
+        super().__init__(code, reason)
+        self.code, self.reason = code, reason
+
+    def __str__(self) -> str:
+        if self.code is None:
+            return "connection closed locally"
+        return f"connection closed by peer: {self.reason or 'no reason'} (code {self.code})"
+
+
+class StreamReset(DiscoveryError):
+    """The peer reset or stopped the stream with `code`."""
+
+    def __init__(self, code: int) -> None:
+        super().__init__(code)
+        self.code = code
+
+    def __str__(self) -> str:
+        return f"stream reset or stopped by peer (code {self.code})"
+
+
+class StreamEnded(DiscoveryError, EOFError):
+    """The stream ended before the requested length."""

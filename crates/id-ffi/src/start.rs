@@ -1,0 +1,189 @@
+//! Validates the settings, binds an endpoint and starts discovery on it.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use id_discovery::{
+    AccessList, BootstrapList, Builder, DataDir, DataDirError, DhtBootstrap, Discovery, HostPort,
+    PeerRef, Relay, Tags, config::parse_dns_names, id_client::id_proto::limits::FAILURE_TIMEOUTS,
+};
+use iroh::{Endpoint, EndpointId};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::{
+    endpoint,
+    error::{DiscoveryError, Result, failed, invalid},
+    network::Entry,
+    node::{Audience, Started, release},
+    parse,
+    settings::Settings,
+};
+
+/// Starts a node, unless `stop` is cancelled first.
+pub(crate) async fn start(settings: Settings, stop: CancellationToken) -> Result<Started> {
+    let data_dir = settings.data_dir.as_deref().map(open).transpose()?;
+    let plan = Plan::new(settings, data_dir.clone())?;
+    let bind = plan.settings.bind.as_deref();
+    let endpoint = endpoint::bind(&plan.relay, bind, data_dir.as_deref()).await?;
+    let started = stop.run_until_cancelled(plan.start(endpoint.clone())).await;
+    let started = started.unwrap_or(Err(DiscoveryError::Left));
+    if started.is_err() {
+        endpoint::close(endpoint).await;
+        release(data_dir).await;
+    }
+    started
+}
+
+fn open(path: &str) -> Result<Arc<DataDir>> {
+    if path.is_empty() {
+        return Err(invalid("invalid data directory: expected a path"));
+    }
+    DataDir::open(path).map(Arc::new).map_err(|error| match error {
+        DataDirError::InUse(_) => DiscoveryError::Failed {
+            why: format!("another node runs on {path}: each needs its own data directory"),
+        },
+        error => failed(error),
+    })
+}
+
+/// Settings, with the values that have been parsed from them.
+struct Plan {
+    settings: Settings,
+    data_dir: Option<Arc<DataDir>>,
+    entry: Entry,
+    bootstrap: BootstrapList,
+    relay: Relay,
+    advertise: Vec<HostPort>,
+    dns: Vec<String>,
+    access: AccessList,
+    operators: BTreeSet<EndpointId>,
+    failure_timeout: Option<Duration>,
+    remember_gone: Option<Duration>,
+    join_timeout: Option<Duration>,
+}
+
+impl Plan {
+    fn new(settings: Settings, data_dir: Option<Arc<DataDir>>) -> Result<Self> {
+        let (entry, bootstrap) = Entry::of(&settings, data_dir.as_deref())?;
+        Tags::new(&settings.tags).map_err(invalid)?;
+        if settings.observer && !settings.protocols.is_empty() {
+            return Err(invalid("an observer accepts no protocols"));
+        }
+        let duration =
+            |what, secs: Option<f64>| secs.map(|it| parse::duration(what, it)).transpose();
+        Ok(Self {
+            relay: relay(&settings, &entry)?,
+            advertise: HostPort::parse_list(&settings.advertise.join(",")).map_err(invalid)?,
+            dns: match settings.dns.as_slice() {
+                [] => Vec::new(),
+                names => parse_dns_names(&names.join(",")).map_err(invalid)?,
+            },
+            access: parse::access(settings.allow.as_deref(), &settings.deny)?,
+            operators: parse::ids(&settings.operators)?,
+            failure_timeout: settings.failure_timeout.map(failure_timeout).transpose()?,
+            remember_gone: duration("remember_gone", settings.remember_gone)?,
+            join_timeout: duration("join_timeout", settings.join_timeout)?,
+            settings,
+            data_dir,
+            entry,
+            bootstrap,
+        })
+    }
+
+    async fn start(self, endpoint: Endpoint) -> Result<Started> {
+        if let (Some(dir), Some(addr)) = (&self.data_dir, endpoint.bound_sockets().first()) {
+            dir.save_port(addr.port()).map_err(failed)?;
+        }
+        let discovery = self.builder(endpoint).spawn().await?;
+        if let (Some(dir), Some(network)) = (&self.data_dir, discovery.networks().first()) {
+            dir.save_network(network).map_err(failed)?;
+        }
+        check_tickets(&discovery, &self.bootstrap.peers);
+        let protocols: Vec<_> = self.settings.protocols.iter().map(String::as_bytes).collect();
+        let (audience, connections) =
+            match self.settings.members_only.unwrap_or(self.entry.is_managed()) {
+                true => (Audience::Members, discovery.accept_members(&protocols)),
+                false => (Audience::Anybody, discovery.accept(&protocols)),
+            };
+        let connections = connections.map_err(failed)?;
+        Ok(Started { discovery, audience, connections, data_dir: self.data_dir })
+    }
+
+    fn builder(&self, endpoint: Endpoint) -> Builder {
+        let settings = &self.settings;
+        let builder = match &self.entry {
+            Entry::Named(network) | Entry::Resumed(network) => {
+                Discovery::builder(endpoint, network.clone())
+            }
+            Entry::Invited { invitation, name } => {
+                let builder = Discovery::invited(endpoint, invitation.clone());
+                name.as_deref().into_iter().fold(builder, Builder::expect_topic)
+            }
+        };
+        let builder = match settings.dht {
+            Some(true) => builder.dht(DhtBootstrap::default()),
+            None if self.relay == Relay::Default => builder,
+            _ => builder.dht(None),
+        };
+        let builder = builder
+            .tags(&settings.tags)
+            .bootstrap(self.bootstrap.peers.iter().flat_map(PeerRef::addrs).cloned())
+            .seeds(self.bootstrap.seeds.clone())
+            .advertise(self.advertise.clone())
+            .relays(self.relay.urls())
+            .access(self.access.clone())
+            .operators(self.operators.clone())
+            .configure(|config| config.bootstrap_dns.clone_from(&self.dns));
+        // Only the preset of n0 falls back to public name servers.
+        let builder =
+            if self.relay == Relay::Default { builder } else { builder.uses_system_dns() };
+        let builder = if settings.observer { builder.observer() } else { builder };
+        let builder = settings.name.iter().fold(builder, Builder::name);
+        let builder = settings.mdns.into_iter().fold(builder, Builder::mdns);
+        let builder = self.data_dir.clone().into_iter().fold(builder, Builder::data_dir);
+        let builder = self.failure_timeout.into_iter().fold(builder, Builder::failure_timeout);
+        let builder = self.remember_gone.into_iter().fold(builder, Builder::remember_gone);
+        self.join_timeout.into_iter().fold(builder, Builder::join_timeout)
+    }
+}
+
+fn relay(settings: &Settings, entry: &Entry) -> Result<Relay> {
+    let relay = match &settings.relay {
+        Some(text) => text.parse().map_err(invalid)?,
+        None if entry.is_managed() => Relay::Disabled,
+        None => Relay::Default,
+    };
+    let Some(token) = settings.relay_token.as_deref().map(str::trim) else { return Ok(relay) };
+    if !matches!(relay, Relay::Custom(_)) {
+        return Err(invalid("a relay token needs the URL of a relay"));
+    }
+    // The characters of RFC 6750.
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || "-._~+/=".contains(c);
+    match !token.is_empty() && token.chars().all(is_valid) {
+        true => Ok(relay.with_token(Some(token))),
+        false => Err(invalid("invalid relay token: expected letters, digits and -._~+/=")),
+    }
+}
+
+fn failure_timeout(secs: f64) -> Result<Duration> {
+    let timeout = Duration::try_from_secs_f64(secs).ok().filter(|it| FAILURE_TIMEOUTS.contains(it));
+    timeout.ok_or_else(|| invalid(format!("invalid failure_timeout {secs}: expected 1 to 600 s")))
+}
+
+/// Warns of tickets for other networks. They are not an error, because the secret may have changed
+/// since a ticket was made.
+fn check_tickets(discovery: &Discovery, peers: &[PeerRef]) {
+    let networks = discovery.networks();
+    for peer in peers {
+        if let PeerRef::Ticket(ticket) = peer
+            && ticket.network_tag != discovery.network().tag()
+            && networks.iter().all(|network| network.tag() != ticket.network_tag)
+        {
+            warn!(
+                event = "other_ticket",
+                network = %ticket.network_tag,
+                "a ticket is for another network: its name or its secret differs from this node's"
+            );
+        }
+    }
+}
