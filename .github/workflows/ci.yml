@@ -37,6 +37,9 @@ jobs:
         with:
           go-version: stable
           cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
       - name: Install the prerequisites of .ci/run
         run: |
           git config --system --add safe.directory '*'
@@ -60,7 +63,7 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal --no-self-update
       - run: rustup default 1.95
       - name: Build the programs and the bindings
-        run: cargo build --locked --package id-node --package id-cli --package id-ffi
+        run: cargo build --locked --package id-node --package id-cli --package id-ffi --package id-js
       - name: Crawl five nodes on loopback
         run: cargo xtask demo
       - name: Test the wire format, the client and the renderer

@@ -15,7 +15,8 @@ use crate::{
 };
 
 /// The crates that people use, each behind those that it needs.
-const CRATES: [&str; 6] = ["id-proto", "id-client", "id-discovery", "id-ffi", "id-node", "id-cli"];
+const CRATES: [&str; 7] =
+    ["id-proto", "id-client", "id-discovery", "id-ffi", "id-js", "id-node", "id-cli"];
 
 /// A system that isn't this one.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,20 +29,29 @@ struct System {
     without: &'static [(&'static str, &'static str)],
 }
 
-const WINDOWS: System = System { name: "windows", target: "x86_64-pc-windows-gnu", without: &[] };
+const WINDOWS: System = System {
+    name: "windows",
+    target: "x86_64-pc-windows-gnu",
+    without: &[("id-js", "addons need MSVC")],
+};
 
 const SYSTEMS: [System; 5] = [
     WINDOWS,
     System { name: "macos", target: "aarch64-apple-darwin", without: &[] },
-    System { name: "android", target: "aarch64-linux-android", without: &[] },
+    System {
+        name: "android",
+        target: "aarch64-linux-android",
+        without: &[("id-js", "no Node.js")],
+    },
     // Fails with libc 0.2.190 and 0.2.191 in Cargo.lock: see "Phones" in id-discovery's README.
-    System { name: "ios", target: "aarch64-apple-ios", without: &[] },
+    System { name: "ios", target: "aarch64-apple-ios", without: &[("id-js", "no Node.js")] },
     System {
         name: "browsers",
         target: WASM,
         without: &[
             ("id-discovery", "a page has no sockets"),
             ("id-ffi", "a page has no sockets"),
+            ("id-js", "a page has no sockets"),
             ("id-node", "a page has no sockets"),
             ("id-cli", "a page has no terminal"),
         ],

@@ -13,6 +13,7 @@ mod elsewhere;
 mod examples;
 mod features;
 mod fuzz;
+mod js;
 mod lab;
 mod logs;
 mod man;

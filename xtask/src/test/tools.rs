@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::{
-    elsewhere, features, lab, page,
+    elsewhere, features, js, lab, page,
     project::{Project, succeeds},
     swarm,
 };
@@ -61,6 +61,7 @@ pub(super) const MINIMUM_RUST: Tool =
     Probe(|project| features::minimum_toolchain(project).err().map(|error| error.to_string()));
 pub(super) const NAMESPACES: Tool = Probe(|_| swarm::no_loopback().or_else(lab::obstacle));
 pub(super) const NGINX: Tool = Probe(|_| page::nginx().is_none().then(|| page::NO_NGINX.into()));
+pub(super) const NODE: Tool = Probe(|_| js::obstacle());
 pub(super) const OTHER_TARGETS: Tool = Probe(|_| elsewhere::missing_other_target());
 pub(super) const WASM: Tool = Probe(page::crawler_obstacle);
 pub(super) const WINDOWS_TARGET: Tool = Probe(|_| elsewhere::missing_windows_target());

@@ -1,0 +1,97 @@
+//! The Node.js package: packed, installed in an empty folder, and tested there.
+
+use std::{
+    env::{
+        self,
+        consts::{DLL_PREFIX, DLL_SUFFIX},
+    },
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result};
+use id_harness::Watchdog;
+
+use crate::{
+    project::{Project, capture, pass, succeeds},
+    swarm::Loopback,
+};
+
+/// The oldest major version of Node.js that the package supports.
+const MIN_NODE: u32 = 20;
+/// Time limit of a test file, in milliseconds. Origin: ten times the longest on an idle machine.
+const TEST_TIMEOUT_MS: u32 = 300_000;
+
+/// Returns a message with installation advice if Node.js or npm is missing.
+pub(crate) fn obstacle() -> Option<String> {
+    let version = capture(Command::new("node").arg("--version")).unwrap_or_default();
+    let major = version.trim_start_matches('v').split('.').next().and_then(|it| it.parse().ok());
+    let is_usable = major >= Some(MIN_NODE) && succeeds(Command::new("npm").arg("--version"));
+    (!is_usable)
+        .then(|| format!("Node.js {MIN_NODE} or later with npm is missing (see nodejs.org)"))
+}
+
+/// Lints and type-checks the sources, and runs the tests against the installed package.
+pub(crate) fn check(project: &Project) -> Result<()> {
+    let installed = install(project)?;
+    pass(npm(project).args(["run", "lint"]))?;
+    let mut tsc = npm(project);
+    tsc.args(["exec", "--no", "--", "tsc", "--project", "test", "--noEmit", "false", "--outDir"]);
+    pass(tsc.arg(&installed))?;
+
+    let scratch = tempfile::tempdir()?;
+    let watchdog = Watchdog::start(scratch.path())?;
+    let loopback = Loopback::new(&watchdog)?;
+    let mut node = loopback.command(Path::new("node"));
+    node.args(["--test", "--test-reporter=spec", &format!("--test-timeout={TEST_TIMEOUT_MS}")]);
+    for file in fs::read_dir(installed.join("test"))? {
+        let path = file?.path();
+        node.args(path.to_string_lossy().ends_with(".test.mjs").then_some(&path));
+    }
+    let path = env::var_os("PATH").unwrap_or_default();
+    let path = [project.target_dir().join("debug")].into_iter().chain(env::split_paths(&path));
+    pass(node.env("PATH", env::join_paths(path)?).env("TMPDIR", scratch.path()))
+}
+
+/// Builds the package with the dev profile, and installs its tarball in an empty folder. Returns
+/// that folder: programs in it can import `id-discovery`.
+pub(crate) fn install(project: &Project) -> Result<PathBuf> {
+    pass(project.workspace("build").args(["--lib", "--bins"]))?;
+    let dir = project.target_dir().join("javascript");
+    let _ = fs::remove_dir_all(&dir);
+    fs::create_dir_all(&dir)?;
+    let tarball = pack(project, "debug", &dir)?;
+    // Without a manifest, npm would install into an ancestor that has one.
+    fs::write(dir.join("package.json"), "{}\n")?;
+    capture(npm(project).current_dir(&dir).args(["install", "--offline"]).arg(tarball))?;
+    Ok(dir)
+}
+
+/// Builds the package with a cargo profile, and writes its tarball into `dir`.
+pub(crate) fn package(project: &Project, profile: &str, dir: &Path) -> Result<()> {
+    if let Some(obstacle) = obstacle() {
+        println!("SKIPPED Node.js: {obstacle}");
+        return Ok(());
+    }
+    pass(&mut project.cargo(["build", "--locked", "--package", "id-js", "--profile", profile]))?;
+    pack(project, if profile == "dev" { "debug" } else { profile }, dir).map(drop)
+}
+
+/// Runs `npm pack` with the library that a build has left in `build`. Returns the tarball's path.
+fn pack(project: &Project, build: &str, dir: &Path) -> Result<PathBuf> {
+    capture(npm(project).args(["ci", "--ignore-scripts", "--include=dev", "--prefer-offline"]))?;
+    let library = project.target_dir().join(build).join(format!("{DLL_PREFIX}id_js{DLL_SUFFIX}"));
+    let mut pack = npm(project);
+    pack.args(["pack", "--ignore-scripts=false", "--pack-destination"]).arg(dir);
+    let output = capture(pack.env("ID_JS_LIBRARY", library))?;
+    Ok(dir.join(output.lines().last().context("npm pack names no tarball")?))
+}
+
+/// Returns an npm command in the package's source directory.
+fn npm(project: &Project) -> Command {
+    let mut npm = Command::new("npm");
+    npm.current_dir(project.root.join("crates/id-js"));
+    npm.args(["--loglevel=error", "--no-audit", "--no-fund", "--no-update-notifier"]);
+    npm
+}
