@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 
 use crate::{
-    man,
+    js, man,
     project::{Project, capture, pass, succeeds},
 };
 
@@ -54,9 +54,10 @@ const ARCHIVES: [Archive; 3] = [
 const DEBIAN: &str = "debian";
 const SOURCE: &str = "source";
 const PYTHON: &str = "python";
+const NODE: &str = "node";
 
 /// Builds what a release offers, into target/packages: archives for Linux and Windows, Debian packages, the source, a Homebrew
-/// formula that builds it, a Python package, and checksums. What can't be built here is named.
+/// formula that builds it, packages for Python and Node.js, and checksums. What can't be built here is named.
 #[derive(Debug, Args)]
 pub(crate) struct Package {
     /// Where the files will be offered, which the formula has to name
@@ -66,7 +67,7 @@ pub(crate) struct Package {
     #[arg(long, default_value = "release")]
     profile: String,
     /// Only these
-    #[arg(value_parser = [ARCHIVES[0].system, ARCHIVES[1].system, ARCHIVES[2].system, DEBIAN, SOURCE, PYTHON])]
+    #[arg(value_parser = [ARCHIVES[0].system, ARCHIVES[1].system, ARCHIVES[2].system, DEBIAN, SOURCE, PYTHON, NODE])]
     what: Vec<String>,
 }
 
@@ -96,6 +97,9 @@ impl Package {
         }
         if is_wanted(PYTHON) {
             self.wheel(project, &dir)?;
+        }
+        if is_wanted(NODE) {
+            js::package(project, &self.profile, &dir)?;
         }
         for file in fs::read_dir(&dir)? {
             check_licences(project, &file?.path())?;
@@ -191,7 +195,7 @@ impl Package {
 /// Unpacks `package`, and fails unless it contains the full text of both licences.
 fn check_licences(project: &Project, package: &Path) -> Result<()> {
     let (program, args): (_, &[&str]) = match package.extension().and_then(|it| it.to_str()) {
-        Some("gz") => ("tar", &["--extract", "--file"]),
+        Some("gz" | "tgz") => ("tar", &["--extract", "--file"]),
         Some("zip" | "whl") => ("python3", &["-m", "zipfile", "--extract"]),
         Some("deb") => ("dpkg-deb", &["--extract"]),
         // The Homebrew formula installs them from the source archive.
