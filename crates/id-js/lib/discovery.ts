@@ -121,7 +121,7 @@ export class Discovery implements AsyncDisposable {
 
   /**
    * Returns the incoming connections for `protocols`, until this node leaves. Connections that
-   * arrive while no iterator waits are queued for the next one.
+   * arrive while no iterator waits are queued for the next one. Without `protocols`, it ends at once.
    */
   accept(options?: AbortOptions): AsyncIterableIterator<Connection> {
     const signal = check.signalOption(options);
