@@ -1,5 +1,7 @@
 //! Announcements and leaves.
 
+mod tags;
+
 use std::time::Duration;
 
 use ed25519_dalek::VerifyingKey;
@@ -14,6 +16,7 @@ use crate::{
     },
     network::NetworkTag,
     signed::{SIGNATURE_LEN, Signed, Statement, Unverified, sealed::DecodeWithKey},
+    tag_set::TagSet,
     tags::Tags,
     wire::{self, AnnouncementBody, AnnouncementV1, LeaveBody, LeaveV1},
 };
@@ -122,7 +125,9 @@ impl SignedAnnouncement {
     /// Signs an announcement that carries `tags` and advertises refutation of
     /// [suspicions](crate::Suspicion).
     ///
-    /// These extensions are items of the address list, and count towards [`MAX_ADDRS`].
+    /// These extensions are items of the address list, and count towards [`MAX_ADDRS`]. Unless the
+    /// tags [are inline](Tags::is_inline), the announcement signs their digest and a few short
+    /// ones, and has their [set](Self::tag_set) attached.
     pub fn sign_tagged(
         announcement: PeerAnnouncement,
         tags: &Tags,
@@ -163,10 +168,14 @@ impl SignedAnnouncement {
         let refutes = (failure_timeout <= DEFAULT_FAILURE_TIMEOUT).then(wire::refutes);
         let timeout = (failure_timeout != DEFAULT_FAILURE_TIMEOUT)
             .then(|| wire::failure_timeout(failure_timeout.as_millis() as u32));
-        let items = refutes.into_iter().chain(wire::tags(tags.iter()));
-        let items = items.chain(keyring.map(wire::keyring)).chain(timeout);
+        let set = (!tags.is_inline()).then(|| TagSet::from(tags));
+        let digest = set.as_ref().map(|set| wire::tag_digest(set.digest()));
+        let items = refutes.into_iter().chain(wire::tags(tags.inline().into_iter()));
+        let items = items.chain(keyring.map(wire::keyring)).chain(timeout).chain(digest);
         let body = announcement.encode_with(items.collect())?;
-        Self::sign_body(announcement, &body, key)
+        let mut signed = Self::sign_body(announcement, &body, key)?;
+        signed.tag_set = set;
+        Ok(signed)
     }
 
     /// Returns the version of the author's [`Keyring`](crate::Keyring), if it has one.
@@ -187,21 +196,6 @@ impl SignedAnnouncement {
         let millis = self.items().into_iter().find_map(wire::decode_failure_timeout);
         let timeout = millis.map_or(DEFAULT_FAILURE_TIMEOUT, |it| Duration::from_millis(it.into()));
         timeout.clamp(*FAILURE_TIMEOUTS.start(), *FAILURE_TIMEOUTS.end())
-    }
-
-    /// Returns the author's tags, sorted by key.
-    pub fn tags(&self) -> Vec<(&str, &str)> {
-        let mut tags: Vec<_> = self.items().into_iter().flat_map(wire::decode_tags).collect();
-        // Other implementations may send duplicate keys. The first wins, as in `tag`.
-        tags.sort_by_key(|(key, _)| *key);
-        tags.dedup_by_key(|(key, _)| *key);
-        tags
-    }
-
-    /// Returns the value of the author's tag `key`.
-    pub fn tag(&self, key: &str) -> Option<&str> {
-        let tags = self.items().into_iter().flat_map(wire::decode_tags);
-        tags.into_iter().find(|(other, _)| *other == key).map(|(_, value)| value)
     }
 
     /// Returns the encoded items of the address list, extensions included.

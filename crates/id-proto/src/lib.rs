@@ -37,7 +37,10 @@ mod state;
 #[cfg(feature = "service")]
 mod states;
 mod suspicion;
+mod tag_set;
 mod tags;
+#[cfg(feature = "service")]
+mod tags_request;
 mod wire;
 
 pub use announcement::{
@@ -86,7 +89,10 @@ pub use suspicion::{
     Retraction, SignedRetraction, SignedSuspicion, Suspicion, UnverifiedRetraction,
     UnverifiedSuspicion,
 };
+pub use tag_set::{TagDigest, TagSet};
 pub use tags::{TagError, TagFilter, Tags};
+#[cfg(feature = "service")]
+pub use tags_request::TagsRequest;
 
 /// Runs the README's example as a doctest.
 #[cfg(doctest)]

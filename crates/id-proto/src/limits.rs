@@ -22,18 +22,45 @@ pub const MAX_NAME_LEN: usize = 64;
 /// Longest agent string, in bytes of UTF-8. Origin: a guess; `id-node/0.1.1+05d117e` has 21.
 pub const MAX_AGENT_LEN: usize = 32;
 
-/// Longest key of a tag, in bytes. Origin: a guess; a protocol name such as `/iroh-gossip/1` has
-/// 14.
-pub const MAX_TAG_KEY_LEN: usize = 28;
+/// Longest key of a tag, in bytes. Origin: the key of a Kubernetes label, with its prefix.
+pub const MAX_TAG_KEY_LEN: usize = 317;
 
-/// Longest value of a tag, in bytes of UTF-8. Origin: [`MAX_NAME_LEN`].
-pub const MAX_TAG_VALUE_LEN: usize = 64;
+/// Longest value of a tag, in bytes of UTF-8. Origin: [`MAX_TAGS_LEN`], less the shortest key.
+pub const MAX_TAG_VALUE_LEN: usize = MAX_TAGS_LEN - 1;
 
-/// Maximum size of a node's tags, in bytes: keys, values, and 2 for each tag.
+/// Maximum size of a node's tags, in bytes of keys and values. Origin: eight times Serf's.
+pub const MAX_TAGS_LEN: usize = 4096;
+
+/// Most tags of a node. Origin: a guess; four times Consul's limit for a node's metadata.
+pub const MAX_TAGS: usize = 256;
+
+/// Longest encoded tag set, in bytes. Origin: the largest tags, with two separators each.
+pub const MAX_TAG_SET_LEN: usize = MAX_TAGS_LEN + 2 * MAX_TAGS;
+
+/// Longest key of a tag inside an announcement, in bytes. Origin: release ec6c41b skips longer ones.
+pub const MAX_INLINE_KEY_LEN: usize = 28;
+
+/// Longest value of a tag inside an announcement, in bytes. Origin: [`MAX_NAME_LEN`].
+pub const MAX_INLINE_VALUE_LEN: usize = 64;
+
+/// Maximum size of the tags inside an announcement, in bytes: keys, values, and 2 for each tag.
 ///
 /// Origin: always fits into two items of [`MAX_ADDR_LEN`], and leaves room for a relay URL of 90
 /// bytes beside the longest name and agent.
-pub const MAX_TAGS_LEN: usize = 158;
+pub const MAX_INLINE_TAGS_LEN: usize = 158;
+
+/// Maximum size of the tags that an announcement repeats beside a digest, counted like
+/// [`MAX_INLINE_TAGS_LEN`].
+///
+/// Origin: a role and an HTTP address. Each byte adds about 0.1 % to the traffic at rest.
+pub const MAX_INLINE_SUBSET_LEN: usize = 48;
+
+/// Most tag sets in one request. Origin: three quarters of [`MAX_REQUEST_LEN`].
+pub const MAX_REQUESTED_SETS: usize = 64;
+
+/// How long a server waits at most for requested tag sets. Origin: a few round trips, in which it
+/// fetches them itself.
+pub const MAX_TAGS_WAIT: Duration = Duration::from_secs(2);
 
 /// Most addresses in an announcement. Origin: a home relay and seven interfaces, a guess.
 pub const MAX_ADDRS: usize = 8;

@@ -20,6 +20,7 @@ use crate::{
     network::MembershipProof,
     query::RpcResponse,
     roster::{BucketDigests, Summary},
+    tags_request::TagsRequest,
     wire,
 };
 
@@ -122,6 +123,9 @@ service! {
         /// Changes the roster. Requires read access to the node's data directory. The response is
         /// that of `Sync`, without records.
         ChangeRoster(ChangeRosterRequest) => mpsc,
+        /// Requests tags that announcements sign by digest, in pages of
+        /// [`TagSet`](crate::TagSet)s.
+        Tags(TagsRequest) => mpsc,
     }
 }
 

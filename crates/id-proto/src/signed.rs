@@ -12,6 +12,7 @@ use crate::{
     error::{BadSignature, DecodeError, SignError},
     limits::MAX_SIGNED_LEN,
     network::NetworkTag,
+    tag_set::TagSet,
 };
 
 /// A message that a node signs: an announcement, a leave, a suspicion or a retraction.
@@ -73,6 +74,8 @@ pub struct Unverified<T> {
 pub struct Signed<T> {
     bytes: Arc<[u8]>,
     statement: Arc<T>,
+    /// An announcement's tags, if they are not inline and have been fetched.
+    pub(crate) tag_set: Option<TagSet>,
 }
 
 impl<T: Statement> Unverified<T> {
@@ -96,7 +99,7 @@ impl<T: Statement> Unverified<T> {
         let (signature, body) = self.bytes.split_first_chunk().expect("decode checked the length");
         let message = signed_message::<T>(body);
         self.key.verify_strict(&message, &signature.into()).map_err(|_| BadSignature)?;
-        Ok(Signed { bytes: self.bytes, statement: self.statement })
+        Ok(Signed { bytes: self.bytes, statement: self.statement, tag_set: None })
     }
 
     /// Calls [`Self::verify`] on each statement, and returns the results in the same order.
@@ -133,7 +136,7 @@ impl<T: Statement> Signed<T> {
         }
         let mut bytes = key.sign(&signed_message::<T>(body)).to_bytes().to_vec();
         bytes.extend_from_slice(body);
-        Ok(Self { bytes: bytes.into(), statement: Arc::new(statement) })
+        Ok(Self { bytes: bytes.into(), statement: Arc::new(statement), tag_set: None })
     }
 
     /// Returns the original bytes: signature and body.

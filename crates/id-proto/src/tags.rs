@@ -2,10 +2,17 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use crate::limits::{MAX_TAG_KEY_LEN, MAX_TAG_VALUE_LEN, MAX_TAGS_LEN};
+use crate::limits::{
+    MAX_INLINE_KEY_LEN, MAX_INLINE_SUBSET_LEN, MAX_INLINE_TAGS_LEN, MAX_INLINE_VALUE_LEN,
+    MAX_TAG_KEY_LEN, MAX_TAG_VALUE_LEN, MAX_TAGS, MAX_TAGS_LEN,
+};
 
 /// Bytes for the length prefixes of a key and a value.
 const LENGTHS: usize = 2;
+
+/// The keys that are the first to stay inline, in this order. Earlier releases locate a daemon's
+/// HTTP listener by them.
+const LISTENER_KEYS: [&str; 2] = ["http-port", "http-ip"];
 
 /// A node's tags, sorted by key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,10 +36,11 @@ pub enum TagError {
     )]
     Value(String),
     /// All keys and values together are too long.
-    #[error(
-        "tags too long: {0} bytes (keys, values and 2 for each tag), the limit is {MAX_TAGS_LEN}"
-    )]
+    #[error("tags too long: {0} bytes of keys and values, the limit is {MAX_TAGS_LEN}")]
     TooMany(usize),
+    /// There are too many tags.
+    #[error("too many tags: {0}, the limit is {MAX_TAGS}")]
+    Count(usize),
 }
 
 impl Tags {
@@ -40,7 +48,7 @@ impl Tags {
     ///
     /// # Errors
     ///
-    /// Fails if a key or value is invalid, or if the tags exceed [`MAX_TAGS_LEN`].
+    /// Fails if a key or value is invalid, or if the tags exceed [`MAX_TAGS_LEN`] or [`MAX_TAGS`].
     pub fn new<K: Into<String>, V: Into<String>>(
         pairs: impl IntoIterator<Item = (K, V)>,
     ) -> Result<Self, TagError> {
@@ -52,7 +60,10 @@ impl Tags {
         if let Some((key, _)) = tags.iter().find(|(_, value)| !is_value(value)) {
             return Err(TagError::Value(key.clone()));
         }
-        match tags.iter().map(|(key, value)| key.len() + value.len() + LENGTHS).sum() {
+        if tags.len() > MAX_TAGS {
+            return Err(TagError::Count(tags.len()));
+        }
+        match tags.iter().map(|(key, value)| key.len() + value.len()).sum() {
             0..=MAX_TAGS_LEN => Ok(Self(tags)),
             len => Err(TagError::TooMany(len)),
         }
@@ -72,6 +83,36 @@ impl Tags {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Returns whether all tags fit into an announcement, where earlier releases see them too.
+    /// Otherwise peers fetch them as a [`TagSet`](crate::TagSet).
+    pub fn is_inline(&self) -> bool {
+        self.iter().all(is_inline_tag)
+            && self.iter().map(inline_len).sum::<usize>() <= MAX_INLINE_TAGS_LEN
+    }
+
+    /// Returns the tags that an announcement carries, sorted by key: all if they fit, else the
+    /// shortest ones up to [`MAX_INLINE_SUBSET_LEN`].
+    pub(crate) fn inline(&self) -> Vec<(&str, &str)> {
+        let mut tags: Vec<_> = self.iter().filter(|tag| is_inline_tag(*tag)).collect();
+        if self.is_inline() {
+            return tags;
+        }
+        tags.sort_by_key(|tag| (LISTENER_KEYS.map(|key| key != tag.0), inline_len(*tag)));
+        let mut room = MAX_INLINE_SUBSET_LEN;
+        tags.retain(|tag| room.checked_sub(inline_len(*tag)).map(|left| room = left).is_some());
+        tags.sort_unstable();
+        tags
+    }
+}
+
+fn inline_len((key, value): (&str, &str)) -> usize {
+    key.len() + value.len() + LENGTHS
+}
+
+/// Returns whether a tag is valid inside an announcement.
+pub(crate) fn is_inline_tag((key, value): (&str, &str)) -> bool {
+    key.len() <= MAX_INLINE_KEY_LEN && value.len() <= MAX_INLINE_VALUE_LEN && is_tag(key, value)
 }
 
 /// Parses `role=db,version=1.2`. An item without `=` continues the preceding value.
@@ -204,10 +245,40 @@ mod tests {
         for value in ["\n", "\u{1b}[1m", &"v".repeat(MAX_TAG_VALUE_LEN + 1)] {
             assert_eq!(Tags::new([("k", value)]), Err(TagError::Value("k".to_owned())));
         }
+    }
+
+    #[test]
+    fn limits_are_4_kib_and_256_tags() {
         let value = "v".repeat(MAX_TAG_VALUE_LEN);
-        let many = ["a", "b", "c"].map(|key| (key, value.as_str()));
-        assert!(Tags::new(many[..2].iter().copied()).is_ok());
-        assert_eq!(Tags::new(many), Err(TagError::TooMany(3 * (MAX_TAG_VALUE_LEN + 3))));
+        assert!(Tags::new([("a", &*value)]).is_ok());
+        assert!(Tags::new([("k".repeat(MAX_TAG_KEY_LEN), "")]).is_ok());
+        assert_eq!(Tags::new([("a", &*value), ("b", "")]), Err(TagError::TooMany(4097)));
+        let numbered = |n: usize| Tags::new((0..n).map(|i| (i.to_string(), "")));
+        assert!(numbered(256).is_ok());
+        assert_eq!(numbered(257), Err(TagError::Count(257)));
+    }
+
+    #[test]
+    fn pod_url_image_digest_and_kubernetes_key_are_accepted() {
+        for tag in [
+            "url=http://scheduler-7d9f8b6c5d-x2k4q.scheduler.analytics.svc.cluster.local:8786/status",
+            "image=sha256:9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08",
+            "topology.kubernetes.io/region=eu-central-1",
+        ] {
+            let tags: Tags = format!("role=db,{tag}").parse().unwrap();
+            let (key, value) = tag.split_once('=').unwrap();
+            assert_eq!(tags.get(key), Some(value));
+            assert_eq!((tags.is_inline(), tags.inline()), (false, vec![("role", "db")]));
+        }
+    }
+
+    #[test]
+    fn inline_subset_has_the_listener_and_the_shortest_tags() {
+        let short = (0..100).map(|i| format!("key{i:02}=value,")).collect::<String>();
+        let tags = format!("{short}role=db,http-ip=192.168.100.100,http-port=9100");
+        let tags: Tags = tags.parse().unwrap();
+        let keys: Vec<_> = tags.inline().into_iter().map(|(key, _)| key).collect();
+        assert_eq!(keys, ["http-ip", "http-port", "role"]);
     }
 
     #[test]

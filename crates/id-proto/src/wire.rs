@@ -19,7 +19,8 @@ use crate::{
     error::DecodeError,
     keyring::SecretState,
     limits::{MAX_ADDR_LEN, MAX_LIST_LEN},
-    tags::is_tag,
+    tag_set::TagDigest,
+    tags::is_inline_tag,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -109,13 +110,15 @@ enum Addr<'a> {
     Keyring(u64),
     /// Extension: the author's failure timeout, in milliseconds.
     FailureTimeout(u32),
+    /// Extension: the digest of the author's tags, of which `Tags` then has only some.
+    TagDigest([u8; 16]),
 }
 
 /// Number of [`Addr`] variants that are addresses. Address decoding skips the others unread, as
 /// older releases do.
 const N_ADDR_KINDS: usize = 3;
 /// Number of [`Addr`] variants, extensions included.
-const N_ITEM_KINDS: usize = 7;
+const N_ITEM_KINDS: usize = 8;
 
 /// Capability bit: the author refutes suspicions.
 const REFUTES: u64 = 1;
@@ -467,10 +470,7 @@ pub(crate) fn decode_addr(bytes: &[u8]) -> Result<Option<TransportAddr>, DecodeE
         Ok(Addr::V6(ip, port)) => {
             TransportAddr::Ip(SocketAddrV6::new(ip.into(), port, 0, 0).into())
         }
-        Ok(Addr::Capabilities(_) | Addr::Tags(_) | Addr::Keyring(_) | Addr::FailureTimeout(_))
-        | Err(DecodeError::UnknownVersion { .. }) => {
-            return Ok(None);
-        }
+        Ok(_) | Err(DecodeError::UnknownVersion { .. }) => return Ok(None),
         Err(error) => return Err(error),
     };
     Ok(Some(addr))
@@ -513,6 +513,19 @@ pub(crate) fn decode_failure_timeout(addr: &[u8]) -> Option<u32> {
     }
 }
 
+/// Encodes the extension item with the digest of the author's tags.
+pub(crate) fn tag_digest(digest: TagDigest) -> Vec<u8> {
+    encode(&Addr::TagDigest(digest.0))
+}
+
+/// Returns the tag digest in an item of the address list, if it has one.
+pub(crate) fn decode_tag_digest(addr: &[u8]) -> Option<TagDigest> {
+    match decode(addr, MAX_ADDR_LEN, N_ITEM_KINDS) {
+        Ok(Addr::TagDigest(digest)) => Some(TagDigest(digest)),
+        _ => None,
+    }
+}
+
 /// Packs tags into as few extension items as possible.
 pub(crate) fn tags<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Vec<u8>> {
     let mut items: Vec<Vec<(&str, &str)>> = Vec::new();
@@ -535,9 +548,7 @@ pub(crate) fn tags<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Ve
 /// Returns the valid tags in an item of the address list.
 pub(crate) fn decode_tags(addr: &[u8]) -> Vec<(&str, &str)> {
     match decode(addr, MAX_ADDR_LEN, N_ITEM_KINDS) {
-        Ok(Addr::Tags(tags)) => {
-            tags.into_iter().filter(|(key, value)| is_tag(key, value)).collect()
-        }
+        Ok(Addr::Tags(tags)) => tags.into_iter().filter(|tag| is_inline_tag(*tag)).collect(),
         _ => Vec::new(),
     }
 }

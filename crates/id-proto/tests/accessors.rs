@@ -156,7 +156,7 @@ fn maximum_tags_leave_room_for_relay() {
     };
     // The tags fit into two items, whatever their lengths.
     let tag = |i: usize, len: usize| {
-        let key = format!("{i:0>width$}", width = (len - 2).min(limits::MAX_TAG_KEY_LEN));
+        let key = format!("{i:0>width$}", width = (len - 2).min(limits::MAX_INLINE_KEY_LEN));
         let value = "v".repeat(len - 2 - key.len());
         (key, value)
     };
@@ -164,8 +164,30 @@ fn maximum_tags_leave_room_for_relay() {
         let pairs = lens.iter().enumerate().map(|(i, len)| tag(i, *len));
         let tags = Tags::new(pairs).unwrap();
         let signed = SignedAnnouncement::sign_tagged(draft.clone(), &tags, &secret(1)).unwrap();
-        assert_eq!(signed.tags(), tags.iter().collect::<Vec<_>>());
+        assert_eq!(signed.without_tag_set().tags(), tags.iter().collect::<Vec<_>>());
+        assert_eq!(signed.tag_digest(), None);
     }
+}
+
+#[test]
+fn only_the_signed_tag_set_attaches() {
+    let signed = |tags: &str| {
+        SignedAnnouncement::sign_tagged(announcement(), &tags.parse().unwrap(), &secret(1)).unwrap()
+    };
+    let [old, new] = ["1", "2"].map(|it| signed(&format!("v={it},url={}", it.repeat(4000))));
+    assert!(new.bytes().len() <= signed("v=2").bytes().len() + 18);
+    let bare = new.without_tag_set();
+    assert_eq!((bare.tags(), bare.missing_tags()), (vec![("v", "2")], new.tag_digest()));
+    assert_eq!(bare.with_tag_set(old.tag_set().unwrap()), None);
+    let complete = bare.with_tag_set(new.tag_set().unwrap()).unwrap();
+    assert_eq!((complete.tags(), complete.missing_tags()), (new.tags(), None));
+
+    for earlier in [old.clone(), signed("v=0")] {
+        let pending = bare.with_earlier_tags(&earlier);
+        assert_eq!((pending.tags(), pending.missing_tags()), (earlier.tags(), new.tag_digest()));
+    }
+    assert_eq!(bare.with_earlier_tags(&old.without_tag_set()).tags(), bare.tags());
+    assert_eq!(complete.with_earlier_tags(&old).tags(), new.tags());
 }
 
 // ---- Networks ----

@@ -4,6 +4,8 @@
 
 #[path = "golden/roster.rs"]
 mod roster;
+#[path = "golden/tags.rs"]
+mod tags;
 #[expect(dead_code, reason = "titles and meanings are for the document")]
 mod vectors;
 
@@ -548,7 +550,7 @@ const CASES: &[Case] = &[
 ];
 
 fn cases() -> impl Iterator<Item = &'static Case> {
-    CASES.iter().chain(roster::CASES)
+    CASES.iter().chain(roster::CASES).chain(tags::CASES)
 }
 
 #[test]
@@ -613,13 +615,13 @@ fn rpc_request_has_same_bytes_as_released_enums() {
         let expected = match number {
             ..13 => (Ok(request), unknown()),
             13..18 => (unknown(), Ok(request)),
-            // Only `RpcRequest` has the requests of the roster.
+            // Only `RpcRequest` has the requests of the roster, and `Tags`.
             18.. => (unknown(), unknown()),
         };
         assert_eq!((meta, later), expected);
         numbers.insert(number);
     }
-    assert!(numbers.into_iter().eq(0..21));
+    assert!(numbers.into_iter().eq(0..22));
 }
 
 #[test]

@@ -48,7 +48,11 @@ const DECODERS: &[Decoder] = &[
         limit: MAX_SIGNED_LEN,
         variant_at: 64,
         wire_enum: "AnnouncementBody",
-        accepts: &[&vectors::ANNOUNCEMENT, &vectors::BARE_ANNOUNCEMENT],
+        accepts: &[
+            &vectors::ANNOUNCEMENT,
+            &vectors::BARE_ANNOUNCEMENT,
+            &vectors::DIGEST_ANNOUNCEMENT,
+        ],
     },
     Decoder {
         decode: |bytes| UnverifiedLeave::decode(bytes).map(drop),
@@ -115,6 +119,7 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_SYNC_NOTICE,
             &vectors::REQUEST_JOIN,
             &vectors::REQUEST_CHANGE_ROSTER,
+            &vectors::REQUEST_TAGS,
         ],
     },
     Decoder {
@@ -284,6 +289,7 @@ proptest! {
                 &vectors::TAGGED_ANNOUNCEMENT,
                 &vectors::KEYRING_ANNOUNCEMENT,
                 &vectors::TIMEOUT_ANNOUNCEMENT,
+                &vectors::DIGEST_ANNOUNCEMENT,
             ];
             prop_assert!(signed.iter().any(|vector| vector.bytes() == bytes));
             prop_assert_eq!(verified.bytes(), bytes);

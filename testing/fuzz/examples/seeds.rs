@@ -12,7 +12,7 @@ use id_fuzz::{
     ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, DHT_RECORD, DNS_RECORD, EXPLANATION, GATE, GOSSIP_MESSAGE,
     INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, REMEMBERED_PEERS,
     REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD,
-    RUNTIME_FILE, STATUS_REPORT, SYNC_RESPONSE, TARGETS, TARGETS_FILE, TICKET, Target,
+    RUNTIME_FILE, STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -44,6 +44,9 @@ fn seeds() -> Vec<Seed> {
     seeds.extend(scripts());
     seeds.extend(roster());
     seeds.extend(histories());
+    seeds.extend(of(TAG_SET, &[&vectors::TAG_SET]));
+    seeds.extend(of(ANNOUNCEMENT, &[&vectors::DIGEST_ANNOUNCEMENT]));
+    seeds.extend(of(REQUEST, &[&vectors::REQUEST_TAGS]));
     seeds
 }
 

@@ -97,6 +97,9 @@ pub const ROSTER_FILE: Target =
 pub const ROSTER_MERGE: Target = Target::new("roster_merge", merge::MAX_LEN, merge::merge);
 /// The start of the `targets` file.
 pub const TARGETS_FILE: Target = Target::new("targets_file", 64 * 1024, files::targets_file);
+/// Tags that an announcement signs by digest.
+pub const TAG_SET: Target =
+    Target::new("tag_set", id_proto::limits::MAX_TAG_SET_LEN, wire::tag_set);
 
 /// Every target.
 pub const TARGETS: &[Target] = &[
@@ -128,4 +131,5 @@ pub const TARGETS: &[Target] = &[
     ROSTER_FILE,
     ROSTER_MERGE,
     TARGETS_FILE,
+    TAG_SET,
 ];

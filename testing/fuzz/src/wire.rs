@@ -6,13 +6,14 @@ use id_proto::{
     About, BlobKey, BlobName, DecodeError, DiscoverReport, DiscoverRequest, ErrorCode, Explanation,
     GossipMessage, IntroducersReport, Leave, NameChange, NamedBlob, NamedFile, PeerAnnouncement,
     PeerEntry, RpcRequest, RpcResponse, SecretChange, Signed, SignedAnnouncement, SignedKeyring,
-    StatedPeer, Statement, StatusReport, Unverified, UnverifiedAnnouncement, UnverifiedLeave,
+    StatedPeer, Statement, StatusReport, TagSet, Tags, Unverified, UnverifiedAnnouncement,
+    UnverifiedLeave,
     iroh_base::{SecretKey, TransportAddr},
     limits::{
         DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUTS, INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN,
         MAX_BLOB_ENTRY_LEN, MAX_BLOB_NAME_LEN, MAX_ENTRY_LEN, MAX_EXPLANATION_LEN, MAX_GOSSIP_LEN,
         MAX_INTRODUCERS, MAX_KEYRING_LEN, MAX_LIST_LEN, MAX_NAME_LEN, MAX_REQUEST_LEN,
-        MAX_RESPONSE_LEN, MAX_SECRETS, MAX_SIGNED_LEN,
+        MAX_REQUESTED_SETS, MAX_RESPONSE_LEN, MAX_SECRETS, MAX_SIGNED_LEN, MAX_TAGS_WAIT,
     },
     roster::BucketDigests,
 };
@@ -88,6 +89,8 @@ pub(crate) fn announcement(bytes: &[u8]) -> Outcome {
     if let Some(signed) = signed_by_us(bytes) {
         assert!(FAILURE_TIMEOUTS.contains(&signed.failure_timeout()));
         assert!(signed.refutes() || signed.failure_timeout() == DEFAULT_FAILURE_TIMEOUT);
+        assert_eq!(signed.missing_tags(), signed.tag_digest());
+        assert!(Tags::new(signed.tags()).is_ok());
     }
     let is_signed = verifies(announcement, bytes);
     Outcome::understood_if(is_signed)
@@ -98,6 +101,17 @@ fn signed_by_us(bytes: &[u8]) -> Option<SignedAnnouncement> {
     let body = [&[0][..], KEY.public().as_bytes(), bytes.get(64 + 1 + 32..)?].concat();
     let signature = KEY.sign(&[PeerAnnouncement::DOMAIN, &body].concat()).to_bytes();
     UnverifiedAnnouncement::decode(&[&signature[..], &body].concat()).ok()?.verify().ok()
+}
+
+/// An accepted set is the only encoding of valid tags.
+pub(crate) fn tag_set(bytes: &[u8]) -> Outcome {
+    let Ok(set) = TagSet::decode(bytes) else {
+        return Refused;
+    };
+    let tags = Tags::new(set.iter()).expect("a set holds valid tags");
+    assert_eq!(TagSet::from(&tags), set);
+    assert!(set.bytes() == bytes && tags.iter().all(|(key, value)| set.get(key) == Some(value)));
+    Understood
 }
 
 pub(crate) fn leave(bytes: &[u8]) -> Outcome {
@@ -168,6 +182,10 @@ pub(crate) fn request(bytes: &[u8]) -> Outcome {
         RpcRequest::Sync(request) => request.buckets.iter().for_each(buckets),
         RpcRequest::Join(request) => _ = roster::record(&request.record),
         RpcRequest::ChangeRoster(request) => _ = roster::change(&request.change),
+        RpcRequest::Tags(request) => {
+            assert!(request.wait() <= MAX_TAGS_WAIT);
+            assert!(request.wanted().unwrap_or_default().len() <= MAX_REQUESTED_SETS);
+        }
         _ => names(&request).into_iter().flatten().for_each(|name| is_name(&name)),
     }
     Understood

@@ -333,6 +333,15 @@ fn last_release_rejects_roster_requests_and_invitation() {
 }
 
 #[test]
+fn last_release_reads_short_tags_and_skips_the_digest() {
+    let released::AnnouncementBody::V1(it) = decode(&body(&vectors::DIGEST_ANNOUNCEMENT));
+    let tags = released::Addr::Tags(vec![("role".to_owned(), "db".to_owned())]);
+    assert_eq!(decode::<released::Addr>(&it.addrs[1]), tags);
+    assert!(postcard::from_bytes::<released::Addr>(&it.addrs[2]).is_err());
+    assert!(postcard::from_bytes::<released::Request>(&vectors::REQUEST_TAGS.bytes()).is_err());
+}
+
+#[test]
 fn unknown_sync_items_leave_response_readable() {
     let future = sign(b"id-roster-v1:", &[1, 2, 3]);
     let (record, keyring) = (encode(&(1u32, &future)), encode(&(2u32, &future, true)));

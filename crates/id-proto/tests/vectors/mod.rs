@@ -4,11 +4,12 @@
 //! encoding is a new version, with its own vector.
 
 mod roster;
+mod tags;
 
 use Part::{Field, Variant, Whole};
 use data_encoding::HEXLOWER;
 
-pub(crate) use self::roster::*;
+pub(crate) use self::{roster::*, tags::*};
 
 /// One example of a wire type.
 #[derive(Debug)]
@@ -167,6 +168,10 @@ pub(crate) static ALL: &[&Vector] = &[
     &SYNC_KEYRING,
     &RESPONSE_SYNC,
     &TICKET_ROSTER,
+    &TAG_SET,
+    &DIGEST_ANNOUNCEMENT,
+    &REQUEST_TAGS,
+    &RESPONSE_TAGS,
 ];
 
 /// The example networks.
