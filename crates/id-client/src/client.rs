@@ -10,11 +10,13 @@ pub(crate) mod names;
 pub(crate) mod response;
 mod session;
 mod states;
+mod tags;
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{
     FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt,
+    future::BoxFuture,
     stream::{self, BoxStream},
 };
 use id_proto::{
@@ -143,6 +145,8 @@ impl Client {
     /// Invalid entries (see [`RejectReason`]) are skipped and logged at debug level. Pages are
     /// verified on the runtime's blocking threads, one for each core at a time. The stream ends
     /// after the last entry or the first error; entries before an error are valid.
+    ///
+    /// The entries have all their tags, unless `peer` [lacks them](SignedAnnouncement::missing_tags).
     pub fn list_peers(
         &self,
         peer: EndpointAddr,
@@ -150,15 +154,17 @@ impl Client {
     {
         let network_tags: Arc<[_]> = self.network.tags().into();
         let session = self.connect(peer);
-        let pages = async move { Ok(session.await?.list_peers(MAX_ENTRIES)) };
         let checker = Checker::new();
         let n_threads = checker.n_threads();
         let check = move |page| {
             let tags = network_tags.clone();
             checker.clone().run(move || valid_entries(&page, tags)).map(Ok)
         };
-        let valid_entries = pages.try_flatten_stream().map_ok(check).try_buffered(n_threads);
-        valid_entries.map_ok(|entries| stream::iter(entries).map(Ok)).try_flatten()
+        let pages = session.map_ok(move |session| {
+            let valid = session.list_peers(MAX_ENTRIES).map_ok(check).try_buffered(n_threads);
+            valid.and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok))
+        });
+        pages.try_flatten_stream().map_ok(|entries| stream::iter(entries).map(Ok)).try_flatten()
     }
 
     /// Looks up a blob at `peer`; see [`Session::get_name`].
@@ -192,6 +198,14 @@ impl Transport for Client {
             Ok(stream::iter(reached).map(Ok).chain(pages.map_ok(Reply::Page)))
         };
         replies.try_flatten_stream().boxed()
+    }
+
+    fn complete_tags(
+        &self,
+        peer: EndpointAddr,
+        announcements: Vec<SignedAnnouncement>,
+    ) -> BoxFuture<'static, Vec<SignedAnnouncement>> {
+        self.clone().with_all_tags(peer, announcements).boxed()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{fmt, mem, num::NonZeroU32, sync::Arc};
 
 use futures::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture, stream::BoxStream};
+use id_proto::SignedAnnouncement;
 use iroh::{Endpoint, EndpointAddr, endpoint::BindError};
 use n0_future::task::JoinSet;
 use tokio::sync::{Mutex, mpsc};
@@ -181,5 +182,17 @@ impl Transport for RotatingTransport {
             Ok(replies.inspect(move |_| _ = &lease))
         };
         replies.try_flatten_stream().boxed()
+    }
+
+    fn complete_tags(
+        &self,
+        peer: EndpointAddr,
+        announcements: Vec<SignedAnnouncement>,
+    ) -> BoxFuture<'static, Vec<SignedAnnouncement>> {
+        let (endpoints, client) = (self.endpoints.clone(), self.client.clone());
+        Box::pin(async move {
+            let lease = endpoints.lease().await;
+            client.through(lease.endpoint.clone()).complete_tags(peer, announcements).await
+        })
     }
 }

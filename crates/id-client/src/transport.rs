@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use futures::stream::BoxStream;
-use id_proto::PeersPage;
+use futures::{future::BoxFuture, stream::BoxStream};
+use id_proto::{PeersPage, SignedAnnouncement};
 use iroh::{EndpointAddr, TransportAddr, endpoint::Connection};
 
 use crate::error::AskError;
@@ -20,6 +20,18 @@ pub trait Transport: Send + Sync + 'static {
         peer: EndpointAddr,
         max_entries: u32,
     ) -> BoxStream<'static, Result<Reply, AskError>>;
+
+    /// Requests the [missing tags](SignedAnnouncement::missing_tags) of `announcements` from `peer`,
+    /// and returns the announcements with the sets that it holds. The transport enforces a deadline.
+    ///
+    /// The default requests nothing.
+    fn complete_tags(
+        &self,
+        _peer: EndpointAddr,
+        announcements: Vec<SignedAnnouncement>,
+    ) -> BoxFuture<'static, Vec<SignedAnnouncement>> {
+        Box::pin(std::future::ready(announcements))
+    }
 }
 
 /// One step of a response.

@@ -45,7 +45,7 @@ pub struct Session {
     /// The tags of the network's current and other secrets.
     pub(super) network_tags: Arc<[NetworkTag]>,
     first_route: Route,
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Session {

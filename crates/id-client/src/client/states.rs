@@ -56,6 +56,8 @@ impl Session {
                 peers.extend(checked(item?, &self.network_tags)?);
             }
         }
+        self.try_complete_tags(peers.iter_mut().map(|it| &mut it.entry.announcement).collect())
+            .await;
         Ok(peers)
     }
 }

@@ -317,6 +317,7 @@ impl Crawl {
     fn send(&mut self, peer: EndpointAddr, connect_timeout: Duration) {
         let request = PendingRequest {
             peer: peer.id,
+            addr: peer.clone(),
             replies: self.transport.list_peers(peer, MAX_ENTRIES),
             started: Instant::now(),
             is_reached: false,
@@ -376,6 +377,10 @@ impl Crawl {
                 self.n_checking -= 1;
                 self.take_checked(request, page);
             }
+            Step::Tags { peer, completed } => {
+                self.state.on_tags(peer, &completed);
+                self.events.extend(self.state.on_done(peer, Ok(())));
+            }
             Step::Recalled(peer) => self.recall(peer, None),
             Step::RetryDue { peer, connect_timeout } => self.send(peer, connect_timeout),
         }
@@ -405,9 +410,20 @@ impl Crawl {
                 if let Some(at_a_time) = self.pace.on_response(self.started.elapsed()) {
                     self.state.set_concurrency(at_a_time);
                 }
-                self.events.extend(self.state.on_done(from, Ok(())));
+                self.complete_tags(request.addr);
             }
         }
+    }
+
+    /// Requests the missing tags from a peer whose response is complete, and then ends its request.
+    fn complete_tags(&mut self, addr: EndpointAddr) {
+        let (peer, lacking) = (addr.id, self.state.request_tags(addr.id, &self.past));
+        if lacking.is_empty() {
+            return self.events.extend(self.state.on_done(peer, Ok(())));
+        }
+        let completed = self.transport.complete_tags(addr, lacking);
+        self.in_flight
+            .push(Box::pin(completed.map(move |completed| Step::Tags { peer, completed })));
     }
 
     /// Verifies a page: inline, or on another thread if it has many new entries.

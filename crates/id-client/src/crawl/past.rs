@@ -58,10 +58,12 @@ pub enum Use {
 }
 
 impl Past {
-    /// Stores `announcement`, unless a newer one by its author is stored.
+    /// Stores `announcement`, unless a newer one by its author is stored. Its
+    /// [tag set](SignedAnnouncement::tag_set) is cached too.
     pub fn learn(&mut self, announcement: SignedAnnouncement) {
         let held = self.announcements.get(&announcement.node_id);
-        if held.is_none_or(|held| held.seq < announcement.seq) {
+        let rank = |it: &SignedAnnouncement| (it.seq, it.tag_set().is_some());
+        if held.is_none_or(|held| rank(held) < rank(&announcement)) {
             self.announcements.insert(announcement.node_id, announcement);
         }
     }

@@ -194,11 +194,14 @@ impl Peer {
         held.is_some_and(|held| entry.claimed().seq < held.seq || entry.bytes() == held.bytes())
     }
 
-    pub(super) fn take_newer(&mut self, announcement: &SignedAnnouncement) {
-        let held = self.report.announcement.as_ref();
-        if held.is_none_or(|held| held.seq < announcement.seq) {
-            self.report.announcement = Some(announcement.clone());
+    /// Keeps the newer announcement, with the tag set if that is unchanged, and returns it.
+    pub(super) fn take_newer(&mut self, announcement: &SignedAnnouncement) -> &SignedAnnouncement {
+        let held = self.report.announcement.get_or_insert_with(|| announcement.clone());
+        if held.seq < announcement.seq {
+            let complete = held.tag_set().and_then(|set| announcement.with_tag_set(set));
+            *held = complete.unwrap_or_else(|| announcement.clone());
         }
+        held
     }
 
     pub(super) fn named_by(&mut self, from: PublicKey, claims: Claims) {

@@ -73,7 +73,8 @@ pub struct Summary {
 pub struct CrawledPeer {
     /// The peer's id.
     pub node_id: PublicKey,
-    /// The peer's newest verified announcement. `None` for a seed that no response listed.
+    /// The peer's newest verified announcement. `None` for a seed that no response listed. It has
+    /// all its tags, unless [no responder held them](SignedAnnouncement::missing_tags).
     pub announcement: Option<SignedAnnouncement>,
     /// The smallest age that any responder reported for the peer.
     pub age: Option<Duration>,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream::BoxStream};
-use id_proto::iroh_base::PublicKey;
+use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 use iroh::EndpointAddr;
 
 use crate::{
@@ -16,6 +16,8 @@ use crate::{
 /// A request in flight.
 pub(super) struct PendingRequest {
     pub(super) peer: PublicKey,
+    /// The dialled addresses.
+    pub(super) addr: EndpointAddr,
     pub(super) replies: BoxStream<'static, Result<Reply, AskError>>,
     pub(super) started: Instant,
     pub(super) is_reached: bool,
@@ -29,6 +31,8 @@ pub(super) enum Step {
     Reply { request: PendingRequest, reply: Option<Result<Reply, AskError>> },
     /// A page was verified.
     Checked { request: PendingRequest, page: CheckedPage },
+    /// The request for tags that follows a response has ended.
+    Tags { peer: PublicKey, completed: Vec<SignedAnnouncement> },
     /// The delay before a retry has elapsed.
     RetryDue { peer: EndpointAddr, connect_timeout: Duration },
     /// A cached response replaces the request.

@@ -4,6 +4,7 @@ mod cache;
 mod edges;
 mod entries;
 mod retry;
+mod tags;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -19,6 +20,7 @@ use id_proto::{
 
 pub use entries::MAX_FORGED;
 
+use self::tags::MissingTags;
 use crate::{
     address_policy::AddressPolicy,
     crawl::{
@@ -82,6 +84,7 @@ pub struct CrawlState {
     kept: BTreeMap<PublicKey, Answer>,
     /// Remaining capacity for entries of recorded responses.
     room_for_named: usize,
+    missing_tags: MissingTags,
 }
 
 /// A request that the driver must send.
@@ -127,6 +130,7 @@ impl CrawlState {
             n_edges_left_out: 0,
             kept: BTreeMap::new(),
             room_for_named: 0,
+            missing_tags: MissingTags::default(),
         };
         seeds.into_iter().for_each(|seed| state.add_seed(seed));
         state

@@ -57,6 +57,7 @@ impl CrawlState {
             (None, _) => Ok(()),
         };
         events.extend(self.recall(&Arc::clone(answer), past, now_unix_secs));
+        self.recall_tags(past);
         events.extend(self.on_done(from, outcome).into_iter().map(as_recalled));
         events
     }

@@ -218,6 +218,7 @@ impl CrawlState {
             self.frontier.remove(position);
         }
         self.eviction.remove(number);
+        self.missing_tags.remove(peer.id());
         CrawlEvent::Displaced { peer: *peer.id() }
     }
 
@@ -230,7 +231,7 @@ impl CrawlState {
     ) -> Option<CrawlEvent> {
         let peer = self.peers.get_mut(&id).expect("the peer is known");
         let was_shown = peer.report.announcement.is_some();
-        peer.take_newer(&entry.announcement);
+        self.missing_tags.note(peer.take_newer(&entry.announcement));
         let depth = peer.report.depth;
         // The user chose the seed, so the scopes of its own addresses are trusted.
         if from == id && depth == 0 {
