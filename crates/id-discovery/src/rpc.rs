@@ -16,6 +16,7 @@ pub(crate) mod operator;
 mod secrets;
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) mod synthetic;
+mod tags;
 
 use std::{
     future::{pending, ready},

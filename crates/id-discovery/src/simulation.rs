@@ -8,7 +8,7 @@
 //!   sends packets and acknowledgements, retransmits and times out, without congestion control,
 //!   multiple paths or iroh's keep-alive, which matters only for failure timeouts above 20 s.
 //! - **Handshakes** take 1.5 round trips, and longer under loss.
-//! - **Probes and table requests** read the peer's state directly after their handshake.
+//! - **Probes and requests for tables and tags** read the peer's state directly after their handshake.
 //! - **Traffic** is the bytes of all link packets, plus a measured constant per handshake.
 //! - **Processing** takes no time. Send queues, bans and the swarm's rate limits are absent.
 
@@ -17,6 +17,7 @@ mod faults;
 mod node;
 mod presence;
 mod rotation;
+mod tags;
 mod tests;
 #[cfg(unix)]
 mod topologies;
@@ -72,6 +73,8 @@ enum SimEvent {
     Probed { peer: Id, answer: Option<UnverifiedAnnouncement> },
     /// A table request completes; `None` if the peer is unreachable.
     Table { of: Id, entries: Option<Vec<Vec<u8>>> },
+    /// A request for tag sets is open until this time; `None` if the source is unreachable.
+    Tags { request: membership::TagRequest, until: Option<Duration> },
 }
 
 /// A queued event. `number` orders simultaneous events.
@@ -126,6 +129,8 @@ pub(super) struct Network {
     ids: HashMap<[u8; 8], Id>,
     counts: Counts,
     faults: Vec<Faults>,
+    /// How many tag sets each node has sent.
+    sets_served: Vec<usize>,
     /// The packet loss rate.
     loss: f64,
     /// An isolated node, and the only peer with which it can exchange packets.
@@ -151,6 +156,7 @@ impl Network {
             ids: HashMap::new(),
             counts: Counts::default(),
             faults: Vec::new(),
+            sets_served: Vec::new(),
             loss: 0.0,
             isolated: None,
             undialable: HashSet::new(),
@@ -176,6 +182,7 @@ impl Network {
             max_retained: self.max_retained,
         };
         self.faults.push(Faults::default());
+        self.sets_served.push(0);
         self.nodes.push(Node::new(release, key, config, params));
         self.with(id, |node, world| node.begin(&seeds, world));
         id

@@ -374,12 +374,14 @@ impl Observer {
             let more = views.wait_for(|view| view.entries.len() > n_known);
             match timeout(SETTLE_TIME, more).await {
                 Ok(Ok(view)) => n_known = view.entries.len(),
-                Err(_) if n_known > 0 => return,
+                Err(_) if n_known > 0 => break,
                 Err(_) => {}
                 // The node has stopped.
                 Ok(Err(_)) => return,
             }
         }
+        // Peers are held back for a few seconds at most while their large tags are fetched.
+        let _ = views.wait_for(|view| view.visible().count() == view.entries.len()).await;
     }
 
     /// Returns the signed announcements of the peers known so far.

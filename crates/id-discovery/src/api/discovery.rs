@@ -166,7 +166,11 @@ impl Discovery {
     /// Returns the peers that are currently present. Empty while this node is isolated.
     pub fn peers(&self) -> impl Iterator<Item = Peer> + use<> {
         let view = self.view();
-        (0..view.entries.len()).map(move |i| view.peer(&view.entries[i]))
+        let n_entries = view.entries.len();
+        let visible = move |i: usize| {
+            Some(&view.entries[i]).filter(|it| !it.is_held()).map(|it| view.peer(it))
+        };
+        (0..n_entries).filter_map(visible)
     }
 
     /// Returns a present peer that matches `predicate`, waiting for one if necessary. Cancel safe.

@@ -42,7 +42,7 @@ pub(super) async fn find(
 /// Returns the unsuspected match that was heard last. A restarted service thus wins over its
 /// predecessor even before the crash is noticed.
 fn best(view: &View, predicate: impl Fn(&Peer) -> bool) -> Option<Peer> {
-    let peers = view.entries.iter().map(|entry| (view.peer(entry), entry.heard));
+    let peers = view.visible().map(|entry| (view.peer(entry), entry.heard));
     let matches = peers.filter(|(peer, _)| predicate(peer));
     let best = matches.max_by_key(|(peer, heard)| (peer.state() != PeerState::Suspected, *heard));
     best.map(|(peer, _)| peer)

@@ -10,7 +10,7 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey},
 };
 
-use super::membership::Entry;
+use super::membership::{Entry, TagState};
 
 /// A change in the membership of a network.
 #[derive(Debug, Clone)]
@@ -50,10 +50,25 @@ impl PeerEvent {
         };
         let peer = Peer::new(new.clone());
         match old {
+            Some(Entry { tags: TagState::Held { is_back: false }, .. }) => Some(Self::Up(peer)),
+            Some(Entry { tags: TagState::Held { is_back: true }, .. }) => Some(Self::Back(peer)),
             _ if was_missed => Some(Self::Back(peer)),
             None => Some(Self::Up(peer)),
             Some(old) if is_same(old) => None,
             Some(_) => Some(Self::Changed(peer)),
+        }
+    }
+
+    /// Returns whether the event is about a peer that is held back until its tags arrive.
+    pub(crate) fn is_held(&self) -> bool {
+        match self {
+            Self::Up(peer)
+            | Self::Changed(peer)
+            | Self::Suspect(peer)
+            | Self::Back(peer)
+            | Self::Left(peer)
+            | Self::Lost(peer) => peer.entry.is_held(),
+            Self::Missed(_) | Self::Unreachable(_) => false,
         }
     }
 }
@@ -102,6 +117,15 @@ impl Peer {
     /// Returns all tags, sorted by key.
     pub fn tags(&self) -> Vec<(&str, &str)> {
         self.entry.announcement.tags()
+    }
+
+    /// Returns whether [`Self::tags`] are the peer's current and complete tags.
+    ///
+    /// Tags that [do not fit](id_proto::Tags::is_inline) into an announcement are fetched
+    /// separately. A new peer appears once they have arrived, and a known one keeps its earlier tags
+    /// until then. If they cannot be fetched, the peer has only a few short tags.
+    pub fn has_all_tags(&self) -> bool {
+        self.entry.tags == TagState::Complete
     }
 
     /// Returns the announced program name and version.

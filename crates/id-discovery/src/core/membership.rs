@@ -15,6 +15,7 @@
 //! - `syncs`, `anti_entropy`: table fetches and comparisons.
 //! - `healer`: redials lost peers to heal partitions.
 //! - `budgets`: rate limits per peer.
+//! - `tags`: fetches and bounds the tag sets that announcements sign by digest.
 //!
 //! [`Membership`] connects them: `admission` handles statements, `links` silent neighbours,
 //! `liveness` suspicions and dials, `topology` neighbours and syncs, and `facade` the calls of the
@@ -46,6 +47,7 @@ mod schedule;
 mod suspicions;
 mod syncs;
 mod table;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod tombstones;
@@ -69,7 +71,11 @@ pub use self::{
     view::{Introducer, View},
 };
 pub(crate) use self::{
-    announcer::floor_without_record, dials::DialReason, event::ProbeResult, presence::REMEMBER_GONE,
+    announcer::floor_without_record,
+    dials::DialReason,
+    event::ProbeResult,
+    presence::REMEMBER_GONE,
+    tags::{TagRequest, TagState},
 };
 use self::{
     announcer::{Announcer, Audience},
@@ -85,6 +91,7 @@ use self::{
     suspicions::Suspicions,
     syncs::Syncs,
     table::Table,
+    tags::TagSets,
     tombstones::{MAX_DEPARTED, Tombstones},
     verifier::Verifier,
     view::{DialTimes, Knowledge},
@@ -115,6 +122,7 @@ pub struct Membership {
     syncs: Syncs,
     healer: PartitionHealer,
     budgets: Budgets,
+    tags: TagSets,
     out: Outbox,
     /// The time of the last event, which is also the time of views.
     last_event: Duration,
@@ -154,6 +162,7 @@ impl Membership {
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
             healer: PartitionHealer::new(me),
             budgets: Budgets::new(config.max_entries),
+            tags: TagSets::new(me),
             out,
             last_event: now.mono,
             config,
@@ -211,7 +220,8 @@ impl Membership {
             verification.map(|due| due.max(self.detector.health().optional_dial_at()));
         let suspect = self.suspicions.due(self.table.len(), self.detector.health());
         let lost = self.healer.due().map(|due| due.max(self.dials.lost_until()));
-        let others = [sync, lost, verification, suspect, self.presence.due()];
+        let others =
+            [sync, lost, verification, suspect, self.presence.due(), self.tags.next_expiry()];
         let next = sweep.min(self.announcer.next_due());
         others.into_iter().flatten().fold(next, Duration::min)
     }
@@ -221,6 +231,7 @@ impl Membership {
         if self.dials.start_sweep(self.config.sweep_interval(), now.mono) {
             self.sweep(now);
         }
+        self.expire_tags(now);
         self.observe_presence(now);
         self.resolve_suspicions(now);
         self.probe(now);
@@ -290,6 +301,7 @@ impl Membership {
         Knowledge {
             suspicions: self.out.suspicions,
             presence: self.presence.snapshot(&self.table, self.suspicions.suspects()),
+            tags: self.tags.snapshot(),
             duplicate: self.announcer.duplicate(self.last_event).cloned(),
             configured: self.configured.clone(),
             budgets: self.budgets.clone(),
@@ -312,6 +324,7 @@ impl Membership {
     fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
         let Some(entry) = self.table.remove(&peer) else { return };
         self.suspicions.on_removed(peer);
+        self.tags.remove(&peer);
         self.out.changed = true;
         self.out.stats.count_removal(why);
         self.presence.on_gone(&entry, why, &self.table, now, &mut self.out);

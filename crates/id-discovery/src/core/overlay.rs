@@ -27,7 +27,7 @@ use std::{
 
 use id_client::FailKind;
 use id_proto::{
-    PeerState, SignedAnnouncement, Tags,
+    PeerState, SignedAnnouncement, TagSet, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -42,7 +42,10 @@ use crate::core::{
     Bucket, Now, PeerEvent, Rate, View,
     backoff::{Backoff, FIRST},
     failure_detector::{FailureTimeout, LinkCounters},
-    membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason, Stats},
+    membership::{
+        DialReason, Effect, Event, Membership, ProbeResult, RemovalReason, Stats, SyncEnd,
+        TagRequest,
+    },
     reconnect::{Candidates, Connectivity},
     roster::ReservedNames,
 };
@@ -82,6 +85,10 @@ pub(crate) enum Input<'a> {
     Configured(BTreeMap<PublicKey, EndpointAddr>),
     /// Replaces this node's tags.
     Tags(Tags),
+    /// A page of the response to the [`Output::RequestTags`] with this id.
+    TagSets(u64, Vec<TagSet>),
+    /// The [`Output::RequestTags`] with this id has ended.
+    TagRequestEnded(u64, SyncEnd),
     /// Sets this node's keyring version, and whether it is the first node to have it.
     Keyring(Option<u64>, bool),
     /// Replaces the names that the roster reserves.
@@ -152,6 +159,8 @@ pub(crate) enum Output {
     /// Request the keyring of this peer. It answers from another network, so the secret may have
     /// been rotated.
     RequestKeyring(EndpointAddr),
+    /// Request tag sets. Report by [`Input::TagSets`] and [`Input::TagRequestEnded`].
+    RequestTags(TagRequest),
     /// Announce [`Core::observed_addrs`] anew.
     ObservedAddrsChanged,
 }
@@ -231,6 +240,8 @@ impl Core {
                 self.membership.take_in(Event::ConfiguredChanged(peers), now);
             }
             Input::Tags(tags) => self.membership.set_tags(tags, now),
+            Input::TagSets(id, sets) => self.membership.on_tag_sets(id, &sets, now),
+            Input::TagRequestEnded(id, end) => self.membership.on_tag_request_ended(id, end, now),
             Input::Keyring(version, is_news) => self.membership.set_keyring(version, is_news, now),
             Input::ReservedNames(names) => self.membership.reserve_names(names, now),
             Input::Inherited(known, counted) => self.membership.inherit(known, &counted, now),
@@ -253,6 +264,9 @@ impl Core {
         if self.polls.is_due(self.membership.poll_interval(), now.mono) {
             self.outputs.push(Output::PollLinks(now.mono));
         }
+        while let Some(request) = self.membership.next_tag_request(now.mono) {
+            self.outputs.push(Output::RequestTags(request));
+        }
         let dead = self.membership.take_dead_links().into_iter().map(Output::Disconnect);
         self.outputs.extend(dead);
         let events = self.membership.take_events().into_iter().map(Output::Emit);
@@ -267,6 +281,7 @@ impl Core {
         let is_in_use = self.membership.is_in_topic();
         let due = [self.candidates.due(), self.isolated.due(), self.search.due(), self.polls.due()];
         let due = due.into_iter().flatten().filter(|_| is_in_use);
+        let due = due.chain(self.membership.tag_request_due());
         due.fold(self.membership.next_deadline(), Duration::min)
     }
 

@@ -17,7 +17,11 @@ use iroh::{
     endpoint::{Connection, ConnectionError, ConnectionState, RecvStream, SendStream},
     protocol::AcceptError,
 };
-use tokio::{sync::oneshot, task::JoinSet, time::timeout};
+use tokio::{
+    sync::{Semaphore, oneshot},
+    task::JoinSet,
+    time::timeout,
+};
 
 use crate::{
     core::{Bucket, Counts, PeerBuckets, Rate, counters::named},
@@ -42,6 +46,9 @@ pub(crate) struct Limits {
     /// is one introducer's quota in a default table, and the sustained rate takes 2 % of the
     /// actor's time.
     pub(crate) imports: Rate,
+    /// A caller's rate limit for `Tags` requests. Origin: at most 7 MB/s, less than listings of a
+    /// full table.
+    pub(crate) tags: Rate,
 }
 
 impl Default for Limits {
@@ -53,12 +60,16 @@ impl Default for Limits {
             idle: Duration::from_secs(60),
             listings: Rate { burst: 5, gap: Duration::from_secs(1) },
             imports: Rate { burst: 300, gap: Duration::from_millis(50) },
+            tags: Rate { burst: 32, gap: Duration::from_millis(40) },
         }
     }
 }
 
 /// Most callers whose token buckets are stored. Origin: four times the connections.
 const MAX_BUCKETS: usize = 4096;
+/// Most `Tags` requests that wait at once; each looks at every new view. Origin: two for each
+/// neighbour of a hub.
+const MAX_TAG_WAITS: usize = 1024;
 /// The rate of connection attempts above which addresses are validated. Origin: a guess; a busy
 /// node sees a few a second.
 const UNVALIDATED_RATE: Rate = Rate { burst: 64, gap: Duration::from_micros(15_625) };
@@ -104,6 +115,8 @@ pub(crate) struct Callers {
     started: Instant,
     state: Arc<Mutex<State>>,
     handshakes: Handshakes,
+    /// The permits of `Tags` requests to wait for sets.
+    pub(crate) tag_waits: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -111,14 +124,15 @@ struct State {
     n_open: usize,
     by_caller: BTreeMap<PublicKey, usize>,
     by_host: BTreeMap<Host, usize>,
-    /// The buckets [`LISTINGS`] and [`HANDOVERS`] of each caller.
-    buckets: PeerBuckets<2>,
+    /// The buckets [`LISTINGS`], [`HANDOVERS`] and [`TAGS`] of each caller.
+    buckets: PeerBuckets<3>,
     unvalidated: Bucket,
     no_alpn: Bucket,
 }
 
 const LISTINGS: usize = 0;
 const HANDOVERS: usize = 1;
+const TAGS: usize = 2;
 
 /// A guard that counts a connection towards the limits until it is dropped.
 #[derive(Debug)]
@@ -139,7 +153,8 @@ impl Callers {
             no_alpn: Bucket::default(),
         };
         let (state, handshakes) = (Arc::new(Mutex::new(state)), Handshakes::default());
-        Self { limits, access, busy, started: Instant::now(), state, handshakes }
+        let tag_waits = Arc::new(Semaphore::new(MAX_TAG_WAITS));
+        Self { limits, access, busy, started: Instant::now(), state, handshakes, tag_waits }
     }
 
     /// Admits a connection, if the limits allow it.
@@ -167,6 +182,11 @@ impl Callers {
     /// Charges a request to an operator's higher rate limit, and returns whether it is within it.
     pub(crate) fn charge_import(&self, caller: PublicKey, now: Instant) -> bool {
         self.lock().buckets.take(caller, HANDOVERS, self.limits.imports, self.at(now))
+    }
+
+    /// Charges a `Tags` request to `caller`, and returns whether it is within the rate limit.
+    pub(crate) fn charge_tags(&self, caller: PublicKey, now: Instant) -> bool {
+        self.lock().buckets.take(caller, TAGS, self.limits.tags, self.at(now))
     }
 
     /// Returns whether a new attempt must validate its address by a QUIC retry. That is required
@@ -291,6 +311,8 @@ named! {
         Handshake = "handshake",
         /// An attempt without an ALPN, above the rate limit for those.
         Unclear = "unclear",
+        /// A `Tags` request above the caller's rate limit.
+        Tags = "tags",
     }
 }
 

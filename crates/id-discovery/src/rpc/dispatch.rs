@@ -101,6 +101,7 @@ fn is_replay_safe(request: &RpcRequest) -> bool {
             | RpcRequest::States(_)
             | RpcRequest::Keyring(_)
             | RpcRequest::Authenticate(_)
+            | RpcRequest::Tags(_)
     )
 }
 
@@ -141,6 +142,9 @@ async fn dispatch(
         (Message::States(call), Some(node)) => {
             send_items(&call.tx, node.states(caller, callers, &call.inner)).await
         }
+        (Message::Tags(call), Some(node)) => {
+            node.tags(caller, callers, &call.inner, &call.tx).await
+        }
         (Message::Forget(call), Some(node)) => {
             send_items(&call.tx, node.forget(caller, &call.inner).await).await
         }
@@ -156,10 +160,34 @@ pub(super) async fn send_items(
     pages: &mpsc::Sender<RpcResponse>,
     items: Result<impl IntoIterator<Item = Vec<u8>>, RpcResponse>,
 ) -> Result<(), SendError> {
-    let items = match items {
-        Ok(items) => items,
-        Err(error) => return pages.send(error).await,
-    };
+    match items {
+        Ok(items) => {
+            let last = send_full_pages(pages, items).await?;
+            send_page(pages, RpcResponse::Peers(last)).await
+        }
+        Err(error) => pages.send(error).await,
+    }
+}
+
+/// Sends `items` as a part of a response that continues.
+pub(super) async fn send_partial(
+    pages: &mpsc::Sender<RpcResponse>,
+    items: Vec<Vec<u8>>,
+) -> Result<(), SendError> {
+    // Only the last page may be empty.
+    if items.is_empty() {
+        return Ok(());
+    }
+    let mut page = send_full_pages(pages, items).await?;
+    page.more = true;
+    send_page(pages, RpcResponse::Peers(page)).await
+}
+
+/// Sends the pages that `items` fill, and returns the last one unsent.
+async fn send_full_pages(
+    pages: &mpsc::Sender<RpcResponse>,
+    items: impl IntoIterator<Item = Vec<u8>>,
+) -> Result<PeersPage, SendError> {
     let mut page = PeersPage::default();
     for item in items {
         if !page.push(&item) {
@@ -169,7 +197,7 @@ pub(super) async fn send_items(
             debug_assert!(fits, "an empty page has room for any item");
         }
     }
-    send_page(pages, RpcResponse::Peers(page)).await
+    Ok(page)
 }
 
 pub(super) async fn send_page(

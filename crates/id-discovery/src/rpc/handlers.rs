@@ -133,6 +133,7 @@ impl Responder {
             ("table_unverified", n_unverified),
             ("reachable", view.n_reachable() as u64),
             ("gone", view.gone().len() as u64),
+            ("tags_missing", view.n_missing_tags() as u64),
             ("suspicions", raised),
             ("refutations", refuted),
             #[cfg(feature = "daemon")]

@@ -26,7 +26,7 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use self::requests::{Outcome, probe, sync};
+use self::requests::{Outcome, fetch_tags, probe, sync};
 use crate::{
     core::{
         AccessList, KeyringHint, PeerEvent, Role, View,
@@ -114,7 +114,7 @@ pub(crate) struct Sources {
     pub(crate) pages: mpsc::Receiver<SyncPage>,
     /// Requests of operators.
     pub(crate) operator_requests: mpsc::Receiver<Request>,
-    /// Results of the bootstrap channels.
+    /// Results of the bootstrap channels and of requests for tags.
     pub(crate) found: mpsc::Receiver<Input<'static>>,
     pub(crate) topic: Option<Events>,
 }
@@ -144,6 +144,8 @@ pub(crate) struct Actor {
     pub(crate) tasks: JoinSet<Outcome>,
     /// The sender that sync tasks use.
     pub(crate) page_sender: mpsc::Sender<SyncPage>,
+    /// The sender that requests for tags use.
+    pub(crate) input_sender: mpsc::Sender<Input<'static>>,
     /// The recipient of hints about newer keyrings.
     pub(crate) keyrings: Option<KeyringHints>,
 }
@@ -191,7 +193,7 @@ impl Actor {
                 Some(request) = sources.subscriptions.recv() => {
                     self.publish_view(self.context.clock.now().mono);
                     let view = self.view.borrow().clone();
-                    self.events.subscribe(request, view.entries.iter().map(|it| view.peer(it)).collect());
+                    self.events.subscribe(request, view.visible().map(|it| view.peer(it)).collect());
                 }
                 Some(found) = sources.found.recv() => self.step(found),
                 Some(ended) = self.tasks.join_next() => self.on_task_ended(ended),
@@ -355,7 +357,8 @@ impl Actor {
                 route.into_iter().for_each(|route| self.context.routes.dialled(peer, Some(route)));
                 self.step(Event::Synced { peer, end });
             }
-            Err(error) => warn!(%error, "probe or sync task failed"),
+            Ok(Outcome::Reported) => {}
+            Err(error) => warn!(%error, "a request's task failed"),
         }
     }
 
@@ -373,6 +376,11 @@ impl Actor {
             Output::Emit(event) => return self.pending_events.push(event),
             Output::RequestKeyring(peer) => {
                 return self.note_keyring(KeyringHint::Elsewhere(self.with_configured(peer)));
+            }
+            Output::RequestTags(request) => {
+                let (inputs, access) = (self.input_sender.clone(), self.context.access.clone());
+                self.tasks.spawn(fetch_tags(self.client.clone(), request, inputs, access));
+                return;
             }
             Output::Silence { peer, is_silent } => return log_silence(peer, is_silent),
             Output::Stalled(length) => {

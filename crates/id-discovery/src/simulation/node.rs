@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use super::{DIAL_TIMEOUT, Id, Message, SimEvent, World};
 use crate::{
     core::{
-        Now,
+        Now, View,
         backoff::Backoff,
         membership::{
             Effect as MemberEffect, Event, Membership, MembershipConfig, OwnFacts, RemovalReason,
@@ -149,6 +149,14 @@ impl Node {
         self.inner().core.membership()
     }
 
+    pub(super) fn release(&self) -> Release {
+        if self.inner().first.is_some() { Release::First } else { Release::Current }
+    }
+
+    pub(super) fn view(&mut self) -> View {
+        self.inner.as_mut().expect("not a placeholder").core.view()
+    }
+
     pub(super) fn own_announcement(&self) -> Option<UnverifiedAnnouncement> {
         UnverifiedAnnouncement::decode(self.members().own_announcement().bytes()).ok()
     }
@@ -277,6 +285,7 @@ impl Node {
                 self.first_release_on_probed(peer, is_reachable, world);
             }
             SimEvent::Table { of, entries } => self.on_table(world.key(of), entries, world),
+            SimEvent::Tags { request, until } => self.on_tags(request, until, world),
         }
     }
 
@@ -342,8 +351,10 @@ impl Node {
                 {
                     self.gossip(mesh::Input::Join(vec![peer]), world);
                 }
-                // It has no failure detector either.
-                Output::RequestNeighbour(..) | Output::PollLinks(_) if is_first => {}
+                // It has neither a failure detector nor tag sets.
+                Output::RequestNeighbour(..) | Output::PollLinks(_) | Output::RequestTags(_)
+                    if is_first => {}
+                Output::RequestTags(request) => world.request_tags(request),
                 Output::GraftAll => self.gossip(mesh::Input::GraftAll, world),
                 Output::PollLinks(at) => poll = Some(at),
                 Output::Ping(peers) => {

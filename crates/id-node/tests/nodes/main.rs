@@ -10,6 +10,7 @@ mod find;
 mod http;
 mod invited;
 mod lab;
+mod large_tags;
 mod member;
 mod members_only;
 mod membership;

@@ -16,6 +16,7 @@ use id_node::{
 };
 
 use crate::lab::{Lab, all_know_all, awaited, knows, lab, private, through, until};
+use crate::large_tags::{pod_tags, sees};
 
 /// Starts a member with the secret `old` that trusts `operator`.
 async fn member(lab: &Lab, home: &Path, operator: PublicKey, bootstrap: &[&Node]) -> Node {
@@ -90,6 +91,37 @@ async fn offline_nodes_catch_up_on_the_keyring() {
         }
         are_in(&[&first, &second, &third], &[&new]).await;
         all_know_all(&[first, second, third]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn large_tags_stay_whole_during_a_secret_change() {
+    lab(async |lab| {
+        let homes: Vec<_> = (0..2).map(|_| tempfile::tempdir().unwrap()).collect();
+        let key: SecretKey = DataDir::open(homes[0].path()).unwrap().make_operator_key().unwrap();
+        let reader = member(lab, homes[0].path(), key.public(), &[]).await;
+        let author = member(lab, homes[1].path(), key.public(), &[&reader]).await;
+        let (before, after) = (pod_tags("eu-central-1"), pod_tags("us-east-2"));
+        author.set_tags(before).await;
+        sees(&reader, &author, &pod_tags("eu-central-1")).await;
+        let rotation = async {
+            let operator = lab.endpoint_of(key.clone()).await;
+            let old = change(&operator, &reader, &private("old"), SecretChange::Add(None)).await;
+            author.set_tags(after.clone()).await;
+            sees(&reader, &author, &after).await;
+            let new = change(&operator, &reader, &old, SecretChange::Use).await;
+            let new = change(&operator, &reader, &new, SecretChange::Remove).await;
+            are_in(&[&reader, &author], &[&new]).await;
+            sees(&reader, &author, &after).await;
+        };
+        let mut views = reader.watch();
+        let lacks_set = views
+            .wait_for(|view| view.entries.iter().any(|it| it.announcement.tag("url").is_none()));
+        tokio::select! {
+            () = rotation => {}
+            view = lacks_set => panic!("the tags vanished: {:?}", view.unwrap().entries),
+        }
     })
     .await;
 }

@@ -139,9 +139,7 @@ impl Membership {
                 let is_new = old.is_none();
                 self.out.stats.believed += 1;
                 self.out.changed = true;
-                let was_lost = is_new
-                    && (self.healer.missing().contains_key(&author)
-                        || self.tombstones.fell_silent(&author));
+                let was_lost = is_new && self.was_lost(&author);
                 if !entry.is_overdue(now.mono) {
                     self.healer.found(&author);
                 }
@@ -165,6 +163,11 @@ impl Membership {
                 Verdict::Refused(refusal)
             }
         }
+    }
+
+    /// Returns whether a peer that was not in the table had been removed for silence.
+    pub(super) fn was_lost(&self, peer: &PublicKey) -> bool {
+        self.healer.missing().contains_key(peer) || self.tombstones.fell_silent(peer)
     }
 
     /// Increments the counter of a refusal, and records it for explanations unless it is routine.
@@ -236,6 +239,7 @@ impl Membership {
             Some(old) => new.after(old),
             None => Entry { verify_at: now.mono + VERIFY_AFTER, ..new },
         };
+        let new = self.resolve_tags(new, old.as_deref(), via, now);
         let entry = Arc::new(Entry { author: budget, ..new });
         self.table.insert(entry.clone());
         Ok((entry, old))

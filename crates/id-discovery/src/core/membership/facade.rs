@@ -32,8 +32,9 @@ impl Membership {
         std::mem::take(&mut self.out.found_elsewhere)
     }
 
-    /// Takes the peer events that the last input caused.
+    /// Takes the peer events that the last input caused, except for peers that are held back.
     pub(crate) fn take_events(&mut self) -> Vec<PeerEvent> {
+        self.out.events.retain(|event| !event.is_held());
         std::mem::take(&mut self.out.events)
     }
 
@@ -181,6 +182,7 @@ impl Membership {
 
     /// Replaces the announced tags.
     pub(crate) fn set_tags(&mut self, tags: Tags, now: Now) {
+        self.tags.retire(self.announcer.own());
         self.announcer.set_tags(tags, self.is_private(), now);
         self.take_in(Event::Tick, now);
     }
@@ -266,6 +268,7 @@ impl Membership {
     /// not followed count as gone.
     pub(crate) fn inherit(&mut self, known: Vec<KnownPeer>, counted: &Stats, now: Now) {
         self.out.stats = std::mem::take(&mut self.out.stats).plus(counted);
+        known.iter().for_each(|(announcement, ..)| self.inherit_tags(announcement, now));
         self.out.changed |= self.presence.inherit(self.admitted(known), &self.table, now.mono);
     }
 

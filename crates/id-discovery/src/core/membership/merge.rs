@@ -4,11 +4,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Entry, Stats, View, presence::PresenceSnapshot, view::Knowledge};
+use super::{Entry, Stats, TagState, View, presence::PresenceSnapshot, view::Knowledge};
 
 impl View {
     /// Merges this view with `others`, whose networks have or will have the same members. For a
-    /// peer in several views, this view's entry wins, then that of the first other view.
+    /// peer in several views, this view's entry wins, then that of the first other view. An entry
+    /// that has only its inline tags comes last.
     pub(crate) fn united(self: &Arc<Self>, others: &[Arc<Self>]) -> Arc<Self> {
         if others.is_empty() {
             return self.clone();
@@ -16,13 +17,17 @@ impl View {
         let all = || std::iter::once(self).chain(others);
         let mut entries: Vec<Arc<Entry>> = all().flat_map(|it| &it.entries).cloned().collect();
         // Both steps are stable, and sorting is fast on presorted runs.
-        entries.sort_by_key(|entry| entry.node_id());
+        let is_bare =
+            |it: &Entry| it.tags != TagState::Complete && it.announcement.tag_set().is_none();
+        entries.sort_by_key(|entry| (entry.node_id(), is_bare(entry), entry.is_held()));
         entries.dedup_by_key(|entry| entry.node_id());
         let neighbours: BTreeSet<_> = all().flat_map(|it| &it.neighbours).copied().collect();
         let presences: Vec<_> = all().map(|it| &it.knowledge.presence).collect();
         let is_suspected = |peer: &PublicKey| {
             all().filter(|it| it.entry(peer).is_some()).all(|it| it.is_suspected(peer))
         };
+        let mut tags = self.knowledge.tags.clone();
+        tags.delays_join = all().any(|it| it.knowledge.tags.delays_join);
         Arc::new(Self {
             own: self.own.clone(),
             neighbours: neighbours.into_iter().collect(),
@@ -32,6 +37,7 @@ impl View {
             stats: all().fold(Stats::default(), |sum, it| sum.plus(&it.stats)),
             knowledge: Knowledge {
                 presence: PresenceSnapshot::united(&presences, &entries, is_suspected),
+                tags,
                 ..self.knowledge.clone()
             },
             entries,

@@ -80,6 +80,12 @@ pub struct Stats {
     pub probes_failed: u64,
     /// Dials to verify a peer that was known only from other peers.
     pub verifications: u64,
+    /// Requests for tag sets.
+    pub tag_requests: u64,
+    /// Tag sets fetched.
+    pub tags_fetched: u64,
+    /// Tag sets that were not fetched, or were dropped, because the memory budget was exhausted.
+    pub tags_over_budget: u64,
     refused: [u64; Refusal::ALL.len()],
     removed: [u64; 5],
     removed_suspected: u64,
@@ -112,6 +118,9 @@ impl Stats {
             ("probes_answered", self.probes_answered),
             ("probes_failed", self.probes_failed),
             ("verifications", self.verifications),
+            ("tag_requests", self.tag_requests),
+            ("tags_fetched", self.tags_fetched),
+            ("tags_over_budget", self.tags_over_budget),
             ("removed_left", self.removed(RemovalReason::Left)),
             ("removed_probe_failed", self.removed(RemovalReason::ProbeFailed)),
             ("removed_suspected", self.removed_suspected),
@@ -135,6 +144,9 @@ impl Stats {
         self.probes_answered += other.probes_answered;
         self.probes_failed += other.probes_failed;
         self.verifications += other.verifications;
+        self.tag_requests += other.tag_requests;
+        self.tags_fetched += other.tags_fetched;
+        self.tags_over_budget += other.tags_over_budget;
         self.removed_suspected += other.removed_suspected;
         self.refused.iter_mut().zip(other.refused).for_each(|(own, other)| *own += other);
         self.removed.iter_mut().zip(other.removed).for_each(|(own, other)| *own += other);

@@ -121,6 +121,16 @@ impl Presence {
         self.has_synced
     }
 
+    /// Returns whether a table has arrived, and no other is needed to complete the join.
+    pub(super) fn has_joined(&self) -> bool {
+        self.has_synced && !self.is_join_pending
+    }
+
+    /// Returns the last entry of a removed peer, or of a peer of an earlier run.
+    pub(super) fn last_entry(&self, peer: &PublicKey) -> Option<&Entry> {
+        self.gone.get(peer).or_else(|| self.earlier.get(peer)).map(|it| &*it.entry)
+    }
+
     pub(super) fn trusts_claims(&self) -> bool {
         self.trusts_claims
     }
@@ -452,7 +462,7 @@ impl Presence {
             out_of_reach: out_of_reach.collect(),
             gone: self.gone.clone(),
             earlier: self.earlier.clone(),
-            has_synced: self.has_synced && !self.is_join_pending,
+            has_synced: self.has_joined(),
             neighbour_limit: self.neighbour_limit(),
         }
     }
@@ -553,9 +563,10 @@ impl View {
         if self.is_suspected(&peer.id) { peer.in_state(PeerState::Suspected, None) } else { peer }
     }
 
-    /// Returns whether the node has a responsive neighbour and has completed its first sync.
+    /// Returns whether the node has a responsive neighbour and has completed its first sync,
+    /// including the tags.
     pub(crate) fn has_joined(&self) -> bool {
-        self.knowledge.presence.has_synced && !self.isolated
+        self.knowledge.presence.has_synced && !self.isolated && !self.knowledge.tags.delays_join
     }
 
     /// Describes a recent refusal at a neighbour limit, for operators.

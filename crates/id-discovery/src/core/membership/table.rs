@@ -15,6 +15,7 @@ use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, iroh_base::Publ
 use super::{
     budgets::{self, Space},
     event::Moment,
+    tags::TagState,
 };
 use crate::core::{Bucket, failure_detector::FailureTimeout};
 
@@ -88,6 +89,8 @@ pub struct Entry {
     pub(super) author: Bucket,
     /// The announced failure timeout, which each poll of a link needs.
     pub(super) timeout: FailureTimeout,
+    /// Whether the announcement has its tag set.
+    pub(crate) tags: TagState,
 }
 
 impl Entry {
@@ -100,6 +103,7 @@ impl Entry {
     ) -> Self {
         Self {
             timeout: FailureTimeout::of(&announcement),
+            tags: TagState::of(&announcement),
             announcement,
             source,
             introducer,
@@ -124,6 +128,7 @@ impl Entry {
         Self {
             announcement: self.announcement,
             timeout: self.timeout,
+            tags: self.tags,
             heard: self.heard.max(old.heard),
             relayed: self.relayed.max(old.relayed),
             // Listed singly, because `..old.clone()` would copy the old announcement.
@@ -139,6 +144,11 @@ impl Entry {
     /// Returns the peer's id.
     pub fn node_id(&self) -> PublicKey {
         self.announcement.node_id
+    }
+
+    /// Returns whether the peer is hidden from applications until its tags arrive.
+    pub(crate) fn is_held(&self) -> bool {
+        matches!(self.tags, TagState::Held { .. })
     }
 
     /// Returns whether the peer is unverified and introduced itself, so that other known peers may

@@ -21,6 +21,7 @@ mod succession;
 mod sybil;
 mod sync;
 mod table;
+mod tags;
 mod verification;
 
 use std::time::Duration;
@@ -78,6 +79,7 @@ impl Membership {
         self.suspicions.check_invariants();
         assert!(self.neighbours.silent().all(|peer| self.neighbours.contains(peer)));
         self.check_access();
+        self.check_tags();
         self.out.refusals.check_invariants();
         assert!(self.next_deadline() > now.mono, "a due timer did not run");
         assert!(!self.table.contains(&self.me), "the table lists the node itself");

@@ -21,6 +21,7 @@ impl Membership {
             return;
         }
         self.table.protect(peer);
+        self.tags.on_neighbour_up(&peer);
         let is_first = !self.neighbours.hears_any();
         let is_settled = !is_first && !self.neighbours.in_join_window(now.mono);
         if is_first {

@@ -21,6 +21,7 @@ use super::{
     refusals::{Refusals, Refused},
     suspicions::SuspicionCounts,
     table::Dialled,
+    tags::TagSnapshot,
     tombstones::{Tombstone, TombstoneSnapshot},
 };
 
@@ -136,6 +137,7 @@ pub(crate) struct Knowledge {
     pub(super) dials: DialTimes,
     pub(crate) suspicions: SuspicionCounts,
     pub(crate) presence: PresenceSnapshot,
+    pub(super) tags: TagSnapshot,
     /// Another node with this node's key.
     pub(crate) duplicate: Option<Duplicate>,
 }

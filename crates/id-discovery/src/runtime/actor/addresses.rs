@@ -33,6 +33,7 @@ impl Actor {
             | Output::Emit(_)
             | Output::Silence { .. }
             | Output::Stalled(_)
+            | Output::RequestTags(_)
             | Output::RequestKeyring(_) => return,
         };
         if let Some(topic) = &self.topic {

@@ -1,9 +1,9 @@
-//! Probes and syncs. Each request runs in its own task.
+//! Probes, syncs and requests for tags. Each request runs in its own task.
 
 #[cfg(test)]
 mod tests;
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use futures::StreamExt;
 use id_client::{AskError, Client, FailKind, Route, Session, Whoami};
@@ -16,18 +16,28 @@ use iroh::{
     endpoint::{TransportAddrInfo, TransportAddrUsage},
 };
 use tokio::sync::{mpsc, oneshot};
-use tracing::info;
+use tokio::time::timeout;
+use tracing::{debug, info};
 
 use super::SyncPage;
 use crate::{
-    core::membership::SyncEnd,
+    core::{
+        membership::{SyncEnd, TagRequest},
+        overlay::Input,
+    },
     net::{Access, address_book::socket_of},
 };
 
 /// Maximum number of entries per sync. Origin: the default table size.
 const MAX_SYNC_ENTRIES: u32 = 65_536;
 
-/// The result of a probe or sync task.
+/// Timeout for the dial and for each page of a request for tags. Origin: the source's wait and a
+/// few round trips; other sources come next.
+const TAGS_STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the whole request. Origin: a full batch at 120 kbit/s.
+const TAGS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The result of a request's task.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Probed {
@@ -42,6 +52,8 @@ pub(crate) enum Outcome {
         route: Option<Route>,
         end: SyncEnd,
     },
+    /// The task has sent its results as inputs.
+    Reported,
 }
 
 /// Checks that a peer is alive, and fetches its latest announcement.
@@ -96,7 +108,38 @@ pub(super) async fn sync(
     Outcome::Synced { peer, route, end }
 }
 
-/// Maps a failure to whether the peer is worth another sync.
+/// Requests tag sets, and sends each page and the end to the actor.
+pub(super) async fn fetch_tags(
+    client: Client,
+    TagRequest { id, source, wanted, wait }: TagRequest,
+    inputs: mpsc::Sender<Input<'static>>,
+    access: Access,
+) -> Outcome {
+    let pages = client.with_timeout(TAGS_STEP_TIMEOUT).tag_sets(source.into(), wanted, wait);
+    let forwarded = async {
+        let mut pages = std::pin::pin!(pages);
+        while let Some(sets) = pages.next().await {
+            // An error means that the actor has ended.
+            let _ = inputs.send(Input::TagSets(id, sets?)).await;
+        }
+        Ok(())
+    };
+    let fetched = tokio::select! {
+        biased;
+        () = access.revoked(source) => Err(AskError::new(FailKind::Lost, "denied meanwhile")),
+        fetched = timeout(TAGS_TIMEOUT, forwarded) => {
+            fetched.unwrap_or_else(|error| Err(AskError::new(FailKind::Timeout, error)))
+        }
+    };
+    if let Err(error) = &fetched {
+        debug!(peer = %source.fmt_short(), %error, "a request for tags failed");
+    }
+    let end = fetched.map_or_else(|error| end_of(error.kind), |()| SyncEnd::Complete);
+    let _ = inputs.send(Input::TagRequestEnded(id, end)).await;
+    Outcome::Reported
+}
+
+/// Maps a failure to whether the peer is worth another request.
 fn end_of(failure: FailKind) -> SyncEnd {
     match failure {
         FailKind::Refused

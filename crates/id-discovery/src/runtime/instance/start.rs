@@ -36,7 +36,7 @@ use crate::{
 
 /// Capacity of the actor's command queue. Origin: a guess; a command takes microseconds.
 const MAX_COMMANDS: usize = 16;
-/// Capacity of the queue of bootstrap results. Origin: a guess; a result takes microseconds.
+/// Capacity of the queue of bootstrap results and tag sets. Origin: a guess; a result takes microseconds.
 const MAX_FOUND: usize = 256;
 /// Capacity of the queue of sync pages. Origin: a guess; sync tasks wait when it is full.
 const MAX_PAGES: usize = 4;
@@ -115,7 +115,7 @@ impl Instance {
         let (topic, topic_events) = config.gossip.then(subscribe).unzip();
         // Without gossip there is no topic to join, so bootstrap is pointless.
         let (finder, found) = mpsc::channel(MAX_FOUND);
-        let networks = host.networks.clone();
+        let (networks, input_sender) = (host.networks.clone(), finder.clone());
         let sources = bootstrap::Config {
             dht: config.dht.clone(),
             mdns: config.mdns,
@@ -176,6 +176,7 @@ impl Instance {
             save_at: clock.now().mono + FIRST_SAVE,
             tasks: JoinSet::new(),
             page_sender,
+            input_sender,
             keyrings: options.keyrings,
             context: context.clone(),
         };

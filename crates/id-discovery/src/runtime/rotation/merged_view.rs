@@ -135,8 +135,7 @@ impl Merger {
         if let Some(PeerEvent::Missed(_)) = update.event {
             // A subscriber that receives `Missed` reads the view to catch up.
             let view = self.view.borrow().clone();
-            self.filter.here =
-                view.entries.iter().map(|it| (it.node_id(), view.peer(it))).collect();
+            self.filter.here = view.visible().map(|it| (it.node_id(), view.peer(it))).collect();
         }
         let event = update.event.and_then(|event| self.filter.pass(event, place, &self.shown));
         event.into_iter().for_each(|event| self.events.send(event));
@@ -183,7 +182,7 @@ impl EventFilter {
             let others = views.iter().enumerate().filter(|(other, _)| *other != place);
             others.map(|(_, view)| view).any(|view| is_there(view, &peer.id))
         };
-        let has = |view: &View, peer: &PublicKey| view.entry(peer).is_some();
+        let has = |view: &View, peer: &PublicKey| view.entry(peer).is_some_and(|it| !it.is_held());
         let is_new = match &event {
             PeerEvent::Up(peer) => !self.here.contains_key(&peer.id),
             PeerEvent::Back(peer) => {

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use id_proto::{
-    NetworkTag, PeerState, SignedAnnouncement, UnverifiedAnnouncement, limits::MAX_SIGNED_LEN,
+    NetworkTag, PeerState, SignedAnnouncement, TagSet, UnverifiedAnnouncement,
+    limits::MAX_SIGNED_LEN,
 };
 
 use super::files::{load_list, verify_checksum, with_checksum};
@@ -15,7 +16,11 @@ const MAX_STATE_LEN: usize = 32;
 /// The state of an item that holds a network tag: the following peers were saved by that network,
 /// whichever they announced. Earlier releases skip it.
 const SECTION: &str = "network";
-const MAX_LEN: u64 = (MAX_KNOWN * (MAX_SIGNED_LEN + MAX_STATE_LEN) + 64) as u64;
+/// The state of an item that holds the tag set of a gone peer. Earlier releases skip it. Live peers
+/// serve their sets again, so those are not saved.
+const TAG_SET: &str = "tags";
+const MAX_BODY_LEN: usize = MAX_KNOWN * (MAX_SIGNED_LEN + MAX_STATE_LEN);
+const MAX_LEN: u64 = (MAX_BODY_LEN + 64) as u64;
 /// The format version, the first byte after the checksum.
 const VERSION: u8 = 0;
 
@@ -59,6 +64,15 @@ pub(super) fn encode_saved<'a>(
             body = postcard::to_extend(&item, body).expect("it encodes into memory");
         }
     }
+    let gone = sections.values().flatten().filter(|(_, state, _)| !state.is_present());
+    let sets = gone.filter_map(|(peer, ..)| peer.tag_set());
+    for set in sets.take(MAX_KNOWN.saturating_sub(n_items)) {
+        // Earlier releases reject a longer file.
+        if body.len() + set.bytes().len() + MAX_STATE_LEN <= MAX_BODY_LEN {
+            body = postcard::to_extend(&(TAG_SET, 0u64, set.bytes()), body)
+                .expect("it encodes into memory");
+        }
+    }
     with_checksum(&body)
 }
 
@@ -71,7 +85,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<KnownPeer>> {
 /// is corrupt.
 fn decode_saved(bytes: &[u8]) -> Option<Vec<SavedPeer>> {
     let (version, mut rest) = verify_checksum(bytes)?.split_first()?;
-    let mut known = Vec::new();
+    let (mut known, mut sets) = (Vec::<SavedPeer>::new(), BTreeMap::new());
     let (mut n_items, mut section) = (0, None);
     while !rest.is_empty() {
         let (item, tail) = postcard::take_from_bytes::<(&str, u64, &[u8])>(rest).ok()?;
@@ -80,6 +94,9 @@ fn decode_saved(bytes: &[u8]) -> Option<Vec<SavedPeer>> {
         if state == SECTION {
             section = original.try_into().ok().map(NetworkTag);
         }
+        if state == TAG_SET {
+            sets.extend(TagSet::decode(original).map(|set| (set.digest(), set)));
+        }
         let peer = UnverifiedAnnouncement::decode(original).ok().and_then(|it| it.verify().ok());
         if let Some((peer, state)) = peer.zip(PeerState::from_name(state)) {
             let network = section.unwrap_or(peer.network_tag);
@@ -87,12 +104,18 @@ fn decode_saved(bytes: &[u8]) -> Option<Vec<SavedPeer>> {
         }
         rest = tail;
     }
+    for (_, (peer, ..)) in &mut known {
+        let set = peer.tag_digest().and_then(|digest| sets.get(&digest));
+        if let Some(complete) = set.and_then(|set| peer.with_tag_set(set)) {
+            *peer = complete;
+        }
+    }
     (*version == VERSION && n_items <= MAX_KNOWN).then_some(known)
 }
 
 #[cfg(test)]
 mod tests {
-    use id_proto::{Network, PeerAnnouncement, iroh_base::SecretKey};
+    use id_proto::{Network, PeerAnnouncement, Tags, iroh_base::SecretKey};
 
     use super::*;
 
@@ -119,6 +142,18 @@ mod tests {
         let file = encode(known.iter().map(|(peer, state, since)| (peer, *state, *since)));
         assert_eq!(decode(&file).unwrap(), known);
         assert_eq!(decode(&encode([].into_iter())), Some(Vec::new()));
+    }
+
+    #[test]
+    fn tag_sets_of_gone_peers_are_saved_as_far_as_they_fit() {
+        let tags = Tags::new([("notes", "n".repeat(4000))]).unwrap();
+        let key = SecretKey::from_bytes(&[1; 32]);
+        let peer =
+            SignedAnnouncement::sign_tagged(peer(1).statement().clone(), &tags, &key).unwrap();
+        let file = |state, n| encode(std::iter::repeat_n((&peer, state, Duration::ZERO), n));
+        let has_set = |state| decode(&file(state, 1)).unwrap()[0].0.missing_tags().is_none();
+        assert_eq!([PeerState::Lost, PeerState::Here].map(has_set), [true, false]);
+        assert!(file(PeerState::Lost, 1000).len() as u64 <= MAX_LEN);
     }
 
     #[test]

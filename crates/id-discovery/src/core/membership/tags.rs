@@ -1,0 +1,328 @@
+//! Handlers for tags that an announcement signs by digest.
+//!
+//! `slots` bounds their memory, `fetches` plans their requests, and `deadlines` bounds the time for
+//! which a missing set is concealed. Applications see a peer's tags change in one step: a newcomer
+//! is held back until its set arrives, and a known peer keeps its earlier tags until then.
+
+mod deadlines;
+mod fetches;
+mod slots;
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use id_proto::{PeerState, SignedAnnouncement, TagDigest, TagSet, iroh_base::PublicKey};
+
+pub(crate) use self::fetches::TagRequest;
+use self::{
+    deadlines::Deadlines,
+    fetches::{AuthorDial, Missing, TagFetches},
+    slots::{Claim, NoSlot, TagSlots},
+};
+use super::{Entry, Membership, Now, SyncEnd, View, event::Provenance};
+use crate::core::{Peer, PeerEvent};
+
+/// How long a newcomer is held back for its set. Origin: the deliverer's wait, and a few round trips
+/// to other sources.
+pub(super) const HOLD_FOR: Duration = Duration::from_secs(5);
+/// How long a peer's earlier tags stand in for a missing set. Origin: several rounds of requests;
+/// after that, outdated tags mislead more than absent ones.
+pub(super) const EARLIER_TAGS_FOR: Duration = Duration::from_secs(60);
+/// Number of this node's replaced sets that it still serves. Origin: it signs five changes a second
+/// at most, and a request takes up to three seconds.
+const MAX_FORMER_SETS: usize = 16;
+
+/// Whether an entry has the tags that its announcement signs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TagState {
+    Complete,
+    /// The set is missing, and applications do not see the peer yet. `is_back` if they saw it lost.
+    Held {
+        is_back: bool,
+    },
+    /// The set is missing. Applications see the earlier tags, or the inline ones.
+    Partial,
+}
+
+impl TagState {
+    pub(super) fn of(announcement: &SignedAnnouncement) -> Self {
+        if announcement.missing_tags().is_some() { Self::Partial } else { Self::Complete }
+    }
+}
+
+/// The components that obtain the sets of the table's entries.
+#[derive(Debug)]
+pub(super) struct TagSets {
+    slots: TagSlots,
+    fetches: TagFetches,
+    deadlines: Deadlines,
+    /// This node's replaced sets, newest first. Shared with views, and copied on write.
+    former: Arc<VecDeque<TagSet>>,
+}
+
+/// The part of [`TagSets`] that a view needs.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TagSnapshot {
+    former: Arc<VecDeque<TagSet>>,
+    /// Whether peers that were found while joining are still held back.
+    pub(super) delays_join: bool,
+}
+
+impl TagSets {
+    pub(super) fn new(me: PublicKey) -> Self {
+        let (slots, deadlines, former) = Default::default();
+        Self { slots, fetches: TagFetches::new(me), deadlines, former }
+    }
+
+    /// Returns when [`Membership::expire_tags`] next has work to do.
+    pub(super) fn next_expiry(&self) -> Option<Duration> {
+        self.deadlines.next()
+    }
+
+    pub(super) fn on_neighbour_up(&mut self, peer: &PublicKey) {
+        self.fetches.on_neighbour_up(peer);
+    }
+
+    /// Keeps serving the set of this node's announcement, which is about to be replaced.
+    pub(super) fn retire(&mut self, own: &SignedAnnouncement) {
+        if let Some(set) = own.tag_set().filter(|set| self.former.front() != Some(set)) {
+            let former = Arc::make_mut(&mut self.former);
+            former.truncate(MAX_FORMER_SETS - 1);
+            former.push_front(set.clone());
+        }
+    }
+
+    /// Drops all state of a peer.
+    pub(super) fn remove(&mut self, peer: &PublicKey) {
+        self.slots.release(peer);
+        self.stop_waiting(peer);
+    }
+
+    fn stop_waiting(&mut self, peer: &PublicKey) {
+        self.fetches.cancel(peer);
+        self.deadlines.clear(peer);
+    }
+
+    pub(super) fn snapshot(&self) -> TagSnapshot {
+        TagSnapshot { former: self.former.clone(), delays_join: self.deadlines.delays_join() }
+    }
+}
+
+impl Membership {
+    /// Returns an accepted entry with its set attached if that is known, and else starts to fetch
+    /// it. `old` is the entry that it replaces.
+    pub(super) fn resolve_tags(
+        &mut self,
+        entry: Entry,
+        old: Option<&Entry>,
+        via: Provenance,
+        now: Now,
+    ) -> Entry {
+        let author = entry.node_id();
+        let digest = entry.announcement.tag_digest();
+        let Some(digest) = digest.filter(|_| self.acquire_slot(&entry)) else {
+            self.tags.remove(&author);
+            return entry;
+        };
+        let last = old.or_else(|| self.presence.last_entry(&author));
+        let known = last.and_then(|last| last.announcement.tag_set());
+        if let Some(announcement) = known.and_then(|set| entry.announcement.with_tag_set(set)) {
+            self.tags.stop_waiting(&author);
+            return Entry { announcement, tags: TagState::Complete, ..entry };
+        }
+        self.tags.fetches.want(self.missing(&entry, digest, via), now.mono);
+        let Some(old) = old else {
+            self.tags.deadlines.set(author, now.mono + HOLD_FOR);
+            if !self.presence.has_joined() {
+                self.tags.deadlines.delay_join(author);
+            }
+            return Entry { tags: TagState::Held { is_back: self.was_lost(&author) }, ..entry };
+        };
+        if old.tags == TagState::Complete {
+            self.tags.deadlines.set(author, now.mono + EARLIER_TAGS_FOR);
+        }
+        let announcement = entry.announcement.with_earlier_tags(&old.announcement);
+        Entry { announcement, tags: if old.is_held() { old.tags } else { entry.tags }, ..entry }
+    }
+
+    /// Returns whether the entry may hold a set. On a private network, every member may.
+    fn acquire_slot(&mut self, entry: &Entry) -> bool {
+        if self.is_private() {
+            return true;
+        }
+        let (author, introducer) = (entry.node_id(), entry.introducer);
+        let is_certain = self.is_certain(entry);
+        let acquired = self.tags.slots.acquire(Claim { author, introducer, is_certain });
+        if let Ok(Some(evicted)) = acquired {
+            self.tags.remove(&evicted);
+            self.show_inline_tags(&evicted);
+        }
+        self.out.stats.tags_over_budget += u64::from(acquired != Ok(None));
+        acquired != Err(NoSlot)
+    }
+
+    fn is_certain(&self, entry: &Entry) -> bool {
+        entry.verified.is_some() || self.table.is_protected(&entry.node_id())
+    }
+
+    fn missing(&self, entry: &Entry, digest: TagDigest, via: Provenance) -> Missing {
+        // Observers and other programs forward gossip, but are in no table and serve no requests.
+        let may_serve = |by: &PublicKey| {
+            *by == entry.node_id() || self.table.contains(by) || !self.presence.has_synced()
+        };
+        let deliverer = match via {
+            Provenance::Gossip(by) => Some(by).filter(may_serve),
+            Provenance::Synced(by) => Some(by),
+            Provenance::Dialled => Some(entry.node_id()),
+            Provenance::Imported(_) => None,
+        };
+        let author_dial = match () {
+            () if self.is_private() => AuthorDial::Allowed,
+            // Without a dialable address it would take a lookup: too costly for a mere claim.
+            () if !self.is_certain(entry) && self.dialable(&entry.announcement).is_empty() => {
+                AuthorDial::Forbidden
+            }
+            () => AuthorDial::ChargedTo(entry.introducer),
+        };
+        Missing { announcement: entry.announcement.clone(), digest, deliverer, author_dial }
+    }
+
+    /// Returns when [`Self::next_tag_request`] next has work to do.
+    pub(crate) fn tag_request_due(&self) -> Option<Duration> {
+        self.tags.fetches.due().filter(|_| self.may_request_tags())
+    }
+
+    /// Returns a request for missing sets, if one is due.
+    pub(crate) fn next_tag_request(&mut self, now: Duration) -> Option<TagRequest> {
+        if !self.may_request_tags() {
+            return None;
+        }
+        let is_public = !self.is_private();
+        let request = self.tags.fetches.start(&self.neighbours, &self.table, is_public, now)?;
+        self.out.stats.tag_requests += 1;
+        Some(request)
+    }
+
+    /// Returns whether requests can succeed. Those of an isolated node would only lengthen the
+    /// backoff.
+    fn may_request_tags(&self) -> bool {
+        !self.is_isolated() && !self.announcer.is_leaving()
+    }
+
+    /// Handles a page of the response to the request `id`. Sets that it did not name are ignored.
+    pub(crate) fn on_tag_sets(&mut self, id: u64, sets: &[TagSet], now: Now) {
+        for set in sets {
+            for complete in self.tags.fetches.on_set(id, set) {
+                self.out.stats.tags_fetched += 1;
+                self.adopt_tags(&complete, now);
+            }
+        }
+    }
+
+    /// Handles the end of the request `id`.
+    pub(crate) fn on_tag_request_ended(&mut self, id: u64, end: SyncEnd, now: Now) {
+        self.tags.fetches.on_ended(id, end, now.mono);
+    }
+
+    /// Attaches the set of `complete` to its author's entry. If the author has changed its tags
+    /// again, the set stands in for the next one, so that frequent changes still show.
+    fn adopt_tags(&mut self, complete: &SignedAnnouncement, now: Now) {
+        let author = complete.node_id;
+        let Some(entry) = self.table.get(&author) else { return };
+        let announcement = entry.announcement.with_earlier_tags(complete);
+        match announcement.missing_tags() {
+            Some(_) => self.tags.deadlines.set(author, now.mono + EARLIER_TAGS_FOR),
+            None => self.tags.stop_waiting(&author),
+        }
+        self.show_tags(announcement);
+    }
+
+    /// Takes the sets that this node still lacks from the network whose secret was replaced.
+    pub(super) fn inherit_tags(&mut self, known: &SignedAnnouncement, now: Now) {
+        let lacking = self.table.get(&known.node_id).filter(|it| it.tags != TagState::Complete);
+        let complete = lacking.and_then(|it| it.announcement.with_tag_set(known.tag_set()?));
+        if let Some(complete) = complete.filter(|_| self.is_private()) {
+            self.adopt_tags(&complete, now);
+        }
+    }
+
+    /// Stops concealing the sets that have been missing for too long. Their fetches continue.
+    pub(super) fn expire_tags(&mut self, now: Now) {
+        while let Some(peer) = self.tags.deadlines.pop(now.mono) {
+            self.show_inline_tags(&peer);
+        }
+    }
+
+    fn show_inline_tags(&mut self, peer: &PublicKey) {
+        if let Some(entry) = self.table.get(peer) {
+            self.show_tags(entry.announcement.without_tag_set());
+        }
+    }
+
+    /// Replaces an entry's announcement by the same one with other tags, and reports the change.
+    fn show_tags(&mut self, announcement: SignedAnnouncement) {
+        let peer = announcement.node_id;
+        let Some(old) = self.table.get(&peer).cloned() else { return };
+        let tags = TagState::of(&announcement);
+        let entry = Arc::new(Entry { announcement, tags, ..(*old).clone() });
+        self.table.insert(entry.clone());
+        self.out.changed = true;
+        if self.presence.is_out_of_reach(&peer) {
+            return;
+        }
+        self.out.events.extend(PeerEvent::of(Some(&old), &entry, false));
+        if old.is_held() && self.suspicions.is_suspect(&peer) {
+            let peer = Peer::new(entry).in_state(PeerState::Suspected, None);
+            self.out.events.push(PeerEvent::Suspect(peer));
+        }
+    }
+
+    /// Asserts that the state of each entry agrees with the components.
+    #[cfg(test)]
+    pub(super) fn check_tags(&self) {
+        let TagSets { slots, fetches, deadlines, .. } = &self.tags;
+        let lacks_set = |peer| self.table.get(peer).is_some_and(|it| it.tags != TagState::Complete);
+        assert!(fetches.check_invariants().all(lacks_set));
+        assert!(slots.holders().all(|peer| self.table.contains(peer)));
+        for entry in self.table.iter() {
+            let (peer, has_set) = (entry.node_id(), entry.announcement.tag_set().is_some());
+            let is_concealed = entry.is_held() || has_set && entry.tags == TagState::Partial;
+            assert_eq!(deadlines.contains(&peer), is_concealed);
+            assert!(!has_set || self.is_private() || slots.contains(&peer));
+        }
+    }
+
+    /// Replaces the number of shared and reserved slots.
+    #[cfg(test)]
+    pub(super) fn set_tag_slots(&mut self, shared: usize, reserved: usize) {
+        self.tags.slots = TagSlots::new(shared, reserved);
+    }
+}
+
+impl View {
+    /// Returns the set with `digest`, if this node holds it for `author`.
+    pub(crate) fn tag_set(&self, author: &PublicKey, digest: TagDigest) -> Option<&TagSet> {
+        let is_wanted = |set: &&TagSet| set.digest() == digest;
+        if *author == self.own.node_id {
+            return self
+                .own
+                .tag_set()
+                .into_iter()
+                .chain(&*self.knowledge.tags.former)
+                .find(is_wanted);
+        }
+        let entry = self.entry(author).or_else(|| self.gone_entry(author))?;
+        entry.announcement.tag_set().filter(is_wanted)
+    }
+
+    /// Returns the entries that applications see: all that are not held back for their tags.
+    #[doc(hidden)]
+    pub fn visible(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.entries.iter().filter(|entry| !entry.is_held())
+    }
+
+    /// Returns the number of peers whose set is missing.
+    #[doc(hidden)]
+    pub fn n_missing_tags(&self) -> usize {
+        self.entries.iter().filter(|entry| entry.tags != TagState::Complete).count()
+    }
+}
