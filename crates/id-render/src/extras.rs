@@ -1,11 +1,11 @@
 //! Data that accompanies a document. Its structs are exhaustive and public, so they cannot gain
 //! fields.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use id_client::{
     CrawlReport,
-    id_proto::{SignedAnnouncement, TagFilter},
+    id_proto::{SignedAnnouncement, TagFilter, limits::MAX_INLINE_TAGS_LEN},
 };
 use serde::Serialize;
 
@@ -44,7 +44,23 @@ impl Extras {
 
     /// Returns a peer's tags, sorted by key.
     pub fn tags_of(&self, peer: &Peer) -> Option<&BTreeMap<String, String>> {
-        self.tags.as_ref()?.0.get(&peer.node_id)
+        self.tags.as_ref()?.by_peer.get(&peer.node_id)
+    }
+
+    /// Returns whether [`Self::tags_of`] is only a part of the peer's tags, or an earlier version,
+    /// because they [could not be fetched](SignedAnnouncement::missing_tags).
+    pub fn lacks_tags(&self, peer: &Peer) -> bool {
+        self.tags.as_ref().is_some_and(|tags| tags.incomplete.contains(&peer.node_id))
+    }
+
+    /// Returns a peer's tags for a table cell: like [`Self::tags_text`], but large tags are reduced
+    /// to the shortest ones and a count, and incomplete ones end in `…`.
+    pub fn tags_summary(&self, peer: &Peer) -> Option<String> {
+        match (self.tags_of(peer).and_then(tags_summary), self.lacks_tags(peer)) {
+            (summary, false) => summary,
+            (Some(summary), true) => Some(format!("{summary},…")),
+            (None, true) => Some("…".to_owned()),
+        }
     }
 
     /// Returns a peer's tags as `key=value,…`, without [`PORT_TAG`]; `None` if no tag remains.
@@ -62,18 +78,21 @@ impl Extras {
 
     /// Returns whether any peer has a tag other than [`PORT_TAG`].
     pub fn has_tags(&self) -> bool {
-        self.tags.as_ref().is_some_and(|tags| tags.0.values().any(|tags| tags_text(tags).is_some()))
+        self.tags.as_ref().is_some_and(|tags| {
+            !tags.incomplete.is_empty()
+                || tags.by_peer.values().any(|tags| shown(tags).next().is_some())
+        })
     }
 
     /// Attaches the peer's tags for serialization.
     pub(crate) fn with<'a>(&'a self, peer: &'a Peer) -> Tagged<'a> {
         let tags =
-            self.tags.as_ref().map(|tags| match (tags.0.get(&peer.node_id), peer.verified) {
+            self.tags.as_ref().map(|tags| match (tags.by_peer.get(&peer.node_id), peer.verified) {
                 (Some(tags), _) => Some(tags),
                 (None, true) => Some(&NONE),
                 (None, false) => None,
             });
-        Tagged { peer, tags, state: None }
+        Tagged { peer, tags, tags_incomplete: self.lacks_tags(peer), state: None }
     }
 
     /// Attaches the peer's tags and its state, which is only known at the end of a crawl.
@@ -93,16 +112,47 @@ pub const IP_TAG: &str = "http-ip";
 
 /// Formats the tags other than [`PORT_TAG`] and [`IP_TAG`] as `key=value,…`, if there are any.
 pub(crate) fn tags_text(tags: &BTreeMap<String, String>) -> Option<String> {
-    let tags = tags.iter().filter(|(key, _)| *key != PORT_TAG && *key != IP_TAG);
-    let tags = tags.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>();
+    let tags: Vec<_> = shown(tags).collect();
     (!tags.is_empty()).then(|| tags.join(","))
+}
+
+/// Formats like [`tags_text`] if that is no longer than inline tags. Otherwise formats the shortest
+/// tags up to [`SUMMARY_LEN`], and counts the others.
+pub(crate) fn tags_summary(tags: &BTreeMap<String, String>) -> Option<String> {
+    let text = tags_text(tags)?;
+    if text.len() <= MAX_INLINE_TAGS_LEN {
+        return Some(text);
+    }
+    let mut tags: Vec<_> = shown(tags).enumerate().collect();
+    let (n_tags, mut len) = (tags.len(), 0);
+    tags.sort_by_key(|(_, tag)| tag.len());
+    tags.retain(|(_, tag)| {
+        len += tag.len() + 1;
+        len <= SUMMARY_LEN
+    });
+    tags.sort_unstable();
+    let kept: Vec<_> = tags.into_iter().map(|(_, tag)| tag).collect();
+    Some(format!("{} (+{})", kept.join(","), n_tags - kept.len()).trim_start().to_owned())
+}
+
+/// Maximum length of the tags in a summary. Origin: half of a wide terminal.
+const SUMMARY_LEN: usize = 60;
+
+/// Returns `key=value` for the tags other than [`PORT_TAG`] and [`IP_TAG`].
+fn shown(tags: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    let tags = tags.iter().filter(|(key, _)| *key != PORT_TAG && *key != IP_TAG);
+    tags.map(|(key, value)| format!("{key}={value}"))
 }
 
 static NONE: BTreeMap<String, String> = BTreeMap::new();
 
 /// Tags by node id. Peers without tags are absent.
 #[derive(Debug, Clone, Default)]
-pub struct TagTable(BTreeMap<String, BTreeMap<String, String>>);
+pub struct TagTable {
+    by_peer: BTreeMap<String, BTreeMap<String, String>>,
+    /// The peers whose tag set is missing.
+    incomplete: BTreeSet<String>,
+}
 
 impl TagTable {
     /// Records the tags in an announcement.
@@ -110,7 +160,10 @@ impl TagTable {
         let tags = announcement.tags();
         if !tags.is_empty() {
             let tags = tags.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
-            self.0.insert(announcement.node_id.to_string(), tags.collect());
+            self.by_peer.insert(announcement.node_id.to_string(), tags.collect());
+        }
+        if announcement.missing_tags().is_some() {
+            self.incomplete.insert(announcement.node_id.to_string());
         }
     }
 }
@@ -123,7 +176,27 @@ pub(crate) struct Tagged<'a> {
     /// `null` without a verified announcement.
     #[serde(skip_serializing_if = "Option::is_none")]
     tags: Option<Option<&'a BTreeMap<String, String>>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tags_incomplete: bool,
     /// `null` if no node has received an announcement from the peer.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<Option<&'static str>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_keeps_the_shortest_of_large_tags() {
+        let summary = |tags: &[(&str, &str)]| {
+            let tags = tags.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+            tags_summary(&tags.collect()).unwrap()
+        };
+        let (long, longer) = ("v".repeat(100), "v".repeat(200));
+        assert_eq!(summary(&[("role", "db"), ("url", &long)]), format!("role=db,url={long}"));
+        let large = [("a", &*long), ("role", "db"), ("url", &long), ("z", "1"), (PORT_TAG, "80")];
+        assert_eq!(summary(&large), "role=db,z=1 (+2)");
+        assert_eq!(summary(&[("url", &longer)]), "(+1)");
+    }
 }

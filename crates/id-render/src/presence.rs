@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt, net::SocketAddr};
 use id_client::id_proto::PeerState;
 
 use crate::{
-    extras::{Extras, tags_text},
+    extras::{Extras, tags_summary, tags_text},
     gone::GonePeer,
     model::{Document, Peer, Status},
 };
@@ -100,6 +100,11 @@ impl GonePeer {
     /// Returns the last tags, like [`Extras::tags_text`].
     pub fn tags_text(&self) -> Option<String> {
         tags_text(&self.tags)
+    }
+
+    /// Returns the last tags, like [`Extras::tags_summary`].
+    pub fn tags_summary(&self) -> Option<String> {
+        tags_summary(&self.tags)
     }
 }
 

@@ -68,8 +68,19 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     // From here on, Ctrl-C exits at once.
     drop(interrupt);
     printer.finish(&outcome.document, &outcome.extras)?;
+    warn_of_incomplete_tags(&outcome);
     ctx.learn(&settings.network, &outcome.document);
     Ok(verdict::report_outcome(&outcome, &settings))
+}
+
+/// Warns of peers whose large tags no responder held, since filters may then miss them.
+fn warn_of_incomplete_tags(Outcome { document, extras, .. }: &Outcome) {
+    let n_peers = document.peers.iter().filter(|peer| extras.lacks_tags(peer)).count();
+    if n_peers > 0 {
+        stderr::warning(&format!(
+            "peers with incomplete tags: {n_peers}; the queried nodes lack them, or run an earlier release"
+        ));
+    }
 }
 
 /// Returns the endpoint. A gossip listener accepts connections, so it can't share one.

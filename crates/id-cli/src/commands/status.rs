@@ -65,7 +65,11 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
 /// Queries a node. Only `whoami` must succeed, since non-members are refused the rest.
 async fn ask(client: Client, node: EndpointAddr, wants_names: bool) -> Result<Answers, AskError> {
     let session = client.connect(node.clone()).await?;
-    let whoami = session.whoami().await?;
+    let mut whoami = session.whoami().await?;
+    let own = whoami.about.iter_mut().map(|about| &mut about.announcement);
+    if let Err(error) = session.complete_tags(own.collect()).await {
+        stderr::warning(&format!("the node didn't report all its tags: {error}"));
+    }
     let status = session.status().await;
     let introducers = match &status {
         Ok(_) => Some(session.introducers().await),

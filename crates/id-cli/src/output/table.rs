@@ -1,4 +1,4 @@
-//! The `peers` table: plain text that is never wrapped, truncated or coloured.
+//! The `peers` table: plain text that is never wrapped or coloured. Only large tags are abridged.
 
 use std::{
     cmp::Ordering,
@@ -21,7 +21,7 @@ const WIDTH: usize = 80;
 pub(crate) enum Detail {
     /// Name, address, status, age, version and tags.
     Usual,
-    /// Also id, path, RTT, depth, source and blob count, and replaced peers.
+    /// Also id, path, RTT, depth, source and blob count, all of large tags, and replaced peers.
     All,
 }
 
@@ -140,11 +140,18 @@ fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'
     }
     let is_tagged = |gone: &GonePeer| gone.tags_text().is_some();
     if extras.has_tags() || extras.absence.iter().any(|it| it.gone.iter().any(is_tagged)) {
-        columns.push(column(
-            "TAGS",
-            Box::new(|peer| text::string(extras.tags_text(peer).as_deref())),
-            |peer| text::string(peer.tags_text().as_deref()),
-        ));
+        columns.push(match detail {
+            Detail::Usual => column(
+                "TAGS",
+                Box::new(|peer| text::string(extras.tags_summary(peer).as_deref())),
+                |peer| text::string(peer.tags_summary().as_deref()),
+            ),
+            Detail::All => column(
+                "TAGS",
+                Box::new(|peer| text::string(extras.tags_text(peer).as_deref())),
+                |peer| text::string(peer.tags_text().as_deref()),
+            ),
+        });
     }
     columns
 }

@@ -12,6 +12,7 @@ mod file_systems;
 mod folders;
 mod homebrew;
 mod import;
+mod large_tags;
 mod nodes;
 mod put_secrets;
 mod real_nodes;

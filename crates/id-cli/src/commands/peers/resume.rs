@@ -11,7 +11,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use id_client::id_proto::{NetworkTag, iroh_base::PublicKey};
+use id_client::id_proto::{NetworkTag, SignedAnnouncement, iroh_base::PublicKey};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::journal::Journal;
@@ -59,6 +59,16 @@ struct AnnouncementLine {
     r#type: &'static str,
     /// Signature and body, in hex.
     signed: String,
+    /// The encoded tag set whose digest it signs, if that was fetched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tag_set: Option<String>,
+}
+
+/// The order of an author's announcements: by `seq`, and then by whether the tag set is attached.
+type Rank = (u64, bool);
+
+fn rank(announcement: &SignedAnnouncement) -> Rank {
+    (announcement.seq, announcement.tag_set().is_some())
 }
 
 /// A peer whose query has finished.

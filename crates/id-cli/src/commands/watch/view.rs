@@ -45,7 +45,10 @@ impl View {
             match peer.status {
                 Status::Failed if was_up => gone.insert(id),
                 _ => {
-                    let tags = extras.tags_of(peer).cloned();
+                    // Tags that could not be fetched in this round have not been removed.
+                    let last = before.get(&id).filter(|_| extras.lacks_tags(peer));
+                    let tags =
+                        last.map_or_else(|| extras.tags_of(peer).cloned(), |it| it.tags.clone());
                     now.insert(id, Peer { tags, ..peer.into() }).is_none()
                 }
             };

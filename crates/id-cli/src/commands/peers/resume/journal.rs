@@ -17,8 +17,8 @@ use id_client::{
 use serde::Serialize;
 
 use super::{
-    AnnouncementLine, AnswerInfo, Frame, MAX_FILE_LEN, MAX_LINE_LEN, PeerLine, ResumeInfo,
-    SummaryLine, VersionLine,
+    AnnouncementLine, AnswerInfo, Frame, MAX_FILE_LEN, MAX_LINE_LEN, PeerLine, Rank, ResumeInfo,
+    SummaryLine, VersionLine, rank,
     reading::{self, Noted},
 };
 use crate::{exit::CliError, stderr};
@@ -37,8 +37,8 @@ pub(in crate::commands::peers) struct Journal {
     len: u64,
     /// The number of announcements in the file.
     n_announcements: u32,
-    /// The number and `seq` of each author's last announcement.
-    newest: BTreeMap<PublicKey, (u32, u64)>,
+    /// The number and rank of each author's last announcement.
+    newest: BTreeMap<PublicKey, (u32, Rank)>,
     /// The ids of the peers that have a line.
     peers: BTreeSet<String>,
     /// The number of responses that didn't fit.
@@ -49,7 +49,7 @@ pub(in crate::commands::peers) struct Journal {
 #[derive(Debug, Default)]
 struct Draft {
     lines: Vec<u8>,
-    newest: BTreeMap<PublicKey, (u32, u64)>,
+    newest: BTreeMap<PublicKey, (u32, Rank)>,
 }
 
 impl Journal {
@@ -179,7 +179,7 @@ impl Journal {
                 continue;
             };
             let number = match self.newest.get(&it.peer) {
-                Some((number, seq)) if *seq >= announcement.seq => *number,
+                Some((number, noted)) if *noted >= rank(announcement) => *number,
                 _ => draft.announcement(announcement, self.n_announcements)?,
             };
             named.push((number, millis(it.age), it.verified_age.map(millis)));
@@ -213,8 +213,10 @@ impl Draft {
     /// Adds an announcement, and returns its number. The file already has `n_noted`.
     fn announcement(&mut self, announcement: &SignedAnnouncement, n_noted: u32) -> io::Result<u32> {
         let number = n_noted + u32::try_from(self.newest.len()).expect("an answer isn't that long");
-        self.line(&AnnouncementLine { r#type: "announcement", signed: hex(announcement.bytes()) })?;
-        self.newest.insert(announcement.node_id, (number, announcement.seq));
+        let signed = hex(announcement.bytes());
+        let tag_set = announcement.tag_set().map(|set| String::from_utf8_lossy(set.bytes()).into());
+        self.line(&AnnouncementLine { r#type: "announcement", signed, tag_set })?;
+        self.newest.insert(announcement.node_id, (number, rank(announcement)));
         Ok(number)
     }
 

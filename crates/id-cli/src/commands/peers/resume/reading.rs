@@ -10,7 +10,7 @@ use std::{
 use id_client::{
     Answer, Named, Past, PathKind, RejectReason, Route, Use,
     id_proto::{
-        PeerAnnouncement, SignedAnnouncement, UnverifiedAnnouncement,
+        SignedAnnouncement, TagSet, UnverifiedAnnouncement,
         iroh_base::PublicKey,
         limits::{MAX_CLOCK_SKEW, MAX_SIGNED_LEN},
     },
@@ -18,7 +18,8 @@ use id_client::{
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
-    AnnouncementLine, AnswerInfo, AnsweredLine, Frame, MAX_FILE_LEN, MAX_LINE_LEN, ResumeInfo,
+    AnnouncementLine, AnswerInfo, AnsweredLine, Frame, MAX_FILE_LEN, MAX_LINE_LEN, Rank,
+    ResumeInfo, rank,
 };
 
 /// The prefix of every journal.
@@ -32,8 +33,8 @@ pub(super) struct Noted {
     pub(super) past: Past,
     /// The authors of the announcements, by number.
     pub(super) authors: Vec<PublicKey>,
-    /// The number and `seq` of each author's last announcement.
-    pub(super) newest: BTreeMap<PublicKey, (u32, u64)>,
+    /// The number and rank of each author's last announcement.
+    pub(super) newest: BTreeMap<PublicKey, (u32, Rank)>,
     /// The ids of the peers that have a line.
     pub(super) peers: BTreeSet<String>,
     /// The length of all complete lines; a partial one may follow.
@@ -162,8 +163,13 @@ impl Noted {
         frame: &Frame,
         now_unix_secs: u64,
     ) -> Result<(), String> {
-        let announcement = verified(&line.signed)?;
-        let PeerAnnouncement { node_id, seq, .. } = *announcement.statement();
+        let mut announcement = verified(&line.signed)?;
+        if let Some(set) = &line.tag_set {
+            let set = TagSet::decode(set.as_bytes()).ok();
+            let complete = set.and_then(|set| announcement.with_tag_set(&set));
+            announcement = complete.ok_or("invalid tag_set: the announcement does not sign it")?;
+        }
+        let node_id = announcement.node_id;
         if announcement.network_tag != frame.network_tag {
             return Err("an announcement of another network".to_owned());
         }
@@ -172,7 +178,7 @@ impl Noted {
         }
         let number = u32::try_from(self.authors.len()).expect("a file isn't that long");
         self.authors.push(node_id);
-        self.newest.insert(node_id, (number, seq));
+        self.newest.insert(node_id, (number, rank(&announcement)));
         self.past.learn(announcement);
         Ok(())
     }
