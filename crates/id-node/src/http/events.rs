@@ -48,9 +48,10 @@ const RETRY_MILLIS: u32 = 500;
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// Request headers that proxies add.
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
-/// Number of events kept for resuming. Origin: the capacity of a subscriber's queue; about 0.5 MB.
+/// Number of events kept for resuming. Origin: the capacity of a subscriber's queue; about 0.5 MB,
+/// or 5 MB with the largest tags.
 const MAX_KEPT: usize = 1024;
-const FORMAT_VERSION: &str = "1.0";
+const FORMAT_VERSION: &str = "1.1";
 
 /// A ring buffer of recent events, shared by all streams.
 #[derive(Debug)]
@@ -93,6 +94,8 @@ struct About<'a> {
     addrs: Vec<String>,
     agent: &'a str,
     tags: BTreeMap<&'a str, &'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tags_incomplete: bool,
 }
 
 impl Default for Journal {
@@ -195,6 +198,7 @@ impl<'a> About<'a> {
             addrs: peer.addr().addrs.iter().map(addr_text).collect(),
             agent: peer.agent(),
             tags: peer.tags().into_iter().collect(),
+            tags_incomplete: !peer.has_all_tags(),
         }
     }
 }

@@ -88,6 +88,12 @@ struct IdMetrics {
     suspicions: Family<ByWhat, Counter>,
     /// Anti-entropy requests for a peer's table
     syncs: Counter,
+    /// Peers whose large tags have not been fetched
+    tags_missing: Gauge,
+    /// Requests for the large tags of peers
+    tag_requests: Counter,
+    /// Large tags of peers, by whether they were fetched or exceeded the memory budget
+    tag_sets: Family<ByOutcome, Counter>,
     /// Times that gossip dropped messages under load
     gossip_lagged: Counter,
     /// Neighbour and message events of the gossip topic
@@ -155,6 +161,7 @@ impl IdMetrics {
         }
         self.neighbours.set(signed(view.neighbours.len() as u64));
         self.reachable_peers.set(signed(view.n_reachable() as u64));
+        self.tags_missing.set(signed(view.n_missing_tags() as u64));
         let (raised, refuted) = view.suspicions();
         for (what, n) in [("raised", raised), ("refuted", refuted)] {
             self.suspicions.get_or_create(&ByWhat { what }).inc_by(n);
@@ -171,6 +178,12 @@ impl IdMetrics {
         self.gossip_lagged.inc_by(stats.lagged);
         for (outcome, n) in [("answered", stats.probes_answered), ("failed", stats.probes_failed)] {
             self.probes.get_or_create(&ByOutcome { outcome }).inc_by(n);
+        }
+        self.tag_requests.inc_by(stats.tag_requests);
+        for (outcome, n) in
+            [("fetched", stats.tags_fetched), ("over_budget", stats.tags_over_budget)]
+        {
+            self.tag_sets.get_or_create(&ByOutcome { outcome }).inc_by(n);
         }
         for refusal in Refusal::ALL {
             let reason = without("refused_", refusal.as_str());

@@ -15,7 +15,8 @@ use crate::text::seen;
 ///
 /// # Errors
 ///
-/// Fails if the port does not fit. The IP address is only a hint, and is omitted if it does not.
+/// Fails if the port does not fit. The IP address is only a hint, and is omitted if it does not,
+/// or if the tags fit into an announcement only without it.
 #[doc(hidden)]
 pub fn with_listener(tags: &Tags, addr: SocketAddr) -> Result<Tags, TagError> {
     if tags.get(PORT_TAG).is_some() {
@@ -24,8 +25,9 @@ pub fn with_listener(tags: &Tags, addr: SocketAddr) -> Result<Tags, TagError> {
     let (port, ip) = (addr.port().to_string(), addr.ip().to_string());
     let port = (PORT_TAG, port.as_str());
     let ip = (addr.ip() != Ipv4Addr::UNSPECIFIED).then_some((IP_TAG, ip.as_str()));
-    Tags::new(ip.into_iter().chain([port]).chain(tags.iter()))
-        .or_else(|_| Tags::new(tags.iter().chain([port])))
+    let without_ip = Tags::new(tags.iter().chain([port]))?;
+    let with_ip = Tags::new(ip.into_iter().chain(without_ip.iter())).ok();
+    Ok(with_ip.filter(|it| it.is_inline() || !without_ip.is_inline()).unwrap_or(without_ip))
 }
 
 /// Rejects tags that would publish the secret.
@@ -87,6 +89,15 @@ mod tests {
         assert_eq!(tags("", "10.0.0.1:80"), "http-ip=10.0.0.1,http-port=80");
         assert_eq!(tags("http-ip=10.0.0.2", "10.0.0.1:80"), "http-ip=10.0.0.2,http-port=80");
         assert_eq!(tags("http-port=81", "10.0.0.1:80"), "http-port=81");
+    }
+
+    #[test]
+    fn listener_address_never_hides_tags_from_earlier_releases() {
+        let has_ip = |len: usize| {
+            let tags = Tags::new([("a", "v".repeat(len)), ("b", "v".repeat(64))]).unwrap();
+            with_listener(&tags, "10.0.0.1:80".parse().unwrap()).unwrap().get(IP_TAG).is_some()
+        };
+        assert_eq!([1, 64, 65].map(has_ip), [true, false, true]);
     }
 
     #[test]

@@ -14,7 +14,10 @@ pub(super) struct Machine<'a> {
     pub(super) status: Cow<'static, str>,
     pub(super) kind: Kind,
     pub(super) version: Option<Cow<'a, str>>,
+    /// All tags, for the search.
     pub(super) tags: Option<String>,
+    /// The tags that a row shows.
+    pub(super) tags_summary: Option<String>,
     /// All announced addresses, with ports.
     pub(super) addrs: &'a [String],
 }
@@ -37,6 +40,7 @@ impl<'a> Machine<'a> {
             kind: if peer.is_up(extras) { Kind::Up } else { Kind::NotReached },
             version: peer.shown_version().map(sanitize::text),
             tags: extras.tags_text(peer).as_deref().map(sanitized),
+            tags_summary: extras.tags_summary(peer).as_deref().map(sanitized),
             addrs: peer.addrs.as_deref().unwrap_or_default(),
         }
     }
@@ -50,6 +54,7 @@ impl<'a> Machine<'a> {
             kind: Kind::Gone,
             version: peer.shown_version().map(sanitize::text),
             tags: peer.tags_text().as_deref().map(sanitized),
+            tags_summary: peer.tags_summary().as_deref().map(sanitized),
             addrs: &peer.addrs,
         }
     }

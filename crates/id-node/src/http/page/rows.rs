@@ -136,7 +136,7 @@ fn common_cells(machine: &Machine<'_>, mark: Option<&str>, seen: &Markup) -> Mar
         td.(machine.kind.as_str()) role="cell" { (machine.status) }
         td role="cell" { (seen) }
         td role="cell" { bdi { (machine.version.as_deref().unwrap_or(UNKNOWN)) } }
-        td role="cell" { bdi { (machine.tags.as_deref().unwrap_or(UNKNOWN)) } }
+        td role="cell" { bdi { (machine.tags_summary.as_deref().unwrap_or(UNKNOWN)) } }
         td role="cell" { code { (id) span { (rest) } } (copy(machine.node_id)) }
     }
 }

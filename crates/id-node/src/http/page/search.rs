@@ -8,7 +8,7 @@ use super::{
     machine::{Kind, Machine},
 };
 
-/// Maximum length of a search, in characters. Origin: a node id has 64, a tag at most 93.
+/// Maximum length of a search, in characters. Origin: a node id has 64, a tag with a digest 80.
 const MAX_LEN: usize = 128;
 /// Minimum length of an id or address prefix. Origin: the same as in `id-cli`; shorter ones match
 /// by chance.
@@ -48,7 +48,7 @@ impl Search {
     }
 }
 
-/// Returns a peer's searchable text: its visible fields, and `gone` if it is gone.
+/// Returns a peer's searchable text: its visible fields, all tags, and `gone` if it is gone.
 fn text(machine: &Machine<'_>) -> String {
     let summed_up = if machine.kind == Kind::Gone { "gone" } else { "" };
     let seen = [

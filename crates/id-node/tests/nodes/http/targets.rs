@@ -126,6 +126,29 @@ async fn target_is_the_http_address_not_that_of_quic() {
 }
 
 #[tokio::test]
+async fn large_tags_are_in_labels_documents_and_the_search() {
+    lab(async |lab| {
+        let ash = Machine::start(lab, "ash", "127.0.0.1", &[]).await;
+        let birch = Machine::start(lab, "birch", "127.0.0.1", &[&ash.node]).await;
+        let notes = "n".repeat(4000);
+        let tags = Tags::new([("topology.kubernetes.io/region", "eu"), ("notes", &notes)]).unwrap();
+        birch.node.set_tags(with_listener(&tags, birch.server.addr()).unwrap()).await;
+        until(&ash.node, "the tags arrive", |view| {
+            view.entries.iter().any(|it| it.announcement.tag("notes").is_some())
+        })
+        .await;
+        let body = async |path| get(&ash.server, path).await.body;
+        let label = r#""__meta_id_tag_topology_kubernetes_io_region":"eu""#;
+        assert!(body("/targets").await.contains(label));
+        assert!(body("/peers.json?tag=topology.kubernetes.io/region=eu").await.contains(&notes));
+        let page = body("/peers?q=notes%3Dnnn").await;
+        assert!(page.contains("region=eu (+1)") && !page.contains(&notes), "{page}");
+        assert!(body("/metrics").await.contains(r#"id_tag_sets_total{outcome="fetched"} 1"#));
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn announced_address_of_a_third_party_is_not_listed() {
     lab(async |lab| {
         let ash = Machine::start(lab, "ash", "127.0.0.1", &[]).await;
