@@ -37,6 +37,8 @@ pub(crate) struct Swarm {
     dir: TempDir,
     binary: PathBuf,
     flags: Vec<String>,
+    /// Returns further flags for the node of a name.
+    node_flags: fn(&str) -> Vec<String>,
 }
 
 /// One running node.
@@ -70,7 +72,7 @@ impl Swarm {
         let watchdog = Watchdog::start(dir.path())?;
         let flags = flags.iter().map(ToString::to_string).collect();
         let (nodes, binary) = (Vec::new(), binary.to_owned());
-        Ok(Self { nodes, loopback: None, watchdog, dir, binary, flags })
+        Ok(Self { nodes, loopback: None, watchdog, dir, binary, flags, node_flags: |_| Vec::new() })
     }
 
     /// The same as [`Swarm::new`], in a network of their own.
@@ -123,6 +125,11 @@ impl Swarm {
     /// Gives all nodes that are started from now on these flags, too.
     pub(crate) fn add_flags(&mut self, flags: &[&str]) {
         self.flags.extend(flags.iter().map(ToString::to_string));
+    }
+
+    /// Gives each node that is started from now on the flags that `of_name` returns.
+    pub(crate) fn set_node_flags(&mut self, of_name: fn(&str) -> Vec<String>) {
+        self.node_flags = of_name;
     }
 
     /// Starts one more node and waits until it serves.
@@ -204,7 +211,8 @@ impl Swarm {
             .current_dir(self.dir.path())
             .args(["--bind", "127.0.0.1:0", "--no-dht", "--relay", "disabled"])
             .args(["--data-dir", name, "--name", name, "--log-format", "json", "-v"])
-            .args(&self.flags);
+            .args(&self.flags)
+            .args((self.node_flags)(name));
         if let Some(first) = self.nodes.first() {
             command.args(["--bootstrap", &first.reference()]);
         }

@@ -6,6 +6,7 @@ mod phases;
 mod rest;
 mod secret;
 mod serf;
+mod tags;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -55,6 +56,9 @@ pub(crate) struct Testnet {
     /// Then measure as many agents of Serf, and print both figures and their ratios
     #[arg(long)]
     beside_serf: bool,
+    /// Only compare the traffic at rest without tags and with 4 KiB each; --rest should span whole announce intervals, 2 s per node
+    #[arg(long, conflicts_with_all = ["kills", "change_secret", "check", "beside_serf"])]
+    compare_tags: bool,
     /// Run the id-node and id-cli of this directory, instead of building them
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
@@ -84,6 +88,9 @@ impl Testnet {
             settle: Duration::from_secs(self.settle),
             rest: Duration::from_secs(self.rest),
         };
+        if self.compare_tags {
+            return tags::compare(&binaries, self.nodes, limit, windows);
+        }
         if self.change_secret > 0 {
             return secret::change(&binaries, self.nodes, self.change_secret, windows);
         }

@@ -52,7 +52,8 @@ impl<'a> Side<'a> {
             flags: "",
             has_keyring: release.has_keyring(),
         });
-        let flags = "--tag release=today";
+        // The second key does not fit into an announcement, which earlier releases must still accept.
+        let flags = "--tag release=today --tag topology.kubernetes.io/region=eu";
         released
             .chain([Self { name: "today", binaries: todays, flags, has_keyring: true }])
             .collect()
@@ -129,23 +130,27 @@ impl<'a> Mixed<'a> {
             }
         }
         println!("  each id-cli asks nodes of other versions, and puts a blob there");
-        self.find_by_tag(&nodes[0], todays)
+        // A node of the first release, which knows nothing of tags, hands on the inline ones.
+        self.find_by_tag(&nodes[0], todays, "release=today")?;
+        println!("  nodes of the first release hand on the short tags of today's");
+        self.find_by_tag(&nodes[n_releases], todays, "topology.kubernetes.io/region=eu")?;
+        println!("  today's nodes fetch each other's large tags among earlier releases");
+        Ok(())
     }
 
-    /// A node of the first release, which knows nothing of tags, hands them on.
-    fn find_by_tag(&self, asked: &Node, by: Side<'_>) -> Result<()> {
+    /// Checks that exactly today's nodes have `tag` in the table of `asked`.
+    fn find_by_tag(&self, asked: &Node, by: Side<'_>, tag: &str) -> Result<()> {
         let mut peers = Command::new(&by.binaries.cli);
         forget_settings(&mut peers);
         let data_dir = self.swarm.dir().join(&asked.name);
         peers.env("ID_CLI_DATA_DIR", data_dir).env("ID_CLI_RELAY", "disabled");
-        peers.args(["peers", "--depth", "0", "--tag", "release=today", "--format", "tsv"]);
+        peers.args(["peers", "--depth", "0", "--tag", tag, "--format", "tsv"]);
         let found = capture(&mut peers)?;
         let is_todays = |node: &&Node| node.name.starts_with(by.name);
         let todays = self.swarm.nodes().iter().filter(is_todays);
         let missing: Vec<_> = todays.clone().filter(|node| !found.contains(&node.id)).collect();
         ensure!(missing.is_empty(), "{} doesn't tell the tags of {missing:?}", asked.name);
         ensure!(found.lines().count() == todays.count(), "others have tags, too:\n{found}");
-        println!("  nodes of the first release hand on the tags of today's");
         Ok(())
     }
 }
