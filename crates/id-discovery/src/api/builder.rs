@@ -324,7 +324,8 @@ impl Builder {
         let secrets = SecretSettings { network: config.network.clone(), ..secrets };
         let launch = Launch { endpoint, host, config, tags: tags?, hosts, secrets };
         let prepared = match roster {
-            Some(invitation) => launch.redeem(&invitation, self.join_timeout).await?,
+            // Boxed, since unoptimised callers copy this large future on their stack.
+            Some(invitation) => Box::pin(launch.redeem(&invitation, self.join_timeout)).await?,
             None => launch.configured(),
         };
         match prepared.network().topic() {

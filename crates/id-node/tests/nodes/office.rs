@@ -104,7 +104,7 @@ pub(crate) struct App {
 
 impl App {
     pub(crate) async fn start(builder: Builder) -> Self {
-        let id = awaited("the start", builder.spawn()).await.unwrap();
+        let id = awaited("the start", Box::pin(builder.spawn())).await.unwrap();
         Self { connections: id.accept_members(&[GREET]).unwrap(), id }
     }
 

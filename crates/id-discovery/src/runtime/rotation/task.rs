@@ -82,7 +82,7 @@ pub(super) struct RotationTask {
     kept_trust: BTreeSet<PublicKey>,
     /// The state that was last applied.
     applied: Applied,
-    /// The untrusted signers and foreign rosters that were logged.
+    /// The untrusted signers, foreign rosters and unlisted nodes that were logged.
     warned_of: BTreeSet<[u8; 32]>,
 }
 
@@ -238,6 +238,9 @@ impl RotationTask {
         // The inviter may still name its operators.
         let is_learning = self.kept_trust.is_empty() && !self.settings.inviters.is_empty();
         let is_untrusted = |(operator, _): &(_, _)| !self.parts.handle.lock().trusts(operator);
+        let (me, now) = (self.keys.identity.public(), self.parts.unix());
+        let is_listed =
+            self.parts.handle.lock().roster().is_some_and(|it| it.member(&me, now).is_some());
         match (own, theirs, offered.filter(is_untrusted)) {
             (Some(own), Some(theirs), _) if own != theirs && self.is_first_warning(theirs.0) => {
                 warn!(
@@ -254,6 +257,17 @@ impl RotationTask {
                     %operator,
                     version,
                     "ignoring a keyring signed by an untrusted operator: to trust it, pass its id to --secret-operator, or to `operators` in a program"
+                );
+            }
+            (_, Some(theirs), None)
+                if own.is_none_or(|own| own == theirs)
+                    && !is_listed
+                    && !is_learning
+                    && self.is_first_warning(*me.as_bytes()) =>
+            {
+                warn!(
+                    event = "not_on_roster",
+                    "this node is not on the network's roster, and gets no new secret: join with an invitation from `id-cli invite`"
                 );
             }
             _ => {}
