@@ -15,6 +15,7 @@ mod features;
 mod fuzz;
 mod js;
 mod lab;
+mod languages;
 mod logs;
 mod man;
 mod manual;

@@ -11,8 +11,9 @@ use super::{
     tools::*,
 };
 use crate::{
-    adversary, architecture, demo, elsewhere, examples, features, js, lab, manual, metrics,
-    outcome::Outcome, outside, page, project::pass, python, released, service, testnet, unit,
+    adversary, architecture, demo, elsewhere, examples, features, js, lab, languages, manual,
+    metrics, outcome::Outcome, outside, page, project::pass, python, released, service, testnet,
+    unit,
 };
 
 /// One check.
@@ -76,6 +77,7 @@ pub(super) const STEPS: &[Step] = &[
     s("python",       All,      Sources,  check_python,     "lints and types of the Python files (ruff, mypy)").tools(&[GIT_CLONE, RUFF, MYPY], &[]),
     s("bindings",     All,      Sources,  python_package,   "the Python package: its tests, and its examples beside those in Rust").tools(&[UNIFFI], &[MYPY, NAMESPACES]),
     s("javascript",   All,      Sources,  node_package,     "the Node.js package: lints and types (Biome, tsc), and its tests and README from the installed tarball").tools(&[NODE, NAMESPACES], &[]),
+    s("languages",    All,      Sources,  mix_languages,    "daemons and programs in Rust, Python and Node.js stay members through new secrets and revocations, and refuse outsiders").tools(&[UNIFFI, NODE, NAMESPACES], &[]),
     s("metrics",      All,      Programs, metrics,          "/metrics as Prometheus parses it, and the alert rules").tools(&[], &[PROMTOOL, PROMETHEUS_CLIENT]),
     s("examples",     All,      Programs, run_examples,     "examples for operators, scripts and programs; the manual's commands parse").tools(&[BASH], &[JQ, YAML, IROH, BLAKE3]),
     s("outside",      All,      Sources,  build_outside,    "programs outside the workspace build with the packages and find each other").tools(&[GIT_CLONE], &[NAMESPACES]),
@@ -250,6 +252,11 @@ fn python_package(run: &Run<'_>) -> Result<Outcome> {
 
 fn node_package(run: &Run<'_>) -> Result<Outcome> {
     js::check(run.project)?;
+    Ok(Outcome::default())
+}
+
+fn mix_languages(run: &Run<'_>) -> Result<Outcome> {
+    languages::check(run.project)?;
     Ok(Outcome::default())
 }
 
