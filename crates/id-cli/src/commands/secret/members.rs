@@ -337,7 +337,7 @@ fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> Str
         }
         (Err(error), _) => format!("it doesn't answer ({})", error.kind),
         (Ok(told), Some(operator)) if !told.operators.contains(&operator) => format!(
-            "it doesn't trust this machine's operator: start it with --secret-operator {operator}"
+            "it doesn't trust this machine's operator: start it with --secret-operator {operator}, or a program with that id in `operators`"
         ),
         (Ok(_), None) => "add accept-secret-file to its settings, and reload it".to_owned(),
         (Ok(_), Some(_)) => {
