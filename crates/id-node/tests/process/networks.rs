@@ -134,7 +134,7 @@ async fn bootstrap_peer_of_another_network_is_logged() {
         [["--topic", "office", "--topic-secret", "t"], ["--topic", "ofice", "--name", "n"]]
     {
         let second = ephemeral().args(network).args(["--bootstrap", &peer]).start().await;
-        second.logged("a --bootstrap peer answers from another network").await;
+        second.logged("a bootstrap peer answers from another network").await;
         assert!(second.log().contains(&addr.id.to_string()), "{}", second.log());
     }
 }

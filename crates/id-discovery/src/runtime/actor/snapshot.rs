@@ -52,7 +52,7 @@ impl Actor {
             warn!(
                 event = "other_network",
                 %peer,
-                "a --bootstrap peer answers from another network: is its topic or its secret another one? If the secret was replaced, a node that was off for too long needs a new invitation"
+                "a bootstrap peer answers from another network: its topic or its secret differs. If the secret was replaced, a node that was off for too long needs a new invitation"
             );
         }
     }
