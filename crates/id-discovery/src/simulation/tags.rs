@@ -106,7 +106,7 @@ fn largest_tags_add_under_a_tenth_to_traffic_at_rest() {
         traffic
     };
     let (without, with) = (at_rest(false), at_rest(true));
-    println!("{without:.0} B/s without tags, {with:.0} B/s with 4 KiB");
+    super::tests::report(&format!("{without:.0} B/s without tags, {with:.0} B/s with 4 KiB"));
     assert!(with <= without * 1.1, "{with:.0} B/s against {without:.0} B/s");
 }
 
