@@ -11,7 +11,10 @@ use iroh::{
     endpoint::{BindOpts, Builder},
     tls::CaTlsConfig,
 };
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 use tracing::warn;
 
 use crate::error::{Result, failed, invalid};
@@ -19,6 +22,10 @@ use crate::error::{Result, failed, invalid};
 /// Time to wait for the endpoint to close. Origin: live peers acknowledge within a round trip; iroh
 /// would wait 3 s for dead ones.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Delay between attempts to bind a fixed port. Origin: iroh released one after 2 ms.
+const BIND_INTERVAL: Duration = Duration::from_millis(20);
+/// Number of such attempts. Origin: together as long as [`CLOSE_TIMEOUT`].
+const MAX_BIND_ATTEMPTS: usize = 25;
 
 /// Binds an endpoint to `addr`, or else to all interfaces. With a data directory, it has the same
 /// identity as in the last run, and if possible the same port.
@@ -37,11 +44,11 @@ pub(crate) async fn bind(
         key.clone().into_iter().fold(builder, Builder::secret_key)
     };
     if let Some(addr) = addr {
-        let builder = builder().clear_ip_transports().bind_addr(addr).map_err(invalid)?;
-        return builder.bind().await.map_err(failed);
+        return bind_port(|| builder().clear_ip_transports().bind_addr(addr).map_err(invalid))
+            .await;
     }
     if let Some(port) = dir.and_then(DataDir::last_port)
-        && let Ok(endpoint) = listen_on_all(builder(), port)?.bind().await
+        && let Ok(endpoint) = bind_port(|| listen_on_all(builder(), port)).await
     {
         return Ok(endpoint);
     }
@@ -51,6 +58,18 @@ pub(crate) async fn bind(
 /// Closes an endpoint. Unresponsive peers are awaited in the background.
 pub(crate) async fn close(endpoint: Endpoint) {
     let _ = timeout(CLOSE_TIMEOUT, tokio::spawn(async move { endpoint.close().await })).await;
+}
+
+/// Binds a fixed port. iroh releases its sockets shortly after the endpoint is dropped, so a node of
+/// this process that has just left may still hold the port.
+async fn bind_port(builder: impl Fn() -> Result<Builder>) -> Result<Endpoint> {
+    for _ in 1..MAX_BIND_ATTEMPTS {
+        match builder()?.bind().await {
+            Ok(endpoint) => return Ok(endpoint),
+            Err(_) => sleep(BIND_INTERVAL).await,
+        }
+    }
+    builder()?.bind().await.map_err(failed)
 }
 
 /// Listens on all IPv4 and, if available, IPv6 interfaces.
