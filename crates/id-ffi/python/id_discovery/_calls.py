@@ -13,6 +13,7 @@ from contextvars import ContextVar
 from typing import Any, TypeVar
 
 from . import _arguments, _waker
+from ._errors import DiscoveryError
 from .id_ffi import id_ffi
 
 T = TypeVar("T")
@@ -37,14 +38,19 @@ async def call(
 
     uniffi 0.31 takes it one loop iteration later, and loses it if the call is cancelled in between.
     """
-    pid = os.getpid()
+    pid, was_exiting = os.getpid(), _exiting_thread is not None
     try:
         if _is_blocking.get():
             _poll_blocking(future, poll)
         else:
             await _poll_in_loop(future, poll)
-        halt_if_exiting()
+        if not was_exiting and _is_other_thread_exiting():
+            await _halt()
         return lift(id_ffi._uniffi_rust_call_with_error(errors, complete, future))  # type: ignore[no-untyped-call]
+    except DiscoveryError:
+        if _is_other_thread_exiting():
+            await _halt()
+        raise
     finally:
         if pid == os.getpid():  # a forked child leaks the futures of its parent
             free(future)
@@ -104,9 +110,21 @@ def set_exiting(is_exiting: bool) -> None:
 
 
 def halt_if_exiting() -> None:
-    """Halts a daemon thread if the process is exiting, as the interpreter is about to.
-
-    Otherwise the nodes' leave would raise errors in it, and it would print their tracebacks.
-    """
-    if _exiting_thread is not None and _exiting_thread != threading.get_ident():
+    """Halts the calling thread if another one is ending the process, unless it runs an event loop."""
+    if _is_other_thread_exiting() and asyncio._get_running_loop() is None:
         threading.Event().wait()
+
+
+def _is_other_thread_exiting() -> bool:
+    return _exiting_thread is not None and _exiting_thread != threading.get_ident()
+
+
+async def _halt() -> None:
+    """Halts a caller on a daemon thread, as the interpreter is about to.
+
+    Otherwise the nodes' leave would raise errors in it, and it would print their tracebacks. An
+    event loop keeps running, because other exit handlers may need it.
+    """
+    if _is_blocking.get():
+        threading.Event().wait()
+    await _waker.of_loop(asyncio.get_running_loop()).wait(next(_waker.tokens))

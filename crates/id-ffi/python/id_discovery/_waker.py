@@ -18,7 +18,7 @@ from .id_ffi import id_ffi
 
 _MAX_IDLE = 16
 """Number of wakers kept for later blocking calls. Origin: a guess at the threads of a web server."""
-_SIGNAL_INTERVAL = 0.1 if sys.platform == "win32" else 3600.0
+_MAX_WAIT = 0.1 if sys.platform == "win32" else 86400.0
 """Longest wait on a socket, in seconds. On Windows, Ctrl-C does not interrupt one."""
 
 
@@ -65,14 +65,15 @@ class ThreadWaker(Waker):
     def wait(self, token: int, deadline: float) -> None:
         """Blocks until `token` is queued. Raises `TimeoutError` at the monotonic time `deadline`."""
         while token not in self._take_all():
-            remaining = deadline - time.monotonic()
+            remaining = deadline - (now := time.monotonic())
             if remaining <= 0:
                 raise TimeoutError("timed out")
-            self._socket.settimeout(min(remaining, _SIGNAL_INTERVAL))
+            self._socket.settimeout(min(remaining, _MAX_WAIT))
             try:
                 self._socket.recv(64)
-            except TimeoutError as error:
-                if error.__traceback__ and error.__traceback__.tb_next:  # raised by a signal handler
+            except TimeoutError:
+                # An early one is the deadline's, or was raised by a signal handler.
+                if time.monotonic() - now < _MAX_WAIT / 2:
                     raise
 
 
