@@ -31,7 +31,7 @@ async def receive(id: Discovery) -> None:
 
 async def main(role: str, *peers: str) -> None:
     async with await Discovery.start("example stream", tags={"role": role}, protocols=[PROTOCOL], peers=peers,
-                                     relay=False, bind="127.0.0.1:0") as id:
+                                     members_only=True, relay=False, bind="127.0.0.1:0") as id:
         await (send(id) if role == "send" else receive(id))
 
 asyncio.run(main(*sys.argv[1:]))

@@ -21,7 +21,7 @@ async fn main() -> Result<()> {
         .tags([("role", &role)])
         .bootstrap(peers.iter().flat_map(|peer| peer.addrs().to_vec()));
     let id = id.spawn().await?;
-    let mut connections = id.accept(&[PROTOCOL])?;
+    let mut connections = id.accept_members(&[PROTOCOL])?;
     match role.as_str() {
         "send" => send(&id).await?,
         _ => receive(&id, &mut connections).await?,
@@ -32,7 +32,7 @@ async fn main() -> Result<()> {
 
 async fn send(id: &Discovery) -> Result<()> {
     let receiver = id.find(|peer| peer.tag("role") == Some("receive")).await;
-    let connection = id.connect(receiver.id, PROTOCOL).await?;
+    let connection = id.connect_member(receiver.id, PROTOCOL).await?;
     let mut stream = connection.open_uni().await?;
     let part = vec![7; PART];
     for _ in 0..N_PARTS {
