@@ -12,6 +12,8 @@ use clap::Args;
 use crate::{
     js, man,
     project::{Project, capture, pass, succeeds},
+    python::package::check_wheel,
+    swarm::no_loopback,
 };
 
 const PROGRAMS: [&str; 2] = ["id-node", "id-cli"];
@@ -170,7 +172,14 @@ impl Package {
         }
         let mut maturin = Command::new("maturin");
         maturin.current_dir(project.root.join("crates/id-ffi"));
-        pass(maturin.args(["build", "--locked", "--profile", &self.profile, "--out"]).arg(dir))
+        pass(maturin.args(["build", "--locked", "--profile", &self.profile, "--out"]).arg(dir))?;
+        if let Some(obstacle) = no_loopback() {
+            println!("SKIPPED the check of the wheel: {obstacle}");
+            return Ok(());
+        }
+        let files = fs::read_dir(dir)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
+        let wheel = files.iter().find(|file| file.extension() == Some("whl".as_ref()));
+        check_wheel(project, wheel.context("maturin has left no wheel")?)
     }
 
     /// Writes the source archive and its Homebrew formula.

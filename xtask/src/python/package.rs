@@ -24,6 +24,10 @@ const MOMENT: Duration = Duration::from_millis(100);
 pub(crate) const NO_BINDGEN: &str =
     "uniffi-bindgen is missing (pip install uniffi-bindgen==0.31.0)";
 
+/// Why the examples for servers cannot be checked.
+const NO_SERVERS: &str =
+    "Flask, gunicorn or Dask is missing (pip install flask gunicorn distributed)";
+
 /// Checks the package's types, and runs its tests and examples. Returns the missing tool, if any.
 pub(crate) fn check(project: &Project) -> Result<Option<String>> {
     if !succeeds(Command::new("uniffi-bindgen").arg("--version")) {
@@ -32,18 +36,64 @@ pub(crate) fn check(project: &Project) -> Result<Option<String>> {
     if !succeeds(Command::new("python3").args(["-m", "mypy", "--version"])) {
         return Ok(Some("mypy is missing (pip install mypy)".into()));
     }
-    pass(project.workspace("build").args(["--lib", "--examples"]))?;
+    pass(project.workspace("build").args(["--lib", "--bins", "--examples"]))?;
     let package = Package::assemble(project, "debug")?;
-    let mut mypy = package.python(["-m", "mypy", "--strict", "--follow-imports=silent"]);
-    mypy.env("MYPYPATH", &package.path).arg(package.path.join("id_discovery/__init__.py"));
-    pass(mypy.args(["examples", "tests"].map(|dir| package.sources.join(dir))))?;
     let tests = package.sources.join("tests");
-    pass(package.python(["-m", "unittest", "discover", "--start-directory"]).arg(tests))?;
+    pass(package.python(["-m", "unittest", "discover", "--start-directory"]).arg(&tests))?;
+    if !succeeds(Command::new("python3").args(["-c", "import distributed, flask, gunicorn"])) {
+        return Ok(Some(NO_SERVERS.into()));
+    }
+    let mut mypy = package.python(["-m", "mypy", "--strict", "--follow-imports=silent"]);
+    mypy.arg("--untyped-calls-exclude=distributed").env("MYPYPATH", &package.path);
+    mypy.args(modules(&package.path.join("id_discovery"))?);
+    pass(mypy.arg(package.sources.join("examples")).arg(&tests))?;
     if let Some(obstacle) = no_loopback() {
         return Ok(Some(obstacle));
     }
+    isolated(Path::new("python3"), |python| {
+        python.args([
+            "-m",
+            "unittest",
+            "discover",
+            "--pattern",
+            "isolated_*.py",
+            "--start-directory",
+        ]);
+        python.arg(&tests).envs(package.environment());
+    })?;
     package.run_examples(&project.target_dir().join("debug/examples"))?;
     Ok(None)
+}
+
+/// Installs a wheel in an empty folder, and runs the README's programs with it.
+pub(crate) fn check_wheel(project: &Project, wheel: &Path) -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    pass(Command::new("python3").args(["-m", "venv"]).arg(dir.path()))?;
+    let python = dir.path().join("bin/python");
+    let mut pip = Command::new(&python);
+    pass(pip.args(["-I", "-m", "pip", "install", "--quiet", "--no-index"]).arg(wheel))?;
+    isolated(&python, |python| {
+        python.args(["-B", "-m", "unittest", "isolated_readme"]).current_dir(dir.path());
+        python.env("PYTHONPATH", project.root.join("crates/id-ffi/tests"));
+    })?;
+    println!("the wheel installs in an empty folder, and runs the README's programs");
+    Ok(())
+}
+
+/// Runs `python` in a network namespace that has only a loopback interface.
+fn isolated(python: &Path, configure: impl FnOnce(&mut Command)) -> Result<()> {
+    let scratch = tempfile::tempdir()?;
+    let watchdog = Watchdog::start(scratch.path())?;
+    let loopback = Loopback::new(&watchdog)?;
+    let mut command = loopback.command(python);
+    configure(&mut command);
+    pass(&mut command)
+}
+
+/// Returns the Python files in `dir`, but not in its subdirectories, which are generated.
+fn modules(dir: &Path) -> Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    Ok(paths.into_iter().filter(|path| path.extension() == Some("py".as_ref())).collect())
 }
 
 /// The package as it is installed: our own sources, and what uniffi makes of the library.
@@ -53,6 +103,8 @@ pub(crate) struct Package {
     path: PathBuf,
     /// The crate whose tests and examples are run.
     sources: PathBuf,
+    /// The directory with `id-node` and the other programs that tests run.
+    programs: PathBuf,
 }
 
 impl Package {
@@ -77,7 +129,7 @@ impl Package {
         bindgen.args(["generate", "--language", "python", "--no-format", "--out-dir"]);
         capture(bindgen.arg(&bindings).arg(built))?;
         fs::write(bindings.join("__init__.py"), "from .id_ffi import *  # NOQA\n")?;
-        Ok(Self { path, sources })
+        Ok(Self { path, sources, programs: project.target_dir().join(build) })
     }
 
     /// Takes tests and examples from another copy of the crate, such as a release's.
@@ -104,8 +156,17 @@ impl Package {
     /// Returns a Python command that can import the package.
     pub(crate) fn python(&self, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
         let mut python = Command::new("python3");
-        python.args(args).env("PYTHONPATH", &self.path);
+        python.args(args).envs(self.environment());
         python
+    }
+
+    /// Returns the variables with which Python finds the package, and its tests their programs.
+    pub(crate) fn environment(&self) -> [(&str, &OsStr); 3] {
+        [
+            ("PYTHONPATH", self.path.as_ref()),
+            ("PYTHONDONTWRITEBYTECODE", "1".as_ref()),
+            ("TEST_PROGRAMS", self.programs.as_ref()),
+        ]
     }
 }
 
@@ -126,7 +187,7 @@ impl Stage {
     fn python(&self, example: &str, args: &[&str]) -> Result<Program> {
         let mut command = self.loopback.command(Path::new("python3"));
         command.arg(self.package.sources.join("examples").join(example)).args(args);
-        self.start(command.env("PYTHONPATH", &self.package.path))
+        self.start(command.envs(self.package.environment()))
     }
 
     fn start(&self, command: &mut Command) -> Result<Program> {

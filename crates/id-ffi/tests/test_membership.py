@@ -1,0 +1,152 @@
+"""Tests of invitations and members-only connections, beside a real daemon."""
+
+from datetime import UTC, datetime
+
+from id_discovery import (
+    ConnectionClosed,
+    DiscoveryError,
+    EventKind,
+    InvalidArgument,
+    NobodyMet,
+    NotMember,
+    PeerState,
+    sync,
+)
+from support import ECHO, Case, free_port
+
+SECRET = "correct-horse-battery-staple"
+
+
+class Tests(Case):
+    def assert_refused(self, caller: sync.Discovery, server: sync.Discovery) -> None:
+        with self.assertRaises(ConnectionClosed) as closed:
+            caller.connect(server.id, ECHO).accept_uni()
+        self.assertEqual(closed.exception.code, 403)
+
+    def test_outsider_never_reaches_accept(self) -> None:
+        ash = self.start(protocols=ECHO, members_only=True)
+        for secret in ("another", None):
+            self.assert_refused(self.start(secret=secret, peers=ash.ticket), ash)
+        newcomer = self.start(peers=ash.ticket, members_only=True)
+        with newcomer.connect(ash.id, ECHO):
+            self.assertEqual(next(ash.accept()).peer, newcomer.id)
+
+    def test_accept_serves_any_caller_by_default(self) -> None:
+        ash = self.start(protocols=ECHO)
+        outsider = self.start(secret="another", peers=ash.ticket)
+        with outsider.connect(ash.id, ECHO):
+            self.assertEqual(next(ash.accept()).peer, outsider.id)
+
+    def test_connect_rejects_an_outsider(self) -> None:
+        outsider = self.start(secret="another", protocols=ECHO)
+        with self.assertRaisesRegex(NotMember, "not a member"):
+            self.start(peers=outsider.ticket, members_only=True).connect(outsider.id, ECHO)
+
+    def test_access_lists_disconnect_and_refuse(self) -> None:
+        ash = self.start(protocols=ECHO, members_only=True)
+        birch = self.start(peers=ash.ticket, protocols=ECHO)
+        connection = birch.connect(ash.id, ECHO)
+        accepted = next(ash.accept())
+        ash.set_access(deny=accepted.peer)
+        self.assertIn("403", connection.closed())
+        for settings in ({"deny": birch.id}, {"allow": [ash.id]}):
+            cedar = self.start(peers=birch.ticket, members_only=True, **settings)
+            with self.assertRaises(DiscoveryError):
+                cedar.connect(birch.id, ECHO)
+        with self.start(peers=birch.ticket, members_only=True, allow=birch.id).connect(birch.id, ECHO) as allowed:
+            self.assertEqual(allowed.peer, birch.id)
+
+    def test_invitation_is_enough(self) -> None:
+        invitations = [
+            self.office().cli("invite", "--name", "app", "--reusable"),
+            self.office_with_secret(SECRET).cli("ticket", "--with-secret"),
+        ]
+        for invitation in invitations:
+            ash = self.invited(invitation=invitation + "\n", protocols=ECHO, tags={"role": "first"})
+            self.assertEqual(ash.find().name, "cellar")
+            self.assertEqual(self.invited("office", peers=invitation).find(role="first").id, ash.id)
+            self.assert_refused(self.start("office", peers=ash.ticket), ash)
+
+    def test_conflict_with_the_invitation_is_an_error(self) -> None:
+        roster = self.office().cli("invite", "--name", "app", "--reusable")
+        ticket = self.office_with_secret(SECRET).cli("ticket", "--with-secret")
+        for invitation in (roster, ticket):
+            for network, settings, why in [
+                ("home", {"peers": invitation}, 'is for the network "office"'),
+                ("office", {"invitation": invitation, "secret": "another"}, "secret conflicts"),
+                (invitation, {}, "pass invitations as `invitation`"),
+                (None, {"invitation": invitation[:-9]}, "invalid invitation"),
+                ("office", {"peers": invitation[:-9]}, "invalid ticket"),
+                ("office", {"deny": invitation}, "invalid node id"),
+            ]:
+                with self.assertRaisesRegex(InvalidArgument, why) as raised:
+                    self.invited(network, **settings)
+                self.assertNotIn(invitation[20:40], repr(raised.exception))
+        self.assertEqual(self.invited("office", secret=SECRET, peers=ticket).find().name, "cellar")
+
+    def test_unusable_invitation_is_an_error(self) -> None:
+        office, data_dir = self.office(), self.directory()
+        used, unused = office.cli("invite", "--name", "ash"), office.cli("invite", "--name", "birch")
+        self.invited(invitation=used).leave()
+        with self.assertRaisesRegex(DiscoveryError, "ask an operator"):
+            self.invited(invitation=used, data_dir=data_dir)
+        office.daemon.kill()
+        with self.assertRaises(NobodyMet):
+            self.invited(invitation=unused, data_dir=data_dir, join_timeout=0.2)
+
+    def test_follows_a_secret_change_and_restarts(self) -> None:
+        office, data_dir = self.office_with_secret(SECRET), self.directory()
+        invitation = office.cli("ticket", "--with-secret")
+        with self.invited(invitation=invitation, data_dir=data_dir, tags={"role": "app"}) as app:
+            app.joined(30)
+            for step in (["add"], ["use"], ["remove", "--yes"]):
+                office.cli("secret", *step)
+            self.assertNotEqual(office.cli("secret", "show"), SECRET)
+            newcomer = self.invited(invitation=office.cli("ticket", "--with-secret"))
+            self.assertEqual(newcomer.find(role="app").id, app.id)
+        for run, settings in enumerate([{"invitation": invitation}, {}]):
+            with self.invited(data_dir=data_dir, tags={"run": str(run)}, **settings):
+                self.assertEqual(newcomer.find(run=str(run)).id, app.id)
+
+    def test_follows_a_named_operator(self) -> None:
+        office = self.office_with_secret(SECRET)
+        operator = office.cli("secret", "status").split("trusted operator: ")[1].split()[0]
+        app = self.start("office", secret=SECRET, peers=office.cli("ticket"), operators=operator, tags={"role": "app"})
+        app.joined(30)
+        for step in (["add"], ["use"], ["remove", "--yes"]):
+            office.cli("secret", *step)
+        self.assertEqual(self.invited(invitation=office.cli("ticket", "--with-secret")).find(role="app").id, app.id)
+
+    def test_revoked_member_is_disconnected(self) -> None:
+        office = self.office()
+        server = self.invited(invitation=office.cli("invite", "--name", "server"), protocols=ECHO, tags={"role": "echo"})
+        laptop = self.invited(invitation=office.cli("invite", "--name", "laptop"))
+        connection = laptop.connect(laptop.find(role="echo"), ECHO)
+        accepted = next(server.accept())
+        office.cli("revoke", "laptop", "--yes")
+        self.assertIn("403", connection.closed())
+        with self.assertRaises(ConnectionClosed):
+            accepted.accept_uni()
+
+    def test_data_directory_stays_private(self) -> None:
+        data_dir = self.directory()
+        ash = self.start(data_dir=data_dir)
+        with self.assertRaisesRegex(DiscoveryError, "another node runs"):
+            self.start(data_dir=data_dir)
+        ash.leave()
+        with self.assertRaisesRegex(InvalidArgument, 'belongs to the private network "tests"'):
+            self.invited("open", data_dir=data_dir)
+        again = self.invited("tests", data_dir=data_dir, bind=f"127.0.0.1:{free_port()}")
+        self.assertEqual(self.start(peers=again.ticket).find().id, ash.id)
+
+    def test_gone_peer_is_listed_until_forgotten(self) -> None:
+        ash = self.start()
+        events = ash.events()
+        with self.start(name="birch", peers=ash.ticket):
+            here = next(events).peer
+            self.assertEqual((here.state, here.ip, here.gone_since), (PeerState.HERE, "127.0.0.1", None))
+        self.assertEqual(next(events).kind, EventKind.LEFT)
+        [gone] = ash.gone()
+        self.assertEqual((gone, gone.state), (here, PeerState.LEFT))
+        self.assertLess(abs((datetime.now(UTC) - (gone.gone_since or datetime.min)).total_seconds()), 60)
+        self.assertEqual([ash.forget(gone), ash.forget(gone.id)], [True, False])
