@@ -3,6 +3,7 @@
 
 mod blobs;
 mod crawl;
+mod dask;
 mod far;
 mod farm;
 mod faults;
@@ -66,6 +67,8 @@ enum What {
     Blobs,
     /// A stream of 1 GiB between two programs in Python, compared with the same in Rust
     Python,
+    /// How soon Dask workers find a scheduler that was killed and restarted on another host
+    Dask,
 }
 
 impl What {
@@ -79,6 +82,7 @@ impl What {
         Self::Service,
         Self::Blobs,
         Self::Python,
+        Self::Dask,
     ];
 
     fn name(self) -> &'static str {
@@ -92,6 +96,7 @@ impl What {
             Self::Service => "service",
             Self::Blobs => "blobs",
             Self::Python => "python",
+            Self::Dask => "dask",
         }
     }
 }
@@ -143,6 +148,7 @@ impl Built<'_> {
             What::Micro => micro::measure(self.project, report),
             What::Service => service::measure(&self.programs, report),
             What::Blobs => blobs::measure(&self.programs, report),
+            What::Dask => dask::measure(self.project, &self.programs, report),
             What::Python => python::measure(self.project, &self.programs, report),
         }
     }
