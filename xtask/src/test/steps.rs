@@ -75,7 +75,7 @@ pub(super) const STEPS: &[Step] = &[
     s("dependencies", All,      Sources,  dependencies,     "licences, sources and versions of dependencies (cargo-deny)").tools(&[DENY], &[]),
     s("workflow",     All,      Sources,  workflow,         "the GitHub Actions workflow is valid (actionlint)").tools(&[GIT_CLONE, ACTIONLINT], &[]),
     s("python",       All,      Sources,  check_python,     "lints and types of the Python files (ruff, mypy)").tools(&[GIT_CLONE, RUFF, MYPY], &[]),
-    s("bindings",     All,      Sources,  python_package,   "the Python package: its tests, and its examples beside those in Rust").tools(&[UNIFFI], &[MYPY, NAMESPACES]),
+    s("bindings",     All,      Sources,  python_package,   "the Python package: its tests, and its examples beside those in Rust").tools(&[UNIFFI], &[MYPY, DASK, FLASK, GUNICORN, NAMESPACES]),
     s("javascript",   All,      Sources,  node_package,     "the Node.js package: lints and types (Biome, tsc), and its tests and README from the installed tarball").tools(&[NODE, NAMESPACES], &[]),
     s("languages",    All,      Sources,  mix_languages,    "daemons and programs in Rust, Python and Node.js stay members through new secrets and revocations, and refuse outsiders").tools(&[UNIFFI, NODE, NAMESPACES], &[]),
     s("metrics",      All,      Programs, metrics,          "/metrics as Prometheus parses it, and the alert rules").tools(&[], &[PROMTOOL, PROMETHEUS_CLIENT]),

@@ -40,6 +40,9 @@ pub(super) const SEMVER_CHECKS: Tool =
     Cargo("semver-checks", "cargo install cargo-semver-checks --locked");
 
 pub(super) const BLAKE3: Tool = Python("blake3", "blake3");
+pub(super) const DASK: Tool = Python("distributed", "distributed");
+pub(super) const FLASK: Tool = Python("flask", "flask");
+pub(super) const GUNICORN: Tool = Python("gunicorn", "gunicorn");
 pub(super) const IROH: Tool = Python("iroh", "iroh");
 pub(super) const MYPY: Tool = Python("mypy", "mypy");
 pub(super) const PROMETHEUS_CLIENT: Tool = Python("prometheus_client", "prometheus_client");
