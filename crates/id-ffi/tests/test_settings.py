@@ -65,6 +65,14 @@ class Tests(Case):
         birch.set_tags({"example.org/zone": "a", "app.kubernetes.io/name": None}, role="web")
         self.assertEqual(ash.find({"example.org/zone": "a"}, role="web").tags, {"example.org/zone": "a", "role": "web"})
 
+    def test_large_tags_are_found(self) -> None:
+        tags = {"topology.kubernetes.io/region": "eu-west-1", "digest": "sha256:" + "ab" * 32, "url": "x" * 3000}
+        ash = self.start()
+        birch = self.start(peers=ash.ticket, tags=tags)
+        self.assertEqual(ash.find(tags).id, birch.id)
+        birch.set_tags(url="y" * 3000)
+        self.assertEqual(ash.find(url="y" * 3000).tags, {**tags, "url": "y" * 3000})
+
     def test_name_change_is_announced(self) -> None:
         ash = self.start()
         birch, events = self.start(peers=ash.ticket, name="sapling"), ash.events()
