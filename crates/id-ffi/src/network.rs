@@ -88,13 +88,17 @@ impl Entry {
 }
 
 /// Returns the invitation, which may be the first one among the peers, and the remaining peers.
+///
+/// Beside a secret, a ticket among the peers only names peers, even if it has another secret.
 fn split_invitation(settings: &Settings) -> Result<(Option<Invitation>, BootstrapList)> {
     let given = settings.invitation.as_deref().map(str::parse::<Invitation>).transpose();
     let mut invitation = given.map_err(|error| invalid(format!("invalid invitation: {error}")))?;
     let mut peers = Vec::new();
     for item in settings.peers.iter().flat_map(|list| list.split(',')) {
         match item.parse() {
-            Ok(found) if invitation.is_none() => invitation = Some(found),
+            Ok(found) if invitation.is_none() && settings.secret.is_none() => {
+                invitation = Some(found)
+            }
             _ => peers.push(item),
         }
     }

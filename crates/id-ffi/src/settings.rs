@@ -22,8 +22,8 @@ pub struct Settings {
     /// The ALPN protocols to accept.
     #[uniffi(default = [])]
     pub protocols: Vec<String>,
-    /// Bootstrap peers: tickets, ids, or `[id@]host:port`. An invitation among them counts as
-    /// [`invitation`](Self::invitation).
+    /// Bootstrap peers: tickets, ids, or `[id@]host:port`. Without a secret, an invitation among
+    /// them counts as [`invitation`](Self::invitation).
     #[uniffi(default = [])]
     pub peers: Vec<String>,
     /// The relays, as for `id-node --relay`: `default` for the relays and DNS servers of n0,

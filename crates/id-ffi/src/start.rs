@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_discovery::{
     AccessList, BootstrapList, Builder, DataDir, DataDirError, DhtBootstrap, Discovery, HostPort,
-    PeerRef, Relay, Tags, config::parse_dns_names, id_client::id_proto::limits::FAILURE_TIMEOUTS,
+    PeerRef, Relay, SecretSettings, Tags, config::parse_dns_names,
+    id_client::id_proto::limits::FAILURE_TIMEOUTS,
 };
 use iroh::{Endpoint, EndpointId};
 use tokio_util::sync::CancellationToken;
@@ -113,7 +114,11 @@ impl Plan {
         let settings = &self.settings;
         let builder = match &self.entry {
             Entry::Named(network) | Entry::Resumed(network) => {
-                Discovery::builder(endpoint, network.clone())
+                let invites = |peer: &&PeerRef| matches!(peer, PeerRef::Ticket(it) if it.invitation.is_some());
+                let inviters = self.bootstrap.peers.iter().filter(invites).flat_map(PeerRef::addrs);
+                let inviters = inviters.map(|peer| peer.id).collect();
+                let secrets = SecretSettings { inviters, ..SecretSettings::of(network.clone()) };
+                Discovery::builder(endpoint, network.clone()).secrets(secrets)
             }
             Entry::Invited { invitation, name } => {
                 let builder = Discovery::invited(endpoint, invitation.clone());

@@ -67,6 +67,14 @@ class Tests(Case):
             self.assertEqual(self.invited("office", peers=invitation).find(role="first").id, ash.id)
             self.assert_refused(self.start("office", peers=ash.ticket), ash)
 
+    def test_ticket_beside_a_secret_only_names_peers(self) -> None:
+        ticket = self.office_with_secret(SECRET).cli("ticket", "--with-secret")
+        ash = self.start("office", secret=SECRET, peers=ticket, protocols=ECHO)
+        self.assertEqual(ash.find().name, "cellar")
+        other = self.start("office", secret="another", peers=[ticket, ash.ticket])
+        with other.connect(ash.id, ECHO):
+            self.assertEqual(next(ash.accept()).peer, other.id)
+
     def test_conflict_with_the_invitation_is_an_error(self) -> None:
         roster = self.office().cli("invite", "--name", "app", "--reusable")
         ticket = self.office_with_secret(SECRET).cli("ticket", "--with-secret")

@@ -64,7 +64,8 @@ class Discovery:
         warning, and `joined` detects it.
 
         - `invitation` comes from `id-cli invite` or `id-cli ticket --with-secret`, and is also
-          recognized in `peers`. It is an error if `network` or `secret` contradicts it.
+          recognized in `peers` unless `secret` is set. It is an error if `network` or `secret`
+          contradicts it.
         - `data_dir` keeps the identity, port, peers and secrets across restarts, for one node at a
           time. A node that was in a private network restarts in it, as if by invitation.
         - `name` and `tags` are announced to peers.
