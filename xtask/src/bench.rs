@@ -119,7 +119,7 @@ impl Bench {
         };
         let dir = match wanted {
             // It builds what it needs, which is little.
-            [What::Python] => project.target_dir().join("release"),
+            [What::Python | What::Dask] => project.target_dir().join("release"),
             _ => build(project)?,
         };
         let built = Built { project, programs: Programs { dir } };
@@ -148,7 +148,7 @@ impl Built<'_> {
             What::Micro => micro::measure(self.project, report),
             What::Service => service::measure(&self.programs, report),
             What::Blobs => blobs::measure(&self.programs, report),
-            What::Dask => dask::measure(self.project, &self.programs, report),
+            What::Dask => dask::measure(self.project, report),
             What::Python => python::measure(self.project, &self.programs, report),
         }
     }

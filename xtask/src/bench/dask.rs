@@ -4,24 +4,23 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{farm::Programs, record::Report};
-use crate::{
-    namespaces,
-    project::{Project, pass},
-    python::package::Package,
-};
+use super::{python, record::Report};
+use crate::{namespaces, project::Project};
 
 /// Number of times that the scheduler is killed.
 const N_ROUNDS: usize = 10;
 /// Origin: the default failure timeout, and a second for Dask.
 const MAX_SECS: f64 = 6.0;
 
-pub(super) fn measure(project: &Project, programs: &Programs, report: &mut Report) -> Result<()> {
-    pass(project.workspace("build").args(["--release", "--lib"]))?;
-    let package = Package::assemble(project, "release")?;
+pub(super) fn measure(project: &Project, report: &mut Report) -> Result<()> {
+    let package = python::build(project)?;
+    // The daemon only admits the programs, so it needs no optimisation.
+    project.build_binaries()?;
     let mut script = namespaces::command("clear() { :; }");
     script.arg("python3").arg(project.root.join("xtask/src/bench/dask_failover.py"));
-    script.arg(&programs.dir).arg(project.root.join("crates/id-ffi/examples/dask_cluster.py"));
+    script
+        .arg(project.target_dir().join("debug"))
+        .arg(project.root.join("crates/id-ffi/examples/dask_cluster.py"));
     script.arg(N_ROUNDS.to_string()).envs(package.environment()).stdout(Stdio::piped());
     let mut child = namespaces::start(&mut script)?;
     let _lifeline = child.stdin.take();

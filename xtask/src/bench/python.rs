@@ -14,10 +14,15 @@ use crate::{
 /// How often each is measured, in turns.
 const N_RUNS: usize = 7;
 
-pub(super) fn measure(project: &Project, programs: &Programs, report: &mut Report) -> Result<()> {
+/// Builds the package and the Rust example with the release profile.
+pub(super) fn build(project: &Project) -> Result<Package> {
     let build = ["build", "--release", "--package", "id-ffi", "--lib", "--example", "stream"];
     pass(&mut project.cargo(build))?;
-    let package = Package::assemble(project, "release")?;
+    Package::assemble(project, "release")
+}
+
+pub(super) fn measure(project: &Project, programs: &Programs, report: &mut Report) -> Result<()> {
+    let package = build(project)?;
     let rust = programs.dir.join("examples/stream");
     let mut rounds = Vec::new();
     for _ in 0..N_RUNS {
