@@ -1,6 +1,11 @@
 //! Founds or joins a roster, before the node starts.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    panic::{RefUnwindSafe, UnwindSafe},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{StreamExt, TryStreamExt, stream::FuturesUnordered};
 use id_client::{AskError, Client, FailKind};
@@ -63,6 +68,10 @@ pub enum EnrolError {
     #[error("no member accepted the invitation: {0}")]
     Unreachable(String),
 }
+
+// `NodeError`, which contains this, was released with both traits. The I/O error inside is immutable.
+impl UnwindSafe for EnrolError {}
+impl RefUnwindSafe for EnrolError {}
 
 /// The result of redeeming an invitation.
 #[derive(Debug)]
