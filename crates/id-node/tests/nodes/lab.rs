@@ -35,7 +35,7 @@ pub(crate) struct Lab {
 /// Runs a test, and closes every endpoint that it opened, also if it fails.
 pub(crate) async fn lab(test: impl AsyncFnOnce(&Lab)) {
     let lab = Lab::default();
-    let outcome = AssertUnwindSafe(test(&lab)).catch_unwind().await;
+    let outcome = AssertUnwindSafe(Box::pin(test(&lab))).catch_unwind().await;
     let endpoints = std::mem::take(&mut *lab.endpoints.lock().unwrap());
     join_all(endpoints.iter().map(Endpoint::close)).await;
     if let Err(panic) = outcome {
@@ -64,7 +64,7 @@ impl Lab {
             relay: Relay::Disabled,
             ..options
         };
-        let endpoint = endpoint::bind(options).await.unwrap();
+        let endpoint = Box::pin(endpoint::bind(options)).await.unwrap();
         self.owns(&endpoint);
         endpoint
     }
@@ -128,8 +128,12 @@ pub(crate) async fn until(node: &Node, what: &str, wanted: impl Fn(&View) -> boo
 }
 
 /// Awaits `event`, and panics on timeout.
-pub(crate) async fn awaited<T>(what: &str, event: impl Future<Output = T>) -> T {
-    timeout(TIMEOUT, event).await.unwrap_or_else(|_| panic!("{what}: not after {TIMEOUT:?}"))
+pub(crate) fn awaited<T>(what: &str, event: impl Future<Output = T>) -> impl Future<Output = T> {
+    // An unoptimised test has a stack slot for each future that it awaits.
+    let event = Box::pin(event);
+    async move {
+        timeout(TIMEOUT, event).await.unwrap_or_else(|_| panic!("{what}: not after {TIMEOUT:?}"))
+    }
 }
 
 pub(crate) async fn all_know_all(nodes: &[Node]) {

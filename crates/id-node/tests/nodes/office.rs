@@ -48,7 +48,11 @@ impl Office {
         let own = [operator.id()];
         config.membership.access =
             AccessList { own: own.into(), operators: own.into(), ..AccessList::default() };
-        Self { node: Node::spawn(endpoint, config).await.unwrap(), operator, home }
+        Self {
+            node: awaited("the node", Node::spawn(endpoint, config)).await.unwrap(),
+            operator,
+            home,
+        }
     }
 
     /// Returns the network of the secret in use.
@@ -104,7 +108,7 @@ pub(crate) struct App {
 
 impl App {
     pub(crate) async fn start(builder: Builder) -> Self {
-        let id = awaited("the start", Box::pin(builder.spawn())).await.unwrap();
+        let id = awaited("the start", builder.spawn()).await.unwrap();
         Self { connections: id.accept_members(&[GREET]).unwrap(), id }
     }
 
