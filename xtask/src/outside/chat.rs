@@ -12,7 +12,7 @@ const NAMES: [&str; 4] = ["ash", "birch", "cedar", "dill"];
 /// How long a line may take on its way, before it is said once more.
 const MOMENT: Duration = Duration::from_millis(100);
 
-/// They find each other, talk, see who changes, who leaves and who is lost.
+/// Checks that four programs meet, exchange messages, and report a change, a leave and a crash.
 pub(super) fn check(program: &Path) -> Result<()> {
     let scratch = tempfile::tempdir()?;
     let watchdog = Watchdog::start(scratch.path())?;

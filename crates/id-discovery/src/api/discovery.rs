@@ -333,7 +333,7 @@ impl Discovery {
         &self.0.first
     }
 
-    /// Returns the network of the secret in use, followed by those of the other accepted secrets.
+    /// Returns the network of the secret in use, then the networks of other accepted secrets.
     pub fn networks(&self) -> Vec<Network> {
         self.0.networks()
     }

@@ -30,7 +30,7 @@ impl Peer {
 }
 
 /// Selects from `announced`, which has advertised addresses, then relays, then addresses that a relay
-/// has observed, and then those of interfaces.
+/// has observed, and then interface addresses.
 fn select(announced: &[TransportAddr], is_nearby: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let relay = announced.iter().position(TransportAddr::is_relay).unwrap_or(announced.len());
     let (before, after) = announced.split_at(relay);

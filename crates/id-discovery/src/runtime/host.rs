@@ -149,7 +149,7 @@ impl Host {
         Ok(Acceptor::spawn(self.endpoint.clone(), self.take_handlers()?, has_hooks))
     }
 
-    /// Accepts connections to `alpns`: those that pass `gate`, or else all.
+    /// Accepts connections to `alpns`. With a `gate`, accepts only members.
     pub(crate) fn accept(
         &self,
         alpns: &[&[u8]],

@@ -106,7 +106,7 @@ impl Rotation {
         &self.served.claimed.host
     }
 
-    /// Returns the network of the secret in use, followed by those of the accepted secrets.
+    /// Returns the network of the secret in use, then the networks of the accepted secrets.
     pub(crate) fn networks(&self) -> Vec<Network> {
         self.all().iter().map(|it| it.network().clone()).collect()
     }
