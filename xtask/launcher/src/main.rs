@@ -31,6 +31,7 @@ fn launch(args: Vec<OsString>) -> io::Result<ExitCode> {
     }
     let programs = programs()?;
     let mut build = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    launcher::remove_package_variables(&mut build);
     build.args(BUILD);
     if !cfg!(windows) {
         build.args(["--bin", "xtask"]);
