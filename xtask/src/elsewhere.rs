@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::{
     architecture::WASM,
     project::{Project, capture, succeeds},
+    test::Share,
 };
 
 /// The crates that people use, each behind those that it needs.
@@ -96,9 +97,10 @@ pub(crate) fn check_windows(project: &Project) -> Result<Option<String>> {
     compile(project, [&WINDOWS])
 }
 
-/// Compiles for all others, which takes minutes for each.
-pub(crate) fn check_others(project: &Project) -> Result<Option<String>> {
-    compile(project, SYSTEMS.iter().filter(|system| **system != WINDOWS))
+/// Compiles for browsers, and for the system of `share`. Each system takes minutes.
+pub(crate) fn check_others(project: &Project, share: Share) -> Result<Option<String>> {
+    let [_, rotating @ .., browsers] = &SYSTEMS;
+    compile(project, [browsers, share.pick(rotating)])
 }
 
 /// Returns a message if the standard library for Windows is missing.
@@ -146,8 +148,7 @@ fn compile<'a>(
         println!("{row}");
         if system.target == WASM {
             // Beside id-client, id-proto would get features that it doesn't enable itself.
-            let mut alone = project.cargo(["check", "--locked", "--quiet", "--target", WASM]);
-            let alone = capture(alone.args(["--package", "id-proto"]));
+            let alone = capture(check(project, WASM).args(["--package", "id-proto"]));
             faults.extend(alone.err().map(|error| format!("{error:#}")));
         }
     }
@@ -168,6 +169,13 @@ fn is_installed(target: &str) -> bool {
     dir.is_ok_and(|dir| Path::new(dir.trim()).exists())
 }
 
+/// Returns `cargo check` for `target`, in a build directory whose lock no other step needs.
+fn check(project: &Project, target: &str) -> Command {
+    let mut cargo = project.cargo(["check", "--locked", "--quiet", "--target", target]);
+    cargo.env("CARGO_TARGET_DIR", project.target_dir().join("elsewhere"));
+    cargo
+}
+
 /// What a system's compiler made of the crates.
 struct Compiled {
     crates: BTreeSet<String>,
@@ -176,8 +184,8 @@ struct Compiled {
 
 /// Compiles all at once, so that they share what they need.
 fn compiled(project: &Project, system: &System) -> Result<Compiled> {
-    let mut cargo = project.cargo(["check", "--locked", "--quiet", "--keep-going"]);
-    cargo.args(["--target", system.target, "--message-format", "json"]);
+    let mut cargo = check(project, system.target);
+    cargo.args(["--keep-going", "--message-format", "json"]);
     let is_meant = |name: &&&str| system.without.iter().all(|(without, _)| without != *name);
     cargo.args(CRATES.iter().filter(is_meant).flat_map(|name| ["--package", name]));
     compiler::stand_in(project, system.target, &mut cargo)?;

@@ -109,22 +109,15 @@ impl Test {
             records: Mutex::default(),
         };
         let lane = |lane| steps.iter().copied().filter(move |step| step.lane == lane);
-        run.steps(lane(Lane::Alone));
+        run.steps(lane(Lane::Alone).filter(|step| step.when == When::Everyday));
+        let long = || lane(Lane::Alone).filter(|step| step.when != When::Everyday);
         let has_foreground = lane(Lane::Foreground).next().is_some();
-        let ran_background = thread::scope(|scope| {
-            let background = scope.spawn(|| {
-                let is_concurrent = has_foreground && use_idle_priority();
-                if is_concurrent {
-                    run.steps(lane(Lane::Background));
-                }
-                is_concurrent
+        run.beside(lane(Lane::Separate), has_foreground || long().next().is_some(), || {
+            run.steps(long());
+            run.beside(lane(Lane::Background), has_foreground, || {
+                run.steps(lane(Lane::Foreground))
             });
-            run.steps(lane(Lane::Foreground));
-            background.join().expect("a step panicked")
         });
-        if !ran_background {
-            run.steps(lane(Lane::Background));
-        }
         let records = run.records.into_inner().expect("a step panicked");
         records.iter().for_each(|record| println!("{}", record.line()));
         println!("{}", conclusion(&records, started.elapsed())?);
@@ -157,6 +150,31 @@ fn use_idle_priority() -> bool {
 }
 
 impl Run<'_> {
+    /// Runs `idle` at idle priority during `work`, or after it unless it `is_busy` and the system
+    /// has that priority.
+    fn beside(
+        &self,
+        idle: impl Iterator<Item = &'static Step> + Clone + Send,
+        is_busy: bool,
+        work: impl FnOnce(),
+    ) {
+        let concurrent = idle.clone();
+        let has_run = thread::scope(|scope| {
+            let background = scope.spawn(|| {
+                let is_concurrent = is_busy && use_idle_priority();
+                if is_concurrent {
+                    self.steps(concurrent);
+                }
+                is_concurrent
+            });
+            work();
+            background.join().expect("a step panicked")
+        });
+        if !has_run {
+            self.steps(idle);
+        }
+    }
+
     /// Runs steps in order, until a step fails on any thread.
     fn steps(&self, steps: impl Iterator<Item = &'static Step>) {
         let records = || self.records.lock().expect("a step panicked");
@@ -175,11 +193,9 @@ impl Run<'_> {
 
     /// Runs a step, unless it passed before with the same inputs.
     fn step(&self, step: &Step) -> Result<Outcome> {
-        let lock = self.project.root.join("Cargo.lock");
         let key = match step.input {
             Input::Sources => None,
             Input::Programs | Input::ProgramsAndShare => Some(self.key_of_programs()),
-            Input::LockFile => Some(self.passed.key(&lock, &lock)),
         };
         let name = match step.input {
             Input::ProgramsAndShare => self.share.to_string(),

@@ -26,6 +26,11 @@ impl Share {
     pub(crate) fn select<T>(self, items: impl IntoIterator<Item = T>) -> Vec<T> {
         items.into_iter().skip(self.0 - 1).step_by(N_SHARES).collect()
     }
+
+    /// Returns one of a few items, so that each share has one.
+    pub(crate) fn pick<T, const N: usize>(self, items: &[T; N]) -> &T {
+        &items[(self.0 - 1) % N]
+    }
 }
 
 impl FromStr for Share {
@@ -55,6 +60,11 @@ mod tests {
             all.sort_unstable();
             assert_eq!(all, Vec::from_iter(0..n_items));
         }
+    }
+
+    #[test]
+    fn consecutive_shares_pick_each_item() {
+        assert_eq!([1, 2, 3, 10].map(|n| *Share(n).pick(&['a', 'b', 'c'])), ['a', 'b', 'c', 'a']);
     }
 
     #[test]

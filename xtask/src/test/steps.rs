@@ -40,10 +40,9 @@ pub(super) enum Input {
     Programs,
     /// The same, for each share of the rotation.
     ProgramsAndShare,
-    LockFile,
 }
 
-/// The scheduling of a step. Foreground and background run concurrently, after all other steps.
+/// The scheduling of a step. Foreground and background run concurrently, after the steps that run alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
     Alone,
@@ -51,10 +50,12 @@ pub(super) enum Lane {
     Foreground,
     /// The step only compiles, and runs at idle priority.
     Background,
+    /// The same, in a build directory of its own. It starts right after the everyday steps.
+    Separate,
 }
 
-use Input::{LockFile, Programs, ProgramsAndShare, Sources};
-use Lane::{Background, Foreground};
+use Input::{Programs, ProgramsAndShare, Sources};
+use Lane::{Background, Foreground, Separate};
 
 /// The step that a full run of the step "tests" includes.
 pub(super) const DOC_TESTS: &str = "doc tests";
@@ -90,9 +91,9 @@ pub(super) const STEPS: &[Step] = &[
     s("rotation",     All,      ProgramsAndShare, rotation, "one share of the remaining lab scenarios and of the hostile peers").tools(&[NAMESPACES], &[LAB_HELPERS]).lane(Foreground),
     s("rest",         All,      Programs, hundred_at_rest,  "a hundred real nodes converge, and send at most 1.5 kB/s each in the third minute").tools(&[NAMESPACES], &[]).lane(Foreground),
     s("features",     All,      Programs, feature_sets,     "each crate compiles with no feature, with each feature alone, and with its defaults").lane(Background),
-    s("msrv",         All,      Sources,  minimum_rust,     "the workspace compiles with the minimum supported Rust version").tools(&[MINIMUM_RUST], &[]).lane(Background),
-    s("windows",      All,      Sources,  check_windows,    "the crates compile for Windows").tools(&[WINDOWS_TARGET], &[]).lane(Background),
-    s("elsewhere",    All,      LockFile, check_others,     "the same for macOS, Android, iOS and browsers, when Cargo.lock has changed").tools(&[OTHER_TARGETS], &[]).lane(Background),
+    s("msrv",         All,      Sources,  minimum_rust,     "the workspace compiles with the minimum supported Rust version").tools(&[MINIMUM_RUST], &[]).lane(Separate),
+    s("windows",      All,      Sources,  check_windows,    "the crates compile for Windows").tools(&[WINDOWS_TARGET], &[]).lane(Separate),
+    s("elsewhere",    All,      Sources,  check_others,     "the same for browsers, and for macOS, Android or iOS, depending on the share of the rotation").tools(&[OTHER_TARGETS], &[]).lane(Separate),
 ];
 
 const fn s(
@@ -218,7 +219,7 @@ fn check_windows(run: &Run<'_>) -> Result<Outcome> {
 }
 
 fn check_others(run: &Run<'_>) -> Result<Outcome> {
-    elsewhere::check_others(run.project).map(Outcome::unless_missing)
+    elsewhere::check_others(run.project, run.share).map(Outcome::unless_missing)
 }
 
 fn check_page(run: &Run<'_>) -> Result<Outcome> {
