@@ -14,6 +14,7 @@ pub(crate) enum Limit {
     PacketDelay,
     Container,
     FastClocks,
+    Time,
 }
 
 impl Limit {
@@ -23,6 +24,7 @@ impl Limit {
             Self::PacketDelay => "the kernel has neither netem nor /dev/net/tun",
             Self::Container => "systemd can't boot in a container",
             Self::FastClocks => "the processor can't keep up with fast clocks",
+            Self::Time => "the machine is too slow to start it in time (--start-within)",
         }
     }
 }

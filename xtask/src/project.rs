@@ -66,10 +66,10 @@ impl Project {
         cargo
     }
 
-    /// What `Cargo.toml` says of profiles: another workspace with the same ones shares its dependencies with ours.
+    /// Returns the dev profile of dependencies. Another workspace with the same one shares their builds.
     pub(crate) fn profiles(&self) -> Result<String> {
         let manifest = fs::read_to_string(self.root.join("Cargo.toml"))?;
-        Ok(manifest[manifest.find("\n[profile.").unwrap_or(manifest.len())..].to_owned())
+        Ok(manifest[manifest.find("\n[profile.dev]").unwrap_or(manifest.len())..].to_owned())
     }
 
     /// Builds the programs.

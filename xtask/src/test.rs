@@ -24,7 +24,7 @@ use self::{
 };
 pub(crate) use self::{share::Share, steps::table};
 use crate::{
-    outcome::{Outcome, Skip},
+    outcome::{Limit, Outcome, Skip},
     project::{Project, succeeds},
 };
 
@@ -46,6 +46,9 @@ pub(crate) struct Test {
     /// Repeat checks that passed and whose inputs are unchanged
     #[arg(long)]
     again: bool,
+    /// Skip the optional steps that would start later than this
+    #[arg(long, value_name = "MINUTES")]
+    start_within: Option<u32>,
     /// List the steps
     #[arg(long)]
     list: bool,
@@ -72,6 +75,8 @@ struct Run<'a> {
     passed: Passed,
     share: Share,
     is_strict: bool,
+    /// From when optional steps are skipped.
+    cutoff: Option<Instant>,
     records: Mutex<Vec<Record>>,
 }
 
@@ -106,18 +111,28 @@ impl Test {
             passed: Passed::load(project, self.again || !self.steps.is_empty()),
             share: self.share.unwrap_or_else(|| Share::of_head(&project.root)),
             is_strict: self.strict,
+            cutoff: self.start_within.map(|minutes| started + Duration::from_secs(60) * minutes),
             records: Mutex::default(),
         };
         let lane = |lane| steps.iter().copied().filter(move |step| step.lane == lane);
         run.steps(lane(Lane::Alone).filter(|step| step.when == When::Everyday));
         let long = || lane(Lane::Alone).filter(|step| step.when != When::Everyday);
         let has_foreground = lane(Lane::Foreground).next().is_some();
-        run.beside(lane(Lane::Separate), has_foreground || long().next().is_some(), || {
-            run.steps(long());
-            run.beside(lane(Lane::Background), has_foreground, || {
-                run.steps(lane(Lane::Foreground))
-            });
-        });
+        // On a slow machine, the share decides which optional steps run.
+        let (mut optional, required): (Vec<_>, Vec<_>) =
+            lane(Lane::Separate).partition(|step| step.is_optional);
+        run.share.rotate(&mut optional);
+        run.beside(
+            required.into_iter().chain(optional),
+            has_foreground || long().next().is_some(),
+            || {
+                run.steps(long());
+                run.beside(lane(Lane::Background), has_foreground, || {
+                    run.steps(lane(Lane::Foreground))
+                });
+                run.steps(lane(Lane::Last));
+            },
+        );
         let records = run.records.into_inner().expect("a step panicked");
         records.iter().for_each(|record| println!("{}", record.line()));
         println!("{}", conclusion(&records, started.elapsed())?);
@@ -203,6 +218,9 @@ impl Run<'_> {
         };
         if key.is_some_and(|key| self.passed.has(&name, key)) {
             return Ok(Outcome::detailed("earlier, with the same inputs"));
+        }
+        if step.is_optional && self.cutoff.is_some_and(|cutoff| Instant::now() >= cutoff) {
+            return Ok(Outcome::skipped(Skip::Machine(Limit::Time)));
         }
         self.passed.remove(&name)?;
         let outcome = self.with_tools(step)?;

@@ -31,15 +31,22 @@ const TESTS_AT_ONCE: &str = "4";
 const CARGO_TEST_THREADS: &str = "8";
 /// How long a program or `cargo test` may run. Origin: the longest takes four minutes.
 const MAX_TIME: Duration = Duration::from_secs(15 * 60);
+/// The same for simulations. Origin: they take 17 minutes of a slow core, at idle priority.
+const MAX_SIMULATION_TIME: Duration = Duration::from_secs(75 * 60);
 
 /// Which tests run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tests {
     /// Tests that are not ignored.
     Short,
-    /// Ignored tests, except the measurements named `by_hand`.
+    /// Ignored tests, except the simulations and the measurements named `by_hand`.
     Long,
+    /// Ignored tests in [`SIMULATED`] modules.
+    Simulations,
 }
+
+/// The modules whose tests run in virtual time, so that other processes cannot disturb them.
+const SIMULATED: [&str; 2] = ["simulation::", "core::"];
 
 /// A program with tests.
 #[derive(Debug)]
@@ -124,7 +131,8 @@ fn cargo_test(run: &Run<'_>, waiting: &mut Vec<(Program, u64)>) -> Result<Count>
     let covered = built_by(run.project.cargo(["test", "--no-run"]))?;
     run.passed.remove(DOC_TESTS)?;
     println!("cargo test");
-    let output = output(run.project.cargo(["test"]).env("RUST_TEST_THREADS", CARGO_TEST_THREADS))?;
+    let mut cargo = run.project.cargo(["test"]);
+    let output = output(cargo.env("RUST_TEST_THREADS", CARGO_TEST_THREADS), MAX_TIME)?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
         // Cargo stops at the first program that fails.
@@ -182,6 +190,7 @@ impl Program {
         match tests {
             Tests::Short => file,
             Tests::Long => file + " long",
+            Tests::Simulations => file + " simulations",
         }
     }
 
@@ -198,10 +207,20 @@ impl Program {
         let started = Instant::now();
         let mut command = Command::new(&self.path);
         command.current_dir(&self.dir).args(["--test-threads", TESTS_AT_ONCE]);
-        if tests == Tests::Long {
+        if tests != Tests::Short {
             command.args(["--ignored", "--skip", "by_hand"]);
         }
-        let output = output(&mut command).with_context(|| format!("can't run {}", self.name))?;
+        let mut max_time = MAX_TIME;
+        match tests {
+            Tests::Short => {}
+            Tests::Long => _ = command.args(SIMULATED.iter().flat_map(|it| ["--skip", it])),
+            Tests::Simulations => {
+                command.args(SIMULATED);
+                max_time = MAX_SIMULATION_TIME;
+            }
+        }
+        let output =
+            output(&mut command, max_time).with_context(|| format!("can't run {}", self.name))?;
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         let mut count = Count::of(&said);
         // A program may end in the midst of a test.
@@ -217,17 +236,17 @@ impl Program {
     }
 }
 
-/// Runs a command and collects its output. Kills it after [`MAX_TIME`].
-fn output(command: &mut Command) -> Result<Output> {
+/// Runs a command and collects its output. Kills it after `max_time`.
+fn output(command: &mut Command, max_time: Duration) -> Result<Output> {
     let (mut said, mut log) = (tempfile::tempfile()?, tempfile::tempfile()?);
     let command = command.stdin(Stdio::null()).stdout(said.try_clone()?).stderr(log.try_clone()?);
     let mut process = Process::spawn(command)?;
     let rest = Duration::from_millis(20);
-    let status = match poll(Instant::now() + MAX_TIME, rest, || process.ended())? {
+    let status = match poll(Instant::now() + max_time, rest, || process.ended())? {
         Some(status) => status,
         None => {
             process.kill();
-            writeln!(log, "it was killed after {MAX_TIME:?}")?;
+            writeln!(log, "it was killed after {max_time:?}")?;
             process.ended()?.context("it was killed, and runs on")?
         }
     };

@@ -27,6 +27,12 @@ impl Share {
         items.into_iter().skip(self.0 - 1).step_by(N_SHARES).collect()
     }
 
+    /// Rotates `items`, so that each comes first in some shares.
+    pub(super) fn rotate<T>(self, items: &mut [T]) {
+        // Halved, so that it varies independently of `pick`.
+        items.rotate_left((self.0 - 1) / 2 % items.len().max(1));
+    }
+
     /// Returns one of a few items, so that each share has one.
     pub(crate) fn pick<T, const N: usize>(self, items: &[T; N]) -> &T {
         &items[(self.0 - 1) % N]

@@ -23,6 +23,8 @@ pub(super) struct Step {
     pub(super) when: When,
     pub(super) input: Input,
     pub(super) lane: Lane,
+    /// Whether `--start-within` may skip it. Such a step only checks another way of compiling.
+    pub(super) is_optional: bool,
     /// Tools without which the step is skipped.
     pub(super) requires: &'static [Tool],
     /// Tools without which parts of the step are skipped.
@@ -50,12 +52,15 @@ pub(super) enum Lane {
     Foreground,
     /// The step only compiles, and runs at idle priority.
     Background,
-    /// The same, in a build directory of its own. It starts right after the everyday steps.
+    /// The step runs at idle priority too, and needs no lock on the build directory. It starts
+    /// right after the everyday steps.
     Separate,
+    /// The step runs after the foreground.
+    Last,
 }
 
 use Input::{Programs, ProgramsAndShare, Sources};
-use Lane::{Background, Foreground, Separate};
+use Lane::{Background, Foreground, Last, Separate};
 
 /// The step that a full run of the step "tests" includes.
 pub(super) const DOC_TESTS: &str = "doc tests";
@@ -70,7 +75,8 @@ pub(super) const STEPS: &[Step] = &[
     s("tests",        Everyday, Sources,  short_tests,      "plain `cargo test`; after a change, only the affected test programs").tools(&[], &[BASH, NAMESPACES, STRACE]),
     s("demo",         Everyday, Programs, short_demo,       "five real nodes join, are crawled and leave"),
     s("lab",          Everyday, Programs, short_lab,        "real nodes in real networks: DHT, mDNS, name servers, NAT, relays, reload, doctor").tools(&[NAMESPACES], &[LAB_HELPERS]),
-    s("long tests",   All,      Sources,  long_tests,       "tests with hundreds of nodes, full tables, many seeds, and hostile neighbours"),
+    s("long tests",   All,      Sources,  long_tests,       "tests with many real nodes, full tables, and hostile neighbours"),
+    s("simulations",  All,      Sources,  simulations,      "simulations with hundreds of nodes, many seeds, and days of virtual time").lane(Separate),
     s(DOC_TESTS,      All,      Programs, doc_tests,        "examples in the API documentation"),
     s("docs",         All,      Sources,  docs,             "links in the API documentation"),
     s("dependencies", All,      Sources,  dependencies,     "licences, sources and versions of dependencies (cargo-deny)").tools(&[DENY], &[]),
@@ -81,7 +87,6 @@ pub(super) const STEPS: &[Step] = &[
     s("languages",    All,      Sources,  mix_languages,    "daemons and programs in Rust, Python and Node.js stay members through new secrets and revocations, and refuse outsiders").tools(&[UNIFFI, NODE, NAMESPACES], &[]),
     s("metrics",      All,      Programs, metrics,          "/metrics as Prometheus parses it, and the alert rules").tools(&[], &[PROMTOOL, PROMETHEUS_CLIENT]),
     s("examples",     All,      Programs, run_examples,     "examples for operators, scripts and programs; the manual's commands parse").tools(&[BASH], &[JQ, YAML, IROH, BLAKE3]),
-    s("outside",      All,      Sources,  build_outside,    "programs outside the workspace build with the packages and find each other").tools(&[GIT_CLONE], &[NAMESPACES]),
     s("released",     All,      Sources,  compare_releases, "nodes, examples and public items of earlier releases work with the current code").tools(&[GIT_CLONE], &[JQ, YAML, SEMVER_CHECKS]),
     s("page",         All,      Programs, check_page,       "the peers page in Chromium, including accessibility (axe-core)").tools(&[BROWSER], &[AXE, NGINX, WASM]),
     s("kills",        All,      Programs, some_kills,       "a node restarts intact after a kill at any moment, and keeps its blobs after a power cut"),
@@ -90,10 +95,11 @@ pub(super) const STEPS: &[Step] = &[
     s("whole lab",    All,      Programs, whole_lab,        "hostile DHTs, packet loss, partitions, and each fault that the doctor names").tools(&[NAMESPACES], &[LAB_HELPERS]).lane(Foreground),
     s("rotation",     All,      ProgramsAndShare, rotation, "one share of the remaining lab scenarios and of the hostile peers").tools(&[NAMESPACES], &[LAB_HELPERS]).lane(Foreground),
     s("rest",         All,      Programs, hundred_at_rest,  "a hundred real nodes converge, and send at most 1.5 kB/s each in the third minute").tools(&[NAMESPACES], &[]).lane(Foreground),
-    s("features",     All,      Programs, feature_sets,     "each crate compiles with no feature, with each feature alone, and with its defaults").lane(Background),
-    s("msrv",         All,      Sources,  minimum_rust,     "the workspace compiles with the minimum supported Rust version").tools(&[MINIMUM_RUST], &[]).lane(Separate),
-    s("windows",      All,      Sources,  check_windows,    "the crates compile for Windows").tools(&[WINDOWS_TARGET], &[]).lane(Separate),
-    s("elsewhere",    All,      Sources,  check_others,     "the same for browsers, and for macOS, Android or iOS, depending on the share of the rotation").tools(&[OTHER_TARGETS], &[]).lane(Separate),
+    s("outside",      All,      Sources,  build_outside,    "programs outside the workspace build with the packages and find each other").tools(&[GIT_CLONE], &[NAMESPACES]).optional(Last),
+    s("features",     All,      Programs, feature_sets,     "each crate compiles with no feature, with each feature alone, and with its defaults").optional(Background),
+    s("msrv",         All,      Sources,  minimum_rust,     "the workspace compiles with the minimum supported Rust version").tools(&[MINIMUM_RUST], &[]).optional(Separate),
+    s("windows",      All,      Sources,  check_windows,    "the crates compile for Windows").tools(&[WINDOWS_TARGET], &[]).optional(Separate),
+    s("elsewhere",    All,      Sources,  check_others,     "the same for browsers, and for macOS, Android or iOS, depending on the share of the rotation").tools(&[OTHER_TARGETS], &[]).optional(Separate),
 ];
 
 const fn s(
@@ -103,7 +109,17 @@ const fn s(
     run: fn(&Run<'_>) -> Result<Outcome>,
     guards: &'static str,
 ) -> Step {
-    Step { name, when, input, lane: Lane::Alone, requires: &[], uses: &[], run, guards }
+    Step {
+        name,
+        when,
+        input,
+        lane: Lane::Alone,
+        is_optional: false,
+        requires: &[],
+        uses: &[],
+        run,
+        guards,
+    }
 }
 
 impl Step {
@@ -113,6 +129,10 @@ impl Step {
 
     const fn lane(self, lane: Lane) -> Self {
         Self { lane, ..self }
+    }
+
+    const fn optional(self, lane: Lane) -> Self {
+        Self { lane, is_optional: true, ..self }
     }
 }
 
@@ -153,6 +173,10 @@ fn short_tests(run: &Run<'_>) -> Result<Outcome> {
 
 fn long_tests(run: &Run<'_>) -> Result<Outcome> {
     programs::run(run, Tests::Long)
+}
+
+fn simulations(run: &Run<'_>) -> Result<Outcome> {
+    programs::run(run, Tests::Simulations)
 }
 
 fn doc_tests(run: &Run<'_>) -> Result<Outcome> {
