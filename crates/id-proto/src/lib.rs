@@ -29,6 +29,8 @@ mod names;
 mod network;
 mod peer;
 mod query;
+#[cfg(feature = "service")]
+mod reconcile;
 mod seed;
 #[cfg(feature = "service")]
 mod service;
@@ -74,6 +76,8 @@ pub use query::{
     About, ErrorCode, ErrorResponse, PeerEntry, PeersPage, RpcResponse, SealedEntry, Source,
     StatusReport, WhoamiResponse,
 };
+#[cfg(feature = "service")]
+pub use reconcile::{IdRange, PartSummary, RangeQuery, RangeSummary, ReconcileRequest};
 pub use seed::{BootstrapList, Seed};
 #[cfg(feature = "service")]
 pub use service::{

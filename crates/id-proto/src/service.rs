@@ -19,6 +19,7 @@ use crate::{
     },
     network::MembershipProof,
     query::RpcResponse,
+    reconcile::ReconcileRequest,
     roster::{BucketDigests, Summary},
     tags_request::TagsRequest,
     wire,
@@ -126,6 +127,8 @@ service! {
         /// Requests tags that announcements sign by digest, in pages of
         /// [`TagSet`](crate::TagSet)s.
         Tags(TagsRequest) => mpsc,
+        /// Requests summaries and entries of parts of the peer table, in pages.
+        Reconcile(ReconcileRequest) => mpsc,
     }
 }
 

@@ -9,7 +9,7 @@ pub const META_ALPN: &[u8] = b"id/meta/1";
 /// A version of the RPC protocol, documented by the requests that it adds.
 ///
 /// The releases at commits 9d15a8b and a7b9fe7 support versions 1 to 4, and ec6c41b versions 1 to
-/// 6. All three report the program version 0.1.0. Release 0.1.1 adds versions 7 to 9.
+/// 6. All three report the program version 0.1.0. Release 0.1.1 adds versions 7 to 10.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ProtocolVersion {
@@ -31,12 +31,24 @@ pub enum ProtocolVersion {
     V8 = 8,
     /// Adds `Tags`.
     V9 = 9,
+    /// Adds `Reconcile`.
+    V10 = 10,
 }
 
 impl ProtocolVersion {
     /// All versions that this release supports, oldest first.
-    pub const ALL: &[Self] =
-        &[Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6, Self::V7, Self::V8, Self::V9];
+    pub const ALL: &[Self] = &[
+        Self::V1,
+        Self::V2,
+        Self::V3,
+        Self::V4,
+        Self::V5,
+        Self::V6,
+        Self::V7,
+        Self::V8,
+        Self::V9,
+        Self::V10,
+    ];
 
     /// Returns the number used in the response to `Whoami`.
     pub const fn number(self) -> u16 {
@@ -97,6 +109,7 @@ pub const REGISTRY: &[WireEnum] = &[
             "Join",
             "ChangeRoster",
             "Tags",
+            "Reconcile",
         ],
     },
     WireEnum {

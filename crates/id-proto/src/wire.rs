@@ -436,12 +436,21 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(
     max: usize,
     n_variants: usize,
 ) -> Result<T, DecodeError> {
+    match postcard::take_from_bytes::<u32>(bytes) {
+        Ok((number, _)) if bytes.len() <= max && number as usize >= n_variants => {
+            Err(DecodeError::UnknownVersion { number })
+        }
+        _ => decode_exactly(bytes, max),
+    }
+}
+
+/// Decodes any wire type. Rejects input longer than `max`, and trailing bytes.
+pub(crate) fn decode_exactly<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+    max: usize,
+) -> Result<T, DecodeError> {
     if bytes.len() > max {
         return Err(DecodeError::TooLong { len: bytes.len(), max });
-    }
-    let (number, _) = postcard::take_from_bytes::<u32>(bytes).map_err(DecodeError::Malformed)?;
-    if number as usize >= n_variants {
-        return Err(DecodeError::UnknownVersion { number });
     }
     let (wire, rest) = postcard::take_from_bytes(bytes).map_err(DecodeError::Malformed)?;
     match rest.len() {

@@ -2,6 +2,8 @@
 //! values.
 #![cfg(feature = "service")]
 
+#[path = "golden/reconcile.rs"]
+mod reconcile;
 #[path = "golden/roster.rs"]
 mod roster;
 #[path = "golden/tags.rs"]
@@ -550,7 +552,7 @@ const CASES: &[Case] = &[
 ];
 
 fn cases() -> impl Iterator<Item = &'static Case> {
-    CASES.iter().chain(roster::CASES).chain(tags::CASES)
+    CASES.iter().chain(roster::CASES).chain(tags::CASES).chain(reconcile::CASES)
 }
 
 #[test]
@@ -615,13 +617,13 @@ fn rpc_request_has_same_bytes_as_released_enums() {
         let expected = match number {
             ..13 => (Ok(request), unknown()),
             13..18 => (unknown(), Ok(request)),
-            // Only `RpcRequest` has the requests of the roster, and `Tags`.
+            // Only `RpcRequest` has the later requests.
             18.. => (unknown(), unknown()),
         };
         assert_eq!((meta, later), expected);
         numbers.insert(number);
     }
-    assert!(numbers.into_iter().eq(0..22));
+    assert!(numbers.into_iter().eq(0..23));
 }
 
 #[test]

@@ -120,6 +120,7 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_JOIN,
             &vectors::REQUEST_CHANGE_ROSTER,
             &vectors::REQUEST_TAGS,
+            &vectors::REQUEST_RECONCILE,
         ],
     },
     Decoder {

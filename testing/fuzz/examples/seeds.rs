@@ -10,9 +10,10 @@ use std::{fs, io, path::Path};
 
 use id_fuzz::{
     ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, DHT_RECORD, DNS_RECORD, EXPLANATION, GATE, GOSSIP_MESSAGE,
-    INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, REMEMBERED_PEERS,
-    REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD,
-    RUNTIME_FILE, STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
+    INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, RANGE_SUMMARY,
+    REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION,
+    ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE, STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS,
+    TARGETS_FILE, TICKET, Target,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -46,7 +47,8 @@ fn seeds() -> Vec<Seed> {
     seeds.extend(histories());
     seeds.extend(of(TAG_SET, &[&vectors::TAG_SET]));
     seeds.extend(of(ANNOUNCEMENT, &[&vectors::DIGEST_ANNOUNCEMENT]));
-    seeds.extend(of(REQUEST, &[&vectors::REQUEST_TAGS]));
+    seeds.extend(of(REQUEST, &[&vectors::REQUEST_TAGS, &vectors::REQUEST_RECONCILE]));
+    seeds.extend(of(RANGE_SUMMARY, &[&vectors::RANGE_SUMMARY]));
     seeds
 }
 

@@ -100,6 +100,8 @@ pub const TARGETS_FILE: Target = Target::new("targets_file", 64 * 1024, files::t
 /// Tags that an announcement signs by digest.
 pub const TAG_SET: Target =
     Target::new("tag_set", id_proto::limits::MAX_TAG_SET_LEN, wire::tag_set);
+/// An item of the response to `Reconcile`.
+pub const RANGE_SUMMARY: Target = Target::new("range_summary", 16 * 13, wire::range_summary);
 
 /// Every target.
 pub const TARGETS: &[Target] = &[
@@ -132,4 +134,5 @@ pub const TARGETS: &[Target] = &[
     ROSTER_MERGE,
     TARGETS_FILE,
     TAG_SET,
+    RANGE_SUMMARY,
 ];

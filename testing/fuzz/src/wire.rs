@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 use id_proto::{
     About, BlobKey, BlobName, DecodeError, DiscoverReport, DiscoverRequest, ErrorCode, Explanation,
     GossipMessage, IntroducersReport, Leave, NameChange, NamedBlob, NamedFile, PeerAnnouncement,
-    PeerEntry, RpcRequest, RpcResponse, SecretChange, Signed, SignedAnnouncement, SignedKeyring,
-    StatedPeer, Statement, StatusReport, TagSet, Tags, Unverified, UnverifiedAnnouncement,
-    UnverifiedLeave,
+    PeerEntry, RangeSummary, RpcRequest, RpcResponse, SecretChange, Signed, SignedAnnouncement,
+    SignedKeyring, StatedPeer, Statement, StatusReport, TagSet, Tags, Unverified,
+    UnverifiedAnnouncement, UnverifiedLeave,
     iroh_base::{SecretKey, TransportAddr},
     limits::{
         DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUTS, INTERVAL_SECS, MAX_ADDRS, MAX_AGENT_LEN,
@@ -114,6 +114,14 @@ pub(crate) fn tag_set(bytes: &[u8]) -> Outcome {
     Understood
 }
 
+pub(crate) fn range_summary(bytes: &[u8]) -> Outcome {
+    let Ok(summary) = RangeSummary::decode(bytes) else {
+        return Refused;
+    };
+    assert_eq!(RangeSummary::decode(&summary.encode()), Ok(summary));
+    Understood
+}
+
 pub(crate) fn leave(bytes: &[u8]) -> Outcome {
     let Ok(leave) = UnverifiedLeave::decode(bytes) else {
         return Refused;
@@ -185,6 +193,13 @@ pub(crate) fn request(bytes: &[u8]) -> Outcome {
         RpcRequest::Tags(request) => {
             assert!(request.wait() <= MAX_TAGS_WAIT);
             assert!(request.wanted().unwrap_or_default().len() <= MAX_REQUESTED_SETS);
+        }
+        RpcRequest::Reconcile(request) => {
+            for ranges in request.query().into_iter().flat_map(|it| [it.compare, it.list]) {
+                let bounds =
+                    ranges.iter().flat_map(|range| <[_; 2]>::from(range.bounds().into_inner()));
+                assert!(bounds.is_sorted_by(|one, next| one < next));
+            }
         }
         _ => names(&request).into_iter().flatten().for_each(|name| is_name(&name)),
     }

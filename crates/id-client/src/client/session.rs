@@ -9,7 +9,8 @@ use futures::{
 use id_proto::{
     DiscoverReport, DiscoverRequest, ExplainRequest, Explanation, IntroducersReport,
     IntroducersRequest, ListPeersRequest, MembershipProof, Network, NetworkTag, PeersPage,
-    RpcRequest, SignedAnnouncement, StatusReport, StatusRequest, WhoamiRequest,
+    RangeQuery, ReconcileRequest, RpcRequest, SignedAnnouncement, StatusReport, StatusRequest,
+    WhoamiRequest,
     iroh_base::{PublicKey, TransportAddr},
 };
 use iroh::endpoint::{Connection, RecvStream};
@@ -153,9 +154,30 @@ impl Session {
         &self,
         max_entries: u32,
     ) -> impl Stream<Item = Result<PeersPage, AskError>> + Send + 'static + use<> {
+        self.request_pages(list_request(self.proof, max_entries), max_entries)
+    }
+
+    /// Requests summaries and entries of parts of the peer's table, as unverified pages: see
+    /// [`ReconcileRequest`].
+    ///
+    /// The stream ends like that of [`Self::list_peers`], with `max_items` counting summaries and
+    /// entries. Fails with [`FailKind::Unsupported`] if the peer predates protocol version 10.
+    pub fn reconcile(
+        &self,
+        query: &RangeQuery,
+        max_items: u32,
+    ) -> impl Stream<Item = Result<PeersPage, AskError>> + Send + 'static + use<> {
+        let request = ReconcileRequest::new(Some(self.proof), query);
+        self.request_pages(RpcRequest::Reconcile(request), max_items)
+    }
+
+    fn request_pages(
+        &self,
+        request: RpcRequest,
+        max_entries: u32,
+    ) -> impl Stream<Item = Result<PeersPage, AskError>> + Send + 'static + use<> {
         let session = self.clone();
         let pages = async move {
-            let request = list_request(session.proof, max_entries);
             let response = session.with_deadline(session.send_request(request)).await?;
             Ok(session.read_peer_pages(response, max_entries))
         };

@@ -342,6 +342,12 @@ fn last_release_reads_short_tags_and_skips_the_digest() {
 }
 
 #[test]
+fn last_release_rejects_reconcile() {
+    let request = vectors::REQUEST_RECONCILE.bytes();
+    assert!(postcard::from_bytes::<released::Request>(&request).is_err());
+}
+
+#[test]
 fn unknown_sync_items_leave_response_readable() {
     let future = sign(b"id-roster-v1:", &[1, 2, 3]);
     let (record, keyring) = (encode(&(1u32, &future)), encode(&(2u32, &future, true)));

@@ -3,13 +3,14 @@
 //! They were computed by a program in another language, without this crate. Never edit them: a new
 //! encoding is a new version, with its own vector.
 
+mod reconcile;
 mod roster;
 mod tags;
 
 use Part::{Field, Variant, Whole};
 use data_encoding::HEXLOWER;
 
-pub(crate) use self::{roster::*, tags::*};
+pub(crate) use self::{reconcile::*, roster::*, tags::*};
 
 /// One example of a wire type.
 #[derive(Debug)]
@@ -172,6 +173,8 @@ pub(crate) static ALL: &[&Vector] = &[
     &DIGEST_ANNOUNCEMENT,
     &REQUEST_TAGS,
     &RESPONSE_TAGS,
+    &REQUEST_RECONCILE,
+    &RANGE_SUMMARY,
 ];
 
 /// The example networks.
