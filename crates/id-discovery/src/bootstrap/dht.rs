@@ -14,6 +14,7 @@ pub(crate) mod record;
 mod search;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use std::{
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},

@@ -38,6 +38,8 @@ pub(super) struct Poll {
     /// The slots with a record that leads to this node, or will after it has joined through it.
     pub(super) covered: BTreeSet<SlotId>,
     pub(super) kept: BTreeSet<SlotId>,
+    /// Whether another node of this partition has written a `Connected` slot.
+    pub(super) is_shared: bool,
     /// The source address of each announced slot in `slots`.
     pub(super) announcers: Vec<Ipv4Addr>,
     pub(super) n_named: usize,
@@ -54,6 +56,7 @@ impl Poll {
             authors: BTreeSet::new(),
             covered: BTreeSet::new(),
             kept: BTreeSet::new(),
+            is_shared: false,
             announcers: Vec::new(),
             n_named: 0,
             n_merges: 0,
@@ -152,6 +155,11 @@ impl PollSchedule {
 
     pub(super) fn next_due(&self) -> Duration {
         self.poll_at
+    }
+
+    /// Returns whether the early polls after the first neighbour are over.
+    pub(super) fn is_settled(&self) -> bool {
+        !self.is_isolated && self.wait == MERGE_WAIT
     }
 
     /// Schedules the next poll. `spread` is a random number in 0..1, for jitter.

@@ -3,7 +3,8 @@
 //!
 //! A DHT node keeps one record per slot, and its author may be gone. Isolated nodes therefore use a
 //! separate slot, where they overwrite only each other, and write until they read their own record
-//! back. Among connected nodes, one record serves a whole partition.
+//! back. Among connected nodes, one record serves a whole partition, and they take [`turns`] for as
+//! long as they see each other's records.
 //!
 //! On the public network, any attacker can overwrite these records. So isolated nodes, and nodes
 //! whose records do not persist, also write to a random slot and announce its number (BEP 5). The
@@ -24,6 +25,7 @@ use super::{
     Item, PublishError,
     poll::{Attempts, More, Poll, PollSchedule},
     record::{Record, Records, SlotId, SlotKind},
+    turns,
 };
 use crate::core::{Counts, Now, Role, View};
 use crate::net::status::DhtOutcome;
@@ -102,6 +104,8 @@ pub(crate) struct Search {
     me: PublicKey,
     role: Role,
     schedule: PollSchedule,
+    /// The start of this node's next turn, while that replaces the schedule.
+    turn: Option<Duration>,
     rng: StdRng,
     view: Arc<View>,
     poll: Option<Poll>,
@@ -144,6 +148,7 @@ impl Search {
             records,
             role,
             schedule: PollSchedule::new(now),
+            turn: None,
             rng: StdRng::seed_from_u64(seed),
             view,
             poll: None,
@@ -194,14 +199,25 @@ impl Search {
 
     /// Returns when [`Event::Tick`] is next due.
     pub(super) fn next_due(&self) -> Duration {
-        let poll = self.poll.as_ref().map_or(self.schedule.next_due(), |poll| poll.until);
+        let poll = self.poll.as_ref().map_or(self.next_poll(), |poll| poll.until);
         self.publish_deadline.map_or(poll, |until| until.min(poll))
+    }
+
+    fn next_poll(&self) -> Duration {
+        self.turn.unwrap_or(self.schedule.next_due())
+    }
+
+    fn next_turn(&self, now: Now) -> Option<Duration> {
+        turns::applies(&self.view, self.schedule.is_settled()).then(|| turns::next(&self.view, now))
     }
 
     fn on_view(&mut self, view: Arc<View>, now: Now) {
         self.attempts.succeeded(&view.neighbours);
         self.schedule.observe(view.neighbours.len(), now.mono, self.rng.random());
         self.view = view;
+        if self.turn.is_some_and(|turn| now.mono < turn) {
+            self.turn = self.next_turn(now);
+        }
     }
 
     fn on_moved(&mut self, now: Now) {
@@ -210,7 +226,7 @@ impl Search {
         }
         self.kept.clear();
         self.newest.clear();
-        self.announced_in = None;
+        (self.announced_in, self.turn) = (None, None);
         self.schedule = PollSchedule::new(now.mono);
         self.schedule.observe(self.view.neighbours.len(), now.mono, 0.0);
     }
@@ -224,7 +240,7 @@ impl Search {
                 self.effects.push(Effect::CancelPoll);
                 self.end_poll(End::TimedOut, now);
             }
-            None if now.mono >= self.schedule.next_due() => self.poll(now),
+            None if now.mono >= self.next_poll() => self.poll(now),
             _ => {}
         }
     }
@@ -313,6 +329,9 @@ impl Search {
         let expects_changes = writes || self.is_isolated() && n_authors > 0;
         let more = if expects_changes { More::Soon } else { More::Later };
         self.schedule.on_polled(now.mono, more, self.rng.random());
+        // Members without the DHT miss their turns. A node that sees no other's record fills in.
+        let is_shared = poll.is_shared && !self.is_hidden && poll.n_merges == 0;
+        self.turn = self.next_turn(now).filter(|_| is_shared);
         self.counts.count(match end {
             End::TimedOut => DhtOutcome::PollTimedOut,
             End::Complete if n_authors == 0 => DhtOutcome::PollEmpty,
@@ -421,6 +440,7 @@ impl Search {
         let is_other_partition = !self.is_isolated() && self.is_other_partition(&record, now);
         if !is_other_partition && let Some(poll) = &mut self.poll {
             poll.covered.insert(slot);
+            poll.is_shared |= slot.kind == SlotKind::Connected;
         }
         if self.is_isolated() {
             self.join_all(&record, now);

@@ -356,6 +356,17 @@ impl Simulation {
         }
     }
 
+    /// Runs for `time` while gossip keeps the tables fresh. Returns the number of polls.
+    fn rest(&mut self, time: Duration) -> u64 {
+        let n_polls = |it: &Self| it.nodes.iter().map(|node| node.n_polls).sum::<u64>();
+        let (before, end) = (n_polls(self), self.now + time);
+        while self.now < end {
+            self.run_until(self.now + secs(30));
+            (0..self.nodes.len()).for_each(|node| self.refresh_view(node));
+        }
+        n_polls(self) - before
+    }
+
     /// Runs until every node has a neighbour. Returns the elapsed time.
     #[track_caller]
     fn time_to_first_neighbours(&mut self, at_most: Duration) -> Duration {
@@ -532,4 +543,22 @@ fn connected_network_causes_few_joins() {
     assert!(after - before <= 2 * 6, "{} joins", after - before);
     assert_eq!(simulation.parts().len(), 1);
     assert_eq!(simulation.public(0), id(1));
+}
+
+#[test]
+fn settled_nodes_poll_three_times_a_minute_in_total() {
+    for n in [4, 16] {
+        let mut simulation = Simulation::new(1, 0.2, Keeps::TheFirst);
+        (0..n).for_each(|_| _ = simulation.join());
+        simulation.time_to_merge(secs(60));
+        simulation.rest(secs(180));
+        let n_polls = simulation.rest(secs(600));
+        assert!((30..=36).contains(&n_polls), "{n_polls} polls of {n} nodes");
+        // Every minute still has a record.
+        for _ in 0..3 {
+            simulation.rest(secs(90));
+            simulation.join();
+            simulation.time_to_first_neighbours(secs(1));
+        }
+    }
 }
