@@ -13,6 +13,7 @@ pub(crate) mod keyring_sync;
 pub mod membership;
 pub(crate) mod overlay;
 pub(crate) mod rate_limit;
+pub(crate) mod reconcile;
 pub(crate) mod reconnect;
 pub(crate) mod roster;
 pub(crate) mod sync_queue;

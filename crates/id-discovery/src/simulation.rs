@@ -17,6 +17,7 @@ mod faults;
 mod node;
 mod presence;
 mod rotation;
+mod sync;
 mod tags;
 mod tests;
 #[cfg(unix)]
@@ -71,8 +72,8 @@ enum SimEvent {
     Tick,
     /// A probe completes.
     Probed { peer: Id, answer: Option<UnverifiedAnnouncement> },
-    /// A table request completes; `None` if the peer is unreachable.
-    Table { of: Id, entries: Option<Vec<Vec<u8>>> },
+    /// A sync completes; `None` if the peer is unreachable.
+    Synced { with: Id, response: Option<sync::Response> },
     /// A request for tag sets is open until this time; `None` if the source is unreachable.
     Tags { request: membership::TagRequest, until: Option<Duration> },
 }
@@ -402,17 +403,6 @@ impl World<'_> {
         self.network.counts.bytes += REQUEST_BYTES;
         let answer = self.network.nodes[peer].own_announcement();
         self.schedule(after, SimEvent::Probed { peer, answer });
-    }
-
-    fn request_table(&mut self, of: Id) {
-        let Some(after) = self.handshake(of, 4, DIAL_TIMEOUT) else {
-            return self.schedule(DIAL_TIMEOUT, SimEvent::Table { of, entries: None });
-        };
-        let entries = self.network.nodes[of].encoded_table(self.network.now);
-        let len: usize = entries.iter().map(Vec::len).sum();
-        self.network.counts.connections += 1;
-        self.network.counts.bytes += REQUEST_BYTES + len as u64 * 11 / 10;
-        self.schedule(after, SimEvent::Table { of, entries: Some(entries) });
     }
 }
 

@@ -12,7 +12,7 @@
 //! - `detector`: pings the neighbours, and tracks this node's own health.
 //! - `suspicions`, `checks`: SWIM-style suspicion timers, and the dials that confirm a failure.
 //! - `dials`, `verifier`: dials in flight, probes of stale peers, and dials of unverified peers.
-//! - `syncs`, `anti_entropy`: table fetches and comparisons.
+//! - `syncs`, `anti_entropy`, `catch_up`: table fetches, comparisons, and repairs after a surge.
 //! - `healer`: redials lost peers to heal partitions.
 //! - `budgets`: rate limits per peer.
 //! - `tags`: fetches and bounds the tag sets that announcements sign by digest.
@@ -25,6 +25,7 @@ mod admission;
 mod announcer;
 mod anti_entropy;
 mod budgets;
+mod catch_up;
 mod checks;
 mod config;
 mod configured;
@@ -140,6 +141,7 @@ impl Membership {
     ) -> (Self, Vec<Effect>) {
         let (me, mut out) = (key.public(), Outbox::default());
         out.changed = true;
+        let seed = blake3::derive_key("id 2026-12-26 verification sample", &key.to_bytes());
         let mut table = Table::new(config.max_entries);
         config.configured.iter().for_each(|peer| table.protect(*peer));
         let mut membership = Self {
@@ -158,7 +160,7 @@ impl Membership {
             suspicions: Suspicions::default(),
             checks: Checks::new(me),
             dials: Dials::new(config.max_probes, now.mono + config.sweep_interval()),
-            verifier: Verifier::new(config.verify_gap, now.mono),
+            verifier: Verifier::new(config.verify_gap, seed, now.mono),
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
             healer: PartitionHealer::new(me),
             budgets: Budgets::new(config.max_entries),
@@ -313,7 +315,7 @@ impl Membership {
                 in_flight: self.dials.in_flight().copied().collect(),
                 next_sweep: self.dials.next_sweep(),
                 sweep_interval: self.config.sweep_interval(),
-                next_verification: self.verifier.next(),
+                next_verification: self.verifier.due(&self.table),
                 policy: Some(self.policy.clone()),
             },
         }

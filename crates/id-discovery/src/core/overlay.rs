@@ -27,7 +27,7 @@ use std::{
 
 use id_client::FailKind;
 use id_proto::{
-    PeerState, SignedAnnouncement, TagSet, Tags,
+    IdRange, PeerState, SignedAnnouncement, TagSet, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -83,6 +83,8 @@ pub(crate) enum Input<'a> {
     Gone { peer: PublicKey, source: Source },
     /// Replaces the configured bootstrap peers.
     Configured(BTreeMap<PublicKey, EndpointAddr>),
+    /// The responder of a sync has the same entries as this node in these ranges.
+    Matching { by: PublicKey, ranges: Vec<IdRange> },
     /// Replaces this node's tags.
     Tags(Tags),
     /// A page of the response to the [`Output::RequestTags`] with this id.
@@ -239,6 +241,7 @@ impl Core {
                 let peers = peers.into_keys().collect();
                 self.membership.take_in(Event::ConfiguredChanged(peers), now);
             }
+            Input::Matching { by, ranges } => self.membership.on_matching(by, &ranges),
             Input::Tags(tags) => self.membership.set_tags(tags, now),
             Input::TagSets(id, sets) => self.membership.on_tag_sets(id, &sets, now),
             Input::TagRequestEnded(id, end) => self.membership.on_tag_request_ended(id, end, now),

@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use crate::{
-    core::{Bucket, Counts, PeerBuckets, Rate, counters::named},
+    core::{Bucket, Counts, PeerBuckets, Rate, counters::named, reconcile::MAX_QUERIES},
     net::{Access, refuse},
 };
 
@@ -49,6 +49,9 @@ pub(crate) struct Limits {
     /// A caller's rate limit for `Tags` requests. Origin: at most 7 MB/s, less than listings of a
     /// full table.
     pub(crate) tags: Rate,
+    /// A caller's rate limit for `Reconcile` requests. Origin: the burst is a whole sync, and five
+    /// summaries of a full table cost less than its listing.
+    pub(crate) reconciles: Rate,
 }
 
 impl Default for Limits {
@@ -61,6 +64,7 @@ impl Default for Limits {
             listings: Rate { burst: 5, gap: Duration::from_secs(1) },
             imports: Rate { burst: 300, gap: Duration::from_millis(50) },
             tags: Rate { burst: 32, gap: Duration::from_millis(40) },
+            reconciles: Rate { burst: MAX_QUERIES, gap: Duration::from_millis(200) },
         }
     }
 }
@@ -124,8 +128,8 @@ struct State {
     n_open: usize,
     by_caller: BTreeMap<PublicKey, usize>,
     by_host: BTreeMap<Host, usize>,
-    /// The buckets [`LISTINGS`], [`HANDOVERS`] and [`TAGS`] of each caller.
-    buckets: PeerBuckets<3>,
+    /// The buckets [`LISTINGS`], [`HANDOVERS`], [`TAGS`] and [`RECONCILES`] of each caller.
+    buckets: PeerBuckets<4>,
     unvalidated: Bucket,
     no_alpn: Bucket,
 }
@@ -133,6 +137,7 @@ struct State {
 const LISTINGS: usize = 0;
 const HANDOVERS: usize = 1;
 const TAGS: usize = 2;
+const RECONCILES: usize = 3;
 
 /// A guard that counts a connection towards the limits until it is dropped.
 #[derive(Debug)]
@@ -187,6 +192,11 @@ impl Callers {
     /// Charges a `Tags` request to `caller`, and returns whether it is within the rate limit.
     pub(crate) fn charge_tags(&self, caller: PublicKey, now: Instant) -> bool {
         self.lock().buckets.take(caller, TAGS, self.limits.tags, self.at(now))
+    }
+
+    /// Charges a `Reconcile` request to `caller`, and returns whether it is within the rate limit.
+    pub(crate) fn charge_reconcile(&self, caller: PublicKey, now: Instant) -> bool {
+        self.lock().buckets.take(caller, RECONCILES, self.limits.reconciles, self.at(now))
     }
 
     /// Returns whether a new attempt must validate its address by a QUIC retry. That is required
@@ -303,7 +313,7 @@ named! {
     pub enum Busy {
         /// A connection above the limit for its caller, its host or the service.
         Connection = "connection",
-        /// A listing or explanation above the caller's rate limit.
+        /// A listing, reconciliation or explanation above the caller's rate limit.
         Listing = "listing",
         /// A `Discover` request above the operator's rate limit.
         OperatorQueue = "handover",

@@ -102,6 +102,7 @@ fn is_replay_safe(request: &RpcRequest) -> bool {
             | RpcRequest::Keyring(_)
             | RpcRequest::Authenticate(_)
             | RpcRequest::Tags(_)
+            | RpcRequest::Reconcile(_)
     )
 }
 
@@ -138,6 +139,9 @@ async fn dispatch(
         }
         (Message::ListPeers(call), Some(node)) => {
             node.list_peers(caller, callers, call.inner, call.tx).await
+        }
+        (Message::Reconcile(call), Some(node)) => {
+            node.reconcile(caller, callers, &call.inner, &call.tx).await
         }
         (Message::States(call), Some(node)) => {
             send_items(&call.tx, node.states(caller, callers, &call.inner)).await

@@ -1,13 +1,10 @@
 //! Handlers for requests about a node and its peer table.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use id_proto::{
-    About, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest, ListPeersRequest,
-    MembershipProof, Network, PeerEntry, PeersPage, RpcResponse, Source, StatesRequest,
+    About, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest, IdRange, ListPeersRequest,
+    MembershipProof, Network, PeersPage, ReconcileRequest, RpcResponse, StatesRequest,
     StatusReport, WhoamiResponse, iroh_base::PublicKey, version::ProtocolVersion,
 };
 use irpc::channel::{SendError, mpsc};
@@ -24,6 +21,10 @@ use crate::{
     net::{Access, Clock, GossipCount, Routes, status::Reports},
     rpc::operator::{self, OperatorQueue, Reloads},
 };
+
+/// A `Reconcile` request for more entries counts as a listing. Origin: a full request for small
+/// ranges has fewer.
+const FEW_ENTRIES: usize = 1024;
 
 /// The state of one network that requests are served from.
 #[derive(Debug, Clone)]
@@ -244,8 +245,36 @@ impl Responder {
             return pages.send(self.too_many_listings()).await;
         }
         let view = self.view.borrow().clone();
-        let items = items(&view, self.clock.now().mono).take(request.max_entries as usize);
-        send_items(&pages, Ok(items)).await
+        let items = view.encoded_entries(IdRange::ALL, self.clock.now().mono);
+        send_items(&pages, Ok(items.take(request.max_entries as usize))).await
+    }
+
+    /// A request for many entries is also charged as a listing.
+    pub(super) async fn reconcile(
+        &self,
+        caller: PublicKey,
+        callers: &Callers,
+        request: &ReconcileRequest,
+        pages: &mpsc::Sender<RpcResponse>,
+    ) -> Result<(), SendError> {
+        if !self.admits(caller, request.proof) {
+            return pages.send(not_a_member()).await;
+        }
+        if !callers.charge_reconcile(caller, Instant::now()) {
+            self.busy.count(Busy::Listing);
+            let why = "rate limit exceeded: at most five `Reconcile` requests a second";
+            return pages.send(RpcResponse::error(ErrorCode::Busy, why)).await;
+        }
+        let query = match request.query() {
+            Ok(query) => query,
+            Err(error) => return pages.send(malformed(error)).await,
+        };
+        let view = self.view.borrow().clone();
+        let n_entries: usize = query.list.iter().map(|range| view.entries_in(*range).len()).sum();
+        if n_entries > FEW_ENTRIES && !self.charge_list(caller, callers) {
+            return pages.send(self.too_many_listings()).await;
+        }
+        send_items(pages, Ok(view.reconcile(&query, self.clock.now().mono))).await
     }
 
     /// Returns the encoded suspected and departed peers.
@@ -309,24 +338,6 @@ fn named<'a, K: Named>(
     counts: &'a Counts<K>,
 ) -> impl Iterator<Item = (String, u64)> + 'a {
     counts.all().map(move |(what, n)| (format!("{prefix}_{what}"), n))
-}
-
-/// Encodes the node's own entry and then the peers', lazily and without cloning: there may be tens
-/// of thousands.
-fn items(view: &View, now: Duration) -> impl Iterator<Item = Vec<u8>> + '_ {
-    let own = PeerEntry {
-        announcement: &view.own,
-        age: Duration::ZERO,
-        source: Source::Own,
-        verified_age: None,
-    };
-    let peers = view.entries.iter().map(move |entry| PeerEntry {
-        announcement: &entry.announcement,
-        age: entry.heard.age(now),
-        source: entry.source,
-        verified_age: entry.verified.map(|at| now.saturating_sub(at)),
-    });
-    std::iter::once(own).chain(peers).map(|entry| entry.encode())
 }
 
 fn not_an_operator(action: &str) -> RpcResponse {

@@ -14,7 +14,7 @@ use std::{
 use futures::StreamExt;
 use id_client::Client;
 use id_proto::{
-    PeerState, PeersPage, SignedAnnouncement, Tags,
+    IdRange, PeerState, SignedAnnouncement, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use iroh::Watcher;
@@ -101,7 +101,9 @@ pub(crate) fn by_id<'a>(peers: impl IntoIterator<Item = &'a EndpointAddr>) -> Co
 #[derive(Debug)]
 pub(crate) struct SyncPage {
     by: PublicKey,
-    page: PeersPage,
+    /// The ranges in which both tables are equal.
+    matching: Vec<IdRange>,
+    entries: Vec<Vec<u8>>,
     /// The channel for whether to fetch the next page.
     wants_more: oneshot::Sender<bool>,
 }
@@ -321,7 +323,10 @@ impl Actor {
     }
 
     fn on_sync_page(&mut self, sync: SyncPage) {
-        for item in sync.page.items().filter_map(Result::ok) {
+        if !sync.matching.is_empty() {
+            self.step(Input::Matching { by: sync.by, ranges: sync.matching });
+        }
+        for item in &sync.entries {
             self.step(Event::Told { item, by: sync.by });
         }
         let _ = sync.wants_more.send(self.members().wants_more_of(&sync.by));
@@ -402,7 +407,8 @@ impl Actor {
             }
             Effect::SyncFrom(peer) => {
                 let (page_sender, access) = (self.page_sender.clone(), self.context.access.clone());
-                self.tasks.spawn(sync(self.client.clone(), peer, page_sender, access));
+                let reconciler = self.members().reconciler(rand::random());
+                self.tasks.spawn(sync(self.client.clone(), peer, reconciler, page_sender, access));
             }
             Effect::Learned { entry, is_new } => self.learned(&entry, is_new),
             Effect::Forgotten { peer, reason } => {

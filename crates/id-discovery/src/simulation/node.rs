@@ -21,7 +21,6 @@ use crate::{
         backoff::Backoff,
         membership::{
             Effect as MemberEffect, Event, Membership, MembershipConfig, OwnFacts, RemovalReason,
-            SyncEnd,
         },
         overlay::{Core, Input, Output},
     },
@@ -173,12 +172,6 @@ impl Node {
         (view.entries.len(), view.gone().len())
     }
 
-    /// Returns the encoded table, as in a response to a table request.
-    pub(super) fn encoded_table(&self, now: Duration) -> Vec<Vec<u8>> {
-        let now = now - self.inner().started_at;
-        self.members().to_wire(now).map(|entry| entry.encode()).collect()
-    }
-
     pub(super) fn begin(&mut self, seeds: &[PublicKey], world: &mut World<'_>) {
         self.gossip(mesh::Input::Join(Vec::new()), world);
         if self.inner().first.is_some() {
@@ -228,7 +221,7 @@ impl Node {
         links.into_iter().for_each(|(peer, link)| world.close(peer, link));
     }
 
-    fn clock(&self, world: &World<'_>) -> Now {
+    pub(super) fn clock(&self, world: &World<'_>) -> Now {
         let inner = self.inner();
         Now { mono: world.now() - inner.started_at, unix: unix(world.now(), inner.clock_error) }
     }
@@ -284,7 +277,7 @@ impl Node {
                 self.step(Event::Probed { peer, answer: answer.ok_or(FailKind::Timeout) }, world);
                 self.first_release_on_probed(peer, is_reachable, world);
             }
-            SimEvent::Table { of, entries } => self.on_table(world.key(of), entries, world),
+            SimEvent::Synced { with, response } => self.on_synced(world.key(with), response, world),
             SimEvent::Tags { request, until } => self.on_tags(request, until, world),
         }
     }
@@ -307,17 +300,6 @@ impl Node {
         };
         let links = self.members().neighbours().iter().map(counters).collect();
         self.step(Input::Links(at, links), world);
-    }
-
-    fn on_table(&mut self, by: PublicKey, entries: Option<Vec<Vec<u8>>>, world: &mut World<'_>) {
-        let end = if entries.is_some() { SyncEnd::Complete } else { SyncEnd::Failed };
-        for item in entries.iter().flatten() {
-            if !self.members().wants_more_of(&by) {
-                break;
-            }
-            self.step(Event::Told { item, by }, world);
-        }
-        self.step(Event::Synced { peer: by, end }, world);
     }
 
     pub(super) fn step<'a>(&mut self, event: impl Into<Input<'a>>, world: &mut World<'_>) {
@@ -388,7 +370,7 @@ impl Node {
                 let timeout = timeout.map_or(DIAL_TIMEOUT, |it| it.min(DIAL_TIMEOUT));
                 world.probe(world.id(&addr.id), timeout);
             }
-            MemberEffect::SyncFrom(peer) => world.request_table(world.id(&peer)),
+            MemberEffect::SyncFrom(peer) => self.sync(world.id(&peer), world),
             MemberEffect::Forgotten { peer, reason } => {
                 let is_lost = reason != RemovalReason::Left && world.is_alive(&peer);
                 world.counts().false_removals += u64::from(is_lost);

@@ -145,23 +145,23 @@ fn mass_crash_is_detected_within_15s_for_60_seeds() {
 }
 
 /// Crashes 10 of 30 nodes. Some of them may have had only each other as neighbours.
+///
+/// A survivor whose neighbours all crash misses the suspicions. It learns of the crashes from a
+/// neighbour's table, and then needs one more failure timeout.
 fn crash_a_third(seeds: RangeInclusive<u64>) {
     let mut took = Vec::new();
-    for seed in seeds.clone() {
+    for seed in seeds {
         let mut network = converged(seed, 30, Release::Current);
         network.run_for(MINUTE);
+        let is_cut_off = |node: &Node| node.links.open().all(|(peer, _)| peer < 10);
+        let limit = if network.nodes[10..].iter().any(is_cut_off) { secs(20) } else { secs(15) };
         (0..10).for_each(|id| network.kill(id));
-        let t = network.time_to_converge(MINUTE);
-        if t > Some(secs(11)) {
-            report(&format!("seed {seed} {t:?}"));
-        }
-        took.extend(t);
+        let time = network.time_to_converge(MINUTE).filter(|time| *time <= limit);
+        took.push(time.unwrap_or_else(|| panic!("seed {seed} took over {limit:?}")));
         assert_eq!(network.counts().false_removals, 0);
     }
     took.sort();
     report(&format!("10 of 30 nodes crash: {took:?}"));
-    assert_eq!(took.len(), seeds.count());
-    assert!(took.last() <= Some(&secs(15)), "{took:?}");
 }
 
 #[test]

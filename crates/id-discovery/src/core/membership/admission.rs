@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    GossipMessage, SealedEntry, Signed, Statement, Unverified, UnverifiedAnnouncement,
+    GossipMessage, IdRange, SealedEntry, Signed, Statement, Unverified, UnverifiedAnnouncement,
     UnverifiedLeave, iroh_base::PublicKey, limits,
 };
 
@@ -16,6 +16,7 @@ use super::{
     budgets::{Budget, MEMBER_RATE, Space, author_rate},
     event::{Provenance, valid_for},
     refusals::Refused,
+    syncs::Gain,
     table::{EvictionPriority, TableFull},
     verifier::VERIFY_AFTER,
 };
@@ -54,7 +55,7 @@ impl Membership {
         let sealed = SealedEntry::decode(item);
         if let Some(held) = sealed.as_ref().ok().and_then(|sealed| self.stored_author(sealed)) {
             self.on_sign_of_life(&held);
-            self.syncs.on_entry(by, &held, false);
+            self.syncs.on_entry(by, &held, Gain::Nothing);
             return self.out.stats.count_refusal(Refusal::NotNewer);
         }
         let entry = match sealed.and_then(SealedEntry::open) {
@@ -72,10 +73,26 @@ impl Membership {
         if verdict == Verdict::New && was_removed {
             self.suspect_and_dial(author, now);
         }
-        self.syncs.on_entry(by, &author, self.table.len() > size);
         let is_news = matches!(verdict, Verdict::New | Verdict::Newer);
+        let gain = match is_news {
+            _ if self.table.len() > size => Gain::Peer,
+            true => Gain::Update,
+            false => Gain::Nothing,
+        };
+        self.syncs.on_entry(by, &author, gain);
         if is_news && !was_heard && self.hears(&author, now.mono) {
             self.rebroadcast(author, by, now);
+        }
+    }
+
+    /// Handles ranges in which the responder `by` holds the same announcements as this node.
+    pub(crate) fn on_matching(&mut self, by: PublicKey, ranges: &[IdRange]) {
+        if !self.access.admits(&by) {
+            return;
+        }
+        for peer in ranges.iter().flat_map(|range| self.table.ids_in(*range)) {
+            self.presence.on_alive(peer, &self.table, &mut self.out);
+            self.syncs.on_match(by, peer);
         }
     }
 
@@ -154,6 +171,10 @@ impl Membership {
                 self.out.events.extend(PeerEvent::of(old.as_deref(), &entry, was_missed));
                 if is_new {
                     self.syncs.announced(&author);
+                    // A joining node syncs anyway.
+                    if !self.neighbours.in_join_window(now.mono) {
+                        self.syncs.on_new_peer(now.mono);
+                    }
                 }
                 self.out.effects.push(Effect::Learned { entry, is_new });
                 if is_new { Verdict::New } else { Verdict::Newer }

@@ -17,8 +17,14 @@ use super::{
 };
 use crate::core::failure_detector::FailureTimeout;
 
-/// One in this many announcements is periodic; the others report a change. Origin: a guess.
-const HEARTBEATS: u64 = 2;
+/// The fewest and most announcements of which one is periodic; the others report a change. Origin:
+/// in a small network, periodic ones reveal partitions soon. In a large one they would be most of
+/// the traffic, and anti-entropy repairs tables at less cost.
+const MIN_HEARTBEATS: u64 = 2;
+const MAX_HEARTBEATS: u64 = 16;
+/// Between these limits, that number grows by one for this many peers. Origin: periodic
+/// announcements then cost 100 nodes 60 B/s each.
+const PEERS_PER_HEARTBEAT: u64 = 8;
 
 /// The announced properties of a node that may change while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -194,7 +200,8 @@ impl Announcer {
     /// Sybil identities could silence the network.
     fn interval(&self, table: &Table) -> Duration {
         let n_peers = table.len().min(table.n_credible()) as u64;
-        let by_budget = (HEARTBEATS * n_peers).div_ceil(self.max_received_per_sec.get());
+        let heartbeats = (n_peers / PEERS_PER_HEARTBEAT).clamp(MIN_HEARTBEATS, MAX_HEARTBEATS);
+        let by_budget = (heartbeats * n_peers).div_ceil(self.max_received_per_sec.get());
         // The node must not be stale before its failure timeout, even at the end of an interval.
         let by_timeout = match self.signer.timeout > FailureTimeout::default() {
             true => self.signer.timeout.get() / (limits::STALE_INTERVALS - 1),

@@ -1,12 +1,12 @@
 //! Anti-entropy: comparing the table with a neighbour's repairs what gossip has missed.
 //!
-//! A node fetches a neighbour's whole table some seconds after joining, after several peers have
+//! A node reconciles its table with a neighbour's some seconds after joining, after many peers have
 //! died at once, and periodically. It adds the peers that it lacks. It dials the peers that the
 //! neighbour lacks, and removes them unless they respond: they may have died while this node was
 //! joining or cut off.
 //!
-//! A comparison's cost is proportional to the network's size, so a budget limits them under
-//! constant churn.
+//! An earlier release sends its whole table. The more entries a comparison has wasted, the longer
+//! the next one waits.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -39,13 +39,13 @@ impl Cause {
 
 /// The minimum period of regular comparisons.
 const PERIOD: Duration = Duration::from_secs(300);
-/// The period per node of the network, if that gives a longer one. Origin: an entry takes 330
-/// bytes, so this costs 0.1 kB/s.
-const PERIOD_PER_NODE: Duration = Duration::from_secs(3);
+/// The period per wasted entry, if that gives a longer one. Origin: an entry takes 330 bytes, so
+/// this costs 0.1 kB/s.
+const PERIOD_PER_ENTRY: Duration = Duration::from_secs(3);
 /// The burst of early comparisons. Origin: twice the series after deaths.
 const MAX_EARLY: u32 = 8;
-/// Larger tables are not compared; their dead entries are removed once stale. Origin: a megabyte.
-const MAX_COMPARED: usize = 4096;
+/// A comparison is abandoned after this many wasted entries. Origin: a megabyte.
+const MAX_WASTED: u32 = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct AntiEntropy {
@@ -56,26 +56,28 @@ pub(super) struct AntiEntropy {
     budget: Bucket,
     /// The neighbour being compared with, and the local peers that it has not listed yet.
     in_flight: Option<(PublicKey, BTreeSet<PublicKey>)>,
-}
-
-/// Returns the long-term rate of comparisons in a network of `n_nodes`.
-fn rate(n_nodes: usize) -> Rate {
-    Rate { burst: MAX_EARLY, gap: PERIOD.max(PERIOD_PER_NODE * n_nodes as u32) }
+    /// The entries of the current or last comparison that were known or refused.
+    n_wasted: u32,
 }
 
 impl AntiEntropy {
     /// Starts a series with a fresh budget, after a period of isolation.
     pub(super) fn begin(&mut self, cause: Cause, now: Duration) {
         self.budget = Bucket::default();
-        self.want(cause, 1, now);
+        self.want(cause, now);
     }
 
-    /// Starts a series of early comparisons, in a network of `n_nodes`.
-    pub(super) fn want(&mut self, cause: Cause, n_nodes: usize, now: Duration) {
+    /// Starts a series of early comparisons.
+    pub(super) fn want(&mut self, cause: Cause, now: Duration) {
         let [first, then @ ..] = cause.waits() else { return };
-        let soon = now + self.budget.next_in(rate(n_nodes), now).max(Duration::from_secs(*first));
+        let soon = now + self.budget.next_in(self.rate(), now).max(Duration::from_secs(*first));
         self.due = Some(self.due.filter(|due| (now..soon).contains(due)).unwrap_or(soon));
         self.waits = then;
+    }
+
+    /// Returns the long-term rate of comparisons.
+    fn rate(&self) -> Rate {
+        Rate { burst: MAX_EARLY, gap: PERIOD.max(PERIOD_PER_ENTRY * self.n_wasted) }
     }
 
     /// Returns when the next comparison is due, unless one is already waiting to start.
@@ -98,8 +100,7 @@ impl AntiEntropy {
         spread: f64,
         now: Duration,
     ) {
-        let listed: BTreeSet<_> = listed.take(MAX_COMPARED + 1).collect();
-        let rate = rate(listed.len());
+        let rate = self.rate();
         self.budget.take(rate, now);
         let next = match self.waits {
             [] => rate.gap.mul_f64(0.75 + spread / 2.0),
@@ -110,7 +111,8 @@ impl AntiEntropy {
         };
         self.due = Some(now + next);
         self.is_wanted = false;
-        self.in_flight = (listed.len() <= MAX_COMPARED).then_some((with, listed));
+        self.in_flight = Some((with, listed.collect()));
+        self.n_wasted = 0;
     }
 
     /// Returns whether `by`'s response is being compared, and must be read in full.
@@ -118,12 +120,17 @@ impl AntiEntropy {
         self.in_flight.as_ref().is_some_and(|(with, _)| with == by)
     }
 
-    pub(super) fn on_entry(&mut self, by: &PublicKey, peer: &PublicKey) {
+    pub(super) fn on_listed(&mut self, by: &PublicKey, peer: &PublicKey) {
         if let Some((with, unlisted)) = &mut self.in_flight
             && with == by
         {
             unlisted.remove(peer);
         }
+    }
+
+    pub(super) fn on_wasted(&mut self, by: &PublicKey) {
+        self.n_wasted += u32::from(self.is_with(by));
+        self.in_flight.take_if(|_| self.n_wasted > MAX_WASTED);
     }
 
     /// Ends the comparison, and returns the peers that `with` did not list. An incomplete one is
@@ -139,20 +146,17 @@ impl AntiEntropy {
 mod tests {
     use super::*;
 
-    /// Returns the number of comparisons in one day with a death every second, in a network of
-    /// `n_nodes`.
-    fn n_compared(n_nodes: usize) -> u64 {
-        let keys = (0..n_nodes as u64).map(|n| {
-            let mut bytes = [7; 32];
-            bytes[..8].copy_from_slice(&n.to_le_bytes());
-            id_proto::iroh_base::SecretKey::from_bytes(&bytes).public()
-        });
-        let (keys, mut anti_entropy): (Vec<_>, _) = (keys.collect(), AntiEntropy::default());
-        let mut n_compared = 0;
+    /// Returns the number of comparisons in one day with a death every second, if each wastes
+    /// `n_wasted` entries.
+    fn n_compared(n_wasted: u32) -> u64 {
+        let peer = id_proto::iroh_base::SecretKey::from_bytes(&[7; 32]).public();
+        let (mut anti_entropy, mut n_compared) = (AntiEntropy::default(), 0);
         for now in (0..86_400).map(Duration::from_secs) {
-            anti_entropy.want(Cause::Deaths, n_nodes, now);
+            anti_entropy.want(Cause::Deaths, now);
             if anti_entropy.is_wanted(now) {
-                anti_entropy.start(keys[0], keys.iter().copied(), 0.5, now);
+                anti_entropy.start(peer, [peer].into_iter(), 0.5, now);
+                (0..n_wasted).for_each(|_| anti_entropy.on_wasted(&peer));
+                assert_eq!(anti_entropy.ended(&peer, true).is_some(), n_wasted <= MAX_WASTED);
                 n_compared += 1;
             }
         }
@@ -160,8 +164,9 @@ mod tests {
     }
 
     #[test]
-    fn comparison_cost_under_churn_is_independent_of_size() {
-        assert!((280..=300).contains(&n_compared(10)), "{}", n_compared(10));
-        assert!((30..=40).contains(&n_compared(1000)), "{}", n_compared(1000));
+    fn comparison_cost_under_churn_is_bounded() {
+        for (n_wasted, expected) in [(10, 280..=300), (1000, 30..=40), (50_000, 8..=16)] {
+            assert!(expected.contains(&n_compared(n_wasted)), "{}", n_compared(n_wasted));
+        }
     }
 }

@@ -4,16 +4,26 @@
 //! failures, nodes also dial possible orphans: peers whose neighbours may all be dead, so that no
 //! node would suspect them.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
 use super::{DialReason, Suspicions, Table};
 use crate::core::{Bucket, Rate};
 
-/// Two deaths within this time may have one cause, which may also have killed all neighbours of a
-/// third peer.
+/// Deaths within this time may have one cause, which may also have killed all neighbours of another
+/// peer.
 const CORRELATION_WINDOW: Duration = Duration::from_secs(10);
+/// Deaths are correlated from one in this many peers on. Origin: below that, fewer than one dead
+/// peer in 100,000 has lost all five neighbours.
+const CORRELATED_SHARE: usize = 10;
+/// The limits of that number of deaths. Origin: ten times those of 50,000 peers with one-day
+/// sessions.
+const MIN_CORRELATED: usize = 2;
+const MAX_CORRELATED: usize = 64;
+/// How long after correlated deaths further ones are attributed to the same cause. Origin: a peer
+/// without live neighbours is found by the second or third comparison.
+const AFTERMATH: Duration = Duration::from_secs(30);
 /// The rate of checks that no valid suspicion has caused. Origin: each costs 20 kB.
 const ORPHAN_CHECKS: Rate = Rate { burst: 8, gap: Duration::from_secs(10) };
 /// This many concurrent suspects may have one cause too.
@@ -28,7 +38,11 @@ const CHECKERS: usize = 3;
 #[derive(Debug)]
 pub(super) struct Checks {
     me: PublicKey,
-    last_death: Option<Duration>,
+    /// The times of the recent deaths, oldest first.
+    deaths: VecDeque<Duration>,
+    /// The last death that was correlated, or that one more would be.
+    last_notable: Option<Duration>,
+    aftermath_until: Duration,
     budget: Bucket,
     /// The position of the orphan scan in the ring of ids.
     last_orphan: PublicKey,
@@ -38,25 +52,46 @@ pub(super) struct Checks {
 
 impl Checks {
     pub(super) fn new(me: PublicKey) -> Self {
-        let budget = Bucket::default();
-        Self { me, last_death: None, budget, last_orphan: me, is_confined: false }
+        Self {
+            me,
+            deaths: VecDeque::new(),
+            last_notable: None,
+            aftermath_until: Duration::ZERO,
+            budget: Bucket::default(),
+            last_orphan: me,
+            is_confined: false,
+        }
     }
 
     pub(super) fn set_confined(&mut self, is_confined: bool) {
         self.is_confined = is_confined;
     }
 
-    pub(super) fn had_death_within(&self, time: Duration, now: Duration) -> bool {
-        self.last_death.is_some_and(|last| now < last + time)
+    /// Returns whether a mass failure may have been under way within `time`. The ordinary churn of
+    /// a large network does not count.
+    pub(super) fn had_notable_death(&self, time: Duration, now: Duration) -> bool {
+        self.last_notable.is_some_and(|last| now < last + time)
     }
 
-    /// Records a death. Returns whether it may share its cause with the previous one.
-    pub(super) fn on_death(&mut self, now: Duration) -> bool {
-        let is_correlated = self.had_death_within(CORRELATION_WINDOW, now);
+    /// Records the death of one of `n_peers`. Returns whether it may be part of a mass failure.
+    pub(super) fn on_death(&mut self, n_peers: usize, now: Duration) -> bool {
+        self.deaths.retain(|at| now < *at + CORRELATION_WINDOW);
+        if self.deaths.len() == MAX_CORRELATED {
+            self.deaths.pop_front();
+        }
+        let n_before = n_peers + self.deaths.len();
+        let threshold = n_before.div_ceil(CORRELATED_SHARE).clamp(MIN_CORRELATED, MAX_CORRELATED);
+        self.deaths.push_back(now);
+        if self.deaths.len() >= threshold {
+            self.aftermath_until = now + AFTERMATH;
+        }
+        let is_correlated = now < self.aftermath_until;
+        if is_correlated || self.deaths.len() + 1 >= threshold {
+            self.last_notable = Some(now);
+        }
         if !is_correlated {
             self.last_orphan = self.me;
         }
-        self.last_death = Some(now);
         is_correlated
     }
 
@@ -101,7 +136,7 @@ impl Checks {
             return Some(DialReason::Final);
         }
         // When several peers fail at once, the checkers may be among them.
-        let is_mass = self.had_death_within(CORRELATION_WINDOW, now)
+        let is_mass = self.had_notable_death(CORRELATION_WINDOW, now)
             || suspicions.n_suspects() >= MASS_FAILURE;
         let n_checkers = if is_mass { 3 * CHECKERS } else { CHECKERS };
         let position = |id: &PublicKey| (id <= peer, *id);

@@ -28,8 +28,8 @@ pub struct MembershipConfig {
     /// Target for the announcements per second that each node receives. The announcement interval
     /// grows with the network to meet it. Default: 1.
     ///
-    /// Each announcement costs 0.7 kB with gossip overhead. Failure detection by neighbours does
-    /// not depend on announcements.
+    /// Periodic announcements use half of it, falling to a sixteenth between 24 and 128 peers. Each
+    /// costs 0.7 kB with gossip overhead. Failure detection by neighbours does not depend on them.
     pub max_received_per_sec: NonZeroU64,
     /// Maximum number of peers in the table. Default: 65,536, which takes about 72 MiB at the
     /// measured 1.1 kB per entry.
@@ -46,9 +46,9 @@ pub struct MembershipConfig {
     /// Minimum time between two dials that verify a peer known only from other peers. `None`
     /// disables these dials and the periodic comparison of tables. Default: 1 s.
     ///
-    /// The gap is 60 times as long unless the table is over half full or holds more than about a
-    /// thousand unverified peers. The default is a guess: a dial costs both ends half a
-    /// millisecond, and at full rate a thousand peers take a quarter of an hour.
+    /// It applies to a sample of a large table, and while the table is nearly full. Otherwise the
+    /// gap is 60 times as long, and 600 times once eight peers are verified. The default is a
+    /// guess: a dial costs both ends half a millisecond.
     pub verify_gap: Option<Duration>,
     /// The initial policy for which announced addresses may be dialled. Default: the network's
     /// policy for a node that does not know its own addresses yet.

@@ -11,7 +11,7 @@ use super::{
     DialReason, Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
     neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
 };
-use crate::core::{PeerEvent, at_relays};
+use crate::core::{PeerEvent, at_relays, reconcile::Reconciler};
 
 /// Maximum number of relays at which a peer is dialled. Origin: twice the configurable number.
 const MAX_RELAYS: usize = 8;
@@ -114,6 +114,12 @@ impl Membership {
     /// exhausted its budget, or if the sync was abandoned.
     pub fn wants_more_of(&self, by: &PublicKey) -> bool {
         self.syncs.is_wanted(by)
+    }
+
+    /// Returns the state with which to perform an [`Effect::SyncFrom`].
+    pub(crate) fn reconciler(&self, salt: [u8; 16]) -> Reconciler {
+        let all = self.table.iter().map(|entry| &entry.announcement).chain([self.announcer.own()]);
+        Reconciler::new(all.map(|it| (it.node_id, it.seq)), salt)
     }
 
     /// Returns the announced addresses that the address policy allows to dial.

@@ -179,9 +179,9 @@ impl Membership {
 
     /// Removes a confirmed suspect, and looks for peers that may have died with it.
     fn remove_dead(&mut self, peer: PublicKey, now: Now) {
-        let is_correlated = self.checks.on_death(now.mono);
+        let is_correlated = self.checks.on_death(self.table.len(), now.mono);
         if is_correlated {
-            self.syncs.want_comparison(Cause::Deaths, self.table.len() + 1, now.mono);
+            self.syncs.want_comparison(Cause::Deaths, now.mono);
         }
         self.remove(peer, Removal::Suspected, now);
         let n_dials = self.syncs.on_dead(&peer);
@@ -309,6 +309,7 @@ impl Membership {
 
     pub(super) fn mark_verified(&mut self, peer: PublicKey, now: Now) {
         self.syncs.note_alive(&peer);
+        self.verifier.on_answered(&peer, &mut self.table);
         if let Some(before) = self.table.mark_verified(&peer, now.mono) {
             self.out.changed = true;
             self.on_sign_of_life(&peer);

@@ -13,6 +13,7 @@ use id_proto::iroh_base::PublicKey;
 
 use super::{
     anti_entropy::{AntiEntropy, Cause},
+    catch_up::CatchUp,
     event::{Now, SyncEnd},
     table::Table,
 };
@@ -57,6 +58,14 @@ const MAX_DIALLED: usize = 32;
 /// guess.
 const N_SAMPLED: usize = 4;
 
+/// What an entry of a response has added to the table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gain {
+    Peer,
+    Update,
+    Nothing,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Syncs {
     /// The minimum time between two starts.
@@ -71,6 +80,7 @@ pub(super) struct Syncs {
     no_sources: BTreeMap<PublicKey, Duration>,
     /// Periodic table comparisons, if enabled.
     anti_entropy: Option<AntiEntropy>,
+    catch_up: CatchUp,
     /// Peers that the neighbour in the last comparison did not list, and that were not dialled yet.
     unlisted: BTreeSet<PublicKey>,
     /// The unlisted peers that were dialled.
@@ -146,10 +156,17 @@ impl Syncs {
         }
     }
 
-    /// Schedules an early comparison, in a network of `n_nodes`.
-    pub(super) fn want_comparison(&mut self, cause: Cause, n_nodes: usize, now: Duration) {
+    /// Schedules an early comparison.
+    pub(super) fn want_comparison(&mut self, cause: Cause, now: Duration) {
         if let Some(anti_entropy) = &mut self.anti_entropy {
-            anti_entropy.want(cause, n_nodes, now);
+            anti_entropy.want(cause, now);
+        }
+    }
+
+    /// Records a peer that is new to the table.
+    pub(super) fn on_new_peer(&mut self, now: Duration) {
+        if self.compares() {
+            self.catch_up.on_new_peer(now);
         }
     }
 
@@ -184,14 +201,30 @@ impl Syncs {
     }
 
     /// Records an entry of `by`'s response.
-    pub(super) fn on_entry(&mut self, by: PublicKey, author: &PublicKey, was_new: bool) {
+    pub(super) fn on_entry(&mut self, by: PublicKey, author: &PublicKey, gain: Gain) {
         if let Some(anti_entropy) = &mut self.anti_entropy {
-            anti_entropy.on_entry(&by, author);
+            anti_entropy.on_listed(&by, author);
+            if gain == Gain::Nothing {
+                anti_entropy.on_wasted(&by);
+            }
         }
         if self.is_asking(&by) {
+            let was_new = gain == Gain::Peer;
             self.n_received += 1;
             self.has_new_peer |= was_new;
             self.n_known_in_a_row = if was_new { 0 } else { self.n_known_in_a_row + 1 };
+        }
+    }
+
+    /// Records that `by` holds the same announcement of `author`, without having sent it.
+    pub(super) fn on_match(&mut self, by: PublicKey, author: &PublicKey) {
+        if let Some(anti_entropy) = &mut self.anti_entropy {
+            anti_entropy.on_listed(&by, author);
+        }
+        if self.is_asking(&by) {
+            self.n_received += 1;
+            // The responder sends only the ranges that differ, so all of them are worth reading.
+            self.reads_all = true;
         }
     }
 
@@ -285,7 +318,10 @@ impl Syncs {
     /// Returns when the next sync or comparison is due.
     pub(super) fn due(&self, neighbours: &BTreeSet<PublicKey>, table: &Table) -> Option<Duration> {
         let comparison = self.anti_entropy.as_ref().and_then(AntiEntropy::due);
-        [self.sync_due(neighbours, table), comparison].into_iter().flatten().min()
+        [self.sync_due(neighbours, table), comparison, self.catch_up.due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns when the next sync may start, if one is wanted and there is a source.
@@ -309,7 +345,7 @@ impl Syncs {
         now: Now,
     ) -> Option<PublicKey> {
         let compares = self.anti_entropy.as_mut().is_some_and(|it| it.is_wanted(now.mono));
-        self.wanted |= compares;
+        self.wanted |= compares | self.catch_up.poll(now.mono);
         self.no_sources.retain(|_, until| now.mono < *until);
         if self.sync_due(neighbours, table).is_none_or(|due| now.mono < due) {
             return None;

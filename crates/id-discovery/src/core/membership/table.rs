@@ -10,7 +10,9 @@ use std::{
 };
 
 use id_client::FailKind;
-use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, iroh_base::PublicKey, limits};
+use id_proto::{
+    IdRange, PeerEntry, SignedAnnouncement, Source, Statement, iroh_base::PublicKey, limits,
+};
 
 use super::{
     budgets::{self, Space},
@@ -19,12 +21,9 @@ use super::{
 };
 use crate::core::{Bucket, failure_detector::FailureTimeout};
 
-/// How many unverified peers count toward the network's size, besides [`TRUST_FACTOR`] per verified
-/// peer. Origin: this many give an announcement interval of half an hour; neighbours detect
-/// failures.
-const TRUSTED_CLAIMS: usize = 1024;
-/// Origin: a guess; a node that has verified a quarter of a network knows its size well enough.
-const TRUST_FACTOR: usize = 4;
+/// How many peers count toward the network's size without evidence. Origin: this many give an
+/// announcement interval of half an hour.
+pub(super) const TRUSTED_CLAIMS: usize = 128;
 
 /// The result of a dial by this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -237,6 +236,8 @@ pub(super) struct Table {
     max_entries: usize,
     entries: BTreeMap<PublicKey, Arc<Entry>>,
     n_unverified: usize,
+    /// How many entries would answer a dial, according to a sample.
+    n_estimated: usize,
     /// The entries by introducer. No group is empty.
     groups: BTreeMap<PublicKey, Group>,
     /// The introducers that have evictable entries, by the number of these.
@@ -267,15 +268,23 @@ impl Table {
         self.n_unverified
     }
 
-    /// Returns the largest network size that the verified entries make credible.
+    /// Returns the largest network size that dials have made credible.
     pub(super) fn n_credible(&self) -> usize {
-        TRUST_FACTOR * (self.len() - self.n_unverified) + TRUSTED_CLAIMS
+        TRUSTED_CLAIMS + self.n_estimated.max(self.len() - self.n_unverified)
     }
 
-    /// Returns whether verification is urgent: the table is over half full, so that Sybil
-    /// identities could soon displace real peers, or it holds more peers than is credible.
-    pub(super) fn needs_verification(&self) -> bool {
-        2 * self.len() > self.max_entries || self.len() > self.n_credible()
+    pub(super) fn set_estimate(&mut self, n_answering: usize) {
+        self.n_estimated = n_answering;
+    }
+
+    /// Returns whether Sybil identities could soon displace real peers: the free space is less
+    /// than the quotas of two introducers.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.len() > self.max_entries - self.max_entries / 8
+    }
+
+    pub(super) fn ids_in(&self, range: IdRange) -> impl Iterator<Item = &PublicKey> {
+        self.entries.range::<[u8; 32], _>(range.bounds()).map(|(id, _)| id)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Entry>> {

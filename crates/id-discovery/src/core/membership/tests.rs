@@ -24,9 +24,7 @@ mod table;
 mod tags;
 mod verification;
 
-use std::time::Duration;
-
-use id_proto::{PeerEntry, SignedAnnouncement, Source, iroh_base::PublicKey};
+use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 
 use super::{Membership, budgets};
 
@@ -45,22 +43,6 @@ impl Membership {
 
     pub(crate) fn own_announcement(&self) -> &SignedAnnouncement {
         self.announcer.own()
-    }
-
-    /// Returns the entries of a sync response, without building a view.
-    pub(crate) fn to_wire(
-        &self,
-        now: Duration,
-    ) -> impl Iterator<Item = PeerEntry<SignedAnnouncement>> + '_ {
-        let announcement = self.announcer.own().clone();
-        let own = PeerEntry {
-            announcement,
-            age: Duration::ZERO,
-            source: Source::Own,
-            verified_age: None,
-        };
-        let peers = self.presence.reachable(&self.table).map(move |entry| entry.to_wire(now));
-        std::iter::once(own).chain(peers)
     }
 
     /// Returns the keyring version that a peer announces.

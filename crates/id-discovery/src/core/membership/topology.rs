@@ -74,7 +74,7 @@ impl Membership {
 
     pub(super) fn on_synced(&mut self, peer: PublicKey, end: SyncEnd, now: Now) {
         if let Some(mut unlisted) = self.syncs.ended(peer, end, self.table.len(), now) {
-            if !self.checks.had_death_within(2 * NEWCOMER, now.mono) {
+            if !self.checks.had_notable_death(2 * NEWCOMER, now.mono) {
                 let age = |peer: &PublicKey| self.table.get(peer).map(|it| it.heard.age(now.mono));
                 unlisted.retain(|peer| age(peer) >= Some(NEWCOMER));
             }

@@ -1,10 +1,16 @@
 //! Paces the dials that verify peers known only from other peers. Their cost does not grow with the
 //! network.
+//!
+//! Introducers take turns, slowly unless the table is nearly full. The size of a large network is
+//! estimated from a random [`Sample`].
+
+mod sample;
 
 use std::{sync::Arc, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
+use self::sample::Sample;
 use super::{Dials, Entry, Table};
 
 /// Delay before a new peer may be verified. Origin: a guess; peers arrive in batches, and some
@@ -13,32 +19,37 @@ pub(super) const VERIFY_AFTER: Duration = Duration::from_secs(1);
 /// Delay before a failed verification is retried. Origin: a guess; a peer that cannot be dialled
 /// stays listed while it announces itself.
 const VERIFY_AGAIN: Duration = Duration::from_secs(600);
-/// The factor on the gap while no decision depends on verification. Origin: a dial costs 20 kB for
-/// both ends; one a minute is a tenth of an idle node's traffic among a hundred.
+/// The factor on the gap while no decision depends on verification. Origin: a dial costs 8 kB; one
+/// a minute is a third of an idle node's traffic.
 const IDLE_SLOWDOWN: u32 = 60;
+/// The factor once [`ENOUGH_VERIFIED`] peers have answered. Origin: 13 B/s.
+const SETTLED_SLOWDOWN: u32 = 600;
+/// Origin: an isolated node dials this many verified peers at once.
+const ENOUGH_VERIFIED: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
     /// The minimum gap between dials; `None` disables verification.
     gap: Option<Duration>,
+    /// The time of the next dial if it is urgent, and if it is not.
+    earliest: Duration,
     next: Duration,
     /// Introducers are served round-robin.
     last_introducer: Option<PublicKey>,
+    sample: Sample,
 }
 
 impl Verifier {
-    pub(super) fn new(gap: Option<Duration>, now: Duration) -> Self {
-        Self { gap, next: now, last_introducer: None }
+    /// Other nodes must not know `seed`.
+    pub(super) fn new(gap: Option<Duration>, seed: [u8; 32], now: Duration) -> Self {
+        Self { gap, earliest: now, next: now, last_introducer: None, sample: Sample::new(seed) }
     }
 
-    /// Returns the earliest time of the next dial, unless verification is disabled.
-    pub(super) fn next(&self) -> Option<Duration> {
-        self.gap.map(|_| self.next)
-    }
-
-    /// Returns the time of the next dial, if any peer is unverified.
+    /// Returns the time of the next dial, if verification is enabled and any peer is unverified.
     pub(super) fn due(&self, table: &Table) -> Option<Duration> {
-        self.next().filter(|_| table.n_unverified() > 0)
+        let is_urgent = table.is_nearly_full() || self.sample.is_incomplete(table.len());
+        let due = if is_urgent { self.earliest } else { self.next };
+        self.gap.filter(|_| table.n_unverified() > 0).map(|_| due)
     }
 
     /// Returns the peer to verify now, and postpones its next turn. `may_dial` filters introducers.
@@ -50,11 +61,25 @@ impl Verifier {
         now: Duration,
     ) -> Option<Arc<Entry>> {
         let gap = self.due(table).filter(|due| now >= *due).and(self.gap)?;
-        self.next = now + if table.needs_verification() { gap } else { gap * IDLE_SLOWDOWN };
-        let next = table.to_verify(self.last_introducer, now, may_dial);
-        let entry = next.filter(|_| dials.has_slot())?.clone();
+        let is_settled = table.len() - table.n_unverified() >= ENOUGH_VERIFIED;
+        let slowdown = if is_settled { SETTLED_SLOWDOWN } else { IDLE_SLOWDOWN };
+        (self.earliest, self.next) = (now + gap, now + gap * slowdown);
+        let next = match self.sample.draw(table, now) {
+            Some(drawn) => {
+                Some(drawn).filter(|it| it.verified.is_none() && may_dial(&it.introducer))
+            }
+            None => table.to_verify(self.last_introducer, now, may_dial).cloned(),
+        };
+        table.set_estimate(self.sample.estimate());
+        let entry = next.filter(|_| dials.has_slot())?;
         self.last_introducer = Some(entry.introducer);
         table.verify_later(&entry.node_id(), now + VERIFY_AGAIN);
         Some(entry)
+    }
+
+    /// Records that the peer has answered a dial.
+    pub(super) fn on_answered(&mut self, peer: &PublicKey, table: &mut Table) {
+        self.sample.on_answered(peer);
+        table.set_estimate(self.sample.estimate());
     }
 }

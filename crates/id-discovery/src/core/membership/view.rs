@@ -8,8 +8,8 @@ use std::{
 
 use id_client::AddressPolicy;
 use id_proto::{
-    AuthorBudget, Departed, Explanation, IntroducersReport, LastDial, LastRefusal, Lost, NextDial,
-    PeerEntry, SignedAnnouncement, Source, Statement, Word, iroh_base::PublicKey,
+    AuthorBudget, Departed, Explanation, IdRange, IntroducersReport, LastDial, LastRefusal, Lost,
+    NextDial, PeerEntry, SignedAnnouncement, Source, Statement, Word, iroh_base::PublicKey,
 };
 
 use super::{
@@ -71,6 +71,34 @@ impl View {
     pub fn to_wire(&self, now: Duration) -> impl Iterator<Item = PeerEntry<SignedAnnouncement>> {
         let entries = self.entries.iter().map(move |entry| entry.to_wire(now));
         std::iter::once(self.own_entry()).chain(entries)
+    }
+
+    /// Returns the peers in `range`.
+    pub(crate) fn entries_in(&self, range: IdRange) -> &[Arc<Entry>] {
+        range.select(&self.entries, |entry| &entry.announcement.node_id)
+    }
+
+    /// Encodes the entries in `range`, this node's first. It is lazy and clones nothing, since
+    /// there may be tens of thousands.
+    pub(crate) fn encoded_entries(
+        &self,
+        range: IdRange,
+        now: Duration,
+    ) -> impl Iterator<Item = Vec<u8>> + '_ {
+        let own = range.select(std::slice::from_ref(&self.own), |own| &own.node_id);
+        let own = own.iter().map(|announcement| PeerEntry {
+            announcement,
+            age: Duration::ZERO,
+            source: Source::Own,
+            verified_age: None,
+        });
+        let peers = self.entries_in(range).iter().map(move |entry| PeerEntry {
+            announcement: &entry.announcement,
+            age: entry.heard.age(now),
+            source: entry.source,
+            verified_age: entry.verified.map(|at| now.saturating_sub(at)),
+        });
+        own.chain(peers).map(|entry| entry.encode())
     }
 
     /// Returns how many suspicions this node has raised, and how many of itself it has refuted.
@@ -148,7 +176,7 @@ pub(super) struct DialTimes {
     pub(super) in_flight: BTreeSet<PublicKey>,
     pub(super) next_sweep: Duration,
     pub(super) sweep_interval: Duration,
-    /// The earliest time of the next verification; `None` if verification is disabled.
+    /// The earliest time of the next verification; `None` if none is planned.
     pub(super) next_verification: Option<Duration>,
     pub(super) policy: Option<Arc<AddressPolicy>>,
 }

@@ -24,6 +24,7 @@ use crate::{
     core::{
         membership::{SyncEnd, TagRequest},
         overlay::Input,
+        reconcile::{Item, Reconciler, Request},
     },
     net::{Access, address_book::socket_of},
 };
@@ -88,17 +89,18 @@ fn own_announcement(whoami: Whoami) -> Result<UnverifiedAnnouncement, FailKind> 
     UnverifiedAnnouncement::decode(own.bytes()).map_err(|_| FailKind::Protocol)
 }
 
-/// Fetches a peer's table.
+/// Fetches the entries in which a peer's table differs.
 pub(super) async fn sync(
     client: Client,
     peer: PublicKey,
+    reconciler: Reconciler,
     page_sender: mpsc::Sender<SyncPage>,
     access: Access,
 ) -> Outcome {
     let synced = tokio::select! {
         biased;
         () = access.revoked(peer) => Err(AskError::new(FailKind::Lost, "denied meanwhile")),
-        synced = fetch(client, peer, page_sender) => synced,
+        synced = fetch(client, peer, reconciler, page_sender) => synced,
     };
     if let Err(error) = &synced {
         info!(peer = %peer.fmt_short(), %error, "a sync failed");
@@ -155,16 +157,41 @@ fn end_of(failure: FailKind) -> SyncEnd {
 async fn fetch(
     client: Client,
     peer: PublicKey,
+    mut reconciler: Reconciler,
     page_sender: mpsc::Sender<SyncPage>,
 ) -> Result<Route, AskError> {
     let session: Session = client.connect(peer.into()).await?;
-    let mut pages = std::pin::pin!(session.list_peers(MAX_SYNC_ENTRIES));
-    while let Some(page) = pages.next().await {
-        let (wants_more, goes_on) = oneshot::channel();
-        let sent = page_sender.send(SyncPage { by: peer, page: page?, wants_more }).await;
-        // Stop if the actor has ended or wants no more pages.
-        if sent.is_err() || goes_on.await != Ok(true) {
-            break;
+    // The queries list each entry at most once, so they share the limit.
+    let mut n_left = MAX_SYNC_ENTRIES;
+    while let Some(request) = reconciler.next_request() {
+        let mut pages = match &request {
+            Request::Table => session.list_peers(MAX_SYNC_ENTRIES).boxed(),
+            Request::Ranges(query) => {
+                session.reconcile(query, query.compare.len() as u32 + n_left).boxed()
+            }
+        };
+        while let Some(page) = pages.next().await {
+            let page = match page {
+                Err(error) if error.kind == FailKind::Unsupported && request != Request::Table => {
+                    reconciler.on_unsupported();
+                    break;
+                }
+                page => page?,
+            };
+            let (mut matching, mut entries) = (Vec::new(), Vec::new());
+            for item in page.items().filter_map(Result::ok) {
+                match reconciler.on_item(item) {
+                    Item::Summary(ranges) => matching.extend(ranges),
+                    Item::Entry => entries.push(item.to_vec()),
+                }
+            }
+            n_left = n_left.saturating_sub(entries.len() as u32);
+            let (wants_more, goes_on) = oneshot::channel();
+            let sent = page_sender.send(SyncPage { by: peer, matching, entries, wants_more }).await;
+            // Stop if the actor has ended or wants no more pages.
+            if sent.is_err() || goes_on.await != Ok(true) {
+                return Ok(session.route());
+            }
         }
     }
     Ok(session.route())

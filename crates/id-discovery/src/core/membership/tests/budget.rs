@@ -486,7 +486,11 @@ fn sybil_peers_do_not_stretch_the_interval() {
         world.told(&announcement, secs(1));
     }
     world.run_for(secs(60));
-    assert_eq!(world.node.announcer.own().interval_secs, 205, "1024 claims, a half of 10 a second");
+    assert_eq!(
+        world.node.announcer.own().interval_secs,
+        205,
+        "128 claims, a sixteenth of 10 a second"
+    );
     assert_eq!(world.node.announcer.own().author(), secret(0).public());
 }
 

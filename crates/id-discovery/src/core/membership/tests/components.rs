@@ -90,20 +90,33 @@ fn orphan_scan_restarts_after_an_unrelated_death() {
     let (ids, table) = ring(5, 0);
     let mut checks = Checks::new(ids[0]);
     let next = |checks: &Checks| checks.next_orphan(&table, |id| *id == ids[1], secs(100));
-    assert!(!checks.on_death(secs(0)));
+    assert!(!checks.on_death(5, secs(0)));
     checks.on_orphan_dialled(ids[2], secs(0));
-    assert!(checks.on_death(secs(9)));
+    assert!(checks.on_death(4, secs(9)));
     assert_eq!(next(&checks), Some(ids[3]));
-    assert!(!checks.on_death(secs(19)));
+    assert!(!checks.on_death(3, secs(39)));
     assert_eq!(next(&checks), Some(ids[2]));
     checks.set_confined(true);
     assert_eq!(next(&checks), None);
 }
 
 #[test]
+fn mass_failure_is_a_tenth_of_the_table() {
+    let n_until_correlated = |n_peers: usize| {
+        let mut checks = Checks::new(Peer::new(1).id());
+        (1..).find(|n| checks.on_death(n_peers + 1 - n, secs(0))).unwrap()
+    };
+    assert_eq!([3, 20, 29, 100, 50_000].map(n_until_correlated), [2, 2, 3, 10, 64]);
+
+    let mut checks = Checks::new(Peer::new(1).id());
+    assert!((0..3600).all(|second| !checks.on_death(1000, secs(second))), "one death a second");
+    assert!(!checks.had_notable_death(secs(3600), secs(3600)));
+}
+
+#[test]
 fn verifier_paces_dials_and_needs_a_free_slot() {
     let (_, mut table) = ring(4, 0);
-    let mut verifier = Verifier::new(Some(secs(1)), secs(0));
+    let mut verifier = Verifier::new(Some(secs(1)), [0; 32], secs(0));
     let mut poll = |n_slots, now| {
         let dials = Dials::new(n_slots, secs(0));
         verifier.poll(&mut table, &dials, |_| true, secs(now)).map(|entry| entry.node_id())

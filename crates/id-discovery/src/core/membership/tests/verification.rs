@@ -1,6 +1,9 @@
 //! Verification dials and the dial budget.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use id_client::{AddressPolicy, FailKind};
 use id_proto::{
@@ -70,14 +73,15 @@ fn n_verified(world: &World) -> usize {
 }
 
 #[test]
-fn peers_are_verified_once_a_second() {
+fn verification_slows_down_after_eight_peers() {
     let mut world = settled();
     let from = world.neighbour();
     let peers = meet(&mut world, from, 1..31);
     let held: Vec<_> = peers.iter().map(|peer| world.entry(peer).announcement.clone()).collect();
-    let dials = run(&mut world, secs(60), |id| held.iter().find(|it| it.node_id == *id).cloned());
+    let dials = run(&mut world, secs(240), |id| held.iter().find(|it| it.node_id == *id).cloned());
     assert_eq!(dials.len(), 30, "each once");
-    assert!(dials.windows(2).all(|pair| pair[1].0 - pair[0].0 >= secs(1)));
+    let gaps: Vec<_> = dials.windows(2).map(|pair| (pair[1].0 - pair[0].0).as_secs()).collect();
+    assert_eq!(gaps, [&[1; 8][..], &[10; 21]].concat());
     assert_eq!(n_verified(&world), 30);
     assert_eq!(world.node.out.stats.verifications, 30);
 }
@@ -93,8 +97,29 @@ fn urgent_verification_is_sixty_times_faster() {
         run(&mut world, secs(600), |_| None).len()
     };
     // The introducer's burst of 16 and then one per 40 s; or one per minute if not urgent.
-    assert!((16..=16 + 16).contains(&n_dials(100, 51)));
-    assert!((10..=11).contains(&n_dials(103, 51)));
+    assert!((16..=16 + 16).contains(&n_dials(57, 51)));
+    assert!((10..=11).contains(&n_dials(58, 51)));
+}
+
+/// Returns the credible size of a table of 2,000 peers, and the dials in an hour. The peers that
+/// `answer` come first.
+fn sampled(n_answering: usize) -> (usize, usize) {
+    let mut world = World::settled_with(|config| config.verify_gap = Some(secs(1)));
+    let from = world.neighbour();
+    let peers = meet(&mut world, from, 1..2001);
+    let held =
+        peers[..n_answering].iter().map(|it| (it.id(), world.entry(it).announcement.clone()));
+    let held: BTreeMap<_, _> = held.collect();
+    let dials = run(&mut world, secs(3600), |id| held.get(id).cloned());
+    (world.node.table.n_credible(), dials.len())
+}
+
+#[test]
+fn size_of_a_large_table_is_estimated_by_a_sample() {
+    let (n_credible, n_dials) = sampled(2000);
+    assert!(n_credible >= 2000 && n_dials <= 16 + 7, "{n_credible} after {n_dials} dials");
+    let (n_credible, n_dials) = sampled(100);
+    assert!(n_credible <= 700 && n_dials <= 16 + 60, "{n_credible} after {n_dials} dials");
 }
 
 #[test]
@@ -168,9 +193,12 @@ fn failed_dials_are_limited_per_introducer() {
 
 #[test]
 fn answer_refunds_the_dial_budget() {
-    let mut world = settled();
+    // Verification is urgent in a nearly full table.
+    let mut world = World::settled_with(|config| {
+        (config.verify_gap, config.max_entries) = (Some(secs(1)), 128);
+    });
     let from = world.neighbour();
-    let peers = meet(&mut world, from, 1..200);
+    let peers = meet(&mut world, from, 1..129);
     let held: Vec<_> = peers.iter().map(|peer| world.entry(peer).announcement.clone()).collect();
     let mut n_dials = 0;
     // One in ten is dead.
