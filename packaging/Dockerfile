@@ -19,8 +19,8 @@ COPY xtask xtask
 ARG ID_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --locked --package id-node --package id-cli --bins \
-    && install --strip --mode 755 -D --target-directory /out target/release/id-node target/release/id-cli
+    cargo build --profile dist --locked --package id-node --package id-cli --bins \
+    && install --strip --mode 755 -D --target-directory /out target/dist/id-node target/dist/id-cli
 
 FROM docker.io/library/debian:bookworm-slim
 # Certificates are for relays; everything else is in the programs.

@@ -65,9 +65,9 @@ pub(crate) struct Package {
     /// Where the files will be offered, which the formula has to name
     #[arg(long, value_name = "URL", default_value = "https://id.invalid/releases")]
     url: String,
-    /// Cargo's profile; `dev` shows sooner what the files look like
-    #[arg(long, default_value = "release")]
-    profile: String,
+    /// Cargo's profile; `dev` shows sooner what the files look like [default: dist for programs, release for libraries]
+    #[arg(long)]
+    profile: Option<String>,
     /// Only these
     #[arg(value_parser = [ARCHIVES[0].system, ARCHIVES[1].system, ARCHIVES[2].system, DEBIAN, SOURCE, PYTHON, NODE])]
     what: Vec<String>,
@@ -101,7 +101,7 @@ impl Package {
             self.wheel(project, &dir)?;
         }
         if is_wanted(NODE) {
-            js::package(project, &self.profile, &dir)?;
+            js::package(project, self.library_profile(), &dir)?;
         }
         for file in fs::read_dir(&dir)? {
             check_licences(project, &file?.path())?;
@@ -109,9 +109,18 @@ impl Package {
         sum(&dir)
     }
 
+    fn program_profile(&self) -> &str {
+        self.profile.as_deref().unwrap_or("dist")
+    }
+
+    /// The libraries carry their applications' data, and are optimised for speed.
+    fn library_profile(&self) -> &str {
+        self.profile.as_deref().unwrap_or("release")
+    }
+
     fn build(&self, project: &Project, archive: &Archive, dir: &Path) -> Result<()> {
         let Archive { system, target, linker, .. } = archive;
-        let mut cargo = project.cargo(["build", "--locked", "--profile", &self.profile]);
+        let mut cargo = project.cargo(["build", "--locked", "--profile", self.program_profile()]);
         // This system's own programs are where other commands build them, too.
         let host = capture(Command::new("rustc").args(["--print", "host-tuple"]))?;
         let is_other = host.trim() != *target;
@@ -123,7 +132,7 @@ impl Package {
             .env(format!("CC_{lower}"), linker);
         pass(&mut cargo)?;
 
-        let built = if self.profile == "dev" { "debug" } else { &self.profile };
+        let built = if self.program_profile() == "dev" { "debug" } else { self.program_profile() };
         let built = project.target_dir().join(if is_other { target } else { "" }).join(built);
         let is_windows = target.contains("windows");
         let name = format!("id-{}-{system}", version(project)?);
@@ -156,7 +165,7 @@ impl Package {
         }
         for program in PROGRAMS {
             let mut deb = project.cargo(["deb", "--locked", "--package", program]);
-            pass(deb.args(["--profile", &self.profile, "--output"]).arg(dir))?;
+            pass(deb.args(["--profile", self.program_profile(), "--output"]).arg(dir))?;
         }
         Ok(())
     }
@@ -172,7 +181,11 @@ impl Package {
         }
         let mut maturin = Command::new("maturin");
         maturin.current_dir(project.root.join("crates/id-ffi"));
-        pass(maturin.args(["build", "--locked", "--profile", &self.profile, "--out"]).arg(dir))?;
+        pass(
+            maturin
+                .args(["build", "--locked", "--profile", self.library_profile(), "--out"])
+                .arg(dir),
+        )?;
         if let Some(obstacle) = no_loopback() {
             println!("SKIPPED the check of the wheel: {obstacle}");
             return Ok(());
