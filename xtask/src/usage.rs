@@ -2,11 +2,15 @@
 
 use std::{fs, time::Duration};
 
+const KIB_PER_MIB: f64 = 1024.0;
+
 /// Memory and processor time of one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Usage {
     /// Resident memory, in KiB.
     pub(crate) rss_kib: u64,
+    /// The part of it that maps no file and is not shared, in KiB.
+    pub(crate) private_kib: u64,
     /// The most that was ever resident, in KiB.
     pub(crate) peak_kib: u64,
     /// User and system time since its start.
@@ -19,13 +23,17 @@ impl Usage {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let (rss_kib, peak_kib) = (kib(&status, "VmRSS:")?, kib(&status, "VmHWM:")?);
-        Some(Self { rss_kib, peak_kib, cpu: cpu(&stat)? })
+        Some(Self { rss_kib, private_kib: kib(&status, "RssAnon:")?, peak_kib, cpu: cpu(&stat)? })
     }
 
     /// Resident memory, in MiB.
     pub(crate) fn rss_mib(&self) -> f64 {
-        const KIB_PER_MIB: f64 = 1024.0;
         self.rss_kib as f64 / KIB_PER_MIB
+    }
+
+    /// Private resident memory, in MiB.
+    pub(crate) fn private_mib(&self) -> f64 {
+        self.private_kib as f64 / KIB_PER_MIB
     }
 }
 

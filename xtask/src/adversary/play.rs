@@ -406,7 +406,7 @@ mod tests {
     use super::*;
 
     fn usage(rss_kib: u64, peak_kib: u64) -> Usage {
-        Usage { rss_kib, peak_kib, cpu: Duration::ZERO }
+        Usage { rss_kib, private_kib: 0, peak_kib, cpu: Duration::ZERO }
     }
 
     fn memory(looks: &[Usage]) -> (f64, f64) {

@@ -8,7 +8,10 @@ use std::{
 use anyhow::{Result, ensure};
 
 use super::costs::{Costs, Reading};
-use crate::swarm::{Node, Swarm};
+use crate::{
+    swarm::{Node, Swarm},
+    usage::Usage,
+};
 
 /// Two consecutive periods of measurement.
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +30,17 @@ pub(super) struct Profile {
     pub(super) rest: Costs,
     /// Resident memory of each, in the end.
     pub(super) rss_mib: f64,
+    /// The private part of it.
+    pub(super) private_mib: f64,
+}
+
+impl Profile {
+    pub(super) fn new((first, rest): (Costs, Costs), usages: &[Usage]) -> Self {
+        let mean = |mib: fn(&Usage) -> f64| {
+            usages.iter().map(mib).sum::<f64>() / usages.len().max(1) as f64
+        };
+        Self { first, rest, rss_mib: mean(Usage::rss_mib), private_mib: mean(Usage::private_mib) }
+    }
 }
 
 /// The most that a node may cost at rest.
@@ -66,18 +80,13 @@ pub(super) fn watch(
     let changes = |node: &Node| node.log.n_neighbour_changes(until - rest.over, until);
     let n_changes: usize = swarm.nodes().iter().map(changes).sum();
     let node_minutes = swarm.nodes().len() as f64 * rest.over.as_secs_f64() / SECS_PER_MIN;
-    let rss_mib = mean(swarm.nodes().iter().filter_map(Node::usage).map(|usage| usage.rss_mib()));
-    Ok((Profile { first, rest, rss_mib }, n_changes as f64 / node_minutes))
+    let usages: Vec<_> = swarm.nodes().iter().filter_map(Node::usage).collect();
+    Ok((Profile::new((first, rest), &usages), n_changes as f64 / node_minutes))
 }
 
 /// What the nodes have used up to now.
 pub(super) fn read(swarm: &Swarm) -> Result<Reading> {
     Reading::take(swarm.loopback(), swarm.nodes().iter().map(Node::pid))
-}
-
-pub(super) fn mean(figures: impl Iterator<Item = f64>) -> f64 {
-    let figures: Vec<f64> = figures.collect();
-    figures.iter().sum::<f64>() / figures.len().max(1) as f64
 }
 
 impl Bounds {

@@ -17,7 +17,7 @@ use super::{
     costs::{Costs, Reading},
     kills::{Kills, Mortal},
     phases::{Settled, secs},
-    rest::{Profile, Windows, mean},
+    rest::{Profile, Windows},
 };
 use crate::{
     logs,
@@ -86,6 +86,7 @@ pub(super) fn compare(
         ("processor, settling, %", ours.first.cpu_percent, theirs.first.cpu_percent),
         ("processor, at rest, %", ours.rest.cpu_percent, theirs.rest.cpu_percent),
         ("memory, MiB", ours.rss_mib, theirs.rss_mib),
+        ("private memory, MiB", ours.private_mib, theirs.private_mib),
     ] {
         print_ratio(what, ours, theirs);
     }
@@ -102,7 +103,7 @@ pub(super) fn compare(
 }
 
 fn print_ratio(what: &str, ours: f64, theirs: f64) {
-    println!("{what:<28}{ours:>9.2}{theirs:>9.2}{:>9.2}", ours / theirs);
+    println!("{what:<28}{ours:>9.3}{theirs:>9.3}{:>9.2}", ours / theirs);
 }
 
 /// Starts agents, waits until all know all, and watches what they cost. Returns how long after the last start they
@@ -116,11 +117,11 @@ fn measure(agents: &mut Agents, n_agents: u16, windows: Windows) -> Result<(Dura
     }
     let agreed_after = agents.await_agreement(last_start)?;
     let n_members = agents.agents.len();
-    let (first, rest) = windows.watch(&start, last_start, n_members, || agents.read())?;
+    let costs = windows.watch(&start, last_start, n_members, || agents.read())?;
     let usages = agents.agents.iter().filter_map(|agent| Usage::of(agent.process.id()));
-    let rss_mib = mean(usages.map(|usage| usage.rss_mib()));
+    let profile = Profile::new(costs, &usages.collect::<Vec<_>>());
     (0..n_agents).try_for_each(|number| agents.prove(number))?;
-    Ok((agreed_after, Profile { first, rest, rss_mib }))
+    Ok((agreed_after, profile))
 }
 
 impl Agents {

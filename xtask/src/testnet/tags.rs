@@ -2,6 +2,7 @@
 
 use std::{
     path::Path,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -26,7 +27,7 @@ const MAX_RATIO: f64 = 1.1;
 /// The gap between two queries of a node. Origin: its rate limit for listings.
 const QUERY_GAP: Duration = Duration::from_secs(1);
 
-/// Measures both networks, one after the other. Fails if the tags add more than a tenth, or if a
+/// Measures both networks side by side. Fails if the tags add more than a tenth, or if a
 /// node lacks any.
 pub(super) fn compare(
     binaries: &Binaries,
@@ -48,7 +49,14 @@ pub(super) fn compare(
             settled.profile.rest.kb_per_s.context("traffic was not measured")
         })
     };
-    let (without, with) = (at_rest(false)?, at_rest(true)?);
+    let (without, with) = thread::scope(|scope| {
+        let without = scope.spawn(|| at_rest(false));
+        // Starting takes all processors.
+        thread::sleep(windows.settle / 4);
+        let with = at_rest(true);
+        (without.join().expect("a measurement panicked"), with)
+    });
+    let (without, with) = (without?, with?);
     let percent = (with / without - 1.0) * 100.0;
     println!(
         "\nat rest: {without:.3} kB/s without tags, {with:.3} kB/s with them ({percent:+.1} %)"
