@@ -70,7 +70,7 @@ const MANY_LIMIT: Duration = Duration::from_secs(60);
 /// The third minute after the last start, as in docs/benchmarks.md.
 const MANY_WINDOWS: Windows =
     Windows { settle: Duration::from_secs(120), rest: Duration::from_secs(60) };
-/// Origin: 100 nodes send 0.9 kB/s each at rest, and 57 kB/s if neighbours keep changing.
+/// Origin: 100 nodes send 0.6 kB/s each at rest, and 57 kB/s if neighbours keep changing.
 const REST: Bounds = Bounds { kb_per_s: 1.5, changes_per_min: 1.0 };
 
 impl Testnet {
