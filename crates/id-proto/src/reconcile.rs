@@ -1,7 +1,7 @@
 //! Range-based set reconciliation of two peer tables.
 //!
 //! Ids are split into ranges by their leading hex digits. The caller compares the summaries of
-//! ranges with its own, descends into those that differ, and requests the entries of the smallest.
+//! ranges with its own, divides the ranges that differ, and requests the entries of the smallest.
 
 use std::ops::RangeInclusive;
 

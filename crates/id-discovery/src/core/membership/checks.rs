@@ -17,8 +17,8 @@ const CORRELATION_WINDOW: Duration = Duration::from_secs(10);
 /// Deaths are correlated from one in this many peers on. Origin: below that, fewer than one dead
 /// peer in 100,000 has lost all five neighbours.
 const CORRELATED_SHARE: usize = 10;
-/// The limits of that number of deaths. Origin: ten times those of 50,000 peers with one-day
-/// sessions.
+/// The fewest and most deaths that make a mass failure. Origin: the maximum is ten times the deaths
+/// per window among 50,000 peers with one-day sessions.
 const MIN_CORRELATED: usize = 2;
 const MAX_CORRELATED: usize = 64;
 /// How long after correlated deaths further ones are attributed to the same cause. Origin: a peer
