@@ -12,6 +12,7 @@ mod lookup;
 mod poll;
 pub(crate) mod record;
 mod search;
+mod status;
 #[cfg(test)]
 mod tests;
 mod turns;
