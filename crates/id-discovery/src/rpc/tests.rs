@@ -1,5 +1,6 @@
 mod discover;
 mod explain;
+mod reconcile;
 
 use std::{
     collections::BTreeSet,
