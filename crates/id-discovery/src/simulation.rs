@@ -50,7 +50,7 @@ type Message = Vec<u8>;
 
 /// Bytes that both ends send to open a link, and for a one-request connection. Origin: measured on
 /// loopback.
-const LINK_BYTES: u64 = 15_000;
+const LINK_BYTES: u64 = 9_000;
 const REQUEST_BYTES: u64 = 8_000;
 /// Timeout of a dial to an unreachable peer.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,6 +111,9 @@ pub(super) struct Counts {
     pub(super) bytes: u64,
     /// Connections opened for links and requests.
     pub(super) connections: u64,
+    /// Frames with a broadcast, and the broadcasts among them that were new to their receivers.
+    pub(super) copies: u64,
+    pub(super) deliveries: u64,
     /// `NeighborUp` events.
     pub(super) neighbours_up: u64,
     /// `NeighborDown` events.

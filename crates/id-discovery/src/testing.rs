@@ -1,6 +1,9 @@
 //! Fixtures for the tests of several modules.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use id_client::{AddressPolicy, limited_transport};
 use id_proto::{
@@ -27,6 +30,23 @@ pub(crate) async fn endpoint() -> Endpoint {
         .clear_ip_transports();
     let bound = builder.bind_addr("127.0.0.1:0").expect("an address").bind().await;
     bound.expect("a port is free")
+}
+
+/// Returns a current announcement without addresses.
+pub(crate) fn announcement(key: &SecretKey) -> SignedAnnouncement {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let announcement = PeerAnnouncement {
+        node_id: key.public(),
+        name: None,
+        blob_count: 0,
+        timestamp_secs: now.as_secs(),
+        seq: now.as_millis() as u64,
+        network_tag: Network::public().tag(),
+        interval_secs: 30,
+        addrs: Vec::new(),
+        agent: "test".to_owned(),
+    };
+    SignedAnnouncement::sign(announcement, key).unwrap()
 }
 
 /// Returns the context of a member of the public network with an empty table.

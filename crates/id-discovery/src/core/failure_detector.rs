@@ -4,6 +4,9 @@
 //! acknowledgement shows that a neighbour is alive, since a node that receives nothing may still
 //! send.
 //!
+//! One link per node suffices to notice its failure early, so both ends may agree to ping the others
+//! half as often. All links return to the full rate while any ping is unanswered.
+//!
 //! Silence is evidence against a peer only as far as nothing else explains it:
 //!
 //! - A timeout is at least twice the longest recent delay, and grows with the measured loss
@@ -24,18 +27,18 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-use self::estimates::Loss;
+use self::{estimates::Loss, timeout::KEEP_ALIVE};
 pub(crate) use self::{
     estimates::{MAX_DELAY_STEPS, PeakDelay},
     health::LocalHealth,
     timeout::FailureTimeout,
 };
 
-/// Number of polls without a packet before a ping.
-const IDLE_POLLS: u32 = 2;
-/// Number of polls without an acknowledgement before a ping. It applies if the neighbour does all
-/// the pinging.
-const UNACKNOWLEDGED_POLLS: u32 = 5;
+/// The usual pace of pings.
+const FAST: Pace = Pace { idle: 2, unacknowledged: 5 };
+/// The pace of a slow link. Origin: the slowest at which its suspicion confirms that of a fast link
+/// before the time to refute has passed.
+const SLOW: Pace = Pace { idle: 5, unacknowledged: 11 };
 /// Number of packets without an acknowledgement before a ping. Origin: a neighbour that receives
 /// nothing retransmits more than this within one poll.
 const UNACKNOWLEDGED_PACKETS: u64 = 4;
@@ -46,7 +49,16 @@ const REPEAT_POLLS: u32 = 2;
 /// suffices, and one neighbour may have failed too.
 const WITNESSES: usize = 2;
 
-/// The totals of all connections to one neighbour.
+/// The numbers of polls after which a link is pinged.
+#[derive(Debug, Clone, Copy)]
+struct Pace {
+    /// Without a packet.
+    idle: u32,
+    /// Without an acknowledgement. It applies if the neighbour does all the pinging.
+    unacknowledged: u32,
+}
+
+/// The totals of all connections to one neighbour, and the pace that both ends have agreed on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct LinkCounters {
     /// Packets received.
@@ -57,6 +69,8 @@ pub(crate) struct LinkCounters {
     pub(crate) sent: u64,
     /// Sent packets that were found lost.
     pub(crate) lost: u64,
+    /// Whether both ends are watched at the full rate on other links.
+    pub(crate) is_slow: bool,
 }
 
 /// The result of a poll.
@@ -185,10 +199,13 @@ impl FailureDetector {
     }
 
     fn choose_pings(&self, needs_witness: bool, now: Duration) -> Vec<PublicKey> {
-        let due = self.links.iter().filter(|(_, link)| now >= link.next_ping());
+        // An unanswered ping may be the first sign of loss or of this node's isolation.
+        let is_calm = self.links.values().all(|link| link.waiting_since.is_none());
+        let is_due = |link: &Link| now >= link.next_ping(if is_calm { link.pace() } else { FAST });
+        let due = self.links.iter().filter(|(_, link)| is_due(link));
         let mut pings: Vec<_> = due.map(|(peer, _)| *peer).collect();
         if needs_witness {
-            let is_idle = |link: &Link| link.waiting_since.is_none() && now < link.next_ping();
+            let is_idle = |link: &Link| link.waiting_since.is_none() && !is_due(link);
             let mut idle: Vec<_> = self.links.iter().filter(|(_, link)| is_idle(link)).collect();
             idle.sort_by_key(|(_, link)| link.timeout);
             pings.extend(idle.into_iter().take(WITNESSES).map(|(peer, _)| *peer));
@@ -265,16 +282,22 @@ impl Link {
         lossy.max(self.delay.timeout(now))
     }
 
+    /// Returns the agreed pace, unless keep-alives would be more frequent than slow pings.
+    fn pace(&self) -> Pace {
+        let saves_packets = self.timeout.poll_interval() * SLOW.idle < KEEP_ALIVE;
+        if self.counters.is_slow && saves_packets { SLOW } else { FAST }
+    }
+
     /// Returns when to ping. Loss multiplies the cost of a ping, so the gaps grow with the timeout.
-    fn next_ping(&self) -> Duration {
+    fn next_ping(&self, pace: Pace) -> Duration {
         let poll = self.timeout.poll_interval();
         if let Some(since) = self.waiting_since {
             return (since + poll * REPEAT_POLLS).max(self.pinged_at + poll);
         }
         let is_retransmitting =
             self.counters.received >= self.received_by_reply + UNACKNOWLEDGED_PACKETS;
-        let n_polls = if is_retransmitting { IDLE_POLLS } else { UNACKNOWLEDGED_POLLS };
+        let n_polls = if is_retransmitting { FAST.idle } else { pace.unacknowledged };
         let gap = poll.mul_f64(self.slowdown);
-        (self.heard_at + gap * IDLE_POLLS).min(self.replied_at + gap * n_polls)
+        (self.heard_at + gap * pace.idle).min(self.replied_at + gap * n_polls)
     }
 }

@@ -14,7 +14,7 @@
 //! - `dials`, `verifier`: dials in flight, probes of stale peers, and dials of unverified peers.
 //! - `syncs`, `anti_entropy`, `catch_up`: table fetches, comparisons, and repairs after a surge.
 //! - `healer`: redials lost peers to heal partitions.
-//! - `budgets`: rate limits per peer.
+//! - `budgets`, `audits`: rate limits per peer, and the samples that let long tables exceed them.
 //! - `tags`: fetches and bounds the tag sets that announcements sign by digest.
 //!
 //! [`Membership`] connects them: `admission` handles statements, `links` silent neighbours,
@@ -24,6 +24,7 @@
 mod admission;
 mod announcer;
 mod anti_entropy;
+mod audits;
 mod budgets;
 mod catch_up;
 mod checks;
@@ -76,10 +77,12 @@ pub(crate) use self::{
     dials::DialReason,
     event::ProbeResult,
     presence::REMEMBER_GONE,
+    table::ById,
     tags::{TagRequest, TagState},
 };
 use self::{
     announcer::{Announcer, Audience},
+    audits::Audits,
     budgets::{Budget, Budgets},
     checks::Checks,
     configured::ConfiguredPeers,
@@ -123,6 +126,7 @@ pub struct Membership {
     syncs: Syncs,
     healer: PartitionHealer,
     budgets: Budgets,
+    audits: Audits,
     tags: TagSets,
     out: Outbox,
     /// The time of the last event, which is also the time of views.
@@ -142,6 +146,7 @@ impl Membership {
         let (me, mut out) = (key.public(), Outbox::default());
         out.changed = true;
         let seed = blake3::derive_key("id 2026-12-26 verification sample", &key.to_bytes());
+        let audit_seed = blake3::keyed_hash(&seed, &now.unix.as_nanos().to_le_bytes());
         let mut table = Table::new(config.max_entries);
         config.configured.iter().for_each(|peer| table.protect(*peer));
         let mut membership = Self {
@@ -164,6 +169,7 @@ impl Membership {
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
             healer: PartitionHealer::new(me),
             budgets: Budgets::new(config.max_entries),
+            audits: Audits::new(audit_seed.into()),
             tags: TagSets::new(me),
             out,
             last_event: now.mono,
@@ -249,6 +255,7 @@ impl Membership {
             self.out.stats.syncs += 1;
             self.out.effects.push(Effect::SyncFrom(peer));
         }
+        self.audit(now);
         if now.mono >= self.detector.health().optional_dial_at() {
             self.verify(now);
         }

@@ -6,13 +6,15 @@
 
 use std::{any::Any, sync::Arc, time::Instant};
 
-use id_client::limited_transport;
+use id_client::{for_questions, limited_transport};
 use iroh::endpoint::{Controller, ControllerFactory, QuicTransportConfigBuilder, RttEstimator};
 use noq::congestion::CubicConfig;
 
 /// Returns the transport settings for both ends of a gossip connection.
+///
+/// Like a request, it skips MTU discovery, whose probes would double the cost of a new link.
 pub(crate) fn transport() -> QuicTransportConfigBuilder {
-    limited_transport().congestion_controller_factory(Arc::new(Factory))
+    for_questions(limited_transport()).congestion_controller_factory(Arc::new(Factory))
 }
 
 struct Factory;

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use id_client::Route;
 use iroh::endpoint::{Connection, RecvStream, SendStream, VarInt, WriteError};
 use iroh_gossip::TopicId;
 use tokio::{
@@ -152,6 +153,10 @@ impl Link {
         total.acks += stats.frame_rx.acks + stats.frame_rx.path_acks;
         total.sent += stats.udp_tx.datagrams;
         total.lost += stats.lost_packets;
+    }
+
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        Route::of(self.shared_connection.connection()).map(|route| route.rtt)
     }
 
     /// Closes the send queue. The link ends soon after its last frame is written.

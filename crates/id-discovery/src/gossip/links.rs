@@ -130,6 +130,11 @@ impl Links {
         total
     }
 
+    /// Returns the round-trip time of the link in use.
+    pub(super) fn round_trip(&self, peer: &PublicKey) -> Option<Duration> {
+        self.in_use(peer)?.1.round_trip()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.open.is_empty()
     }

@@ -7,6 +7,7 @@
 //! have enough other neighbours (`neighbours`) and a broadcast has taken a path around it
 //! (`redundancy`).
 
+mod grafts;
 mod neighbours;
 mod redundancy;
 mod refill;
@@ -30,6 +31,7 @@ use tracing::warn;
 
 pub(super) use self::neighbours::Neighbours;
 use self::{
+    grafts::GraftTimeouts,
     redundancy::{Redundancy, TRIAL_TIME},
     refill::Refill,
 };
@@ -43,10 +45,10 @@ use crate::core::overlay::{ACTIVE_VIEW, Priority};
 /// Number of neighbours that a node needs. Origin: the active view less two; broadcasts reach all
 /// nodes with three.
 const MIN_NEIGHBOURS: usize = 3;
-/// Interval of HyParView's shuffle. Origin: iroh-gossip's 60 s, with two new connections each time,
-/// is a third of the idle traffic at 100 nodes. A node with few neighbours takes candidates from
-/// the peer table instead.
-const SHUFFLE_INTERVAL: Duration = Duration::from_secs(300);
+/// Interval of HyParView's shuffle. Origin: each opens a connection, which at iroh-gossip's 60 s
+/// would be a third of the idle traffic. A node with few neighbours takes candidates from the peer
+/// table instead.
+const SHUFFLE_INTERVAL: Duration = Duration::from_secs(900);
 /// Debounce delay for notices. Origin: a guess; it bounds the traffic of a flapping neighbour.
 const NOTICE_DELAY: Duration = Duration::from_millis(50);
 /// How long after a ban the offender is expected back under another key. Origin: the length of the
@@ -94,6 +96,8 @@ pub(crate) enum Input {
     Forget(PublicKey),
     /// This node's addresses have changed.
     OwnAddrs(PeerData),
+    /// The round-trip times of the links to the neighbours.
+    RoundTrips(Vec<Duration>),
     /// A peer was banned.
     PeerBanned,
     Timer(Timer),
@@ -123,12 +127,14 @@ pub(crate) enum Timer {
 }
 
 pub(crate) struct Mesh {
+    me: PublicKey,
     config: Config,
     state: proto::State<PublicKey, StdRng>,
     own_addrs: PeerData,
     neighbours: Neighbours,
     redundancy: Redundancy,
     refill: Refill,
+    grafts: GraftTimeouts,
     are_notices_scheduled: bool,
     alert_until: Duration,
     epoch: Instant,
@@ -146,20 +152,20 @@ impl Mesh {
         rng: StdRng,
         epoch: Instant,
     ) -> Self {
-        let broadcast = PlumtreeConfig {
-            message_cache_retention: CACHE_RETENTION,
-            ..PlumtreeConfig::default()
-        };
+        let broadcast =
+            PlumtreeConfig { message_cache_retention: CACHE_RETENTION, ..GraftTimeouts::config() };
         let membership =
             HyparviewConfig { shuffle_interval: SHUFFLE_INTERVAL, ..HyparviewConfig::default() };
         let protocol = proto::Config { membership, broadcast, ..proto::Config::default() };
         Self {
+            me,
             config,
             state: proto::State::new(me, own_addrs.clone(), protocol, rng),
             own_addrs,
             neighbours: Neighbours::default(),
             redundancy: Redundancy::default(),
             refill: Refill::default(),
+            grafts: GraftTimeouts::default(),
             are_notices_scheduled: false,
             alert_until: Duration::ZERO,
             epoch,
@@ -200,6 +206,7 @@ impl Mesh {
                 self.own_addrs = addrs.clone();
                 self.step(InEvent::UpdatePeerData(addrs));
             }
+            Input::RoundTrips(times) => self.grafts.set_round_trips(times),
             Input::PeerBanned => self.alert_until = now + BAN_ALERT,
             Input::Timer(Timer::Protocol(timer)) => self.step(InEvent::TimerExpired(timer)),
             Input::Timer(Timer::Notices) => self.send_notices(),
@@ -290,6 +297,7 @@ impl Mesh {
                     self.on_change();
                 }
             }
+            (true, Notice::Pace { is_slow }) => self.neighbours.set_pace(&peer, is_slow),
             // A request and a `Disconnect` have crossed. The peer would report this node as silent.
             (false, Notice::Degree(_)) => {
                 self.outputs.push(Output::Send(peer, wire::DISCONNECT.to_vec()));
@@ -399,7 +407,8 @@ impl Mesh {
             OutEvent::EmitEvent(_, proto::Event::NeighborDown(peer)) => self.on_down(peer),
             OutEvent::EmitEvent(_, event) => self.outputs.push(Output::Event(event.into())),
             OutEvent::ScheduleTimer(delay, timer) => {
-                self.outputs.push(Output::Schedule(delay, Timer::Protocol(timer)));
+                self.outputs
+                    .push(Output::Schedule(self.grafts.scale(delay), Timer::Protocol(timer)));
             }
             OutEvent::DisconnectPeer(peer) if self.neighbours.is_retained(&peer) => {}
             OutEvent::DisconnectPeer(peer) => self.outputs.push(Output::Close(peer)),
@@ -431,8 +440,12 @@ impl Mesh {
 
     fn send_notices(&mut self) {
         self.are_notices_scheduled = false;
-        let notices = self.neighbours.take_notices().into_iter();
-        self.outputs.extend(notices.map(|(peer, notice)| Output::Send(peer, notice.to_frame())));
+        let mut notices = self.neighbours.take_notices();
+        if self.config.has_statements {
+            notices.extend(self.neighbours.take_pace_notices(&self.me));
+        }
+        let frames = notices.into_iter().map(|(peer, it)| Output::Send(peer, it.to_frame()));
+        self.outputs.extend(frames);
     }
 
     /// Tests the spare links with a new broadcast, if a trial is due. Trials pause after a ban.

@@ -26,6 +26,8 @@ pub(crate) enum Notice {
     Full,
     /// The address at which the sender sees the receiver, and whether the sender dialled it.
     Observed { addr: SocketAddr, was_dialled: bool },
+    /// Whether another neighbour watches the sender, so that this link may be pinged less often.
+    Pace { is_slow: bool },
 }
 
 /// The size of a neighbour set, coarse enough to change rarely. Append only.
@@ -69,6 +71,7 @@ mod tests {
             (Notice::Referral(vec![peer]), [&[1, 1][..], peer.as_bytes()].concat()),
             (Notice::Full, vec![2]),
             (observed, vec![3, 0, 10, 0, 0, 7, 0xd1, 0x22, 1]),
+            (Notice::Pace { is_slow: true }, vec![4, 1]),
         ] {
             let frame = [&[1, 3, 0][..], &bytes].concat();
             assert_eq!(notice.to_frame(), frame);

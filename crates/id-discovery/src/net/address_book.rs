@@ -1,10 +1,10 @@
 //! Address lookups for the endpoint, and a record of the paths to peers.
 //!
-//! A table may hold tens of thousands of peers that are never dialled, so entries are minimal:
-//! iroh's `MemoryLookup` takes four times the memory.
+//! A table may hold tens of thousands of peers that are never dialled, so their addresses are shared
+//! with the table. iroh's `MemoryLookup` would add two thirds to its memory.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
@@ -25,6 +25,8 @@ use iroh::{
     endpoint::{Connection, WeakConnectionHandle},
 };
 
+use crate::core::membership::{ById, Entry};
+
 /// The name of this lookup in iroh's logs.
 const PROVENANCE: &str = "table";
 
@@ -34,22 +36,42 @@ pub(crate) struct AddressBook {
     peers: Arc<RwLock<Peers>>,
 }
 
-type Peers = BTreeMap<PublicKey, Box<[TransportAddr]>>;
+/// Each peer is in at most one of the collections.
+#[derive(Debug, Default)]
+struct Peers {
+    /// The peers that are dialled at exactly their announced addresses.
+    announced: BTreeSet<ById>,
+    others: BTreeMap<PublicKey, Box<[TransportAddr]>>,
+}
 
 impl AddressBook {
     /// Replaces the addresses of a peer.
     pub(crate) fn set(&self, addr: EndpointAddr) {
-        let addrs = addr.addrs.into_iter().collect();
-        self.write().insert(addr.id, addrs);
+        let mut peers = self.write();
+        peers.announced.remove(addr.id.as_bytes());
+        peers.others.insert(addr.id, addr.addrs.into_iter().collect());
+    }
+
+    /// Like [`Self::set`], for the peer of `entry`.
+    pub(crate) fn set_listed(&self, entry: &Arc<Entry>, addr: EndpointAddr) {
+        if addr != entry.announcement.endpoint_addr() {
+            return self.set(addr);
+        }
+        let mut peers = self.write();
+        peers.others.remove(&addr.id);
+        peers.announced.replace(ById::new(entry));
     }
 
     pub(crate) fn remove(&self, peer: &PublicKey) {
-        self.write().remove(peer);
+        let mut peers = self.write();
+        peers.announced.remove(peer.as_bytes());
+        peers.others.remove(peer);
     }
 
     /// Returns whether the book has an entry for `id`.
     pub(crate) fn has(&self, id: &[u8; 32]) -> bool {
-        self.read().contains_key(id)
+        let peers = self.read();
+        peers.announced.contains(id) || peers.others.contains_key(id)
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Peers> {
@@ -63,7 +85,11 @@ impl AddressBook {
 
 impl AddressLookup for AddressBook {
     fn resolve(&self, peer: PublicKey) -> Option<BoxStream<'static, Result<Item, Error>>> {
-        let addrs = self.read().get(&peer)?.to_vec();
+        let peers = self.read();
+        let addrs = match peers.announced.get(peer.as_bytes()) {
+            Some(listed) => listed.entry().announcement.addrs.clone(),
+            None => peers.others.get(&peer)?.to_vec(),
+        };
         let info = EndpointInfo::from_parts(peer, EndpointData::new(addrs));
         Some(stream::iter([Ok(Item::new(info, PROVENANCE, None))]).boxed())
     }
@@ -278,10 +304,13 @@ pub(crate) fn socket_of(addr: &TransportAddr) -> Option<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::FutureExt;
-    use id_proto::iroh_base::SecretKey;
+    use id_proto::{SignedAnnouncement, Source, iroh_base::SecretKey};
 
     use super::*;
+    use crate::core::membership::Moment;
 
     fn found(book: &AddressBook, peer: PublicKey) -> Option<EndpointAddr> {
         let mut items = book.resolve(peer)?;
@@ -302,6 +331,24 @@ mod tests {
         assert_eq!(found(&book, peer), Some(at(3).with_ip_addr(([192, 0, 2, 1], 2).into())));
         book.remove(&peer);
         assert_eq!(found(&book, peer), None);
+    }
+
+    #[test]
+    fn listed_peer_is_dialled_only_at_the_given_addresses() {
+        let key = SecretKey::from_bytes(&[1; 32]);
+        let at = |port| EndpointAddr::new(key.public()).with_ip_addr(([192, 0, 2, 1], port).into());
+        let mut draft = crate::testing::announcement(&key).statement().clone();
+        draft.addrs = at(1).addrs.into_iter().collect();
+        let (signed, heard) = (SignedAnnouncement::sign(draft, &key).unwrap(), Duration::ZERO);
+        let entry = Entry::new(signed, Source::Gossip, key.public(), Moment::before(heard, heard));
+        let (book, entry) = (AddressBook::default(), Arc::new(entry));
+        for addr in [at(1), at(2), at(1), key.public().into(), at(1)] {
+            book.set_listed(&entry, addr.clone());
+            assert_eq!(found(&book, addr.id), Some(addr));
+            assert!(book.has(&key.public()));
+        }
+        book.remove(&key.public());
+        assert_eq!(found(&book, key.public()), None);
     }
 }
 

@@ -146,6 +146,8 @@ pub(crate) struct Actor {
     pub(crate) tasks: JoinSet<Outcome>,
     /// The sender that sync tasks use.
     pub(crate) page_sender: mpsc::Sender<SyncPage>,
+    /// The source of a sync that waits for a sample of its table, and the channel that resumes it.
+    pub(crate) paused_sync: Option<(PublicKey, oneshot::Sender<bool>)>,
     /// The sender that requests for tags use.
     pub(crate) input_sender: mpsc::Sender<Input<'static>>,
     /// The recipient of hints about newer keyrings.
@@ -202,6 +204,7 @@ impl Actor {
                 Some(addr) = addrs.next() => self.on_addr(&addr),
                 () = sleep_until(deadline) => self.step(Event::Tick),
             }
+            self.resume_sync();
             self.run_due();
         }
     }
@@ -329,7 +332,18 @@ impl Actor {
         for item in &sync.entries {
             self.step(Event::Told { item, by: sync.by });
         }
-        let _ = sync.wants_more.send(self.members().wants_more_of(&sync.by));
+        match self.members().pauses_sync(&sync.by) {
+            true => self.paused_sync = Some((sync.by, sync.wants_more)),
+            false => drop(sync.wants_more.send(self.members().wants_more_of(&sync.by))),
+        }
+    }
+
+    fn resume_sync(&mut self) {
+        let members = self.core.membership();
+        if let Some((by, wants_more)) = self.paused_sync.take_if(|(by, _)| !members.pauses_sync(by))
+        {
+            let _ = wants_more.send(members.wants_more_of(&by));
+        }
     }
 
     fn on_import(&mut self, import: Imported) {
@@ -430,9 +444,9 @@ impl Actor {
         }
     }
 
-    fn learned(&self, entry: &Entry, is_new: bool) {
+    fn learned(&self, entry: &Arc<Entry>, is_new: bool) {
         let addr = self.context.routes.with_last_addr(self.members().dialable(&entry.announcement));
-        self.context.address_book.set(self.with_configured(addr));
+        self.context.address_book.set_listed(entry, self.with_configured(addr));
         if let Some(version) = entry.announcement.keyring() {
             self.note_keyring(KeyringHint::Has(entry.node_id(), version));
         }

@@ -19,6 +19,7 @@ use crate::{
     core::{
         Now, View,
         backoff::Backoff,
+        failure_detector::LinkCounters,
         membership::{
             Effect as MemberEffect, Event, Membership, MembershipConfig, OwnFacts, RemovalReason,
         },
@@ -240,6 +241,7 @@ impl Node {
                     InboundFrame::Notice(_) if self.inner().first.is_some() => return,
                     frame => frame,
                 };
+                world.counts().copies += u64::from(matches!(frame, InboundFrame::Statement { .. }));
                 self.gossip(mesh::Input::Frame(world.key(from), frame), world);
             }
             SimEvent::Message { .. } => {}
@@ -296,9 +298,13 @@ impl Node {
         let counters = |peer: &PublicKey| {
             let id = world.id(peer);
             let link = self.links.open.get(&id);
-            (*peer, link.map(|link| world.counters(id, *link)).unwrap_or_default())
+            let counters = link.map(|link| world.counters(id, *link)).unwrap_or_default();
+            let is_slow = self.inner().topic.neighbours().is_slow(peer);
+            (*peer, LinkCounters { is_slow, ..counters })
         };
         let links = self.members().neighbours().iter().map(counters).collect();
+        let round_trips = self.links.open().map(|(peer, _)| world.latency(peer) * 2).collect();
+        self.gossip(mesh::Input::RoundTrips(round_trips), world);
         self.step(Input::Links(at, links), world);
     }
 
@@ -429,6 +435,7 @@ impl Node {
             TopicEvent::Received(it)
                 if self.inner().first.is_some() && it.content.first() >= Some(&2) => {}
             TopicEvent::Received(it) => {
+                world.counts().deliveries += 1;
                 self.step(Event::Gossip { message: &it.content, from: it.delivered_from }, world);
             }
         }

@@ -42,7 +42,7 @@ fn joins_cascade_only_in_first_release() {
     assert!(current < 10, "each slot is filled twice at most: {current}");
     let rest = network.measure(10 * MINUTE);
     report(&format!("100 nodes at rest: {rest:?}"));
-    assert!(rest.neighbours_up == 0.0 && rest.bytes_per_sec <= 3_500.0, "{rest:?}");
+    assert!(rest.neighbours_up == 0.0 && rest.bytes_per_sec <= 400.0, "{rest:?}");
 }
 
 #[test]
@@ -68,6 +68,19 @@ fn join_and_settle(n: usize) {
     report(&format!("{n} nodes at rest: {rest:?}"));
     assert!(rest.neighbours_up <= 0.2, "{rest:?}");
     assert_eq!(network.counts().false_removals, 0);
+}
+
+/// Round trips take up to 80 ms, which is as long as iroh-gossip waits before it requests a copy.
+#[test]
+fn broadcasts_arrive_about_once() {
+    let mut network = converged(3, 40, Release::Current);
+    network.run_for(MINUTE);
+    let (copies, deliveries) = (network.counts().copies, network.counts().deliveries);
+    network.run_for(3 * MINUTE);
+    let counts = network.counts();
+    let ratio = (counts.copies - copies) as f64 / (counts.deliveries - deliveries) as f64;
+    report(&format!("each broadcast arrives {ratio:.2} times"));
+    assert!(ratio <= 1.15, "{ratio}");
 }
 
 /// This happens after a power cut or a secret rotation. All nodes then have the same neighbours,

@@ -150,7 +150,10 @@ impl World<'_> {
         };
         let end = self.end(me, peer, link);
         let lost = std::mem::take(&mut end.n_dropped);
-        end.receive(acknowledged, LinkCounters { received: 1, acks: 1, sent: 0, lost });
+        end.receive(
+            acknowledged,
+            LinkCounters { received: 1, acks: 1, lost, ..Default::default() },
+        );
         (end.unacknowledged, end.n_timeouts) = (0, 0);
         (end.retransmit_at, end.sent_at) = (None, Some(now));
     }

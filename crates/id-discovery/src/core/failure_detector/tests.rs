@@ -73,6 +73,21 @@ fn idle_link_is_pinged_every_third_poll() {
 }
 
 #[test]
+fn slow_link_is_pinged_half_as_often_until_another_ping_is_unanswered() {
+    let mut script = Script::new(2);
+    script.links[1].1.is_slow = true;
+    assert_eq!(script.run(300, &[Alive; 2]), [None, None]);
+    assert_eq!(script.n_pings, 100 + 50);
+    for n_polls in 0..6 {
+        let mut script = Script::new(2);
+        script.links[1].1.is_slow = true;
+        script.run(12 + n_polls, &[Alive; 2]);
+        let at = script.run(20, &[Dead; 2]);
+        assert!(at.iter().all(|at| is_within(*at, 2.0..=3.6)), "{at:?}");
+    }
+}
+
+#[test]
 fn dead_and_deaf_neighbours_fall_silent() {
     for n_polls in 10..13 {
         let mut script = Script::new(3);
@@ -140,6 +155,6 @@ fn falling_totals_are_no_response() {
     let mut script = Script::new(2);
     script.run(30, &[Alive; 2]);
     script.run(4, &[Alive, Dead]);
-    script.links[1].1 = LinkCounters { received: 1, acks: 1, sent: 1, lost: 0 };
+    script.links[1].1 = LinkCounters { received: 1, acks: 1, sent: 1, ..LinkCounters::default() };
     assert!(is_within(script.run(10, &[Alive, Dead])[1], 0.4..=1.6));
 }

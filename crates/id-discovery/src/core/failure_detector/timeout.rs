@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use id_proto::{SignedAnnouncement, limits};
 
-/// The longest [`FailureTimeout::step`]. Origin: iroh sends keep-alives every 5 s anyway, and
-/// closes a connection after 15 s of silence, so a neighbour must be suspected sooner than that.
-const MAX_STEP: Duration = Duration::from_secs(5);
+/// The interval of iroh's keep-alives on an idle connection.
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// The longest [`FailureTimeout::step`]. Origin: iroh sends keep-alives anyway, and closes a
+/// connection after 15 s of silence, so a neighbour must be suspected sooner than that.
+const MAX_STEP: Duration = KEEP_ALIVE;
 
 /// The time after which a crashed node is reported lost, within [`limits::FAILURE_TIMEOUTS`]. An
 /// outage of up to four fifths of it is never reported.
@@ -37,13 +39,13 @@ impl FailureTimeout {
         Self(announcement.failure_timeout())
     }
 
-    /// Returns the unit of all short timers, and the mean gap between two pings on an idle link:
+    /// Returns the unit of all short timers, and the mean gap between two pings on a fast link:
     /// one second by default. Origin: Serf's probe interval; each ping costs 0.1 kB.
     pub(crate) fn step(self) -> Duration {
         (self.0 / 5).min(MAX_STEP)
     }
 
-    /// Returns the interval at which links are polled. The ends of an idle link take turns, and
+    /// Returns the interval at which links are polled. The ends of a fast link take turns, and
     /// each pings every fifth poll.
     pub(crate) fn poll_interval(self) -> Duration {
         self.step() * 2 / 5

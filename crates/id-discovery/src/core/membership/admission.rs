@@ -22,6 +22,10 @@ use super::{
 };
 use crate::core::PeerEvent;
 
+/// A first neighbour that lists this many new peers is not isolated. Origin: more than start
+/// together and meet only each other.
+const ESTABLISHED: usize = 64;
+
 impl Membership {
     pub(super) fn on_gossip(&mut self, message: &[u8], from: PublicKey, now: Now) {
         if !self.access.admits(&from) {
@@ -80,6 +84,12 @@ impl Membership {
             false => Gain::Nothing,
         };
         self.syncs.on_entry(by, &author, gain);
+        if gain == Gain::Peer {
+            self.audits.on_added(by, author, now.mono);
+        }
+        if self.neighbours.is_first(&by) && self.table.n_claimed(&by) >= ESTABLISHED {
+            self.announcer.on_established();
+        }
         if is_news && !was_heard && self.hears(&author, now.mono) {
             self.rebroadcast(author, by, now);
         }
@@ -308,9 +318,10 @@ impl Membership {
         let evicts = self.table.eviction_for(&by, heard, EvictionPriority::Claimed);
         let evicts = evicts.map_err(|TableFull| Refusal::TableFull)?;
         let space = self.table.space();
+        let is_synced = matches!(via, Provenance::Synced(_));
+        let n_claimed = if is_synced { self.n_unproven(&by) } else { self.table.n_claimed(&by) };
         // A joining node has no other tables to compare with, and free slots cost only memory.
-        let n_claimed = self.table.n_claimed(&by);
-        let is_joining = matches!(via, Provenance::Synced(_))
+        let is_joining = is_synced
             && self.neighbours.is_joining(now.mono)
             && n_claimed < self.config.max_joining;
         let budget = match self.budgets.pays_for_peer(&by, n_claimed, space, now.mono) {

@@ -23,8 +23,10 @@ use crate::core::failure_detector::FailureTimeout;
 const MIN_HEARTBEATS: u64 = 2;
 const MAX_HEARTBEATS: u64 = 16;
 /// Between these limits, that number grows by one for this many peers. Origin: periodic
-/// announcements then cost 100 nodes 60 B/s each.
-const PEERS_PER_HEARTBEAT: u64 = 8;
+/// announcements then cost 30 nodes 180 B/s each, and 100 nodes 60 B/s.
+const PEERS_PER_HEARTBEAT: u64 = 4;
+/// The number of peers from which it grows. Origin: up to here, the default interval is about as long.
+const GROWS_FROM: u64 = 16;
 
 /// The announced properties of a node that may change while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,6 +158,11 @@ impl Announcer {
         self.schedule.on_neighbour_up(is_first, now);
     }
 
+    /// Records that the first announcement has reached an established network.
+    pub(super) fn on_established(&mut self) {
+        self.schedule.on_established();
+    }
+
     /// Schedules an announcement that refutes a suspicion.
     pub(super) fn refute(&mut self, now: Now) {
         self.schedule.refute(self.signer.timeout, now);
@@ -200,7 +207,8 @@ impl Announcer {
     /// Sybil identities could silence the network.
     fn interval(&self, table: &Table) -> Duration {
         let n_peers = table.len().min(table.n_credible()) as u64;
-        let heartbeats = (n_peers / PEERS_PER_HEARTBEAT).clamp(MIN_HEARTBEATS, MAX_HEARTBEATS);
+        let growth = n_peers.saturating_sub(GROWS_FROM) / PEERS_PER_HEARTBEAT;
+        let heartbeats = (MIN_HEARTBEATS + growth).min(MAX_HEARTBEATS);
         let by_budget = (heartbeats * n_peers).div_ceil(self.max_received_per_sec.get());
         // The node must not be stale before its failure timeout, even at the end of an interval.
         let by_timeout = match self.signer.timeout > FailureTimeout::default() {

@@ -54,8 +54,9 @@ pub(super) struct AntiEntropy {
     /// The remaining delays of the current series, in seconds.
     waits: &'static [u64],
     budget: Bucket,
-    /// The neighbour being compared with, and the local peers that it has not listed yet.
-    in_flight: Option<(PublicKey, BTreeSet<PublicKey>)>,
+    /// The neighbour being compared with, and the sorted local peers, each with whether it has
+    /// listed them.
+    in_flight: Option<(PublicKey, Vec<(PublicKey, bool)>)>,
     /// The entries of the current or last comparison that were known or refused.
     n_wasted: u32,
 }
@@ -91,12 +92,12 @@ impl AntiEntropy {
         self.is_wanted
     }
 
-    /// Starts a comparison and schedules the next. `spread` in 0..1 keeps nodes that started
-    /// together out of step.
+    /// Starts a comparison of the sorted `local` peers, and schedules the next. `spread` in 0..1
+    /// keeps nodes that started together out of step.
     pub(super) fn start(
         &mut self,
         with: PublicKey,
-        listed: impl Iterator<Item = PublicKey>,
+        local: impl Iterator<Item = PublicKey>,
         spread: f64,
         now: Duration,
     ) {
@@ -111,7 +112,7 @@ impl AntiEntropy {
         };
         self.due = Some(now + next);
         self.is_wanted = false;
-        self.in_flight = Some((with, listed.collect()));
+        self.in_flight = Some((with, local.map(|peer| (peer, false)).collect()));
         self.n_wasted = 0;
     }
 
@@ -121,10 +122,11 @@ impl AntiEntropy {
     }
 
     pub(super) fn on_listed(&mut self, by: &PublicKey, peer: &PublicKey) {
-        if let Some((with, unlisted)) = &mut self.in_flight
+        if let Some((with, local)) = &mut self.in_flight
             && with == by
+            && let Ok(at) = local.binary_search_by(|(it, _)| it.cmp(peer))
         {
-            unlisted.remove(peer);
+            local[at].1 = true;
         }
     }
 
@@ -136,9 +138,10 @@ impl AntiEntropy {
     /// Ends the comparison, and returns the peers that `with` did not list. An incomplete one is
     /// retried with another neighbour.
     pub(super) fn ended(&mut self, with: &PublicKey, is_full: bool) -> Option<BTreeSet<PublicKey>> {
-        let ended = self.in_flight.take_if(|(peer, _)| peer == with).map(|(_, unlisted)| unlisted);
-        self.is_wanted |= ended.is_some() && !is_full;
-        ended.filter(|_| is_full)
+        let (_, local) = self.in_flight.take_if(|(peer, _)| peer == with)?;
+        self.is_wanted |= !is_full;
+        let unlisted = local.into_iter().filter(|(_, is_listed)| !is_listed);
+        is_full.then(|| unlisted.map(|(peer, _)| peer).collect())
     }
 }
 

@@ -6,7 +6,8 @@
 //! # Introduced peers
 //!
 //! A peer's introducer is the neighbour that delivered its first announcement, or the peer whose
-//! table first listed it. Updates of known peers are free, as are peers that answered a dial.
+//! table first listed it. Updates of known peers are free, as are peers that answered a dial, and
+//! the share of a long table that [a sample](super::audits) has shown to answer.
 //!
 //! - [`Budget::Insert`]: unverified peers while the table has room. The burst is a sixteenth of the
 //!   table, so an honest neighbour in a network of thousands is never throttled.

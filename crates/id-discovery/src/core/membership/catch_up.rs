@@ -16,6 +16,9 @@ const WAITS: &[u64] = &[1, 1, 1, 1, 1, 2, 4, 8, 16];
 /// The limit on these syncs, which a Sybil flood could cause without end. Origin: two series; then
 /// as much as anti-entropy.
 const SYNCS: Rate = Rate { burst: 2 * WAITS.len() as u32, gap: Duration::from_secs(300) };
+/// A sync that adds this many peers does not count against that limit, so that a large table can
+/// spread hop by hop. Origin: they take three times the bytes of the connection.
+const PRODUCTIVE: usize = 128;
 
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
@@ -34,6 +37,14 @@ impl CatchUp {
             self.waits = WAITS;
             self.schedule(now);
             self.due = self.due.into_iter().chain(pending).min();
+        }
+    }
+
+    /// Records a sync that has added `n_peers`.
+    pub(super) fn on_synced(&mut self, n_peers: usize, now: Duration) {
+        if n_peers >= PRODUCTIVE {
+            self.budget.give_back(SYNCS);
+            self.due = self.due.map(|due| due.min(now + self.budget.next_in(SYNCS, now)));
         }
     }
 
@@ -79,6 +90,17 @@ mod tests {
             syncs(|second| if second == 0 { 33 } else { 0 }),
             [1, 2, 3, 4, 5, 7, 11, 19, 35]
         );
+    }
+
+    #[test]
+    fn productive_syncs_go_on_without_limit() {
+        let mut catch_up = CatchUp::default();
+        (0..PRODUCTIVE).for_each(|_| catch_up.on_new_peer(Duration::ZERO));
+        for now in (1..100).map(Duration::from_secs) {
+            assert!(catch_up.poll(now), "{now:?}");
+            (0..PRODUCTIVE).for_each(|_| catch_up.on_new_peer(now));
+            catch_up.on_synced(PRODUCTIVE, now);
+        }
     }
 
     #[test]

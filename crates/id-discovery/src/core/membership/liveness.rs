@@ -77,7 +77,7 @@ impl Membership {
     }
 
     fn note_retraction(&mut self, peer: PublicKey, by: PublicKey, now: Now) {
-        if self.suspicions.retract(&peer, &by) {
+        if self.suspicions.retract(&peer, &by, now.mono) {
             self.on_refutation(peer, now.mono, now);
             self.acquit(&peer);
         }
@@ -226,7 +226,7 @@ impl Membership {
         is_dialled
     }
 
-    fn dial_entry(&mut self, entry: &Entry, reason: DialReason, now: Now) {
+    pub(super) fn dial_entry(&mut self, entry: &Entry, reason: DialReason, now: Now) {
         if let DialReason::Claimed(introducer) = reason {
             self.budgets.charge(introducer, Budget::Dial, now.mono);
         }
@@ -242,6 +242,7 @@ impl Membership {
             is_ours.then_some(answer).ok_or(DialEnd::OtherNetwork)
         });
         self.note_network(peer, answer.as_ref().err().copied());
+        self.on_audited(&peer, answer.is_ok());
         let answer = match answer {
             Ok(answer) => answer,
             Err(end) => {
@@ -323,6 +324,7 @@ impl Membership {
     pub(super) fn sweep(&mut self, now: Now) {
         self.tombstones.expire(now);
         self.budgets.expire(now.mono);
+        self.audits.expire(now.mono);
         self.suspicions.expire(now.mono);
         self.out.changed |=
             self.presence.expire(now.mono) | self.announcer.expire_duplicate(now.mono);

@@ -40,6 +40,8 @@ pub(super) struct AnnounceSchedule {
     regular_at: Duration,
     /// When an announcement that an event triggered is due.
     wanted_at: Option<Duration>,
+    /// When to announce to the neighbours that followed the first.
+    repetition_at: Option<Duration>,
     /// When an announcement that bypasses the public rate limit is due.
     expedited_at: Option<Duration>,
     expedited: Bucket,
@@ -74,7 +76,15 @@ impl AnnounceSchedule {
             return;
         }
         let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + NEIGHBOUR_GAP);
-        self.want(now.mono.max(after_gap));
+        match is_first {
+            true => self.want(now.mono.max(after_gap)),
+            false => self.repetition_at = Some(now.mono.max(after_gap)),
+        }
+    }
+
+    /// Cancels the announcement to the following neighbours, because the first was not isolated.
+    pub(super) fn on_established(&mut self) {
+        (self.joining_until, self.repetition_at) = (Duration::ZERO, None);
     }
 
     /// Schedules a debounced announcement of a change.
@@ -136,7 +146,8 @@ impl AnnounceSchedule {
     }
 
     fn announcement_at(&self) -> Duration {
-        let caused = self.wanted_at.map(|at| at.max(self.within_budget()));
+        let caused = self.wanted_at.into_iter().chain(self.repetition_at).min();
+        let caused = caused.map(|at| at.max(self.within_budget()));
         let others = [caused, self.expedited_at, self.refutation_at, self.confirmation_at];
         others.into_iter().flatten().fold(self.regular_at, Duration::min).max(self.held_until)
     }
@@ -163,7 +174,7 @@ impl AnnounceSchedule {
         let mixed = jitter::spread(seed);
         // Up to an eighth earlier, never later: peers expect it within the announced interval.
         self.regular_at = now.mono + interval - interval * (mixed >> 57) as u32 / 1024;
-        self.wanted_at = None;
+        (self.wanted_at, self.repetition_at) = (None, None);
         self.refutation_at = None;
         self.confirmation_at = self.confirmation_at.filter(|at| *at > now.mono);
         let is_expedited = self.expedited_at.take().is_some();

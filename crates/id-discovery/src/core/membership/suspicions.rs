@@ -20,6 +20,9 @@ const STEPS_PER_DECADE: f64 = 0.5;
 const TWO_ACCUSERS_STEPS: f64 = 1.75;
 /// The extra time to refute a sole accuser whose dial has failed, in steps. Origin: a guess.
 const UNREACHABLE_STEPS: f64 = 0.5;
+/// The time to refute after the first retraction, in steps. Origin: a response came that much later
+/// than the suspicion's two steps allowed, so the refutation is as late; the rest is for gossip.
+const RETRACTED_STEPS: f64 = 2.5;
 /// How long an unconfirmed suspicion outlasts the time to refute it. Origin: its lifetime.
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent suspects; further failures are found by staleness. Origin: half of
@@ -55,6 +58,8 @@ struct Suspect {
     is_checked: bool,
     /// Whether this node suspects it, and has failed to dial it.
     is_unreachable: bool,
+    /// When an accuser first withdrew its suspicion.
+    retracted_at: Option<Duration>,
 }
 
 /// How a peer has responded to recent suspicions.
@@ -137,6 +142,7 @@ impl Suspicions {
             by: BTreeMap::new(),
             is_checked: false,
             is_unreachable: false,
+            retracted_at: None,
         };
         let suspect = self.suspects.entry(peer).or_insert_with(new);
         if let Some(last) = suspect.by.get_mut(&by) {
@@ -155,11 +161,12 @@ impl Suspicions {
 
     /// Withdraws the suspicion by `by`. Returns `true` instead if it is the only one, which the
     /// caller must then treat as refuted.
-    pub(super) fn retract(&mut self, peer: &PublicKey, by: &PublicKey) -> bool {
+    pub(super) fn retract(&mut self, peer: &PublicKey, by: &PublicKey, now: Duration) -> bool {
         let Some(suspect) = self.suspects.get_mut(peer) else { return false };
         let is_last = suspect.by.len() == 1;
         if !is_last {
             suspect.by.remove(by);
+            suspect.retracted_at.get_or_insert(now);
             // A failed dial counts for less than a response to another node.
             suspect.is_unreachable = false;
         }
@@ -263,7 +270,8 @@ impl Suspect {
             let more = steps(n_more_steps).max(self.shared_wait);
             // Each further suspicion gets its own time to be refuted.
             let due = (refuted_by + more).max(self.confirmed_at + steps(1.0));
-            (due.max(self.not_before), Decision::Remove)
+            let late = self.retracted_at.map(|at| at + steps(RETRACTED_STEPS));
+            (due.max(self.not_before).max(late.unwrap_or_default()), Decision::Remove)
         };
         // In a network of three nodes there are only two accusers.
         let (due, decision) = match self.by.len() {

@@ -88,8 +88,8 @@ pub(super) struct Syncs {
     in_flight: Option<(PublicKey, Duration)>,
     /// The number of entries in the current response so far.
     n_received: usize,
-    /// Whether one of them was new.
-    has_new_peer: bool,
+    /// How many of them were new.
+    n_new_peers: usize,
     n_known_in_a_row: usize,
     /// How many of them exceeded the responder's budget.
     n_over_budget: usize,
@@ -137,7 +137,7 @@ impl Syncs {
 
     /// Returns whether the last response added a peer to the table.
     pub(super) fn brought_news(&self) -> bool {
-        self.has_new_peer
+        self.n_new_peers > 0
     }
 
     /// Records a live peer. If it was unlisted, the neighbour knows a different partition, and the
@@ -211,7 +211,7 @@ impl Syncs {
         if self.is_asking(&by) {
             let was_new = gain == Gain::Peer;
             self.n_received += 1;
-            self.has_new_peer |= was_new;
+            self.n_new_peers += usize::from(was_new);
             self.n_known_in_a_row = if was_new { 0 } else { self.n_known_in_a_row + 1 };
         }
     }
@@ -262,8 +262,13 @@ impl Syncs {
         self.is_asking(peer) || self.strangers.contains(peer)
     }
 
+    /// Returns the peer whose table is being fetched.
+    pub(super) fn source(&self) -> Option<PublicKey> {
+        self.in_flight.map(|(asked, _)| asked)
+    }
+
     fn is_asking(&self, peer: &PublicKey) -> bool {
-        self.in_flight.is_some_and(|(asked, _)| asked == *peer)
+        self.source() == Some(*peer)
     }
 
     /// Records that the peer announces itself, and therefore serves a table.
@@ -290,11 +295,12 @@ impl Syncs {
             return compared;
         }
         self.in_flight = None;
+        self.catch_up.on_synced(self.n_new_peers, now.mono);
         match end {
             SyncEnd::Complete => {
                 self.failures_in_a_row = 0;
                 let is_all = self.n_received >= table_size.max(SMALL_TABLE) || self.has_no_news();
-                if !self.has_new_peer && is_all {
+                if !self.brought_news() && is_all {
                     self.strangers.clear();
                 }
                 self.reads_all = false;
@@ -360,7 +366,7 @@ impl Syncs {
         }
         (self.wanted, self.is_hurried) = (false, false);
         self.reads_all |= self.n_over_budget > 0;
-        (self.n_received, self.has_new_peer, self.n_over_budget) = (0, false, 0);
+        (self.n_received, self.n_new_peers, self.n_over_budget) = (0, 0, 0);
         self.n_known_in_a_row = 0;
         self.in_flight = Some((peer, now.mono));
         self.last = Some(peer);
@@ -368,8 +374,8 @@ impl Syncs {
         // A newcomer lists no peers yet, which is no evidence against the local entries.
         let compares = compares && stranger.is_none();
         if let Some(anti_entropy) = self.anti_entropy.as_mut().filter(|_| compares) {
-            let listed = table.iter().map(|entry| entry.node_id());
-            anti_entropy.start(peer, listed, self.jitter, now.mono);
+            let local = table.iter().map(|entry| entry.node_id());
+            anti_entropy.start(peer, local, self.jitter, now.mono);
         }
         Some(peer)
     }

@@ -2,6 +2,9 @@
 //!
 //! Operations take logarithmic time unless documented otherwise.
 
+mod entry;
+mod index;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound::{Excluded, Included, Unbounded},
@@ -9,193 +12,20 @@ use std::{
     time::Duration,
 };
 
-use id_client::FailKind;
-use id_proto::{
-    IdRange, PeerEntry, SignedAnnouncement, Source, Statement, iroh_base::PublicKey, limits,
-};
+use id_proto::{IdRange, Source, iroh_base::PublicKey, limits};
 
+pub use self::entry::Entry;
+pub(super) use self::entry::{DialEnd, Dialled};
+pub(crate) use self::index::ById;
+use self::index::{ByAge, ByTurn};
 use super::{
     budgets::{self, Space},
     event::Moment,
-    tags::TagState,
 };
-use crate::core::{Bucket, failure_detector::FailureTimeout};
 
 /// How many peers count toward the network's size without evidence. Origin: this many give an
 /// announcement interval of half an hour.
 pub(super) const TRUSTED_CLAIMS: usize = 128;
-
-/// The result of a dial by this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DialEnd {
-    /// The peer answered.
-    Answered,
-    /// The peer answered as a member of another network, or with another id.
-    OtherNetwork,
-    /// The dial or the request failed.
-    Failed(FailKind),
-}
-
-impl DialEnd {
-    /// Returns the result as applications see it.
-    pub(super) fn result(self) -> Result<(), FailKind> {
-        match self {
-            Self::Answered => Ok(()),
-            Self::OtherNetwork => Err(FailKind::NotMember),
-            Self::Failed(kind) => Err(kind),
-        }
-    }
-
-    /// Returns the stable lower-case name.
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Answered => "answered",
-            Self::OtherNetwork => "other_network",
-            Self::Failed(kind) => kind.as_str(),
-        }
-    }
-}
-
-/// The result of a dial, and its time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Dialled {
-    pub(super) at: Duration,
-    pub(super) end: DialEnd,
-}
-
-/// This node's record of one peer. It is immutable: an update replaces it, and readers keep the old
-/// one.
-#[derive(Debug, Clone)]
-pub struct Entry {
-    /// The newest signed announcement.
-    pub announcement: SignedAnnouncement,
-    /// How the first announcement arrived.
-    pub source: Source,
-    /// The neighbour that delivered the first announcement, or the peer whose table listed it. A
-    /// peer that was then a neighbour, configured or dialled is its own introducer.
-    pub introducer: PublicKey,
-    /// When the peer was last heard, by this node or by the peer whose table listed it.
-    pub heard: Moment,
-    /// Like `heard`, but excluding this node's own dials.
-    pub(super) relayed: Option<Moment>,
-    /// When the peer last answered a dial by this node, on the clock of [`super::Now::mono`].
-    pub verified: Option<Duration>,
-    /// The earliest time to verify the peer, if it is unverified.
-    pub(super) verify_at: Duration,
-    /// The result of the last dial since the peer entered the table.
-    pub(super) last_dial: Option<Dialled>,
-    /// The rate limit on the peer's announcements.
-    pub(super) author: Bucket,
-    /// The announced failure timeout, which each poll of a link needs.
-    pub(super) timeout: FailureTimeout,
-    /// Whether the announcement has its tag set.
-    pub(crate) tags: TagState,
-}
-
-impl Entry {
-    /// Creates the entry of an unverified peer.
-    pub fn new(
-        announcement: SignedAnnouncement,
-        source: Source,
-        introducer: PublicKey,
-        heard: Moment,
-    ) -> Self {
-        Self {
-            timeout: FailureTimeout::of(&announcement),
-            tags: TagState::of(&announcement),
-            announcement,
-            source,
-            introducer,
-            heard,
-            relayed: None,
-            verified: None,
-            verify_at: Duration::ZERO,
-            last_dial: None,
-            author: Bucket::default(),
-        }
-    }
-
-    /// Returns the entry with this result of its last dial.
-    #[cfg(feature = "test-util")]
-    pub(crate) fn dialled(self, end: Result<(), FailKind>) -> Self {
-        let end = end.map_or_else(DialEnd::Failed, |()| DialEnd::Answered);
-        Self { last_dial: Some(Dialled { at: Duration::ZERO, end }), ..self }
-    }
-
-    /// Returns the entry with the local state of `old`, which it replaces.
-    pub(super) fn after(self, old: &Self) -> Self {
-        Self {
-            announcement: self.announcement,
-            timeout: self.timeout,
-            tags: self.tags,
-            heard: self.heard.max(old.heard),
-            relayed: self.relayed.max(old.relayed),
-            // Listed singly, because `..old.clone()` would copy the old announcement.
-            source: old.source,
-            introducer: old.introducer,
-            verified: old.verified,
-            verify_at: old.verify_at,
-            last_dial: old.last_dial,
-            author: old.author,
-        }
-    }
-
-    /// Returns the peer's id.
-    pub fn node_id(&self) -> PublicKey {
-        self.announcement.node_id
-    }
-
-    /// Returns whether the peer is hidden from applications until its tags arrive.
-    pub(crate) fn is_held(&self) -> bool {
-        matches!(self.tags, TagState::Held { .. })
-    }
-
-    /// Returns whether the peer is unverified and introduced itself, so that other known peers may
-    /// not know it.
-    pub(super) fn is_self_introduced(&self) -> bool {
-        let is_heard = self.source == Source::Gossip && self.introducer == self.node_id();
-        is_heard && self.verified.is_none()
-    }
-
-    /// Returns whether the peer's next announcement is late. A single lost message can cause that.
-    pub fn is_overdue(&self, now: Duration) -> bool {
-        self.heard.age(now) > self.overdue_after()
-    }
-
-    /// Returns when the peer becomes overdue, or `now` if it already is.
-    pub fn overdue_at(&self, now: Duration) -> Duration {
-        now + self.overdue_after().saturating_sub(self.heard.age(now))
-    }
-
-    /// Returns whether gossip delivers the peer's announcements on schedule, regardless of dials.
-    pub(super) fn is_relayed(&self, now: Duration) -> bool {
-        self.relayed.is_some_and(|relayed| relayed.age(now) <= self.overdue_after())
-    }
-
-    fn overdue_after(&self) -> Duration {
-        Duration::from_secs(self.announcement.interval_secs.into()) * 3 / 2
-    }
-
-    /// Returns whether the peer has been silent for longer than its announcement's lifetime.
-    pub fn is_stale(&self, now: Duration) -> bool {
-        self.heard.age(now) > self.announcement.lifetime()
-    }
-
-    /// Returns the result of the last dial since the peer entered the table, if there was one.
-    pub fn last_dial(&self) -> Option<Result<(), FailKind>> {
-        self.last_dial.map(|dialled| dialled.end.result())
-    }
-
-    /// Returns the entry in wire form, with its ages at `now`.
-    pub fn to_wire(&self, now: Duration) -> PeerEntry<SignedAnnouncement> {
-        PeerEntry {
-            announcement: self.announcement.clone(),
-            age: self.heard.age(now),
-            source: self.source,
-            verified_age: self.verified.map(|at| now.saturating_sub(at)),
-        }
-    }
-}
 
 /// The table is full, and no entry may be evicted for the new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -226,15 +56,15 @@ pub struct Share {
 struct Group {
     n_entries: usize,
     /// The unverified, unprotected entries, oldest first.
-    evictable: BTreeSet<(Moment, PublicKey)>,
+    evictable: BTreeSet<ByAge>,
     /// The unverified entries, by their earliest time of verification.
-    unverified: BTreeSet<(Duration, PublicKey)>,
+    unverified: BTreeSet<ByTurn>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
     max_entries: usize,
-    entries: BTreeMap<PublicKey, Arc<Entry>>,
+    entries: BTreeSet<ById>,
     n_unverified: usize,
     /// How many entries would answer a dial, according to a sample.
     n_estimated: usize,
@@ -284,31 +114,31 @@ impl Table {
     }
 
     pub(super) fn ids_in(&self, range: IdRange) -> impl Iterator<Item = &PublicKey> {
-        self.entries.range::<[u8; 32], _>(range.bounds()).map(|(id, _)| id)
+        self.entries.range::<[u8; 32], _>(range.bounds()).map(|it| &it.entry().announcement.node_id)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Entry>> {
-        self.entries.values()
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Entry>> + Clone {
+        self.entries.iter().map(ById::entry)
     }
 
     /// Returns all ids in ring order, starting after `peer`.
     pub(super) fn after(&self, peer: &PublicKey) -> impl Iterator<Item = &PublicKey> {
-        let later = self.entries.range::<PublicKey, _>((Excluded(peer), Unbounded));
-        let others = self.entries.range::<PublicKey, _>((Unbounded, Included(peer)));
-        later.chain(others).map(|(id, _)| id)
+        let later = self.entries.range::<[u8; 32], _>((Excluded(peer.as_bytes()), Unbounded));
+        let others = self.entries.range::<[u8; 32], _>((Unbounded, Included(peer.as_bytes())));
+        later.chain(others).map(|it| &it.entry().announcement.node_id)
     }
 
     /// Looks up an id that has not been validated as a key.
     pub(super) fn get_by_bytes(&self, peer: &[u8; 32]) -> Option<&Arc<Entry>> {
-        self.entries.get(peer)
+        self.entries.get(peer).map(ById::entry)
     }
 
     pub(super) fn get(&self, peer: &PublicKey) -> Option<&Arc<Entry>> {
-        self.entries.get(peer)
+        self.get_by_bytes(peer.as_bytes())
     }
 
     pub(super) fn contains(&self, peer: &PublicKey) -> bool {
-        self.entries.contains_key(peer)
+        self.entries.contains(peer.as_bytes())
     }
 
     pub(super) fn is_protected(&self, peer: &PublicKey) -> bool {
@@ -362,12 +192,12 @@ impl Table {
     }
 
     pub(super) fn remove(&mut self, peer: &PublicKey) -> Option<Arc<Entry>> {
-        let entry = self.entries.remove(peer)?;
+        let entry = self.entries.take(peer.as_bytes())?.entry().clone();
         self.n_unverified -= usize::from(entry.verified.is_none());
         self.regroup(entry.introducer, |group| {
             group.n_entries -= 1;
-            group.unverified.remove(&(entry.verify_at, *peer));
-            group.evictable.remove(&(entry.heard, *peer));
+            group.unverified.remove(&ByTurn::new(&entry));
+            group.evictable.remove(&ByAge::new(&entry));
         });
         Some(entry)
     }
@@ -413,9 +243,10 @@ impl Table {
     ) -> Option<&Arc<Entry>> {
         let later = last.map(|last| self.groups.range((Excluded(last), Unbounded)));
         let mut turns = later.into_iter().flatten().chain(&self.groups);
-        let due = |group: &Group| group.unverified.first().filter(|(at, _)| *at <= now).copied();
-        let next = turns.find_map(|(id, group)| due(group).filter(|_| may_dial(id)));
-        next.and_then(|(_, peer)| self.entries.get(&peer))
+        turns.find_map(|(introducer, group)| {
+            let entry = group.unverified.first()?.entry();
+            (entry.verify_at <= now && may_dial(introducer)).then_some(entry)
+        })
     }
 
     /// Returns the number of introducers.
@@ -443,13 +274,13 @@ impl Table {
         self.regroup(entry.introducer, |group| {
             group.n_entries += 1;
             if entry.verified.is_none() {
-                group.unverified.insert((entry.verify_at, peer));
+                group.unverified.insert(ByTurn::new(&entry));
                 if !is_protected {
-                    group.evictable.insert((entry.heard, peer));
+                    group.evictable.insert(ByAge::new(&entry));
                 }
             }
         });
-        self.entries.insert(peer, entry);
+        self.entries.replace(ById::new(&entry));
     }
 
     /// Changes a group, and updates the index by size.
@@ -470,26 +301,26 @@ impl Table {
     }
 
     fn oldest_of(&self, introducer: &PublicKey) -> Option<(Moment, PublicKey)> {
-        self.groups.get(introducer)?.evictable.first().copied()
+        let entry = self.groups.get(introducer)?.evictable.first()?.entry();
+        Some((entry.heard, entry.node_id()))
     }
 
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
         assert!(self.entries.len() <= self.max_entries);
-        assert!(self.entries.iter().all(|(peer, entry)| *peer == entry.node_id()));
         let brought: usize = self.groups.values().map(|group| group.n_entries).sum();
         assert_eq!(brought, self.entries.len(), "every entry has one introducer");
-        let unverified = self.entries.values().filter(|entry| entry.verified.is_none());
+        let unverified = self.iter().filter(|entry| entry.verified.is_none());
         assert_eq!(unverified.count(), self.n_unverified);
         for (introducer, group) in &self.groups {
-            let entries = self.entries.values().filter(|entry| entry.introducer == *introducer);
+            let entries = self.iter().filter(|entry| entry.introducer == *introducer);
             let unverified = entries.clone().filter(|entry| entry.verified.is_none());
             let evictable = unverified.clone().filter(|it| !self.is_protected(&it.node_id()));
             assert_eq!(group.n_entries, entries.count());
-            let by_turn = unverified.map(|entry| (entry.verify_at, entry.node_id()));
+            let by_turn = unverified.map(ByTurn::new);
             assert_eq!(group.unverified, by_turn.collect());
-            let by_age = evictable.map(|entry| (entry.heard, entry.node_id()));
+            let by_age = evictable.map(ByAge::new);
             assert_eq!(group.evictable, by_age.collect());
         }
         let sizes = self.groups.iter().map(|(id, group)| (group.evictable.len(), *id));

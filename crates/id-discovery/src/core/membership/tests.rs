@@ -2,6 +2,7 @@
 
 mod access;
 mod admission;
+mod audits;
 mod budget;
 mod components;
 mod detection;

@@ -25,7 +25,7 @@ impl Membership {
         let is_first = !self.neighbours.hears_any();
         let is_settled = !is_first && !self.neighbours.in_join_window(now.mono);
         if is_first {
-            self.neighbours.open_join_window(now.mono);
+            self.neighbours.open_join_window(peer, now.mono);
             let knew_others = self.table.len() > 1;
             let cause = if knew_others { Cause::Deaths } else { Cause::Joined };
             self.syncs.begin(cause, now.mono);

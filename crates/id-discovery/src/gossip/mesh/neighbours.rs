@@ -1,4 +1,4 @@
-//! The neighbours of one topic: which links are spare, and which notices each neighbour is owed.
+//! The neighbours of one topic: which links are spare or slow, and which notices each neighbour is owed.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -19,6 +19,9 @@ struct Neighbour {
     degree: Option<Degree>,
     sent_degree: Option<Degree>,
     sent_referral: Vec<PublicKey>,
+    /// Whether it allows slow pings, and whether this node has allowed them.
+    allows_slow: bool,
+    sent_slow: bool,
 }
 
 impl Neighbour {
@@ -79,6 +82,39 @@ impl Neighbours {
     /// Records the degree that `peer` reports. Returns whether it has changed.
     pub(super) fn set_degree(&mut self, peer: &PublicKey, degree: Degree) -> bool {
         self.0.get_mut(peer).is_some_and(|it| it.degree.replace(degree) != Some(degree))
+    }
+
+    /// Records whether `peer` allows slow pings.
+    pub(super) fn set_pace(&mut self, peer: &PublicKey, is_slow: bool) {
+        if let Some(neighbour) = self.0.get_mut(peer) {
+            neighbour.allows_slow = is_slow;
+        }
+    }
+
+    /// Returns whether both ends of the link to `peer` allow slow pings.
+    pub(crate) fn is_slow(&self, peer: &PublicKey) -> bool {
+        self.0.get(peer).is_some_and(|it| it.allows_slow && it.sent_slow)
+    }
+
+    /// Returns the notices that keep one neighbour watching this node at the full rate, or all if
+    /// they are few, and records them as sent.
+    ///
+    /// The watcher has the closest id. That distance is symmetric, so one link often serves both ends.
+    pub(super) fn take_pace_notices(&mut self, me: &PublicKey) -> Vec<(PublicKey, Notice)> {
+        let distance = |peer: &PublicKey| -> [u8; 32] {
+            std::array::from_fn(|at| peer.as_bytes()[at] ^ me.as_bytes()[at])
+        };
+        // A neighbour that reports no degree may not detect failures at all.
+        let watchers = self.0.iter().filter(|(_, it)| it.degree.is_some()).map(|(peer, _)| *peer);
+        let watcher = watchers.min_by_key(distance).filter(|_| self.len() > MIN_NEIGHBOURS);
+        let mut notices = Vec::new();
+        for (peer, it) in &mut self.0 {
+            let is_slow = watcher.is_some_and(|watcher| watcher != *peer);
+            if std::mem::replace(&mut it.sent_slow, is_slow) != is_slow {
+                notices.push((*peer, Notice::Pace { is_slow }));
+            }
+        }
+        notices
     }
 
     /// Returns the retained neighbours whose link neither end needs for its degree.

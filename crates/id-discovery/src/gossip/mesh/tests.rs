@@ -118,6 +118,30 @@ fn one_sided_neighbour_is_corrected() {
 }
 
 #[test]
+fn all_links_but_the_closest_are_slow_if_both_ends_agree() {
+    let slow = Notice::Pace { is_slow: true }.to_frame();
+    let slow_links = |node: &mut Mesh| -> BTreeSet<_> {
+        node.input(Input::Timer(Timer::Notices));
+        node.neighbours.iter().filter(|peer| node.neighbours.is_slow(peer)).collect()
+    };
+    let mut node = hub(5);
+    // Peer 5 runs an earlier release.
+    for n in 1..=4 {
+        node.frame(peer(n), &Notice::Degree(Degree::Enough).to_frame());
+        node.frame(peer(n), &slow);
+    }
+    let mut peers = [1, 2, 3, 4].map(peer);
+    peers.sort_by_key(|it| it.as_bytes()[0] ^ peer(0).as_bytes()[0]);
+    assert_eq!(slow_links(&mut node), peers[1..].iter().copied().collect());
+    node.input(Input::Disconnected(peers[0]));
+    assert_eq!(slow_links(&mut node), [peers[2], peers[3]].into());
+    node.frame(peers[2], &Notice::Pace { is_slow: false }.to_frame());
+    assert_eq!(slow_links(&mut node), [peers[3]].into());
+    node.input(Input::Disconnected(peer(5)));
+    assert_eq!(slow_links(&mut node), [].into(), "three neighbours are few");
+}
+
+#[test]
 fn graft_all_pushes_to_lazy_neighbours_too() {
     const PRUNE: &[u8] = &[1, 1];
     let mut hub = hub(3);

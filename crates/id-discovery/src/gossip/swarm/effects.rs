@@ -23,6 +23,7 @@ use tracing::{info, warn};
 
 use super::{MAX_EVENTS, MAX_QUEUED, Swarm, new_mesh};
 use crate::{
+    core::failure_detector::LinkCounters,
     gossip::{
         self, TopicKind,
         backlog::Backlog,
@@ -236,8 +237,12 @@ impl Swarm {
     }
 
     pub(super) fn report_counters(&mut self, at: Duration) {
-        let neighbours = self.mesh.neighbours().iter();
-        let counters = neighbours.map(|peer| (peer, self.links.counters(&peer))).collect();
+        let neighbours = self.mesh.neighbours();
+        let counters = |peer| LinkCounters {
+            is_slow: neighbours.is_slow(&peer),
+            ..self.links.counters(&peer)
+        };
+        let counters = neighbours.iter().map(|peer| (peer, counters(peer))).collect();
         self.emit_for_node(gossip::Event::Links(at, counters));
     }
 
@@ -270,6 +275,9 @@ impl Swarm {
         } else {
             self.on_lists_changed();
         }
+        let neighbours = self.mesh.neighbours().iter();
+        let round_trips = neighbours.filter_map(|peer| self.links.round_trip(&peer)).collect();
+        self.step(Input::RoundTrips(round_trips));
         self.prune_state();
         self.rate_limiter.expire(self.started.elapsed());
         self.backlog.expire(self.started.elapsed());

@@ -48,7 +48,7 @@ impl Actor {
             Notice::Observed { addr, was_dialled } => {
                 self.step(Input::Observed { by, addr, was_dialled })
             }
-            Notice::Degree(_) => {}
+            Notice::Degree(_) | Notice::Pace { .. } => {}
         }
     }
 

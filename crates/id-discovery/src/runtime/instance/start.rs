@@ -176,6 +176,7 @@ impl Instance {
             save_at: clock.now().mono + FIRST_SAVE,
             tasks: JoinSet::new(),
             page_sender,
+            paused_sync: None,
             input_sender,
             keyrings: options.keyrings,
             context: context.clone(),

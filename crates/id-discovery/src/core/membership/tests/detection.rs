@@ -156,6 +156,28 @@ fn retraction_withdraws_only_its_authors_earlier_suspicion() {
 }
 
 #[test]
+fn only_the_first_retraction_extends_the_time_to_refute() {
+    let (mut world, mut peers) = network(9);
+    let suspect = peers.pop().unwrap();
+    let suspicions: Vec<_> = peers.iter_mut().map(|it| it.suspect(&world, &suspect)).collect();
+    suspicions[..3].iter().for_each(|suspicion| drop(world.gossip(suspicion)));
+    for n in 0..2 {
+        world.run_for(secs(1));
+        let Ok(GossipMessage::Suspect(it)) = GossipMessage::decode(&suspicions[n]) else {
+            panic!()
+        };
+        let retraction = Retraction(Suspicion { seq: 200, ..it.claimed().clone() });
+        let retraction = SignedRetraction::sign(retraction, &peers[n].key).unwrap();
+        world.gossip(&GossipMessage::retract(&retraction));
+        world.gossip(&suspicions[3 + n]);
+    }
+    world.run_for(secs(14) / 10);
+    assert!(world.has(&suspect));
+    world.run_for(secs(2) / 10);
+    assert!(!world.has(&suspect));
+}
+
+#[test]
 fn accuser_retracts_and_disregards_its_dial() {
     let (mut world, peers) = network(9);
     let slow = &peers[0];

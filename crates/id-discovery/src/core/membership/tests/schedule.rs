@@ -209,7 +209,7 @@ fn jitter_does_not_trip_author_rate_limit() {
 #[test]
 fn interval_grows_with_the_table() {
     let mut world = World::settled_with(|config| {
-        config.max_received_per_sec = 11.try_into().unwrap();
+        config.max_received_per_sec = 16.try_into().unwrap();
     });
     let mut peers: Vec<_> = (1..=90).map(Peer::new).collect();
     peers.iter_mut().for_each(|peer| {

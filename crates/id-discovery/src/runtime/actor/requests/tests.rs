@@ -1,12 +1,9 @@
-use std::{
-    collections::BTreeSet,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::collections::BTreeSet;
 
 use id_client::frame::read_frame;
 use id_proto::{
-    ErrorCode, MetaRequest, Network, PeerAnnouncement, PeerEntry, PeersPage, RpcResponse,
-    SignedAnnouncement, Source, limits::MAX_REQUEST_LEN, version::META_ALPN,
+    ErrorCode, MetaRequest, PeerEntry, PeersPage, RpcResponse, SignedAnnouncement, Source,
+    limits::MAX_REQUEST_LEN, version::META_ALPN,
 };
 use iroh::{
     Endpoint, SecretKey,
@@ -19,24 +16,8 @@ use crate::{
     core::membership::SyncEnd,
     net::{Access, AddressBook},
     rpc::{Service, synthetic::responder},
-    testing::endpoint,
+    testing::{announcement, endpoint},
 };
-
-fn announcement(key: &SecretKey) -> SignedAnnouncement {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let announcement = PeerAnnouncement {
-        node_id: key.public(),
-        name: None,
-        blob_count: 0,
-        timestamp_secs: now.as_secs(),
-        seq: now.as_millis() as u64,
-        network_tag: Network::public().tag(),
-        interval_secs: 30,
-        addrs: Vec::new(),
-        agent: "test".to_owned(),
-    };
-    SignedAnnouncement::sign(announcement, key).unwrap()
-}
 
 /// Returns an endpoint that knows the address of the other one.
 async fn pair() -> (Endpoint, Endpoint) {

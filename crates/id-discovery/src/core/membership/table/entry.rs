@@ -1,0 +1,184 @@
+//! This node's record of one peer.
+
+use std::time::Duration;
+
+use id_client::FailKind;
+use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, iroh_base::PublicKey};
+
+use crate::core::{
+    Bucket,
+    failure_detector::FailureTimeout,
+    membership::{Moment, TagState},
+};
+
+/// The result of a dial by this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::core::membership) enum DialEnd {
+    /// The peer answered.
+    Answered,
+    /// The peer answered as a member of another network, or with another id.
+    OtherNetwork,
+    /// The dial or the request failed.
+    Failed(FailKind),
+}
+
+impl DialEnd {
+    /// Returns the result as applications see it.
+    pub(in crate::core::membership) fn result(self) -> Result<(), FailKind> {
+        match self {
+            Self::Answered => Ok(()),
+            Self::OtherNetwork => Err(FailKind::NotMember),
+            Self::Failed(kind) => Err(kind),
+        }
+    }
+
+    /// Returns the stable lower-case name.
+    pub(in crate::core::membership) fn as_str(self) -> &'static str {
+        match self {
+            Self::Answered => "answered",
+            Self::OtherNetwork => "other_network",
+            Self::Failed(kind) => kind.as_str(),
+        }
+    }
+}
+
+/// The result of a dial, and its time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::core::membership) struct Dialled {
+    pub(in crate::core::membership) at: Duration,
+    pub(in crate::core::membership) end: DialEnd,
+}
+
+/// This node's record of one peer. It is immutable: an update replaces it, and readers keep the old
+/// one.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    /// The newest signed announcement.
+    pub announcement: SignedAnnouncement,
+    /// How the first announcement arrived.
+    pub source: Source,
+    /// The neighbour that delivered the first announcement, or the peer whose table listed it. A
+    /// peer that was then a neighbour, configured or dialled is its own introducer.
+    pub introducer: PublicKey,
+    /// When the peer was last heard, by this node or by the peer whose table listed it.
+    pub heard: Moment,
+    /// Like `heard`, but excluding this node's own dials.
+    pub(in crate::core::membership) relayed: Option<Moment>,
+    /// When the peer last answered a dial by this node, on the clock of [`Now::mono`](crate::core::Now::mono).
+    pub verified: Option<Duration>,
+    /// The earliest time to verify the peer, if it is unverified.
+    pub(in crate::core::membership) verify_at: Duration,
+    /// The result of the last dial since the peer entered the table.
+    pub(in crate::core::membership) last_dial: Option<Dialled>,
+    /// The rate limit on the peer's announcements.
+    pub(in crate::core::membership) author: Bucket,
+    /// The announced failure timeout, which each poll of a link needs.
+    pub(in crate::core::membership) timeout: FailureTimeout,
+    /// Whether the announcement has its tag set.
+    pub(crate) tags: TagState,
+}
+
+impl Entry {
+    /// Creates the entry of an unverified peer.
+    pub fn new(
+        announcement: SignedAnnouncement,
+        source: Source,
+        introducer: PublicKey,
+        heard: Moment,
+    ) -> Self {
+        Self {
+            timeout: FailureTimeout::of(&announcement),
+            tags: TagState::of(&announcement),
+            announcement,
+            source,
+            introducer,
+            heard,
+            relayed: None,
+            verified: None,
+            verify_at: Duration::ZERO,
+            last_dial: None,
+            author: Bucket::default(),
+        }
+    }
+
+    /// Returns the entry with this result of its last dial.
+    #[cfg(feature = "test-util")]
+    pub(crate) fn dialled(self, end: Result<(), FailKind>) -> Self {
+        let end = end.map_or_else(DialEnd::Failed, |()| DialEnd::Answered);
+        Self { last_dial: Some(Dialled { at: Duration::ZERO, end }), ..self }
+    }
+
+    /// Returns the entry with the local state of `old`, which it replaces.
+    pub(in crate::core::membership) fn after(self, old: &Self) -> Self {
+        Self {
+            announcement: self.announcement,
+            timeout: self.timeout,
+            tags: self.tags,
+            heard: self.heard.max(old.heard),
+            relayed: self.relayed.max(old.relayed),
+            // Listed singly, because `..old.clone()` would copy the old announcement.
+            source: old.source,
+            introducer: old.introducer,
+            verified: old.verified,
+            verify_at: old.verify_at,
+            last_dial: old.last_dial,
+            author: old.author,
+        }
+    }
+
+    /// Returns the peer's id.
+    pub fn node_id(&self) -> PublicKey {
+        self.announcement.node_id
+    }
+
+    /// Returns whether the peer is hidden from applications until its tags arrive.
+    pub(crate) fn is_held(&self) -> bool {
+        matches!(self.tags, TagState::Held { .. })
+    }
+
+    /// Returns whether the peer is unverified and introduced itself, so that other known peers may
+    /// not know it.
+    pub(in crate::core::membership) fn is_self_introduced(&self) -> bool {
+        let is_heard = self.source == Source::Gossip && self.introducer == self.node_id();
+        is_heard && self.verified.is_none()
+    }
+
+    /// Returns whether the peer's next announcement is late. A single lost message can cause that.
+    pub fn is_overdue(&self, now: Duration) -> bool {
+        self.heard.age(now) > self.overdue_after()
+    }
+
+    /// Returns when the peer becomes overdue, or `now` if it already is.
+    pub fn overdue_at(&self, now: Duration) -> Duration {
+        now + self.overdue_after().saturating_sub(self.heard.age(now))
+    }
+
+    /// Returns whether gossip delivers the peer's announcements on schedule, regardless of dials.
+    pub(in crate::core::membership) fn is_relayed(&self, now: Duration) -> bool {
+        self.relayed.is_some_and(|relayed| relayed.age(now) <= self.overdue_after())
+    }
+
+    fn overdue_after(&self) -> Duration {
+        Duration::from_secs(self.announcement.interval_secs.into()) * 3 / 2
+    }
+
+    /// Returns whether the peer has been silent for longer than its announcement's lifetime.
+    pub fn is_stale(&self, now: Duration) -> bool {
+        self.heard.age(now) > self.announcement.lifetime()
+    }
+
+    /// Returns the result of the last dial since the peer entered the table, if there was one.
+    pub fn last_dial(&self) -> Option<Result<(), FailKind>> {
+        self.last_dial.map(|dialled| dialled.end.result())
+    }
+
+    /// Returns the entry in wire form, with its ages at `now`.
+    pub fn to_wire(&self, now: Duration) -> PeerEntry<SignedAnnouncement> {
+        PeerEntry {
+            announcement: self.announcement.clone(),
+            age: self.heard.age(now),
+            source: self.source,
+            verified_age: self.verified.map(|at| now.saturating_sub(at)),
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Tables that exceed their responder's quota.
+
+use std::collections::BTreeMap;
+
+use id_proto::{SignedAnnouncement, iroh_base::TransportAddr};
+
+use super::fixture::{Peer, World, announced, effects_of, probed, secret, secs, unverified};
+use crate::core::membership::{Effect, Event, Refusal};
+
+/// The allowance of a joining node, which is also the usual quota of this table size.
+const QUOTA: usize = 2048;
+/// What the budget for evictions admits in addition.
+const BURST: usize = 64;
+const PAGE: usize = 250;
+
+/// Returns a node that has asked its first neighbour for its table.
+fn joiner() -> World {
+    let mut world = World::with(|config| {
+        (config.max_entries, config.max_joining) = (16 * QUOTA, QUOTA);
+        config.verify_gap = Some(secs(1));
+    });
+    world.tick();
+    world.handle(Event::NeighbourUp(world.neighbour()));
+    assert_eq!(world.node.syncs.source(), Some(world.neighbour()));
+    world
+}
+
+fn announcement(world: &World, seed: usize) -> SignedAnnouncement {
+    let mut peer = Peer { interval_secs: 86_400, ..Peer::new(2000 + seed as u16) };
+    let mut draft = peer.draft(world.now);
+    draft.addrs = vec![TransportAddr::Ip(([1, 1, 1, 1], 1).into())];
+    peer.sign(draft)
+}
+
+/// Reads `n` entries as the runtime does, with dials ending only while the sync is paused. Returns
+/// the numbers of real and invented entries that were accepted, and of dials.
+fn read(world: &mut World, n: usize, is_real: impl Fn(usize) -> bool) -> (usize, usize, usize) {
+    let (by, mut real, mut pending) = (world.neighbour(), BTreeMap::new(), Vec::new());
+    let mut n_dials = 0;
+    for seed in 0..n {
+        let announcement = announcement(world, seed);
+        pending.extend(probed(&world.told(&announcement, secs(1))));
+        real.extend(is_real(seed).then_some((announcement.node_id, announcement)));
+        while seed % PAGE == 0 && world.node.pauses_sync(&by) {
+            let peer = pending.remove(0);
+            let answer = real.get(&peer).map(unverified).ok_or(id_client::FailKind::Timeout);
+            pending.extend(probed(&world.handle(Event::Probed { peer, answer })));
+            n_dials += 1;
+        }
+        if seed % PAGE == 0 && !world.node.wants_more_of(&by) {
+            break;
+        }
+    }
+    let n_real = real.keys().filter(|peer| world.node.table.contains(peer)).count();
+    (n_real, world.node.table_size() - n_real, n_dials + pending.len())
+}
+
+#[test]
+fn honest_table_is_read_whole_at_the_cost_of_a_few_dials() {
+    let mut joining = joiner();
+    let mut settled = joiner();
+    settled.advance(secs(61));
+    for world in [&mut joining, &mut settled] {
+        let (n_real, _, n_dials) = read(world, 3 * QUOTA, |_| true);
+        assert_eq!((n_real, world.refused(Refusal::IntroducerBudget)), (3 * QUOTA, 0));
+        assert!(n_dials <= 4 * 8, "{n_dials} dials");
+    }
+}
+
+#[test]
+fn invented_peers_get_only_the_quota() {
+    let (_, n_invented, n_dials) = read(&mut joiner(), 3 * QUOTA, |_| false);
+    assert_eq!((n_invented, n_dials), (QUOTA + BURST, 8));
+}
+
+#[test]
+fn real_peers_earn_no_room_for_invented_ones() {
+    let (n_real, n_invented, _) = read(&mut joiner(), 4 * QUOTA, |seed| seed < 1537);
+    assert!(n_real == 1537 && n_invented <= QUOTA + BURST, "{n_invented} invented");
+}
+
+#[test]
+fn mixed_table_earns_about_its_real_share() {
+    let (n_real, n_invented, n_dials) = read(&mut joiner(), 6 * QUOTA, |seed| seed % 2 == 0);
+    assert!(n_real > QUOTA / 2 + BURST && n_invented <= 2 * QUOTA, "{n_real}, {n_invented}");
+    assert!(n_dials <= 32, "{n_dials} dials");
+}
+
+#[test]
+fn credit_does_not_apply_to_gossip_and_expires() {
+    let mut world = joiner();
+    let by = world.neighbour();
+    read(&mut world, 2 * QUOTA, |_| true);
+    let gossiped: Vec<_> = (10_000..10_200).map(|seed| announcement(&world, seed)).collect();
+    gossiped.iter().for_each(|it| drop(world.hear(it)));
+    assert_eq!(world.node.table_size(), 2 * QUOTA + BURST);
+    assert!(world.node.audits.credit(&by) >= QUOTA);
+    world.run_for(secs(661));
+    assert_eq!(world.node.audits.credit(&by), 0);
+}
+
+#[test]
+fn joiner_repeats_its_announcement_only_in_a_small_network() {
+    for (n_entries, n_expected) in [(63, 1), (64, 0)] {
+        let mut world = joiner();
+        let mut effects: Vec<Effect> = world.handle(Event::NeighbourUp(secret(1001).public()));
+        read(&mut world, n_entries, |_| true);
+        effects.extend(effects_of(world.run_for(secs(10))));
+        assert_eq!(announced(&effects).len(), n_expected);
+    }
+}
