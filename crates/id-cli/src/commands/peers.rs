@@ -6,7 +6,7 @@ mod resume;
 pub(super) mod rpc;
 mod verdict;
 
-use std::time::SystemTime;
+use std::{num::NonZeroUsize, time::SystemTime};
 
 use anyhow::Result;
 use id_client::{Depth, Past, StopReason, id_proto::SignedAnnouncement, iroh::Endpoint};
@@ -27,6 +27,9 @@ use crate::{
 };
 use id_render::{Document, Extras, Header};
 
+/// Maximum number of peers in the plain table. Origin: a node and its full table.
+const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(1 + 65_536).expect("not zero");
+
 pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, ctx).await?;
     // The node knows which peers are up. Dialling would only add the wait for peers behind
@@ -35,7 +38,7 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     let is_local = args.node.is_none();
     let mut settings = PeersSettings::new(args)?;
     if is_listing && matches!(settings.source, Source::Rpc(_)) {
-        settings.limits.max_depth = Depth::Hops(0);
+        (settings.limits.max_depth, settings.limits.max_peers) = (Depth::Hops(0), MAX_LISTED);
         if is_local {
             settings.relay = Relay::Disabled;
         }
