@@ -7,9 +7,12 @@ mod dask;
 mod far;
 mod farm;
 mod faults;
+mod idle;
+mod large;
 mod list;
 mod local;
 mod micro;
+mod nodes;
 mod python;
 mod record;
 mod service;
@@ -24,7 +27,7 @@ pub(crate) use self::record::judged;
 use self::{farm::Programs, record::Report};
 use crate::project::{Project, pass};
 
-/// Runs the named benchmark in release builds, or all of them except `faults`.
+/// Runs the named benchmark in release builds, or all of them except `faults`, `idle` and `large`.
 ///
 /// The exit code is 1 if a figure misses what is asked of it. The machine should have nothing else to do.
 #[derive(Debug, Args)]
@@ -42,6 +45,10 @@ enum Command {
     Speed(What),
     /// Failure detection under network faults, beside Serf; runs only if named
     Faults(faults::Faults),
+    /// Traffic at rest with a DHT, with a relay, and of a node that is alone; runs only if named
+    Idle(nodes::Options),
+    /// Real nodes in networks of 1,000 to 50,000, at rest and under churn; runs only if named
+    Large(large::Large),
     /// Runs one trial of `faults`; only inside its sandbox
     #[command(hide = true)]
     FaultsTrial(faults::TrialArgs),
@@ -115,6 +122,10 @@ impl Bench {
             None => What::ALL,
             Some(Command::Speed(what)) => std::slice::from_ref(what),
             Some(Command::Faults(faults)) => return faults.run(project, self.write),
+            Some(Command::Idle(options)) => {
+                return options.run("idle", project, self.write, idle::measure);
+            }
+            Some(Command::Large(large)) => return large.run(project, self.write),
             Some(Command::FaultsTrial(trial)) => return trial.run(),
         };
         let dir = match wanted {

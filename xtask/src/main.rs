@@ -60,7 +60,7 @@ enum Command {
     Adversary(adversary::Adversary),
     /// Feeds every reader of strangers' bytes with what libFuzzer makes up
     Fuzz(fuzz::Fuzz),
-    /// Runs the named benchmark, or all of them except `faults`
+    /// Runs the named benchmark, or all of them except `faults`, `idle` and `large`
     Bench(bench::Bench),
     /// Looks at the peers page of real nodes in Chromium
     Page(page::Page),

@@ -1,4 +1,4 @@
-//! Real nodes on this machine: loopback only, no DHT, no relay, each with its own data directory.
+//! Real nodes on this machine: loopback only, by default without DHT and relay, each with its own data directory.
 
 mod loopback;
 
@@ -37,8 +37,19 @@ pub(crate) struct Swarm {
     dir: TempDir,
     binary: PathBuf,
     flags: Vec<String>,
+    /// The servers that the nodes use instead of none.
+    servers: Servers,
     /// Returns further flags for the node of a name.
     node_flags: fn(&str) -> Vec<String>,
+}
+
+/// Servers on loopback.
+#[derive(Debug, Default)]
+pub(crate) struct Servers {
+    /// The address of a DHT node.
+    pub(crate) dht: Option<String>,
+    /// The URL of a relay, and the file with the certificate of its authority.
+    pub(crate) relay: Option<(String, PathBuf)>,
 }
 
 /// One running node.
@@ -72,7 +83,8 @@ impl Swarm {
         let watchdog = Watchdog::start(dir.path())?;
         let flags = flags.iter().map(ToString::to_string).collect();
         let (nodes, binary) = (Vec::new(), binary.to_owned());
-        Ok(Self { nodes, loopback: None, watchdog, dir, binary, flags, node_flags: |_| Vec::new() })
+        let (servers, node_flags) = (Servers::default(), |_: &str| Vec::new());
+        Ok(Self { nodes, loopback: None, watchdog, dir, binary, flags, servers, node_flags })
     }
 
     /// The same as [`Swarm::new`], in a network of their own.
@@ -125,6 +137,11 @@ impl Swarm {
     /// Gives all nodes that are started from now on these flags, too.
     pub(crate) fn add_flags(&mut self, flags: &[&str]) {
         self.flags.extend(flags.iter().map(ToString::to_string));
+    }
+
+    /// Makes the nodes that are started from now on use these servers.
+    pub(crate) fn set_servers(&mut self, servers: Servers) {
+        self.servers = servers;
     }
 
     /// Gives each node that is started from now on the flags that `of_name` returns.
@@ -209,10 +226,20 @@ impl Swarm {
         let mut command = self.program(&self.binary);
         command
             .current_dir(self.dir.path())
-            .args(["--bind", "127.0.0.1:0", "--no-dht", "--relay", "disabled"])
+            .args(["--bind", "127.0.0.1:0"])
             .args(["--data-dir", name, "--name", name, "--log-format", "json", "-v"])
             .args(&self.flags)
             .args((self.node_flags)(name));
+        match &self.servers.dht {
+            Some(addr) => command.args(["--dht-bootstrap", addr]),
+            None => command.arg("--no-dht"),
+        };
+        match &self.servers.relay {
+            Some((url, authority)) => {
+                command.args(["--relay", url]).env("SSL_CERT_FILE", authority)
+            }
+            None => command.args(["--relay", "disabled"]),
+        };
         if let Some(first) = self.nodes.first() {
             command.args(["--bootstrap", &first.reference()]);
         }
@@ -235,6 +262,12 @@ impl Node {
     /// How to name it on a command line: `id@ip:port`.
     pub(crate) fn reference(&self) -> String {
         format!("{}@{}", self.id, self.addrs.join(","))
+    }
+
+    /// Returns the address of its HTTP server.
+    pub(crate) fn http_addr(&self) -> Result<String> {
+        let url = self.program.value("http")?;
+        Ok(url.split('/').nth(2).context("its HTTP server is off")?.to_owned())
     }
 
     /// Its process id.

@@ -74,7 +74,7 @@ impl Farm {
         let silent = silent_sockets(self.bind)?;
         let mut endpoints = Vec::new();
         for n in self.own() {
-            endpoints.push(bind(key("answers", n), self.bind, self.stock).await?);
+            endpoints.push(bind(key("answers", n), (self.bind, 0).into(), self.stock).await?);
         }
         let mut places: Vec<_> = endpoints.iter().map(bound).collect::<Result<_>>()?;
         for (endpoint, place) in endpoints.iter().zip(&places) {
@@ -183,7 +183,7 @@ fn read_places(lines: impl BufRead, n: usize) -> Result<Vec<SocketAddr>> {
     Ok(places)
 }
 
-async fn bind(key: SecretKey, at: Ipv4Addr, is_stock: bool) -> Result<Endpoint> {
+pub(crate) async fn bind(key: SecretKey, at: SocketAddr, is_stock: bool) -> Result<Endpoint> {
     let mut builder = Endpoint::builder(presets::Minimal);
     if !is_stock {
         builder = builder.crypto_provider(crypto_provider());
@@ -194,7 +194,7 @@ async fn bind(key: SecretKey, at: Ipv4Addr, is_stock: bool) -> Result<Endpoint> 
         .relay_mode(RelayMode::Disabled)
         .clear_ip_transports()
         .alpns(vec![META_ALPN.to_vec()]);
-    Ok(builder.bind_addr((at, 0))?.bind().await?)
+    Ok(builder.bind_addr(at)?.bind().await?)
 }
 
 fn bound(endpoint: &Endpoint) -> Result<SocketAddr> {
@@ -376,14 +376,14 @@ mod tests {
     async fn a_peer_of_the_farm_says_who_it_is_and_whom_it_names() {
         let farm = Farm { peers: 1, silent: 0, named: 1, alone: 500, ..farm() };
         let silent = silent_sockets(HERE).unwrap();
-        let server = bind(key("answers", 0), HERE, false).await.unwrap();
+        let server = bind(key("answers", 0), (HERE, 0).into(), false).await.unwrap();
         let everybody = farm.everybody(&[bound(&server).unwrap()], &silent).unwrap();
         let table = farm.table(0, &everybody, &silent).unwrap();
         assert!(table.pages.len() > 1, "more than a page");
         assert_eq!(named(&table).len(), 501);
         let addr = server.addr();
         let serving = tokio::spawn(serve(server, Arc::new(table), false));
-        let caller = bind(key("caller", 0), HERE, false).await.unwrap();
+        let caller = bind(key("caller", 0), (HERE, 0).into(), false).await.unwrap();
         let connection = caller.connect(addr, META_ALPN).await.unwrap();
         let client =
             irpc::Client::<MetaRequest>::boxed(irpc_iroh::IrohRemoteConnection::new(connection));

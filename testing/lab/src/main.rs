@@ -4,6 +4,7 @@
 //! measured with. It is no part of what we publish: only
 //! here may a mainline server, a hostile one, or somebody else's peer live.
 
+mod crowd;
 mod dead_writer;
 mod dht;
 mod dns;
@@ -54,6 +55,8 @@ enum Command {
     Wire(wire::Wires),
     /// Runs thousands of peers that answer crawlers, in one process
     Farm(farm::Farm),
+    /// Stands for the rest of a large network: its table, its gossip and its churn
+    Crowd(crowd::Crowd),
     /// Prints a page that a node on this host serves
     Get(get::Get),
     /// Prints the past events of a node on this host
@@ -85,6 +88,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Dns(dns) => dns.run().await,
         Command::Wire(wires) => wires.run(),
         Command::Farm(farm) => farm.run().await,
+        Command::Crowd(crowd) => crowd.run().await,
         Command::Get(get) => get.run(),
         Command::Events(events) => events.run(),
         Command::Roster(members) => members.run(),

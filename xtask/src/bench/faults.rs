@@ -102,7 +102,8 @@ impl Faults {
         for section in sections {
             let selected: Vec<_> =
                 measurements.iter().filter(|it| it.scenario.case.section() == section).collect();
-            let mut report = Report::with_arguments(section, &self.arguments());
+            let mut report =
+                Report::with_arguments(section, &self.arguments()).of_programs(&runner.programs);
             report.line(&format!("{versions}; no link delay; runs at once: {}", self.at_once));
             if section == Case::Plot.section() {
                 self.plot(&selected, write.then_some(project), &mut report)?;

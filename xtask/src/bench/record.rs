@@ -1,6 +1,6 @@
 //! What a bench found: said as it is found, and written into docs/benchmarks.md.
 
-use std::{fmt::Write as _, fs, process::Command, thread};
+use std::{fmt::Write as _, fs, path::Path, process::Command, thread};
 
 use anyhow::{Context, Result};
 
@@ -16,6 +16,8 @@ const CRATES: [&str; 4] = ["iroh", "irpc", "ed25519-dalek", "curve25519-dalek"];
 pub(super) struct Report {
     name: &'static str,
     command: String,
+    /// The cargo profile of the measured programs.
+    profile: String,
     lines: String,
     n_missed: usize,
 }
@@ -29,7 +31,12 @@ impl Report {
     pub(super) fn with_arguments(name: &'static str, arguments: &str) -> Self {
         let command = format!("cargo xtask bench {arguments}");
         println!("==> {command}");
-        Self { name, command, lines: String::new(), n_missed: 0 }
+        Self { name, command, profile: "release".to_owned(), lines: String::new(), n_missed: 0 }
+    }
+
+    /// Takes the profile from the name of the directory that has the measured programs.
+    pub(super) fn of_programs(self, dir: &Path) -> Self {
+        Self { profile: dir.file_name().unwrap_or_default().display().to_string(), ..self }
     }
 
     /// Says a line.
@@ -84,7 +91,8 @@ impl Report {
     /// Writes the lines under a [`setting`] that was determined earlier.
     pub(super) fn write_with_setting(&self, project: &Project, setting: &str) -> Result<()> {
         let path = project.root.join(DOCUMENT);
-        let block = format!("{setting}, release profile\n$ {}\n{}", self.command, self.lines);
+        let Self { profile, command, lines, .. } = self;
+        let block = format!("{setting}, {profile} profile\n$ {command}\n{lines}");
         let document = replaced(&fs::read_to_string(&path)?, self.name, &block)?;
         Ok(fs::write(path, document)?)
     }
