@@ -10,9 +10,9 @@ use crate::core::{Bucket, Rate};
 /// New peers beyond this rate are a surge. Origin: half of what a merge rebroadcasts, and five
 /// times the joins of 50,000 peers with one-day sessions.
 const ORDINARY: Rate = Rate { burst: 32, gap: Duration::from_millis(333) };
-/// The seconds until the first sync, and between the following ones. Origin: one turn of five
-/// neighbours, and more for entries that are several hops away.
-const WAITS: &[u64] = &[1, 1, 1, 1, 1, 2, 4, 8, 16];
+/// The seconds until the first sync, and between the following ones. Origin: each round about doubles
+/// the nodes that have an entry, so twelve reach a thousand; the others are for stragglers.
+const WAITS: &[u64] = &[1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2, 2, 4, 8];
 /// The limit on these syncs, which a Sybil flood could cause without end. Origin: two series; then
 /// as much as anti-entropy.
 const SYNCS: Rate = Rate { burst: 2 * WAITS.len() as u32, gap: Duration::from_secs(300) };
@@ -88,7 +88,7 @@ mod tests {
         assert_eq!(syncs(|_| 2), [0; 0]);
         assert_eq!(
             syncs(|second| if second == 0 { 33 } else { 0 }),
-            [1, 2, 3, 4, 5, 7, 11, 19, 35]
+            Vec::from_iter((1..=12).chain([14, 16, 20, 28]))
         );
     }
 
@@ -105,6 +105,6 @@ mod tests {
 
     #[test]
     fn endless_surge_causes_one_sync_in_five_minutes() {
-        assert!((288..=288 + 18).contains(&syncs(|_| 4).len()));
+        assert!((288..=288 + 32).contains(&syncs(|_| 4).len()));
     }
 }

@@ -324,10 +324,13 @@ impl Syncs {
     /// Returns when the next sync or comparison is due.
     pub(super) fn due(&self, neighbours: &BTreeSet<PublicKey>, table: &Table) -> Option<Duration> {
         let comparison = self.anti_entropy.as_ref().and_then(AntiEntropy::due);
-        [self.sync_due(neighbours, table), comparison, self.catch_up.due()]
-            .into_iter()
-            .flatten()
-            .min()
+        let catch_up = self.catch_up.due().filter(|_| self.is_idle());
+        [self.sync_due(neighbours, table), comparison, catch_up].into_iter().flatten().min()
+    }
+
+    /// Returns whether no sync runs or waits. A round of catching up would otherwise be wasted.
+    fn is_idle(&self) -> bool {
+        self.in_flight.is_none() && !self.wanted
     }
 
     /// Returns when the next sync may start, if one is wanted and there is a source.
@@ -351,7 +354,7 @@ impl Syncs {
         now: Now,
     ) -> Option<PublicKey> {
         let compares = self.anti_entropy.as_mut().is_some_and(|it| it.is_wanted(now.mono));
-        self.wanted |= compares | self.catch_up.poll(now.mono);
+        self.wanted |= (self.is_idle() && self.catch_up.poll(now.mono)) || compares;
         self.no_sources.retain(|_, until| now.mono < *until);
         if self.sync_due(neighbours, table).is_none_or(|due| now.mono < due) {
             return None;

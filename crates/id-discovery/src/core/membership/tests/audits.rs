@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use id_proto::{SignedAnnouncement, iroh_base::TransportAddr};
 
-use super::fixture::{Peer, World, announced, effects_of, probed, secret, secs, unverified};
-use crate::core::membership::{Effect, Event, Refusal};
+use super::fixture::{
+    Peer, World, announced, asked_for_table, effects_of, probed, secret, secs, unverified,
+};
+use crate::core::membership::{Effect, Event, Refusal, SyncEnd};
 
 /// The allowance of a joining node, which is also the usual quota of this table size.
 const QUOTA: usize = 2048;
@@ -97,6 +99,22 @@ fn credit_does_not_apply_to_gossip_and_expires() {
     assert!(world.node.audits.credit(&by) >= QUOTA);
     world.run_for(secs(661));
     assert_eq!(world.node.audits.credit(&by), 0);
+}
+
+#[test]
+fn long_sync_does_not_use_up_the_rounds_of_catching_up() {
+    let mut world = joiner();
+    let peer = world.neighbour();
+    world.advance(secs(61));
+    read(&mut world, 100, |_| true);
+    world.run_for(secs(40));
+    let mut n_syncs = 0;
+    for _ in 0..12 {
+        let mut effects = world.handle(Event::Synced { peer, end: SyncEnd::Complete });
+        effects.extend(effects_of(world.run_for(secs(1))));
+        n_syncs += asked_for_table(&effects).len();
+    }
+    assert!(n_syncs >= 11, "{n_syncs} syncs");
 }
 
 #[test]
