@@ -94,6 +94,10 @@ impl Peer {
         Self { state, gone_since, ..self }
     }
 
+    pub(crate) fn entry(&self) -> &Arc<Entry> {
+        &self.entry
+    }
+
     /// Returns the peer's state as seen by this node.
     pub fn state(&self) -> PeerState {
         self.state

@@ -1,6 +1,6 @@
 //! Merges the networks of a node into one view and one event stream, without duplicate events.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{
     StreamExt,
@@ -10,7 +10,7 @@ use id_proto::{NetworkTag, PeerState, iroh_base::PublicKey};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    core::{Peer, PeerEvent, View},
+    core::{Peer, PeerEvent, View, membership::ById},
     net::{Clock, Context},
     runtime::{EventSender, Instance, events::Subscribe},
 };
@@ -92,7 +92,7 @@ impl Merger {
                     Err(_) => return,
                 },
                 Some(request) = subscriptions.recv() => {
-                    self.events.subscribe(request, self.filter.here.values().cloned().collect());
+                    self.events.subscribe(request, self.filter.here.peers().collect());
                 }
                 Some(done) = flushes.recv() => {
                     self.publish_view();
@@ -121,7 +121,7 @@ impl Merger {
         let view = self.view.borrow().clone();
         for entry in left.iter().flat_map(|view| &view.entries) {
             let peer = entry.node_id();
-            if view.entry(&peer).is_none() && self.filter.here.remove(&peer).is_some() {
+            if view.entry(&peer).is_none() && self.filter.here.remove(&peer) {
                 let since = Some(self.clock.now().unix);
                 let peer = Peer::new(entry.clone()).in_state(PeerState::Lost, since);
                 self.events.send(PeerEvent::Lost(peer));
@@ -135,7 +135,8 @@ impl Merger {
         if let Some(PeerEvent::Missed(_)) = update.event {
             // A subscriber that receives `Missed` reads the view to catch up.
             let view = self.view.borrow().clone();
-            self.filter.here = view.visible().map(|it| (it.node_id(), view.peer(it))).collect();
+            self.filter.here = Present::default();
+            view.visible().for_each(|entry| self.filter.here.set(&view.peer(entry)));
         }
         let event = update.event.and_then(|event| self.filter.pass(event, place, &self.shown));
         event.into_iter().for_each(|event| self.events.send(event));
@@ -172,7 +173,42 @@ fn updates_of(network: &Instance) -> BoxStream<'static, Update> {
 struct EventFilter {
     /// The peers that subscribers know as present. A new subscriber starts with these, and not with
     /// the view, which is ahead of the events.
-    here: BTreeMap<PublicKey, Peer>,
+    here: Present,
+}
+
+/// A set of present peers, at one pointer each.
+#[derive(Debug, Default)]
+struct Present {
+    entries: BTreeSet<ById>,
+    suspects: BTreeSet<PublicKey>,
+}
+
+impl Present {
+    fn contains(&self, peer: &PublicKey) -> bool {
+        self.entries.contains(peer.as_bytes())
+    }
+
+    fn set(&mut self, peer: &Peer) {
+        self.entries.replace(ById::new(peer.entry()));
+        match peer.state() {
+            PeerState::Suspected => self.suspects.insert(peer.id),
+            _ => self.suspects.remove(&peer.id),
+        };
+    }
+
+    /// Returns whether the peer was present.
+    fn remove(&mut self, peer: &PublicKey) -> bool {
+        self.suspects.remove(peer);
+        self.entries.remove(peer.as_bytes())
+    }
+
+    fn peers(&self) -> impl Iterator<Item = Peer> {
+        let peers = self.entries.iter().map(|it| Peer::new(it.entry().clone()));
+        peers.map(|peer| match self.suspects.contains(&peer.id) {
+            true => peer.in_state(PeerState::Suspected, None),
+            false => peer,
+        })
+    }
 }
 
 impl EventFilter {
@@ -184,24 +220,23 @@ impl EventFilter {
         };
         let has = |view: &View, peer: &PublicKey| view.entry(peer).is_some_and(|it| !it.is_held());
         let is_new = match &event {
-            PeerEvent::Up(peer) => !self.here.contains_key(&peer.id),
+            PeerEvent::Up(peer) => !self.here.contains(&peer.id),
             PeerEvent::Back(peer) => {
-                !self.here.contains_key(&peer.id) || !is_elsewhere(View::has_unsuspected, peer)
+                !self.here.contains(&peer.id) || !is_elsewhere(View::has_unsuspected, peer)
             }
             PeerEvent::Changed(peer) => views[..place].iter().all(|view| !has(view, &peer.id)),
             PeerEvent::Suspect(peer) => !is_elsewhere(View::has_unsuspected, peer),
             PeerEvent::Left(peer) | PeerEvent::Lost(peer) => {
-                !is_elsewhere(has, peer)
-                    && (self.here.remove(&peer.id).is_some() || views.len() == 1)
+                !is_elsewhere(has, peer) && (self.here.remove(&peer.id) || views.len() == 1)
             }
             PeerEvent::Missed(_) | PeerEvent::Unreachable(_) => true,
         };
         match &event {
-            PeerEvent::Up(peer) | PeerEvent::Back(peer) if is_new => {
-                self.here.insert(peer.id, peer.clone());
-            }
-            PeerEvent::Changed(peer) | PeerEvent::Suspect(peer) if is_new => {
-                self.here.entry(peer.id).and_modify(|known| *known = peer.clone());
+            PeerEvent::Up(peer) | PeerEvent::Back(peer) if is_new => self.here.set(peer),
+            PeerEvent::Changed(peer) | PeerEvent::Suspect(peer)
+                if is_new && self.here.contains(&peer.id) =>
+            {
+                self.here.set(peer);
             }
             _ => {}
         }

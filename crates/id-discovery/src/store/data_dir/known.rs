@@ -10,7 +10,7 @@ use id_proto::{
 use super::files::{load_list, verify_checksum, with_checksum};
 
 /// Maximum number of peers in the file. Origin: the limit of departed peers, and as many live ones.
-const MAX_KNOWN: usize = 2048;
+pub(super) const MAX_KNOWN: usize = 2048;
 /// Maximum encoded length of a state and its time.
 const MAX_STATE_LEN: usize = 32;
 /// The state of an item that holds a network tag: the following peers were saved by that network,

@@ -27,8 +27,10 @@ impl DataDir {
     pub(crate) fn save_peers_of(
         &self,
         tag: NetworkTag,
-        peers: Vec<SignedAnnouncement>,
+        mut peers: Vec<SignedAnnouncement>,
     ) -> Result<(), DataDirError> {
+        peers.truncate(files::MAX_PEERS);
+        peers.shrink_to_fit();
         let mut peer_cache = self.peer_cache();
         peer_cache.peers.insert(tag, peers);
         let peers: Vec<_> =
@@ -51,6 +53,7 @@ impl DataDir {
         tag: NetworkTag,
         known: impl Iterator<Item = (&'a SignedAnnouncement, PeerState, Duration)>,
     ) -> Result<(), DataDirError> {
+        let known = known.take(known::MAX_KNOWN);
         let known = known.map(|(peer, state, since)| (peer.clone(), state, since)).collect();
         let mut peer_cache = self.peer_cache();
         peer_cache.known.insert(tag, known);
