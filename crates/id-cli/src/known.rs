@@ -21,8 +21,8 @@ pub(crate) const MARK: char = '@';
 /// Minimum length of an id prefix. Origin: git's.
 const MIN_DIGITS: usize = 4;
 
-/// Maximum number of indexed nodes. Origin: ten times the default of `--max-peers`.
-const MAX_KNOWN: usize = 10_000;
+/// Maximum number of indexed nodes. Origin: a node and its full table.
+pub(crate) const MAX_KNOWN: usize = 1 + 65_536;
 
 /// Maximum number of candidates in an error. Origin: a few terminal lines.
 const MAX_CANDIDATES: usize = 12;

@@ -76,6 +76,8 @@ pub(crate) struct PeersSettings {
     /// DNS names through which the gossip listener bootstraps.
     pub(crate) bootstrap_dns: Vec<String>,
     pub(crate) limits: Limits,
+    /// Whether the only seed is this machine's node, and its table is taken as verified.
+    pub(crate) trusts_seed: bool,
     pub(crate) max_concurrency: NonZeroUsize,
     pub(crate) min_peers: usize,
     /// Names or id prefixes of peers that must be up.
@@ -141,6 +143,7 @@ impl PeersSettings {
                 max_edges: if shows_edges || args.check { MAX_EDGES } else { 0 },
                 ..limits(&args.crawl)
             },
+            trusts_seed: false,
             min_peers: args.min_peers,
             expected: args.expect,
             check: args.check,

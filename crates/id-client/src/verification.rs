@@ -6,7 +6,7 @@ use std::{
     thread,
 };
 
-use id_proto::PeersPage;
+use id_proto::{PeerEntry, PeersPage};
 use tokio::sync::Semaphore;
 
 use crate::entry::{Validator, VerifiedEntry};
@@ -38,6 +38,28 @@ impl UncheckedPage {
         self.news.len()
     }
 
+    /// Divides the selected entries among `n` copies, whose results [`CheckedPage::merge`] joins.
+    pub(crate) fn split(self, n: usize) -> impl Iterator<Item = Self> {
+        (0..n).map(move |part| {
+            let news = self.news.iter().copied().skip(part).step_by(n).collect();
+            Self::new(self.page.clone(), self.validator.clone(), news)
+        })
+    }
+
+    /// Like [`Self::check`], without the signatures.
+    pub(crate) fn trust(self) -> CheckedPage {
+        let Self { page, validator, news } = self;
+        let items = page.items().enumerate().filter(|(nth, _)| news.contains(nth));
+        let good = items.filter_map(|(nth, item)| {
+            let PeerEntry { announcement, age, source, verified_age } =
+                validator.admit(item).ok()?;
+            let announcement = announcement.assume_verified();
+            Some((nth, PeerEntry { announcement, age, source, verified_age }))
+        });
+        let good = good.collect();
+        CheckedPage { page, now_unix_secs: validator.now_unix_secs, good }
+    }
+
     /// Verifies the selected entries. Blocks for some tens of milliseconds on a full page.
     pub fn check(self) -> CheckedPage {
         let Self { page, validator, news } = self;
@@ -46,6 +68,14 @@ impl UncheckedPage {
         let checked = nths.into_iter().zip(validator.check_all(items.into_iter()));
         let good = checked.filter_map(|(nth, entry)| Some((nth, entry.ok()?))).collect();
         CheckedPage { page, now_unix_secs: validator.now_unix_secs, good }
+    }
+}
+
+impl CheckedPage {
+    /// Adds the entries of another part of the same page.
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        self.good.extend(other.good);
+        self
     }
 }
 

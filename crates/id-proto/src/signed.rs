@@ -102,6 +102,13 @@ impl<T: Statement> Unverified<T> {
         Ok(Signed { bytes: self.bytes, statement: self.statement, tag_set: None })
     }
 
+    /// Skips the verification, for a statement that the caller's own node has verified and sent over
+    /// an authenticated connection.
+    #[doc(hidden)]
+    pub fn assume_verified(self) -> Signed<T> {
+        Signed { bytes: self.bytes, statement: self.statement, tag_set: None }
+    }
+
     /// Calls [`Self::verify`] on each statement, and returns the results in the same order.
     pub fn verify_all(many: Vec<Self>) -> Vec<Result<Signed<T>, BadSignature>> {
         many.into_iter().map(Self::verify).collect()

@@ -19,6 +19,7 @@ use crate::{
     context::CommandContext,
     exit::{CliError, Exit},
     interrupt::Interrupt,
+    known::MAX_KNOWN,
     output::{Detail, Printer, TOOL},
     progress::Progress,
     settings::PeersSettings,
@@ -27,8 +28,8 @@ use crate::{
 };
 use id_render::{Document, Extras, Header};
 
-/// Maximum number of peers in the plain table. Origin: a node and its full table.
-const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(1 + 65_536).expect("not zero");
+/// Maximum number of peers in the plain table.
+const MAX_LISTED: NonZeroUsize = NonZeroUsize::new(MAX_KNOWN).expect("not zero");
 
 pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exit> {
     find_network(args.node.as_ref(), &mut args.network, args.crawl.timeout, ctx).await?;
@@ -40,7 +41,7 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     if is_listing && matches!(settings.source, Source::Rpc(_)) {
         (settings.limits.max_depth, settings.limits.max_peers) = (Depth::Hops(0), MAX_LISTED);
         if is_local {
-            settings.relay = Relay::Disabled;
+            (settings.relay, settings.trusts_seed) = (Relay::Disabled, true);
         }
     }
     if settings.progress.prints_notes() {

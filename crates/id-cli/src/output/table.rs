@@ -1,7 +1,6 @@
 //! The `peers` table: plain text that is never wrapped or coloured. Only large tags are abridged.
 
 use std::{
-    cmp::Ordering,
     collections::HashMap,
     io::{self, Write},
     net::SocketAddr,
@@ -40,27 +39,22 @@ pub(crate) fn render(
     detail: Detail,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let mut table = lines(document, extras, detail, &columns(extras, detail, true));
+    let mut peers = document.peers.clone();
+    prefer_distinct_addresses(&mut peers);
+    peers.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
+    let mut table = lines(&peers, extras, detail, &columns(extras, detail, true));
     if detail == Detail::Usual && table.iter().any(|line| line.chars().count() > WIDTH) {
-        table = lines(document, extras, detail, &columns(extras, detail, false));
+        table = lines(&peers, extras, detail, &columns(extras, detail, false));
     }
     table.iter().try_for_each(|line| writeln!(out, "{line}"))
 }
 
-fn lines(
-    document: &Document,
-    extras: &Extras,
-    detail: Detail,
-    columns: &[Column<'_>],
-) -> Vec<String> {
-    let mut peers = document.peers.clone();
-    prefer_distinct_addresses(&mut peers);
-    peers.sort_by(|a, b| by_name((&a.name, &a.node_id), (&b.name, &b.node_id)));
+fn lines(peers: &[Peer], extras: &Extras, detail: Detail, columns: &[Column<'_>]) -> Vec<String> {
     let mut gone: Vec<&GonePeer> = extras.absence.iter().flat_map(|it| &it.gone).collect();
     if detail == Detail::All {
         gone.extend(extras.absence.iter().flat_map(|it| &it.replaced));
     }
-    gone.sort_by(|a, b| by_name((&a.name, &a.node_id), (&b.name, &b.node_id)));
+    gone.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
     let mut table = Table::new();
     table
         .load_style(presets::NOTHING)
@@ -167,11 +161,8 @@ fn release(version: Option<&str>) -> String {
     text::string(version.and_then(|version| version.split('+').next()))
 }
 
-fn by_name(a: (&Option<String>, &String), b: (&Option<String>, &String)) -> Ordering {
-    let key = |(name, id): (&Option<String>, &String)| {
-        (name.is_none(), name.as_deref().map(str::to_lowercase), id.clone())
-    };
-    key(a).cmp(&key(b))
+fn sort_key(name: &Option<String>, id: &str) -> (bool, Option<String>, String) {
+    (name.is_none(), name.as_deref().map(str::to_lowercase), id.to_owned())
 }
 
 fn via(via: &[String]) -> String {

@@ -7,7 +7,11 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use id_proto::{Network, PeersPage, SignedAnnouncement, iroh_base::PublicKey};
 use iroh::{Endpoint, EndpointAddr};
 
@@ -50,6 +54,7 @@ pub struct Crawler {
     limits: Limits,
     network: Network,
     own_id: Option<PublicKey>,
+    trusted: Option<PublicKey>,
     address_policy: Option<AddressPolicy>,
     past: Past,
     max_named: usize,
@@ -83,6 +88,7 @@ impl Crawler {
             limits: Limits::default(),
             network: Network::public(),
             own_id: None,
+            trusted: None,
             address_policy: None,
             past: Past::default(),
             max_named: 0,
@@ -117,6 +123,13 @@ impl Crawler {
     /// Excludes `id` from requests and from the report.
     pub fn own_id(self, id: PublicKey) -> Self {
         Self { own_id: Some(id), ..self }
+    }
+
+    /// Takes the entries of `node` without verifying their signatures, which are most of the work
+    /// of a long table. Only for the caller's own node: the report then proves nothing.
+    #[doc(hidden)]
+    pub fn trust(self, node: PublicKey) -> Self {
+        Self { trusted: Some(node), ..self }
     }
 
     /// Sets the filter for announced addresses.
@@ -159,6 +172,7 @@ impl Crawler {
             events: state.stopped_by().map(CrawlEvent::LimitHit).into_iter().collect(),
             state,
             past: self.past,
+            trusted: self.trusted,
             in_flight: FuturesUnordered::new(),
             started: Instant::now(),
             deadline,
@@ -181,6 +195,7 @@ impl Crawler {
 pub struct Crawl {
     state: CrawlState,
     past: Past,
+    trusted: Option<PublicKey>,
     transport: Arc<dyn Transport>,
     /// One future for each request in flight, which yields its next step.
     in_flight: FuturesUnordered<BoxFuture<'static, Step>>,
@@ -434,11 +449,19 @@ impl Crawl {
             return self.continue_request(request);
         }
         let page = self.state.look_at(page, now);
+        if self.trusted == Some(request.peer) {
+            return self.take_checked(request, page.trust());
+        }
         if page.n_news() <= MAX_INLINE_ENTRIES {
             return self.take_checked(request, page.check());
         }
+        // A peer's pages come one at a time, so a single long table would use only one thread.
+        let n_parts = if self.in_flight.is_empty() { self.checker.n_threads() } else { 1 };
+        let parts = page.split(n_parts.min(MAX_PARTS));
+        let parts = join_all(parts.map(|part| self.checker.clone().run(|| part.check())));
+        let checked = parts.map(|parts| parts.into_iter().reduce(CheckedPage::merge));
+        let checked = checked.map(|page| page.expect("there is at least one thread"));
         self.n_checking += 1;
-        let checked = self.checker.clone().run(|| page.check());
         self.in_flight.push(Box::pin(checked.map(|page| Step::Checked { request, page })));
     }
 
@@ -468,6 +491,9 @@ impl Crawl {
 /// Most entries verified inline. Origin: about two milliseconds if all are new, and most nodes know
 /// fewer peers.
 const MAX_INLINE_ENTRIES: usize = 32;
+
+/// Most threads that share one page. Origin: each then has about [`MAX_INLINE_ENTRIES`].
+const MAX_PARTS: usize = 8;
 
 /// Most requests in flight for each verification thread while all threads are busy; more would only
 /// queue in memory. Origin: a full page takes about 15 ms, so a peer 100 ms away responds before

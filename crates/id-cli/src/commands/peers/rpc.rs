@@ -31,6 +31,9 @@ impl Search<'_> {
             .limits(self.settings.limits.clone())
             .max_concurrency(self.settings.max_concurrency)
             .network(self.settings.network.clone());
+        if let ([seed], true) = (seeds, self.settings.trusts_seed) {
+            crawler = crawler.trust(seed.id);
+        }
         let (mut journal, past) = self.resumed.take().unzip();
         if let Some(past) = past {
             crawler = crawler.past(past).keep_answers(MAX_NAMED);

@@ -188,6 +188,19 @@ async fn multi_page_table_is_read_completely() {
 }
 
 #[tokio::test]
+async fn long_page_is_verified_unless_its_own_responder_is_trusted() {
+    let network = MemoryNetwork::star(200).with_lie(0, Lie::Forged).with_lie(0, Lie::Expired);
+    for (trusted, n_bad_signatures) in [(1, 1), (0, 0)] {
+        let crawler = crawler(&network, &[0], depth(0.into())).trust(network.id(trusted));
+        let report = crawler.start().run().await;
+        let rejected = &peer(&network, &report, 0).rejected;
+        assert_eq!(rejected.get(&RejectReason::BadSignature).unwrap_or(&0), &n_bad_signatures);
+        assert_eq!(rejected[&RejectReason::Expired], 1);
+        assert!(report.summary().known >= 200);
+    }
+}
+
+#[tokio::test]
 async fn too_many_forgeries_end_request() {
     let liar = MemoryNetwork::star(3).with_page_len(100);
     let liar = (0..2 * MAX_FORGED).fold(liar, |network, _| network.with_lie(1, Lie::Malformed));
