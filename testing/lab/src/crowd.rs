@@ -26,7 +26,7 @@ use id_proto::{
 use iroh::Endpoint;
 use tokio::{
     sync::mpsc,
-    time::{Instant, sleep_until},
+    time::{Instant, interval, sleep_until},
 };
 
 use self::{gossip::Link, members::Members};
@@ -39,6 +39,8 @@ const SECOND_ANNOUNCEMENT: Duration = Duration::from_secs(28);
 const N_SUSPICIONS: u32 = 4;
 /// The time between two of them. Origin: the polls of five neighbours.
 const SUSPICION_GAP: Duration = Duration::from_millis(200);
+/// How soon a member refutes a suspicion. Origin: a few hops.
+const REFUTATION_GAP: Duration = Duration::from_millis(250);
 /// Origin: more than run on one machine.
 const MAX_REAL_NODES: u32 = 1000;
 
@@ -106,12 +108,19 @@ impl Crowd {
         println!("ready");
         let (mut commands, mut schedule) = (read_commands(), Schedule::default());
         schedule.add(Instant::now(), Event::Periodic);
+        let mut refutations = interval(REFUTATION_GAP);
         loop {
             let (&(due, _), _) = schedule.events.first_key_value().context("nothing is due")?;
             tokio::select! {
                 () = sleep_until(due) => {
                     let message = schedule.pop(&mut members.lock())?;
                     link.broadcast(message).await?;
+                }
+                _ = refutations.tick() => {
+                    let messages = members.lock().refute();
+                    for message in messages {
+                        link.broadcast(message).await?;
+                    }
                 }
                 command = commands.recv() => match command {
                     Some(command) => self.on_command(&command, &members, &mut schedule).await?,

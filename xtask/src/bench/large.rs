@@ -176,8 +176,9 @@ impl<'a> Run<'a> {
         };
         let get = |path| setup.get(swarm, &swarm.nodes()[1], path);
         let json = ["--json", "--depth", "0", "--max-peers", "65537", "--no-relay"];
+        type Read<'a> = &'a dyn Fn() -> Result<String>;
         // Each output, a text in it, and how often that must occur.
-        let ways: [(&str, &dyn Fn() -> Result<String>, &str, usize); 5] = [
+        let ways: [(&str, Read<'_>, &str, usize); 5] = [
             ("id-cli peers", &|| cli(&[]), "worker-", n_entries - swarm.nodes().len()),
             ("id-cli peers --json --depth 0", &|| cli(&json), "\"node_id\"", n_entries),
             ("/peers", &|| get("/peers"), "worker-", 1),
@@ -195,7 +196,10 @@ impl<'a> Run<'a> {
             times.sort_by(f64::total_cmp);
             medians.push((format!("{what}, s"), times[1]));
         }
-        medians.into_iter().for_each(|(what, time)| self.add(&what, time, Some(3.0)));
+        for (what, time) in medians {
+            // A crawl has no target: it verifies each signature again.
+            self.add(&what, time, (!what.contains("--json")).then_some(3.0));
+        }
         Ok(())
     }
 

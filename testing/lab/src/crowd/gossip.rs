@@ -20,7 +20,7 @@ const BROADCAST: [u8; 2] = [1, 0];
 pub(super) struct Link(SendStream);
 
 impl Link {
-    /// Becomes a neighbour of `node`, and lists the real nodes whose announcements it forwards.
+    /// Becomes a neighbour of `node`, and passes the broadcasts of the real nodes to `all`.
     pub(super) async fn open(endpoint: &Endpoint, node: EndpointAddr, all: Shared) -> Result<Self> {
         let connection = endpoint.connect(node, iroh_gossip::ALPN).await?;
         let mut link = Self(connection.open_uni().await?);
@@ -55,10 +55,14 @@ async fn read(connection: Connection, members: Shared) -> Result<()> {
         stream.read_exact(&mut len).await?;
         let mut frame = vec![0; usize::from(u16::try_from(u32::from_be_bytes(len))?)];
         stream.read_exact(&mut frame).await?;
-        if let Ok((BROADCAST, _, content)) = postcard::from_bytes::<(_, [u8; 32], &[u8])>(&frame)
-            && let Ok(GossipMessage::Announce(announcement)) = GossipMessage::decode(content)
-        {
-            members.lock().on_announcement(announcement.verify()?);
+        let Ok((BROADCAST, _, content)) = postcard::from_bytes::<(_, [u8; 32], &[u8])>(&frame)
+        else {
+            continue;
+        };
+        match GossipMessage::decode(content)? {
+            GossipMessage::Announce(it) => members.lock().on_announcement(it.verify()?),
+            GossipMessage::Suspect(it) => members.lock().on_suspected(it.verify()?.suspect),
+            _ => {}
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The crowd's table, and the statements of its members.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
     ops::Bound::{Excluded, Unbounded},
     time::{Duration, SystemTime},
@@ -47,12 +47,15 @@ pub(super) struct Members {
     n_started: u32,
     last_announced: PublicKey,
     last_seq: u64,
+    /// The live members that real nodes suspect.
+    suspects: BTreeSet<PublicKey>,
 }
 
 impl Members {
     pub(super) fn new(size: u32) -> Result<Self> {
         let (table, last_announced) = (BTreeMap::new(), key(0).public());
-        let mut members = Self { table, size, n_started: size, last_announced, last_seq: 0 };
+        let (n_started, suspects) = (size, BTreeSet::new());
+        let mut members = Self { table, size, n_started, last_announced, last_seq: 0, suspects };
         for number in 0..size {
             members.sign(number, members.interval_secs())?;
         }
@@ -95,6 +98,18 @@ impl Members {
         if signed.agent != AGENT && !is_outdated {
             self.table.insert(signed.node_id, (signed, None));
         }
+    }
+
+    pub(super) fn on_suspected(&mut self, id: PublicKey) {
+        if self.table.get(&id).is_some_and(|(_, number)| number.is_some()) {
+            self.suspects.insert(id);
+        }
+    }
+
+    /// Returns the broadcasts that refute the suspicions of live members.
+    pub(super) fn refute(&mut self) -> Vec<Vec<u8>> {
+        let suspects = std::mem::take(&mut self.suspects).into_iter();
+        suspects.filter_map(|id| self.announce(id).ok()).collect()
     }
 
     /// Renews the announcement of a member, and returns its broadcast.
