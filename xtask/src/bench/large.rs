@@ -84,6 +84,7 @@ struct Run<'a> {
     setup: &'a Setup,
     swarm: Swarm,
     crowd: Program,
+    n_members: u32,
     n_counts: u32,
     figures: Vec<Figure>,
 }
@@ -92,16 +93,15 @@ impl<'a> Run<'a> {
     /// The networks take turns, by `busy`, at the steps that need the processors.
     fn measure(setup: &'a Setup, case: Case, busy: &Mutex<()>) -> Result<Vec<Figure>> {
         let turn = || busy.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut swarm = Swarm::isolated(&setup.binaries.node)?;
-        for number in 1..N_NODES {
-            swarm.start(&format!("n{number:02}"))?;
-        }
+        let joining = turn();
+        let mut run = Self::start(setup, case.n_members)?;
+        drop(joining);
+        // The same nodes without the crowd, while those with it come to rest.
+        let mut control = Swarm::isolated(&setup.binaries.node)?;
+        (1..N_NODES).try_for_each(|number| control.start(&format!("n{number:02}")).map(drop))?;
         thread::sleep(JOIN_TIME);
-        let memory_before = private_bytes(&swarm);
-        let merging = turn();
-        let mut run = Self::meet_crowd(setup, swarm, case.n_members)?;
-        drop(merging);
-        thread::sleep(JOIN_TIME);
+        let memory_before = private_bytes(&control);
+        control.stop()?;
         let rest = nodes::watch(&run.swarm, setup.window)?;
         run.add("traffic at rest, kB/s", rest.kb_per_s, Some(1.0));
         run.add("processor at rest, %", rest.cpu_percent, None);
@@ -131,16 +131,20 @@ impl<'a> Run<'a> {
         self.figures.push((what.to_owned(), figure, bound));
     }
 
-    /// Links the crowd to the first of the running nodes, as when a partition heals.
-    fn meet_crowd(setup: &'a Setup, swarm: Swarm, n_members: u32) -> Result<Self> {
+    /// Starts a node and the crowd, and then all other nodes but the last, one after another.
+    fn start(setup: &'a Setup, n_members: u32) -> Result<Self> {
+        let mut swarm = Swarm::isolated(&setup.binaries.node)?;
+        swarm.start("n01")?;
         let mut command = swarm.program(&setup.lab);
         command.args(["crowd", "--members", &n_members.to_string(), "--node"]);
         let crowd = swarm.run(command.arg(swarm.nodes()[0].reference()).stdin(Stdio::piped()))?;
         crowd.hear(&["ready"])?;
-        let mut run = Self { setup, swarm, crowd, n_counts: 0, figures: Vec::new() };
-        let started = Instant::now();
+        let mut run = Self { setup, swarm, crowd, n_members, n_counts: 0, figures: Vec::new() };
         run.await_tables()?;
-        run.add("running nodes meet the crowd: all complete after, s", secs(started), None);
+        for number in 2..N_NODES {
+            run.swarm.start(&format!("n{number:02}"))?;
+            run.await_tables()?;
+        }
         Ok(run)
     }
 
@@ -156,9 +160,9 @@ impl<'a> Run<'a> {
 
     /// Waits until each table has all others.
     fn await_tables(&mut self) -> Result<()> {
-        let (n_entries, _) = self.count()?;
+        let n_entries = self.n_members as usize + self.swarm.nodes().len();
         let mut sizes = Vec::new();
-        let complete = poll(Instant::now() + LIMIT, Duration::from_millis(500), || {
+        let complete = poll(Instant::now() + LIMIT, Duration::from_secs(1), || {
             sizes = self.setup.metric(&self.swarm, "id_table_peers")?;
             Ok(sizes.iter().all(|size| *size as usize + 1 == n_entries).then_some(()))
         })?;
@@ -266,6 +270,7 @@ impl<'a> Run<'a> {
         let costs = nodes::watch(&self.swarm, self.setup.window)?;
         let n_removed = mean(&removed(self)?) - mean(&before);
         self.crowd.write("churn 0")?;
+        self.n_members = (self.count()?.0 - self.swarm.nodes().len()) as u32;
         self.await_tables()?;
         let hours = session.as_secs() / 3600;
         self.add(&format!("sessions of {hours} h: departures seen by each node"), n_removed, None);

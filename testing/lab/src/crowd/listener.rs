@@ -60,15 +60,19 @@ pub(super) async fn run(members: Shared) -> Result<()> {
     anyhow::bail!("the raw socket has failed")
 }
 
-/// Returns the UDP packets to the members' port, each with the time at which it was seen.
+/// Returns the UDP packets to the members, each with the time at which it was seen. Those to the
+/// first member would overflow the socket's buffer.
 fn capture() -> Result<mpsc::Receiver<(Instant, Vec<u8>)>> {
+    const LOAD_WORD: u16 = 0x20;
     const LOAD_HALF_WORD: u16 = 0x28;
     const JUMP_IF_EQUAL: u16 = 0x15;
     const RETURN: u16 = 0x06;
     let mut socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::UDP))?;
     socket.attach_filter(&[
         SockFilter::new(LOAD_HALF_WORD, 0, 0, PORT),
-        SockFilter::new(JUMP_IF_EQUAL, 0, 1, members::PORT.into()),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 3, members::PORT.into()),
+        SockFilter::new(LOAD_WORD, 0, 0, ADDRESS as u32),
+        SockFilter::new(JUMP_IF_EQUAL, 1, 0, members::FIRST_IP.to_bits()),
         SockFilter::new(RETURN, 0, 0, u32::MAX),
         SockFilter::new(RETURN, 0, 0, 0),
     ])?;

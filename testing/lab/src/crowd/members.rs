@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 
 /// The port of all members. Each has an address of its own.
 pub(super) const PORT: u16 = 4433;
-const FIRST_IP: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
+pub(super) const FIRST_IP: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 /// The interval of a large network's members, in seconds per member. Origin: protocol.md.
 const SECS_PER_MEMBER: u32 = 16;
 /// The interval in a newcomer's first announcement. Origin: protocol.md.
