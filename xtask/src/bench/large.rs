@@ -27,6 +27,7 @@ const N_NODES: usize = 10;
 const JOIN_TIME: Duration = Duration::from_secs(90);
 /// How long the tables may take to become complete.
 const LIMIT: Duration = Duration::from_secs(300);
+const POLL_GAP: Duration = Duration::from_secs(1);
 const N_DIFFERENCES: u32 = 10;
 
 /// A size of network, its members' mean session, and the target for the traffic under that churn.
@@ -162,7 +163,7 @@ impl<'a> Run<'a> {
     fn await_tables(&mut self) -> Result<()> {
         let n_entries = self.n_members as usize + self.swarm.nodes().len();
         let mut sizes = Vec::new();
-        let complete = poll(Instant::now() + LIMIT, Duration::from_secs(1), || {
+        let complete = poll(Instant::now() + LIMIT, POLL_GAP, || {
             sizes = self.setup.metric(&self.swarm, "id_table_peers")?;
             Ok(sizes.iter().all(|size| *size as usize + 1 == n_entries).then_some(()))
         })?;
@@ -215,7 +216,9 @@ impl<'a> Run<'a> {
         let before = accepted(self)?;
         self.crowd.write(&format!("differ {N_DIFFERENCES}"))?;
         let n_bytes: f64 = self.crowd.value("synced")?.parse()?;
-        ensure!(accepted(self)? - before >= N_DIFFERENCES.into(), "the sync has missed entries");
+        // The metrics of a large table lag by a second.
+        let has_all = || Ok((accepted(self)? - before >= N_DIFFERENCES.into()).then_some(()));
+        poll(Instant::now() + LIMIT, POLL_GAP, has_all)?.context("the sync has missed entries")?;
         self.add(
             &format!("reconciling {N_DIFFERENCES} differences, kB"),
             n_bytes / 1e3,
