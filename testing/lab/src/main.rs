@@ -4,6 +4,7 @@
 //! measured with. It is no part of what we publish: only
 //! here may a mainline server, a hostile one, or somebody else's peer live.
 
+#[cfg(target_os = "linux")]
 mod crowd;
 mod dead_writer;
 mod dht;
@@ -56,6 +57,7 @@ enum Command {
     /// Runs thousands of peers that answer crawlers, in one process
     Farm(farm::Farm),
     /// Stands for the rest of a large network: its table, its gossip and its churn
+    #[cfg(target_os = "linux")]
     Crowd(crowd::Crowd),
     /// Prints a page that a node on this host serves
     Get(get::Get),
@@ -88,6 +90,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Dns(dns) => dns.run().await,
         Command::Wire(wires) => wires.run(),
         Command::Farm(farm) => farm.run().await,
+        #[cfg(target_os = "linux")]
         Command::Crowd(crowd) => crowd.run().await,
         Command::Get(get) => get.run(),
         Command::Events(events) => events.run(),

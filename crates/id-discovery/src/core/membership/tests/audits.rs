@@ -65,7 +65,10 @@ fn honest_table_is_read_whole_at_the_cost_of_a_few_dials() {
     for world in [&mut joining, &mut settled] {
         let (n_real, _, n_dials) = read(world, 3 * QUOTA, |_| true);
         assert_eq!((n_real, world.refused(Refusal::IntroducerBudget)), (3 * QUOTA, 0));
-        assert!(n_dials <= 4 * 8, "{n_dials} dials");
+        assert!(
+            n_dials <= 3 * QUOTA / 1024 * 8,
+            "{n_dials} dials, at most eight per 1,024 entries"
+        );
     }
 }
 
