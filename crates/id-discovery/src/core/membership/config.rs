@@ -31,13 +31,13 @@ pub struct MembershipConfig {
     /// Periodic announcements use half of it, falling to a sixteenth between 20 and 72 peers. Each
     /// costs 0.7 kB with gossip overhead. Failure detection by neighbours does not depend on them.
     pub max_received_per_sec: NonZeroU64,
-    /// Maximum number of peers in the table. Default: 65,536, which takes about 56 MiB at the
-    /// measured 0.9 kB per entry.
+    /// Maximum number of peers in the table. Default: 65,536, which takes about 66 MiB at the
+    /// measured 1.06 kB per entry.
     pub max_entries: usize,
     /// Maximum number of unverified peers that one peer may introduce while this node is joining
     /// and the table has room. A peer is verified once it answers a dial. Default: 8,192.
     ///
-    /// A lying neighbour can thus cost a joining node about 7 MiB. Of a longer table, the node dials
+    /// A lying neighbour can thus cost a joining node about 8 MiB. Of a longer table, the node dials
     /// samples, and the share that answers does not count.
     pub max_joining: usize,
     /// Maximum number of concurrent liveness probes. Each is a QUIC handshake. Default: 64, a
