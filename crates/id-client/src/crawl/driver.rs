@@ -1,8 +1,9 @@
 //! The crawl's driver, which connects the state machine to a transport and to the clocks.
 
+mod builder;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    num::NonZeroUsize,
     sync::Arc,
     time::Duration,
 };
@@ -12,183 +13,26 @@ use futures::{
     future::{BoxFuture, join_all},
     stream::FuturesUnordered,
 };
-use id_proto::{Network, PeersPage, SignedAnnouncement, iroh_base::PublicKey};
-use iroh::{Endpoint, EndpointAddr};
+use id_proto::{PeersPage, SignedAnnouncement, iroh_base::PublicKey};
+use iroh::EndpointAddr;
 
+pub use self::builder::Crawler;
 use crate::{
-    address_policy::AddressPolicy,
     client::MAX_ENTRIES,
     clock::{self, Instant, sleep, sleep_until},
     crawl::{
         concurrency::ConcurrencyController,
-        dialler::Dialler,
         event::CrawlEvent,
-        limits::Limits,
         past::{Answer, Past, Use},
         report::{CrawlReport, CrawledPeer, StopReason},
         request::{PendingRequest, Step},
         slow_dial::SlowDialThreshold,
         state::{Ask, CrawlState},
     },
-    endpoints::Endpoints,
     error::AskError,
     transport::{Reply, Transport},
     verification::{CheckedPage, Checker},
 };
-
-/// A builder for a [`Crawl`].
-///
-/// ```no_run
-/// # async fn crawl(endpoint: iroh::Endpoint, seeds: Vec<iroh::EndpointAddr>) {
-/// use id_client::{Crawler, Limits};
-///
-/// let limits = Limits { max_depth: 2.into(), ..Limits::default() };
-/// let report = Crawler::builder(endpoint).seeds(seeds).limits(limits).start().run().await;
-/// println!("{} peers known", report.summary().known);
-/// # }
-/// ```
-#[derive(Debug)]
-pub struct Crawler {
-    dialler: Dialler,
-    seeds: Vec<EndpointAddr>,
-    limits: Limits,
-    network: Network,
-    own_id: Option<PublicKey>,
-    trusted: Option<PublicKey>,
-    address_policy: Option<AddressPolicy>,
-    past: Past,
-    max_named: usize,
-    max_concurrency: Option<NonZeroUsize>,
-}
-
-impl Crawler {
-    /// Returns a builder for crawling the public network through `endpoint`. The endpoint's own id
-    /// is neither queried nor listed.
-    pub fn builder(endpoint: Endpoint) -> Self {
-        let own_id = endpoint.id();
-        Self::new(Dialler::Endpoint(endpoint)).own_id(own_id)
-    }
-
-    /// Like [`Self::builder`], but rotates through `endpoints`, for networks of thousands of peers.
-    /// The first endpoint's id is excluded.
-    pub fn in_turns(endpoints: Arc<Endpoints>) -> Self {
-        let own_id = endpoints.first().id();
-        Self::new(Dialler::Endpoints(endpoints)).own_id(own_id)
-    }
-
-    /// Returns a builder for crawling through a custom transport.
-    pub fn with_transport(transport: impl Transport) -> Self {
-        Self::new(Dialler::Transport(Arc::new(transport)))
-    }
-
-    fn new(dialler: Dialler) -> Self {
-        Self {
-            dialler,
-            seeds: Vec::new(),
-            limits: Limits::default(),
-            network: Network::public(),
-            own_id: None,
-            trusted: None,
-            address_policy: None,
-            past: Past::default(),
-            max_named: 0,
-            max_concurrency: None,
-        }
-    }
-
-    /// Adds peers from which the crawl starts.
-    pub fn seeds(mut self, seeds: impl IntoIterator<Item = EndpointAddr>) -> Self {
-        self.seeds.extend(seeds);
-        self
-    }
-
-    /// Sets the crawl's limits.
-    pub fn limits(self, limits: Limits) -> Self {
-        Self { limits, ..self }
-    }
-
-    /// Lets concurrency grow from [`Limits::concurrency`] up to `most` while that raises
-    /// throughput, as it does with distant peers. By default concurrency is fixed.
-    ///
-    /// The report's limits contain the final value.
-    pub fn max_concurrency(self, most: NonZeroUsize) -> Self {
-        Self { max_concurrency: Some(most), ..self }
-    }
-
-    /// Sets the network to crawl. A custom transport must supply the proof of membership itself.
-    pub fn network(self, network: Network) -> Self {
-        Self { network, ..self }
-    }
-
-    /// Excludes `id` from requests and from the report.
-    pub fn own_id(self, id: PublicKey) -> Self {
-        Self { own_id: Some(id), ..self }
-    }
-
-    /// Takes the entries of `node` without verifying their signatures, which are most of the work
-    /// of a long table. Only for the caller's own node: the report then proves nothing.
-    #[doc(hidden)]
-    pub fn trust(self, node: PublicKey) -> Self {
-        Self { trusted: Some(node), ..self }
-    }
-
-    /// Sets the filter for announced addresses.
-    ///
-    /// The default is [`AddressPolicy::of_crawl`], or no filter with a custom transport. The
-    /// addresses given with seeds are always dialled.
-    pub fn address_policy(self, policy: AddressPolicy) -> Self {
-        Self { address_policy: Some(policy), ..self }
-    }
-
-    /// Sets the cached responses of an earlier crawl, each applied according to its [`Use`].
-    ///
-    /// A cached response is applied only when the crawl reaches its peer, as a seed or through
-    /// another response. With the same seeds and all responses cached, a crawl reproduces the
-    /// earlier result.
-    pub fn past(self, past: Past) -> Self {
-        Self { past, ..self }
-    }
-
-    /// Records responses for [`Crawl::take_answer`], up to `max_named` entries in total. Each entry
-    /// takes 64 bytes. By default nothing is recorded.
-    pub fn keep_answers(self, max_named: usize) -> Self {
-        Self { max_named, ..self }
-    }
-
-    /// Starts the crawl's timeout. The crawl makes progress only while [`Crawl::next`] is awaited.
-    pub fn start(mut self) -> Crawl {
-        let policy = self.address_policy.take();
-        let policy = policy.unwrap_or_else(|| self.dialler.policy(&self.network, &self.seeds));
-        let transport = self.dialler.into_transport(&self.network, &self.limits);
-        let deadline = clock::deadline(self.limits.timeout);
-        let Limits { ask_timeout, connect_timeout, concurrency, .. } = self.limits;
-        let most = self.max_concurrency.unwrap_or(concurrency).max(concurrency);
-        let tag = self.network.tag();
-        let state = CrawlState::new(self.seeds, self.limits, tag, self.own_id);
-        let state = state.network_tags(self.network.tags());
-        let state = state.address_policy(policy).keep_answers(self.max_named);
-        Crawl {
-            transport,
-            events: state.stopped_by().map(CrawlEvent::LimitHit).into_iter().collect(),
-            state,
-            past: self.past,
-            trusted: self.trusted,
-            in_flight: FuturesUnordered::new(),
-            started: Instant::now(),
-            deadline,
-            ask_timeout,
-            connect_timeout,
-            dialling: BTreeSet::new(),
-            failed: BTreeMap::new(),
-            checker: Checker::new(),
-            n_checking: 0,
-            slow_dial: SlowDialThreshold::default(),
-            pace: ConcurrencyController::new(concurrency, most),
-            last_step: Instant::now(),
-            took: None,
-        }
-    }
-}
 
 /// A running crawl. It makes progress only while [`Crawl::next`] or [`Crawl::run`] is awaited.
 /// Dropping it cancels all requests.

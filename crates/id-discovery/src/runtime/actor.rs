@@ -3,6 +3,7 @@
 mod addresses;
 mod requests;
 mod snapshot;
+mod sync_pages;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +15,7 @@ use std::{
 use futures::StreamExt;
 use id_client::Client;
 use id_proto::{
-    IdRange, PeerState, SignedAnnouncement, Tags,
+    PeerState, SignedAnnouncement, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 use iroh::Watcher;
@@ -27,6 +28,7 @@ use tokio::{
 use tracing::{info, warn};
 
 use self::requests::{Outcome, fetch_tags, probe, sync};
+pub(crate) use self::sync_pages::SyncPage;
 use crate::{
     core::{
         AccessList, KeyringHint, PeerEvent, Role, View,
@@ -95,17 +97,6 @@ pub(crate) fn by_id<'a>(peers: impl IntoIterator<Item = &'a EndpointAddr>) -> Co
         known.addrs.extend(peer.addrs.iter().cloned());
     }
     all
-}
-
-/// A page of a peer's table, received during a sync.
-#[derive(Debug)]
-pub(crate) struct SyncPage {
-    by: PublicKey,
-    /// The ranges in which both tables are equal.
-    matching: Vec<IdRange>,
-    entries: Vec<Vec<u8>>,
-    /// The channel for whether to fetch the next page.
-    wants_more: oneshot::Sender<bool>,
 }
 
 /// The actor's input channels.
@@ -322,27 +313,6 @@ impl Actor {
                 self.step(Event::Gossip { message, from });
             }
             GossipEvent::Lagged => self.step(Event::Lagged),
-        }
-    }
-
-    fn on_sync_page(&mut self, sync: SyncPage) {
-        if !sync.matching.is_empty() {
-            self.step(Input::Matching { by: sync.by, ranges: sync.matching });
-        }
-        for item in &sync.entries {
-            self.step(Event::Told { item, by: sync.by });
-        }
-        match self.members().pauses_sync(&sync.by) {
-            true => self.paused_sync = Some((sync.by, sync.wants_more)),
-            false => drop(sync.wants_more.send(self.members().wants_more_of(&sync.by))),
-        }
-    }
-
-    fn resume_sync(&mut self) {
-        let members = self.core.membership();
-        if let Some((by, wants_more)) = self.paused_sync.take_if(|(by, _)| !members.pauses_sync(by))
-        {
-            let _ = wants_more.send(members.wants_more_of(&by));
         }
     }
 
