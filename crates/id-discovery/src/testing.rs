@@ -34,8 +34,16 @@ pub(crate) async fn endpoint() -> Endpoint {
 
 /// Returns a current announcement without addresses.
 pub(crate) fn announcement(key: &SecretKey) -> SignedAnnouncement {
+    announcement_with(key, |_| {})
+}
+
+/// Like [`announcement`], with the changes of `edit`.
+pub(crate) fn announcement_with(
+    key: &SecretKey,
+    edit: impl Fn(&mut PeerAnnouncement),
+) -> SignedAnnouncement {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let announcement = PeerAnnouncement {
+    let mut announcement = PeerAnnouncement {
         node_id: key.public(),
         name: None,
         blob_count: 0,
@@ -46,6 +54,7 @@ pub(crate) fn announcement(key: &SecretKey) -> SignedAnnouncement {
         addrs: Vec::new(),
         agent: "test".to_owned(),
     };
+    edit(&mut announcement);
     SignedAnnouncement::sign(announcement, key).unwrap()
 }
 
