@@ -21,7 +21,7 @@ use crate::{
     swarm::{Node, Swarm},
 };
 
-/// Origin: enough for each to have five neighbours, of which the crowd is few.
+/// Origin: twice the active view. The crowd refuses to fill it, so nodes have three or four.
 const N_NODES: usize = 10;
 /// How long a join causes traffic. Origin: its last comparison of tables is 78 s after it.
 const JOIN_TIME: Duration = Duration::from_secs(90);
@@ -97,7 +97,7 @@ impl<'a> Run<'a> {
         let joining = turn();
         let mut run = Self::start(setup, case.n_members)?;
         drop(joining);
-        // The same nodes without the crowd, while those with it come to rest.
+        // A control network without the crowd runs while the measured network comes to rest.
         let mut control = Swarm::isolated(&setup.binaries.node)?;
         (1..N_NODES).try_for_each(|number| control.start(&format!("n{number:02}")).map(drop))?;
         thread::sleep(JOIN_TIME);

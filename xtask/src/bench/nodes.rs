@@ -99,7 +99,7 @@ pub(super) fn sum(metrics: &str, prefix: &str) -> f64 {
 /// What each node of a network has used, on average.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Costs {
-    /// All IP bytes on loopback, so those of servers count in both directions.
+    /// All IP bytes on loopback, so traffic with servers counts in both directions.
     pub(super) kb_per_s: f64,
     /// Of one core.
     pub(super) cpu_percent: f64,

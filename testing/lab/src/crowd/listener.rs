@@ -60,7 +60,7 @@ pub(super) async fn run(members: Shared) -> Result<()> {
     anyhow::bail!("the raw socket has failed")
 }
 
-/// Returns the UDP packets to the members, each with the time at which it was seen. Those to the
+/// Returns the UDP packets to the members, each with the time at which it was seen. Packets to the
 /// first member would overflow the socket's buffer.
 fn capture() -> Result<mpsc::Receiver<(Instant, Vec<u8>)>> {
     const LOAD_WORD: u16 = 0x20;

@@ -1,9 +1,9 @@
 //! Samples of long tables, which let an honest responder exceed its quota of unverified peers.
 //!
-//! Shortly before a sync would exhaust the quota, the node stops reading and dials a few random
-//! peers of those that the responder has added since its last sample. The share that answers then
-//! counts as verified. Each entry is sampled once, so on average the credit equals the number of real
-//! peers, and invented ones stay within the quota.
+//! Shortly before a sync would exhaust the quota, the node stops reading and dials a random sample
+//! of the responder's newly added peers. The share that answers no longer counts against the quota.
+//! Each entry is sampled once, so on average the credit equals the number of peers that answer
+//! dials, and unreachable peers stay within the quota.
 
 use std::{collections::BTreeMap, time::Duration};
 

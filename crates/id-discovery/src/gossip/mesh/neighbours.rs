@@ -1,4 +1,4 @@
-//! The neighbours of one topic: which links are spare or slow, and which notices each neighbour is owed.
+//! The neighbours of one topic: which links are spare or slow, and which notices are due.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
