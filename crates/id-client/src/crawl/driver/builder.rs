@@ -127,7 +127,8 @@ impl Crawler {
         Self { address_policy: Some(policy), ..self }
     }
 
-    /// Sets the cached responses of an earlier crawl, each applied according to its [`Use`].
+    /// Sets the cached responses of an earlier crawl, each applied according to its
+    /// [`Use`](crate::Use).
     ///
     /// A cached response is applied only when the crawl reaches its peer, as a seed or through
     /// another response. With the same seeds and all responses cached, a crawl reproduces the
