@@ -4,8 +4,14 @@
 //! of the responder's newly added peers. The share that answers no longer counts against the quota.
 //! Each entry is sampled once, so on average the credit equals the number of peers that answer
 //! dials, and unreachable peers stay within the quota.
+//!
+//! An overloaded node misses answers, so later syncs dial the silent peers of a sample again. Drawing
+//! other peers instead would give a responder further chances with the same entries.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -22,6 +28,12 @@ const MARGIN: usize = 512;
 /// How long a responder's credit lasts after its last entry. Origin: several failed syncs. Later,
 /// the real peers may have left, and invented ones could take their place.
 const VALID_FOR: Duration = Duration::from_secs(600);
+/// The delay before a silent peer is dialled again. Origin: a dial's timeout.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// How often a sampled peer is dialled. Origin: a guess.
+const MAX_ATTEMPTS: u8 = 3;
+/// Maximum number of queued draws per responder. Origin: the samples of a full table.
+const MAX_QUEUED: usize = 8 * SIZE;
 /// Maximum number of responders with credit. Origin: three times HyParView's active view.
 const MAX_RESPONDERS: usize = 16;
 
@@ -37,10 +49,47 @@ struct Audit {
     /// The number of peers that it has added since the last sample, and a uniform sample of them.
     n_added: usize,
     reservoir: Vec<PublicKey>,
-    /// The peers that are being dialled, and for how many entries each stands.
-    dialled: BTreeMap<PublicKey, usize>,
+    /// The draws that wait for a dial, by the time at which they are due.
+    queued: VecDeque<Draw>,
+    dialled: BTreeMap<PublicKey, Draw>,
     n_credited: usize,
     until: Duration,
+}
+
+/// A sampled peer.
+#[derive(Debug, Clone, Copy)]
+struct Draw {
+    peer: PublicKey,
+    /// The number of entries that it stands for.
+    worth: usize,
+    n_attempts: u8,
+    due: Duration,
+}
+
+impl Audit {
+    /// Queues the sample of the peers that were added since the last one, if they are enough.
+    fn draw(&mut self) {
+        if self.n_added < MIN_ENTRIES {
+            return;
+        }
+        let worth = std::mem::take(&mut self.n_added) / SIZE;
+        for peer in std::mem::take(&mut self.reservoir) {
+            self.queued.push_front(Draw { peer, worth, n_attempts: 0, due: Duration::ZERO });
+        }
+        self.queued.truncate(MAX_QUEUED);
+    }
+
+    fn pop_due(&mut self, now: Duration) -> Option<Draw> {
+        self.queued.front().filter(|draw| draw.due <= now)?;
+        self.queued.pop_front()
+    }
+
+    fn on_silent(&mut self, draw: Draw, now: Duration) {
+        let n_attempts = draw.n_attempts + 1;
+        if n_attempts < MAX_ATTEMPTS && self.queued.len() < MAX_QUEUED {
+            self.queued.push_back(Draw { n_attempts, due: now + RETRY_AFTER, ..draw });
+        }
+    }
 }
 
 impl Audits {
@@ -66,6 +115,11 @@ impl Audits {
         self.of.get(by).map_or(0, |audit| audit.n_credited)
     }
 
+    #[cfg(test)]
+    pub(super) fn is_dialled(&self, by: &PublicKey, peer: &PublicKey) -> bool {
+        self.of.get(by).is_some_and(|audit| audit.dialled.contains_key(peer))
+    }
+
     pub(super) fn expire(&mut self, now: Duration) {
         self.of.retain(|_, audit| now < audit.until);
     }
@@ -79,35 +133,41 @@ impl Membership {
             && self.is_near_quota(by, self.last_event)
     }
 
-    /// Dials a sample of the table that is being read, if one is due.
+    /// Dials the due draws of the table that is being read, as far as its responder's budget allows.
     pub(super) fn audit(&mut self, now: Now) {
         let Some(by) = self.syncs.source().filter(|_| self.config.verify_gap.is_some()) else {
             return;
         };
-        let is_due = self.audits.of.get(&by).is_some_and(|audit| audit.n_added >= MIN_ENTRIES)
-            && self.is_near_quota(&by, now.mono)
-            && self.budgets.left(&by, Budget::Dial, now.mono) as usize >= SIZE;
-        let Some(audit) = self.audits.of.get_mut(&by).filter(|_| is_due) else { return };
-        let worth = std::mem::take(&mut audit.n_added) / SIZE;
-        for peer in std::mem::take(&mut audit.reservoir) {
+        if !self.is_near_quota(&by, now.mono) {
+            return;
+        }
+        let Some(audit) = self.audits.of.get_mut(&by) else { return };
+        audit.draw();
+        while self.budgets.has(&by, Budget::Dial, now.mono)
+            && self.dials.has_slot()
+            && let Some(draw) = self.audits.of.get_mut(&by).and_then(|it| it.pop_due(now.mono))
+        {
             // A peer that is gone or cannot be dialled counts as invented.
-            let entry = self.table.get(&peer).filter(|entry| {
-                self.dials.has_slot() && !self.dialable(&entry.announcement).is_empty()
-            });
+            let entry = self.table.get(&draw.peer);
+            let entry = entry.filter(|entry| !self.dialable(&entry.announcement).is_empty());
             let Some(entry) = entry.cloned() else { continue };
-            self.audits.of.entry(by).or_default().dialled.insert(peer, worth);
+            self.audits.of.entry(by).or_default().dialled.insert(draw.peer, draw);
             self.out.stats.verifications += 1;
             self.dial_entry(&entry, DialReason::Claimed(by), now);
         }
     }
 
     /// Credits the responder whose sample includes `peer`, if the peer `has_answered`.
-    pub(super) fn on_audited(&mut self, peer: &PublicKey, has_answered: bool) {
+    pub(super) fn on_audited(&mut self, peer: &PublicKey, has_answered: bool, now: Duration) {
         for (by, audit) in &mut self.audits.of {
-            if let Some(worth) = audit.dialled.remove(peer).filter(|_| has_answered) {
-                // The peer itself becomes verified.
-                audit.n_credited += worth - 1;
-                (1..worth).for_each(|_| self.budgets.give_back(by, Budget::Insert));
+            match audit.dialled.remove(peer) {
+                Some(Draw { worth, .. }) if has_answered => {
+                    // The peer itself becomes verified.
+                    audit.n_credited += worth - 1;
+                    (1..worth).for_each(|_| self.budgets.give_back(by, Budget::Insert));
+                }
+                Some(draw) => audit.on_silent(draw, now),
+                None => {}
             }
         }
     }

@@ -242,7 +242,7 @@ impl Membership {
             is_ours.then_some(answer).ok_or(DialEnd::OtherNetwork)
         });
         self.note_network(peer, answer.as_ref().err().copied());
-        self.on_audited(&peer, answer.is_ok());
+        self.on_audited(&peer, answer.is_ok(), now.mono);
         let answer = match answer {
             Ok(answer) => answer,
             Err(end) => {

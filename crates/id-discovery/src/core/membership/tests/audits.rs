@@ -1,8 +1,14 @@
 //! Tables that exceed their responder's quota.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use id_proto::{SignedAnnouncement, iroh_base::TransportAddr};
+use id_proto::{
+    SignedAnnouncement,
+    iroh_base::{PublicKey, TransportAddr},
+};
 
 use super::fixture::{
     Peer, World, announced, asked_for_table, effects_of, probed, secret, secs, unverified,
@@ -76,6 +82,54 @@ fn honest_table_is_read_whole_at_the_cost_of_a_few_dials() {
 fn invented_peers_get_only_the_quota() {
     let (_, n_invented, n_dials) = read(&mut joiner(), 3 * QUOTA, |_| false);
     assert_eq!((n_invented, n_dials), (QUOTA + BURST, 8));
+}
+
+/// Starts another sync from the neighbour after `wait`, and returns the peers that are then dialled.
+fn sync_again(world: &mut World, wait: Duration) -> Vec<PublicKey> {
+    let peer = world.neighbour();
+    world.handle(Event::Synced { peer, end: SyncEnd::Complete });
+    world.advance(wait);
+    world.node.syncs.want();
+    let effects = world.tick();
+    assert_eq!(world.node.syncs.source(), Some(peer));
+    let is_sampled = |it: &PublicKey| world.node.audits.is_dialled(&peer, it);
+    probed(&effects).into_iter().filter(is_sampled).collect()
+}
+
+#[test]
+fn sample_that_timed_out_earns_its_credit_in_a_later_sync() {
+    let mut world = joiner();
+    let by = world.neighbour();
+    read(&mut world, 3 * QUOTA, |_| false);
+    assert_eq!(world.node.audits.credit(&by), 0);
+    let again = sync_again(&mut world, secs(11));
+    assert!(!again.is_empty() && world.node.pauses_sync(&by));
+    let mut pending = again;
+    while let Some(peer) = pending.pop() {
+        let answer = Ok(unverified(&world.node.table.get(&peer).unwrap().announcement));
+        pending.extend(probed(&world.handle(Event::Probed { peer, answer })));
+    }
+    assert!(!world.node.pauses_sync(&by));
+    let credit = world.node.audits.credit(&by);
+    assert!((QUOTA - 512 - 16..QUOTA).contains(&credit), "{credit}");
+}
+
+#[test]
+fn silent_sample_is_dialled_three_times_and_earns_nothing() {
+    let mut world = joiner();
+    let by = world.neighbour();
+    let (_, _, mut n_dials) = read(&mut world, 3 * QUOTA, |_| false);
+    let mut sampled = BTreeSet::new();
+    for _ in 0..14 {
+        // Another entry keeps the responder's record from expiring.
+        world.node.audits.on_added(by, by, world.now.mono);
+        for peer in sync_again(&mut world, secs(100)) {
+            world.handle(Event::Probed { peer, answer: Err(id_client::FailKind::Timeout) });
+            sampled.insert(peer);
+            n_dials += 1;
+        }
+    }
+    assert_eq!((sampled.len(), n_dials, world.node.audits.credit(&by)), (8, 24, 0));
 }
 
 #[test]
