@@ -259,6 +259,15 @@ impl Moment {
         Self(nanos(now).saturating_sub(nanos(age)))
     }
 
+    pub(crate) fn at(mono: Duration) -> Self {
+        Self(nanos(mono))
+    }
+
+    /// Returns the instant on the monotonic clock, or zero if it precedes the clock's start.
+    pub(crate) fn mono(self) -> Duration {
+        Duration::from_nanos(self.0.try_into().unwrap_or(0))
+    }
+
     /// Returns the time since this instant, or zero if it is in the future.
     pub fn age(self, now: Duration) -> Duration {
         Duration::from_nanos(nanos(now).saturating_sub(self.0).try_into().unwrap_or(0))

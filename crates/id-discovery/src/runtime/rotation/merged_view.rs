@@ -1,6 +1,8 @@
 //! Merges the networks of a node into one view and one event stream, without duplicate events.
 
-use std::{collections::BTreeSet, sync::Arc};
+mod present;
+
+use std::sync::Arc;
 
 use futures::{
     StreamExt,
@@ -9,8 +11,9 @@ use futures::{
 use id_proto::{NetworkTag, PeerState, iroh_base::PublicKey};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use self::present::Present;
 use crate::{
-    core::{Peer, PeerEvent, View, membership::ById},
+    core::{Peer, PeerEvent, View},
     net::{Clock, Context},
     runtime::{EventSender, Instance, events::Subscribe},
 };
@@ -151,7 +154,9 @@ impl Merger {
             return;
         }
         if let Some((first, others)) = views.split_first() {
-            self.view.send_replace(first.united(others));
+            let view = first.united(others);
+            self.filter.here.refresh(&view.entries);
+            self.view.send_replace(view);
         }
         self.shown = views;
     }
@@ -174,41 +179,6 @@ struct EventFilter {
     /// The peers that subscribers know as present. A new subscriber starts with these, and not with
     /// the view, which is ahead of the events.
     here: Present,
-}
-
-/// A set of present peers, at one pointer each.
-#[derive(Debug, Default)]
-struct Present {
-    entries: BTreeSet<ById>,
-    suspects: BTreeSet<PublicKey>,
-}
-
-impl Present {
-    fn contains(&self, peer: &PublicKey) -> bool {
-        self.entries.contains(peer.as_bytes())
-    }
-
-    fn set(&mut self, peer: &Peer) {
-        self.entries.replace(ById::new(peer.entry()));
-        match peer.state() {
-            PeerState::Suspected => self.suspects.insert(peer.id),
-            _ => self.suspects.remove(&peer.id),
-        };
-    }
-
-    /// Returns whether the peer was present.
-    fn remove(&mut self, peer: &PublicKey) -> bool {
-        self.suspects.remove(peer);
-        self.entries.remove(peer.as_bytes())
-    }
-
-    fn peers(&self) -> impl Iterator<Item = Peer> {
-        let peers = self.entries.iter().map(|it| Peer::new(it.entry().clone()));
-        peers.map(|peer| match self.suspects.contains(&peer.id) {
-            true => peer.in_state(PeerState::Suspected, None),
-            false => peer,
-        })
-    }
 }
 
 impl EventFilter {
