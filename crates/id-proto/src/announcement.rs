@@ -217,8 +217,9 @@ impl DecodeWithKey for PeerAnnouncement {
         // Unusable addresses are skipped here, but remain in the signed bytes.
         let addrs = v1.addrs.iter().filter_map(|addr| wire::decode_addr(addr).transpose());
         let mut addrs = addrs.collect::<Result<Vec<_>, _>>()?;
-        // Tables hold many of these, most with one address.
-        addrs.shrink_to_fit();
+        // Tables hold many of these. Shrinking in place would leave a gap in the heap behind each.
+        let mut exact = Vec::with_capacity(addrs.len());
+        exact.append(&mut addrs);
         let (node_id, key) = decode_author(&v1.node_id)?;
         let announcement = Self {
             node_id,
@@ -228,7 +229,7 @@ impl DecodeWithKey for PeerAnnouncement {
             seq: v1.seq,
             network_tag: NetworkTag(v1.network_tag),
             interval_secs: v1.interval_secs,
-            addrs,
+            addrs: exact,
             agent: v1.agent.to_owned(),
         };
         check_bounds(&announcement).map_err(|field| DecodeError::OutOfBounds { field })?;

@@ -17,7 +17,8 @@ pub(crate) struct Rate {
 /// never more than one burst ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Bucket {
-    full_at: Duration,
+    /// In nanoseconds, which take half the space of a `Duration`. Each table entry has a bucket.
+    full_at: u64,
 }
 
 impl Bucket {
@@ -35,14 +36,14 @@ impl Bucket {
     pub(crate) fn take(&mut self, rate: Rate, now: Duration) -> bool {
         let has_one = self.has(rate, now);
         if has_one {
-            self.full_at = self.full_at.max(now) + rate.gap;
+            self.set_full_at(self.full_at().max(now) + rate.gap);
         }
         has_one
     }
 
     /// Refunds a token.
     pub(crate) fn give_back(&mut self, rate: Rate) {
-        self.full_at = self.full_at.saturating_sub(rate.gap);
+        self.set_full_at(self.full_at().saturating_sub(rate.gap));
     }
 
     /// Returns the time until a token is available.
@@ -53,7 +54,15 @@ impl Bucket {
 
     /// Returns the time until the bucket is full.
     fn deficit(&self, now: Duration) -> Duration {
-        self.full_at.saturating_sub(now)
+        self.full_at().saturating_sub(now)
+    }
+
+    fn full_at(&self) -> Duration {
+        Duration::from_nanos(self.full_at)
+    }
+
+    fn set_full_at(&mut self, at: Duration) {
+        self.full_at = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use id_proto::{SignedAnnouncement, limits};
+use id_proto::limits;
 
 /// The interval of iroh's keep-alives on an idle connection.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -32,11 +32,6 @@ impl FailureTimeout {
 
     pub(crate) fn get(self) -> Duration {
         self.0
-    }
-
-    /// Returns the timeout that the author of `announcement` asks for.
-    pub(crate) fn of(announcement: &SignedAnnouncement) -> Self {
-        Self(announcement.failure_timeout())
     }
 
     /// Returns the unit of all short timers, and the mean gap between two pings on a fast link:

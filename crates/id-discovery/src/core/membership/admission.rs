@@ -268,7 +268,7 @@ impl Membership {
         let new = Entry { relayed, ..new };
         let new = match &old {
             Some(old) => new.after(old),
-            None => Entry { verify_at: now.mono + VERIFY_AFTER, ..new },
+            None => Entry { verify_at: Moment::at(now.mono + VERIFY_AFTER), ..new },
         };
         let new = self.resolve_tags(new, old.as_deref(), via, now);
         let entry = Arc::new(Entry { author: budget, ..new });

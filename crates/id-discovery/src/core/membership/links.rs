@@ -15,7 +15,7 @@ impl Membership {
     /// Returns the failure timeout that applies between this node and `peer`.
     pub(super) fn timeout_of(&self, peer: &PublicKey) -> FailureTimeout {
         let own = self.detector.timeout();
-        self.table.get(peer).map_or(own, |entry| own.max(entry.timeout))
+        self.table.get(peer).map_or(own, |entry| own.max(entry.timeout()))
     }
 
     /// Returns the unit of timers for `peer`, extended for packet loss.

@@ -18,7 +18,7 @@ use id_proto::{
 };
 
 use super::{
-    Budget, DialReason, Effect, Entry, Membership, Now, Refusal, Removal,
+    Budget, DialReason, Effect, Entry, Membership, Moment, Now, Refusal, Removal,
     anti_entropy::Cause,
     event::{ProbeResult, Provenance},
     suspicions::Decision,
@@ -247,8 +247,9 @@ impl Membership {
             Ok(answer) => answer,
             Err(end) => {
                 self.out.changed = true;
-                self.table.note_dial(&peer, Dialled { at: now.mono, end });
-                self.healer.note_dial(&peer, Dialled { at: now.mono, end });
+                let dialled = Dialled { at: Moment::at(now.mono), end };
+                self.table.note_dial(&peer, dialled);
+                self.healer.note_dial(&peer, dialled);
                 return self.on_dial_failed(peer, &reasons, now);
             }
         };

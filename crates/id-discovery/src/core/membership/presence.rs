@@ -203,10 +203,10 @@ impl Presence {
             let has_refused = entry.last_dial.is_some_and(|dial| {
                 let is_refusal =
                     matches!(dial.end.result(), Err(FailKind::Refused | FailKind::NotMember));
-                is_refusal && now.mono.saturating_sub(dial.at) < silent_for
+                is_refusal && dial.at.age(now.mono) < silent_for
             });
             let is_due =
-                entry.timeout <= detector.timeout() || now.mono >= since + grace(entry.timeout);
+                entry.timeout() <= detector.timeout() || now.mono >= since + grace(entry.timeout());
             if (silent_for >= may_be_silent_for || has_refused)
                 && !self.is_out_of_reach(&peer)
                 && is_due

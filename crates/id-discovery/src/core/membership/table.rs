@@ -205,8 +205,8 @@ impl Table {
     /// Records that the peer answered a dial. Returns its previous entry, if it is in the table.
     pub(super) fn mark_verified(&mut self, peer: &PublicKey, now: Duration) -> Option<Arc<Entry>> {
         let old = self.remove(peer)?;
-        let heard = Moment::before(now, Duration::ZERO);
-        let last_dial = Some(Dialled { at: now, end: DialEnd::Answered });
+        let heard = Moment::at(now);
+        let last_dial = Some(Dialled { at: heard, end: DialEnd::Answered });
         self.put(Arc::new(Entry { heard, verified: Some(now), last_dial, ..(*old).clone() }));
         Some(old)
     }
@@ -229,7 +229,7 @@ impl Table {
     /// Postpones the peer's verification until `at`.
     pub(super) fn verify_later(&mut self, peer: &PublicKey, at: Duration) {
         if let Some(old) = self.remove(peer) {
-            self.put(Arc::new(Entry { verify_at: at, ..(*old).clone() }));
+            self.put(Arc::new(Entry { verify_at: Moment::at(at), ..(*old).clone() }));
         }
     }
 
@@ -245,7 +245,7 @@ impl Table {
         let mut turns = later.into_iter().flatten().chain(&self.groups);
         turns.find_map(|(introducer, group)| {
             let entry = group.unverified.first()?.entry();
-            (entry.verify_at <= now && may_dial(introducer)).then_some(entry)
+            (entry.verify_at.mono() <= now && may_dial(introducer)).then_some(entry)
         })
     }
 

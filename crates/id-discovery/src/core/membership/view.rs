@@ -311,7 +311,7 @@ impl DialTimes {
         let next = self.next_verification.filter(|_| entry.verified.is_none())?;
         let policy = self.policy.as_ref()?;
         let can_be_dialled = entry.announcement.addrs.iter().any(|addr| policy.allows(addr));
-        can_be_dialled.then(|| entry.verify_at.max(next))
+        can_be_dialled.then(|| entry.verify_at.mono().max(next))
     }
 }
 
@@ -328,7 +328,7 @@ fn author_budget(
 }
 
 fn dial_to_wire(dialled: Dialled, now: Duration) -> LastDial {
-    LastDial { age: now.saturating_sub(dialled.at), end: word(dialled.end.as_str()) }
+    LastDial { age: dialled.at.age(now), end: word(dialled.end.as_str()) }
 }
 
 fn refusal_to_wire(refused: Refused, now: Duration) -> LastRefusal {

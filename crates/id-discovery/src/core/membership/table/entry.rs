@@ -45,7 +45,7 @@ impl DialEnd {
 /// The result of a dial, and its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::core::membership) struct Dialled {
-    pub(in crate::core::membership) at: Duration,
+    pub(in crate::core::membership) at: Moment,
     pub(in crate::core::membership) end: DialEnd,
 }
 
@@ -67,13 +67,13 @@ pub struct Entry {
     /// When the peer last answered a dial by this node, on the clock of [`Now::mono`](crate::core::Now::mono).
     pub verified: Option<Duration>,
     /// The earliest time to verify the peer, if it is unverified.
-    pub(in crate::core::membership) verify_at: Duration,
+    pub(in crate::core::membership) verify_at: Moment,
     /// The result of the last dial since the peer entered the table.
     pub(in crate::core::membership) last_dial: Option<Dialled>,
     /// The rate limit on the peer's announcements.
     pub(in crate::core::membership) author: Bucket,
-    /// The announced failure timeout, which each poll of a link needs.
-    pub(in crate::core::membership) timeout: FailureTimeout,
+    /// The announced failure timeout in milliseconds, as on the wire. Each poll of a link needs it.
+    pub(in crate::core::membership) timeout_millis: u32,
     /// Whether the announcement has its tag set.
     pub(crate) tags: TagState,
 }
@@ -87,7 +87,7 @@ impl Entry {
         heard: Moment,
     ) -> Self {
         Self {
-            timeout: FailureTimeout::of(&announcement),
+            timeout_millis: announcement.failure_timeout().as_millis() as u32,
             tags: TagState::of(&announcement),
             announcement,
             source,
@@ -95,7 +95,7 @@ impl Entry {
             heard,
             relayed: None,
             verified: None,
-            verify_at: Duration::ZERO,
+            verify_at: Moment::at(Duration::ZERO),
             last_dial: None,
             author: Bucket::default(),
         }
@@ -105,14 +105,14 @@ impl Entry {
     #[cfg(feature = "test-util")]
     pub(crate) fn dialled(self, end: Result<(), FailKind>) -> Self {
         let end = end.map_or_else(DialEnd::Failed, |()| DialEnd::Answered);
-        Self { last_dial: Some(Dialled { at: Duration::ZERO, end }), ..self }
+        Self { last_dial: Some(Dialled { at: Moment::at(Duration::ZERO), end }), ..self }
     }
 
     /// Returns the entry with the local state of `old`, which it replaces.
     pub(in crate::core::membership) fn after(self, old: &Self) -> Self {
         Self {
             announcement: self.announcement,
-            timeout: self.timeout,
+            timeout_millis: self.timeout_millis,
             tags: self.tags,
             heard: self.heard.max(old.heard),
             relayed: self.relayed.max(old.relayed),
@@ -129,6 +129,11 @@ impl Entry {
     /// Returns the peer's id.
     pub fn node_id(&self) -> PublicKey {
         self.announcement.node_id
+    }
+
+    /// Returns the failure timeout that the peer asks for.
+    pub(in crate::core::membership) fn timeout(&self) -> FailureTimeout {
+        FailureTimeout::new(Duration::from_millis(self.timeout_millis.into())).unwrap_or_default()
     }
 
     /// Returns whether the peer is hidden from applications until its tags arrive.
@@ -180,5 +185,15 @@ impl Entry {
             source: self.source,
             verified_age: self.verified.map(|at| now.saturating_sub(at)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// Each step of 16 bytes adds a megabyte to a full table.
+    #[test]
+    #[cfg(target_pointer_width = "64")]
+    fn entry_stays_small() {
+        assert!(size_of::<super::Entry>() <= 176, "{}", size_of::<super::Entry>());
     }
 }
