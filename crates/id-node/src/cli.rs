@@ -3,6 +3,7 @@
 #[cfg(feature = "dht")]
 pub(crate) mod dht_server;
 pub(crate) mod enrolment;
+pub(crate) mod heap;
 pub(crate) mod logging;
 pub(crate) mod reload;
 #[cfg(unix)]
@@ -17,7 +18,6 @@ use std::{
     io::{self, ErrorKind, Write, stdout},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::Path,
-    time::Duration,
 };
 
 use anyhow::{Context, Error, Result, anyhow};
@@ -31,10 +31,7 @@ use id_node::{
     settings::{named_like_settings, with_listener},
 };
 use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
-use tokio::{
-    net::TcpListener,
-    time::{Instant, MissedTickBehavior, interval_at},
-};
+use tokio::net::TcpListener;
 use tracing::warn;
 
 #[cfg(windows)]
@@ -260,37 +257,6 @@ async fn bind_loopback(dir: Option<&DataDir>) -> Result<TcpListener> {
     }
     Ok(listener)
 }
-
-/// Origin: a guess; short enough for an operator to see the effect. The cost was not measured.
-const TRIM_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Returns freed memory to the system. Never completes; cancel safe.
-///
-/// glibc only releases the top of a heap, so after a burst of peers one small live allocation can
-/// keep the process at twice its size.
-pub(crate) async fn trim_heap_periodically() {
-    let mut ticks = interval_at(Instant::now() + TRIM_INTERVAL, TRIM_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        // Contends for the allocator's locks.
-        let _ = tokio::task::spawn_blocking(trim).await;
-    }
-}
-
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(
-    unsafe_code,
-    reason = "the C library's function takes no pointer and locks what it changes"
-)]
-fn trim() {
-    // SAFETY: malloc_trim(3) is MT-safe, and its argument is only the padding to keep.
-    unsafe { libc::malloc_trim(0) };
-}
-
-/// Other allocators release memory by themselves.
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-fn trim() {}
 
 #[cfg(test)]
 mod tests {

@@ -103,6 +103,7 @@ fn show(settings: &Settings, json: bool) -> Result<()> {
 
 fn run(settings: &Settings) -> Result<()> {
     let logger = Logger::install(settings.log_format, settings.live.log_level);
+    cli::heap::share_among_threads();
     let runtime = tokio::runtime::Runtime::new().context("can't start the runtime")?;
     let outcome = runtime.block_on(run_node(settings, &logger)).map_err(cli::with_hint);
     // A system DNS lookup cannot be cancelled, and may take 30 s.
@@ -222,7 +223,7 @@ async fn serve_until_stopped(
     }
     tracing::info!(event = "started", version = id_node::VERSION, "node started");
     service_manager::ready();
-    let memory = tokio::spawn(cli::trim_heap_periodically());
+    let memory = tokio::spawn(cli::heap::trim_periodically());
     let http_addr = http.as_ref().map(HttpServer::addr);
     let follow_networks = async {
         let mut changes = node.watch_networks();
