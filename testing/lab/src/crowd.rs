@@ -49,6 +49,7 @@ const MAX_REAL_NODES: u32 = 1000;
 #[command(
     after_help = "Needs a network namespace of its own, for raw sockets. Commands on stdin:\n\
     churn SECS   members stay that long on average, and half of them end by a crash; 0 stops that\n\
+    surge N      N members join within a second\n\
     differ N     change N entries without gossip, and have the node sync them\n\
     count LABEL  print the number of entries, the real nodes included, and their bytes"
 )]
@@ -80,6 +81,8 @@ enum Event {
     /// The periodic announcement of the next member.
     Periodic,
     Join,
+    /// A join that no departure balances.
+    ExtraJoin,
     Repeat(PublicKey),
     Leave,
     Crash,
@@ -141,6 +144,7 @@ impl Crowd {
             Some(("churn", secs)) => {
                 schedule.set_churn(Duration::from_secs(secs.parse()?) / self.members);
             }
+            Some(("surge", n)) => schedule.add_surge(n.parse()?),
             Some(("differ", n)) => {
                 (0..n.parse::<u32>()?)
                     .try_for_each(|_| members.lock().announce_next().map(drop))?;
@@ -206,6 +210,12 @@ impl Schedule {
         }
     }
 
+    /// Spreads `n` joins over the next second.
+    fn add_surge(&mut self, n: u32) {
+        let now = Instant::now();
+        (0..n).for_each(|it| self.add(now + Duration::from_secs(1) * it / n, Event::ExtraJoin));
+    }
+
     /// Performs the first event, and returns its broadcast.
     fn pop(&mut self, members: &mut Members) -> Result<Vec<u8>> {
         let ((due, _), event) = self.events.pop_first().context("nothing is due")?;
@@ -215,9 +225,11 @@ impl Schedule {
                 self.add(due + members.periodic_gap(), Event::Periodic);
                 members.announce_next()
             }
-            Event::Join => {
+            Event::Join | Event::ExtraJoin => {
                 let (newcomer, message) = members.join()?;
-                self.add(next, Event::Join);
+                if matches!(event, Event::Join) {
+                    self.add(next, Event::Join);
+                }
                 self.add(due + SECOND_ANNOUNCEMENT, Event::Repeat(newcomer));
                 Ok(message)
             }

@@ -21,14 +21,17 @@ use crate::{
     swarm::{Node, Swarm},
 };
 
-/// Origin: twice the active view. The crowd refuses to fill it, so nodes have three or four.
+/// Origin: twice the active view.
 const N_NODES: usize = 10;
 /// How long a join causes traffic. Origin: its last comparison of tables is 78 s after it.
 const JOIN_TIME: Duration = Duration::from_secs(90);
+/// How long new nodes look for further neighbours. Origin: three requests take 6 s at most.
+const MIXING_TIME: Duration = Duration::from_secs(10);
 /// How long the tables may take to become complete.
 const LIMIT: Duration = Duration::from_secs(300);
 const POLL_GAP: Duration = Duration::from_secs(1);
 const N_DIFFERENCES: u32 = 10;
+const N_NEWCOMERS: u32 = 1000;
 
 /// A size of network, its members' mean session, and the target for the traffic under that churn.
 #[derive(Debug, Clone, Copy)]
@@ -98,8 +101,7 @@ impl<'a> Run<'a> {
         let mut run = Self::start(setup, case.n_members)?;
         drop(joining);
         // A control network without the crowd runs while the measured network comes to rest.
-        let mut control = Swarm::isolated(&setup.binaries.node)?;
-        (1..N_NODES).try_for_each(|number| control.start(&format!("n{number:02}")).map(drop))?;
+        let control = start_nodes(setup)?;
         thread::sleep(JOIN_TIME);
         let memory_before = private_bytes(&control);
         control.stop()?;
@@ -119,8 +121,9 @@ impl<'a> Run<'a> {
         drop(listing);
         run.reconcile()?;
         let join_kb = run.join(rest)?;
-        if let Some((session, bound)) = case.churn {
-            run.churn(session, join_kb, bound)?;
+        match case.churn {
+            Some((session, bound)) => run.churn(session, join_kb, bound)?,
+            None => run.surge()?,
         }
         run.swarm.stop()?;
         Ok(run.figures)
@@ -132,20 +135,19 @@ impl<'a> Run<'a> {
         self.figures.push((what.to_owned(), figure, bound));
     }
 
-    /// Starts a node and the crowd, and then all other nodes but the last, one after another.
+    /// Starts all nodes but the last, and then the crowd. In the other order, nodes would ask the
+    /// crowd's members to fill their active views, which they refuse.
     fn start(setup: &'a Setup, n_members: u32) -> Result<Self> {
-        let mut swarm = Swarm::isolated(&setup.binaries.node)?;
-        swarm.start("n01")?;
+        let swarm = start_nodes(setup)?;
+        thread::sleep(MIXING_TIME);
         let mut command = swarm.program(&setup.lab);
         command.args(["crowd", "--members", &n_members.to_string(), "--node"]);
         let crowd = swarm.run(command.arg(swarm.nodes()[0].reference()).stdin(Stdio::piped()))?;
         crowd.hear(&["ready"])?;
+        let met = Instant::now();
         let mut run = Self { setup, swarm, crowd, n_members, n_counts: 0, figures: Vec::new() };
         run.await_tables()?;
-        for number in 2..N_NODES {
-            run.swarm.start(&format!("n{number:02}"))?;
-            run.await_tables()?;
-        }
+        run.add("nine nodes meet them: tables complete after, s", secs(met), None);
         Ok(run)
     }
 
@@ -263,6 +265,20 @@ impl<'a> Run<'a> {
             .as_secs_f64())
     }
 
+    /// Times the spread of many members that join within a second.
+    fn surge(&mut self) -> Result<()> {
+        let started = Instant::now();
+        self.crowd.write(&format!("surge {N_NEWCOMERS}"))?;
+        self.n_members += N_NEWCOMERS;
+        self.await_tables()?;
+        self.add(
+            &format!("{N_NEWCOMERS} newcomers in 1 s: all known after, s"),
+            secs(started),
+            Some(15.0),
+        );
+        Ok(())
+    }
+
     /// Measures the traffic while members come and go, and checks the tables afterwards.
     fn churn(&mut self, session: Duration, join_kb: f64, bound: f64) -> Result<()> {
         let removed = |run: &Self| run.setup.metric(&run.swarm, "id_peers_removed_total");
@@ -283,6 +299,13 @@ impl<'a> Run<'a> {
         self.add("  processor, %", costs.cpu_percent, None);
         Ok(())
     }
+}
+
+/// Starts all real nodes but the last.
+fn start_nodes(setup: &Setup) -> Result<Swarm> {
+    let mut swarm = Swarm::isolated(&setup.binaries.node)?;
+    (1..N_NODES).try_for_each(|number| swarm.start(&format!("n{number:02}")).map(drop))?;
+    Ok(swarm)
 }
 
 fn private_bytes(swarm: &Swarm) -> f64 {
