@@ -31,6 +31,11 @@ impl Usage {
         self.rss_kib as f64 / KIB_PER_MIB
     }
 
+    /// Peak resident memory, in MiB.
+    pub(crate) fn peak_mib(&self) -> f64 {
+        self.peak_kib as f64 / KIB_PER_MIB
+    }
+
     /// Private resident memory, in MiB.
     pub(crate) fn private_mib(&self) -> f64 {
         self.private_kib as f64 / KIB_PER_MIB

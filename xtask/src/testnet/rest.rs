@@ -32,6 +32,8 @@ pub(super) struct Profile {
     pub(super) rss_mib: f64,
     /// The private part of it.
     pub(super) private_mib: f64,
+    /// The most that was ever resident. Unlike `rss_mib`, it does not fall when pages are reclaimed.
+    pub(super) peak_mib: f64,
 }
 
 impl Profile {
@@ -39,7 +41,8 @@ impl Profile {
         let mean = |mib: fn(&Usage) -> f64| {
             usages.iter().map(mib).sum::<f64>() / usages.len().max(1) as f64
         };
-        Self { first, rest, rss_mib: mean(Usage::rss_mib), private_mib: mean(Usage::private_mib) }
+        let (rss_mib, private_mib) = (mean(Usage::rss_mib), mean(Usage::private_mib));
+        Self { first, rest, rss_mib, private_mib, peak_mib: mean(Usage::peak_mib) }
     }
 }
 

@@ -86,6 +86,7 @@ pub(super) fn compare(
         ("processor, settling, %", ours.first.cpu_percent, theirs.first.cpu_percent),
         ("processor, at rest, %", ours.rest.cpu_percent, theirs.rest.cpu_percent),
         ("memory, MiB", ours.rss_mib, theirs.rss_mib),
+        ("peak memory, MiB", ours.peak_mib, theirs.peak_mib),
         ("private memory, MiB", ours.private_mib, theirs.private_mib),
     ] {
         print_ratio(what, ours, theirs);
