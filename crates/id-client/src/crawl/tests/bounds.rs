@@ -108,8 +108,10 @@ async fn silent_peers_do_not_delay_crawl_timeout() {
 async fn crawl_timeout_holds_on_real_clock() {
     let limits = Limits { concurrency: n(1000), ..seconds(3, 10) };
     let limits = Limits { timeout: Duration::from_millis(300), ..limits };
+    // As seeds, the peers are dialled without any work that a busy processor could delay.
+    let crawler = crawler(&silent_star(), &Vec::from_iter(1..=200), limits);
     let started = Instant::now();
-    let report = crawl(&silent_star(), limits).await;
+    let report = crawler.start().run().await;
     let took = started.elapsed();
     assert!(took >= Duration::from_millis(300) && took < BUSY, "{took:?}");
     assert_eq!(report.summary().failed, 200);
