@@ -181,10 +181,7 @@ impl Membership {
                 self.out.events.extend(PeerEvent::of(old.as_deref(), &entry, was_missed));
                 if is_new {
                     self.syncs.announced(&author);
-                    // A joining node syncs anyway.
-                    if !self.neighbours.in_join_window(now.mono) {
-                        self.syncs.on_new_peer(now.mono);
-                    }
+                    self.catch_up_after(&entry, via, now);
                 }
                 self.out.effects.push(Effect::Learned { entry, is_new });
                 if is_new { Verdict::New } else { Verdict::Newer }
@@ -220,6 +217,20 @@ impl Membership {
                 || self.configured.contains(&author);
             let refused = Refused { reason, by: via.introducer(), at: now.mono };
             Arc::make_mut(&mut self.out.refusals).note(author, is_known, refused);
+        }
+    }
+
+    /// Schedules syncs if the new `entry` indicates that further peers are missing.
+    fn catch_up_after(&mut self, entry: &Entry, via: Provenance, now: Now) {
+        if matches!(via, Provenance::Gossip(_))
+            && self.presence.has_synced()
+            && self.announcer.suggests_more_peers(&entry.announcement, &self.table)
+        {
+            self.syncs.catch_up(now.mono);
+        }
+        // The peers of a node's own join are no surge.
+        if self.syncs.is_catching_up() || !self.neighbours.in_join_window(now.mono) {
+            self.syncs.on_new_peer(now.mono);
         }
     }
 

@@ -22,6 +22,9 @@ use crate::core::failure_detector::FailureTimeout;
 /// the traffic, and anti-entropy repairs tables at less cost.
 const MIN_HEARTBEATS: u64 = 2;
 const MAX_HEARTBEATS: u64 = 16;
+/// Added to a table's size before intervals are compared. Origin: the interval of this many peers
+/// exceeds that of the longest failure timeout.
+const SIZE_MARGIN: usize = 36;
 /// Between these limits, that number grows by one for this many peers. Origin: periodic
 /// announcements then cost 30 nodes 180 B/s each, and 100 nodes 60 B/s.
 const PEERS_PER_HEARTBEAT: u64 = 4;
@@ -206,7 +209,21 @@ impl Announcer {
     /// each node receives announcements. Unverified peers count only up to a limit, or thousands of
     /// Sybil identities could silence the network.
     fn interval(&self, table: &Table) -> Duration {
-        let n_peers = table.len().min(table.n_credible()) as u64;
+        self.interval_among(table.len().min(table.n_credible()))
+    }
+
+    /// Returns whether `announcement` has the interval of a network much larger than `table`.
+    pub(super) fn suggests_more_peers(
+        &self,
+        announcement: &PeerAnnouncement,
+        table: &Table,
+    ) -> bool {
+        let interval = Duration::from_secs(announcement.interval_secs.into());
+        interval > self.interval_among(2 * table.len() + SIZE_MARGIN)
+    }
+
+    fn interval_among(&self, n_peers: usize) -> Duration {
+        let n_peers = n_peers as u64;
         let growth = n_peers.saturating_sub(GROWS_FROM) / PEERS_PER_HEARTBEAT;
         let heartbeats = (MIN_HEARTBEATS + growth).min(MAX_HEARTBEATS);
         let by_budget = (heartbeats * n_peers).div_ceil(self.max_received_per_sec.get());

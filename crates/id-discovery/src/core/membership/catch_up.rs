@@ -2,6 +2,7 @@
 //!
 //! Neighbours rate-limit the announcements of strangers, and a merging partition rebroadcasts only
 //! a few of its entries. Every node sees the surge, and pulls the rest from its neighbours in turn.
+//! A node does the same when an unknown peer announces the interval of a much larger network.
 
 use std::time::Duration;
 
@@ -33,11 +34,16 @@ impl CatchUp {
     /// Records a new peer. During a surge, each one restarts the series.
     pub(super) fn on_new_peer(&mut self, now: Duration) {
         if !self.arrivals.take(ORDINARY, now) {
-            let pending = self.due;
-            self.waits = WAITS;
-            self.schedule(now);
-            self.due = self.due.into_iter().chain(pending).min();
+            self.restart(now);
         }
+    }
+
+    /// Starts a series, without delaying a sync that is already scheduled.
+    pub(super) fn restart(&mut self, now: Duration) {
+        let pending = self.due;
+        self.waits = WAITS;
+        self.schedule(now);
+        self.due = self.due.into_iter().chain(pending).min();
     }
 
     /// Records a sync that has added `n_peers`.

@@ -170,6 +170,17 @@ impl Syncs {
         }
     }
 
+    /// Starts the syncs that follow a surge.
+    pub(super) fn catch_up(&mut self, now: Duration) {
+        if self.compares() {
+            self.catch_up.restart(now);
+        }
+    }
+
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.catch_up.due().is_some()
+    }
+
     /// Skips the gap before the next stranger's table, which completes a join.
     pub(super) fn hurry(&mut self) {
         self.is_hurried = true;

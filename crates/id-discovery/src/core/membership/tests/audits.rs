@@ -175,6 +175,31 @@ fn long_sync_does_not_use_up_the_rounds_of_catching_up() {
 }
 
 #[test]
+fn stranger_from_a_larger_network_causes_syncs_even_in_the_first_minute() {
+    // A newcomer, one with the longest failure timeout, and a member of a network of 100.
+    for (interval_secs, is_expected) in [(30, false), (200, false), (1600, true)] {
+        let mut world = joiner();
+        let peer = world.neighbour();
+        let count_syncs = |world: &mut World| {
+            let second = |_| {
+                let mut effects = world.handle(Event::Synced { peer, end: SyncEnd::Complete });
+                effects.extend(effects_of(world.run_for(secs(1))));
+                asked_for_table(&effects).len()
+            };
+            (0..20).map(second).sum::<usize>()
+        };
+        count_syncs(&mut world);
+        let stranger = Peer { interval_secs, ..Peer::new(2000) }.announce(world.now);
+        world.hear(&stranger);
+        let n_syncs = count_syncs(&mut world);
+        assert!(
+            if is_expected { n_syncs >= 12 } else { n_syncs <= 1 },
+            "{interval_secs}: {n_syncs}"
+        );
+    }
+}
+
+#[test]
 fn joiner_repeats_its_announcement_only_in_a_small_network() {
     for (n_entries, n_expected) in [(63, 1), (64, 0)] {
         let mut world = joiner();
