@@ -125,6 +125,8 @@ impl<'a> Run<'a> {
             Some((session, bound)) => run.churn(session, join_kb, bound)?,
             None => run.surge()?,
         }
+        // The crowd would report its lost link as an error.
+        drop(run.crowd);
         run.swarm.stop()?;
         Ok(run.figures)
     }
