@@ -32,7 +32,8 @@ async fn healthy_peer_wins_over_a_suspect_that_was_heard_later() {
         awaited("the subscription", events.next()).await;
         let endpoint = doomed.id.endpoint().clone();
         drop(doomed);
-        endpoint.close().await;
+        // Closing takes 3 s if a handshake is in flight, and the suspect is lost by then.
+        let closing = tokio::spawn(async move { endpoint.close().await });
         let is_suspect = |event| matches!(event, PeerEvent::Suspect(peer) if peer.id == doomed_id);
         awaited("a suspicion", async { while !is_suspect(events.next().await.unwrap()) {} }).await;
 
@@ -41,6 +42,7 @@ async fn healthy_peer_wins_over_a_suspect_that_was_heard_later() {
         let found = client.id.find_within(TIMEOUT, is_worker).await.unwrap();
         assert_eq!((found.id, found.state()), (healthy.id.id(), PeerState::Here));
         assert_eq!(found.ip(), Some([127, 0, 0, 1].into()));
+        closing.await.unwrap();
     })
     .await;
 }
