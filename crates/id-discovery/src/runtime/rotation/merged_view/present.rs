@@ -29,8 +29,8 @@ impl Present {
         };
     }
 
-    /// Adopts those of `newer`, sorted by id, that no event will report. Otherwise each peer's
-    /// first announcement would stay in memory beside its latest.
+    /// Replaces each entry that was renewed without an event, which would otherwise stay in memory
+    /// beside its successor. `newer` must be sorted by id.
     pub(super) fn refresh(&mut self, newer: &[Arc<Entry>]) {
         let (mut newer, mut renewed) = (newer.iter().peekable(), Vec::new());
         for held in self.entries.iter().map(ById::entry) {
