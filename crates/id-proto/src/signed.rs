@@ -57,13 +57,24 @@ pub(crate) mod sealed {
 
 pub(crate) const SIGNATURE_LEN: usize = Signature::LENGTH;
 
+/// A statement and the bytes that it was decoded from. One pointer to both keeps table entries small.
+struct Decoded<T> {
+    statement: T,
+    bytes: Box<[u8]>,
+}
+
+impl<T> Decoded<T> {
+    fn new(statement: T, bytes: &[u8]) -> Arc<Self> {
+        Arc::new(Self { statement, bytes: bytes.into() })
+    }
+}
+
 /// A decoded statement whose signature has not been verified.
 ///
 /// This type lets a receiver run cheap checks before the expensive one.
 #[derive(Clone)]
 pub struct Unverified<T> {
-    bytes: Arc<[u8]>,
-    statement: Arc<T>,
+    decoded: Arc<Decoded<T>>,
     /// The author's decompressed key. [`PublicKey`] stores only the compressed form, and
     /// decompressing it again would add a tenth to each verification. Boxed because of its size.
     key: Arc<VerifyingKey>,
@@ -72,8 +83,7 @@ pub struct Unverified<T> {
 /// A statement with a valid signature, and its original bytes. Cheap to clone.
 #[derive(Clone)]
 pub struct Signed<T> {
-    bytes: Arc<[u8]>,
-    statement: Arc<T>,
+    decoded: Arc<Decoded<T>>,
     /// An announcement's tags, if they are not inline and have been fetched.
     pub(crate) tag_set: Option<TagSet>,
 }
@@ -88,7 +98,7 @@ impl<T: Statement> Unverified<T> {
             .get(SIGNATURE_LEN..)
             .ok_or(DecodeError::Malformed(postcard::Error::DeserializeUnexpectedEnd))?;
         let (statement, key) = T::decode_with_key(body)?;
-        Ok(Self { bytes: bytes.into(), statement: Arc::new(statement), key: Arc::new(key) })
+        Ok(Self { decoded: Decoded::new(statement, bytes), key: Arc::new(key) })
     }
 
     /// Verifies the signature with ed25519-dalek's `verify_strict`, as [`PublicKey::verify`] does.
@@ -96,17 +106,18 @@ impl<T: Statement> Unverified<T> {
     /// S must be reduced, neither the key nor R may have small order, and the cofactorless equation
     /// must hold (docs/protocol.md, Keys).
     pub fn verify(self) -> Result<Signed<T>, BadSignature> {
-        let (signature, body) = self.bytes.split_first_chunk().expect("decode checked the length");
+        let (signature, body) =
+            self.bytes().split_first_chunk().expect("decode checked the length");
         let message = signed_message::<T>(body);
         self.key.verify_strict(&message, &signature.into()).map_err(|_| BadSignature)?;
-        Ok(Signed { bytes: self.bytes, statement: self.statement, tag_set: None })
+        Ok(Signed { decoded: self.decoded, tag_set: None })
     }
 
     /// Skips the verification, for a statement that the caller's own node has verified and sent over
     /// an authenticated connection.
     #[doc(hidden)]
     pub fn assume_verified(self) -> Signed<T> {
-        Signed { bytes: self.bytes, statement: self.statement, tag_set: None }
+        Signed { decoded: self.decoded, tag_set: None }
     }
 
     /// Calls [`Self::verify`] on each statement, and returns the results in the same order.
@@ -116,12 +127,12 @@ impl<T: Statement> Unverified<T> {
 
     /// Returns the received bytes: signature and body.
     pub fn bytes(&self) -> &[u8] {
-        &self.bytes
+        &self.decoded.bytes
     }
 
     /// Returns the statement, which may be forged.
     pub fn claimed(&self) -> &T {
-        &self.statement
+        &self.decoded.statement
     }
 }
 
@@ -141,19 +152,18 @@ impl<T: Statement> Signed<T> {
         if len > MAX_SIGNED_LEN {
             return Err(SignError::TooLong { len, max: MAX_SIGNED_LEN });
         }
-        let mut bytes = key.sign(&signed_message::<T>(body)).to_bytes().to_vec();
-        bytes.extend_from_slice(body);
-        Ok(Self { bytes: bytes.into(), statement: Arc::new(statement), tag_set: None })
+        let signature = key.sign(&signed_message::<T>(body)).to_bytes();
+        Ok(Self { decoded: Decoded::new(statement, &[&signature, body].concat()), tag_set: None })
     }
 
     /// Returns the original bytes: signature and body.
     pub fn bytes(&self) -> &[u8] {
-        &self.bytes
+        &self.decoded.bytes
     }
 
     /// Returns the statement.
     pub fn statement(&self) -> &T {
-        &self.statement
+        &self.decoded.statement
     }
 }
 
@@ -162,13 +172,13 @@ impl<T> std::ops::Deref for Signed<T> {
 
     #[inline]
     fn deref(&self) -> &T {
-        &self.statement
+        &self.decoded.statement
     }
 }
 
 impl<T> PartialEq for Signed<T> {
     fn eq(&self, other: &Self) -> bool {
-        self.bytes == other.bytes
+        self.decoded.bytes == other.decoded.bytes
     }
 }
 
@@ -176,13 +186,13 @@ impl<T> Eq for Signed<T> {}
 
 impl<T: fmt::Debug> fmt::Debug for Signed<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Signed").field(&self.statement).finish()
+        f.debug_tuple("Signed").field(&self.decoded.statement).finish()
     }
 }
 
 impl<T: fmt::Debug> fmt::Debug for Unverified<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Unverified").field(&self.statement).finish()
+        f.debug_tuple("Unverified").field(&self.decoded.statement).finish()
     }
 }
 

@@ -274,7 +274,7 @@ impl Membership {
             self.budgets.charge(slot.introducer, budget, now.mono);
         }
         slot.evicts.into_iter().for_each(|peer| self.remove(peer, Removal::Evicted, now));
-        let relayed = via.introducer().map(|_| heard);
+        let relayed = via.introducer().map_or(Moment::NEVER, |_| heard);
         let new = Entry::new(announcement, via.source(), slot.introducer, heard);
         let new = Entry { relayed, ..new };
         let new = match &old {

@@ -254,6 +254,9 @@ pub struct Now {
 pub struct Moment(i64);
 
 impl Moment {
+    /// Precedes every other instant. It takes half the space of an `Option`.
+    pub(super) const NEVER: Self = Self(i64::MIN);
+
     /// Returns the instant that lies `age` before `now`.
     pub fn before(now: Duration, age: Duration) -> Self {
         Self(nanos(now).saturating_sub(nanos(age)))

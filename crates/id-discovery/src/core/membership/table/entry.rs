@@ -62,8 +62,8 @@ pub struct Entry {
     pub introducer: PublicKey,
     /// When the peer was last heard, by this node or by the peer whose table listed it.
     pub heard: Moment,
-    /// Like `heard`, but excluding this node's own dials.
-    pub(in crate::core::membership) relayed: Option<Moment>,
+    /// Like `heard`, but excluding this node's own dials; [`Moment::NEVER`] if there were only those.
+    pub(in crate::core::membership) relayed: Moment,
     /// When the peer last answered a dial by this node, on the clock of [`Now::mono`](crate::core::Now::mono).
     pub verified: Option<Duration>,
     /// The earliest time to verify the peer, if it is unverified.
@@ -93,7 +93,7 @@ impl Entry {
             source,
             introducer,
             heard,
-            relayed: None,
+            relayed: Moment::NEVER,
             verified: None,
             verify_at: Moment::at(Duration::ZERO),
             last_dial: None,
@@ -160,7 +160,7 @@ impl Entry {
 
     /// Returns whether gossip delivers the peer's announcements on schedule, regardless of dials.
     pub(in crate::core::membership) fn is_relayed(&self, now: Duration) -> bool {
-        self.relayed.is_some_and(|relayed| relayed.age(now) <= self.overdue_after())
+        self.relayed.age(now) <= self.overdue_after()
     }
 
     fn overdue_after(&self) -> Duration {
@@ -194,6 +194,6 @@ mod tests {
     #[test]
     #[cfg(target_pointer_width = "64")]
     fn entry_stays_small() {
-        assert!(size_of::<super::Entry>() <= 176, "{}", size_of::<super::Entry>());
+        assert!(size_of::<super::Entry>() <= 152, "{}", size_of::<super::Entry>());
     }
 }
