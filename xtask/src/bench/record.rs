@@ -136,10 +136,17 @@ pub(super) fn setting(project: &Project) -> Result<String> {
     for name in CRATES {
         write!(setting, ", {name} {}", locked(&lock, name).context("no such crate")?)?;
     }
-    let mut git = Command::new("git");
-    git.current_dir(&project.root).args(["describe", "--always", "--dirty"]);
-    write!(setting, ", commit {}", capture(&mut git)?.trim())?;
+    write!(setting, ", commit {}", commit(&project.root)?)?;
     Ok(setting)
+}
+
+/// Returns the checked-out commit, with `-dirty` if a file other than the document has changed.
+fn commit(root: &Path) -> Result<String> {
+    let git = |args: &[&str]| capture(Command::new("git").current_dir(root).args(args));
+    let commit = git(&["describe", "--always"])?;
+    let changed = git(&["diff", "--name-only", "HEAD"])?;
+    let suffix = if changed.lines().all(|file| file == DOCUMENT) { "" } else { "-dirty" };
+    Ok(format!("{}{suffix}", commit.trim()))
 }
 
 /// The version of a crate in the lock file; the newest, if there are several.
