@@ -31,6 +31,9 @@ const PROGRAM: &str = "serf";
 const FIRST_PORT: u16 = 20_000;
 /// How long an agent may take to run. Origin: that of our nodes.
 const START_LIMIT: Duration = Duration::from_secs(20);
+/// The least time that the agents get to agree. Origin: an agent that missed a join learns of it
+/// from a full sync, which 100 agents make every 90 s.
+const MIN_LIMIT: Duration = Duration::from_secs(300);
 /// Rest between two looks at all logs, which are read from their beginnings.
 const LOG_REST: Duration = Duration::from_millis(100);
 
@@ -68,7 +71,7 @@ pub(super) fn compare(
         return Ok(());
     }
     println!("\n{n_agents} agents of Serf, started in the same way");
-    let mut agents = Agents::new(limit)?;
+    let mut agents = Agents::new(limit.max(MIN_LIMIT))?;
     let (agreed_after, theirs) = measure(&mut agents, n_agents, windows)?;
     println!("  agreement     {} after the last start", secs(agreed_after));
     let kills = match kills {
