@@ -225,7 +225,7 @@ impl Table {
                 networks.insert(network);
                 if networks.len() == 1 { vec![Event::Added(peer)] } else { Vec::new() }
             }
-            Line::Removed { peer, network } => self.remove(&network, |it| *it == peer),
+            Line::Removed { peer, network } => Vec::from_iter(self.remove(peer, &network)),
             Line::NetworkJoined(network) => {
                 self.networks.insert(network);
                 self.networks_since = Some(at);
@@ -234,18 +234,20 @@ impl Table {
             Line::NetworkLeft(network) => {
                 self.networks.remove(&network);
                 self.networks_since = Some(at);
-                self.remove(&network, |_| true)
+                let peers: Vec<_> = self.peers.keys().cloned().collect();
+                peers.into_iter().filter_map(|peer| self.remove(peer, &network)).collect()
             }
         }
     }
 
-    fn remove(&mut self, network: &str, wanted: impl Fn(&String) -> bool) -> Vec<Event> {
-        let of_network = self.peers.iter_mut().filter(|(peer, _)| wanted(peer));
-        for (_, networks) in of_network {
-            networks.remove(network);
-        }
-        let gone = self.peers.extract_if(.., |_, networks| networks.is_empty());
-        gone.map(|(peer, _)| Event::Removed(peer)).collect()
+    /// Removes a peer from one network. Returns an event if it is in no other.
+    fn remove(&mut self, peer: String, network: &str) -> Option<Event> {
+        let networks = self.peers.get_mut(&peer)?;
+        networks.remove(network);
+        networks.is_empty().then(|| {
+            self.peers.remove(&peer);
+            Event::Removed(peer)
+        })
     }
 }
 
