@@ -9,7 +9,7 @@ mod play;
 mod roles;
 mod verdict;
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -58,6 +58,10 @@ pub(crate) struct Adversary {
     #[arg(long)]
     no_build: bool,
 
+    /// Attack the id-node of this directory, and crawl with its id-cli
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+
     /// This process runs inside the arena already
     #[arg(long, hide = true)]
     inside: bool,
@@ -80,10 +84,10 @@ impl Adversary {
             true => project.built_binaries()?,
             false => project.build_binaries()?,
         };
-        Arena::new(&binaries)?.run(&self.as_args())
+        Arena::new(&binaries)?.run(&self.as_args()?)
     }
 
-    fn as_args(&self) -> Vec<String> {
+    fn as_args(&self) -> Result<Vec<String>> {
         let mut args = self.roles.clone();
         let numbers =
             [("--secs", self.secs), ("--nodes", self.nodes.into()), ("--interval", self.interval)];
@@ -91,17 +95,22 @@ impl Adversary {
             args.extend([flag.to_owned(), value.to_string()]);
         }
         args.extend(self.no_speed_bounds.then(|| "--no-speed-bounds".to_owned()));
-        args
+        if let Some(dir) = &self.programs {
+            let dir = dir.to_str().context("the directory's name is not UTF-8")?;
+            args.extend(["--programs".to_owned(), dir.to_owned()]);
+        }
+        Ok(args)
     }
 
     fn play(&self, project: &Project, scenarios: &[&'static Scenario]) -> Result<()> {
-        let binaries = project.built_binaries()?;
+        let build = project.built_binaries()?;
+        let tested = self.programs.as_deref().map(Binaries::in_dir).transpose()?;
         let terms = Terms {
             n_nodes: self.nodes,
             time: Duration::from_secs(self.secs),
             interval_secs: self.interval,
         };
-        let company = Network::of(&binaries, terms)?;
+        let company = Network::of(&build, tested.as_ref().unwrap_or(&build), terms)?;
         let mut rows = Vec::new();
         for scenario in scenarios {
             eprintln!("==> {}: {}", scenario.name, scenario.does);

@@ -91,13 +91,14 @@ pub(super) struct Findings {
 }
 
 impl Network {
-    pub(super) fn of(binaries: &Binaries, terms: Terms) -> Result<Self> {
-        let beside = |name| binaries.node.with_file_name(name);
+    /// Takes the adversary and the prober from `build`, and the node and the client from `tested`.
+    pub(super) fn of(build: &Binaries, tested: &Binaries, terms: Terms) -> Result<Self> {
+        let beside = |name| build.node.with_file_name(name);
         let (adversary, prober) = (beside("id-adversary"), beside("id-prober"));
         for path in [&adversary, &prober] {
             ensure!(path.exists(), "the build left no {}", path.display());
         }
-        let (node, cli) = (binaries.node.clone(), binaries.cli.clone());
+        let (node, cli) = (tested.node.clone(), tested.cli.clone());
         Ok(Self { node, cli, adversary, prober, terms })
     }
 
