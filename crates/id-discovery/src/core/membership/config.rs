@@ -31,8 +31,8 @@ pub struct MembershipConfig {
     /// Periodic announcements use half of it, falling to a sixteenth between 20 and 72 peers. Each
     /// costs 0.7 kB with gossip overhead. Failure detection by neighbours does not depend on them.
     pub max_received_per_sec: NonZeroU64,
-    /// Maximum number of peers in the table. Default: 65,536, which takes about 66 MiB at the
-    /// measured 1.06 kB per entry.
+    /// Maximum number of peers in the table. Default: 65,536, which takes about 61 MiB at the
+    /// measured 0.97 kB per entry.
     pub max_entries: usize,
     /// Maximum number of unverified peers that one peer may introduce while this node is joining
     /// and the table has room. A peer is verified once it answers a dial. Default: 8,192.
