@@ -12,7 +12,7 @@ import sys
 import tempfile
 import threading
 import unittest
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -98,9 +98,16 @@ class Log(logging.Handler):
 
     def expect(self, event: str) -> logging.LogRecord:
         """Waits for a record of this event."""
+        return self._wait(event, lambda record: vars(record)["event"] == event)
+
+    def expect_message(self, text: str) -> logging.LogRecord:
+        """Waits for a record whose message contains `text`."""
+        return self._wait(repr(text), lambda record: text in record.getMessage())
+
+    def _wait(self, what: str, matches: Callable[[logging.LogRecord], bool]) -> logging.LogRecord:
         with self._changed:
-            found = self._changed.wait_for(lambda: [it for it in self.records if vars(it)["event"] == event], TIMEOUT)
-        assert found, f"no {event} among {[record.getMessage() for record in self.records]}"
+            found = self._changed.wait_for(lambda: list(filter(matches, self.records)), TIMEOUT)
+        assert found, f"no {what} among {[record.getMessage() for record in self.records]}"
         return found[0]
 
 

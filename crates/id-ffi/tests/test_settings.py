@@ -131,7 +131,8 @@ class Tests(Case):
         self.start(secret=secret, peers=ash.ticket).connect(ash.id, ECHO).closed()
         self.log.expect("other_network")
         self.assertEqual(self.log.expect("peer_added").levelno, logging.INFO)
-        self.assertIn(logging.DEBUG, [record.levelno for record in self.log.records])
+        # Another thread delivers the records, in order. The refusal is the last one that this test causes.
+        self.assertEqual(self.log.expect_message("non-member").levelno, logging.DEBUG)
         text = "".join(record.getMessage() for record in self.log.records)
         for hidden in (secret, *(invitation[20:40] for invitation in invitations)):
             self.assertNotIn(hidden, text)
