@@ -94,6 +94,12 @@ fn generated_topologies_hold_the_invariant() {
     check_generated(1..=6);
 }
 
+/// In these, a node's table is read before its own first sync has ended.
+#[test]
+fn first_table_reaches_neighbours_that_synced_earlier() {
+    [241, 340, 497].into_iter().for_each(|seed| check_generated(seed..=seed));
+}
+
 #[test]
 #[ignore = "long"]
 fn more_generated_topologies_hold_the_invariant() {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use id_client::AddressPolicy;
-use id_proto::{Source, iroh_base::PublicKey};
+use id_proto::{GossipMessage, Source, iroh_base::PublicKey};
 
 use super::{
     Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd, anti_entropy::Cause,
@@ -84,6 +84,9 @@ impl Membership {
         self.healer.on_sync_ended(&peer);
         // The first table may come from a node that is still joining.
         let is_growing = (self.syncs.brought_news() || !self.has_synced()) && self.is_forming(now);
+        if end == SyncEnd::Complete && !self.presence.has_ever_synced() && self.is_forming(now) {
+            self.share_first_table(peer, now);
+        }
         // This node dialled the peer, so the handshake verifies it.
         if end != SyncEnd::Failed {
             self.out.changed |= self.presence.on_synced();
@@ -95,6 +98,23 @@ impl Membership {
             }
             self.mark_verified(peer, now);
         }
+    }
+
+    /// Rebroadcasts the first table, from `by`, unless that has introduced all other neighbours.
+    ///
+    /// A neighbour that it has not introduced is just as new, or in another partition. It has
+    /// probably read this node's table before these entries arrived.
+    fn share_first_table(&mut self, by: PublicKey, now: Now) {
+        let is_told = |entry: &Entry| entry.source == Source::Told(by);
+        let is_covered =
+            |peer: &PublicKey| *peer == by || self.table.get(peer).is_some_and(|it| is_told(it));
+        if self.neighbours().iter().all(is_covered) {
+            return;
+        }
+        let told =
+            self.table.iter().filter(|it| is_told(it) && self.hears(&it.node_id(), now.mono));
+        let messages: Vec<_> = told.map(|it| GossipMessage::announce(&it.announcement)).collect();
+        self.out.effects.extend(messages.into_iter().map(Effect::Broadcast));
     }
 
     /// Suspects and dials up to `n` peers that were missing from a neighbour's table.
