@@ -80,6 +80,8 @@ impl Adversary {
         if let Some(obstacle) = arena::obstacle() {
             bail!("the adversary can't run here: {obstacle}");
         }
+        // Report a wrong directory before the build.
+        self.programs.as_deref().map(Binaries::in_dir).transpose()?;
         let binaries = match self.no_build {
             true => project.built_binaries()?,
             false => project.build_binaries()?,
