@@ -208,7 +208,11 @@ impl Mesh {
             }
             Input::RoundTrips(times) => self.grafts.set_round_trips(times),
             Input::PeerBanned => self.alert_until = now + BAN_ALERT,
-            Input::Timer(Timer::Protocol(timer)) => self.step(InEvent::TimerExpired(timer)),
+            Input::Timer(Timer::Protocol(timer)) => {
+                self.step(InEvent::TimerExpired(timer));
+                // A request that has timed out is followed by another.
+                self.limit_refill();
+            }
             Input::Timer(Timer::Notices) => self.send_notices(),
             Input::Timer(Timer::TrialEnd) => self.finish_trial(),
             Input::Quit => self.quit(),
@@ -250,12 +254,16 @@ impl Mesh {
             self.refill.count_refusal();
         }
         self.receive(peer, peers);
+        self.limit_refill();
+    }
+
+    fn limit_refill(&mut self) {
         if !self.refill.may_continue(self.neighbours.len(), self.now) {
             self.withdraw_request();
         }
     }
 
-    /// Drops the request that follows each `ShuffleReply`, as if it had been refused.
+    /// Drops the request that the state machine has just made, as if it had been refused.
     fn withdraw_request(&mut self) {
         let is_request =
             |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_neighbour_request(frame));
