@@ -14,6 +14,7 @@
 
 mod convergence;
 mod faults;
+mod healing;
 mod node;
 mod presence;
 mod rotation;

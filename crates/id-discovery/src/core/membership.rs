@@ -13,7 +13,7 @@
 //! - `suspicions`, `checks`: SWIM-style suspicion timers, and the dials that confirm a failure.
 //! - `dials`, `verifier`: dials in flight, probes of stale peers, and dials of unverified peers.
 //! - `syncs`, `anti_entropy`, `catch_up`: table fetches, comparisons, and repairs after a surge.
-//! - `healer`: redials lost peers to heal partitions.
+//! - `healer`, `recalls`: redial lost peers to heal partitions, and have them announce themselves.
 //! - `budgets`, `audits`: rate limits per peer, and the samples that let long tables exceed them.
 //! - `tags`: fetches and bounds the tag sets that announcements sign by digest.
 //!
@@ -44,6 +44,7 @@ mod merge;
 mod neighbours;
 mod outbox;
 mod presence;
+mod recalls;
 mod refusals;
 mod schedule;
 mod suspicions;
@@ -92,6 +93,7 @@ use self::{
     neighbours::Neighbours,
     outbox::Outbox,
     presence::Presence,
+    recalls::Recalls,
     suspicions::Suspicions,
     syncs::Syncs,
     table::Table,
@@ -125,6 +127,7 @@ pub struct Membership {
     verifier: Verifier,
     syncs: Syncs,
     healer: PartitionHealer,
+    recalls: Recalls,
     budgets: Budgets,
     audits: Audits,
     tags: TagSets,
@@ -168,6 +171,7 @@ impl Membership {
             verifier: Verifier::new(config.verify_gap, seed, now.mono),
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
             healer: PartitionHealer::new(me),
+            recalls: Recalls::default(),
             budgets: Budgets::new(config.max_entries),
             audits: Audits::new(audit_seed.into()),
             tags: TagSets::new(me),
@@ -228,8 +232,8 @@ impl Membership {
             verification.map(|due| due.max(self.detector.health().optional_dial_at()));
         let suspect = self.suspicions.due(self.table.len(), self.detector.health());
         let lost = self.healer.due().map(|due| due.max(self.dials.lost_until()));
-        let others =
-            [sync, lost, verification, suspect, self.presence.due(), self.tags.next_expiry()];
+        let (recall, tags) = (self.recalls.due(self.last_event), self.tags.next_expiry());
+        let others = [sync, lost, recall, verification, suspect, self.presence.due(), tags];
         let next = sweep.min(self.announcer.next_due());
         others.into_iter().flatten().fold(next, Duration::min)
     }
@@ -248,6 +252,7 @@ impl Membership {
             return;
         }
         self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
+        self.recall(now);
         if now.mono >= self.sync_allowed_at()
             && let Some(peer) = self.syncs.start(self.neighbours.all(), &self.table, now)
         {
@@ -343,7 +348,9 @@ impl Membership {
             Removal::Left { seq } => self.tombstones.remember(&entry, seq, why, now),
             _ => self.tombstones.remember(&entry, entry.announcement.seq, why, now),
         }
-        if why == Removal::Suspected && self.neighbours.contains(&peer) {
+        // Its link may have timed out before the suspicion did.
+        let was_neighbour = self.neighbours.contains(&peer) || self.healer.was_neighbour(&peer);
+        if why == Removal::Suspected && was_neighbour {
             self.lose(&entry, RetryPriority::Neighbour, now.mono, now);
         } else if why.is_silence() && entry.verified.is_some() {
             // A peer that never answered may be a Sybil identity, and is not redialled.

@@ -77,6 +77,9 @@ impl Membership {
         if verdict == Verdict::New && was_removed {
             self.suspect_and_dial(author, now);
         }
+        if verdict == Verdict::Refused(Refusal::Departed) {
+            self.on_departed_listed(author, by, now);
+        }
         let is_news = matches!(verdict, Verdict::New | Verdict::Newer);
         let gain = match is_news {
             _ if self.table.len() > size => Gain::Peer,

@@ -5,7 +5,7 @@ use std::{num::NonZeroU64, time::Duration};
 use id_proto::{
     GossipMessage, Leave, NetworkTag, PeerAnnouncement, Retraction, SignedAnnouncement,
     SignedLeave, SignedRetraction, SignedSuspicion, Statement, Suspicion, Tags,
-    iroh_base::{SecretKey, TransportAddr},
+    iroh_base::{PublicKey, SecretKey, TransportAddr},
     limits,
 };
 
@@ -254,6 +254,22 @@ impl Announcer {
         let retraction = Retraction(self.draft_suspicion(suspect, now, out));
         let signed =
             SignedRetraction::sign(retraction, &self.signer.key).expect("always in bounds");
+        out.broadcast_urgently(GossipMessage::retract(&signed));
+    }
+
+    /// Broadcasts a retraction that cancels no suspicion, since the peer may well be dead.
+    pub(super) fn recall(&self, suspect: PublicKey, suspect_seq: u64, now: Now, out: &mut Outbox) {
+        let (node_id, network_tag) = (self.own.node_id, self.signer.network_tag);
+        let timestamp_secs = now.unix.as_secs();
+        let recall = Retraction(Suspicion {
+            node_id,
+            timestamp_secs,
+            suspect,
+            suspect_seq,
+            seq: 0,
+            network_tag,
+        });
+        let signed = SignedRetraction::sign(recall, &self.signer.key).expect("always in bounds");
         out.broadcast_urgently(GossipMessage::retract(&signed));
     }
 

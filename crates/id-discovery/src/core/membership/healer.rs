@@ -6,7 +6,7 @@
 //!
 //! The cost does not grow with the network. Each node's delay is proportional to the network's
 //! size, so all nodes together dial a lost peer once per [`PEER_INTERVAL`], and one node dials at
-//! most once per [`GAP`].
+//! most once per [`GAP`]. Former neighbours start sooner, since they may be the only ones to dial.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -32,6 +32,12 @@ const MAX_PEER_INTERVAL: Duration = Duration::from_secs(600);
 /// The interval is the time since the loss divided by this. Origin: after a one-day split,
 /// partitions of a few nodes should still merge within a minute.
 const INTERVAL_DIVISOR: u32 = 4320;
+/// How many nodes share the first dials of a lost neighbour. Origin: HyParView's active view and one
+/// more; in a large network, few others have verified the peer.
+const N_DIALLERS: usize = 6;
+/// That number grows by one in this time, up to the network's size. Origin: a node then dials a dead
+/// neighbour nine times in the first hour, and eighteen times in the first day.
+const BACKOFF: Duration = Duration::from_secs(30);
 /// Maximum number of lost peers. Origin: more than a node of a large network dials within
 /// [`LOST_FOR`].
 pub(super) const MAX_LOST: usize = 256;
@@ -154,6 +160,11 @@ impl PartitionHealer {
         self.missing.get(peer).is_some_and(|missing| now < missing.dial_from)
     }
 
+    /// Returns whether the peer was a neighbour, and has not been heard since.
+    pub(super) fn was_neighbour(&self, peer: &PublicKey) -> bool {
+        self.missing.get(peer).is_some_and(|missing| missing.priority == RetryPriority::Neighbour)
+    }
+
     /// Records that the peer answered a dial. Returns whether it was lost.
     pub(super) fn answered(&mut self, peer: &PublicKey, now: Duration) -> bool {
         let is_back = self.missing.remove(peer).is_some();
@@ -181,6 +192,11 @@ impl PartitionHealer {
         if overdue {
             self.returned(*peer, now);
         }
+        self.has_returned(peer, now)
+    }
+
+    /// Returns whether the peer's table counts as that of another partition.
+    pub(super) fn has_returned(&self, peer: &PublicKey, now: Duration) -> bool {
         self.returned.get(peer).is_some_and(|returned| now < returned.until)
     }
 
@@ -210,10 +226,16 @@ impl PartitionHealer {
         }
     }
 
-    /// Returns the delay until this node's next dial. Its mean is one round of all `n_nodes`.
+    /// Returns the delay until this node's next dial. Its mean is at most one round of all `n_nodes`.
     fn turn(&self, missing: &LostPeer, n_nodes: usize, now: Duration) -> Duration {
         let lost_for = now.saturating_sub(missing.since);
         let each = (lost_for / INTERVAL_DIVISOR).clamp(PEER_INTERVAL, MAX_PEER_INTERVAL);
+        let n_nodes = match missing.priority {
+            RetryPriority::Neighbour => {
+                n_nodes.min(N_DIALLERS + lost_for.div_duration_f64(BACKOFF) as usize)
+            }
+            RetryPriority::Answered => n_nodes,
+        };
         let n_nodes = u32::try_from(n_nodes).unwrap_or(u32::MAX);
         let longest = each.saturating_mul(n_nodes).min(LOST_FOR) * 2;
         longest.mul_f64(self.spread(missing))

@@ -57,6 +57,11 @@ impl Membership {
         for peer in &findings.recovered {
             self.neighbours.on_heard(peer);
             self.on_sign_of_life(peer);
+            // The link has outlasted a partition in which the peer was removed.
+            if self.tombstones.fell_silent(peer) && !self.table.contains(peer) {
+                self.healer.returned(*peer, now.mono);
+                self.syncs.want_from(*peer);
+            }
         }
         for peer in &findings.silent {
             if self.neighbours.on_silent(*peer, self.timeout_of(peer), now.mono)

@@ -67,7 +67,13 @@ impl Membership {
         now: Now,
     ) -> Result<(), Refusal> {
         self.check_origin(retraction.claimed(), now)?;
-        let Suspicion { node_id: by, suspect, seq, .. } = retraction.claimed().0;
+        let Suspicion { node_id: by, suspect, suspect_seq, seq, .. } = retraction.claimed().0;
+        // A recall: this node has missed the suspicion, and may have been removed.
+        if suspect == self.me && suspect_seq == self.announcer.own().seq {
+            self.check_signature(retraction, Provenance::Gossip(from), now)?;
+            self.announcer.refute(now);
+            return Ok(());
+        }
         if !self.suspicions.is_retractable(&suspect, &by, seq) {
             return Err(Refusal::NotNewer);
         }
@@ -326,6 +332,7 @@ impl Membership {
         self.tombstones.expire(now);
         self.budgets.expire(now.mono);
         self.audits.expire(now.mono);
+        self.recalls.expire(now.mono);
         self.suspicions.expire(now.mono);
         self.out.changed |=
             self.presence.expire(now.mono) | self.announcer.expire_duplicate(now.mono);

@@ -16,6 +16,7 @@ mod import;
 mod leave;
 mod partition_healer;
 mod random;
+mod recalls;
 mod schedule;
 mod seq;
 mod succession;

@@ -87,6 +87,10 @@ impl Tombstones {
         self.gone.get(peer).map(|gone| gone.seq)
     }
 
+    pub(super) fn get(&self, peer: &PublicKey) -> Option<&Tombstone> {
+        self.gone.get(peer)
+    }
+
     pub(super) fn contains(&self, peer: &PublicKey) -> bool {
         self.gone.contains_key(peer)
     }

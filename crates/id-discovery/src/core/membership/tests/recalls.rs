@@ -1,0 +1,96 @@
+//! Recalls of removed peers that another node lists, and the response to one.
+
+use std::time::Duration;
+
+use id_proto::{
+    GossipMessage, Retraction, SignedAnnouncement, SignedRetraction, Suspicion,
+    iroh_base::PublicKey,
+};
+
+use super::{
+    detection::network,
+    fixture::{Peer, World, announced, asked_for_table, effects_of, forge, gossip_message, secs},
+};
+use crate::core::membership::{Effect, Refusal, Removal};
+
+/// Returns a node that has just removed `n` peers, and their last announcements.
+fn with_removed(n: u16, why: Removal) -> (World, Vec<SignedAnnouncement>) {
+    let mut world = World::settled();
+    let last: Vec<_> = (1..=n).map(|seed| world.meet(&mut Peer::new(seed))).collect();
+    world.run_for(secs(5));
+    last.iter().for_each(|it| world.node.remove(it.node_id, why, world.now));
+    (world, last)
+}
+
+fn recalled(effects: &[Effect]) -> Vec<(PublicKey, u64)> {
+    let recall = |effect: &Effect| match effect {
+        Effect::Broadcast(bytes) => match GossipMessage::decode(bytes).unwrap() {
+            GossipMessage::Retract(it) => Some(it.verify().unwrap().0.clone()),
+            _ => None,
+        },
+        _ => None,
+    };
+    let cancels_nothing = |it: &Suspicion| assert_eq!(it.seq, 0);
+    effects
+        .iter()
+        .filter_map(recall)
+        .inspect(cancels_nothing)
+        .map(|it| (it.suspect, it.suspect_seq))
+        .collect()
+}
+
+#[test]
+fn listed_peer_is_recalled_once_and_stays_removed() {
+    let (mut world, last) = with_removed(1, Removal::Suspected);
+    let last = &last[0];
+    assert_eq!(recalled(&world.told(last, secs(0))), [], "the neighbour may be late");
+    let effects = effects_of(world.run_for(secs(20)));
+    assert_eq!(asked_for_table(&effects), [world.neighbour()]);
+    assert_eq!(recalled(&world.told(last, secs(0))), [(last.node_id, last.seq)]);
+    assert_eq!(recalled(&world.told(last, secs(0))), []);
+    assert_eq!(world.node.table_size(), 0);
+}
+
+#[test]
+fn only_suspects_are_recalled() {
+    for why in [Removal::Left { seq: u64::MAX }, Removal::ProbeFailed, Removal::Unasked] {
+        let (mut world, last) = with_removed(1, why);
+        world.run_for(secs(20));
+        assert_eq!(recalled(&world.told(&last[0], secs(0))), []);
+        assert_eq!(world.refused(Refusal::Departed), 1, "{why:?}");
+    }
+}
+
+#[test]
+fn recalls_are_paced_and_skip_returned_peers() {
+    let (mut world, last) = with_removed(100, Removal::Suspected);
+    world.run_for(secs(20));
+    let at_once: Vec<_> = last.iter().flat_map(|it| world.told(it, Duration::ZERO)).collect();
+    assert_eq!(recalled(&at_once).len(), 16);
+    let mut returned = Peer::new(100);
+    returned.seq = last[99].seq;
+    world.meet(&mut returned);
+    assert_eq!(recalled(&effects_of(world.run_for(secs(2)))).len(), 100 - 16 - 1);
+}
+
+#[test]
+fn only_a_valid_recall_of_the_current_announcement_is_answered() {
+    for (n_behind, is_forged, n_announced) in [(0, false, 1), (1, false, 0), (0, true, 0)] {
+        let (mut world, _) = network(2);
+        let (stranger, own) = (Peer::new(9), world.node.announcer.own());
+        let fields = Suspicion {
+            node_id: stranger.id(),
+            timestamp_secs: world.now.unix.as_secs(),
+            seq: 1,
+            network_tag: own.network_tag,
+            suspect: own.node_id,
+            suspect_seq: own.seq - n_behind,
+        };
+        let recall = SignedRetraction::sign(Retraction(fields), &stranger.key).unwrap();
+        let message = match is_forged {
+            true => gossip_message(3, &forge::<Retraction>(recall.bytes())),
+            false => GossipMessage::retract(&recall),
+        };
+        assert_eq!(announced(&world.gossip(&message)).len(), n_announced);
+    }
+}
