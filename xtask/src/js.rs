@@ -6,6 +6,7 @@ use std::{
         consts::{DLL_PREFIX, DLL_SUFFIX},
     },
     fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -36,9 +37,27 @@ pub(crate) fn obstacle() -> Option<String> {
 pub(crate) fn check(project: &Project) -> Result<()> {
     let installed = install(project)?;
     pass(npm(project).args(["run", "lint"]))?;
+    run_tests(project, Path::new("test"), &installed)
+}
+
+/// Type-checks and runs the tests and examples of the package in `released` against today's.
+pub(crate) fn check_released(project: &Project, released: &Path) -> Result<()> {
+    let installed = install(project)?;
+    // Without their `package.json`, the sources import the installed package.
+    let sources = installed.join("released");
+    fs::create_dir_all(sources.join("node_modules"))?;
+    let parts = ["test", "examples", "tsconfig.json"].map(|part| released.join(part));
+    pass(Command::new("cp").arg("-R").args(parts).arg(&sources))?;
+    let types = "node_modules/@types";
+    symlink(project.root.join("crates/id-js").join(types), sources.join(types))?;
+    run_tests(project, &sources.join("test"), &installed)
+}
+
+/// Compiles the TypeScript project `tests` into `installed`, and runs it there.
+fn run_tests(project: &Project, tests: &Path, installed: &Path) -> Result<()> {
     let mut tsc = npm(project);
-    tsc.args(["exec", "--no", "--", "tsc", "--project", "test", "--noEmit", "false", "--outDir"]);
-    pass(tsc.arg(&installed))?;
+    tsc.args(["exec", "--no", "--", "tsc", "--noEmit", "false", "--project"]).arg(tests);
+    pass(tsc.arg("--outDir").arg(installed))?;
 
     let scratch = tempfile::tempdir()?;
     let watchdog = Watchdog::start(scratch.path())?;

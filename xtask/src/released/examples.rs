@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Packages and their examples. Benchmarks that need id-node's `test-util` feature are left out.
-const EXAMPLES: [(&str, &str); 11] = [
+const EXAMPLES: [(&str, &str); 12] = [
     ("id-client", "list_peers"),
     ("id-client", "crawl"),
     ("id-client", "crawl_speed"),
@@ -28,6 +28,7 @@ const EXAMPLES: [(&str, &str); 11] = [
     ("id-node", "gate_speed"),
     ("id-discovery", "address_book"),
     ("id-discovery", "chat"),
+    ("id-discovery", "greeter"),
     ("id-discovery", "jobs"),
     ("id-discovery", "pipe"),
     ("id-ffi", "stream"),

@@ -12,7 +12,8 @@ use super::features;
 use crate::project::{Binaries, Project, capture, cargo, pass, succeeds};
 
 /// Commits of all releases, newest first. Their fixtures are in `crates/*/tests/released`.
-pub(super) const RELEASES: [&str; 3] = [
+pub(super) const RELEASES: [&str; 4] = [
+    "a39e9ff6c7d479ef4e00b0814bad88fcd858ad37",
     "ec6c41ba85f1320223f10c5812e3e37919041570",
     "a7b9fe77aeba994adfe4990f84264125ae4b49e3",
     "9d15a8b5ad1602e685d1bbc6934f628d7cd49c3a",

@@ -8,7 +8,7 @@ use id_node::{
     Node, NodeConfig,
     endpoint::{self, EndpointOptions},
 };
-use id_proto::{Network, PeerRef, Ticket, iroh_base::SecretKey};
+use id_proto::{Network, PeerRef, Ticket, iroh_base::SecretKey, roster::RosterInvitation};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -25,7 +25,7 @@ struct Release {
     addr: &'static str,
 }
 
-const RELEASES: [Release; 3] = [
+const RELEASES: [Release; 4] = [
     Release {
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/9d15a8b"),
         cellar: "c3c9e4b07a52c795fe48b432270a49f90b124ffae2de1d33aa0953ae22c66b6a",
@@ -40,6 +40,11 @@ const RELEASES: [Release; 3] = [
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/ec6c41b"),
         cellar: "48c2aff105485baecce9d8f71689e65bd896e77d2faff3ad87b7b1eeabc83b1f",
         addr: "127.0.0.1:37472",
+    },
+    Release {
+        dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/a39e9ff"),
+        cellar: "cb1c20bc9e7beb575660ac56c677a490b1c1c948e880ab83526384afc2a87b45",
+        addr: "127.0.0.1:38770",
     },
 ];
 
@@ -143,6 +148,13 @@ fn released_tickets_keep_peers_and_network() {
         let invited = invites.invitation.unwrap().network().unwrap();
         assert_eq!((invited.topic(), invited.gossip_topic()), ("office", office.gossip_topic()));
     }
+}
+
+#[test]
+fn released_roster_invitation_keeps_roster_and_inviter() {
+    let invitation: RosterInvitation = RELEASES[3].read("roster-invitation").parse().unwrap();
+    assert!(invitation.roster.to_string().starts_with("2781ecacc6"));
+    assert!(invitation.peers[0].id.to_string().starts_with("44495d7ad3"));
 }
 
 /// Each line is a command line that the release accepted. `--help` fails after an invalid argument.

@@ -35,7 +35,7 @@ struct Release {
     peers: &'static [&'static str],
 }
 
-const RELEASES: [Release; 3] = [
+const RELEASES: [Release; 4] = [
     Release {
         dir: "tests/released/9d15a8b",
         network: Network::public,
@@ -57,7 +57,19 @@ const RELEASES: [Release; 3] = [
         ],
     },
     EC6C41B,
+    A39E9FF,
 ];
+
+const A39E9FF: Release = Release {
+    dir: "tests/released/a39e9ff",
+    network: || Network::derive("office", "rostered").unwrap(),
+    cellar: "44495d7ad346b391b7c94da2272189b91cb87df363ea3690e31e7f8dc176e19a",
+    seq: 1798407841959,
+    peers: &[
+        "ca1e10571d3235aa19e6f3ab2b3e5056582a277e6575ebabe9821e315741edc4",
+        "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c",
+    ],
+};
 
 const EC6C41B: Release = Release {
     dir: "tests/released/ec6c41b",
@@ -166,8 +178,26 @@ async fn check_data_dir(release: &Release) {
         "seq",
     ];
     expected.extend((release.network)().is_private().then_some("keyring"));
+    let was_written = |file: &&str| Path::new(release.dir).join("cellar").join(file).exists();
+    expected.extend(["roster", "targets"].into_iter().filter(was_written));
     expected.sort_unstable();
     assert_eq!(files(home.path()), expected);
+}
+
+#[tokio::test]
+async fn released_roster_and_targets_survive_a_run() {
+    const LAPTOP: &str = "4087871a418727f2744e8f7093386feff32b3934f69397f0b1a11b4fd0013ea1";
+    let home = A39E9FF.data_dir();
+    at(home.path()).start().await.terminate().await.assert_code(0);
+
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let roster = data_dir::roster(home.path(), now).unwrap();
+    let members: Vec<_> = roster.members(now).map(|(id, _)| id.to_string()).collect();
+    assert_eq!(members, [&[A39E9FF.cellar], A39E9FF.peers].concat());
+    assert_eq!(roster.operators(), [A39E9FF.cellar.parse().unwrap()]);
+    assert!(roster.revoked().contains(&LAPTOP.parse::<PublicKey>().unwrap()));
+    let attic = (A39E9FF.peers[0].parse().unwrap(), "127.0.0.1:45965".parse().unwrap());
+    assert!(DataDir::open(home.path()).unwrap().load_targets().contains(&attic));
 }
 
 /// The settings still name the secret that the keyring has replaced.
