@@ -47,8 +47,8 @@ pub struct EndpointOptions {
 
 /// Binds an endpoint, without waiting for its connection to a relay.
 ///
-/// With the feature `program`, `HTTPS_PROXY`, `NO_PROXY` and `ID_RELAY_TOKEN` apply. If a proxy is
-/// set, the paths to [`Relay::Custom`] relays are probed first, for about two seconds at most.
+/// With the feature `program`, `HTTPS_PROXY`, `ALL_PROXY`, `NO_PROXY` and `ID_RELAY_TOKEN` apply. If a proxy is
+/// set, the paths to [`Relay::Custom`] relays are probed first, for about four seconds at most.
 ///
 /// Relay certificates are verified against Mozilla's and the system's root certificates.
 ///
@@ -64,7 +64,7 @@ pub async fn bind(options: EndpointOptions) -> Result<Endpoint, BindError> {
     let (proxy, options) = {
         let token = configured_token().inspect_err(|error| warn!("{error:#}")).unwrap_or_default();
         let relay = options.relay.with_token(token.as_deref());
-        (proxy::choose(&relay).await, EndpointOptions { relay, ..options })
+        (proxy::choose(&relay, &trust).await, EndpointOptions { relay, ..options })
     };
     let builder = || {
         let builder = builder(&options).ca_tls_config(trust.clone());
