@@ -56,5 +56,19 @@ eventually has_restarted 2; is "and when it is killed" $?
 
 systemctl stop id-node; is "it stops" $?
 [ "$(says Result)" = success ]; is "as it should" $?
+
+# systemd before 251 finds no credential by a relative name.
+grep -v '^LoadCredential=topic-secret:' /etc/systemd/system/id-node.service > /etc/systemd/system/old.service
+rm -r /var/lib/private/id-node
+systemctl daemon-reload && systemctl start old
+id-node config show | grep -q '^# The network is private'; is "it is private without a search of the credential store" $?
+systemctl stop old
+
+has_failed_often() { [ "$(says NRestarts)" -gt 8 ]; }
+echo 'bind = "192.0.2.7:4433"' >> /etc/id-node/id-node.toml
+systemctl start --no-block id-node
+eventually has_failed_often; is "it keeps trying without its address" $?
+ip address add 192.0.2.7/32 dev lo
+eventually systemctl --quiet is-active id-node; is "and starts when that appears" $?
 journalctl --unit id-node --no-pager --output cat >&2
 echo done

@@ -7,6 +7,7 @@
 //! http-port       the last HTTP port, unless one was configured
 //! seq             the highest sequence number that may have been announced
 //! network         the last network, as an invitation without peers; mode 0600
+//! enrolling       empty; `init` or `join` has not succeeded yet, so no open network is joined
 //! keyring         that network's old and new secrets, after a rotation; mode 0600
 //! keyring.behind-*  empty; the keyring of that version lacks a revocation that could not be saved
 //! roster          that network's signed members, operators and invitations, if it has a roster
@@ -332,7 +333,11 @@ impl DataDir {
     /// Saves the node's current network. Returns the previous one if it differs.
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn save_network(&self, network: &Network) -> Result<Option<Invitation>, DataDirError> {
-        save_network(&self.path.join(NETWORK), network)
+        let last = save_network(&self.path.join(NETWORK), network)?;
+        if let Some(file) = pending_enrolment(&self.path).filter(|_| network.is_private()) {
+            fs::remove_file(&file).map_err(DataDirError::io(&file))?;
+        }
+        Ok(last)
     }
 
     /// Returns the network that was last recorded, under its newest secret. A node records it when it
@@ -420,6 +425,28 @@ pub fn running_settings(data_dir: &Path) -> Option<String> {
 /// Returns whether a node has ever run in `data_dir`.
 pub fn is_used(data_dir: &Path) -> bool {
     data_dir.join("identity").exists()
+}
+
+/// The file that marks a directory as meant for a private network, until one is recorded.
+const ENROLLING: &str = "enrolling";
+
+/// Marks the directory as meant for a private network, unless it has one. Needs no lock, because a
+/// running node is one reason why an enrolment fails.
+#[doc(hidden)]
+pub fn begin_enrolment(data_dir: &Path) -> Result<(), DataDirError> {
+    let last = last_network(data_dir).ok().flatten().and_then(|it| it.network().ok());
+    if last.is_some_and(|it| it.is_private()) {
+        return Ok(());
+    }
+    files::create_private_dir(data_dir)
+        .and_then(|()| files::write_atomic(&data_dir.join(ENROLLING), &[]))
+        .map_err(DataDirError::io(data_dir))
+}
+
+/// Returns the file of [`begin_enrolment`], if it exists.
+#[doc(hidden)]
+pub fn pending_enrolment(data_dir: &Path) -> Option<PathBuf> {
+    Some(data_dir.join(ENROLLING)).filter(|file| file.exists())
 }
 
 /// Returns the network tag of the saved peers.

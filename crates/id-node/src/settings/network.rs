@@ -6,7 +6,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use id_proto::{DEFAULT_TOPIC, Invitation, Network, NetworkTag, PeerRef, SignedKeyring, Ticket};
+use id_proto::{
+    DEFAULT_SECRET, DEFAULT_TOPIC, Invitation, Network, NetworkTag, PeerRef, SignedKeyring, Ticket,
+};
 
 use super::args::Options;
 use crate::{
@@ -17,6 +19,10 @@ use crate::{
 
 pub(super) const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";
 const SECRET: &str = "topic-secret";
+/// The unit's second credential for the secret, by an absolute path, and its content if the file does
+/// not exist. systemd before 251 silently skips the first.
+const CREDSTORE: &str = "credstore-secret";
+const NO_FILE: &str = "-";
 
 /// The data directory's record of the previous network.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,11 +57,45 @@ pub(super) fn network(
         let is_secret = error.to_string().starts_with("the topic secret");
         anyhow::Error::new(error).context(if is_secret { secret_flag(options) } else { "--topic" })
     })?;
+    if secret.is_none() && !network.is_private() {
+        check_open_on_purpose(&network, &previous, data_dir)?;
+    }
+    Ok(network)
+}
+
+/// Fails if there is a sign that a node without a secret was meant to be private.
+fn check_open_on_purpose(
+    network: &Network,
+    previous: &Previous,
+    data_dir: Option<&Path>,
+) -> Result<()> {
     ensure!(
-        secret.is_some() || network.is_private() || !is_empty("ID_NODE_TOPIC_SECRET"),
+        !is_empty("ID_NODE_TOPIC_SECRET"),
         "ID_NODE_TOPIC_SECRET is empty, so anybody could join: set it to the secret, or unset it for a public network"
     );
-    Ok(network)
+    if let Some(file) = data_dir.and_then(data_dir::pending_enrolment) {
+        bail!(
+            "`id-node join` or `init` has failed on this data directory, and this start would enter a public \
+             network: repeat that command, or delete {} to run a public node",
+            file.display()
+        );
+    }
+    let is_new = match previous {
+        Previous::None => true,
+        Previous::Unrecorded(_) => false,
+        Previous::In(last, _) => last.topic != network.topic(),
+    };
+    // systemd sets the variable only for a unit that names credentials. The Windows service always does.
+    let credentials = std::env::var_os(CREDENTIALS_DIRECTORY).filter(|_| cfg!(unix));
+    let is_skipped = credentials.is_some_and(|dir| !Path::new(&dir).join(CREDSTORE).exists());
+    ensure!(
+        !(is_skipped && is_new && network.topic() != DEFAULT_TOPIC),
+        "the service has received no `{SECRET}` credential, so anybody could join `{}`: give LoadCredential= an \
+         absolute path, which systemd before 251 needs; or for an open network, set the topic secret to \
+         `{DEFAULT_SECRET}`",
+        network.topic()
+    );
+    Ok(())
 }
 
 fn is_empty(variable: &str) -> bool {
@@ -209,6 +249,10 @@ pub(super) fn credential() -> Result<Option<PathBuf>> {
     if file.exists() {
         return Ok(Some(file));
     }
+    let file = dir.join(CREDSTORE);
+    if file.exists() && !read_secret(&file).is_ok_and(|it| it == NO_FILE) {
+        return Ok(Some(file));
+    }
     let names = dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name());
     let is_alike = |name: &String| name.to_lowercase().replace('_', "-").starts_with(SECRET);
     match names.map(|name| name.to_string_lossy().into_owned()).find(is_alike) {
@@ -249,8 +293,6 @@ fn read_secret_file(file: &Path) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use id_proto::DEFAULT_SECRET;
-
     use super::*;
 
     fn invitation(topic: &str, secret: &str) -> Invitation {

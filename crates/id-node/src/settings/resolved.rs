@@ -95,6 +95,15 @@ impl Settings {
         Self::of(layers.clone(), private).map_err(|error| layers.blame(&error))
     }
 
+    /// Returns the data directory, even if other settings are invalid.
+    #[doc(hidden)]
+    pub fn data_dir_of(given: &Given) -> Option<PathBuf> {
+        match given.with_file() {
+            Ok(layers) => data_dir(&layers.options).ok()?,
+            Err(_) => given.args.options.data_dir.clone(),
+        }
+    }
+
     /// Returns the network that a restart would join. It differs if the secret file has changed.
     ///
     /// # Errors
