@@ -12,7 +12,7 @@ pub(crate) mod dns;
 #[cfg(feature = "mdns")]
 pub(crate) mod mdns;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::join_all};
 use id_proto::{
@@ -51,6 +51,7 @@ pub enum DhtBootstrap {
 }
 
 /// The bootstrap sources of one network.
+#[derive(Clone)]
 pub(crate) struct Config {
     pub(crate) dht: Option<DhtBootstrap>,
     pub(crate) mdns: bool,
@@ -58,7 +59,7 @@ pub(crate) struct Config {
     pub(crate) hosts: HostConfig,
     pub(crate) keyrings: Option<KeyringHints>,
     /// Returns whether the endpoint is in other networks, too.
-    pub(crate) has_other_networks: Box<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) has_other_networks: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// Handle of a running bootstrap channel. Dropping it stops the channel.
@@ -67,15 +68,6 @@ pub(crate) struct Channel {
     /// The human-readable status line.
     pub(crate) status: watch::Receiver<String>,
     _running: AbortOnDropHandle<()>,
-}
-
-impl Channel {
-    pub(crate) fn spawn(
-        status: watch::Receiver<String>,
-        running: impl Future<Output = ()> + Send + 'static,
-    ) -> Self {
-        Self { status, _running: AbortOnDropHandle::new(tokio::spawn(running)) }
-    }
 }
 
 /// The enabled channels. Dropping this stops them.
@@ -102,7 +94,11 @@ impl Channels {
         let mut channels = Self::default();
         #[cfg(feature = "dht")]
         if let Some(bootstrap) = &config.dht {
-            let dht = dht::Dht::new(bootstrap.clone(), dht::ipv4_of(&context.endpoint));
+            let dht = dht::Dht::new(
+                bootstrap.clone(),
+                dht::ipv4_of(&context.endpoint),
+                &context.supervisor,
+            );
             channels.dht_counts = dht.counts().clone();
             channels._dht_lookup = Some(dht::add_lookup_to(context, dht.clone()));
             channels.dht = Some(dht::search(dht, resolver.clone()));
@@ -142,7 +138,7 @@ impl Channels {
 }
 
 /// The writing half of a channel's status line.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Report {
     channel: &'static str,
     last: watch::Sender<String>,
@@ -162,10 +158,6 @@ impl Report {
     }
 }
 
-/// Timeout of one peer's address lookup. Origin: a working DHT responds within a second, and the
-/// next poll retries.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Resolver of peer ids to addresses, between a channel and the overlay.
 ///
 /// Gossip could look up addresses itself, but a stalled lookup would block its dial, and every
@@ -183,10 +175,10 @@ impl Resolver {
         Self { context, book, found }
     }
 
-    /// Submits each of `peers` whose addresses are found within the timeout.
-    pub(crate) async fn resolve(self, source: Source, mut peers: Vec<PublicKey>) {
+    /// Submits each of `peers` whose addresses are found within `limit`.
+    pub(crate) async fn resolve(self, source: Source, mut peers: Vec<PublicKey>, limit: Duration) {
         peers.retain(|peer| self.context.access.admits(peer));
-        let lookups = peers.into_iter().map(|peer| timeout(LOOKUP_TIMEOUT, self.look_up(peer)));
+        let lookups = peers.into_iter().map(|peer| timeout(limit, self.look_up(peer)));
         let found = join_all(lookups).await.into_iter().filter_map(|found| found.ok().flatten());
         found.for_each(|peer| self.submit(source, peer));
     }

@@ -19,6 +19,8 @@ mod app_topic;
 mod backlog;
 mod ban_list;
 pub(crate) mod congestion;
+#[cfg(feature = "test-util")]
+pub(crate) mod fuzz;
 mod link;
 mod links;
 pub(crate) mod mesh;
@@ -116,7 +118,7 @@ impl Topic {
             Channels { commands: command_queue, incoming: incoming_queue, events: event_sender };
         let (swarm, link_events) =
             Swarm::new(context.clone(), rules, TopicKind::Membership, topics.clone());
-        let task = AbortOnDropHandle::new(tokio::spawn(swarm.run(link_events, channels)));
+        let task = context.supervisor.spawn("gossip", swarm.run(link_events, channels));
         (Self { commands, task }, events)
     }
 

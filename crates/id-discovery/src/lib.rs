@@ -51,6 +51,7 @@ pub use crate::{
     net::{
         announce::AnnounceAddrs,
         relay_preset::{MAX_RELAYS, ParseRelayError, Relay},
+        supervisor::TaskFailure,
     },
     runtime::{
         acceptor::Connections,

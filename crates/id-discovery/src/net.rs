@@ -2,21 +2,27 @@
 
 pub(crate) mod access;
 pub(crate) mod address_book;
+pub(crate) mod admission;
 pub(crate) mod advertise;
 pub(crate) mod announce;
+pub(crate) mod canary;
 pub(crate) mod clock;
 pub(crate) mod context;
 pub(crate) mod hosts;
 pub(crate) mod interfaces;
+pub(crate) mod knock;
 mod peer_ip;
+pub(crate) mod plain_quic;
 pub(crate) mod relay_preset;
 pub(crate) mod relays;
-mod resolver;
+pub(crate) mod resolver;
 pub(crate) mod status;
+pub(crate) mod supervisor;
 
 pub(crate) use self::{
     access::Access,
     address_book::{AddressBook, Routes},
+    admission::Evidence,
     advertise::{Advertised, Advertiser},
     announce::AnnounceAddrs,
     clock::Clock,
@@ -24,6 +30,7 @@ pub(crate) use self::{
     hosts::HostConfig,
     interfaces::Interfaces,
     status::GossipCount,
+    supervisor::{Supervisor, contain},
 };
 
 use iroh::endpoint::{RecvStream, SendStream, VarInt};

@@ -16,7 +16,8 @@ use tokio::sync::watch;
 use crate::{
     core::{Counts, Role},
     net::{
-        Access, AddressBook, Advertised, AnnounceAddrs, Clock, Context, Routes, context::Addresses,
+        Access, AddressBook, Advertised, AnnounceAddrs, Clock, Context, Evidence, Routes,
+        Supervisor, context::Addresses,
     },
     rpc::synthetic::responder,
 };
@@ -80,6 +81,8 @@ pub(crate) fn context(endpoint: Endpoint) -> Context {
         view: responder(own, Vec::new()).view,
         policy: watch::Sender::new(AddressPolicy::new(&network)),
         access: Access::default(),
+        evidence: Evidence::default(),
+        supervisor: Supervisor::default(),
         address_book: AddressBook::default(),
         routes: Routes::default(),
         gossip: Counts::default(),

@@ -23,7 +23,7 @@ use axum::{
 };
 use id_discovery::{
     Discovery,
-    daemon::{Reader, Responder},
+    daemon::{Reader, Responder, Supervisor},
 };
 use iroh::Endpoint;
 use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
@@ -83,11 +83,12 @@ impl HttpServer {
         listener: TcpListener,
         names: HostNames,
         node: Arc<ServerState>,
+        supervisor: &Supervisor,
     ) -> io::Result<Self> {
         let addr = listener.local_addr()?;
         let stop = CancellationToken::new();
         let serving = connections::serve(listener, router(node, names), stop.clone());
-        Ok(Self { addr, stop, task: AbortOnDropHandle::new(tokio::spawn(serving)) })
+        Ok(Self { addr, stop, task: supervisor.spawn("http", serving) })
     }
 
     /// Returns the local address.
@@ -99,7 +100,6 @@ impl HttpServer {
     /// open connections are closed at once.
     pub async fn shutdown(self) {
         self.stop.cancel();
-        // The only possible error is a panic of the task.
         let _ = self.task.await;
     }
 }
@@ -120,7 +120,8 @@ pub(crate) struct ServerState {
 impl ServerState {
     pub(crate) fn of(node: &Discovery, data_dir: Option<Arc<DataDir>>) -> Self {
         let served = Self::new(node.reader(), node.endpoint().clone());
-        let following = Some(served.journal.follow(node.events()));
+        let following =
+            Some(node.supervisor().spawn("events", served.journal.clone().follow(node.events())));
         Self { targets: Targets::new(data_dir), _journal_task: following, ..served }
     }
 

@@ -56,6 +56,7 @@ fn main() -> ExitCode {
 /// Prepares the data directory for a private network, and then runs the node.
 fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
     let log_format = given.args.options.log_format.unwrap_or_default();
+    let pending = cli::enrolment::mark_pending(&given);
     let plan = match Plan::new(command, &mut given) {
         Ok(plan) => plan,
         Err(error) => {
@@ -63,7 +64,7 @@ fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
             return ExitCode::from(cli::EXIT_USAGE);
         }
     };
-    match plan.perform().map_err(cli::with_hint) {
+    match pending.and_then(|()| plan.perform()).map_err(cli::with_hint) {
         Ok(peers) if command.starts() => with_settings(&given, |settings| {
             let mut settings = settings.clone();
             settings.live.bootstrap.extend(peers);
@@ -223,7 +224,7 @@ async fn serve_until_stopped(
     }
     tracing::info!(event = "started", version = id_node::VERSION, "node started");
     service_manager::ready();
-    let memory = tokio::spawn(cli::heap::trim_periodically());
+    let memory = node.supervisor().spawn_restarting("heap", cli::heap::trim_periodically);
     let http_addr = http.as_ref().map(HttpServer::addr);
     let follow_networks = async {
         let mut changes = node.watch_networks();
@@ -241,10 +242,12 @@ async fn serve_until_stopped(
         }
     };
     tokio::select! {
+        _ = node.failed() => {}
         () = follow_networks => {}
         () = handle_signals(&mut signals, Reloader::new(&node, dir, logger, http_addr, settings.clone())) => {}
         never = service_manager::watch(&node) => match never {},
     }
+    let supervisor = node.supervisor().clone();
     service_manager::stopping();
     memory.abort();
     let shutdown = async {
@@ -256,7 +259,7 @@ async fn serve_until_stopped(
         tokio::join!(http, node.shutdown());
     };
     tokio::select! {
-        () = shutdown => Ok(Stopped::Gracefully),
+        () = shutdown => supervisor.failure().map_or(Ok(Stopped::Gracefully), |it| Err(it.into())),
         () = signals.stop() => {
             tracing::warn!("second stop signal: exiting without a goodbye");
             Ok(Stopped::AtOnce)

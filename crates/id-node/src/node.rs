@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use id_discovery::{
-    Builder, Discovery, NetworkChanges, SecretSettings,
-    daemon::{Acceptor, HostConfig, MAX_SEEDS},
+    Builder, Discovery, NetworkChanges, SecretSettings, TaskFailure,
+    daemon::{Acceptor, HostConfig, MAX_SEEDS, Supervisor},
 };
 use id_proto::{
     Network, PeerEntry, Seed, SignedAnnouncement, Source, Tags, Ticket,
@@ -288,6 +288,18 @@ impl Node {
         self.discovery.turn().await
     }
 
+    /// Waits until the node has stopped by itself. See
+    /// [`Discovery::failed`](crate::Discovery::failed). Cancel safe.
+    pub async fn failed(&self) -> TaskFailure {
+        self.discovery.failed().await
+    }
+
+    /// Returns the supervisor of the node's tasks.
+    #[doc(hidden)]
+    pub fn supervisor(&self) -> &Supervisor {
+        self.discovery.supervisor()
+    }
+
     #[cfg(feature = "http")]
     /// Serves the peers page, JSON, metrics and health checks on `listener`, without
     /// authentication.
@@ -303,7 +315,7 @@ impl Node {
         listener: tokio::net::TcpListener,
         names: HostNames,
     ) -> std::io::Result<HttpServer> {
-        HttpServer::start(listener, names, self.served.clone())
+        HttpServer::start(listener, names, self.served.clone(), self.supervisor())
     }
 
     /// Records the outcome of a settings reload, for `id-cli status`.

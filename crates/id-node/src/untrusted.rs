@@ -23,5 +23,5 @@ pub fn serve_http(
     peers: Vec<MadeUp>,
 ) -> io::Result<HttpServer> {
     let served = ServerState::new(Reader::of_table(answerer(own, peers)), endpoint);
-    HttpServer::start(listener, HostNames::default(), Arc::new(served))
+    HttpServer::start(listener, HostNames::default(), Arc::new(served), &Default::default())
 }

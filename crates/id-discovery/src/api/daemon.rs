@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::discovery::Discovery;
 use crate::{
     core::{RegisterError, View},
-    net::{Advertiser, HostConfig},
+    net::{Advertiser, HostConfig, Supervisor},
     rpc::{Responder, operator::ReloadEnd},
     runtime::{
         NodeConfig, NodeError,
@@ -57,7 +57,7 @@ impl Discovery {
         config.check()?;
         let (secrets, hosts) = (SecretSettings::of(config.network.clone()), HostConfig::default());
         let launch = Launch { endpoint, host: None, config, tags, hosts, secrets };
-        launch.configured().start_with(Advertiser::default()).map(Self)
+        launch.configured().start_with(Advertiser::default(), Supervisor::default()).map(Self)
     }
 
     /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.
@@ -76,6 +76,12 @@ impl Discovery {
     #[doc(hidden)]
     pub fn reader(&self) -> Reader {
         self.0.reader()
+    }
+
+    /// Returns the supervisor of the node's tasks.
+    #[doc(hidden)]
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.0.host().supervisor
     }
 
     /// Releases resources: the second half of [`Discovery::leave`].

@@ -18,6 +18,7 @@ use super::{builder::Builder, find::find, invitation::Invitation};
 use crate::{
     core::{AccessList, Peer, RegisterError},
     gossip::{Audience, GossipError, GossipTopic},
+    net::supervisor::TaskFailure,
     runtime::{
         Change, NobodyMet, NodeError, PeerEvents,
         acceptor::Connections,
@@ -84,9 +85,9 @@ impl Discovery {
 
     /// Wraps a protocol handler so that it serves only members of the network.
     ///
-    /// A member is a node that holds an accepted secret, is not revoked, and passes the
-    /// [access lists](Self::set_access). One that has only just joined is served after a round trip
-    /// or two. Other callers, observers included, are disconnected with the code
+    /// A member is a node that has proved an accepted secret, is not revoked, and passes the
+    /// [access lists](Self::set_access). Its first connection may wait two round trips for the
+    /// proof. Other callers, observers included, are disconnected with the code
     /// [`NOT_A_MEMBER`](crate::NOT_A_MEMBER), and so is a peer as soon as it ceases to be a member.
     /// After this node has left, new callers are refused and open connections stay.
     ///
@@ -163,10 +164,11 @@ impl Discovery {
         Builder::invited(self.endpoint().clone(), Some(self.0.claimed_host().clone()), invitation)
     }
 
-    /// Returns the peers that are currently present. Empty while this node is isolated.
+    /// Returns the peers that are currently present. Empty while this node is isolated, and after it
+    /// has [failed](Self::failed).
     pub fn peers(&self) -> impl Iterator<Item = Peer> + use<> {
         let view = self.view();
-        let n_entries = view.entries.len();
+        let n_entries = if self.supervisor().failure().is_none() { view.entries.len() } else { 0 };
         let visible = move |i: usize| {
             Some(&view.entries[i]).filter(|it| !it.is_held()).map(|it| view.peer(it))
         };
@@ -279,6 +281,15 @@ impl Discovery {
         instance::joined(self.watch(), within).await
     }
 
+    /// Waits until the node has stopped by itself, because a task that holds its state panicked, or
+    /// the endpoint did. Cancel safe.
+    ///
+    /// The [events](Self::events) end at the same time, and members-only protocols refuse all
+    /// callers. To recover, start a new node on a new endpoint.
+    pub async fn failed(&self) -> TaskFailure {
+        self.supervisor().failed().await
+    }
+
     /// Returns a stream that yields the present peers, and then every change of membership.
     ///
     /// A slow subscriber delays nothing: it receives [`PeerEvent::Missed`](crate::PeerEvent::Missed)
@@ -290,7 +301,8 @@ impl Discovery {
     /// Joins an application gossip topic through the peers that match `is_member`, typically by a
     /// tag. Delivery is best effort, and a stalled neighbour blocks no topic.
     ///
-    /// Only peers in [`Discovery::peers`] become neighbours in it. They relay the messages of their
+    /// Only peers in [`Discovery::peers`] that have proved the secret become neighbours in it.
+    /// They relay the messages of their
     /// own neighbours, so all nodes should join in this way.
     ///
     /// # Errors
@@ -357,6 +369,9 @@ impl Discovery {
     /// Replaces the configured secrets and operators of a private network, to change the secret
     /// without an operator's node. A secret that was replaced stays so. If cancelled, the change may
     /// or may not have been applied.
+    ///
+    /// While another handle of the endpoint is in the new network, this one stays in its old one and
+    /// retries. [`Discovery::networks`] shows the result.
     pub async fn set_secrets(&self, secrets: SecretSettings) {
         self.0.set_secrets(secrets).await;
     }

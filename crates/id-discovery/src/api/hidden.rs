@@ -28,6 +28,7 @@ pub mod daemon {
             advertise::MAX_ADVERTISED,
             hosts::{HostConfig, MAX_SEEDS},
             interfaces::interface_index,
+            supervisor::Supervisor,
         },
         rpc::{Responder, n_tasks},
         runtime::{

@@ -17,7 +17,6 @@ use iroh::{
     protocol::{Router, RouterBuilder},
 };
 
-pub use crate::core::roster::{Roster, name_key};
 use crate::{
     bootstrap::{
         self,
@@ -26,6 +25,10 @@ use crate::{
     core::membership::{Entry, Moment},
     rpc::{Responder, Service, synthetic},
     store::data_dir::{self, KeptKeyring, files, keyring, known},
+};
+pub use crate::{
+    core::roster::{Roster, name_key},
+    gossip::fuzz::gossip_frame,
 };
 
 /// Serves RPC on `endpoint` as a node of the public network that announces `own` and lists `peers`.

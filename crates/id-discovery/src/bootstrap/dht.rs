@@ -6,13 +6,17 @@
 //! module performs the search's effects, and never blocks on a slow DHT.
 
 mod client;
+mod connector;
 #[cfg(feature = "daemon")]
 pub(crate) mod diagnosis;
+mod line;
 mod lookup;
 mod poll;
 pub(crate) mod record;
 mod search;
+mod standby;
 mod status;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -33,8 +37,8 @@ use tokio::{sync::watch, time::sleep_until};
 use tracing::{debug, info, warn};
 
 pub(crate) use self::{
-    client::Dht,
     lookup::{DhtLookup, add_to as add_lookup_to},
+    storage::Dht,
 };
 use self::{
     poll::MAX_AUTHORS,
@@ -59,6 +63,13 @@ impl<F: Fn(PublicKey) -> BoxFuture<'static, ()> + Send + 'static> Resolve for F 
 
 /// Starts the DHT channel.
 pub(crate) fn search(dht: Dht, resolver: Resolver) -> Channel {
+    let (state, status) = watch::channel("starting".to_owned());
+    let supervisor = resolver.context.supervisor.clone();
+    let start = move || start(dht.clone(), resolver.clone(), state.clone());
+    Channel { status, _running: supervisor.spawn_restarting("dht", start) }
+}
+
+fn start(dht: Dht, resolver: Resolver, state: watch::Sender<String>) -> impl Future<Output = ()> {
     let context = &resolver.context;
     let (clock, mut view) = (context.clock, context.view.clone());
     let records = Records::new(&context.network, context.endpoint.secret_key());
@@ -71,19 +82,24 @@ pub(crate) fn search(dht: Dht, resolver: Resolver) -> Channel {
         AnnounceAddrs::Relay | AnnounceAddrs::None => search.hiding_address(),
     };
     // One future per peer, so that a slow lookup does not delay the others.
-    let resolve = move |peer| resolver.clone().resolve(Source::Dht, vec![peer]).boxed();
-    run(search, dht, resolve, clock, view)
+    let storage = dht.clone();
+    let resolve = move |peer| {
+        // Only a holder of the secret can write a record.
+        resolver.context.evidence.note_in_topic(peer, &resolver.context.network);
+        resolver.clone().resolve(Source::Dht, vec![peer], dht.line().query_timeout()).boxed()
+    };
+    run(search, storage, resolve, clock, view, state)
 }
 
 /// Performs the effects of `search` on `storage` until the channel is dropped.
-pub(crate) fn run(
+fn run(
     search: Search,
     storage: impl Storage,
     resolver: impl Resolve,
     clock: Clock,
     view: watch::Receiver<Arc<View>>,
-) -> Channel {
-    let (state, status) = watch::channel("starting".to_owned());
+    state: watch::Sender<String>,
+) -> impl Future<Output = ()> {
     let driver = Driver {
         records: search.records().clone(),
         search,
@@ -97,7 +113,7 @@ pub(crate) fn run(
         announcing: None,
         resolving: FuturesUnordered::new(),
     };
-    Channel::spawn(status, driver.run(view))
+    driver.run(view)
 }
 
 /// The queries of the current poll, which ends when all of them have.
@@ -124,7 +140,7 @@ struct Driver<B, R> {
 impl<B: Storage, R: Resolve> Driver<B, R> {
     /// Runs until the node shuts down.
     async fn run(mut self, mut view: watch::Receiver<Arc<View>>) {
-        let mut moves = self.storage.moves();
+        let mut changes = self.storage.changes();
         loop {
             let due = self.clock.instant(self.search.next_due());
             let event = tokio::select! {
@@ -143,7 +159,7 @@ impl<B: Storage, R: Resolve> Driver<B, R> {
                     continue;
                 }
                 Some(()) = self.resolving.next() => continue,
-                Some(()) = moves.next() => Event::Moved,
+                Some(event) = changes.next() => event,
                 () = sleep_until(due.into()) => Event::Tick,
             };
             for effect in self.search.handle(event, self.clock.now()) {
@@ -253,9 +269,9 @@ async fn published(publishing: &mut Option<Publishing>) -> Result<(), PublishErr
 ///
 /// The storage is writable by strangers and may lose values. A slot keeps the value with the
 /// highest sequence number, and on a tie either the first or the last.
-pub(crate) trait Storage: Send + Sync + 'static {
-    /// Yields each time the DHT has moved to other servers, which lack the earlier records.
-    fn moves(&self) -> BoxStream<'static, ()> {
+trait Storage: Send + Sync + 'static {
+    /// Streams [`Event::Line`] and [`Event::Moved`].
+    fn changes(&self) -> BoxStream<'static, Event> {
         stream::pending().boxed()
     }
 

@@ -13,6 +13,9 @@ mod txt;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    panic::resume_unwind,
+    sync::Arc,
+    time::Duration,
 };
 
 use id_proto::{
@@ -41,14 +44,29 @@ const MAX_POLICY_CHANGES: usize = 64;
 /// Maximum number of distinct warnings. Origin: a guess; the status line stays current after that.
 const MAX_WARNINGS: usize = 16;
 
+/// Timeout of the address lookup for an id. Origin: a working DHT responds within a second, and the
+/// next lookup of the name retries.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Starts the channel. It idles while there are neither `names` nor `seeds`.
 pub(super) fn spawn(
     config: Config,
     seeds: watch::Receiver<Vec<Seed>>,
     resolver: Resolver,
 ) -> Channel {
-    let Config { dns_names: names, hosts, keyrings, has_other_networks, .. } = config;
     let (report, status) = Report::new("dns");
+    let supervisor = resolver.context.supervisor.clone();
+    let start = move || run(config.clone(), seeds.clone(), resolver.clone(), report.clone());
+    Channel { status, _running: supervisor.spawn_restarting("dns", start) }
+}
+
+fn run(
+    config: Config,
+    seeds: watch::Receiver<Vec<Seed>>,
+    resolver: Resolver,
+    report: Report,
+) -> impl Future<Output = ()> {
+    let Config { dns_names: names, hosts, keyrings, has_other_networks, .. } = config;
     let Context { endpoint, network, .. } = &resolver.context;
     let mut schedule = Schedule::new(endpoint.id(), rand::random());
     schedule.set_queries(Query::all(&names, &seeds.borrow()));
@@ -67,7 +85,7 @@ pub(super) fn spawn(
         resolver,
         report,
     };
-    Channel::spawn(status, driver.run(names, seeds))
+    driver.run(names, seeds)
 }
 
 struct Driver {
@@ -79,7 +97,7 @@ struct Driver {
     warnings: BTreeSet<String>,
     n_policy_changes: usize,
     keyrings: Option<KeyringHints>,
-    has_other_networks: Box<dyn Fn() -> bool + Send + Sync>,
+    has_other_networks: Arc<dyn Fn() -> bool + Send + Sync>,
     resolver: Resolver,
     report: Report,
 }
@@ -108,7 +126,10 @@ impl Driver {
                     Ok(Outcome::Lookup(query, result)) => self.on_lookup(&query, result),
                     Ok(Outcome::Probe(addr, result)) => self.on_probe(addr, result),
                     Ok(Outcome::Located) => {}
-                    Err(error) => warn!(%error, "a bootstrap task failed"),
+                    // The schedule would wait for the result forever, so the channel restarts.
+                    Err(error) => if let Ok(panic) = error.try_into_panic() {
+                        resume_unwind(panic)
+                    },
                 },
                 changed = seeds.changed() => match changed {
                     Ok(()) => self.reconfigure(Query::all(&names, &seeds.borrow_and_update())),
@@ -210,10 +231,11 @@ impl Driver {
             self.resolver.submit(Source::Dns, peer);
         }
         if !bare.is_empty() {
-            let locate = self
-                .resolver
-                .clone()
-                .resolve(Source::Dns, bare.iter().map(|peer| peer.id).collect());
+            let locate = self.resolver.clone().resolve(
+                Source::Dns,
+                bare.iter().map(|peer| peer.id).collect(),
+                LOCATE_TIMEOUT,
+            );
             self.tasks.spawn(async {
                 locate.await;
                 Outcome::Located
@@ -246,18 +268,17 @@ impl Driver {
 }
 
 /// Returns the id of the member at `addr`, which may be this node.
-///
-/// Joining sends the gossip topic id, which admits its holder to the network, so the peer must
-/// prove the secret first.
 async fn identify(context: &Context, addr: SocketAddr) -> Result<PublicKey, ProbeError> {
-    let id = probe::server_key(&context.endpoint, addr).await?;
+    let id = probe::node_key(context, addr).await?;
     if id == context.endpoint.id() || is_member_at(context, &id, addr) {
         return Ok(id);
     }
     if !context.access.admits(&id) {
         return Err(ProbeError::Denied(id));
     }
-    probe::authenticate(&context.endpoint, &context.network, id, addr).await.map(|()| id)
+    probe::authenticate(&context.endpoint, &context.network, id, addr).await?;
+    context.evidence.note_proof(id);
+    Ok(id)
 }
 
 /// Returns whether `id` is already present in the topic and announces `addr`.

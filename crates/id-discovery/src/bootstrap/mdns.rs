@@ -58,6 +58,12 @@ const PEER_EXPIRY: Duration = packet::LIFETIME.saturating_mul(3);
 /// Starts the mDNS channel. An observer only queries, and does not respond.
 pub(super) fn search(resolver: Resolver) -> Channel {
     let (report, status) = Report::new("mdns");
+    let supervisor = resolver.context.supervisor.clone();
+    let start = move || run(resolver.clone(), report.clone());
+    Channel { status, _running: supervisor.spawn_restarting("mdns", start) }
+}
+
+fn run(resolver: Resolver, report: Report) -> impl Future<Output = ()> {
     let context = &resolver.context;
     let (now, addrs) = (context.clock.now().mono, context.endpoint.watch_addr().stream());
     let driver = Driver {
@@ -74,7 +80,7 @@ pub(super) fn search(resolver: Resolver) -> Channel {
         has_warned: false,
         report,
     };
-    Channel::spawn(status, driver.run(addrs))
+    driver.run(addrs)
 }
 
 /// Returns the network's mDNS service name: a hash of its tag, which contains neither topic nor

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use id_proto::iroh_base::PublicKey;
 use iroh_gossip::{TopicId, api::Event as GossipEvent};
 use rand::seq::IteratorRandom;
@@ -179,7 +180,7 @@ impl GossipReceiver {
 pub(crate) enum Audience {
     /// Any node that knows the topic's id.
     Open,
-    /// The peers in the table.
+    /// The peers in the table that have proved the secret.
     Members,
 }
 
@@ -187,6 +188,7 @@ pub(crate) enum Audience {
 #[derive(Debug)]
 pub(crate) struct AppTopics {
     context: Context,
+    networks: watch::Receiver<Vec<Context>>,
     /// `None` if gossip is disabled.
     topics: Option<Topics>,
     /// The command channels of joined topics. Some may have been left since.
@@ -194,8 +196,12 @@ pub(crate) struct AppTopics {
 }
 
 impl AppTopics {
-    pub(crate) fn new(context: Context, topics: Option<&Topics>) -> Self {
-        Self { context, topics: topics.cloned(), joined: Mutex::default() }
+    pub(crate) fn new(
+        context: Context,
+        networks: watch::Receiver<Vec<Context>>,
+        topics: Option<&Topics>,
+    ) -> Self {
+        Self { context, networks, topics: topics.cloned(), joined: Mutex::default() }
     }
 
     /// Joins a topic through the known peers that match `is_member`.
@@ -212,7 +218,12 @@ impl AppTopics {
         if !topics.add_app(topic, incoming, &commands) {
             return Err(GossipError::Joined);
         }
-        let selector = JoinSelector::new(self.context.view.clone(), audience, Box::new(is_member));
+        let selector = JoinSelector::new(
+            self.context.view.clone(),
+            self.networks.clone(),
+            audience,
+            Box::new(is_member),
+        );
         // Counters and routes in the status describe only the membership topic.
         let (gossip, routes) = (Counts::default(), Routes::default());
         let context = Context { gossip, routes, ..self.context.clone() };
@@ -221,7 +232,7 @@ impl AppTopics {
         let channels =
             Channels { commands: command_queue, incoming: incoming_queue, events: event_sender };
         // The task ends when the last sender is dropped.
-        tokio::spawn(swarm.run(link_events, channels));
+        self.context.supervisor.spawn("topic", swarm.run(link_events, channels)).detach();
         let mut joined = self.joined.lock().unwrap_or_else(PoisonError::into_inner);
         joined.retain(|topic| topic.strong_count() > 0);
         joined.push(commands.downgrade());
@@ -252,6 +263,8 @@ const MAX_JOINED: usize = 3;
 #[derive(Debug)]
 pub(super) struct JoinSelector {
     view: watch::Receiver<Arc<View>>,
+    /// The networks of the accepted secrets.
+    networks: watch::Receiver<Vec<Context>>,
     audience: Audience,
     is_member: IsMember,
     /// The number of matching peers at the last check.
@@ -271,16 +284,28 @@ impl JoinSelector {
     /// Creates a selector of the peers in `view` that match `is_member`.
     pub(super) fn new(
         view: watch::Receiver<Arc<View>>,
+        networks: watch::Receiver<Vec<Context>>,
         audience: Audience,
         is_member: Box<dyn Fn(&Peer) -> bool + Send + Sync>,
     ) -> Self {
         let is_member = IsMember(is_member);
-        Self { view, audience, is_member, n_members: 0, backoff: Backoff::default() }
+        Self { view, networks, audience, is_member, n_members: 0, backoff: Backoff::default() }
     }
 
     /// Returns whether `peer` may be a neighbour.
     pub(super) fn admits(&self, peer: &PublicKey) -> bool {
         self.audience == Audience::Open || self.view.borrow().entry(peer).is_some()
+    }
+
+    /// Returns the request for a proof of the secret, if a link to `peer` still needs one.
+    pub(super) fn missing_proof(&self, peer: PublicKey) -> Option<BoxFuture<'static, bool>> {
+        let mut networks = self.networks.borrow().clone();
+        networks.retain(|it| it.access.admits(&peer));
+        if self.audience == Audience::Open || networks.iter().any(|it| it.is_proven(&peer)) {
+            return None;
+        }
+        let proves = move |it: Context| async move { it.prove(peer).await.is_ok() };
+        Some(stream::iter(networks).any(proves).boxed())
     }
 
     /// Returns peers to join if neighbours are few, and the backoff has expired or more peers

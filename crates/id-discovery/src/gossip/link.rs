@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt;
 use id_client::Route;
 use iroh::endpoint::{Connection, RecvStream, SendStream, VarInt, WriteError};
 use iroh_gossip::TopicId;
@@ -25,7 +26,10 @@ use super::{
     shared_connection::{Frames, SharedConnection, UNKNOWN_TOPIC},
     wire::{self, FrameRules, InboundFrame, MAX_FRAME},
 };
-use crate::{core::failure_detector::LinkCounters, net::address_book::remote_addr};
+use crate::{
+    core::failure_detector::LinkCounters,
+    net::{address_book::remote_addr, contain},
+};
 
 /// Capacity of the send queue; further frames are dropped. Origin: a one-second burst, or 0.5 MB of
 /// membership messages.
@@ -171,10 +175,11 @@ impl Link {
 
 async fn run(connection: Connection, reader: Reader, writer: Writer) {
     let (number, events) = (reader.number, reader.events.clone());
-    let mut reading = pin!(reader.run(connection.clone()));
+    let mut reading =
+        pin!(contain(reader.run(connection.clone())).map(|end| end.unwrap_or(End::Malformed)));
     let end = tokio::select! {
         end = &mut reading => end,
-        written = writer.run() => match written {
+        written = contain(writer.run()) => match written.unwrap_or(Err(End::Closed)) {
             Err(end) => end,
             Ok(()) => {
                 let _ = events.send((number, LinkEvent::Flushed)).await;

@@ -27,7 +27,7 @@ use super::{
     link::{End, FrameReader},
     swarm::TopicCommand,
 };
-use crate::net::refuse;
+use crate::net::{contain, refuse};
 
 /// The code with which earlier releases stop a stream whose topic they have not joined, or not with
 /// this peer.
@@ -175,7 +175,11 @@ impl SharedConnection {
             topics,
             n_discarded: AtomicUsize::new(0),
         };
-        let task = AbortOnDropHandle::new(tokio::spawn(async move { demux.run().await }));
+        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+            if contain(demux.run()).await.is_none() {
+                End::Malformed.close(&demux.connection);
+            }
+        }));
         let _ = shared_connection.task.set(task);
         shared_connection
     }

@@ -27,7 +27,7 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
-use self::effects::DialResult;
+use self::effects::{DialResult, MAX_DIALS};
 use super::{
     GossipCount,
     app_topic::JoinSelector,
@@ -118,6 +118,8 @@ pub(super) struct Swarm {
     pending: BTreeMap<PublicKey, Vec<Vec<u8>>>,
     backlog: Backlog,
     dials: JoinSet<DialResult>,
+    /// Incoming streams that wait for a proof of the secret.
+    unproven: JoinSet<Option<Incoming>>,
     rate_limiter: RateLimiter,
     started: Instant,
     /// The peers of the current join or neighbour request. Their dials are not rate-limited.
@@ -173,6 +175,7 @@ impl Swarm {
             pending: BTreeMap::new(),
             backlog: Backlog::default(),
             dials: JoinSet::new(),
+            unproven: JoinSet::new(),
             rate_limiter: RateLimiter::default(),
             started,
             requested: BTreeSet::new(),
@@ -227,6 +230,9 @@ impl Swarm {
                     self.on_link(link, event);
                 }
                 Some(dialled) = self.dials.join_next() => self.on_dialled(dialled),
+                Some(proven) = self.unproven.join_next() => if let Ok(Some(stream)) = proven {
+                    self.on_incoming(stream);
+                },
                 Some(addr) = addrs.next() => self.on_addr(&addr),
                 Ok(()) = lists.changed() => self.on_lists_changed(),
                 Ok(permit) = events.reserve(), if !self.events.is_empty() => {
@@ -306,9 +312,20 @@ impl Swarm {
             Incoming::Stream(shared_connection, frames) => (shared_connection, frames),
         };
         let Some(frames) = self.links.read(&shared_connection, frames) else { return };
-        match (self.admits(&shared_connection.peer()), &self.kind) {
+        let peer = shared_connection.peer();
+        if let TopicKind::App(selector) = &self.kind
+            && self.admits(&peer)
+            && let Some(proof) = selector.missing_proof(peer)
+        {
+            if self.unproven.len() < MAX_DIALS {
+                let stream = Incoming::Stream(shared_connection, frames);
+                self.unproven.spawn(async move { proof.await.then_some(stream) });
+            }
+            return;
+        }
+        match (self.admits(&peer), &self.kind) {
             (true, _) => {
-                self.open(shared_connection.peer(), shared_connection.clone());
+                self.open(peer, shared_connection.clone());
                 self.links.read(&shared_connection, frames);
             }
             (false, TopicKind::Membership)
@@ -333,9 +350,16 @@ impl Swarm {
 
     fn open(&mut self, peer: PublicKey, shared_connection: Arc<SharedConnection>) {
         let pending = self.pending.remove(&peer).unwrap_or_default();
+        self.note_in_topic(peer);
         self.context.routes.opened(shared_connection.connection());
         self.links.open(peer, shared_connection);
         pending.into_iter().for_each(|frame| self.send(peer, frame));
+    }
+
+    fn note_in_topic(&self, peer: PublicKey) {
+        if matches!(self.kind, TopicKind::Membership) {
+            self.context.evidence.note_in_topic(peer, &self.context.network);
+        }
     }
 
     fn admits(&self, peer: &PublicKey) -> bool {

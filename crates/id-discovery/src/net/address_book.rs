@@ -137,6 +137,9 @@ impl AddressLookup for Lookups {
     }
 
     fn resolve(&self, peer: PublicKey) -> Option<BoxStream<'static, Result<Item, Error>>> {
+        if peer == *super::canary::ID {
+            return Some(stream::pending().boxed());
+        }
         let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let found: Vec<_> = all.lookups.values().filter_map(|it| it.resolve(peer)).collect();
         (!found.is_empty()).then(|| stream::select_all(found).boxed())

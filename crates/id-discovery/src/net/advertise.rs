@@ -10,7 +10,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use id_proto::{HostPort, iroh_base::TransportAddr, limits::MAX_ADDRS};
 use iroh::{Endpoint, dns::DnsResolver};
 use tokio::{
-    sync::oneshot,
+    sync::watch,
     time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -62,6 +62,7 @@ impl Advertiser {
     pub(crate) async fn start(
         endpoint: &Endpoint,
         hosts: &[HostPort],
+        supervisor: &super::Supervisor,
     ) -> Result<Self, AdvertiseError> {
         match hosts.len() {
             0 => return Ok(Self::default()),
@@ -77,13 +78,16 @@ impl Advertiser {
             entries: hosts.iter().map(entry).collect(),
             addrs: addrs.clone(),
         };
-        let (resolved, first_lookup) = oneshot::channel();
-        let task = AbortOnDropHandle::new(tokio::spawn(refresher.run(resolver, resolved)));
-        let _ = timeout(STARTUP_TIMEOUT, first_lookup).await;
+        let (resolved, mut first_lookup) = watch::channel(());
+        let task = supervisor.spawn_restarting("advertiser", move || {
+            refresher.clone().run(resolver.clone(), resolved.clone())
+        });
+        let _ = timeout(STARTUP_TIMEOUT, first_lookup.changed()).await;
         Ok(Self { addrs, _task: Some(task) })
     }
 }
 
+#[derive(Clone)]
 struct Refresher {
     endpoint: Endpoint,
     entries: Vec<Entry>,
@@ -91,7 +95,7 @@ struct Refresher {
 }
 
 impl Refresher {
-    async fn run(mut self, resolver: DnsResolver, resolved: oneshot::Sender<()>) {
+    async fn run(mut self, resolver: DnsResolver, resolved: watch::Sender<()>) {
         let mut servers = NameServers::new();
         self.refresh(&resolver).await;
         let _ = resolved.send(());
@@ -136,6 +140,7 @@ impl Refresher {
 }
 
 /// A configured host and its last known addresses.
+#[derive(Clone)]
 struct Entry {
     host: HostPort,
     addrs: Vec<SocketAddr>,

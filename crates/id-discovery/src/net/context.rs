@@ -11,11 +11,13 @@ use iroh::Endpoint;
 use tokio::sync::{mpsc, watch};
 
 use super::{
+    Evidence, Supervisor,
     access::Access,
     address_book::{AddressBook, CandidateBook, Lookups, Routes},
     advertise::Advertised,
     announce::AnnounceAddrs,
     clock::Clock,
+    knock::Knocks,
     status::GossipCount,
 };
 use crate::core::{Counts, KeyringHint, Role, View};
@@ -36,6 +38,8 @@ pub(crate) struct Context {
     /// The announced addresses that may be dialled, besides those on the local networks.
     pub(crate) policy: watch::Sender<AddressPolicy>,
     pub(crate) access: Access,
+    pub(crate) evidence: Evidence,
+    pub(crate) supervisor: Supervisor,
     /// The addresses of the peers in the table.
     pub(crate) address_book: AddressBook,
     pub(crate) routes: Routes,
@@ -64,6 +68,7 @@ pub(crate) struct Addresses {
     /// The addresses of bootstrap candidates, which are not in a table yet.
     pub(crate) found: CandidateBook,
     pub(crate) advertised: Advertised,
+    pub(crate) knocks: Knocks,
 }
 
 impl Addresses {

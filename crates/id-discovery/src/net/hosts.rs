@@ -7,8 +7,9 @@ use iroh::dns::{DnsError, DnsResolver};
 
 /// Maximum number of seeds. Origin: the number of candidates that the overlay keeps.
 pub const MAX_SEEDS: usize = 64;
-/// Timeout of one lookup. Origin: the default of resolv.conf.
-pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of one lookup. Origin: by default, the third name server is queried after 10 s, and each
+/// search domain may wait for a silent first one.
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings that contain host names. They complement [`crate::NodeConfig`], which cannot gain fields.
 #[derive(Debug, Clone, Default)]

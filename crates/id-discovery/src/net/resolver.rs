@@ -1,25 +1,31 @@
-//! iroh's DNS resolver, extended to link-local name servers.
+//! The DNS resolver of our endpoints, which gives the results that other programs on the machine get.
 //!
-//! Many home routers announce a link-local address as the only name server, and `resolv.conf` lists
-//! it with its interface. iroh's resolver drops the interface, so that sending fails.
+//! iroh's own races the name servers, so that a home router overrules a VPN's, and reads neither
+//! nsswitch.conf nor per-domain settings.
+
+mod addresses;
+pub(crate) mod records;
 
 use std::{
-    fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
 
-use futures::{FutureExt, future::BoxFuture};
-use iroh::dns::{BoxIter, DnsError, DnsProtocol, DnsResolver, Resolver, TxtRecordData};
+use futures::{
+    FutureExt, TryFutureExt,
+    future::{BoxFuture, select_ok},
+};
+use iroh::dns::{BoxIter, DnsError, DnsResolver, Resolver, TxtRecordData};
+use n0_error::{AnyError, e};
 
-use super::interfaces::interface_index;
+use self::addresses::AddressCache;
 
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-const PORT: u16 = 53;
 /// Longer than any caller's own timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The domain of n0's relays and lookup service.
+const N0_DOMAIN: &str = ".iroh.link";
 
-/// The name servers to use if the system's fail.
+/// The name servers to use for n0's names if the system's fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fallback {
     /// None, because public servers are third parties.
@@ -28,47 +34,53 @@ pub(super) enum Fallback {
     Public,
 }
 
-/// Returns a resolver that uses the system's name servers.
+/// Returns a resolver that follows the system's configuration.
 pub(super) fn system_resolver(fallback: Fallback) -> DnsResolver {
-    DnsResolver::custom(SystemResolver::new(fallback))
+    DnsResolver::custom(SystemResolver::new(fallback, AddressCache::default()))
 }
 
 #[derive(Debug)]
 struct SystemResolver {
     fallback: Fallback,
-    inner: DnsResolver,
-}
-
-impl SystemResolver {
-    fn new(fallback: Fallback) -> Self {
-        let mut builder = DnsResolver::builder().with_system_defaults();
-        if fallback == Fallback::None {
-            builder = builder.disable_fallback();
-        }
-        let settings = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
-        #[expect(deprecated, reason = "the replacement cannot take an interface scope")]
-        let builder = link_local_servers(&settings, interface_index)
-            .into_iter()
-            .fold(builder, |builder, server| {
-                builder.with_nameserver(server.into(), DnsProtocol::Udp)
-            });
-        Self { fallback, inner: builder.build() }
-    }
-}
-
-/// Returns the name servers in a `resolv.conf` that have an interface scope.
-fn link_local_servers(settings: &str, index: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddrV6> {
-    let server = |line: &str| {
-        let mut words = line.split_whitespace();
-        let (ip, interface) =
-            words.next().filter(|word| *word == "nameserver").and(words.next())?.split_once('%')?;
-        let scope = interface.parse().ok().or_else(|| index(interface))?;
-        Some(SocketAddrV6::new(ip.parse().ok()?, PORT, 0, scope))
-    };
-    settings.lines().filter_map(server).collect()
+    addresses: AddressCache,
+    /// iroh's default resolver, with [`Fallback::Public`].
+    public: Option<DnsResolver>,
 }
 
 type Lookup<T> = BoxFuture<'static, Result<BoxIter<T>, DnsError>>;
+
+impl SystemResolver {
+    fn new(fallback: Fallback, addresses: AddressCache) -> Self {
+        let public = || DnsResolver::builder().with_system_defaults().build();
+        Self { fallback, addresses, public: (fallback == Fallback::Public).then(public) }
+    }
+
+    fn public_for(&self, host: &str) -> Option<DnsResolver> {
+        self.public.clone().filter(|_| host.trim_end_matches('.').ends_with(N0_DOMAIN))
+    }
+
+    /// Returns the result of `system`. For one of n0's names, `public` may succeed in its place.
+    fn lookup<T: Send + 'static>(
+        &self,
+        host: String,
+        system: impl Future<Output = Result<Vec<T>, String>> + Send + 'static,
+        public: impl FnOnce(DnsResolver, String) -> Lookup<T>,
+    ) -> Lookup<T> {
+        let system = system.map(response);
+        match self.public_for(&host) {
+            Some(it) => select_ok([system.boxed(), public(it, host)]).map_ok(|it| it.0).boxed(),
+            None => system.boxed(),
+        }
+    }
+}
+
+fn response<T: Send + 'static>(result: Result<Vec<T>, String>) -> Result<BoxIter<T>, DnsError> {
+    match result {
+        Ok(records) if records.is_empty() => Err(e!(DnsError::NxDomain)),
+        Ok(records) => Ok(boxed(records.into_iter())),
+        Err(why) => Err(AnyError::from(why).into()),
+    }
+}
 
 fn boxed<T: Send + 'static>(found: impl Iterator<Item = T>) -> BoxIter<T> {
     Box::new(found.collect::<Vec<_>>().into_iter())
@@ -76,44 +88,43 @@ fn boxed<T: Send + 'static>(found: impl Iterator<Item = T>) -> BoxIter<T> {
 
 impl Resolver for SystemResolver {
     fn lookup_ipv4(&self, host: String) -> Lookup<Ipv4Addr> {
-        let resolver = self.inner.clone();
         let v4 = |ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None };
-        async move { Ok(boxed(resolver.lookup_ipv4(host, TIMEOUT).await?.filter_map(v4))) }.boxed()
+        let system = self
+            .addresses
+            .lookup(&host)
+            .map_ok(move |ips| ips.into_iter().filter_map(v4).collect());
+        self.lookup(host, system, |public, host| {
+            async move { Ok(boxed(public.lookup_ipv4(host, TIMEOUT).await?.filter_map(v4))) }
+                .boxed()
+        })
     }
 
     fn lookup_ipv6(&self, host: String) -> Lookup<Ipv6Addr> {
-        let resolver = self.inner.clone();
         let v6 = |ip| if let IpAddr::V6(ip) = ip { Some(ip) } else { None };
-        async move { Ok(boxed(resolver.lookup_ipv6(host, TIMEOUT).await?.filter_map(v6))) }.boxed()
+        let system = self
+            .addresses
+            .lookup(&host)
+            .map_ok(move |ips| ips.into_iter().filter_map(v6).collect());
+        self.lookup(host, system, |public, host| {
+            async move { Ok(boxed(public.lookup_ipv6(host, TIMEOUT).await?.filter_map(v6))) }
+                .boxed()
+        })
     }
 
     fn lookup_txt(&self, host: String) -> Lookup<TxtRecordData> {
-        let resolver = self.inner.clone();
-        async move { Ok(boxed(resolver.lookup_txt(host, TIMEOUT).await?)) }.boxed()
+        match self.public_for(&host) {
+            // Each dial looks its peer up at n0, so these need that resolver's cache.
+            Some(it) => async move { Ok(boxed(it.lookup_txt(host, TIMEOUT).await?)) }.boxed(),
+            None => records::txt(host).map(response).boxed(),
+        }
     }
 
     fn clear_cache(&self) {
-        self.inner.clear_cache();
+        self.addresses.clear();
+        self.public.iter().for_each(DnsResolver::clear_cache);
     }
 
     fn reset(&self) -> Box<dyn Resolver> {
-        Box::new(Self::new(self.fallback))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::SocketAddr;
-
-    use super::*;
-
-    #[test]
-    fn link_local_server_keeps_its_scope() {
-        let settings = "# eth1\nsearch lan\nnameserver 192.0.2.1\nnameserver fe80::1%eth0 # router\n\
-                        nameserver fe80::2%3\nnameserver fe80::3%gone\nnameserver fe80::4\nnameserver\n";
-        let servers = link_local_servers(settings, |name| (name == "eth0").then_some(7));
-        let servers: Vec<_> =
-            servers.into_iter().map(|server| SocketAddr::V6(server).to_string()).collect();
-        assert_eq!(servers, ["[fe80::1%7]:53", "[fe80::2%3]:53"]);
+        Box::new(Self::new(self.fallback, self.addresses.renewed()))
     }
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::store::blobs::{Blobs, Passes};
 use crate::{
     core::{Counts, Role, View, counters::Named},
-    net::{Access, Clock, GossipCount, Routes, status::Reports},
+    net::{Access, Clock, Evidence, GossipCount, Routes, status::Reports},
     rpc::operator::{self, OperatorQueue, Reloads},
 };
 
@@ -43,6 +43,7 @@ pub struct Responder {
     pub(crate) endpoint: iroh::metrics::EndpointMetrics,
     pub gossip: Counts<GossipCount>,
     pub access: Access,
+    pub(crate) evidence: Evidence,
     pub busy: Counts<Busy>,
     pub(crate) reloads: Reloads,
     pub(crate) operator_queue: OperatorQueue,
@@ -68,6 +69,9 @@ impl Responder {
     pub(super) fn admits(&self, caller: PublicKey, proof: Option<MembershipProof>) -> bool {
         let is_member =
             self.network.admits(&caller, &self.me, proof.as_ref()) && self.access.admits(&caller);
+        if is_member && self.network.is_private() {
+            self.evidence.note_proof(caller);
+        }
         #[cfg(feature = "blobs")]
         if is_member && self.blobs.is_some() {
             self.passes.give(caller, Instant::now());

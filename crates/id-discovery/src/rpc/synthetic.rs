@@ -13,7 +13,7 @@ use crate::{
         Counts, Role, View,
         membership::{Entry, Moment, Stats, view::Knowledge},
     },
-    net::{Access, Clock, Routes, status::Reports},
+    net::{Access, Clock, Evidence, Routes, status::Reports},
     rpc::operator::{self, Reloads},
 };
 
@@ -52,6 +52,7 @@ pub(crate) fn responder_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) ->
         endpoint: EndpointMetrics::default(),
         gossip: Counts::default(),
         access: Access::default(),
+        evidence: Evidence::default(),
         busy: Counts::default(),
         reloads: Reloads::default(),
         operator_queue: operator::channel().0,

@@ -18,7 +18,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{debug, error};
 
 use super::{gate::Gate, registration::Handlers};
-use crate::gossip::congestion;
+use crate::{gossip::congestion, net::Supervisor};
 
 /// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
 /// is 4096.
@@ -43,7 +43,12 @@ pub struct Acceptor {
 impl Acceptor {
     /// Starts the loop. With `has_hooks`, every connection takes the regular path, which runs the
     /// endpoint's hooks.
-    pub(crate) fn spawn(endpoint: Endpoint, handlers: Handlers, has_hooks: bool) -> Self {
+    pub(crate) fn spawn(
+        endpoint: Endpoint,
+        supervisor: &Supervisor,
+        handlers: Handlers,
+        has_hooks: bool,
+    ) -> Self {
         let alpns = handlers.alpns();
         endpoint.set_alpns(alpns.clone());
         let config = |transport: QuicTransportConfigBuilder| {
@@ -56,7 +61,7 @@ impl Acceptor {
         };
         let stop = CancellationToken::new();
         let accepting = run(endpoint, Arc::new(handlers), configs, stop.clone());
-        Self { stop, task: AbortOnDropHandle::new(tokio::spawn(accepting)) }
+        Self { stop, task: supervisor.spawn("acceptor", accepting) }
     }
 
     /// Closes all connections and the endpoint.
@@ -148,6 +153,7 @@ pub struct Connections {
 impl Connections {
     pub(crate) fn accept(
         endpoint: Endpoint,
+        supervisor: &Supervisor,
         mut handlers: Handlers,
         alpns: &[&[u8]],
         gate: Option<&Gate>,
@@ -161,7 +167,7 @@ impl Connections {
             }
         }
         // The application's endpoint may have hooks.
-        Self { waiting, _acceptor: Acceptor::spawn(endpoint, handlers, true) }
+        Self { waiting, _acceptor: Acceptor::spawn(endpoint, supervisor, handlers, true) }
     }
 
     /// Returns the next connection, or `None` once the endpoint is closed. Cancel safe.

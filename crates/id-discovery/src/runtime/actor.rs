@@ -27,7 +27,7 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use self::requests::{Outcome, fetch_tags, probe, sync};
+use self::requests::{Outcome, fetch_tags, if_admitted, probe, sync};
 pub(crate) use self::sync_pages::SyncPage;
 use crate::{
     core::{
@@ -385,14 +385,13 @@ impl Actor {
                 let time = time.map_or(PROBE_TIMEOUT, |time| time.min(PROBE_TIMEOUT));
                 let addr = self.context.routes.with_last_addr(addr);
                 let client = self.client.clone().with_timeout(time);
-                let (endpoint, access) =
-                    (self.context.endpoint.clone(), self.context.access.clone());
-                self.tasks.spawn(probe(client, endpoint, addr, access));
+                self.tasks.spawn(probe(client, self.context.clone(), addr));
             }
             Effect::SyncFrom(peer) => {
                 let (page_sender, access) = (self.page_sender.clone(), self.context.access.clone());
                 let reconciler = self.members().reconciler(rand::random());
-                self.tasks.spawn(sync(self.client.clone(), peer, reconciler, page_sender, access));
+                let syncing = sync(self.client.clone(), peer, reconciler, page_sender, access);
+                self.tasks.spawn(if_admitted(self.context.clone(), peer, Box::pin(syncing)));
             }
             Effect::Learned { entry, is_new } => self.learned(&entry, is_new),
             Effect::Forgotten { peer, reason } => {
@@ -415,6 +414,7 @@ impl Actor {
     }
 
     fn learned(&self, entry: &Arc<Entry>, is_new: bool) {
+        self.context.evidence.note_listed(&entry.announcement, &self.context.network);
         let addr = self.context.routes.with_last_addr(self.members().dialable(&entry.announcement));
         self.context.address_book.set_listed(entry, self.with_configured(addr));
         if let Some(version) = entry.announcement.keyring() {

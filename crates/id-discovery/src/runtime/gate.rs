@@ -1,15 +1,14 @@
 //! Admits only members of the network to an application's protocols.
 //!
 //! The application's protocol carries no proof, so the gate judges the caller's id, which TLS has
-//! authenticated. A peer in the table is a member, since only members can add to it. Any other
-//! caller is dialled back and must prove the secret, because its announcement may be on its way.
+//! authenticated. A peer in the table is dialled back for a proof of the secret, unless it has given
+//! one. So is any other caller, because its announcement may be on its way.
 
 use std::{sync::Arc, time::Duration};
 
-use id_client::Client;
-use id_proto::iroh_base::{EndpointAddr, PublicKey};
+use futures::{StreamExt, stream::FuturesUnordered};
+use id_proto::iroh_base::PublicKey;
 use iroh::{
-    Endpoint,
     endpoint::{ConnectError, Connection, VarInt, WeakConnectionHandle},
     protocol::{AcceptError, ProtocolHandler},
 };
@@ -19,19 +18,22 @@ use tokio::{
 };
 use tracing::debug;
 
-use crate::{core::View, net::Context};
+use crate::{
+    core::View,
+    net::{Context, contain},
+};
 
 /// The QUIC error code that closes the connection of a peer that is not a member, or no longer.
 pub const NOT_A_MEMBER: u32 = 403;
 const REASON: &[u8] = b"not a member of the network";
 
-/// Timeout for verifying a peer that is not in the table. Origin: the timeout of a request.
+/// Timeout for verifying a peer. Origin: the timeout of a request.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time that a peer without a valid proof has to appear in the table. It may run an earlier release,
-/// or be one secret ahead. Origin: a broadcast or a new secret reaches all nodes within a second.
+/// Time that a peer without a valid proof has to appear in the table.
+/// It may be one secret ahead. Origin: a broadcast or a new secret reaches all nodes within a second.
 const GRACE: Duration = Duration::from_secs(2);
-/// Maximum number of callers that wait for a verdict. Listed peers never wait. Origin: a guess at
-/// the joins during one timeout.
+/// Maximum number of callers that wait for a verdict. Origin: a guess at the joins during one
+/// timeout.
 const MAX_WAITING: usize = 256;
 /// Maximum number of concurrent requests for a proof. Origin: a guess; one takes two round trips.
 const MAX_DIALS: usize = 16;
@@ -73,23 +75,29 @@ impl<H: ProtocolHandler> ProtocolHandler for MembersOnly<H> {
 /// The membership check of a node's network, under all its accepted secrets. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Gate {
-    endpoint: Endpoint,
     /// The sender is dropped when the node stops.
     networks: watch::Receiver<Vec<Context>>,
     /// The merged view, which changes with any network's.
     view: watch::Receiver<Arc<View>>,
-    waiting: Arc<Semaphore>,
-    dials: Arc<Semaphore>,
+    /// Peers in the table have their own limits, which strangers cannot exhaust.
+    listed: Arc<Limits>,
+    unlisted: Arc<Limits>,
+}
+
+#[derive(Debug)]
+struct Limits {
+    waiting: Semaphore,
+    dials: Semaphore,
 }
 
 impl Gate {
     pub(crate) fn new(
-        endpoint: Endpoint,
         networks: watch::Receiver<Vec<Context>>,
         view: watch::Receiver<Arc<View>>,
     ) -> Self {
-        let [waiting, dials] = [MAX_WAITING, MAX_DIALS].map(Semaphore::new).map(Arc::new);
-        Self { endpoint, networks, view, waiting, dials }
+        let limits =
+            || Limits { waiting: Semaphore::new(MAX_WAITING), dials: Semaphore::new(MAX_DIALS) };
+        Self { networks, view, listed: limits().into(), unlisted: limits().into() }
     }
 
     pub(crate) fn protect<H>(&self, handler: H) -> MembersOnly<H> {
@@ -105,10 +113,14 @@ impl Gate {
 
     /// Like [`Self::admit`], for a connection that any node can open.
     async fn admit_caller(&self, connection: &Connection) -> bool {
-        let network = match (self.listing(&connection.remote_id()), self.waiting.try_acquire()) {
+        let peer = connection.remote_id();
+        let listings = self.listings(&peer);
+        let limits = if listings.is_empty() { &self.unlisted } else { &self.listed };
+        let proven = listings.into_iter().find(|it| it.is_proven(&peer));
+        let network = match (proven, limits.waiting.try_acquire()) {
             (Some(network), _) => Some(network),
             (None, Ok(_slot)) => tokio::select! {
-                network = self.verify(connection.remote_id()) => network,
+                network = self.verify(peer) => network,
                 _ = connection.closed() => None,
             },
             (None, Err(_)) => None,
@@ -136,8 +148,8 @@ impl Gate {
     async fn guard(self, peer: PublicKey, connection: WeakConnectionHandle, network: Context) {
         tokio::select! {
             _ = connection.closed() => {}
-            is_expelled = self.expulsion(peer, network) => {
-                connection.upgrade().filter(|_| is_expelled).inspect(|it| self.refuse(it));
+            is_expelled = contain(self.expulsion(peer, network)) => {
+                connection.upgrade().filter(|_| is_expelled != Some(false)).inspect(|it| self.refuse(it));
             }
         }
     }
@@ -153,7 +165,8 @@ impl Gate {
                 () = network.access.revoked(peer) => true,
                 _ = networks.wait_for(is_left) => false,
             };
-            match if is_revoked { self.listing(&peer) } else { self.verify(peer).await } {
+            let is_unlisted = is_revoked && self.listings(&peer).is_empty();
+            match if is_unlisted { None } else { self.verify(peer).await } {
                 Some(other) => network = other,
                 None => return is_revoked || !self.current().is_empty(),
             }
@@ -170,46 +183,69 @@ impl Gate {
             let network = self.request_proof(peer).await;
             if network.is_none() {
                 sleep(GRACE).await;
+                // The proof of a listed peer may take until the timeout.
+                if !self.listings(&peer).is_empty() {
+                    sleep(VERIFY_TIMEOUT).await;
+                }
             }
             network
         };
         let verdict = async {
             tokio::select! {
                 biased;
-                network = self.await_listing(&peer) => network,
+                network = self.await_member(peer) => network,
                 network = proven => network,
             }
         };
-        timeout(VERIFY_TIMEOUT, verdict).await.ok().flatten()
+        timeout(VERIFY_TIMEOUT, Box::pin(verdict)).await.ok().flatten()
     }
 
-    /// Returns a network in whose table `peer` has announced itself.
-    fn listing(&self, peer: &PublicKey) -> Option<Context> {
-        let lists = |it: &&Context| {
-            // A table also has peers that were inherited from the network of an older secret.
-            let tag = it.view.borrow().entry(peer).map(|entry| entry.announcement.network_tag);
-            tag == Some(it.network.tag()) && it.access.admits(peer)
-        };
-        self.current().iter().find(lists).cloned()
+    /// Returns the networks in whose tables `peer` has announced itself.
+    fn listings(&self, peer: &PublicKey) -> Vec<Context> {
+        self.current().into_iter().filter(|it| it.lists(peer)).collect()
     }
 
-    async fn await_listing(&self, peer: &PublicKey) -> Option<Context> {
-        let mut view = self.view.clone();
+    /// Waits until `peer` is listed in a network and has proved its secret.
+    async fn await_member(&self, peer: PublicKey) -> Option<Context> {
+        let (mut view, mut proofs) = (self.view.clone(), FuturesUnordered::new());
+        let mut requested = Vec::new();
         loop {
             view.mark_unchanged();
-            if let Some(network) = self.listing(peer) {
-                return Some(network);
+            for it in self.listings(&peer) {
+                if it.is_proven(&peer) {
+                    return Some(it);
+                }
+                if !requested.contains(&it.network.tag()) {
+                    requested.push(it.network.tag());
+                    proofs.push(self.await_proof(it, peer));
+                }
             }
-            view.changed().await.ok()?;
+            tokio::select! {
+                changed = view.changed() => changed.ok()?,
+                Some(()) = proofs.next() => {}
+            }
         }
     }
 
+    /// Requests a proof from a listed peer, and waits for that or for one in a request of its own.
+    async fn await_proof(&self, network: Context, peer: PublicKey) {
+        let request = async {
+            let _slot = self.listed.dials.acquire().await;
+            network.prove(peer).await
+        };
+        tokio::select! {
+            biased;
+            () = network.evidence.proven(peer) => {}
+            Ok(()) = request => {}
+        }
+    }
+
+    /// Requests a proof in each network that does not list `peer`.
     async fn request_proof(&self, peer: PublicKey) -> Option<Context> {
-        let _slot = self.dials.acquire().await.ok()?;
-        for it in self.current().into_iter().filter(|it| it.access.admits(&peer)) {
-            let client = Client::new(self.endpoint.clone()).with_network(it.network.clone());
-            // The endpoint knows the paths of the open connection.
-            let is_proven = client.authenticate(EndpointAddr::new(peer)).await.is_ok();
+        let _slot = self.unlisted.dials.acquire().await.ok()?;
+        let is_open = |it: &Context| it.access.admits(&peer) && !it.lists(&peer);
+        for it in self.current().into_iter().filter(is_open) {
+            let is_proven = it.prove(peer).await.is_ok();
             let is_joined = self.current().iter().any(|now| now.network.tag() == it.network.tag());
             if is_proven && is_joined && it.access.admits(&peer) {
                 return Some(it);

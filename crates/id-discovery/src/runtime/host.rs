@@ -25,7 +25,7 @@ use super::{
 use crate::{
     core::{Counts, RegisterError, Role},
     gossip::{GossipHandler, Topics},
-    net::{Advertiser, Clock, context::Addresses},
+    net::{Advertiser, Clock, Supervisor, canary, context::Addresses},
     rpc::{callers::Busy, networks::Networks},
 };
 #[cfg(feature = "blobs")]
@@ -43,6 +43,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct Host {
     pub(crate) endpoint: Endpoint,
     pub(crate) clock: Clock,
+    pub(crate) supervisor: Supervisor,
     pub(crate) networks: Networks,
     pub(crate) addresses: Addresses,
     pub(crate) topics: Topics,
@@ -59,6 +60,7 @@ pub(crate) struct Host {
     #[cfg(feature = "blobs")]
     pub(crate) passes: Passes,
     _advertiser: Advertiser,
+    _tasks: [AbortOnDropHandle<()>; 2],
     /// Notifies the application if the protocols are not served.
     _watching: Option<AbortOnDropHandle<()>>,
 }
@@ -78,10 +80,11 @@ impl ClaimedHost {
         config: &NodeConfig,
         events: &EventSender,
         advertiser: Advertiser,
+        supervisor: Supervisor,
     ) -> Result<Self, NodeError> {
         endpoint.address_lookup().map_err(|_| NodeError::EndpointClosed)?;
         let claim = EndpointClaim::take(&endpoint).ok_or(NodeError::Taken)?;
-        let host = Host::new(endpoint, config, events, advertiser);
+        let host = Host::new(endpoint, config, events, advertiser, supervisor);
         Ok(Self { host: Arc::new(host), _claim: Arc::new(claim) })
     }
 }
@@ -92,16 +95,23 @@ impl Host {
         config: &NodeConfig,
         events: &EventSender,
         advertiser: Advertiser,
+        supervisor: Supervisor,
     ) -> Self {
         let addresses = Addresses::register(&endpoint, advertiser.addrs.clone());
         let (networks, topics) = (Networks::default(), Topics::default());
         let (registration, busy) =
             (Registration::new(endpoint.clone(), networks.has_left()), Counts::default());
-        let mut handlers = Handlers::new(&registration, config.role, &networks, &busy);
+        let mut handlers =
+            Handlers::new(&registration, config.role, &networks, &busy, &addresses.knocks);
         #[cfg(feature = "blobs")]
         let (blobs, passes) = {
             let place = config.blobs.clone().filter(|_| config.role == Role::Member);
-            (place.map(Blobs::open), Passes::default())
+            (
+                place
+                    .map(Blobs::open)
+                    .map(|(blobs, writer)| (blobs, supervisor.spawn("blob store", writer))),
+                Passes::default(),
+            )
         };
         #[cfg(feature = "blobs")]
         if let Some((blobs, _)) = &blobs {
@@ -115,7 +125,12 @@ impl Host {
                 GossipHandler::new(topics.clone(), networks.access().clone()),
             );
         }
+        let (knocks, responder) = (addresses.knocks.clone(), endpoint.clone());
         Self {
+            _tasks: [
+                supervisor.spawn("endpoint", canary::watch(endpoint.clone(), supervisor.clone())),
+                supervisor.spawn_restarting("knocks", move || knocks.respond(responder.clone())),
+            ],
             clock: Clock::start(),
             networks,
             addresses,
@@ -131,9 +146,9 @@ impl Host {
             passes,
             _advertiser: advertiser,
             // An observer needs no router.
-            _watching: (config.role == Role::Member).then(|| {
-                AbortOnDropHandle::new(tokio::spawn(registration.watch(events.downgrade())))
-            }),
+            _watching: (config.role == Role::Member)
+                .then(|| supervisor.spawn("registration", registration.watch(events.downgrade()))),
+            supervisor,
             registration,
             endpoint,
         }
@@ -146,7 +161,12 @@ impl Host {
 
     pub(crate) fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
         self.registration.begin_alone()?;
-        Ok(Acceptor::spawn(self.endpoint.clone(), self.take_handlers()?, has_hooks))
+        Ok(Acceptor::spawn(
+            self.endpoint.clone(),
+            &self.supervisor,
+            self.take_handlers()?,
+            has_hooks,
+        ))
     }
 
     /// Accepts connections to `alpns`. With a `gate`, accepts only members.
@@ -156,7 +176,13 @@ impl Host {
         gate: Option<&Gate>,
     ) -> Result<Connections, RegisterError> {
         self.registration.begin_alone()?;
-        Ok(Connections::accept(self.endpoint.clone(), self.take_handlers()?, alpns, gate))
+        Ok(Connections::accept(
+            self.endpoint.clone(),
+            &self.supervisor,
+            self.take_handlers()?,
+            alpns,
+            gate,
+        ))
     }
 
     fn take_handlers(&self) -> Result<Handlers, RegisterError> {

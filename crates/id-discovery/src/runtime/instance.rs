@@ -122,6 +122,7 @@ impl Instance {
 
     pub(crate) fn set_seeds(&self, mut seeds: Vec<Seed>) {
         seeds.truncate(MAX_SEEDS);
+        self.context.evidence.set_seeds(&seeds);
         self.channels.set_seeds(seeds);
     }
 
@@ -130,9 +131,10 @@ impl Instance {
         self.request(|done| Command::Forget(peer, done)).await.unwrap_or(false)
     }
 
-    /// Waits for the actor to process a command. Returns `false` if it has ended.
+    /// Waits for the actor to process a command. Returns `false` if it has ended, or the node has
+    /// failed.
     pub(crate) async fn is_responsive(&self) -> bool {
-        self.request(Command::Ping).await.is_some()
+        self.request(Command::Ping).await.is_some() && self.context.supervisor.failure().is_none()
     }
 
     pub(crate) fn note_reload(&self, end: ReloadEnd) {
@@ -160,7 +162,7 @@ impl Instance {
     }
 
     pub(crate) async fn send(&self, command: Command) {
-        // The actor ends early only by a panic, which is logged.
+        // The actor ends early only by a panic, which fails the node.
         let _ = self.commands.send(command).await;
     }
 

@@ -30,6 +30,7 @@ use crate::rpc::Provider;
 use crate::{
     core::{Counts, PeerEvent, RegisterError, Role},
     gossip::GossipHandler,
+    net::knock::Knocks,
     rpc::{Service, callers::Busy, networks::Networks},
 };
 
@@ -218,6 +219,7 @@ impl Drop for EndpointClaim {
 #[derive(Debug)]
 pub(crate) struct Handlers {
     me: PublicKey,
+    knocks: Knocks,
     /// The RPC handler, which is also in `all`.
     service: Option<Arc<Monitored<Service>>>,
     all: Vec<(Vec<u8>, Box<dyn DynProtocolHandler>)>,
@@ -230,6 +232,7 @@ impl Handlers {
         role: Role,
         networks: &Networks,
         busy: &Counts<Busy>,
+        knocks: &Knocks,
     ) -> Self {
         let service = || {
             let service = Service::new(networks.clone(), busy.clone());
@@ -237,6 +240,7 @@ impl Handlers {
         };
         let mut handlers = Self {
             me: registration.endpoint.id(),
+            knocks: knocks.clone(),
             service: (role == Role::Member).then(service),
             all: Vec::new(),
         };
@@ -269,10 +273,12 @@ impl Handlers {
     /// limits, for it serves no requests.
     pub(crate) fn incoming_filter(&self) -> IncomingFilter {
         let (me, limits) = (self.me, self.service.as_ref().map(|it| it.handler.incoming_filter()));
-        Arc::new(move |incoming| match &limits {
+        let knocks = self.knocks.clone();
+        Arc::new(move |incoming| match (knocks.filter(incoming), &limits) {
+            (Some(outcome), _) => outcome,
             _ if id_client::is_misdialled(incoming, &me) => IncomingFilterOutcome::Ignore,
-            Some(limits) => limits(incoming),
-            None => IncomingFilterOutcome::Accept,
+            (_, Some(limits)) => limits(incoming),
+            (_, None) => IncomingFilterOutcome::Accept,
         })
     }
 

@@ -27,7 +27,6 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
 };
-use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::name_index::{Change, NameRefusal};
 use self::{
@@ -94,9 +93,9 @@ pub(crate) enum StoreError {
 }
 
 impl Blobs {
-    /// Starts the writer, and returns a handle and a guard that stops it. An existing store is
+    /// Returns a handle and the writer, which the caller must run. An existing store is
     /// opened at once, a new one at the first write.
-    pub(crate) fn open(location: BlobStore) -> (Self, AbortOnDropHandle<()>) {
+    pub(crate) fn open(location: BlobStore) -> (Self, impl Future<Output = ()>) {
         let epoch = Instant::now();
         let (jobs, queue) = mpsc::channel(QUEUE_LEN);
         let (stage_sender, stage) = watch::channel(Stage::Opening);
@@ -110,8 +109,7 @@ impl Blobs {
             epoch,
             defer: None,
         };
-        let guard = AbortOnDropHandle::new(tokio::spawn(writer.run()));
-        (Self { jobs, stage, count, epoch }, guard)
+        (Self { jobs, stage, count, epoch }, writer.run())
     }
 
     /// Returns a watcher of the number of named blobs.

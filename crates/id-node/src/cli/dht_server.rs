@@ -2,11 +2,13 @@
 
 use std::{
     net::{SocketAddr, SocketAddrV4},
+    panic::AssertUnwindSafe,
     time::Duration,
 };
 
 use anyhow::{Context, Result};
-use futures::future::join_all;
+use futures::{FutureExt, future::join_all};
+use id_discovery::daemon::Supervisor;
 use id_node::DhtBootstrap;
 use mainline::{DEFAULT_BOOTSTRAP_NODES, Dht};
 use tokio::{
@@ -20,8 +22,8 @@ use super::Settings;
 
 /// Timeout for resolving one name. Origin: the system resolver's first timeout.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval between lookups of the bootstrap names. Origin: the same as for the DHT client.
-const RESOLVE_INTERVAL: Duration = Duration::from_secs(15);
+/// Interval between checks of the server and its bootstrap names. Origin: the same as for the DHT client.
+const CHECK_INTERVAL: Duration = Duration::from_secs(7);
 
 /// A running server, which stops on drop.
 #[derive(Debug)]
@@ -30,7 +32,7 @@ pub(crate) struct DhtServer(
 );
 
 /// The server's bootstrap nodes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Bootstrap {
     names: Vec<String>,
     is_private: bool,
@@ -50,8 +52,9 @@ pub(crate) async fn start(settings: &Settings) -> Result<Option<DhtServer>> {
     let bootstrap = Bootstrap { names, is_private, bind };
     let addrs = bootstrap.resolve().await;
     let dht = serve(bind, &addrs).with_context(|| format!("can't listen at {bind}"))?;
-    let task = tokio::spawn(restart_on_change(dht, bootstrap, addrs));
-    Ok(Some(DhtServer(AbortOnDropHandle::new(task))))
+    let mut first = Some(dht);
+    let start = move || restart_on_change(first.take(), bootstrap.clone(), addrs.clone());
+    Ok(Some(DhtServer(Supervisor::default().spawn_restarting("dht server", start))))
 }
 
 fn serve(bind: SocketAddrV4, bootstrap: &[SocketAddrV4]) -> std::io::Result<Dht> {
@@ -60,21 +63,38 @@ fn serve(bind: SocketAddrV4, bootstrap: &[SocketAddrV4]) -> std::io::Result<Dht>
     builder.build()
 }
 
-/// Restarts the server when the bootstrap addresses change: mainline only ever queries its initial
-/// nodes and their referrals. Nodes republish their records every minute.
-async fn restart_on_change(dht: Dht, bootstrap: Bootstrap, mut seeds: Vec<SocketAddrV4>) {
-    let mut dht = Some(dht);
+/// Restarts the server after a panic, and when the bootstrap addresses change: mainline only ever
+/// queries its initial nodes and their referrals. Nodes republish their records every minute.
+async fn restart_on_change(
+    mut dht: Option<Dht>,
+    bootstrap: Bootstrap,
+    mut seeds: Vec<SocketAddrV4>,
+) {
     loop {
-        sleep(RESOLVE_INTERVAL).await;
-        let known = match &dht {
-            Some(dht) => dht.clone().as_async().to_bootstrap().await,
-            None => Vec::new(),
-        };
+        sleep(CHECK_INTERVAL).await;
+        let mut known = Vec::new();
+        if let Some(running) = dht.clone().map(Dht::as_async) {
+            // The call panics if the server's thread has.
+            match AssertUnwindSafe(running.to_bootstrap()).catch_unwind().await {
+                Ok(nodes) => known = nodes,
+                Err(_) => {
+                    warn!(
+                        event = "task_restarted",
+                        task = "dht server",
+                        "the DHT server panicked; restarting it"
+                    );
+                    dht = None;
+                }
+            }
+        }
+        let is_settled = !bootstrap.is_private && !known.is_empty();
+        if is_settled {
+            continue;
+        }
         let found = bootstrap.resolve().await;
         let is_known =
             |addr: &SocketAddrV4| seeds.contains(addr) || known.contains(&addr.to_string());
-        let has_moved = !found.iter().all(is_known) && (bootstrap.is_private || known.is_empty());
-        if dht.is_some() && !has_moved {
+        if dht.is_some() && found.iter().all(is_known) {
             continue;
         }
         seeds = found;
@@ -84,7 +104,7 @@ async fn restart_on_change(dht: Dht, bootstrap: Bootstrap, mut seeds: Vec<Socket
         sleep(Duration::from_secs(1)).await;
         match serve(bootstrap.bind, &seeds) {
             Ok(again) => {
-                info!("restarted the DHT server: its bootstrap addresses changed");
+                info!("restarted the DHT server");
                 dht = Some(again);
             }
             Err(error) => warn!(%error, "can't restart the DHT server; retrying"),

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::{Discovery, daemon::enrolment};
 use id_node::{
-    data_dir::DataDir,
+    data_dir::{self, DataDir},
     endpoint::{self, EndpointOptions},
     settings::{Enrolment, Given, Join, Settings},
     text,
@@ -96,6 +96,11 @@ impl Plan {
             }
         }
     }
+}
+
+/// Records that the data directory is meant for a private network, before anything can fail.
+pub(crate) fn mark_pending(given: &Given) -> Result<()> {
+    Ok(Settings::data_dir_of(given).map_or(Ok(()), |dir| data_dir::begin_enrolment(&dir))?)
 }
 
 fn settings(given: &Given) -> Result<Settings> {

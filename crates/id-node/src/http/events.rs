@@ -30,10 +30,7 @@ use id_render::{
 };
 use serde::Serialize;
 use tokio::{sync::watch, time::sleep};
-use tokio_util::{
-    sync::{CancellationToken, DropGuard},
-    task::AbortOnDropHandle,
-};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::slots::{Route, Slots};
 use super::{ServerState, connections::Streaming};
@@ -110,14 +107,11 @@ impl Default for Journal {
 }
 
 impl Journal {
-    /// Records events until they end or the handle is dropped.
-    pub(super) fn follow(self: &Arc<Self>, mut events: PeerEvents) -> AbortOnDropHandle<()> {
-        let journal = self.clone();
-        AbortOnDropHandle::new(tokio::spawn(async move {
-            while let Some(event) = events.next().await {
-                journal.record(&event);
-            }
-        }))
+    /// Records events until they end.
+    pub(super) async fn follow(self: Arc<Self>, mut events: PeerEvents) {
+        while let Some(event) = events.next().await {
+            self.record(&event);
+        }
     }
 
     fn record(&self, event: &PeerEvent) {

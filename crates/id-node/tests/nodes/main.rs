@@ -24,5 +24,7 @@ mod secret_rotation;
 mod seeds;
 mod stock_gossip;
 mod stream_flood;
+#[cfg(all(feature = "test-util", feature = "blobs"))]
+mod task_panics;
 mod validation;
 mod zero_rtt;

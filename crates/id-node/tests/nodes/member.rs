@@ -32,7 +32,8 @@ use tokio::task::JoinSet;
 use crate::lab::{Lab, addr, awaited, until};
 
 pub(crate) struct Member {
-    endpoint: Endpoint,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) gossip: Gossip,
     network: Network,
     sender: GossipSender,
     answers: Arc<Responder>,
@@ -62,7 +63,7 @@ impl Member {
         tasks.spawn(async move { while receiver.next().await.is_some() {} });
         let me = endpoint.id();
         until(node, "the member is a neighbour", |view| view.neighbours.contains(&me)).await;
-        Self { endpoint, network, sender, answers, _router: router, _tasks: tasks }
+        Self { endpoint, gossip, network, sender, answers, _router: router, _tasks: tasks }
     }
 
     pub(crate) fn id(&self) -> PublicKey {

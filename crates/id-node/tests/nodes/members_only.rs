@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 
 use crate::{
     lab::{awaited, lab, private},
+    member::Member,
     office::{App, GREET, Office},
 };
 
@@ -73,6 +74,28 @@ async fn outsiders_reach_neither_an_accept_loop_nor_a_router() {
         let routed = awaited("the router's", handled.recv()).await.unwrap();
         assert_eq!([accepted.remote_id(), routed.remote_id()], [newcomer.id.id(); 2]);
         assert_eq!(plain.id.peers().count(), 0);
+    })
+    .await;
+}
+
+/// An earlier release may have leaked the topic id, which is enough to be listed.
+#[tokio::test]
+async fn listed_peer_without_a_proof_reaches_no_application() {
+    const ROOM: [u8; 32] = [7; 32];
+    lab(async |lab| {
+        let office = Office::with_secret(lab, private("ours")).await;
+        let mut server = App::unlisted(lab, &office).await;
+        let mut room = server.id.join_member_topic(ROOM, |_| true).unwrap();
+        awaited("the join", server.id.find(|_| true)).await;
+        let intruder = Member::join(lab, private("ours"), &office.node).await;
+        intruder.announce(&intruder.sign(intruder.announcement())).await;
+        awaited("its entry", server.id.find(|peer| peer.id == intruder.id())).await;
+
+        let connection = dial(&intruder.endpoint, &server.id).await;
+        let _joining = intruder.gossip.subscribe(ROOM.into(), vec![server.id.id()]).await.unwrap();
+        is_expelled(&connection).await;
+        assert!(server.connections.next().now_or_never().is_none());
+        assert_eq!(room.next().now_or_never(), None);
     })
     .await;
 }

@@ -119,3 +119,23 @@ async fn a_network_can_be_joined_after_the_last_one_was_left() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn failed_change_of_secrets_keeps_the_old_network() {
+    use id_discovery::{Discovery, SecretSettings};
+
+    use crate::office::{App, Office};
+
+    lab(async |lab| {
+        let (old, new) = (private("old"), private("new"));
+        let office = Office::with_secret(lab, old.clone()).await;
+        let app = App::unlisted(lab, &office).await;
+        app.id.joined(crate::lab::TIMEOUT).await.unwrap();
+        let other: Discovery = app.id.join(new.clone()).spawn().await.unwrap();
+        app.id.set_secrets(SecretSettings::of(new.clone())).await;
+        assert_eq!(app.id.ticket().network_tag, old.tag());
+        other.leave().await;
+        app.follows(&new).await;
+    })
+    .await;
+}

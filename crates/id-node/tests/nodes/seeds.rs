@@ -89,7 +89,7 @@ async fn host_without_a_valid_proof_gets_no_gossip_connection() {
     let cases: [(Respond, &str); 3] = [
         (echo, "another topic or secret"),
         (|_| MetaResponse::Peers(PeersPage::default()), "another topic or secret"),
-        (|_| MetaResponse::error(ErrorCode::Unsupported, ""), "too old to prove the secret"),
+        (|_| MetaResponse::error(ErrorCode::Unsupported, ""), "authentication of node"),
     ];
     lab(async |lab| {
         for (respond, text) in cases {

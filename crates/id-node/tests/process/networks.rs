@@ -269,3 +269,35 @@ async fn config_show_reports_the_running_node() {
         assert!(!ended.assert_code(2).stderr.contains(&ticket.to_string()[8..]), "{ended}");
     }
 }
+
+#[tokio::test]
+async fn skipped_credential_is_refused_unless_open_on_purpose() {
+    let [dir, home] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let service = || ephemeral().env("CREDENTIALS_DIRECTORY", text(dir.path()));
+    let office = || service().args(["--topic", "office"]);
+    office().run().await.assert_code(2).assert_one_line(&["no `topic-secret` credential"]);
+
+    at(home.path()).args(["--topic", "office"]).start().await.terminate().await.assert_code(0);
+    let open = tag(ephemeral().args(["--topic", "office"])).await;
+    assert_eq!(tag(at(home.path()).env("CREDENTIALS_DIRECTORY", text(dir.path()))).await, open);
+    assert_eq!(tag(office().args(["--topic-secret", "id-public-discovery-v1"])).await, open);
+    assert_eq!(service().start().await.said("network"), "public");
+    fs::write(dir.path().join("credstore-secret"), "-").unwrap();
+    assert_eq!(tag(office()).await, open);
+    fs::write(dir.path().join("credstore-secret"), "s\n").unwrap();
+    assert_eq!(tag(office()).await, tag(office().args(["--topic-secret", "s"])).await);
+}
+
+#[tokio::test]
+async fn failed_join_keeps_the_node_out_of_open_networks() {
+    let home = tempfile::tempdir().unwrap();
+    let node = || at(home.path());
+    node().args(["join", "--file", "missing", "--no-start"]).run().await.assert_code(2);
+    for flags in [&[][..], &["--topic", "office"]] {
+        let ended = flags.iter().fold(node(), |node, flag| node.arg(flag)).run().await;
+        ended.assert_code(2).assert_one_line(&["`id-node join`", "enrolling"]);
+    }
+    node().args(["init", "office", "--no-start"]).run().await.assert_code(0);
+    assert!(node().start().await.said("network").starts_with("private"));
+    assert!(!home.path().join("enrolling").exists());
+}

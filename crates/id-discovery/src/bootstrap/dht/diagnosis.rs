@@ -11,32 +11,36 @@ use id_proto::{
     Network,
     iroh_base::{PublicKey, SecretKey},
 };
-use mainline::{MutableItem, SigningKey, async_dht::AsyncDht};
+use mainline::{MutableItem, SigningKey};
 use tokio::time::timeout;
 
 use super::{
-    Dht, Storage, client,
+    Dht, Storage,
+    client::{Client, Queue},
+    connector,
+    line::Line,
     poll::{MAX_AUTHORS, MAX_VALUES},
     record::{Records, SlotId, SlotKind},
 };
-use crate::bootstrap::{DhtBootstrap, checkup::DhtCheck};
+use crate::{
+    bootstrap::{DhtBootstrap, checkup::DhtCheck},
+    net::Supervisor,
+};
 
-/// Timeout of bootstrapping. Origin: a guess; a few sequential requests.
+/// Timeout of bootstrapping. Origin: the timeout of a ping.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout of writing the test item, of reading it, and of reading records. Origin: a guess; a
-/// query takes a few sequential requests.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The test item's value, which names its origin.
 const TEST_VALUE: &[u8] = b"id: a test item";
 
-pub(crate) use client::names;
+pub(crate) use connector::names;
 
 /// Runs all checks.
 pub(crate) async fn run(bootstrap: &DhtBootstrap, network: &Network) -> DhtCheck {
-    let storage = Dht::new(bootstrap.clone(), Ipv4Addr::UNSPECIFIED);
-    let addrs = client::resolve(names(bootstrap));
-    let (addrs, client) = futures::future::join(addrs, storage.client()).await;
-    let n_bootstrap = addrs.map_or(0, |addrs| addrs.len());
+    let storage = Dht::new(bootstrap.clone(), Ipv4Addr::UNSPECIFIED, &Supervisor::default());
+    let addrs = timeout(BOOTSTRAP_TIMEOUT, connector::resolve(names(bootstrap)));
+    let (addrs, client) =
+        futures::future::join(addrs, timeout(BOOTSTRAP_TIMEOUT, storage.client())).await;
+    let n_bootstrap = addrs.ok().and_then(Result::ok).map_or(0, |addrs| addrs.len());
     let failure = |written: &str| DhtCheck {
         n_bootstrap,
         has_answered: false,
@@ -45,30 +49,36 @@ pub(crate) async fn run(bootstrap: &DhtBootstrap, network: &Network) -> DhtCheck
         authors: Vec::new(),
     };
     let client = match client {
-        Ok(client) if n_bootstrap > 0 => client,
-        Ok(_) => return failure("no DHT bootstrap node resolves to an IPv4 address"),
-        Err(error) => return failure(&error),
+        _ if n_bootstrap == 0 => {
+            return failure("no DHT bootstrap node resolves to an IPv4 address");
+        }
+        Ok(Ok(client)) => client,
+        Ok(Err(error)) => return failure(&error),
+        Err(_) => return failure("no DHT node responded"),
     };
-    if !timeout(BOOTSTRAP_TIMEOUT, client.bootstrapped()).await.unwrap_or(false) {
-        return failure("no DHT node responded");
-    }
     let ((written, read_back), authors) =
         futures::future::join(write_and_read(&client), authors(&storage, network)).await;
     DhtCheck { n_bootstrap, has_answered: true, written, read_back, authors }
 }
 
+/// Returns the timeout of one query. Origin: a guess; a query takes a few sequential requests.
+fn query_timeout(line: Line) -> Duration {
+    line.query_timeout() * 3 / 5
+}
+
 /// Writes a test item under a random key, so that it collides with nothing, and reads it back.
-async fn write_and_read(client: &AsyncDht) -> (Result<(), String>, bool) {
+async fn write_and_read(client: &Client) -> (Result<(), String>, bool) {
     let key = SigningKey::from_bytes(&rand::random());
     let item = MutableItem::new(key.clone(), TEST_VALUE, 1, None);
-    let put = timeout(QUERY_TIMEOUT, client.put_mutable(item, None)).await;
+    let put = timeout(query_timeout(client.line), client.put(Queue::Writes, item)).await;
     match put {
         Err(_) => return (Err("timed out".to_owned()), false),
         Ok(Err(error)) => return (Err(error.to_string()), false),
         Ok(Ok(_)) => {}
     }
     let id = key.verifying_key().to_bytes();
-    let found = timeout(QUERY_TIMEOUT, client.get_mutable(&id, None, None).next()).await;
+    let found =
+        timeout(query_timeout(client.line), client.get(Queue::Reads, id, None).next()).await;
     let is_same = |item: &MutableItem| item.value() == TEST_VALUE;
     (Ok(()), found.ok().flatten().as_ref().is_some_and(is_same))
 }
@@ -97,7 +107,7 @@ async fn authors_in(storage: &Dht, records: &Records, slot: SlotId) -> BTreeSet<
         }
     };
     // A timeout keeps the partial result.
-    let _ = timeout(QUERY_TIMEOUT, read).await;
+    let _ = timeout(query_timeout(storage.line()), read).await;
     authors
 }
 
@@ -116,7 +126,7 @@ mod tests {
         let member = SecretKey::generate();
         let records = Records::new(&network, &member);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 60;
-        let storage = Dht::new(bootstrap.clone(), Ipv4Addr::UNSPECIFIED);
+        let storage = Dht::new(bootstrap.clone(), Ipv4Addr::UNSPECIFIED, &Supervisor::default());
         for minute in [now, now + 1] {
             let slot = records.slot(SlotId::new(SlotKind::Isolated, minute));
             let value = records.seal(&slot, &[]).unwrap();

@@ -22,7 +22,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::client::Dht;
+use super::{Dht, client::Queue};
 use crate::net::{
     Advertised, AnnounceAddrs, Context, address_book::LookupGuard, status::DhtOutcome,
 };
@@ -40,8 +40,6 @@ const MAX_RETRY: Duration = Duration::from_secs(60);
 /// Delay between an address change and its publication. Origin: iroh learns addresses within
 /// milliseconds of each other.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// Timeout of publishing. Origin: the same as for rendezvous records.
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of packets read per id. Origin: each is signed by that id, so further ones are
 /// its own stale packets.
 const MAX_PACKETS: usize = 8;
@@ -66,7 +64,8 @@ pub(crate) fn add_to(context: &Context, dht: Dht) -> DhtLookup {
     };
     let in_use = context.addresses.lookups.add(lookup);
     let key = endpoint.secret_key().clone();
-    (in_use, AbortOnDropHandle::new(tokio::spawn(publish(dht, key, offered))))
+    let start = move || publish(dht.clone(), key.clone(), offered.clone());
+    (in_use, context.supervisor.spawn_restarting("dht addresses", start))
 }
 
 /// The [`AddressLookup`] implementation. It holds no endpoint handle, which would be a cycle.
@@ -100,7 +99,7 @@ impl AddressLookup for Lookup {
 
     fn resolve(&self, id: PublicKey) -> Option<BoxStream<'static, Result<Item, Error>>> {
         // A dial waits for every lookup, so skip this one until the client exists.
-        let packets = self.dht.existing_client()?.get_mutable(id.as_bytes(), None, None);
+        let packets = self.dht.existing_client()?.get(Queue::Addresses, *id.as_bytes(), None);
         let newest = |last: &mut Option<i64>, item: MutableItem| {
             let is_newer = last.is_none_or(|last| item.seq() > last);
             *last = (*last).max(Some(item.seq()));
@@ -115,8 +114,9 @@ impl AddressLookup for Lookup {
 /// Publishes each new set of addresses, and republishes it before it expires. Ends when the
 /// endpoint is dropped.
 async fn publish(dht: Dht, key: SecretKey, mut offers: watch::Receiver<EndpointAddr>) {
-    let mut retry = FIRST_RETRY;
+    let (mut retry, mut resets) = (FIRST_RETRY, dht.resets());
     loop {
+        resets.mark_unchanged();
         let offer = offers.borrow_and_update().clone();
         let wait = match put(&dht, &key, offer).await {
             Ok(()) => {
@@ -130,10 +130,13 @@ async fn publish(dht: Dht, key: SecretKey, mut offers: watch::Receiver<EndpointA
                 wait
             }
         };
-        match timeout(wait, offers.changed()).await {
-            Ok(Ok(())) => sleep(DEBOUNCE).await,
-            Ok(Err(_)) => return,
-            Err(_) => {}
+        tokio::select! {
+            changed = offers.changed() => match changed {
+                Ok(()) => sleep(DEBOUNCE).await,
+                Err(_) => return,
+            },
+            _ = resets.changed() => {}
+            () = sleep(wait) => {}
         }
     }
 }
@@ -154,7 +157,7 @@ async fn put(dht: &Dht, key: &SecretKey, offer: EndpointAddr) -> Result<(), Stri
 async fn put_item(dht: &Dht, key: &SecretKey, offer: EndpointAddr) -> Result<(), String> {
     let item = write(key, offer)?;
     let client = dht.client().await?;
-    let put = timeout(PUBLISH_TIMEOUT, client.put_mutable(item, None)).await;
+    let put = timeout(client.line.query_timeout(), client.put(Queue::Addresses, item)).await;
     put.map_err(|_| "timed out".to_owned())?.map_err(|error| error.to_string())?;
     Ok(())
 }
@@ -200,7 +203,7 @@ mod tests {
     use mainline::Testnet;
 
     use super::*;
-    use crate::bootstrap::DhtBootstrap;
+    use crate::{bootstrap::DhtBootstrap, net::Supervisor};
 
     /// Allows loopback addresses, on which the test's endpoints listen.
     fn context(endpoint: &Endpoint) -> Context {
@@ -251,7 +254,11 @@ mod tests {
     #[tokio::test]
     async fn lookup_without_client_does_not_block() {
         let endpoint = endpoint().await;
-        let dht = Dht::new(DhtBootstrap::Private(vec!["[::1]:1".to_owned()]), Ipv4Addr::LOCALHOST);
+        let dht = Dht::new(
+            DhtBootstrap::Private(vec!["[::1]:1".to_owned()]),
+            Ipv4Addr::LOCALHOST,
+            &Supervisor::default(),
+        );
         let _publishing = add_to(&context(&endpoint), dht);
         let lookups = endpoint.address_lookup().unwrap();
         let found: Vec<_> = lookups.resolve(addr(2, &[]).id).collect().await;
@@ -263,7 +270,7 @@ mod tests {
     async fn peer_is_resolved_by_id() {
         let testnet = Testnet::builder(3).seeded(false).build().unwrap();
         let bootstrap = DhtBootstrap::Private(testnet.bootstrap.clone());
-        let dht = || Dht::new(bootstrap.clone(), Ipv4Addr::LOCALHOST);
+        let dht = || Dht::new(bootstrap.clone(), Ipv4Addr::LOCALHOST, &Supervisor::default());
         let (here, there) = (endpoint().await, endpoint().await);
         let ways = [&here, &there].map(|e| add_to(&context(e), dht()));
         // The first lookup may precede the publication.

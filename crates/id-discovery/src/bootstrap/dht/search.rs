@@ -9,6 +9,8 @@
 //! On the public network, any attacker can overwrite these records. So isolated nodes, and nodes
 //! whose records do not persist, also write to a random slot and announce its number (BEP 5). The
 //! DHT keeps many announcements per key.
+//!
+//! A node that finds nothing but its own records goes into [`standby`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,18 +25,18 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     Item, PublishError,
+    line::Line,
     poll::{Attempts, More, Poll, PollSchedule},
     record::{Record, Records, SlotId, SlotKind},
+    standby::{self, Standby, Step},
     status::{End, LastPoll, Status},
     turns,
 };
 use crate::core::{Counts, Now, Role, View};
 use crate::net::status::DhtOutcome;
 
-/// Timeout of a poll. Origin: distributed-topic-tracker's timeout of a get.
+/// Timeout of a poll or a write on a fast [`Line`]. Origin: distributed-topic-tracker.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of publishing a record. Origin: distributed-topic-tracker's timeout of a put.
-pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The sequence number of every record in the tracker's slots. Origin: distributed-topic-tracker.
 pub(super) const TRACKER_SEQ: i64 = i64::MAX;
 /// The sequence number of every record in an announced slot. DHT nodes that follow BEP 44 refuse to
@@ -59,7 +61,9 @@ pub(super) enum Event {
     PollEnded,
     /// A write to the `Connected` or `Isolated` slot ended.
     Published(Result<(), PublishError>),
-    /// The DHT moved to other servers, which have none of this node's records.
+    /// The line to the DHT was measured.
+    Line(Line),
+    /// The DHT has moved to other servers or was unreachable, and may lack this node's records.
     Moved,
     /// [`Search::next_due`] has passed.
     Tick,
@@ -107,6 +111,13 @@ pub(crate) struct Search {
     schedule: PollSchedule,
     /// The start of this node's next turn, while that replaces the schedule.
     turn: Option<Duration>,
+    /// Replaces the schedule while the node is alone.
+    standby: Option<Standby>,
+    /// The last time that the node had a neighbour, found a foreign value or failed to write.
+    active_at: Duration,
+    line: Line,
+    /// The number of polls since the start or the last move.
+    n_polls: u32,
     rng: StdRng,
     view: Arc<View>,
     poll: Option<Poll>,
@@ -150,6 +161,10 @@ impl Search {
             role,
             schedule: PollSchedule::new(now),
             turn: None,
+            standby: None,
+            active_at: now,
+            line: Line::default(),
+            n_polls: 0,
             rng: StdRng::seed_from_u64(seed),
             view,
             poll: None,
@@ -190,7 +205,8 @@ impl Search {
             Event::Item { slot, item } => self.on_item(slot, &item, now),
             Event::Announced { minute, by } => self.on_announced(minute, by),
             Event::PollEnded => self.end_poll(End::Complete, now),
-            Event::Published(result) => self.end_publish(result),
+            Event::Published(result) => self.end_publish(result, now),
+            Event::Line(line) => self.on_line(line),
             Event::Moved => self.on_moved(now),
             Event::Tick => {}
         }
@@ -205,7 +221,7 @@ impl Search {
     }
 
     fn next_poll(&self) -> Duration {
-        self.turn.unwrap_or(self.schedule.next_due())
+        self.standby.map(|it| it.at).or(self.turn).unwrap_or(self.schedule.next_due())
     }
 
     fn next_turn(&self, now: Now) -> Option<Duration> {
@@ -215,13 +231,31 @@ impl Search {
     fn on_view(&mut self, view: Arc<View>, now: Now) {
         self.attempts.succeeded(&view.neighbours);
         self.schedule.observe(view.neighbours.len(), now.mono, self.rng.random());
+        if !self.is_isolated() || !view.neighbours.is_empty() {
+            self.stay_active(now);
+        }
         self.view = view;
         if self.turn.is_some_and(|turn| now.mono < turn) {
             self.turn = self.next_turn(now);
         }
     }
 
+    /// Ends or postpones the standby.
+    fn stay_active(&mut self, now: Now) {
+        (self.standby, self.active_at) = (None, now.mono);
+    }
+
+    fn on_line(&mut self, line: Line) {
+        let extra = line.query_timeout().saturating_sub(self.line.query_timeout());
+        let deadlines =
+            self.poll.iter_mut().map(|it| &mut it.until).chain(&mut self.publish_deadline);
+        deadlines.for_each(|deadline| *deadline += extra);
+        self.line = line;
+    }
+
     fn on_moved(&mut self, now: Now) {
+        self.stay_active(now);
+        (self.publish_deadline, self.connected_in, self.n_polls) = (None, None, 0);
         if self.poll.take().is_some() {
             self.effects.push(Effect::CancelPoll);
         }
@@ -234,7 +268,7 @@ impl Search {
 
     fn handle_timeouts(&mut self, now: Now) {
         if self.publish_deadline.is_some_and(|until| now.mono >= until) {
-            self.end_publish(Err(PublishError::Failed("timed out".to_owned())));
+            self.end_publish(Err(PublishError::Failed("timed out".to_owned())), now);
         }
         match &self.poll {
             Some(poll) if now.mono >= poll.until => {
@@ -249,9 +283,19 @@ impl Search {
     fn poll(&mut self, now: Now) {
         let minute = minute_of(now.unix);
         self.newest.retain(|slot, _| slot.minute + 1 >= minute);
+        let until = now.mono + self.line.query_timeout();
+        match self.standby {
+            Some(standby) if standby.minute == minute || standby.step == Step::Write => {
+                self.poll = Some(Poll::new(minute, vec![standby.slot()], until));
+                return self.effects.push(Effect::Poll(vec![standby.slot()]));
+            }
+            Some(_) => self.stay_active(now),
+            None => {}
+        }
+        self.n_polls = self.n_polls.wrapping_add(1);
         let slots = self.slots_to_read(minute);
         self.effects.push(Effect::Poll(slots.clone()));
-        if self.reads_announced(minute) {
+        if self.reads_announced(minute) && !self.is_brief() {
             let minutes = [minute, minute.saturating_sub(1)];
             self.effects.extend(minutes.map(|minute| Effect::FindAnnounced { minute }));
         }
@@ -262,9 +306,17 @@ impl Search {
             if !is_published && !self.is_blocked(isolated) {
                 self.publish(isolated, now);
             }
-            self.publish_announced(minute, now);
+            if !self.is_brief() {
+                self.publish_announced(minute, now);
+            }
         }
-        self.poll = Some(Poll::new(minute, slots, now.mono + POLL_TIMEOUT));
+        self.poll = Some(Poll::new(minute, slots, until));
+    }
+
+    /// Returns whether this poll omits the slots that only serve tracker peers and resist attackers.
+    /// On a narrow line, where queries run one by one, two in three polls of an isolated node do.
+    fn is_brief(&self) -> bool {
+        self.line.is_narrow && self.is_isolated() && !self.n_polls.is_multiple_of(3)
     }
 
     /// Returns whether to read announced slots: if the node is isolated, was so recently (others
@@ -280,6 +332,9 @@ impl Search {
         use SlotKind::{Connected, Isolated, Tracker};
         let last = minute.saturating_sub(1);
         let slots: &[_] = match self.is_isolated() {
+            true if self.is_brief() => {
+                &[(Connected, last), (Isolated, last), (Isolated, minute), (Connected, minute)]
+            }
             true => &[
                 (Connected, minute),
                 (Isolated, minute),
@@ -303,6 +358,27 @@ impl Search {
         let Some(poll) = self.poll.take() else {
             return;
         };
+        let n_authors = poll.authors.len();
+        self.counts.count(match end {
+            End::TimedOut => DhtOutcome::PollTimedOut,
+            End::Complete if n_authors == 0 => DhtOutcome::PollEmpty,
+            End::Complete => DhtOutcome::PollFound,
+        });
+        self.status.poll = Some(LastPoll { n_values: poll.values.len(), n_authors, end });
+        match self.standby {
+            Some(standby) => {
+                if standby.step == Step::Write {
+                    self.publish(standby.slot(), now);
+                }
+                self.standby = Some(standby.next(self.rng.random(), now));
+            }
+            None => self.follow_up(&poll, now),
+        }
+        self.report();
+    }
+
+    /// Writes the records that `poll` found missing, and schedules the next one.
+    fn follow_up(&mut self, poll: &Poll, now: Now) {
         self.kept.clone_from(&poll.kept);
         if !poll.kept.is_empty() {
             self.status.published = Some(Ok(()));
@@ -324,7 +400,7 @@ impl Search {
             self.publish_announced(poll.minute, now);
         }
         let tracker = SlotId::new(SlotKind::Tracker, poll.minute);
-        if !poll.covered.contains(&tracker) {
+        if poll.slots.contains(&tracker) && !poll.covered.contains(&tracker) {
             self.publish(tracker, now);
         }
         let expects_changes = writes || self.is_isolated() && n_authors > 0;
@@ -333,13 +409,12 @@ impl Search {
         // Members without the DHT miss their turns. A node that sees no other's record fills in.
         let is_shared = poll.is_shared && !self.is_hidden && poll.n_merges == 0;
         self.turn = self.next_turn(now).filter(|_| is_shared);
-        self.counts.count(match end {
-            End::TimedOut => DhtOutcome::PollTimedOut,
-            End::Complete if n_authors == 0 => DhtOutcome::PollEmpty,
-            End::Complete => DhtOutcome::PollFound,
-        });
-        self.status.poll = Some(LastPoll { n_values: poll.values.len(), n_authors, end });
-        self.report();
+        let minute = minute_of(now.unix);
+        let is_findable = self.kept.contains(&SlotId::new(SlotKind::Isolated, minute));
+        if self.is_isolated() && is_findable && now.mono >= self.active_at + standby::AFTER {
+            // The first poll is the write for the next even minute.
+            self.standby = Some(Standby::new(minute | 1, self.rng.random(), now));
+        }
     }
 
     /// Returns whether this node's record was blocked or overwritten in `connected`, a slot that
@@ -372,7 +447,7 @@ impl Search {
             SlotKind::Tracker => TRACKER_SEQ,
             SlotKind::Announced(_) => ANNOUNCED_SEQ,
             SlotKind::Connected | SlotKind::Isolated => {
-                self.publish_deadline = Some(now.mono + PUBLISH_TIMEOUT);
+                self.publish_deadline = Some(now.mono + self.line.query_timeout());
                 self.next_seq(slot, now)
             }
         };
@@ -387,9 +462,12 @@ impl Search {
         time.max(above)
     }
 
-    fn end_publish(&mut self, result: Result<(), PublishError>) {
+    fn end_publish(&mut self, result: Result<(), PublishError>, now: Now) {
         if self.publish_deadline.take().is_none() {
             return;
+        }
+        if result.is_err() {
+            self.stay_active(now);
         }
         self.counts.count(if result.is_ok() {
             DhtOutcome::RecordPublished
@@ -426,7 +504,7 @@ impl Search {
             return;
         }
         let Some(record) = self.records.open(&self.records.slot(slot), &item.value) else {
-            return;
+            return self.stay_active(now);
         };
         if record.author == self.me {
             poll.covered.insert(slot);
@@ -438,6 +516,7 @@ impl Search {
         if !poll.add_author(record.author) {
             return;
         }
+        self.stay_active(now);
         let is_other_partition = !self.is_isolated() && self.is_other_partition(&record, now);
         if !is_other_partition && let Some(poll) = &mut self.poll {
             poll.covered.insert(slot);

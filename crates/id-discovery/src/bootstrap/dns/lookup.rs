@@ -16,12 +16,12 @@ use id_proto::{
 };
 use iroh::{Endpoint, dns::DnsResolver};
 use rand::seq::SliceRandom;
-use tokio::time::timeout;
 
 use super::txt;
 use crate::net::{
     HostConfig,
     hosts::{LOOKUP_TIMEOUT, lookup_ips, records},
+    resolver::records::srv,
 };
 
 /// Maximum number of peers, SRV targets or addresses taken from one name. Origin: HyParView's
@@ -179,16 +179,9 @@ async fn socket_addrs(
     Ok(lookup_ips(resolver, host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
-/// Resolves the SRV targets of `name`. iroh's resolver has no SRV lookup, so this uses the library
-/// beneath it.
+/// Resolves the SRV targets of `name`. iroh's resolver has no SRV lookup.
 async fn srv_addrs(resolver: &DnsResolver, name: &str) -> Result<Vec<SocketAddr>, String> {
-    let system = n0_dns_resolver::DnsResolver::builder().use_system_config().build();
-    let mut targets = match timeout(LOOKUP_TIMEOUT, system.lookup_srv(name)).await {
-        Ok(Ok(targets)) => targets,
-        Ok(Err(n0_dns_resolver::Error::NxDomain { .. })) => Vec::new(),
-        Ok(Err(error)) => return Err(format!("SRV lookup failed: {error}")),
-        Err(_) => return Err("SRV lookup timed out".to_owned()),
-    };
+    let mut targets = srv(name).await.map_err(|error| format!("SRV lookup failed: {error}"))?;
     // The target "." means that the service is not available (RFC 2782).
     targets.retain(|srv| srv.port != 0 && srv.target.parse::<HostPort>().is_ok());
     targets.sort_by_cached_key(|srv| (srv.priority, SUBSET.hash_one((&srv.target, srv.port))));

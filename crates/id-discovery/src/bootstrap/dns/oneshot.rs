@@ -1,5 +1,7 @@
 //! Single lookups for programs that do not run the channel, such as `id-cli`.
 
+use std::time::Duration;
+
 use futures::future::{join_all, select_ok};
 use id_proto::{Network, Seed, iroh_base::EndpointAddr};
 use iroh::Endpoint;
@@ -9,7 +11,10 @@ use super::{
     lookup::{Lookup, Query, Records},
     probe::{self, ProbeError},
 };
-use crate::net::{HostConfig, hosts::LOOKUP_TIMEOUT};
+use crate::net::HostConfig;
+
+/// Timeout of checking a name. Origin: the second name server is queried after 5 s.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns the first node that responds at an address of `seed` and, if `network` is private,
 /// proves one of its secrets. A seed with an id is only resolved.
@@ -53,7 +58,7 @@ pub async fn check_names(
     let names =
         queries.filter(|query| !matches!(query, Query::Host(seed) if seed.host.ip().is_some()));
     join_all(names.map(|query| async move {
-        let result = timeout(LOOKUP_TIMEOUT, non_empty(lookup, &query)).await;
+        let result = timeout(CHECK_TIMEOUT, non_empty(lookup, &query)).await;
         (query.to_string(), result.unwrap_or_else(|_| Err("lookup timed out".to_owned())).map(drop))
     }))
     .await

@@ -5,6 +5,10 @@ use std::{
     time::Duration,
 };
 
+use futures::{
+    FutureExt,
+    future::{BoxFuture, ready},
+};
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 use iroh::{
     Endpoint,
@@ -63,6 +67,7 @@ impl Swarm {
             Output::Close(peer) if self.reconnecting == Some(peer) => {}
             Output::Close(peer) => self.links.finish(|it, _| *it == peer),
             Output::PeerAddrs(peer, data) => {
+                self.note_in_topic(peer);
                 self.evicted.extend(self.peer_addrs.insert(peer, &data));
             }
         }
@@ -194,14 +199,32 @@ impl Swarm {
         let endpoint = self.context.endpoint.clone();
         let policy = self.context.policy_at(&endpoint.addr());
         let addr = self.peer_addrs.get(peer, &policy);
+        let admission = self.admission(peer);
         self.dials.spawn(async move {
             let connected = match kind {
                 DialKind::Denied => return DialResult { peer, kind, connection: None },
                 DialKind::Requested | DialKind::Referred => connect(&endpoint, addr),
             };
-            let connected = timeout(DIAL_TIMEOUT, connected).await;
-            DialResult { peer, kind, connection: connected.ok().flatten() }
+            let connection = match timeout(DIAL_TIMEOUT, connected).await {
+                Ok(Some(connection)) => admission.await.then_some(connection),
+                _ => None,
+            };
+            DialResult { peer, kind, connection }
         });
+    }
+
+    /// Returns the check that a dialled peer must pass before it gets a stream, which starts with the
+    /// topic id.
+    fn admission(&self, peer: PublicKey) -> BoxFuture<'static, bool> {
+        match &self.kind {
+            TopicKind::Membership => {
+                let context = self.context.clone();
+                async move { context.admit(peer).await.is_ok() }.boxed()
+            }
+            TopicKind::App(selector) => {
+                selector.missing_proof(peer).unwrap_or_else(|| ready(true).boxed())
+            }
+        }
     }
 
     pub(super) fn admit_dial(&mut self, peer: &PublicKey) -> DialKind {

@@ -70,6 +70,7 @@ impl Actor {
     /// up.
     pub(super) fn set_bootstrap(&mut self, peers: &[EndpointAddr]) {
         self.configured = by_id(peers);
+        self.context.evidence.set_bootstrap(self.configured.keys().copied());
         let policy = address_policy(&self.context.network, peers);
         self.context.policy.send_replace(policy.open(&self.own_relays()));
         self.open_policy(&self.context.endpoint.addr());

@@ -26,7 +26,7 @@ use crate::{
         overlay::Input,
         reconcile::{Item, Reconciler, Request},
     },
-    net::{Access, address_book::socket_of},
+    net::{Access, Context, address_book::socket_of},
 };
 
 /// Maximum number of entries per sync. Origin: the default table size.
@@ -58,21 +58,20 @@ pub(crate) enum Outcome {
 }
 
 /// Checks that a peer is alive, and fetches its latest announcement.
-pub(super) async fn probe(
-    client: Client,
-    endpoint: Endpoint,
-    addr: EndpointAddr,
-    access: Access,
-) -> Outcome {
+pub(super) async fn probe(client: Client, context: Context, addr: EndpointAddr) -> Outcome {
     let peer = addr.id;
     let pong = tokio::select! {
         biased;
-        () = access.revoked(peer) => Err(FailKind::Lost),
+        () = context.access.revoked(peer) => Err(FailKind::Lost),
         pong = client.ping(addr) => pong.map_err(|error| error.kind),
     };
     let route = pong.as_ref().ok().map(|pong| pong.route);
-    let from = if route.is_some() { active_addr(&endpoint, peer).await } else { None };
-    let answer = pong.and_then(|pong| own_announcement(pong.whoami));
+    let from = if route.is_some() { active_addr(&context.endpoint, peer).await } else { None };
+    let answer = match pong.and_then(|pong| own_announcement(pong.whoami)) {
+        // Any host can sign an announcement with the network's tag.
+        Ok(own) => Box::pin(context.admit(peer)).await.map(|()| own),
+        failed => failed,
+    };
     Outcome::Probed { peer, route, from, answer }
 }
 
@@ -87,6 +86,18 @@ async fn active_addr(endpoint: &Endpoint, peer: PublicKey) -> Option<SocketAddr>
 fn own_announcement(whoami: Whoami) -> Result<UnverifiedAnnouncement, FailKind> {
     let own = whoami.about.ok_or(FailKind::NotMember)?.announcement;
     UnverifiedAnnouncement::decode(own.bytes()).map_err(|_| FailKind::Protocol)
+}
+
+/// Runs a sync unless its source is an outsider, as a peer from the network of an older secret may be.
+pub(super) async fn if_admitted(
+    context: Context,
+    peer: PublicKey,
+    sync: impl Future<Output = Outcome>,
+) -> Outcome {
+    match Box::pin(context.admit(peer)).await {
+        Ok(()) => sync.await,
+        Err(kind) => Outcome::Synced { peer, route: None, end: end_of(kind) },
+    }
 }
 
 /// Fetches the entries in which a peer's table differs.

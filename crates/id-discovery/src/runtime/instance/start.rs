@@ -9,7 +9,6 @@ use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
 };
-use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
 use super::Instance;
@@ -23,7 +22,7 @@ use crate::{
         overlay::Core,
     },
     gossip::Topic,
-    net::{AddressBook, Clock, Context, HostConfig, KeyringHints, Routes, relays},
+    net::{AddressBook, Clock, Context, Evidence, HostConfig, KeyringHints, Routes, relays},
     rpc::{
         Responder,
         operator::{self, Reloads},
@@ -88,6 +87,10 @@ impl Instance {
         let facts = OwnFacts { name: config.name.clone(), blob_count: 0, addrs };
         let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
         first.extend(membership.begin_with_tags(tags, clock.now()));
+        let evidence = Evidence::default();
+        evidence.set_bootstrap(config.bootstrap.iter().map(|peer| peer.id));
+        evidence.set_seeds(&options.hosts.seeds);
+        remembered.iter().for_each(|peer| evidence.note_listed(peer, &config.network));
         membership.remember(remembered, clock.now());
         let known = known_peers(&config, &options, clock.now().unix);
         membership.begin_with_known(known, config.network.is_private(), clock.now());
@@ -105,6 +108,8 @@ impl Instance {
             view,
             policy: watch::Sender::new(policy),
             access: host.networks.access().beside(config.membership.access.clone()),
+            evidence,
+            supervisor: host.supervisor.clone(),
             address_book,
             routes: Routes::default(),
             gossip: Counts::default(),
@@ -122,7 +127,7 @@ impl Instance {
             dns_names: config.bootstrap_dns.clone(),
             hosts: options.hosts.clone(),
             keyrings: options.keyrings.clone(),
-            has_other_networks: Box::new(move || networks.are_several()),
+            has_other_networks: Arc::new(move || networks.are_several()),
         };
         let channels = topic.is_some().then(|| Channels::open(sources, &context, finder));
         let channels = channels.unwrap_or_default();
@@ -146,6 +151,7 @@ impl Instance {
             endpoint: endpoint.metrics().clone(),
             gossip: context.gossip.clone(),
             access: context.access.clone(),
+            evidence: context.evidence.clone(),
             busy: host.busy.clone(),
             reloads: Reloads::default(),
             operator_queue,
@@ -192,12 +198,17 @@ impl Instance {
         let acting = actor.run(first, remembered_addrs, sources);
         info!(event = "serving", node_id = %endpoint.id(), network = %context.network.tag(), "serving");
         let (relays, configured_relays) = watch::channel(Vec::new());
-        let failover =
-            relays::keep_connected(endpoint, clock, context.view.clone(), configured_relays);
-        let tasks = [tokio::spawn(failover), tokio::spawn(acting)].into_iter();
+        let (supervisor, view) = (&host.supervisor, context.view.clone());
+        let failover = supervisor.spawn_restarting("relays", move || {
+            relays::keep_connected(endpoint.clone(), clock, view.clone(), configured_relays.clone())
+        });
+        let tasks = [failover, supervisor.spawn("membership", acting)].into_iter();
         #[cfg(feature = "blobs")]
-        let tasks = tasks
-            .chain(options.blobs.map(|blobs| tokio::spawn(count_blobs(blobs, commands.clone()))));
+        let tasks = tasks.chain(
+            options
+                .blobs
+                .map(|it| supervisor.spawn("blob count", count_blobs(it, commands.clone()))),
+        );
         Ok(Self {
             joined: host.networks.add(responder.clone()),
             context,
@@ -207,7 +218,7 @@ impl Instance {
             relays,
             channels,
             _lookup: lookup,
-            tasks: tasks.map(AbortOnDropHandle::new).collect(),
+            tasks: tasks.collect(),
         })
     }
 }

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{FutureExt, future::BoxFuture};
 use id_client::AddressPolicy;
 use id_proto::{
     Network, Tags,
@@ -20,7 +21,7 @@ use tracing::warn;
 use super::{
     Rotation, Served,
     enrolment::{self, Enrolled},
-    merged_view::Merger,
+    merged_view::{Merger, Networks},
     settings::{Settings, start_options},
     storage::{self, Snapshot, Storage},
     task::{Parts, RotationTask},
@@ -31,7 +32,7 @@ use crate::{
         keyring::{ActiveNetworks, PersistedSecrets, Secrets, SigningKeys},
     },
     gossip::AppTopics,
-    net::{Advertiser, Clock, Context, HostConfig},
+    net::{Advertiser, Clock, Context, HostConfig, Supervisor},
     rpc::SecretsHandle,
     runtime::{ClaimedHost, EventSender, NodeConfig, NodeError, gate::Gate},
     store::data_dir::{DataDir, KeptKeyring, keyring::SecretsClaim},
@@ -138,18 +139,25 @@ impl Prepared {
     /// Resolves the advertised hosts, and starts the node.
     pub(crate) async fn start(self) -> Result<Rotation, NodeError> {
         let Launch { endpoint, hosts, .. } = &self.launch;
+        let supervisor = Supervisor::default();
         let advertiser = match self.launch.host {
-            None => Advertiser::start(endpoint, &hosts.advertise).await,
+            None => Advertiser::start(endpoint, &hosts.advertise, &supervisor).await,
             Some(_) => Ok(Advertiser::default()),
         };
-        self.start_with(advertiser.map_err(NodeError::advertising)?)
+        self.start_with(advertiser.map_err(NodeError::advertising)?, supervisor)
     }
 
-    pub(crate) fn start_with(self, advertiser: Advertiser) -> Result<Rotation, NodeError> {
+    /// Starts the node. Only the first network of an endpoint uses the arguments.
+    pub(crate) fn start_with(
+        self,
+        advertiser: Advertiser,
+        supervisor: Supervisor,
+    ) -> Result<Rotation, NodeError> {
         let Self { launch, claim, enrolled } = self;
         let Launch { endpoint, host, config, tags, hosts, secrets: settings } = launch;
         let (events, is_first) = (EventSender::default(), host.is_none());
-        let claim_host = || ClaimedHost::new(endpoint.clone(), &config, &events, advertiser);
+        let claim_host =
+            || ClaimedHost::new(endpoint.clone(), &config, &events, advertiser, supervisor);
         let claimed = host.map_or_else(claim_host, Ok)?;
         let host = claimed.host.clone();
 
@@ -189,23 +197,41 @@ impl Prepared {
         let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
         let (subscriptions, subscription_queue) = mpsc::channel(MAX_REQUESTS);
         let (flushes, flush_queue) = mpsc::channel(MAX_REQUESTS);
-        let merger = tokio::spawn(merger.run(subscription_queue, flush_queue));
-        let task = tokio::spawn(task.run(request_queue, change_queue, hint_queue));
+        let merger = merger.run(subscription_queue, flush_queue).boxed();
+        let merger = tokio::spawn(until_failure(merger, host.supervisor.clone(), networks.clone()));
+        let task =
+            host.supervisor.spawn("secrets", task.run(request_queue, change_queue, hint_queue));
         let first = context.network.clone();
         let context = Context { view: view.clone(), access: live.access.clone(), ..context };
         Ok(Rotation {
             first,
-            topics: AppTopics::new(context, has_gossip.then_some(&host.topics)),
-            gate: Gate::new(endpoint, contexts, view.clone()),
+            topics: AppTopics::new(context, contexts.clone(), has_gossip.then_some(&host.topics)),
+            gate: Gate::new(contexts, view.clone()),
             served: Served { claimed, networks, handle, _secrets_claim: claim },
             live,
             view,
             requests,
             subscriptions,
             flushes,
-            task: AbortOnDropHandle::new(task),
+            task,
             merger: AbortOnDropHandle::new(merger),
         })
+    }
+}
+
+/// Runs the merger until a critical task fails, and then stops the networks. A node with a part
+/// missing would serve a table that is no longer maintained.
+async fn until_failure(
+    merger: BoxFuture<'static, ()>,
+    supervisor: Supervisor,
+    networks: watch::Receiver<Networks>,
+) {
+    tokio::select! {
+        () = supervisor.clone().critical("views", merger) => {}
+        _ = supervisor.failed() => {}
+    }
+    if supervisor.failure().is_some() {
+        networks.borrow().iter().for_each(|network| network.abort());
     }
 }
 

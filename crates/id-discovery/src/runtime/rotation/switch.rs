@@ -64,7 +64,7 @@ impl Switch {
     pub(super) async fn run_due(&mut self) {
         let now = self.parts.now().mono;
         if self.join_at.take_if(|at| now >= *at).is_some() {
-            self.join(None, false).await;
+            self.follow(None, false).await;
         }
         self.introduce(now).await;
         self.leave_unwanted().await;
@@ -175,10 +175,13 @@ impl Switch {
         credible.map(|(it, state, age)| (it.announcement.clone(), state, age)).collect()
     }
 
-    /// Returns the networks to leave.
+    /// Returns the networks to leave. They are kept until the network in use has started.
     fn unwanted(&self) -> Vec<Arc<Instance>> {
         let wanted = self.parts.handle.lock().wanted();
         let networks = self.networks.borrow();
+        if networks[0].network().tag() != wanted.used.tag() {
+            return Vec::new();
+        }
         networks.iter().filter(|it| !wanted.has(it.network().tag())).cloned().collect()
     }
 

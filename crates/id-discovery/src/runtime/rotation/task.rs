@@ -165,7 +165,9 @@ impl RotationTask {
                     let _ = done.send(self.on_change(change).await);
                 }
                 Some(hint) = hints.recv() => self.syncer.on_hint(hint),
-                Some(Ok(outcome)) = self.syncer.in_flight.join_next() => self.on_outcome(outcome).await,
+                Some(ended) = self.syncer.in_flight.join_next() => if let Ok(outcome) = ended {
+                    self.on_outcome(outcome).await;
+                },
                 Some(_) = self.switch.leaving.join_next() => {}
                 changed = views.changed() => match changed {
                     Ok(()) => drop(views.borrow_and_update()),

@@ -13,10 +13,7 @@ use crate::{
         Item, PublishError,
         poll::{MAX_ANNOUNCED, MAX_ANNOUNCED_OF_ADDR, MAX_AUTHORS, MAX_VALUES},
         record::{SlotId, SlotKind},
-        search::{
-            Effect, Event, MAX_MERGES, MAX_NAMED, POLL_TIMEOUT, PUBLISH_TIMEOUT, Severity,
-            TRACKER_SEQ,
-        },
+        search::{Effect, Event, MAX_MERGES, MAX_NAMED, POLL_TIMEOUT, Severity, TRACKER_SEQ},
     },
     core::{Counts, Role},
 };
@@ -441,7 +438,7 @@ fn stalled_poll_and_write_time_out() {
     world.tick();
     world.mono = POLL_TIMEOUT - millis(1);
     assert!(world.tick().is_empty());
-    world.mono = POLL_TIMEOUT.max(PUBLISH_TIMEOUT);
+    world.mono = POLL_TIMEOUT.max(POLL_TIMEOUT);
     assert!(world.tick().contains(&Effect::CancelPoll));
     // Late results are ignored.
     assert!(world.handle(Event::Published(Ok(()))).is_empty());

@@ -139,7 +139,10 @@ fn start_on(storage: impl FnOnce(MockDht) -> MockDht) -> Running {
     let (clock, view) = (Clock::start(), receiver.borrow().clone());
     let records = Records::new(&network(), &key(0));
     let search = Search::new(records, Role::Member, view, clock.now().mono, rand::random());
-    let rendezvous = run(search, storage, hanging_resolver(requests), clock, receiver);
+    let (state, status) = watch::channel("starting".to_owned());
+    let running = run(search, storage, hanging_resolver(requests), clock, receiver, state);
+    let rendezvous =
+        Channel { status, _running: crate::net::Supervisor::default().spawn("dht", running) };
     Running { rendezvous, requested, written, announced, _view: sender }
 }
 

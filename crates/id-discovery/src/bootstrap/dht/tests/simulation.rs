@@ -562,3 +562,33 @@ fn settled_nodes_poll_three_times_a_minute_in_total() {
         }
     }
 }
+
+#[test]
+fn lone_node_polls_rarely_and_is_found_at_any_second() {
+    for seed in 0..40 {
+        let mut simulation = Simulation::new(seed, 0.1, Keeps::TheFirst);
+        simulation.now = secs(seed * 7);
+        let (lone, born) = (simulation.join(), simulation.now);
+        simulation.run_until(born + secs(60 + seed * 11));
+        if seed >= 20 {
+            let n_polls = simulation.nodes[lone].n_polls;
+            simulation.run_until(simulation.now + secs(600));
+            assert!(simulation.nodes[lone].n_polls - n_polls <= 17, "seed {seed}");
+        }
+        simulation.join();
+        simulation.run_until(simulation.now + secs(2));
+        assert_eq!(simulation.partition_of(lone).len(), 2, "seed {seed}");
+    }
+}
+
+#[test]
+fn squatter_ends_the_standby() {
+    let mut simulation = Simulation::new(1, 0.1, Keeps::TheFirst);
+    let lone = simulation.join();
+    simulation.run_until(secs(600));
+    simulation.add_squatter(0);
+    simulation.run_until(secs(720));
+    simulation.join();
+    simulation.run_until(secs(725));
+    assert_eq!(simulation.partition_of(lone).len(), 2);
+}

@@ -1,0 +1,114 @@
+//! Timeouts and concurrency that suit the node's line to the DHT.
+//!
+//! A query waits out the timeout of its last dead node, so a short timeout makes it fast. It also
+//! sends some 30 kB without flow control, so concurrent queries can congest an uplink until every
+//! response is late.
+
+use std::time::Duration;
+
+use super::search::POLL_TIMEOUT;
+
+/// Shortest timeout of a request. Origin: two round trips around the world.
+const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
+/// Allowance for nodes that are farther away than a bootstrap node. Origin: a line with the usual
+/// 100 ms keeps the shortest timeout.
+const DISTANCE: Duration = Duration::from_millis(550);
+/// Shortest timeout of a request on a narrow line. Origin: the queue of three queries at 128 kbit/s.
+const NARROW_REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
+/// Longest timeout of a poll or a write. Origin: the slots change every minute.
+const MAX_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time within which a second failure shows a narrow line. Origin: longer than a client's restart.
+const REPEAT_WINDOW: Duration = Duration::from_secs(6 * 60);
+/// How long a line counts as narrow. Origin: a guess; each test of it congests it for seconds.
+const NARROW_FOR: Duration = Duration::from_secs(60 * 60);
+
+/// Detector of a narrow line. A single failure may be a stall of the machine.
+#[derive(Debug, Default)]
+pub(super) struct Congestion {
+    suspect_until: Duration,
+    narrow_until: Duration,
+}
+
+impl Congestion {
+    /// Records that a client's queries have failed although a ping was answered.
+    pub(super) fn on_failure(&mut self, now: Duration) {
+        if now < self.suspect_until {
+            self.narrow_until = now + NARROW_FOR;
+        }
+        self.suspect_until = now + REPEAT_WINDOW;
+    }
+
+    pub(super) fn is_narrow(&self, now: Duration) -> bool {
+        now < self.narrow_until
+    }
+}
+
+/// The measured properties of the line.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Line {
+    /// The round-trip time to a bootstrap node.
+    pub(super) round_trip: Duration,
+    /// Whether concurrent queries have failed although bootstrap nodes respond.
+    pub(super) is_narrow: bool,
+}
+
+impl Line {
+    pub(super) fn request_timeout(self) -> Duration {
+        let min = if self.is_narrow { NARROW_REQUEST_TIMEOUT } else { MIN_REQUEST_TIMEOUT };
+        min.max(self.round_trip * 5 / 4 + DISTANCE)
+    }
+
+    /// Returns the timeout of a poll, a write or an address lookup, including its wait for a turn.
+    pub(super) fn query_timeout(self) -> Duration {
+        if self.is_narrow {
+            return MAX_QUERY_TIMEOUT;
+        }
+        let factor = self.request_timeout().div_duration_f64(MIN_REQUEST_TIMEOUT);
+        POLL_TIMEOUT.mul_f64(factor).min(MAX_QUERY_TIMEOUT)
+    }
+
+    /// Returns the maximum number of concurrent queries of one kind. Origin of 128: more than a poll
+    /// causes.
+    pub(super) fn concurrency(self) -> usize {
+        if self.is_narrow { 1 } else { 128 }
+    }
+
+    /// Returns whether so few nodes have responded to a query that the line is at fault. Origin: a
+    /// third to a half of the listed nodes respond. A narrow line has no slower setting to try.
+    pub(super) fn is_failure(self, n_queried: u32, n_responded: u32) -> bool {
+        n_responded == 0 || !self.is_narrow && n_responded < n_queried / 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_follow_the_round_trip() {
+        let line = |millis| Line { round_trip: Duration::from_millis(millis), is_narrow: false };
+        assert_eq!(line(100).request_timeout(), MIN_REQUEST_TIMEOUT);
+        assert_eq!(line(100).query_timeout(), POLL_TIMEOUT);
+        for line in (0..5000).step_by(50).map(line) {
+            assert!(line.request_timeout() >= line.round_trip + DISTANCE);
+            assert!(line.query_timeout() > line.request_timeout() * 8, "a query has eight hops");
+        }
+    }
+
+    #[test]
+    fn only_repeated_failures_make_a_line_narrow() {
+        let mut congestion = Congestion::default();
+        for (secs, is_narrow) in [(1, false), (1000, false), (1005, true), (5000, false)] {
+            congestion.on_failure(Duration::from_secs(secs));
+            assert_eq!(congestion.is_narrow(Duration::from_secs(secs)), is_narrow, "{secs}");
+        }
+    }
+
+    #[test]
+    fn dead_nodes_alone_are_no_failure() {
+        let (wide, narrow) = (Line::default(), Line { is_narrow: true, ..Line::default() });
+        assert!(!wide.is_failure(100, 30) && wide.is_failure(100, 10) && wide.is_failure(1, 0));
+        assert!(!narrow.is_failure(100, 10) && narrow.is_failure(100, 0));
+    }
+}

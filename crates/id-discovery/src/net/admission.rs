@@ -1,0 +1,177 @@
+//! The admission rule of a private network: a peer gets nothing before it has shown that it belongs.
+//!
+//! - Tables and members-only connections need a proof of the secret: [`Context::prove`].
+//! - The topic id, and a table entry by this node's own dial, need that proof too, unless the peer
+//!   has the topic id already: [`Context::admit`].
+//!
+//! Being named by mDNS or the DNS is no evidence, and neither is the network's tag, which is public.
+
+mod challenge;
+
+use std::{collections::BTreeSet, mem, time::Duration};
+
+use id_client::{Client, FailKind};
+use id_proto::{
+    Network, Seed, SignedAnnouncement,
+    iroh_base::{EndpointAddr, PublicKey},
+};
+use iroh::Endpoint;
+use tokio::{sync::watch, time::timeout};
+use tracing::debug;
+
+use super::{Context, address_book::socket_of};
+
+/// Timeout of a proof. Origin: the timeout of a request.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of peers whose evidence is kept at least. Origin: a guess; a forgotten peer only has to
+/// prove the secret again.
+const MIN_KEPT: usize = 2048;
+
+/// The evidence that peers have given in one network. Clones share their state.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Evidence(watch::Sender<Peers>);
+
+#[derive(Debug, Default)]
+struct Peers {
+    proven: Recent,
+    in_topic: Recent,
+    /// The ids that the operator has configured.
+    bootstrap: BTreeSet<PublicKey>,
+    seeds: BTreeSet<PublicKey>,
+}
+
+impl Evidence {
+    /// Records that `peer` has proved the secret.
+    pub(crate) fn note_proof(&self, peer: PublicKey) {
+        self.0.send_if_modified(|peers| peers.proven.insert(peer));
+    }
+
+    /// Records that `peer` has the topic id of `network`: it has sent it, or a message in the topic
+    /// or a DHT record names it.
+    pub(crate) fn note_in_topic(&self, peer: PublicKey, network: &Network) {
+        if network.is_private() {
+            self.0.send_if_modified(|peers| peers.in_topic.insert(peer));
+        }
+    }
+
+    /// Records a table entry, unless it was inherited from the network of another secret.
+    pub(crate) fn note_listed(&self, peer: &SignedAnnouncement, network: &Network) {
+        if peer.network_tag == network.tag() {
+            self.note_in_topic(peer.node_id, network);
+        }
+    }
+
+    pub(crate) fn set_bootstrap(&self, ids: impl Iterator<Item = PublicKey>) {
+        self.0.send_modify(|peers| peers.bootstrap = ids.collect());
+    }
+
+    pub(crate) fn set_seeds(&self, seeds: &[Seed]) {
+        self.0.send_modify(|peers| peers.seeds = seeds.iter().filter_map(|it| it.id).collect());
+    }
+
+    /// Waits until `peer` has proved the secret. Cancel safe.
+    pub(crate) async fn proven(&self, peer: PublicKey) {
+        // This cannot fail: `self` holds the sender.
+        let _ = self.0.subscribe().wait_for(|peers| peers.proven.contains(&peer)).await;
+    }
+}
+
+impl Context {
+    /// Returns whether `peer` has announced itself in this network. A table also has peers that were
+    /// inherited from the network of an older secret.
+    pub(crate) fn lists(&self, peer: &PublicKey) -> bool {
+        let tag = self.view.borrow().entry(peer).map(|entry| entry.announcement.network_tag);
+        tag == Some(self.network.tag()) && self.access.admits(peer)
+    }
+
+    /// Returns whether `peer` has proved the secret, or there is none.
+    pub(crate) fn is_proven(&self, peer: &PublicKey) -> bool {
+        !self.network.is_private() || self.evidence.0.borrow().proven.contains(peer)
+    }
+
+    /// Requests a proof of the secret from a peer that the endpoint has a path to.
+    pub(crate) async fn prove(&self, peer: PublicKey) -> Result<(), FailKind> {
+        let result = request_proof(&self.endpoint, &self.network, peer.into(), PROOF_TIMEOUT).await;
+        match result {
+            Ok(()) => self.evidence.note_proof(peer),
+            Err(kind) => debug!(%peer, failure = kind.as_str(), "no proof of the secret"),
+        }
+        result
+    }
+
+    /// Decides whether `peer` may get the topic id and be listed. Requests a proof if necessary.
+    pub(crate) async fn admit(&self, peer: PublicKey) -> Result<(), FailKind> {
+        let is_in_topic = || self.evidence.0.borrow().in_topic.contains(&peer);
+        if self.is_proven(&peer) || is_in_topic() || self.lists(&peer) {
+            return Ok(());
+        }
+        match self.prove(peer).await {
+            // An earlier release behind a relay or an allow list has no way to prove the secret.
+            Err(FailKind::Unsupported) if self.is_configured(&peer) => Ok(()),
+            result => result,
+        }
+    }
+
+    fn is_configured(&self, peer: &PublicKey) -> bool {
+        let peers = self.evidence.0.borrow();
+        peers.bootstrap.contains(peer) || peers.seeds.contains(peer)
+    }
+}
+
+/// Verifies that `peer` holds the secret of `network`, whichever release it runs.
+///
+/// Fails with [`FailKind::Unsupported`] only for a peer that has no `Authenticate`, announces the
+/// network's tag, and cannot be reached for the [`challenge`].
+pub(crate) async fn request_proof(
+    endpoint: &Endpoint,
+    network: &Network,
+    peer: EndpointAddr,
+    limit: Duration,
+) -> Result<(), FailKind> {
+    let client = Client::new(endpoint.clone()).with_network(network.clone()).with_timeout(limit);
+    match client.authenticate(peer.clone()).await.map_err(|error| error.kind) {
+        Err(FailKind::Unsupported) if network.is_private() => {}
+        result => return result,
+    }
+    let challenged = async {
+        let session = client.connect(peer).await.map_err(|_| FailKind::Lost)?;
+        let about = session.whoami().await.map_err(|_| FailKind::Protocol)?.about;
+        about.filter(|it| it.network_tag == network.tag()).ok_or(FailKind::NotMember)?;
+        let addr = session.paths().iter().find_map(socket_of).ok_or(FailKind::Unsupported)?;
+        challenge::run(endpoint, network, session.remote_id(), addr).await
+    };
+    timeout(challenge::TIMEOUT, Box::pin(challenged)).await.unwrap_or(Err(FailKind::Timeout))
+}
+
+/// A set of the last [`MIN_KEPT`] peers or more, and at most twice as many.
+#[derive(Debug, Default)]
+struct Recent {
+    young: BTreeSet<PublicKey>,
+    old: BTreeSet<PublicKey>,
+}
+
+impl Recent {
+    fn insert(&mut self, peer: PublicKey) -> bool {
+        if self.young.len() == MIN_KEPT {
+            self.old = mem::take(&mut self.young);
+        }
+        self.young.insert(peer)
+    }
+
+    fn contains(&self, peer: &PublicKey) -> bool {
+        self.young.contains(peer) || self.old.contains(peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::id;
+
+    #[test]
+    fn recent_keeps_the_last_peers_and_drops_the_first() {
+        let (mut recent, n) = (Recent::default(), MIN_KEPT as u16);
+        assert!((0..=2 * n).all(|seed| recent.insert(id(seed))));
+        assert!((0..=2 * n).all(|seed| recent.contains(&id(seed)) == (seed >= n)));
+    }
+}

@@ -1,0 +1,146 @@
+//! QUIC connections to a node from a temporary socket, for the two things that an iroh endpoint
+//! cannot do: dial an unknown key, and call under another key than its own.
+
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+};
+
+use id_client::crypto_provider;
+use id_proto::{
+    iroh_base::{PublicKey, SecretKey, Signature},
+    version::META_ALPN,
+};
+use iroh::Endpoint;
+use noq::crypto::rustls::QuicClientConfig;
+use rustls::{
+    CertificateError, DigitallySignedStruct, SignatureScheme,
+    client::{
+        AlwaysResolvesClientRawPublicKeys,
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    },
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, alg_id},
+    sign::{CertifiedKey, public_key_to_spki},
+};
+
+/// The bytes before the seed in the PKCS #8 form of an Ed25519 key. Origin: RFC 8410, 10.3.
+const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+/// Maximum number of unread bytes per connection. Origin: a guess; all responses are short.
+const RECEIVE_WINDOW: u32 = 64 * 1024;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// A socket for connections to one address. It closes with the last of them.
+pub(crate) struct PlainQuic {
+    socket: noq::Endpoint,
+    server: SocketAddr,
+}
+
+impl PlainQuic {
+    /// Binds a socket on the IP address of `endpoint`.
+    pub(crate) fn bind(endpoint: &Endpoint, server: SocketAddr) -> Result<Self, Error> {
+        let local =
+            endpoint.bound_sockets().into_iter().find(|it| it.is_ipv4() == server.is_ipv4());
+        let mut local = local.ok_or("no socket of this IP version")?;
+        local.set_port(0);
+        Ok(Self { socket: noq::Endpoint::client(local)?, server })
+    }
+
+    /// Returns the key that the server claims, and aborts the handshake.
+    pub(crate) async fn server_key(&self) -> Result<Option<PublicKey>, Error> {
+        let verifier = Arc::new(Verifier::default());
+        // The error is dropped, because it may contain text from the server.
+        let _ = self.start(&SecretKey::generate(), verifier.clone())?.await;
+        Ok(verifier.presented.get().copied())
+    }
+
+    /// Connects to the request service of `peer`, under `key`.
+    pub(crate) fn connect(
+        &self,
+        key: &SecretKey,
+        peer: PublicKey,
+    ) -> Result<noq::Connecting, Error> {
+        self.start(key, Arc::new(Verifier { expected: Some(peer), ..Verifier::default() }))
+    }
+
+    fn start(&self, key: &SecretKey, verifier: Arc<Verifier>) -> Result<noq::Connecting, Error> {
+        let provider = crypto_provider();
+        let pkcs8 = PrivateKeyDer::Pkcs8([PKCS8_PREFIX, &key.to_bytes()].concat().into());
+        let spki = public_key_to_spki(&alg_id::ED25519, key.public().as_bytes()).to_vec();
+        let key =
+            CertifiedKey::new(vec![spki.into()], provider.key_provider.load_private_key(pkcs8)?);
+        let mut tls = rustls::ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
+                key.into(),
+            )));
+        tls.alpn_protocols = vec![META_ALPN.to_vec()];
+        let mut config = noq::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
+        let mut transport = noq::TransportConfig::default();
+        transport.receive_window(RECEIVE_WINDOW.into()).datagram_receive_buffer_size(None);
+        transport.mtu_discovery_config(None);
+        config.transport_config(transport.into());
+        Ok(self.socket.connect_with(config, self.server, &self.server.ip().to_string())?)
+    }
+}
+
+/// A verifier that records the server's raw public key (RFC 7250), and accepts only the expected one.
+#[derive(Debug, Default)]
+struct Verifier {
+    expected: Option<PublicKey>,
+    presented: OnceLock<PublicKey>,
+}
+
+const REJECTED: rustls::Error = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        spki: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if let Some(bytes) = spki.last_chunk::<32>()
+            && *public_key_to_spki(&alg_id::ED25519, bytes) == **spki
+            && let Ok(key) = PublicKey::from_bytes(bytes)
+        {
+            let _ = self.presented.set(key);
+            if self.expected == Some(key) {
+                return Ok(ServerCertVerified::assertion());
+            }
+        }
+        Err(REJECTED)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Err(REJECTED)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        _: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let signature = Signature::from_bytes(signed.signature().try_into().map_err(|_| REJECTED)?);
+        self.expected.ok_or(REJECTED)?.verify(message, &signature).map_err(|_| REJECTED)?;
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}

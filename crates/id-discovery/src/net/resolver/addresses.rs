@@ -1,0 +1,97 @@
+//! Addresses of host names, from `getaddrinfo`.
+//!
+//! One call serves both IP versions: a separate one for IPv6 would go on to the name servers for a
+//! host that has only an IPv4 address in the hosts file.
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use dns_lookup::LookupErrorKind;
+use tokio::sync::{Semaphore, watch};
+
+/// Maximum number of running calls, each of which blocks a thread. Origin: all seeds and the
+/// targets of two SRV names.
+const MAX_THREADS: usize = 128;
+/// Maximum number of names. Origin: a guess; peers choose the names of their relays.
+const MAX_NAMES: usize = 1024;
+/// How long addresses are kept. Origin: iroh gives up on a lookup before the system tries its second
+/// server, and retries within this time.
+const LIFETIME: Duration = Duration::from_secs(30);
+
+/// The addresses of a name, which are none if it does not exist; or the reason for a failure.
+type Addresses = Result<Vec<IpAddr>, String>;
+/// The result of a call and its time, once it has ended.
+type Call = watch::Receiver<Option<(Addresses, Instant)>>;
+
+/// The running calls and recent results.
+#[derive(Debug)]
+pub(super) struct AddressCache {
+    calls: Mutex<BTreeMap<String, Call>>,
+    threads: Arc<Semaphore>,
+}
+
+impl Default for AddressCache {
+    fn default() -> Self {
+        Self { calls: Mutex::default(), threads: Semaphore::new(MAX_THREADS).into() }
+    }
+}
+
+impl AddressCache {
+    /// Returns an empty cache that shares this one's limit of threads.
+    pub(super) fn renewed(&self) -> Self {
+        Self { calls: Mutex::default(), threads: self.threads.clone() }
+    }
+
+    /// Drops the results. Running calls are still shared.
+    pub(super) fn clear(&self) {
+        self.lock().retain(|_, call| call.borrow().is_none());
+    }
+
+    pub(super) fn lookup(&self, host: &str) -> impl Future<Output = Addresses> + use<> {
+        let call = self.call(host);
+        async move {
+            let ended = call?.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+            ended.ok_or("the resolver's thread has ended")?.0
+        }
+    }
+
+    fn call(&self, host: &str) -> Result<Call, String> {
+        let mut calls = self.lock();
+        let has_room = calls.len() < MAX_NAMES;
+        calls.retain(|_, call| match &*call.borrow() {
+            Some((Ok(ips), at)) => has_room && !ips.is_empty() && at.elapsed() < LIFETIME,
+            Some((Err(_), _)) => false,
+            None => call.has_changed().is_ok(),
+        });
+        if let Some(call) = calls.get(host) {
+            return Ok(call.clone());
+        }
+        let permit = self.threads.clone().try_acquire_owned().map_err(|_| "too many lookups")?;
+        let ((result, call), name) = (watch::channel(None), host.to_owned());
+        // A call cannot be cancelled, and a runtime waits for its own threads when it is dropped.
+        let thread = std::thread::Builder::new().name("getaddrinfo".to_owned()).spawn(move || {
+            result.send_replace(Some((resolve(&name), Instant::now())));
+            drop(permit);
+        });
+        thread.map_err(|error| error.to_string())?;
+        Ok(calls.entry(host.to_owned()).or_insert(call).clone())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Call>> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn resolve(host: &str) -> Addresses {
+    match dns_lookup::lookup_host(host) {
+        Ok(ips) => Ok(ips.collect()),
+        Err(error) => match error.kind() {
+            LookupErrorKind::NoName | LookupErrorKind::NoData => Ok(Vec::new()),
+            _ => Err(std::io::Error::from(error).to_string()),
+        },
+    }
+}

@@ -1,0 +1,152 @@
+//! TXT and SRV records, for which the system has no portable call. Its name servers are queried in
+//! their order, as resolv.conf(5) describes.
+
+use std::{
+    fs,
+    net::{SocketAddr, SocketAddrV6},
+    time::Duration,
+};
+
+use iroh::dns::TxtRecordData;
+use n0_dns_resolver::{DnsProtocol, DnsResolver, Error, Nameserver, SrvRecordData};
+use tokio::time::timeout;
+
+use crate::net::interfaces::interface_index;
+
+const PORT: u16 = 53;
+/// Time after which the next server is queried. Origin: the default of resolv.conf.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn txt(name: String) -> Result<Vec<TxtRecordData>, String> {
+    let query = |server: DnsResolver, name| async move { server.lookup_txt(name).await };
+    let records = lookup(&name, query).await?.into_iter();
+    Ok(records.map(|it| it.into_boxed_slices().into_vec().into()).collect())
+}
+
+pub(crate) async fn srv(name: &str) -> Result<Vec<SrvRecordData>, String> {
+    lookup(name, |server, name| async move { server.lookup_srv(name).await }).await
+}
+
+/// Returns the first records in the search list. There are none only if no query has failed.
+async fn lookup<T, F>(
+    name: &str,
+    query: impl Fn(DnsResolver, String) -> F,
+) -> Result<Vec<T>, String>
+where
+    F: Future<Output = Result<Vec<T>, Error>>,
+{
+    let text = fs::read("/etc/resolv.conf").unwrap_or_default();
+    let mut config = Config::parse(&String::from_utf8_lossy(&text), interface_index);
+    if config.servers.is_empty() {
+        // Windows and Android keep their settings elsewhere.
+        return records(
+            query(DnsResolver::builder().use_system_config().build(), name.into()).await,
+        );
+    }
+    let mut outcome = Ok(Vec::new());
+    for name in config.candidates(name) {
+        let mut result = Err("no name server responds".to_owned());
+        for addr in config.servers.clone() {
+            let server = DnsResolver::builder().nameserver(Nameserver::new(addr, DnsProtocol::Udp));
+            match timeout(SERVER_TIMEOUT, query(server.build(), name.clone())).await {
+                Ok(response) => result = records(response),
+                Err(_) => config.servers.retain(|it| *it != addr),
+            }
+            if result.is_ok() {
+                break;
+            }
+        }
+        match result {
+            Ok(records) if records.is_empty() => {}
+            Ok(records) => return Ok(records),
+            Err(error) => outcome = Err(error),
+        }
+    }
+    outcome
+}
+
+fn records<T>(response: Result<Vec<T>, Error>) -> Result<Vec<T>, String> {
+    match response {
+        Err(Error::NxDomain { .. }) => Ok(Vec::new()),
+        response => response.map_err(|error| error.to_string()),
+    }
+}
+
+/// The settings of resolv.conf that select servers and names.
+#[derive(Debug)]
+struct Config {
+    servers: Vec<SocketAddr>,
+    search: Vec<String>,
+    ndots: usize,
+}
+
+impl Config {
+    /// Parses `text`. Many home routers announce a link-local server, which needs the `index` of its
+    /// interface.
+    fn parse(text: &str, index: impl Fn(&str) -> Option<u32>) -> Self {
+        let server = |word: &str| match word.split_once('%') {
+            Some((ip, interface)) => {
+                let scope = interface.parse().ok().or_else(|| index(interface))?;
+                Some(SocketAddrV6::new(ip.parse().ok()?, PORT, 0, scope).into())
+            }
+            None => Some(SocketAddr::new(word.parse().ok()?, PORT)),
+        };
+        let mut config = Self { servers: Vec::new(), search: Vec::new(), ndots: 1 };
+        for line in text.lines() {
+            let mut words = line.split(['#', ';']).take(1).flat_map(str::split_whitespace);
+            match words.next() {
+                Some("nameserver") => config.servers.extend(words.next().and_then(server)),
+                Some("search" | "domain") => config.search = words.map(str::to_owned).collect(),
+                Some("options") => {
+                    let ndots = words.find_map(|it| it.strip_prefix("ndots:")?.parse().ok());
+                    config.ndots = ndots.unwrap_or(config.ndots);
+                }
+                _ => {}
+            }
+        }
+        config
+    }
+
+    /// Returns the absolute names to query for `name`, in order.
+    fn candidates(&self, name: &str) -> Vec<String> {
+        if name.ends_with('.') {
+            return vec![name.to_owned()];
+        }
+        let domains = self.search.iter().map(|it| it.trim_matches('.')).filter(|it| !it.is_empty());
+        let mut names: Vec<_> = domains.map(|domain| format!("{name}.{domain}.")).collect();
+        let position = if name.matches('.').count() >= self.ndots { 0 } else { names.len() };
+        names.insert(position, format!("{name}."));
+        names
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn servers_keep_their_order_and_scope() {
+        let text = "# eth1\nnameserver fe80::1%eth0 # router\nnameserver 192.0.2.1\r\n\
+                    nameserver fe80::2%3\nnameserver fe80::3%gone\nnameserver\n";
+        let servers = Config::parse(text, |name| (name == "eth0").then_some(7)).servers;
+        let servers: Vec<_> = servers.iter().map(ToString::to_string).collect();
+        assert_eq!(servers, ["[fe80::1%7]:53", "192.0.2.1:53", "[fe80::2%3]:53"]);
+    }
+
+    #[test]
+    fn ndots_orders_the_search_list() {
+        let config = Config::parse("domain old\nsearch lan. .\noptions edns0 ndots:2", |_| None);
+        assert_eq!(config.candidates("a.b"), ["a.b.lan.", "a.b."]);
+        assert_eq!(config.candidates("a.b.c"), ["a.b.c.", "a.b.c.lan."]);
+        assert_eq!(config.candidates("a."), ["a."]);
+    }
+
+    proptest! {
+        #[test]
+        fn any_file_leaves_the_name_itself(text in "((nameserver|search|options ndots:) ?.{0,12}\n){0,6}") {
+            prop_assert!(Config::parse(&text, |_| None).candidates("a").contains(&"a.".to_owned()));
+        }
+    }
+}
