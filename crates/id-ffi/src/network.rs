@@ -2,7 +2,8 @@
 
 use id_discovery::{
     BootstrapList, DataDir, Invitation, Network,
-    data_dir::last_network,
+    data_dir::{last_network, pending_enrolment},
+    id_client::id_proto::DEFAULT_SECRET,
     text::{ambiguity, seen},
 };
 
@@ -39,7 +40,13 @@ impl Entry {
                 Self::Named(Network::derive(&name, &secret).map_err(invalid)?)
             }
             (None, None, Some(_)) => return Err(invalid("a secret needs the name of its network")),
-            (None, name, None) => Self::without_secret(name, dir)?,
+            (None, name, None) => {
+                let entry = Self::without_secret(name, dir)?;
+                if !entry.is_managed() {
+                    check_open_on_purpose(settings, dir)?;
+                }
+                entry
+            }
         };
         Ok((entry, peers))
     }
@@ -84,6 +91,24 @@ impl Entry {
             (None, Some(last)) => Ok(Self::Named(last)),
             (None, None) => Err(invalid("expected the name of a network, or an invitation")),
         }
+    }
+}
+
+/// Fails if a node without a secret was meant to be private, as when a variable is unset.
+fn check_open_on_purpose(settings: &Settings, dir: Option<&DataDir>) -> Result<()> {
+    if let Some(file) = dir.and_then(|dir| pending_enrolment(dir.path())) {
+        return Err(invalid(format!(
+            "a join has failed on this data directory: pass an invitation, or delete {} to enter an open network",
+            file.display()
+        )));
+    }
+    // An allow list restricts the members of an open network too.
+    match settings.members_only == Some(true) && settings.allow.is_none() {
+        true => Err(invalid(format!(
+            "only members are to be served, but without a secret or an invitation anybody can become one: \
+             pass either, or for an open network the secret {DEFAULT_SECRET:?}"
+        ))),
+        false => Ok(()),
     }
 }
 

@@ -136,7 +136,11 @@ impl Started {
         let _left_on_return = left.drop_guard();
         let serving =
             async { tokio::join!(forward(&mut connections, accepted), warn_if_alone(&discovery)) };
-        stop.run_until_cancelled(serving).await;
+        tokio::select! {
+            _ = stop.run_until_cancelled(serving) => {}
+            // The cause is logged, and further calls fail.
+            _ = discovery.failed() => stop.cancel(),
+        }
         discovery.say_goodbye().await;
         close(discovery.endpoint().clone()).await;
         drop((discovery, connections));

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_discovery::{
     AccessList, BootstrapList, Builder, DataDir, DataDirError, DhtBootstrap, Discovery, HostPort,
-    PeerRef, Relay, SecretSettings, Tags, config::parse_dns_names,
+    PeerRef, Relay, SecretSettings, Tags, config::parse_dns_names, data_dir::begin_enrolment,
     id_client::id_proto::limits::FAILURE_TIMEOUTS,
 };
 use iroh::{Endpoint, EndpointId};
@@ -20,10 +20,20 @@ use crate::{
     settings::Settings,
 };
 
-/// Starts a node, unless `stop` is cancelled first.
-pub(crate) async fn start(settings: Settings, stop: CancellationToken) -> Result<Started> {
+/// Starts a node, unless `stop` is cancelled first. `default` applies to a named network.
+pub(crate) async fn start(
+    settings: Settings,
+    default: Audience,
+    stop: CancellationToken,
+) -> Result<Started> {
     let data_dir = settings.data_dir.as_deref().map(open).transpose()?;
-    let plan = Plan::new(settings, data_dir.clone())?;
+    let mut plan = Plan::new(settings, data_dir.clone())?;
+    if default == Audience::Members {
+        plan.settings.members_only.get_or_insert(true);
+    }
+    if let (Entry::Invited { .. }, Some(dir)) = (&plan.entry, &data_dir) {
+        begin_enrolment(dir.path()).map_err(failed)?;
+    }
     let bind = plan.settings.bind.as_deref();
     let endpoint = endpoint::bind(&plan.relay, bind, data_dir.as_deref()).await?;
     let started = stop.run_until_cancelled(plan.start(endpoint.clone())).await;
@@ -139,9 +149,7 @@ impl Plan {
             .access(self.access.clone())
             .operators(self.operators.clone())
             .configure(|config| config.bootstrap_dns.clone_from(&self.dns));
-        // Only the preset of n0 falls back to public name servers.
-        let builder =
-            if self.relay == Relay::Default { builder } else { builder.uses_system_dns() };
+        let builder = builder.uses_system_dns();
         let builder = if settings.observer { builder.observer() } else { builder };
         let builder = settings.name.iter().fold(builder, Builder::name);
         let builder = settings.mdns.into_iter().fold(builder, Builder::mdns);

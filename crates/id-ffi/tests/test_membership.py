@@ -23,6 +23,12 @@ class Tests(Case):
             caller.connect(server.id, ECHO).accept_uni()
         self.assertEqual(closed.exception.code, 403)
 
+    def test_members_only_needs_a_secret(self) -> None:
+        with self.assertRaisesRegex(InvalidArgument, "anybody can become one"):
+            self.start(secret=None, members_only=True)
+        on_purpose = self.start(secret="id-public-discovery-v1", members_only=True)
+        self.assertEqual(self.start(secret=None, peers=on_purpose.ticket).find().id, on_purpose.id)
+
     def test_outsider_never_reaches_accept(self) -> None:
         ash = self.start(protocols=ECHO, members_only=True)
         for secret in ("another", None):

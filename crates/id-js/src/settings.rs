@@ -50,7 +50,7 @@ impl From<Settings> for ffi::Settings {
             name: settings.name,
             tags: settings.tags.into_iter().flatten().collect(),
             protocols: settings.protocols.unwrap_or_default(),
-            members_only: settings.members_only.or(Some(true)),
+            members_only: settings.members_only,
             peers: settings.peers.unwrap_or_default(),
             dns: settings.dns.unwrap_or_default(),
             mdns: settings.mdns,

@@ -71,7 +71,7 @@ class Discovery:
         - `name` and `tags` are announced to peers.
         - `protocols` are the ALPN protocols that `accept` returns connections for.
         - `members_only` restricts `accept`, `connect` and `join_topic` to members of the network.
-          It is on by default only with an invitation.
+          It is on by default only with an invitation. `True` needs a secret, an invitation or `allow`.
           **Without it, `accept` serves any caller.**
         - `peers` are bootstrap peers: tickets, `host:port` or `id@host:port`. Host names are
           resolved again while the node runs.
