@@ -9,11 +9,11 @@ mod vectors;
 use std::{fs, io, path::Path};
 
 use id_fuzz::{
-    ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, DHT_RECORD, DNS_RECORD, EXPLANATION, GATE, GOSSIP_MESSAGE,
-    INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY, RANGE_SUMMARY,
-    REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE, ROSTER_INVITATION,
-    ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE, STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS,
-    TARGETS_FILE, TICKET, Target,
+    ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, DHT_RECORD, DNS_RECORD, EXPLANATION, GATE, GOSSIP_FRAME,
+    GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY,
+    RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE,
+    ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE, STATUS_REPORT, SYNC_RESPONSE,
+    TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -45,6 +45,7 @@ fn seeds() -> Vec<Seed> {
     seeds.extend(scripts());
     seeds.extend(roster());
     seeds.extend(histories());
+    seeds.extend(frames());
     seeds.extend(of(TAG_SET, &[&vectors::TAG_SET]));
     seeds.extend(of(ANNOUNCEMENT, &[&vectors::DIGEST_ANNOUNCEMENT]));
     seeds.extend(of(REQUEST, &[&vectors::REQUEST_TAGS, &vectors::REQUEST_RECONCILE]));
@@ -54,6 +55,30 @@ fn seeds() -> Vec<Seed> {
 
 fn of(target: Target, vectors: &[&Vector]) -> Vec<Seed> {
     vectors.iter().map(|vector| (target.name, vector.bytes())).collect()
+}
+
+/// Returns one gossip frame of each kind, and one notice of each.
+fn frames() -> Vec<Seed> {
+    let (peer, hash) = (SecretKey::from_bytes(&[4; 32]).public(), *blake3::hash(&[]).as_bytes());
+    let id = peer.as_bytes();
+    let frames: [&[&[u8]]; _] = [
+        &[&[0, 0, 1, 8, 0, 1, 0, 8, 8, 8, 8, 7]],
+        &[&[0, 1], id, &[0, 3]],
+        &[&[0, 2], id, &[1], id, &[0, 3]],
+        &[&[0, 3, 1], id, &[0]],
+        &[&[0, 4, 0, 0]],
+        &[&[0, 5, 1, 0]],
+        &[&[1, 0], &hash, &[0, 0, 1]],
+        &[&[1, 1]],
+        &[&[1, 2, 1], &hash, &[1]],
+        &[&[1, 3, 1], &hash, &[1]],
+        &[&[1, 3, 0, 0, 2]],
+        &[&[1, 3, 0, 1, 1], id],
+        &[&[1, 3, 0, 2]],
+        &[&[1, 3, 0, 3, 0, 10, 0, 0, 7, 0xd1, 0x22, 1]],
+        &[&[1, 3, 0, 4, 1]],
+    ];
+    frames.iter().map(|parts| (GOSSIP_FRAME.name, parts.concat())).collect()
 }
 
 fn statements() -> Vec<Seed> {

@@ -13,6 +13,7 @@ mod check;
 mod dht;
 mod files;
 mod gate;
+mod gossip;
 mod mdns;
 mod merge;
 mod names;
@@ -102,6 +103,8 @@ pub const TAG_SET: Target =
     Target::new("tag_set", id_proto::limits::MAX_TAG_SET_LEN, wire::tag_set);
 /// An item of the response to `Reconcile`.
 pub const RANGE_SUMMARY: Target = Target::new("range_summary", 16 * 13, wire::range_summary);
+/// A frame of HyParView or Plumtree, or a notice.
+pub const GOSSIP_FRAME: Target = Target::new("gossip_frame", 4096, gossip::frame);
 
 /// Every target.
 pub const TARGETS: &[Target] = &[
@@ -135,4 +138,5 @@ pub const TARGETS: &[Target] = &[
     TARGETS_FILE,
     TAG_SET,
     RANGE_SUMMARY,
+    GOSSIP_FRAME,
 ];
