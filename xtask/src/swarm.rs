@@ -37,6 +37,8 @@ pub(crate) struct Swarm {
     dir: TempDir,
     binary: PathBuf,
     flags: Vec<String>,
+    /// Whether the bootstrap peer is named without its id.
+    omits_id: bool,
     /// The servers that the nodes use instead of none.
     servers: Servers,
     /// Returns further flags for the node of a name.
@@ -84,7 +86,17 @@ impl Swarm {
         let flags = flags.iter().map(ToString::to_string).collect();
         let (nodes, binary) = (Vec::new(), binary.to_owned());
         let (servers, node_flags) = (Servers::default(), |_: &str| Vec::new());
-        Ok(Self { nodes, loopback: None, watchdog, dir, binary, flags, servers, node_flags })
+        Ok(Self {
+            omits_id: false,
+            nodes,
+            loopback: None,
+            watchdog,
+            dir,
+            binary,
+            flags,
+            servers,
+            node_flags,
+        })
     }
 
     /// The same as [`Swarm::new`], in a network of their own.
@@ -181,6 +193,11 @@ impl Swarm {
         Ok(&self.nodes[self.nodes.len() - 1])
     }
 
+    /// Gives later nodes only the address of the first.
+    pub(crate) fn bootstrap_by_address(&mut self) {
+        self.omits_id = true;
+    }
+
     /// The running nodes, in the order of their start.
     pub(crate) fn nodes(&self) -> &[Node] {
         &self.nodes
@@ -241,7 +258,8 @@ impl Swarm {
             None => command.args(["--relay", "disabled"]),
         };
         if let Some(first) = self.nodes.first() {
-            command.args(["--bootstrap", &first.reference()]);
+            let peer = if self.omits_id { first.addrs[0].clone() } else { first.reference() };
+            command.args(["--bootstrap", &peer]);
         }
         forget_settings(&mut command);
         command

@@ -36,6 +36,12 @@ pub(crate) struct Dns {
     /// An SRV record; a name can have several
     #[arg(long, value_name = "NAME=TARGET:PORT", num_args = 1.., value_parser = parse_service)]
     srv: Vec<(String, SRV<'static>)>,
+    /// Delay of each response, in milliseconds
+    #[arg(long, default_value_t = 0)]
+    delay: u64,
+    /// A name for which the response is SERVFAIL
+    #[arg(long, value_name = "NAME")]
+    fail: Option<String>,
 }
 
 fn parse_service(text: &str) -> Result<(String, SRV<'static>), String> {
@@ -63,6 +69,8 @@ impl Dns {
         let mut zone = Zone::new(&self.txt);
         self.a.iter().for_each(|(name, ip)| zone.add(name, address(*ip)));
         self.srv.iter().for_each(|(name, srv)| zone.add(name, RData::SRV(srv.clone())));
+        zone.delay = std::time::Duration::from_millis(self.delay);
+        zone.failing.clone_from(&self.fail);
         let socket = UdpSocket::bind(&self.bind).await.context("can't listen")?;
         println!("ready");
         serve(&socket, &zone).await
@@ -74,6 +82,7 @@ async fn serve(socket: &UdpSocket, zone: &Zone) -> Result<()> {
     loop {
         let (len, from) = socket.recv_from(&mut buffer).await?;
         if let Some(answer) = zone.answer(&buffer[..len]) {
+            tokio::time::sleep(zone.delay).await;
             // Whoever has gone meanwhile is no reason to end.
             let _ = socket.send_to(&answer, from).await;
         }
@@ -81,14 +90,16 @@ async fn serve(socket: &UdpSocket, zone: &Zone) -> Result<()> {
 }
 
 /// What there is, by names in lower case.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Zone {
+    delay: std::time::Duration,
+    failing: Option<String>,
     records: BTreeMap<String, Vec<RData<'static>>>,
 }
 
 impl Zone {
     fn new(texts: &[(String, String)]) -> Self {
-        let mut zone = Self { records: BTreeMap::new() };
+        let mut zone = Self::default();
         texts.iter().for_each(|(name, value)| zone.add(name, txt(value)));
         zone
     }
@@ -108,6 +119,10 @@ impl Zone {
         }
         reply.questions.push(question.clone());
         let name = question.qname.to_string().to_ascii_lowercase();
+        if self.failing.as_ref() == Some(&name) {
+            *reply.rcode_mut() = RCODE::ServerFailure;
+            return reply.build_bytes_vec().ok();
+        }
         match self.records.get(&name) {
             None => *reply.rcode_mut() = RCODE::NameError,
             Some(records) => {

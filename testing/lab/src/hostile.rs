@@ -26,6 +26,11 @@ const WRITE_LIMIT: Duration = Duration::from_secs(20);
 /// Rest between two attempts to write.
 const REST: Duration = Duration::from_millis(50);
 
+/// A `put` request with a key, but without a sequence number.
+const PUT_WITHOUT_SEQ: &[u8] =
+    b"d1:ad2:id20:iiiiiiiiiiiiiiiiiiii1:k32:kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk\
+    6:target20:tttttttttttttttttttt5:token1:t1:v1:ve1:q3:put1:t4:abcd1:y1:qe";
+
 /// Hostile servers in one process.
 #[derive(Debug, Args)]
 pub(crate) struct HostileDht {
@@ -45,8 +50,10 @@ pub(crate) struct HostileDht {
 enum Mode {
     /// Answer everything, and nothing that helps
     Garbage,
-    /// Answer nothing
+    /// Answer nothing, and print the sender of each request
     Silent,
+    /// Print the sender too, and send it the packet that crashes mainline 7
+    MalformedPut,
     /// Real servers, which don't know each other; into each a stranger of its own writes all the time
     Strangers,
 }
@@ -55,7 +62,7 @@ impl HostileDht {
     /// Starts the servers, says `ready`, and goes on until it is killed.
     pub(crate) async fn run(&self) -> Result<()> {
         match self.mode {
-            Mode::Garbage | Mode::Silent => self.run_liars().await,
+            Mode::Garbage | Mode::Silent | Mode::MalformedPut => self.run_liars().await,
             Mode::Strangers => self.run_strangers().await,
         }
     }
@@ -104,6 +111,11 @@ async fn lie(socket: UdpSocket, mode: Mode, mut garbage: Garbage) -> Result<()> 
                 // Whoever has gone meanwhile is no reason to end.
                 let _ = socket.send_to(&answer, from).await;
             }
+            continue;
+        }
+        println!("request: {}", from.ip());
+        if mode == Mode::MalformedPut {
+            let _ = socket.send_to(PUT_WITHOUT_SEQ, from).await;
         }
     }
 }

@@ -14,6 +14,7 @@ mod events;
 mod farm;
 mod get;
 mod hostile;
+mod impostor;
 mod member;
 mod newer_peer;
 mod proxy;
@@ -46,6 +47,8 @@ enum Command {
     StockReceive(stock_transfer::Receiver),
     /// Runs a program on id-discovery that says what it is told of others
     Member(member::Member),
+    /// Runs a host without the secret that poses as a member
+    Impostor(impostor::Impostor),
     /// Runs a peer of a release to come
     NewerPeer(newer_peer::NewerPeer),
     /// Runs a relay, over plain HTTP or TLS
@@ -85,6 +88,7 @@ async fn main() -> anyhow::Result<()> {
         Command::StockSend(sender) => sender.run().await,
         Command::StockReceive(receiver) => receiver.run().await,
         Command::Member(member) => member.run().await,
+        Command::Impostor(host) => host.run().await,
         Command::NewerPeer(peer) => peer.run().await,
         Command::Relay(relay) => relay.run().await,
         Command::Dns(dns) => dns.run().await,

@@ -15,6 +15,7 @@ mod hostile;
 mod join;
 mod links;
 mod names;
+mod outsiders;
 mod partition;
 mod presence;
 mod private;
@@ -24,6 +25,7 @@ mod restart;
 mod revocation;
 mod roster;
 mod secrets;
+mod services;
 mod setups;
 mod squatter;
 mod told;
@@ -219,6 +221,18 @@ const FILTERED: &[Scenario] = &[
     s(All, "doctor-relay-token",   1, doctor::BOUND, &relay_access::wrong_token,     "the relay refuses the token: doctor names it"),
     s(All, "relay-proxy",          2, NONE,          &relay_access::proxy,           "nodes and id-cli reach the relay through HTTPS_PROXY: credentials in logs"),
     s(All, "relay-unneeded-proxy", 3, within(30),    &relay_access::unneeded_proxy,  "HTTPS_PROXY doesn't lead to the relay, which starts late: 2 nodes agree"),
+    s(All,      "outsider-mdns",         4, NONE,       &|it| outsiders::named_by(it, outsiders::Source::Mdns), "mDNS names a host without the secret: topic ids and table entries that it gets"),
+    s(All,      "outsider-txt",          4, NONE,       &|it| outsiders::named_by(it, outsiders::Source::Txt), "a TXT record names a host without the secret: topic ids and table entries that it gets"),
+    s(All,      "outsider-srv",          4, NONE,       &|it| outsiders::named_by(it, outsiders::Source::Srv), "an SRV record names a host without the secret: topic ids and table entries that it gets"),
+    s(All,      "outsider-address",      4, NONE,       &|it| outsiders::named_by(it, outsiders::Source::Address), "--bootstrap HOST:PORT names a host without the secret: topic ids and table entries that it gets"),
+    s(All,      "outsider-id",           4, NONE,       &|it| outsiders::named_by(it, outsiders::Source::Id), "--bootstrap ID@HOST:PORT names a host without the secret: topic ids and table entries that it gets"),
+    s(All,      "dht-malformed-put",     3, within(30), &services::malformed_put, "3 sites behind NAT get a malformed DHT packet: all agree, and each crawl is complete"),
+    s(All,      "dht-slow",              2, within(60), &services::slow_dht, "each host sends 750 ms late, only the DHT: 2 nodes agree"),
+    s(All,      "dht-backoff",           2, NONE,       &services::silent_dht, "the DHT is silent, and then returns: requests beyond ten a minute"),
+    s(All,      "dns-second-server",     3, within(10), &services::second_name_server, "a faster second name server denies the names of the first: all agree"),
+    s(All,      "dns-hosts-file",        2, within(3),  &services::hosts_file, "the seed is in a Latin-1 hosts file, and the name server is silent: both agree"),
+    s(All,      "dns-servfail",          1, NONE,       &services::server_failure, "SERVFAIL, with a search domain: advertised addresses that are withdrawn"),
+    s(All,      "one-open-port",         2, within(10), &services::one_open_port, "stateless firewalls pass only UDP 4433, and a node joins by address: both agree"),
     s(All, "relay-rate-limit",     2, within(30),    &relay_access::rate_limit,      "the relay throttles: a node logs it"),
 ];
 

@@ -71,6 +71,24 @@ pub(super) fn share(releases: &[Release], todays: &Binaries, n_nodes: u16) -> Re
     mixed.swarm.stop()
 }
 
+/// Joins a private node of each release by its address alone, so that it has to prove the secret.
+pub(super) fn join_by_address(releases: &[Release], todays: &Binaries) -> Result<()> {
+    let sides = Side::all(releases, todays);
+    let (today, released) = sides.split_last().context("no version")?;
+    for seed in released {
+        let mut mixed = Mixed::new(sides.clone())?;
+        mixed.swarm.add_flags(&["--topic", "office", "--topic-secret", "correct horse battery"]);
+        mixed.start(*seed, 0)?;
+        mixed.swarm.bootstrap_by_address();
+        mixed.start(*today, 1)?;
+        let joined = tables::await_logs(&mut mixed.swarm, Instant::now() + LIMIT)?;
+        joined.with_context(|| format!("{} was not joined by its address", seed.name))?;
+        mixed.swarm.stop()?;
+    }
+    println!("  each release proves the secret to a node that knows only its address");
+    Ok(())
+}
+
 impl<'a> Mixed<'a> {
     pub(super) fn new(sides: Vec<Side<'a>>) -> Result<Self> {
         let dir = tempfile::tempdir()?;

@@ -98,7 +98,7 @@ pub(super) fn aaaa(world: &mut World) -> Result<Finding> {
 pub(super) fn forms(world: &mut World) -> Result<Finding> {
     use_cluster_dns(world)?;
     world.serve_zone(&[format!("--a=seed.{DOMAIN}={}", addr(1))])?;
-    world.append_etc(5, "hosts", &format!("{} from-file", addr(1)))?;
+    world.append_etc(5, "hosts", format!("{} from-file", addr(1)))?;
     start_private(world, 1, &["--bind=0.0.0.0:4433"])?;
     let id = world.id(1)?;
     let forms = [format!("{}:4433", addr(1)), format!("seed.{DOMAIN}"), format!("{id}@seed:4433")];

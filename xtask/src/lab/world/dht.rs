@@ -36,6 +36,8 @@ pub(crate) enum Hostility {
     Garbage,
     /// It answers nothing.
     Silent,
+    /// It sends the packet that crashes mainline 7.
+    MalformedPut,
     /// It holds records of strangers, in every server another's.
     Strangers,
 }
@@ -44,6 +46,7 @@ impl Hostility {
     fn as_str(self) -> &'static str {
         match self {
             Self::Garbage => "garbage",
+            Self::MalformedPut => "malformed-put",
             Self::Silent => "silent",
             Self::Strangers => "strangers",
         }

@@ -100,6 +100,12 @@ impl World {
         self.helper(name)?.value("node")
     }
 
+    /// Returns the values of a helper's lines `key: value` so far.
+    pub(crate) fn printed(&self, name: &str, key: &str) -> Result<Vec<String>> {
+        let value = |line: &String| Some(line.strip_prefix(key)?.strip_prefix(": ")?.to_owned());
+        Ok(self.helper(name)?.said().iter().filter_map(value).collect())
+    }
+
     /// What such a program was told of others so far.
     pub(crate) fn told(&self, name: &str) -> Result<Vec<Told>> {
         Ok(self.helper(name)?.said().iter().filter_map(|line| Told::of(line)).collect())
@@ -268,7 +274,7 @@ impl World {
         Ok(channels.collect::<Vec<_>>().join("\n"))
     }
 
-    pub(super) fn help(&mut self, host: usize, name: &str, args: &[&str]) -> Result<()> {
+    pub(crate) fn help(&mut self, host: usize, name: &str, args: &[&str]) -> Result<()> {
         let mut command = self.network.command(host, &self.tools.lab);
         command.args(args);
         self.help_by(name, command)

@@ -17,9 +17,9 @@ impl World {
     }
 
     /// Appends a line to a host's `/etc/hosts` or `/etc/resolv.conf`.
-    pub(crate) fn append_etc(&self, host: usize, file: &str, line: &str) -> Result<()> {
+    pub(crate) fn append_etc(&self, host: usize, file: &str, line: impl AsRef<[u8]>) -> Result<()> {
         let mut file =
             OpenOptions::new().append(true).open(self.network.host_dir(host).join(file))?;
-        Ok(writeln!(file, "{line}")?)
+        Ok(file.write_all(&[line.as_ref(), b"\n"].concat())?)
     }
 }
