@@ -80,7 +80,7 @@ impl Connector {
         loop {
             let (addrs, round_trip, was_down) = self.await_response(&known).await;
             if end == End::Unanswered && !was_down {
-                congestion.on_failure(epoch.elapsed());
+                congestion.on_failure(round_trip, epoch.elapsed());
             }
             let line = Line { round_trip, is_narrow: congestion.is_narrow(epoch.elapsed()) };
             let client = match Client::start(&addrs, self.bind, line) {

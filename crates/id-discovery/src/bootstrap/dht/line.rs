@@ -23,7 +23,8 @@ const REPEAT_WINDOW: Duration = Duration::from_secs(6 * 60);
 /// How long a line counts as narrow. Origin: a guess; each test of it congests it for seconds.
 const NARROW_FOR: Duration = Duration::from_secs(60 * 60);
 
-/// Detector of a narrow line. A single failure may be a stall of the machine.
+/// Detector of a narrow line. A single failure may be a stall of the machine, unless the ping
+/// after it is slow too.
 #[derive(Debug, Default)]
 pub(super) struct Congestion {
     suspect_until: Duration,
@@ -32,8 +33,8 @@ pub(super) struct Congestion {
 
 impl Congestion {
     /// Records that a client's queries have failed although a ping was answered.
-    pub(super) fn on_failure(&mut self, now: Duration) {
-        if now < self.suspect_until {
+    pub(super) fn on_failure(&mut self, round_trip: Duration, now: Duration) {
+        if now < self.suspect_until || round_trip > MIN_REQUEST_TIMEOUT {
             self.narrow_until = now + NARROW_FOR;
         }
         self.suspect_until = now + REPEAT_WINDOW;
@@ -97,12 +98,15 @@ mod tests {
     }
 
     #[test]
-    fn only_repeated_failures_make_a_line_narrow() {
+    fn repeated_failure_or_a_slow_ping_makes_a_line_narrow() {
         let mut congestion = Congestion::default();
         for (secs, is_narrow) in [(1, false), (1000, false), (1005, true), (5000, false)] {
-            congestion.on_failure(Duration::from_secs(secs));
+            congestion.on_failure(Duration::ZERO, Duration::from_secs(secs));
             assert_eq!(congestion.is_narrow(Duration::from_secs(secs)), is_narrow, "{secs}");
         }
+        let mut congestion = Congestion::default();
+        congestion.on_failure(Duration::from_secs(2), Duration::ZERO);
+        assert!(congestion.is_narrow(Duration::ZERO));
     }
 
     #[test]
