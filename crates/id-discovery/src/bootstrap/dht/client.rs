@@ -8,6 +8,7 @@ use std::{
     net::{Ipv4Addr, SocketAddrV4},
     panic::AssertUnwindSafe,
     sync::Arc,
+    time::Instant,
 };
 
 use futures::{
@@ -20,12 +21,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::{PublishError, line::Line, record::InfoHash};
+use super::{
+    PublishError,
+    line::{Failures, Line, MAX_CONCURRENCY},
+    record::InfoHash,
+};
 use crate::net::contain;
-
-/// Number of consecutive failed queries after which the client is replaced. Origin: a guess; one may
-/// be bad luck in a small DHT.
-const MAX_FAILURES: u32 = 3;
 
 /// The kinds of query. Each has its own queue, so that a poll delays neither of the others.
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +42,8 @@ pub(super) struct Client {
     dht: AsyncDht,
     pub(super) line: Line,
     queues: [Arc<Semaphore>; 3],
-    n_failures: watch::Sender<u32>,
+    failures: watch::Sender<Failures>,
+    started: Instant,
     cancelled: CancellationToken,
 }
 
@@ -57,7 +59,8 @@ impl Client {
             dht: builder.bind_address(bind).port(0).build()?.as_async(),
             line,
             queues: std::array::from_fn(|_| Semaphore::new(line.concurrency()).into()),
-            n_failures: watch::Sender::new(0),
+            failures: watch::Sender::default(),
+            started: Instant::now(),
             cancelled: CancellationToken::new(),
         })
     }
@@ -70,7 +73,12 @@ impl Client {
 
     /// Waits until several queries in a row have failed.
     pub(super) async fn unanswered(&self) {
-        let _ = self.n_failures.subscribe().wait_for(|n| *n >= MAX_FAILURES).await;
+        let _ = self.failures.subscribe().wait_for(Failures::are_persistent).await;
+    }
+
+    /// Lifts the limit of a narrow line. Must be called at most once.
+    pub(super) fn widen(&self) {
+        self.queues.iter().for_each(|it| it.add_permits(MAX_CONCURRENCY - self.line.concurrency()));
     }
 
     pub(super) fn cancel_queries(&self) {
@@ -84,7 +92,7 @@ impl Client {
         key: [u8; 32],
         salt: Option<Vec<u8>>,
     ) -> BoxStream<'static, MutableItem> {
-        let (line, n_failures) = (self.line, self.n_failures.clone());
+        let (line, failures, started) = (self.line, self.failures.clone(), self.started);
         self.query(queue, move |dht| {
             let query = dht.get_mutable_detailed(&key, salt.as_deref(), None);
             let end = query.outcome.recv().map(move |outcome| {
@@ -96,8 +104,8 @@ impl Client {
                     n_values = outcome.values,
                     "DHT query ended"
                 );
-                let has_failed = line.is_failure(n_queried, n_responded);
-                n_failures.send_modify(|n| *n = if has_failed { *n + 1 } else { 0 });
+                failures
+                    .send_modify(|it| it.on_query(line, n_queried, n_responded, started.elapsed()));
                 stream::empty()
             });
             query.items.chain(end.flatten_stream())

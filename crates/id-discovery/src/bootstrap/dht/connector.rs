@@ -35,6 +35,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(7);
 /// Maximum number of DHT nodes that a new client inherits as bootstrap nodes. Origin: twice the
 /// number of public ones; the client queries all of them whenever it knows fewer.
 const MAX_INHERITED_NODES: usize = 8;
+/// Size of the routing table below which queries are too cheap to be run one by one. Origin: in a
+/// large DHT, the first query alone adds dozens of nodes.
+const SMALL_DHT: usize = 12;
 /// Timeout of a ping. Origin: three times the round trip of a loaded satellite link.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// When all bootstrap nodes are pinged at first. Origin: a guess; a private DHT's server may start
@@ -149,6 +152,7 @@ impl Connector {
 
     /// Waits until `client`, which bootstrapped from `addrs`, must be replaced.
     async fn watch(&self, client: &Client, addrs: &[SocketAddrV4]) -> End {
+        let mut is_widened = false;
         loop {
             if timeout(CHECK_INTERVAL, client.unanswered()).await.is_ok() {
                 return End::Unanswered;
@@ -163,6 +167,9 @@ impl Connector {
             };
             if known.is_empty() {
                 return End::Unanswered;
+            }
+            if known.len() < SMALL_DHT && !std::mem::replace(&mut is_widened, true) {
+                client.widen();
             }
             if let DhtBootstrap::Private(names) = &self.bootstrap
                 && let Ok(now) = resolve(names.clone()).await

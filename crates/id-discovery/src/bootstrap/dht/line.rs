@@ -18,6 +18,11 @@ const NARROW_REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
 /// Longest timeout of a poll or a write. Origin: the slots change every minute.
 const MAX_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Number of failed queries in a row that end a client. Origin: a guess; one may be bad luck.
+const MAX_FAILURES: u32 = 3;
+/// Maximum number of concurrent queries of one kind. Origin: the slots of a poll, and as many
+/// announced ones. A hundred address lookups at once overload the client's thread.
+pub(super) const MAX_CONCURRENCY: usize = 16;
 /// Time within which a second failure shows a narrow line. Origin: longer than a client's restart.
 const REPEAT_WINDOW: Duration = Duration::from_secs(6 * 60);
 /// How long a line counts as narrow. Origin: a guess; each test of it congests it for seconds.
@@ -69,16 +74,33 @@ impl Line {
         POLL_TIMEOUT.mul_f64(factor).min(MAX_QUERY_TIMEOUT)
     }
 
-    /// Returns the maximum number of concurrent queries of one kind. Origin of 128: more than a poll
-    /// causes.
+    /// Returns the maximum number of concurrent queries of one kind.
     pub(super) fn concurrency(self) -> usize {
-        if self.is_narrow { 1 } else { 128 }
+        if self.is_narrow { 1 } else { MAX_CONCURRENCY }
+    }
+}
+
+/// The recent queries of one client that too few nodes have responded to.
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    n_in_a_row: u32,
+    answered_at: Option<Duration>,
+}
+
+impl Failures {
+    /// Records a query. Usually a third to a half of the nodes respond. On a narrow line only silence
+    /// counts, since no slower pace is left. Failures shortly after a success are put down to a burst.
+    pub(super) fn on_query(&mut self, line: Line, n_queried: u32, n_responded: u32, now: Duration) {
+        if n_responded > 0 && (line.is_narrow || n_responded >= n_queried / 4) {
+            (self.n_in_a_row, self.answered_at) = (0, Some(now));
+        } else if self.answered_at.is_none_or(|at| now >= at + POLL_TIMEOUT) {
+            self.n_in_a_row += 1;
+        }
     }
 
-    /// Returns whether so few nodes have responded to a query that the line is at fault. Origin: a
-    /// third to a half of the listed nodes respond. A narrow line has no slower setting to try.
-    pub(super) fn is_failure(self, n_queried: u32, n_responded: u32) -> bool {
-        n_responded == 0 || !self.is_narrow && n_responded < n_queried / 4
+    /// Returns whether the client must be replaced.
+    pub(super) fn are_persistent(&self) -> bool {
+        self.n_in_a_row >= MAX_FAILURES
     }
 }
 
@@ -110,9 +132,17 @@ mod tests {
     }
 
     #[test]
-    fn dead_nodes_alone_are_no_failure() {
-        let (wide, narrow) = (Line::default(), Line { is_narrow: true, ..Line::default() });
-        assert!(!wide.is_failure(100, 30) && wide.is_failure(100, 10) && wide.is_failure(1, 0));
-        assert!(!narrow.is_failure(100, 10) && narrow.is_failure(100, 0));
+    fn neither_dead_nodes_nor_a_short_stall_end_a_client() {
+        let ends = |is_narrow, n_queried, n_responded, secs| {
+            let (line, mut failures) = (Line { is_narrow, ..Line::default() }, Failures::default());
+            failures.on_query(line, n_queried, n_queried, Duration::ZERO);
+            for _ in 0..MAX_FAILURES {
+                failures.on_query(line, n_queried, n_responded, Duration::from_secs(secs));
+            }
+            failures.are_persistent()
+        };
+        assert!(!ends(false, 100, 30, 20) && ends(false, 100, 10, 20));
+        assert!(!ends(true, 100, 10, 20) && ends(true, 100, 0, 20));
+        assert!(!ends(false, 8, 0, 1) && ends(false, 8, 0, 20));
     }
 }
