@@ -31,17 +31,8 @@ pub struct Discovery {
 /// Starts a node and joins its network.
 #[uniffi::export]
 pub async fn start(settings: Settings) -> Result<Arc<Discovery>> {
-    start_for(settings, Audience::Anybody).await
-}
-
-/// Like [`start`], but serves only members unless the settings say otherwise.
-pub async fn start_for_members(settings: Settings) -> Result<Arc<Discovery>> {
-    start_for(settings, Audience::Members).await
-}
-
-async fn start_for(settings: Settings, default: Audience) -> Result<Arc<Discovery>> {
     let tags = Arc::new(settings.tags.clone().into());
-    let node = Node::spawn(|stop| crate::start::start(settings, default, stop)).await?;
+    let node = Node::spawn(|stop| crate::start::start(settings, stop)).await?;
     Ok(Arc::new(Discovery { node, tags }))
 }
 

@@ -3,7 +3,6 @@
 use id_discovery::{
     BootstrapList, DataDir, Invitation, Network,
     data_dir::{last_network, pending_enrolment},
-    id_client::id_proto::DEFAULT_SECRET,
     text::{ambiguity, seen},
 };
 
@@ -102,12 +101,11 @@ fn check_open_on_purpose(settings: &Settings, dir: Option<&DataDir>) -> Result<(
             file.display()
         )));
     }
-    // An allow list restricts the members of an open network too.
-    match settings.members_only == Some(true) && settings.allow.is_none() {
-        true => Err(invalid(format!(
-            "only members are to be served, but without a secret or an invitation anybody can become one: \
-             pass either, or for an open network the secret {DEFAULT_SECRET:?}"
-        ))),
+    match settings.requires_secret {
+        true => Err(invalid(
+            "the secret or invitation is unset, so anybody can become a member: pass one, or omit \
+             both arguments for an open network",
+        )),
         false => Ok(()),
     }
 }

@@ -85,6 +85,9 @@ pub struct Settings {
     /// true with an invitation. Otherwise **any caller** is accepted.
     #[uniffi(default = None)]
     pub members_only: Option<bool>,
+    /// Whether to fail instead of entering a network without a secret.
+    #[uniffi(default = false)]
+    pub requires_secret: bool,
 }
 
 impl fmt::Debug for Settings {

@@ -20,17 +20,10 @@ use crate::{
     settings::Settings,
 };
 
-/// Starts a node, unless `stop` is cancelled first. `default` applies to a named network.
-pub(crate) async fn start(
-    settings: Settings,
-    default: Audience,
-    stop: CancellationToken,
-) -> Result<Started> {
+/// Starts a node, unless `stop` is cancelled first.
+pub(crate) async fn start(settings: Settings, stop: CancellationToken) -> Result<Started> {
     let data_dir = settings.data_dir.as_deref().map(open).transpose()?;
-    let mut plan = Plan::new(settings, data_dir.clone())?;
-    if default == Audience::Members {
-        plan.settings.members_only.get_or_insert(true);
-    }
+    let plan = Plan::new(settings, data_dir.clone())?;
     if let (Entry::Invited { .. }, Some(dir)) = (&plan.entry, &data_dir) {
         begin_enrolment(dir.path()).map_err(failed)?;
     }

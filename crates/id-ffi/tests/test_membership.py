@@ -23,10 +23,10 @@ class Tests(Case):
             caller.connect(server.id, ECHO).accept_uni()
         self.assertEqual(closed.exception.code, 403)
 
-    def test_members_only_needs_a_secret(self) -> None:
-        with self.assertRaisesRegex(InvalidArgument, "anybody can become one"):
+    def test_members_only_refuses_an_unset_secret(self) -> None:
+        with self.assertRaisesRegex(InvalidArgument, "anybody can become a member"):
             self.start(secret=None, members_only=True)
-        on_purpose = self.start(secret="id-public-discovery-v1", members_only=True)
+        on_purpose = self.enterContext(sync.Discovery.start("tests", members_only=True, relay=False, bind="127.0.0.1:0"))
         self.assertEqual(self.start(secret=None, peers=on_purpose.ticket).find().id, on_purpose.id)
 
     def test_outsider_never_reaches_accept(self) -> None:

@@ -19,7 +19,7 @@ use crate::{
 /// Starts a node and joins its network.
 #[napi]
 pub fn start(settings: Settings) -> Call {
-    Call::new(async { ffi::start_for_members(settings.into()).await.map(Discovery) })
+    Call::new(async { ffi::start(settings.into()).await.map(Discovery) })
 }
 
 /// Blocks until all nodes of the process have left. `process.exit` runs no finalizer.

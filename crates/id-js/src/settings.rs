@@ -50,7 +50,7 @@ impl From<Settings> for ffi::Settings {
             name: settings.name,
             tags: settings.tags.into_iter().flatten().collect(),
             protocols: settings.protocols.unwrap_or_default(),
-            members_only: settings.members_only,
+            members_only: settings.members_only.or(Some(true)),
             peers: settings.peers.unwrap_or_default(),
             dns: settings.dns.unwrap_or_default(),
             mdns: settings.mdns,
@@ -67,6 +67,8 @@ impl From<Settings> for ffi::Settings {
             remember_gone: secs(settings.remember_gone),
             failure_timeout: secs(settings.failure_timeout),
             join_timeout: secs(settings.join_timeout),
+            // `startOptions` has refused an undefined secret.
+            requires_secret: false,
         }
     }
 }

@@ -23,6 +23,8 @@ SUPERSEDED = {"test_a_forked_process_is_told_to_be_spawned_and_disturbs_nobody"}
 RELAXED = {
     "Discovery.start: requires ['cls', 'network']": "Discovery.start: requires ['cls']",
     "Discovery.start: relay defaults to True": "Discovery.start: relay defaults to None",
+    "Discovery.start: secret defaults to None": "Discovery.start: secret defaults to _OMITTED",
+    "Discovery.start: invitation defaults to None": "Discovery.start: invitation defaults to _OMITTED",
 }
 """Released facts and their replacements. `relay=None` means `True`, except with an invitation."""
 

@@ -6,7 +6,7 @@ import functools
 import os
 from collections.abc import Iterable, Mapping
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from . import _arguments as check
 from . import _lifecycle
@@ -16,6 +16,9 @@ from ._incoming import Incoming
 from ._peer import Event, Peer
 from ._topic import Topic
 from .id_ffi import id_ffi
+
+_OMITTED: Any = object()
+"""A default that differs from `None`, which `os.environ.get` returns for an unset variable."""
 
 
 class Discovery:
@@ -34,8 +37,8 @@ class Discovery:
         cls,
         network: str | None = None,
         *,
-        secret: str | None = None,
-        invitation: str | None = None,
+        secret: str | None = _OMITTED,
+        invitation: str | None = _OMITTED,
         data_dir: str | os.PathLike[str] | None = None,
         name: str | None = None,
         tags: Mapping[str, str] | None = None,
@@ -71,7 +74,8 @@ class Discovery:
         - `name` and `tags` are announced to peers.
         - `protocols` are the ALPN protocols that `accept` returns connections for.
         - `members_only` restricts `accept`, `connect` and `join_topic` to members of the network.
-          It is on by default only with an invitation. `True` needs a secret, an invitation or `allow`.
+          It is on by default only with an invitation. With `True`, an explicit `secret=None` or
+          `invitation=None` is an error if the network would be open.
           **Without it, `accept` serves any caller.**
         - `peers` are bootstrap peers: tickets, `host:port` or `id@host:port`. Host names are
           resolved again while the node runs.
@@ -93,7 +97,10 @@ class Discovery:
         - `join_timeout` is how many seconds to wait for a member to accept an invitation from
           `id-cli invite`, before `NobodyMet` is raised; the default is 60.
         """
+        requires_secret = members_only is True and (secret is None or invitation is None)
+        secret, invitation = (None if it is _OMITTED else it for it in (secret, invitation))
         settings = id_ffi.Settings(
+            requires_secret=requires_secret,
             network=check.optional(check.text, "network", network),
             secret=check.optional(check.text, "secret", secret),
             invitation=check.optional(check.text, "invitation", invitation),
