@@ -50,21 +50,21 @@ pub(crate) fn check_released(project: &Project, released: &Path) -> Result<()> {
     pass(Command::new("cp").arg("-R").args(parts).arg(&sources))?;
     let types = "node_modules/@types";
     symlink(project.root.join("crates/id-js").join(types), sources.join(types))?;
-    run_tests(project, &sources.join("test"), &installed)
+    run_tests(project, &sources.join("test"), &installed.join("compiled"))
 }
 
-/// Compiles the TypeScript project `tests` into `installed`, and runs it there.
-fn run_tests(project: &Project, tests: &Path, installed: &Path) -> Result<()> {
+/// Compiles the TypeScript project `tests` into `out`, in or below the installation, and runs it.
+fn run_tests(project: &Project, tests: &Path, out: &Path) -> Result<()> {
     let mut tsc = npm(project);
     tsc.args(["exec", "--no", "--", "tsc", "--noEmit", "false", "--project"]).arg(tests);
-    pass(tsc.arg("--outDir").arg(installed))?;
+    pass(tsc.arg("--outDir").arg(out))?;
 
     let scratch = tempfile::tempdir()?;
     let watchdog = Watchdog::start(scratch.path())?;
     let loopback = Loopback::new(&watchdog)?;
     let mut node = loopback.command(Path::new("node"));
     node.args(["--test", "--test-reporter=spec", &format!("--test-timeout={TEST_TIMEOUT_MS}")]);
-    for file in fs::read_dir(installed.join("test"))? {
+    for file in fs::read_dir(out.join("test"))? {
         let path = file?.path();
         node.args(path.to_string_lossy().ends_with(".test.mjs").then_some(&path));
     }
