@@ -1,9 +1,7 @@
 //! `cargo xtask bench`: how fast what has to be fast is. Examples measure, in one process or two; this builds
 //! them, runs them, says what they found, and writes it down.
 
-mod blobs;
 mod crawl;
-mod dask;
 mod far;
 mod farm;
 mod faults;
@@ -11,7 +9,6 @@ mod idle;
 mod large;
 mod list;
 mod local;
-mod micro;
 mod nodes;
 mod python;
 mod record;
@@ -66,16 +63,10 @@ enum What {
     Local,
     /// A crawl at a round trip of 50 ms, compared with one query at a time; in the lab
     Far,
-    /// The hot paths one by one, by criterion
-    Micro,
     /// A node's start, its end, what it takes when idle, and kills at random moments
     Service,
-    /// A file of 1 GiB into a node and out again, compared with iroh-blobs' own example
-    Blobs,
     /// A stream of 1 GiB between two programs in Python, compared with the same in Rust
     Python,
-    /// How soon Dask workers find a scheduler that was killed and restarted on another host
-    Dask,
 }
 
 impl What {
@@ -85,11 +76,8 @@ impl What {
         Self::List,
         Self::Local,
         Self::Far,
-        Self::Micro,
         Self::Service,
-        Self::Blobs,
         Self::Python,
-        Self::Dask,
     ];
 
     fn name(self) -> &'static str {
@@ -99,11 +87,8 @@ impl What {
             Self::List => "list",
             Self::Local => "local",
             Self::Far => "far",
-            Self::Micro => "micro",
             Self::Service => "service",
-            Self::Blobs => "blobs",
             Self::Python => "python",
-            Self::Dask => "dask",
         }
     }
 }
@@ -130,7 +115,7 @@ impl Bench {
         };
         let dir = match wanted {
             // It builds what it needs, which is little.
-            [What::Python | What::Dask] => project.target_dir().join("release"),
+            [What::Python] => project.target_dir().join("release"),
             _ => build(project)?,
         };
         let built = Built { project, programs: Programs { dir } };
@@ -156,10 +141,7 @@ impl Built<'_> {
             What::List => list::measure(&self.programs, report),
             What::Local => local::measure(&self.programs, report),
             What::Far => far::measure(&self.programs, report),
-            What::Micro => micro::measure(self.project, report),
             What::Service => service::measure(&self.programs, report),
-            What::Blobs => blobs::measure(&self.programs, report),
-            What::Dask => dask::measure(self.project, report),
             What::Python => python::measure(self.project, &self.programs, report),
         }
     }

@@ -22,7 +22,6 @@ mod relay;
 mod roster;
 mod stock_mdns;
 mod stock_peer;
-mod stock_transfer;
 mod strangers;
 mod wire;
 
@@ -41,10 +40,6 @@ enum Command {
     StockPeer(stock_peer::StockPeer),
     /// Runs an endpoint that is found on the local network by iroh's own lookup, and says whom it finds
     StockMdns(stock_mdns::StockMdns),
-    /// Offers a file to anybody, as iroh-blobs' own example does
-    StockSend(stock_transfer::Sender),
-    /// Fetches such a file, says how long that took, and ends
-    StockReceive(stock_transfer::Receiver),
     /// Runs a program on id-discovery that says what it is told of others
     Member(member::Member),
     /// Runs a host without the secret that poses as a member
@@ -85,8 +80,6 @@ async fn main() -> anyhow::Result<()> {
         Command::DeadWriter(writer) => writer.run().await,
         Command::StockPeer(peer) => peer.run().await,
         Command::StockMdns(peer) => peer.run().await,
-        Command::StockSend(sender) => sender.run().await,
-        Command::StockReceive(receiver) => receiver.run().await,
         Command::Member(member) => member.run().await,
         Command::Impostor(host) => host.run().await,
         Command::NewerPeer(peer) => peer.run().await,

@@ -15,7 +15,7 @@ use crate::{
 const N_RUNS: usize = 7;
 
 /// Builds the package and the Rust example with the release profile.
-pub(super) fn build(project: &Project) -> Result<Package> {
+fn build(project: &Project) -> Result<Package> {
     let build = ["build", "--release", "--package", "id-ffi", "--lib", "--example", "stream"];
     pass(&mut project.cargo(build))?;
     Package::assemble(project, "release")
