@@ -12,7 +12,6 @@ mod documents;
 mod elsewhere;
 mod examples;
 mod features;
-mod fuzz;
 mod js;
 mod lab;
 mod languages;
@@ -58,8 +57,6 @@ enum Command {
     Lab(lab::Lab),
     /// Attacks a network of real nodes, role by role, and measures what its users feel of it
     Adversary(adversary::Adversary),
-    /// Feeds every reader of strangers' bytes with what libFuzzer makes up
-    Fuzz(fuzz::Fuzz),
     /// Runs the named benchmark, or all of them except `faults`, `idle` and `large`
     Bench(bench::Bench),
     /// Looks at the peers page of real nodes in Chromium
@@ -106,7 +103,6 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Testnet(testnet) => testnet.run(&project),
         Command::Lab(lab) => lab.run(&project),
         Command::Adversary(adversary) => adversary.run(&project),
-        Command::Fuzz(fuzz) => fuzz.run(&project),
         Command::Bench(bench) => bench.run(&project),
         Command::Released(released) => released.run(&project),
         Command::Examples(examples) => examples.run(&project),

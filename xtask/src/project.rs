@@ -49,15 +49,6 @@ impl Project {
         command
     }
 
-    /// The cargo of the nightly compiler, in the project's root.
-    pub(crate) fn nightly_cargo<const N: usize>(&self, args: [&str; N]) -> Command {
-        let mut command = in_dir(Command::new("rustup"), &self.root);
-        // Else it would use the compiler that runs this program.
-        command.env_remove("CARGO").env_remove("RUSTC");
-        command.args(["run", "nightly", "cargo"]).args(args);
-        command
-    }
-
     /// A cargo command for the whole workspace and all its features, whatever it does: so every
     /// command gives the dependencies the same features, and none is compiled twice.
     pub(crate) fn workspace(&self, command: &str) -> Command {

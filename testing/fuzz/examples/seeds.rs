@@ -6,12 +6,12 @@
 #[expect(dead_code, reason = "only the bytes are of use here")]
 mod vectors;
 
-use std::{fs, io, path::Path};
+use std::io;
 
 use id_fuzz::{
-    ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, DHT_RECORD, DNS_RECORD, EXPLANATION, GATE, GOSSIP_FRAME,
-    GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET, PEER_ARGUMENT, PEER_ENTRY,
-    RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE,
+    ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, Corpus, DHT_RECORD, DNS_RECORD, EXPLANATION, GATE,
+    GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET, PEER_ARGUMENT,
+    PEER_ENTRY, RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE,
     ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE, STATUS_REPORT, SYNC_RESPONSE,
     TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
 };
@@ -20,15 +20,11 @@ use id_proto::{Network, iroh_base::SecretKey};
 use vectors::Vector;
 
 fn main() -> io::Result<()> {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     let seeds = seeds();
     for target in TARGETS {
-        let dir = corpus.join(target.name);
-        fs::create_dir_all(&dir)?;
         let of_target = seeds.iter().filter(|(name, _)| *name == target.name);
-        for (n, (_, input)) in of_target.enumerate() {
-            fs::write(dir.join(format!("seed-{n:02}")), input)?;
-        }
+        let seeds = of_target.map(|(_, input)| input.clone()).collect();
+        Corpus { seeds, ..Corpus::load(target)? }.save(target)?;
     }
     Ok(())
 }

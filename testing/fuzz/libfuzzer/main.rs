@@ -15,6 +15,6 @@ fn target_of_arguments() -> Target {
     *target.unwrap_or_else(|| panic!("there is no target {name}"))
 }
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| TARGET
-    .get_or_init(target_of_arguments)
-    .feed_and_tell(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    TARGET.get_or_init(target_of_arguments).feed(bytes);
+});

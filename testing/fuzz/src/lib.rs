@@ -4,12 +4,13 @@
 //! refuses what it can't use, what it understands is within the documented limits and means the same
 //! when it is written and read again, and no input of a stranger's makes it hold more than [`MAX_HELD`] bytes.
 //!
-//! `libfuzzer/` drives the targets by cargo-fuzz; the test `corpus` walks `corpus/`, on any compiler.
+//! The script `run` drives the targets with cargo-fuzz; the test `corpus` replays each [`Corpus`].
 //! Linking this crate replaces the global allocator by one that counts, so nothing that is shipped
 //! may depend on it.
 
 mod answer;
 mod check;
+mod corpus;
 mod dht;
 mod files;
 mod gate;
@@ -21,6 +22,7 @@ mod roster;
 mod target;
 mod wire;
 
+pub use corpus::Corpus;
 pub use target::{MAX_HELD, Memory, Outcome, Target};
 
 /// A message of the gossip topic.

@@ -1,7 +1,5 @@
 //! A reader under test, and the memory that it may use.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
 /// Most bytes that one input may make a reader hold at the same time, and so the longest single
 /// allocation too. Origin: our decision; what a stranger sends has 64 KiB at most.
 pub const MAX_HELD: u64 = 1 << 20;
@@ -9,7 +7,7 @@ pub const MAX_HELD: u64 = 1 << 20;
 /// A reader of bytes, with what has to hold of it.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// Its name: that of its directory in `corpus/`, too.
+    /// Its name: that of its file in `corpus/`, too.
     pub name: &'static str,
     /// Longest input that is worth feeding, in bytes: a little more than is read.
     pub max_len: usize,
@@ -67,22 +65,5 @@ impl Target {
         let memory = Memory { held: counted.bytes_max, allocated: counted.bytes_total };
         assert!(memory.held <= self.max_held, "{} held {} bytes", self.name, memory.held);
         (outcome, memory)
-    }
-
-    /// Feeds `input` and says on stderr, for whoever counts, when it needed more memory than any
-    /// before.
-    pub fn feed_and_tell(&self, input: &[u8]) {
-        static HELD: AtomicU64 = AtomicU64::new(0);
-        static ALLOCATED: AtomicU64 = AtomicU64::new(0);
-        let (_, memory) = self.feed(input);
-        let before = Memory {
-            held: HELD.fetch_max(memory.held, Relaxed),
-            allocated: ALLOCATED.fetch_max(memory.allocated, Relaxed),
-        };
-        if memory.held > before.held || memory.allocated > before.allocated {
-            let held = memory.held.max(before.held);
-            let allocated = memory.allocated.max(before.allocated);
-            eprintln!("{}: held {held} bytes, allocated {allocated}", self.name);
-        }
     }
 }

@@ -1,34 +1,16 @@
 //! Feeds the committed corpus to every target, and inputs at the limits, on any compiler.
 
-use std::{
-    env, fs, panic,
-    path::{Path, PathBuf},
-};
+use std::{env, fs, panic};
 
-use id_fuzz::{MAX_HELD, Outcome, TARGETS, Target};
+use id_fuzz::{Corpus, MAX_HELD, Outcome, TARGETS, Target};
 use id_proto::{
     Keyring, KeyringSecret, SecretState, SignedKeyring,
     iroh_base::SecretKey,
     limits::{MAX_KEYRING_VERSION, MAX_SECRETS, MAX_TOPIC_LEN},
 };
 
-fn corpus_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
-}
-
 fn corpus(target: &Target) -> Vec<Vec<u8>> {
-    let dir = corpus_dir().join(target.name);
-    let files = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-    let mut paths: Vec<_> = files.map(|file| file.unwrap().path()).collect();
-    paths.sort();
-    paths.iter().map(|path| fs::read(path).unwrap()).collect()
-}
-
-/// Those of the corpus that `examples/seeds.rs` writes.
-fn seeds(target: &Target) -> Vec<Vec<u8>> {
-    let dir = corpus_dir().join(target.name);
-    let seed = |n: usize| fs::read(dir.join(format!("seed-{n:02}"))).ok();
-    (0..).map_while(seed).collect()
+    Corpus::load(target).unwrap().inputs().cloned().collect()
 }
 
 #[test]
@@ -42,27 +24,9 @@ fn every_target_has_inputs_that_it_understands_and_inputs_that_it_refuses() {
 }
 
 #[test]
-fn every_directory_of_the_corpus_is_a_targets() {
-    let mut expected: Vec<_> = TARGETS.iter().map(|target| target.name.to_owned()).collect();
-    let dirs = fs::read_dir(corpus_dir()).unwrap();
-    let mut found: Vec<_> =
-        dirs.map(|dir| dir.unwrap().file_name().into_string().unwrap()).collect();
-    found.sort();
-    expected.sort();
-    assert_eq!(found, expected);
-}
-
-#[test]
-fn the_fuzzer_is_told_how_long_inputs_may_be() {
-    let manifest =
-        fs::read_to_string(corpus_dir().with_file_name("libfuzzer").join("Cargo.toml")).unwrap();
-    let manifest: toml::Table = manifest.parse().unwrap();
-    let max_len = manifest["package"]["metadata"]["max-len"].as_table().unwrap();
-    assert_eq!(max_len.len(), TARGETS.len());
-    for target in TARGETS {
-        let told = max_len[target.name].as_integer();
-        assert_eq!(told, Some(target.max_len as i64), "{}", target.name);
-    }
+fn corpus_has_one_file_per_target() {
+    let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/corpus")).unwrap();
+    assert_eq!(files.count(), TARGETS.len());
 }
 
 #[test]
@@ -83,7 +47,7 @@ fn beginnings_of_inputs_are_fed_too() {
 fn the_longest_inputs_stay_within_the_memory_that_an_input_may_take() {
     for target in TARGETS {
         let bytes = b"\0\x01\n \"'0a,[{\x7f\x80\xff".iter().map(|byte| vec![*byte]);
-        let patterns = bytes.chain(seeds(target));
+        let patterns = bytes.chain(Corpus::load(target).unwrap().seeds);
         for pattern in patterns {
             for prefix in [&[][..], &pattern] {
                 let room = target.max_len.saturating_sub(prefix.len());
