@@ -84,6 +84,7 @@ async fn secret_files_are_skipped_however_they_are_configured() {
         ("by-config", "of-config"),
         ("by-running-node", "of-running-node"),
         ("by-variable", "of-variable"),
+        ("credstore-secret", "of-credstore"),
         ("invitation", &format!("bootstrap = [\"{invitation}\"]")),
         ("node.env", "ID_NODE_TOPIC_SECRET=of-env-file"),
         ("node.toml", "topic-secret = \"of-toml\""),

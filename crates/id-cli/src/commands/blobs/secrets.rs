@@ -55,7 +55,10 @@ impl Secrets {
             secrets.add(&variable(name).unwrap_or_default().to_string_lossy(), kind);
         }
         if let Some(dir) = path("CREDENTIALS_DIRECTORY") {
-            secrets.add_files([dir.join("topic-secret")], TOPIC_SECRET);
+            secrets.add_files(
+                ["topic-secret", "credstore-secret"].map(|it| dir.join(it)),
+                TOPIC_SECRET,
+            );
             secrets.add_files([dir.join("relay-token")], RELAY_TOKEN);
         }
         let dirs = [
@@ -104,7 +107,8 @@ impl Secrets {
     }
 
     fn add(&mut self, secret: &str, kind: &'static str) {
-        if !["", DEFAULT_SECRET].contains(&secret.trim()) {
+        // The unit's credential holds "-" if its file does not exist.
+        if !["", "-", DEFAULT_SECRET].contains(&secret.trim()) {
             self.0.insert(secret.trim().to_owned(), kind);
         }
     }
