@@ -5,12 +5,14 @@ on:
     branches: [main]
   pull_request:
   workflow_dispatch:
+  schedule:
+    - cron: "17 3 * * 0"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
@@ -19,10 +21,15 @@ env:
 
 jobs:
   linux:
-    name: Linux, all checks
+    name: Linux, .ci/${{ matrix.script }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # The release tier runs weekly, and on request.
+        script: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["run", "release"]' || '["run"]') }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    # .ci/run installs Debian packages as root. The lab and systemd-nspawn need namespaces, and
+    timeout-minutes: ${{ matrix.script == 'release' && 360 || 90 }}
+    # .ci/install adds Debian packages as root. The lab and systemd-nspawn need namespaces, and
     # --init reaps the nodes that tests kill.
     container:
       image: rust:1.95-bookworm
@@ -33,18 +40,12 @@ jobs:
           # The compatibility checks build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: mamba-org/setup-micromamba@v2
         with:
-          go-version: stable
-          cache: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 20
-      - name: Install the prerequisites of .ci/run
-        run: |
-          git config --system --add safe.directory '*'
-          GOBIN=/usr/local/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
-      - run: bash .ci/run
+          micromamba-version: 2.9.0-0
+          init-shell: none
+      - run: git config --system --add safe.directory '*'
+      - run: bash .ci/${{ matrix.script }}
 
   # The tests of id-discovery, id-node and id-cli use Unix signals, file modes or loopback
   # addresses other than 127.0.0.1, so here these crates are built and exercised by the demo.

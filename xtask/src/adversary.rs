@@ -20,10 +20,7 @@ use self::{
     roles::{Demands, Scenario},
     verdict::Row,
 };
-use crate::{
-    project::{Binaries, Project},
-    test::Share,
-};
+use crate::project::{Binaries, Project};
 
 /// Attacks a network of real nodes, role by role, and measures what its users feel of it.
 ///
@@ -128,16 +125,11 @@ impl Adversary {
     }
 }
 
-/// Plays the roles of one share for `cargo xtask test`, briefly and without bounds on speed.
-pub(crate) fn check(binaries: &Binaries, share: Share) -> Result<()> {
-    for scenario in share.select(roles::ALL) {
-        // A gap between announcements is a fault only after 30 s, so those roles must last longer.
-        let secs = if scenario.demands == Demands::Announcements { "45" } else { "20" };
-        let args = [scenario.name, "--secs", secs, "--no-speed-bounds"].map(str::to_owned);
-        let command = || format!("cargo xtask adversary {}", args.join(" "));
-        Arena::new(binaries)?.run(&args).with_context(command)?;
-    }
-    Ok(())
+/// Returns the name of each role, and the seconds that a test of it lasts.
+pub(crate) fn tests() -> impl Iterator<Item = (&'static str, u32)> {
+    // A gap between announcements is a fault only after 30 s, so those roles must last longer.
+    let secs = |role: &Scenario| if role.demands == Demands::Announcements { 45 } else { 20 };
+    roles::ALL.iter().map(move |role| (role.name, secs(role)))
 }
 
 fn list() -> Result<()> {

@@ -4,14 +4,14 @@
 
 mod layers;
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{collections::BTreeSet, fs};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
 use crate::{
     documents,
-    project::{Project, capture, succeeds},
+    project::{Project, capture},
     source,
 };
 
@@ -169,11 +169,6 @@ const WALLS: &[Wall] = &[
 /// Two versions of one of these would be two types, two protocols or two rules of what is signed.
 const SINGLE: &[&str] = &["iroh", "iroh-base", "irpc", "ed25519-dalek"];
 
-/// Browsers, to the compiler.
-pub(crate) const WASM: &str = "wasm32-unknown-unknown";
-const NO_TARGET: &str =
-    "wasm32-unknown-unknown is missing (rustup target add wasm32-unknown-unknown)";
-
 /// Prints each rule and its violations; fails if any is broken.
 pub(crate) fn check(project: &Project) -> Result<()> {
     let mut n_broken = 0;
@@ -192,13 +187,11 @@ pub(crate) fn check(project: &Project) -> Result<()> {
         verdict(wall.rule, banned_dependencies(project, wall));
     }
     verdict("one version of each crate whose types or rules we share", twice_locked(project));
-    verdict("tests change no dependency's features (testing/lab/Cargo.toml)", features(project));
+    verdict("all builds share their dependencies (testing/features/Cargo.toml)", features(project));
     verdict("docs/protocol.md exists", missing(project, "docs/protocol.md"));
     verdict("README names the Rust that Cargo.toml promises", documents::rust_version(project));
     verdict("README shows a library example that compiles", documents::example(project));
-    verdict("links between documents lead somewhere", documents::dead_links(project));
     verdict("README leads to every document", documents::unlisted(project));
-    verdict("docs/testing.md has the steps of `cargo xtask test`", documents::steps(project));
     verdict("the documents that the code names are written", documents::unwritten(project));
     match n_broken {
         0 => Ok(()),
@@ -258,36 +251,28 @@ fn n_versions(lock: &str, name: &str) -> usize {
     lock.lines().filter(|line| *line == line_of_package).count()
 }
 
-/// Dependencies that a build with tests would compile in another way than one without.
+/// Returns the dependencies whose features differ between the whole workspace's tests and either
+/// its programs or plain `cargo test`.
 fn features(project: &Project) -> Result<Vec<String>> {
-    let packages = |edges: &str| -> Result<BTreeSet<String>> {
-        let mut tree = project.workspace("tree");
+    let packages = |mut tree: std::process::Command, edges: &str| -> Result<BTreeSet<String>> {
         tree.args(["--prefix", "none", "--format", "{p} with {f}", "--edges", edges]);
         let tree = capture(&mut tree)?;
         Ok(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
     };
-    Ok(packages("normal,build")?.difference(&packages("all")?).cloned().collect())
+    let mut differing = BTreeSet::new();
+    // A crate that macros use as well appears twice, which can hide a difference.
+    for edges in ["normal,build", "normal,no-proc-macro"] {
+        let programs = packages(project.workspace("tree"), edges)?;
+        let tests = packages(project.cargo(["tree"]), &format!("{edges},dev"))?;
+        let all = packages(project.workspace("tree"), &format!("{edges},dev"))?;
+        differing.extend((&programs | &tests).difference(&all).cloned());
+    }
+    Ok(differing.into_iter().collect())
 }
 
 fn missing(project: &Project, path: &str) -> Result<Vec<String>> {
     let is_missing = !project.root.join(path).is_file();
     Ok(is_missing.then(|| format!("there is no {path}")).into_iter().collect())
-}
-
-/// What a page with `id-client` can't be built without. Its cryptography is partly written in C.
-pub(crate) fn browser_obstacle() -> Option<String> {
-    if !has_target(WASM) {
-        return Some(NO_TARGET.to_owned());
-    }
-    let has_clang = succeeds(std::process::Command::new("clang").arg("--version"));
-    (!has_clang).then(|| "`clang` is missing (package clang)".to_owned())
-}
-
-fn has_target(target: &str) -> bool {
-    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let mut command = std::process::Command::new(rustc);
-    command.args(["--print", "target-libdir", "--target", target]);
-    capture(&mut command).is_ok_and(|dir| Path::new(dir.trim()).is_dir())
 }
 
 #[cfg(test)]

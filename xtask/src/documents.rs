@@ -1,15 +1,11 @@
-//! Keeps the documents true: what README says of Rust and of the library, where links lead, and
+//! Keeps the documents true: what README says of Rust and of the library, and
 //! which documents the programs speak of.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Context, Result};
 
-use crate::{project::Project, source, test};
+use crate::{project::Project, source};
 
 /// The document whose example README shows.
 const EXAMPLE: &str = "crates/id-discovery/README.md";
@@ -37,18 +33,6 @@ pub(crate) fn example(project: &Project) -> Result<Vec<String>> {
     Ok(differs.then(|| format!("README.md's block isn't that of {EXAMPLE}")).into_iter().collect())
 }
 
-/// Links between documents to files, or to headings of them, that don't exist.
-pub(crate) fn dead_links(project: &Project) -> Result<Vec<String>> {
-    let mut dead = Vec::new();
-    for document in documents(project)? {
-        let text = fs::read_to_string(&document)?;
-        let missing = links(&text).filter(|link| !leads_somewhere(&document, link));
-        let name = document.strip_prefix(&project.root)?.display();
-        dead.extend(missing.map(|link| format!("{name} links to {link}, which isn't there")));
-    }
-    Ok(dead)
-}
-
 /// What is in docs/, and README doesn't lead to.
 pub(crate) fn unlisted(project: &Project) -> Result<Vec<String>> {
     let index = read(project, "README.md")?;
@@ -63,49 +47,6 @@ pub(crate) fn unlisted(project: &Project) -> Result<Vec<String>> {
 fn not_linked<'a>(index: &str, names: &'a [String]) -> Vec<&'a str> {
     let listed: BTreeSet<_> = links(index).map(|link| link.trim_end_matches('/')).collect();
     names.iter().map(String::as_str).filter(|name| !listed.contains(name)).collect()
-}
-
-/// Lines of the table of checks that docs/testing.md lacks.
-pub(crate) fn steps(project: &Project) -> Result<Vec<String>> {
-    let page = read(project, "docs/testing.md")?;
-    let table = test::table();
-    Ok(table.lines().filter(|line| !page.contains(line)).map(str::to_owned).collect())
-}
-
-/// Whether there is what `link` in `document` names: a file, and in a document the heading.
-fn leads_somewhere(document: &Path, link: &str) -> bool {
-    let (file, heading) = link.split_once('#').unwrap_or((link, ""));
-    let file = match file {
-        "" => document.to_owned(),
-        file => document.with_file_name(file),
-    };
-    let is_document = file.extension().is_some_and(|ext| ext == "md");
-    if heading.is_empty() || !is_document {
-        return file.exists();
-    }
-    fs::read_to_string(file).is_ok_and(|text| anchors(&text).any(|anchor| anchor == heading))
-}
-
-/// By which names a Markdown document's headings are linked to.
-fn anchors(text: &str) -> impl Iterator<Item = String> {
-    let mut is_code = false;
-    let prose = text.lines().filter(move |line| {
-        is_code ^= line.trim_start().starts_with("```");
-        !is_code
-    });
-    let heading = |line: &str| line.strip_prefix('#').map(|rest| anchor(rest.trim_matches('#')));
-    prose.filter_map(heading)
-}
-
-fn anchor(heading: &str) -> String {
-    let kept = |c: &char| c.is_alphanumeric() || "-_ ".contains(*c);
-    heading
-        .trim()
-        .to_lowercase()
-        .chars()
-        .filter(kept)
-        .map(|c| if c == ' ' { '-' } else { c })
-        .collect()
 }
 
 /// Documents that the code, a help text for instance, sends its reader to, and that don't exist.
@@ -128,18 +69,6 @@ fn named_documents(text: &str) -> impl Iterator<Item = &str> {
         rest[..rest.find(|c| !of_name(c)).unwrap_or(rest.len())].trim_end_matches('.')
     });
     names.filter(|name| name.ends_with(".md") || name.ends_with(".json"))
-}
-
-/// README.md, and what is in docs/ and examples/.
-pub(crate) fn documents(project: &Project) -> Result<Vec<PathBuf>> {
-    let is_document = |path: &PathBuf| path.extension().is_some_and(|ext| ext == "md");
-    let mut documents = Vec::new();
-    for dir in ["", "docs", "examples"].map(|dir| project.root.join(dir)) {
-        let paths = fs::read_dir(&dir)?.filter_map(Result::ok).map(|entry| entry.path());
-        documents.extend(paths.filter(is_document));
-    }
-    documents.sort();
-    Ok(documents)
 }
 
 /// The targets of Markdown's inline links that are files and headings: no URL.
@@ -193,26 +122,6 @@ mod tests {
         let index = "[a](a.md#part), [pictures](pictures/), [b](../b.md), b.md";
         assert_eq!(not_linked(index, &names), ["a.md", "b.md"], "a heading of it isn't enough");
         assert_eq!(not_linked("[a](a.md) [p](pictures/) [b](b.md)", &names), [""; 0]);
-    }
-
-    #[test]
-    fn heading_is_named_as_its_words_without_marks() {
-        let text = "# Why isn't `id-cli` there?\n```sh\n# no heading\n```\n### Next\nword\n";
-        assert_eq!(anchors(text).collect::<Vec<_>>(), ["why-isnt-id-cli-there", "next"]);
-    }
-
-    #[test]
-    fn link_leads_to_a_file_and_to_a_heading_that_is_in_it() {
-        let dir = tempfile::tempdir().unwrap();
-        let [from, to] = ["from.md", "to.md"].map(|name| dir.path().join(name));
-        fs::write(&from, "# Here\n").unwrap();
-        fs::write(&to, "# There\n").unwrap();
-        for link in ["to.md", "to.md#there", "#here", "."] {
-            assert!(leads_somewhere(&from, link), "{link}");
-        }
-        for link in ["gone.md", "to.md#here", "#there", "gone.md#there"] {
-            assert!(!leads_somewhere(&from, link), "{link}");
-        }
     }
 
     #[test]

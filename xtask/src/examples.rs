@@ -8,34 +8,16 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use clap::Args;
 use id_harness::{Program, Signal, forget_settings};
 
 use crate::{
-    project::{Project, capture, pass, succeeds},
+    project::{capture, pass},
     swarm::Swarm,
     tables,
 };
 
 /// How long nodes may take to know each other.
 const LIMIT: Duration = Duration::from_secs(20);
-
-/// Runs the examples of operators, scripts and programs, and checks that they do what they say.
-#[derive(Debug, Args)]
-pub(crate) struct Examples {}
-
-impl Examples {
-    /// Builds everything and runs them.
-    pub(crate) fn run(&self, project: &Project) -> Result<()> {
-        pass(project.workspace("build").args(["--bins", "--examples"]))?;
-        let programs = project.target_dir().join("debug");
-        check(&project.root.join("examples"), &programs)?;
-        if let Some(missing) = check_python(project, &programs)? {
-            println!("SKIPPED the example in Python: {missing}");
-        }
-        Ok(())
-    }
-}
 
 /// Runs all of them; `programs` is where the built programs are.
 pub(crate) fn check(scripts: &Path, programs: &Path) -> Result<()> {
@@ -50,6 +32,9 @@ pub(crate) fn check(scripts: &Path, programs: &Path) -> Result<()> {
     examples.library(&swarm).context("the library's examples")?;
     examples.embedded(&swarm).context("the example of an embedded node")?;
     // Earlier releases have none of these.
+    if scripts.join("python").exists() {
+        check_python(scripts, programs).context("examples/python")?;
+    }
     let services = scripts.join("service");
     if services.exists() {
         examples.reach_by_name(&swarm).context("examples/script")?;
@@ -59,13 +44,9 @@ pub(crate) fn check(scripts: &Path, programs: &Path) -> Result<()> {
     swarm.stop()
 }
 
-/// The client in Python, which shares nothing with ours, lists a public network and a private one; what is missing for
-/// it, if anything is.
-pub(crate) fn check_python(project: &Project, programs: &Path) -> Result<Option<&'static str>> {
-    if !succeeds(Command::new("python3").args(["-c", "import iroh, blake3"])) {
-        return Ok(Some("Python's modules iroh and blake3 are missing (pip install iroh blake3)"));
-    }
-    let script = project.root.join("examples/python/list_peers.py");
+/// The client in Python, which shares nothing with ours, lists a public network and a private one.
+fn check_python(scripts: &Path, programs: &Path) -> Result<()> {
+    let script = scripts.join("python/list_peers.py");
     let scratch = tempfile::tempdir()?;
     let secret = scratch.path().join("secret");
     fs::write(&secret, "correct horse battery staple\n")?;
@@ -86,19 +67,13 @@ pub(crate) fn check_python(project: &Project, programs: &Path) -> Result<Option<
         ensure!(missing.is_none(), "list_peers.py doesn't show {missing:?}:\n{listed}");
         swarm.stop()?;
     }
-    Ok(None)
+    Ok(())
 }
 
 /// Whether the files for other people's programs are YAML.
 fn check_yaml(dir: &Path) -> Result<()> {
     const LOAD: &str =
         "import sys, yaml; [list(yaml.safe_load_all(open(it))) for it in sys.argv[1:]]";
-    if !succeeds(Command::new("python3").args(["-c", "import yaml"])) {
-        println!(
-            "SKIPPED the syntax of examples/service: Python's module yaml is missing (pip install pyyaml)"
-        );
-        return Ok(());
-    }
     let files = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     pass(Command::new("python3").args(["-c", LOAD]).args(files)).context("examples/service")
 }
@@ -157,10 +132,6 @@ impl Readers<'_> {
         let said = String::from_utf8_lossy(&missed.stderr).into_owned();
         ensure!(missed.status.code() == Some(3), "nobody is missed: {said}");
         ensure!(said.lines().count() == 1 && said.contains("`attic` is missing"), "{said}");
-        if !succeeds(Command::new("jq").arg("--version")) {
-            println!("SKIPPED hosts.sh and ssh-config.sh: jq is missing");
-            return Ok(());
-        }
         for (script, line) in
             [("hosts.sh", "127.0.0.1 birch.id"), ("ssh-config.sh", "Host birch.id")]
         {

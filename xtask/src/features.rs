@@ -87,18 +87,18 @@ fn pins(tree: &str) -> String {
 }
 
 /// Checks the workspace with the compiler that `rust-version` names.
-pub(crate) fn check_minimum_rust(project: &Project) -> Result<String> {
-    let (bin, version) = minimum_toolchain(project)?;
+pub(crate) fn check_minimum_rust(project: &Project) -> Result<()> {
+    let bin = minimum_toolchain(project)?;
     let mut check = in_dir(Command::new(bin.join("cargo")), &project.root);
     check.args(["check", "--quiet", "--keep-going", "--workspace", "--all-features", "--locked"]);
     check.env("RUSTC", bin.join("rustc")).env("CARGO_INCREMENTAL", "0");
     capture(check.env("CARGO_TARGET_DIR", project.target_dir().join("msrv")))?;
-    Ok(version)
+    Ok(())
 }
 
-/// Returns the `bin` directory and version of that compiler: rustup's, or else the one that was
+/// Returns the `bin` directory of that compiler: rustup's, or else the one that was
 /// installed into `target/msrv-toolchain`.
-pub(crate) fn minimum_toolchain(project: &Project) -> Result<(PathBuf, String)> {
+fn minimum_toolchain(project: &Project) -> Result<PathBuf> {
     let wanted = &project.rust_version;
     let mut which = Command::new("rustup");
     which.args(["which", "--toolchain", wanted, "rustc"]).env("RUSTUP_AUTO_INSTALL", "0");
@@ -110,7 +110,7 @@ pub(crate) fn minimum_toolchain(project: &Project) -> Result<(PathBuf, String)> 
         format!("{version}.").starts_with(&format!("{wanted}.")),
         "Rust {wanted} is missing (rustup toolchain install {wanted} --profile minimal)"
     );
-    Ok((rustc.with_file_name(""), format!("rustc {version}")))
+    Ok(rustc.with_file_name(""))
 }
 
 #[cfg(test)]

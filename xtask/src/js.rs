@@ -15,36 +15,25 @@ use anyhow::{Context, Result};
 use id_harness::Watchdog;
 
 use crate::{
-    project::{Project, capture, pass, succeeds},
+    project::{Project, capture, pass},
     swarm::Loopback,
 };
 
-/// The oldest major version of Node.js that the package supports.
-const MIN_NODE: u32 = 20;
 /// Time limit of a test file, in milliseconds. Origin: ten times the longest on an idle machine.
 const TEST_TIMEOUT_MS: u32 = 300_000;
 
-/// Returns a message with installation advice if Node.js or npm is missing.
-pub(crate) fn obstacle() -> Option<String> {
-    let version = capture(Command::new("node").arg("--version")).unwrap_or_default();
-    let major = version.trim_start_matches('v').split('.').next().and_then(|it| it.parse().ok());
-    let is_usable = major >= Some(MIN_NODE) && succeeds(Command::new("npm").arg("--version"));
-    (!is_usable)
-        .then(|| format!("Node.js {MIN_NODE} or later with npm is missing (see nodejs.org)"))
-}
-
 /// Lints and type-checks the sources, and runs the tests against the installed package.
 pub(crate) fn check(project: &Project) -> Result<()> {
-    let installed = install(project)?;
     pass(npm(project).args(["run", "lint"]))?;
-    run_tests(project, Path::new("test"), &installed)
+    run_tests(project, Path::new("test"), &installed(project))
 }
 
 /// Type-checks and runs the tests and examples of the package in `released` against today's.
-pub(crate) fn check_released(project: &Project, released: &Path) -> Result<()> {
-    let installed = install(project)?;
+pub(crate) fn check_released(project: &Project, name: &str, released: &Path) -> Result<()> {
+    let installed = installed(project).join(name);
     // Without their `package.json`, the sources import the installed package.
     let sources = installed.join("released");
+    let _ = fs::remove_dir_all(&sources);
     fs::create_dir_all(sources.join("node_modules"))?;
     let parts = ["test", "examples", "tsconfig.json"].map(|part| released.join(part));
     pass(Command::new("cp").arg("-R").args(parts).arg(&sources))?;
@@ -73,28 +62,33 @@ fn run_tests(project: &Project, tests: &Path, out: &Path) -> Result<()> {
     pass(node.env("PATH", env::join_paths(path)?).env("TMPDIR", scratch.path()))
 }
 
-/// Builds the package with the dev profile, and installs its tarball in an empty folder. Returns
-/// that folder: programs in it can import `id-discovery`.
-pub(crate) fn install(project: &Project) -> Result<PathBuf> {
-    pass(project.workspace("build").args(["--lib", "--bins"]))?;
-    let dir = project.target_dir().join("javascript");
-    let _ = fs::remove_dir_all(&dir);
-    fs::create_dir_all(&dir)?;
-    let tarball = pack(project, "debug", &dir)?;
-    // Without a manifest, npm would install into an ancestor that has one.
-    fs::write(dir.join("package.json"), "{}\n")?;
-    capture(npm(project).current_dir(&dir).args(["install", "--offline"]).arg(tarball))?;
-    Ok(dir)
+/// Returns the folder in which programs can import `id-discovery`, after [`install`].
+pub(crate) fn installed(project: &Project) -> PathBuf {
+    project.target_dir().join("javascript")
 }
 
-/// Builds the package with a cargo profile, and writes its tarball into `dir`.
+/// Packs the library of the dev profile, and installs the tarball in an empty folder.
+pub(crate) fn install(project: &Project) -> Result<()> {
+    let dir = installed(project);
+    let _ = fs::remove_dir_all(&dir);
+    fs::create_dir_all(&dir)?;
+    install_into(project, &dir, &pack(project, "debug", &dir)?)
+}
+
+fn install_into(project: &Project, dir: &Path, tarball: &Path) -> Result<()> {
+    // Without a manifest, npm would install into an ancestor that has one.
+    fs::write(dir.join("package.json"), "{}\n")?;
+    capture(npm(project).current_dir(dir).args(["install", "--offline"]).arg(tarball))?;
+    Ok(())
+}
+
+/// Builds the package with a cargo profile, writes its tarball into `dir`, and tests it.
 pub(crate) fn package(project: &Project, profile: &str, dir: &Path) -> Result<()> {
-    if let Some(obstacle) = obstacle() {
-        println!("SKIPPED Node.js: {obstacle}");
-        return Ok(());
-    }
     pass(&mut project.cargo(["build", "--locked", "--package", "id-js", "--profile", profile]))?;
-    pack(project, if profile == "dev" { "debug" } else { profile }, dir).map(drop)
+    let tarball = pack(project, if profile == "dev" { "debug" } else { profile }, dir)?;
+    let empty = tempfile::tempdir()?;
+    install_into(project, empty.path(), &tarball)?;
+    run_tests(project, Path::new("test"), empty.path())
 }
 
 /// Runs `npm pack` with the library that a build has left in `build`. Returns the tarball's path.

@@ -6,7 +6,6 @@
 
 mod network;
 mod report;
-mod runner;
 mod runs;
 mod sandbox;
 mod scenarios;
@@ -15,29 +14,24 @@ mod world;
 
 use std::{
     path::{Path, PathBuf},
-    process,
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 
 pub(crate) use self::{
     network::{add_wire, batch, in_namespace, make_namespace, no_tap},
     sandbox::obstacle,
+    scenarios::{ALL as SCENARIOS, Tier},
 };
 use self::{
-    report::{Figure, Finding, Verdict},
+    report::{Finding, Verdict},
     sandbox::{Programs, Sandbox},
     scenarios::Scenario,
     world::{Tools, World},
 };
-use crate::{
-    namespaces,
-    outcome::{Limit, Outcome, Skip},
-    project::{Binaries, Project, succeeds},
-    test::{Share, When},
-};
+use crate::project::{Binaries, Project};
 
 /// Runs real nodes in network namespaces, joined by a bridge, beside a real mainline DHT.
 ///
@@ -72,9 +66,9 @@ struct Run {
     /// Runs of each scenario; the median time counts, and any violation fails
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=99))]
     times: u8,
-    /// Concurrent scenarios; one that only exceeds a time bound is run again, alone
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
-    at_once: u8,
+    /// Don't fail on the bounds marked "benchmark", which assume an otherwise idle machine
+    #[arg(long)]
+    no_speed_bounds: bool,
     /// Take the programs that an earlier build left
     #[arg(long)]
     no_build: bool,
@@ -126,55 +120,19 @@ impl Lab {
     }
 }
 
-/// Concurrent scenarios in `cargo xtask test`. Origin: tried on two cores; they mostly wait.
-const AT_ONCE: u8 = 6;
-
-/// Runs the scenarios of a schedule for `cargo xtask test`: all of them, or one share.
-pub(crate) fn check(binaries: &Binaries, when: When, share: Option<Share>) -> Result<Outcome> {
-    let mut scenarios = scenarios::of(when);
-    if let Some(share) = share {
-        scenarios = share.select(scenarios);
-    }
-    let mut outcome = run_all(&Programs::of_build(binaries), &scenarios, 1, AT_ONCE)?;
-    let netem = "tc qdisc add dev lo root netem delay 1ms";
-    if network::no_tap().is_some() && namespaces::obstacle(&[], netem).is_some() {
-        outcome.skip("packet delay", Skip::Machine(Limit::PacketDelay));
-    }
-    Ok(outcome)
-}
-
-/// Returns a message if a tool that only some scenarios need is missing.
-pub(crate) fn missing_helper() -> Option<String> {
-    let has = |program, flag| succeeds(process::Command::new(program).arg(flag));
-    let packages = [
-        (has("nft", "--version"), "nftables"),
-        (has("tc", "-V"), "iproute2"),
-        (crate::page::nginx().is_some(), "nginx"),
-        (network::faketime().is_some(), "libfaketime"),
-        (world::has_libtorrent(), "python3-libtorrent"),
-        (world::has_prometheus(), "prometheus"),
-    ];
-    let missing: Vec<_> = packages.iter().filter(|(has, _)| !has).map(|(_, name)| *name).collect();
-    (!missing.is_empty()).then(|| format!("the lab lacks packages: {}", missing.join(", ")))
-}
-
 /// Runs a scenario, and returns its note.
 pub(crate) fn look(binaries: &Binaries, name: &str) -> Result<String> {
     if let Some(obstacle) = sandbox::obstacle() {
-        return Ok(format!("skipped: the lab can't run here: {obstacle}"));
+        bail!("the lab can't run here: {obstacle}");
     }
     let scenarios = scenarios::named(&[name.to_owned()])?;
     let scenario = scenarios.first().context("a name is of one scenario")?;
-    let finding = run_in_sandbox(&Programs::of_build(binaries), scenario)?;
-    Ok(match finding.figure {
-        Figure::Skipped(cause) => format!("skipped: {cause}"),
-        _ => finding.note,
-    })
+    Ok(run_in_sandbox(&Programs::of_build(binaries), scenario)?.note)
 }
 
 fn list() -> Result<()> {
-    for scenario in scenarios::ALL.iter() {
-        println!("{:<20} {} ({})", scenario.name, scenario.shows, scenario.bound);
+    for Scenario { tier, name, shows, bound, .. } in SCENARIOS.iter() {
+        println!("{name:<26}{:<9}{shows} ({bound})", format!("{tier:?}"));
     }
     Ok(())
 }
@@ -204,8 +162,18 @@ impl Run {
         if let Some(dir) = &self.programs {
             programs.tested = Binaries::in_dir(dir)?;
         }
-        let outcome = run_all(&programs, &scenarios, self.times, self.at_once)?;
-        outcome.remarks().for_each(|remark| println!("{remark}"));
+        let mut failed = Vec::new();
+        for scenario in scenarios {
+            let runs = (0..self.times).map(|_| run_in_sandbox(&programs, scenario));
+            let findings = runs.collect::<Result<Vec<_>>>().context(scenario.name)?;
+            let mut verdict = Verdict::of(scenario.bound, &findings);
+            if self.no_speed_bounds {
+                verdict = verdict.without_speed(scenario.bound);
+            }
+            println!("{}", report::lines(scenario, &findings, &verdict));
+            failed.extend(verdict.is_failure().then_some(scenario.name));
+        }
+        ensure!(failed.is_empty(), "failed scenarios: {}", failed.join(", "));
         Ok(())
     }
 }
@@ -221,12 +189,6 @@ impl Up {
         args.extend(self.flags.iter().cloned());
         sandbox.show(&args)
     }
-}
-
-fn run_all(programs: &Programs, all: &[&Scenario], times: u8, at_once: u8) -> Result<Outcome> {
-    runner::run_all(all, at_once, |scenario| {
-        (0..times).map(|_| run_in_sandbox(programs, scenario).context(scenario.name)).collect()
-    })
 }
 
 fn run_in_sandbox(programs: &Programs, scenario: &Scenario) -> Result<Finding> {

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use crate::{
     js,
-    project::{Binaries, Project, capture, pass},
-    python::package::Package,
+    project::{Binaries, Project, capture},
+    python::Package,
     swarm::{Loopback, REST},
 };
 
@@ -27,7 +27,6 @@ const PROGRAMS: [(&str, &str); 3] = [("rust", "Rust"), ("python", "Python"), ("n
 
 /// Runs one round per language, in which that language's program is off.
 pub(crate) fn check(project: &Project) -> Result<()> {
-    pass(project.workspace("build").args(["--lib", "--bins", "--examples"]))?;
     let site = Site::new(project)?;
     let cellar = site.daemon("cellar", &["init", "office", "--name", "cellar"])?;
     let attic = site.daemon("attic", &["join", "--file", &site.invite("attic")?])?;
@@ -121,7 +120,7 @@ struct Site {
 
 impl Site {
     fn new(project: &Project) -> Result<Self> {
-        let (python, javascript) = (Package::assemble(project, "debug")?, js::install(project)?);
+        let (python, javascript) = (Package::assembled(project, "debug"), js::installed(project));
         let example = project.root.join("crates/id-js/examples/greeter.mjs");
         fs::copy(example, javascript.join("greeter.mjs"))?;
         let scratch = tempfile::tempdir()?;

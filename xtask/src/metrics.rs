@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use id_harness::{Program, Watchdog};
 
-use crate::project::{Project, pass, succeeds};
+use crate::project::{Project, pass};
 
 const RULES: &str = "docs/alerts.yml";
 /// Whether each fires where it should, and nowhere else.
@@ -24,28 +24,12 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 families = list(parse(sys.stdin.read()))
 assert len(families) > 20, families";
 
-/// Checks both; the tools that are missing, if any is.
-pub(crate) fn check(project: &Project) -> Result<Option<&'static str>> {
+/// Checks the alert rules with promtool, and a node's metrics with Prometheus' parser.
+pub(crate) fn check(project: &Project) -> Result<()> {
     check_names(project)?;
-    let metrics = scrape(project)?;
-    let has_promtool = succeeds(Command::new("promtool").arg("--version"));
-    let has_parser = succeeds(Command::new("python3").args(["-c", "import prometheus_client"]));
-    if has_promtool {
-        pass(Command::new("promtool").args(["check", "rules"]).arg(project.root.join(RULES)))?;
-        pass(Command::new("promtool").args(["test", "rules"]).arg(project.root.join(RULES_TEST)))?;
-    }
-    if has_parser {
-        read_by(Command::new("python3").args(["-c", PARSE]), &metrics)?;
-    }
-    Ok(match (has_promtool, has_parser) {
-        (true, true) => None,
-        (false, true) => Some("promtool is missing (apt-get install prometheus)"),
-        (true, false) => Some("prometheus_client is missing (pip install prometheus_client)"),
-        (false, false) => Some(
-            "promtool and prometheus_client are missing (apt-get install prometheus; \
-             pip install prometheus_client)",
-        ),
-    })
+    pass(Command::new("promtool").args(["check", "rules"]).arg(project.root.join(RULES)))?;
+    pass(Command::new("promtool").args(["test", "rules"]).arg(project.root.join(RULES_TEST)))?;
+    read_by(Command::new("python3").args(["-c", PARSE]), &scrape(project)?)
 }
 
 /// Each rule needs its place in the test of them.

@@ -49,8 +49,7 @@ impl Outside {
     }
 }
 
-/// The same, for `cargo xtask test`.
-pub(crate) fn check(project: &Project, fresh: bool) -> Result<()> {
+fn check(project: &Project, fresh: bool) -> Result<()> {
     let dir = project.target_dir().join("outside");
     let packages = unpack(project, &dir)?;
     for origin in [Origin::Packages, Origin::Git] {

@@ -10,10 +10,9 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 
 use crate::{
-    js, man,
-    project::{Project, capture, pass, succeeds},
-    python::package::check_wheel,
-    swarm::no_loopback,
+    demo, js, man,
+    project::{Binaries, Project, capture, pass, succeeds},
+    python::check_wheel,
 };
 
 const PROGRAMS: [&str; 2] = ["id-node", "id-cli"];
@@ -59,7 +58,7 @@ const PYTHON: &str = "python";
 const NODE: &str = "node";
 
 /// Builds what a release offers, into target/packages: archives for Linux and Windows, Debian packages, the source, a Homebrew
-/// formula that builds it, packages for Python and Node.js, and checksums. What can't be built here is named.
+/// formula that builds it, packages for Python and Node.js, and checksums. Each package for this system is unpacked and run.
 #[derive(Debug, Args)]
 pub(crate) struct Package {
     /// Where the files will be offered, which the formula has to name
@@ -82,14 +81,7 @@ impl Package {
         man::write(project)?;
         let is_wanted = |what: &str| self.what.is_empty() || self.what.iter().any(|it| it == what);
         for archive in ARCHIVES.iter().filter(|archive| is_wanted(archive.system)) {
-            let (system, target) = (archive.system, archive.target);
-            if !succeeds(Command::new(archive.linker).arg("--version")) {
-                println!("SKIPPED {system}: {}", archive.missing);
-            } else if !succeeds(Command::new("rustup").args(["target", "add", target])) {
-                println!("SKIPPED {system}: Rust's library (rustup target add {target})");
-            } else {
-                self.build(project, archive, &dir)?;
-            }
+            self.archive(project, archive, &dir)?;
         }
         if is_wanted(DEBIAN) {
             self.debian(project, &dir)?;
@@ -104,7 +96,7 @@ impl Package {
             js::package(project, self.library_profile(), &dir)?;
         }
         for file in fs::read_dir(&dir)? {
-            check_licences(project, &file?.path())?;
+            check(project, &file?.path())?;
         }
         sum(&dir)
     }
@@ -118,12 +110,13 @@ impl Package {
         self.profile.as_deref().unwrap_or("release")
     }
 
-    fn build(&self, project: &Project, archive: &Archive, dir: &Path) -> Result<()> {
-        let Archive { system, target, linker, .. } = archive;
+    /// Builds both programs, and returns their directory.
+    fn build(&self, project: &Project, archive: &Archive) -> Result<PathBuf> {
+        let Archive { system, target, linker, missing } = archive;
+        ensure!(succeeds(Command::new(linker).arg("--version")), "{system} needs {missing}");
         let mut cargo = project.cargo(["build", "--locked", "--profile", self.program_profile()]);
         // This system's own programs are where other commands build them, too.
-        let host = capture(Command::new("rustc").args(["--print", "host-tuple"]))?;
-        let is_other = host.trim() != *target;
+        let is_other = host()? != *target;
         cargo.args(is_other.then_some(["--target", target]).into_iter().flatten());
         cargo.args(PROGRAMS.iter().flat_map(|name| ["--package", name]));
         let (lower, upper) = (target.replace('-', "_"), target.replace('-', "_").to_uppercase());
@@ -133,7 +126,12 @@ impl Package {
         pass(&mut cargo)?;
 
         let built = if self.program_profile() == "dev" { "debug" } else { self.program_profile() };
-        let built = project.target_dir().join(if is_other { target } else { "" }).join(built);
+        Ok(project.target_dir().join(if is_other { target } else { "" }).join(built))
+    }
+
+    fn archive(&self, project: &Project, archive: &Archive, dir: &Path) -> Result<()> {
+        let Archive { system, target, .. } = archive;
+        let built = self.build(project, archive)?;
         let is_windows = target.contains("windows");
         let name = format!("id-{}-{system}", version(project)?);
         let content = dir.join(&name);
@@ -159,12 +157,9 @@ impl Package {
     }
 
     fn debian(&self, project: &Project, dir: &Path) -> Result<()> {
-        if !succeeds(&mut project.cargo(["deb", "--version"])) {
-            println!("SKIPPED .deb: cargo-deb (cargo install cargo-deb --locked)");
-            return Ok(());
-        }
+        self.build(project, native()?.context("no Debian package for this system")?)?;
         for program in PROGRAMS {
-            let mut deb = project.cargo(["deb", "--locked", "--package", program]);
+            let mut deb = project.cargo(["deb", "--locked", "--no-build", "--package", program]);
             pass(deb.args(["--profile", self.program_profile(), "--output"]).arg(dir))?;
         }
         Ok(())
@@ -172,13 +167,6 @@ impl Package {
 
     /// The Python package, for this system.
     fn wheel(&self, project: &Project, dir: &Path) -> Result<()> {
-        if !["maturin", "uniffi-bindgen"]
-            .iter()
-            .all(|it| succeeds(Command::new(it).arg("--version")))
-        {
-            println!("SKIPPED Python: pip install maturin uniffi-bindgen==0.31.0");
-            return Ok(());
-        }
         let mut maturin = Command::new("maturin");
         maturin.current_dir(project.root.join("crates/id-ffi"));
         pass(
@@ -186,10 +174,6 @@ impl Package {
                 .args(["build", "--locked", "--profile", self.library_profile(), "--out"])
                 .arg(dir),
         )?;
-        if let Some(obstacle) = no_loopback() {
-            println!("SKIPPED the check of the wheel: {obstacle}");
-            return Ok(());
-        }
         let files = fs::read_dir(dir)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
         let wheel = files.iter().find(|file| file.extension() == Some("whl".as_ref()));
         check_wheel(project, wheel.context("maturin has left no wheel")?)
@@ -214,8 +198,18 @@ impl Package {
     }
 }
 
-/// Unpacks `package`, and fails unless it contains the full text of both licences.
-fn check_licences(project: &Project, package: &Path) -> Result<()> {
+fn host() -> Result<String> {
+    Ok(capture(Command::new("rustc").args(["--print", "host-tuple"]))?.trim().to_owned())
+}
+
+/// Returns the archive for this system.
+fn native() -> Result<Option<&'static Archive>> {
+    let host = host()?;
+    Ok(ARCHIVES.iter().find(|archive| archive.target == host))
+}
+
+/// Unpacks `package`, looks for the full text of both licences, and runs the demo with its programs.
+fn check(project: &Project, package: &Path) -> Result<()> {
     let (program, args): (_, &[&str]) = match package.extension().and_then(|it| it.to_str()) {
         Some("gz" | "tgz") => ("tar", &["--extract", "--file"]),
         Some("zip" | "whl") => ("python3", &["-m", "zipfile", "--extract"]),
@@ -232,6 +226,19 @@ fn check_licences(project: &Project, package: &Path) -> Result<()> {
         let found = capture(Command::new("find").arg(unpacked.path()).args(["-name", licence]))?;
         let is_included = found.lines().any(|file| fs::read(file).is_ok_and(|it| it == text));
         ensure!(is_included, "{} lacks {licence}", package.display());
+    }
+    let name = package.file_name().unwrap_or_default().to_string_lossy();
+    let stem = name.trim_end_matches(".tar.gz");
+    if native()?.is_some_and(|archive| stem.ends_with(archive.system)) {
+        demo::show(&Binaries::in_dir(&unpacked.path().join(stem))?)?;
+    } else if name.ends_with(".deb") {
+        // The package has one of the two programs.
+        let (mut binaries, bin) = (project.built_binaries()?, unpacked.path().join("usr/bin"));
+        match name.starts_with("id-node") {
+            true => binaries.node = bin.join("id-node"),
+            false => binaries.cli = bin.join("id-cli"),
+        }
+        demo::show(&binaries)?;
     }
     Ok(())
 }
@@ -292,7 +299,7 @@ mod tests {
         let (dir, content) = (dir.path(), dir.path().join("id"));
         let check = || {
             tar(dir, "id").and(zip(dir, "id")).unwrap();
-            ["id.tar.gz", "id.zip"].map(|name| check_licences(&project, &dir.join(name)).is_ok())
+            ["id.tar.gz", "id.zip"].map(|name| check(&project, &dir.join(name)).is_ok())
         };
         fs::create_dir(&content).unwrap();
         copy(&project.root.join(LICENCES[0]), &content).unwrap();

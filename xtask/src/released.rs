@@ -1,83 +1,83 @@
-//! `cargo xtask released`: checks compatibility with earlier releases.
+//! Compatibility with earlier releases: the promises of docs/upgrading.md.
 
 mod examples;
 mod features;
 mod interface;
 mod network;
-mod python;
 mod reexports;
 mod release;
 mod secret;
 
-use anyhow::Result;
-use clap::Args;
+use std::{ops::Range, thread};
 
+use anyhow::Result;
+
+pub(crate) use self::release::RELEASES;
 use self::{
     examples::Compiler,
-    release::{RELEASES, Release},
+    release::{Lock, Release},
 };
 use crate::{
-    js,
-    project::{Binaries, Project},
+    js, outside,
+    project::{Project, pass},
+    python::Package,
 };
 
-/// Default size of the mixed network: three nodes of each version.
-const N_NODES: u16 = 15;
-
-/// Checks the promises of docs/upgrading.md: nodes of all releases share a network, each `id-cli`
-/// queries all of them, released examples run with today's libraries, and no public item is gone.
-///
-/// Each release is built once, from git, into the target directory. The Rust APIs are compared by
-/// cargo-semver-checks.
-#[derive(Debug, Args)]
-pub(crate) struct Released {
-    /// Number of nodes, shared evenly among the versions; above 45, the first release's never settle
-    #[arg(long, default_value_t = N_NODES, value_parser = clap::value_parser!(u16).range(6..=999))]
-    nodes: u16,
-}
-
-impl Released {
-    /// Builds today's programs and compares them with the releases.
-    pub(crate) fn run(&self, project: &Project) -> Result<()> {
-        let binaries = project.build_binaries()?;
-        if let Some(missing) = compare(project, &binaries, self.nodes)? {
-            println!("SKIPPED: {missing}");
-        }
-        Ok(())
-    }
-}
-
-/// Compares programs that are already built. Returns the missing tool, if a check needs one.
-pub(crate) fn check(project: &Project, todays: &Binaries) -> Result<Option<&'static str>> {
-    compare(project, todays, N_NODES)
-}
-
-fn compare(project: &Project, todays: &Binaries, n_nodes: u16) -> Result<Option<&'static str>> {
-    let mut releases = Vec::new();
-    for commit in RELEASES {
-        match Release::build(project, commit)? {
-            Some(release) => releases.push(release),
-            None => return Ok(Some("git lacks the commit of a release (git fetch --unshallow)")),
-        }
-    }
+/// Builds the programs of all releases, and compiles their examples with today's libraries.
+pub(crate) fn prepare(project: &Project) -> Result<()> {
+    let (releases, todays) = (all(project)?, project.built_binaries()?);
     let mut compiler = Compiler::new(project)?;
-    let missing_for_rust = interface::compare(project, &releases, &compiler)?;
-    network::share(&releases, todays, n_nodes)?;
-    network::join_by_address(&releases, todays)?;
-    secret::change(&releases, todays)?;
-    let mut missing_for_python = None;
-    for release in &releases {
-        let programs = examples::run(&mut compiler, release, todays)?;
-        missing_for_python = missing_for_python.or(python::check(project, release, &programs)?);
+    thread::scope(|scope| {
+        let programs = scope.spawn(|| releases.iter().try_for_each(|it| it.build(project)));
+        releases.iter().try_for_each(|it| examples::build(&mut compiler, it, &todays))?;
+        programs.join().expect("the build panicked")
+    })
+}
+
+fn all(project: &Project) -> Result<Vec<Release>> {
+    RELEASES.iter().map(|commit| Release::unpack(project, commit, Lock::Todays)).collect()
+}
+
+/// Compares today's Rust APIs with those of a range of [`RELEASES`].
+pub(crate) fn check_api(project: &Project, releases: Range<usize>) -> Result<()> {
+    interface::compare(project, &all(project)?[releases], &Compiler::new(project)?)
+}
+
+/// Runs nodes of all releases in one network.
+pub(crate) fn check_network(project: &Project) -> Result<()> {
+    network::check(&all(project)?, &project.built_binaries()?)
+}
+
+/// Changes the secret of such a network.
+pub(crate) fn check_secret(project: &Project) -> Result<()> {
+    secret::change(&all(project)?, &project.built_binaries()?)
+}
+
+/// Builds a release with its own lock file, and runs it in a network with today's nodes. Only
+/// this finds a wire change in a dependency.
+pub(crate) fn check_own_lock(project: &Project, commit: &'static str) -> Result<()> {
+    let release = Release::unpack(project, commit, Lock::Own)?;
+    release.build(project)?;
+    network::check(&[release], &project.built_binaries()?)
+}
+
+/// Runs a release's scripts, examples and tests of the bindings, unchanged, with today's code.
+pub(crate) fn check_clients(project: &Project, commit: &'static str) -> Result<()> {
+    let release = Release::unpack(project, commit, Lock::Todays)?;
+    let programs = examples::programs(&release);
+    let examples = programs.join("examples");
+    crate::examples::check(&release.scripts(), &programs)?;
+    if examples.join("pipe").exists() {
+        outside::check_pipe(&examples.join("pipe"))?;
     }
-    let mut missing_for_js = None;
-    for release in releases.iter().filter(|release| release.has("id-js")) {
-        if js::obstacle().is_some() {
-            missing_for_js = Some("Node.js with npm is missing (see nodejs.org)");
-            break;
-        }
-        js::check_released(project, &release.package("id-js"))?;
-        println!("  the Node.js tests of {} compile and pass with today's package", release.name);
+    if release.has("id-ffi") {
+        let package = Package::assembled(project, "debug").with_sources(release.package("id-ffi"));
+        let script = project.root.join("xtask/src/released/python_api.py");
+        pass(&mut package.python([script, release.package("id-ffi")]))?;
+        package.run_examples(&examples)?;
     }
-    Ok(missing_for_rust.or(missing_for_python).or(missing_for_js))
+    if release.has("id-js") {
+        js::check_released(project, release.name, &release.package("id-js"))?;
+    }
+    Ok(())
 }

@@ -68,8 +68,7 @@ impl Service {
             return self.measure();
         }
         if let Some(obstacle) = obstacle() {
-            println!("SKIP     no node can be cut off from the network here: {obstacle}");
-            return Ok(());
+            anyhow::bail!("no node can be cut off from the network here: {obstacle}");
         }
         let binaries = match &self.programs {
             Some(dir) => Binaries::in_dir(dir)?,

@@ -113,13 +113,14 @@ impl Testnet {
     }
 }
 
-/// Checks that a hundred nodes converge and come to rest. Returns their cost at rest.
-pub(crate) fn check_rest(binaries: &Binaries) -> Result<String> {
+/// Checks that a hundred nodes converge and come to rest.
+pub(crate) fn check_rest(binaries: &Binaries) -> Result<()> {
     with_nodes(binaries, |swarm| {
         let ours = settle(swarm, &binaries.cli, MANY, MANY_LIMIT, MANY_WINDOWS)?;
         REST.check(&ours.profile.rest, ours.changes_per_min)?;
         prove(swarm, &binaries.cli, MANY_LIMIT)?;
-        Ok(format!("per node: {}", ours.profile.rest))
+        println!("per node: {}", ours.profile.rest);
+        Ok(())
     })
 }
 

@@ -6,13 +6,9 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result, bail, ensure};
-use clap::Args;
+use anyhow::{Context, Result, ensure};
 
-use crate::{
-    outcome::{Limit, Outcome, Skip},
-    project::{Binaries, Project, capture, succeeds},
-};
+use crate::project::{Binaries, Project, capture};
 
 const UNIT: &str = "packaging/systemd/id-node.service";
 /// Where the unit looks for the program.
@@ -21,24 +17,9 @@ const INSTALLED: &str = "/usr/bin/id-node";
 /// protected.
 const MAX_EXPOSURE: &str = "25";
 
-/// Checks the unit file: what systemd says of it, and how a node does under it.
-#[derive(Debug, Args)]
-pub(crate) struct Unit {}
-
-impl Unit {
-    pub(crate) fn run(&self, project: &Project) -> Result<()> {
-        let binaries = project.build_binaries()?;
-        println!("verify: {}", verify(project, &binaries)?);
-        println!("live: {}", live(project, &binaries)?);
-        Ok(())
-    }
-}
-
 /// Verifies the unit file and its exposure score with `systemd-analyze`.
-pub(crate) fn verify(project: &Project, binaries: &Binaries) -> Result<Outcome> {
-    if !succeeds(Command::new("systemd-analyze").arg("--version")) {
-        return Ok(Outcome::unless_missing(Some("systemd-analyze is missing (package systemd)")));
-    }
+pub(crate) fn verify(project: &Project) -> Result<()> {
+    let binaries = project.built_binaries()?;
     let dir = tempfile::tempdir()?;
     let unit = dir.path().join("id-node.service");
     let text = fs::read_to_string(project.root.join(UNIT))?;
@@ -47,7 +28,11 @@ pub(crate) fn verify(project: &Project, binaries: &Binaries) -> Result<Outcome> 
     fs::write(&unit, text.replace(INSTALLED, node))?;
 
     let mut verify = Command::new("systemd-analyze");
-    let verified = verify.args(["verify", "--man=no"]).arg(&unit).output()?;
+    let verified = verify
+        .args(["verify", "--man=no"])
+        .arg(&unit)
+        .output()
+        .context("can't run systemd-analyze")?;
     let complaints = String::from_utf8_lossy(&verified.stderr).into_owned();
     // What it doesn't know it ignores, with a complaint.
     ensure!(verified.status.success() && complaints.is_empty(), "the unit is wrong: {complaints}");
@@ -56,37 +41,20 @@ pub(crate) fn verify(project: &Project, binaries: &Binaries) -> Result<Outcome> 
     security.args(["security", "--offline=true", "--no-pager", "--threshold", MAX_EXPOSURE]);
     let judged = capture(security.arg(&unit)).context("the unit is too exposed")?;
     println!("{}", judged.lines().last().unwrap_or_default());
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Runs the unit under systemd, in a container with an in-memory copy of this system and no network.
-pub(crate) fn live(project: &Project, binaries: &Binaries) -> Result<Outcome> {
-    if !succeeds(Command::new("systemd-nspawn").arg("--version")) {
-        let missing = "systemd-nspawn is missing (package systemd-container)";
-        return Ok(Outcome::unless_missing(Some(missing)));
-    }
-    if capture(Command::new("id").arg("-u"))?.trim() != "0" {
-        return Ok(no_container("only root can start one"));
-    }
-    let stage = Stage::set(project, binaries)?;
+pub(crate) fn live(project: &Project) -> Result<()> {
+    let stage = Stage::set(project, &project.built_binaries()?)?;
     let booted = stage.boot()?;
-    let report = fs::read_to_string(stage.path("out/report")).unwrap_or_default();
-    if !report.starts_with("began\n") {
-        return Ok(no_container(booted.lines().last().unwrap_or_default()));
-    }
-    let wrong: Vec<_> = report.lines().filter(|line| line.starts_with("WRONG")).collect();
+    let read = |name| fs::read_to_string(stage.path(name)).unwrap_or_default();
+    let report = read("out/report");
+    ensure!(report.starts_with("began\n"), "systemd-nspawn, which needs root, failed:\n{booted}");
     print!("{report}");
-    match wrong.is_empty() && report.ends_with("done\n") {
-        true => Ok(Outcome::default()),
-        false => {
-            let log = fs::read_to_string(stage.path("out/log")).unwrap_or_default();
-            bail!("the node doesn't live under its unit:\n{log}")
-        }
-    }
-}
-
-fn no_container(cause: &str) -> Outcome {
-    Outcome { detail: Some(cause.to_owned()), ..Outcome::skipped(Skip::Machine(Limit::Container)) }
+    let is_right = !report.contains("\nWRONG") && report.ends_with("done\n");
+    ensure!(is_right, "the node fails under its unit:\n{}", read("out/log"));
+    Ok(())
 }
 
 /// The files of a boot.

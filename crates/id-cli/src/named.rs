@@ -257,6 +257,24 @@ mod tests {
 
     const ID: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
 
+    /// Parses a command line as if each name and host in it led to a node.
+    fn error_of(words: Vec<OsString>) -> Option<clap::Error> {
+        let mut words = leading::move_after_subcommand(&cli::command(), words);
+        let error = help::matches(cli::command(), &words).err().filter(clap::Error::use_stderr)?;
+        let name = refused_name(&error).filter(|it| is_name(it) || hosts::seed(it).is_some());
+        let Some(name) = name else { return Some(error) };
+        let position = position_of(&words, &name).unwrap();
+        put(&mut words[position], &name, ID);
+        error_of(words)
+    }
+
+    #[test]
+    fn commands_of_the_manual_parse() {
+        assert!(error_of(words("id-cli peers attic --json")).is_none());
+        assert!(error_of(words("id-cli peers attic --json --format tsv")).is_some());
+        id_harness::manual::check("id-cli", |it| error_of(it.iter().map(Into::into).collect()));
+    }
+
     fn words(line: &str) -> Vec<OsString> {
         line.split(' ').map(Into::into).collect()
     }

@@ -281,4 +281,11 @@ mod tests {
         let in_use: Error = DataDirError::InUse("/var".into()).into();
         assert_eq!(hint(&in_use), None, "the error contains its own hint");
     }
+
+    #[test]
+    fn commands_of_the_manual_parse() {
+        id_harness::manual::check("id-node", |words| {
+            Args::command_line().try_get_matches_from(words).err().filter(clap::Error::use_stderr)
+        });
+    }
 }

@@ -27,13 +27,13 @@ struct Cli {
     /// Where pictures of what was seen are left
     #[arg(long)]
     shots: PathBuf,
-    /// axe-core's `axe.min.js`; without it, nobody asks whether all can use the page
+    /// axe-core's `axe.min.js`, for the story `all`
     #[arg(long)]
     axe: Option<PathBuf>,
     /// Where the example page of `id-client` was built; without it, its story is skipped
     #[arg(long)]
     crawler: Option<PathBuf>,
-    /// The nginx program; without it, the story `events` is skipped
+    /// The nginx program, for the story `events`
     #[arg(long)]
     nginx: Option<PathBuf>,
     /// Length of the quiet period in the story `events`

@@ -104,7 +104,10 @@ impl Story {
 
 /// Tells them all, or the one that is asked for, up to the first that goes wrong.
 pub(crate) async fn tell(cli: &Cli) -> Result<()> {
-    let wanted = |story: &Story| cli.only.as_deref().is_none_or(|only| only == story.as_str());
+    let wanted = |story: &Story| match &cli.only {
+        Some(only) => only == story.as_str(),
+        None => !matches!(story, Story::Crawler) || cli.crawler.is_some(),
+    };
     let wanted: Vec<_> = Story::ALL.into_iter().filter(wanted).collect();
     ensure!(!wanted.is_empty(), "there is no such story");
     let axe = cli.axe.as_ref().map(std::fs::read_to_string).transpose().context("axe")?;

@@ -8,7 +8,7 @@ use id_harness::{Program, Watchdog};
 use super::{farm::Programs, record::Report};
 use crate::{
     project::{Project, pass},
-    python::package::Package,
+    python::Package,
 };
 
 /// How often each is measured, in turns.

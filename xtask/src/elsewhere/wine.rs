@@ -37,8 +37,7 @@ pub(super) fn obstacle() -> Option<&'static str> {
     if !succeeds(Command::new(COMPILER).arg("--version")) {
         return Some("MinGW is missing (apt-get install gcc-mingw-w64-x86-64)");
     }
-    (!super::has_library(WINDOWS.target))
-        .then_some("Rust's library is missing (rustup target add x86_64-pc-windows-gnu)")
+    None
 }
 
 /// Builds the programs, runs them, and prints what works, with times.

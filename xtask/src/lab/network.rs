@@ -21,7 +21,6 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-pub(crate) use self::clock::{NO_FAKETIME, library as faketime};
 pub(crate) use self::quality::{Impairment, Means, no_tap};
 pub(crate) use self::sites::{DOCKER_SUBNET, NODE_PORT, Nat, Router, Site};
 use crate::project::{capture, line, pass};

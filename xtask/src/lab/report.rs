@@ -5,7 +5,6 @@ use std::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::scenarios::Scenario;
-use crate::outcome::{Limit, Skip};
 
 /// The result of one run of a scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -28,14 +27,15 @@ pub(crate) enum Figure {
     TimedOut,
     /// A check was violated, or the scenario couldn't be carried out.
     Failed,
-    Skipped(Skip),
 }
 
 /// The requirement on a scenario's figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bound {
-    /// The median time is at most this.
+    /// The median time is at most this, which follows from the protocol's timers.
     Within(Duration),
+    /// The same, but the time depends on the processor. Only benchmarks apply the bound.
+    Speed(Duration),
     /// No run counts a violation.
     None,
     /// The figure is only reported.
@@ -46,12 +46,11 @@ pub(crate) enum Bound {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Verdict {
     Pass(f64),
-    /// The only fault is a measured time above its bound. No other verdict permits a second run.
+    /// The only fault is a measured time above its bound.
     Slow(f64),
     Fail(Option<f64>),
     /// The scenario has no bound.
     Seen(Option<f64>),
-    Skip(Skip),
 }
 
 impl Finding {
@@ -77,16 +76,6 @@ impl Finding {
     /// Reports a violated check.
     pub(crate) fn failed(note: impl Into<String>) -> Self {
         Self::new(Figure::Failed, note)
-    }
-
-    /// Reports a skip for lack of a tool.
-    pub(crate) fn skipped(missing: impl Into<String>) -> Self {
-        Self::new(Figure::Skipped(Skip::Missing(missing.into())), "")
-    }
-
-    /// Reports a skip for a limit of the machine.
-    pub(crate) fn unsupported(limit: Limit) -> Self {
-        Self::new(Figure::Skipped(Skip::Machine(limit)), "")
     }
 
     /// Raises a measured time to at least `took`.
@@ -116,7 +105,7 @@ impl Finding {
         match self.figure {
             Figure::Seconds(seconds) => Some(seconds),
             Figure::Count(count) => Some(count as f64),
-            Figure::TimedOut | Figure::Failed | Figure::Skipped(_) => None,
+            Figure::TimedOut | Figure::Failed => None,
         }
     }
 
@@ -127,7 +116,6 @@ impl Finding {
             Figure::Count(count) => count.to_string(),
             Figure::TimedOut => "timed out".to_owned(),
             Figure::Failed => "failed".to_owned(),
-            Figure::Skipped(_) => "skipped".to_owned(),
         };
         self.overruns.iter().fold(figure, |text, overrun| format!("{text} ({overrun})"))
     }
@@ -144,24 +132,31 @@ impl Verdict {
         let is_fault = |run: &Finding| match run.figure {
             Figure::Failed => true,
             Figure::TimedOut | Figure::Count(1..) => bound != Bound::Open,
-            Figure::Seconds(_) | Figure::Count(0) | Figure::Skipped(_) => false,
+            Figure::Seconds(_) | Figure::Count(0) => false,
         };
         if findings.iter().any(is_fault) {
             return Self::Fail(value);
-        }
-        for run in findings {
-            if let Figure::Skipped(cause) = &run.figure {
-                return Self::Skip(cause.clone());
-            }
         }
         let has_overrun = findings.iter().any(|run| !run.overruns.is_empty());
         match (bound, value) {
             (Bound::Open, value) => Self::Seen(value),
             (_, Some(value)) if has_overrun => Self::Slow(value),
-            (Bound::Within(limit), Some(time)) if time > limit.as_secs_f64() => Self::Slow(time),
-            (Bound::Within(_), Some(time)) => Self::Pass(time),
+            (Bound::Within(limit) | Bound::Speed(limit), Some(time))
+                if time > limit.as_secs_f64() =>
+            {
+                Self::Slow(time)
+            }
+            (Bound::Within(_) | Bound::Speed(_), Some(time)) => Self::Pass(time),
             (Bound::None, Some(0.0)) => Self::Pass(0.0),
             (_, value) => Self::Fail(value),
+        }
+    }
+
+    /// Accepts a time above `bound` if that is a bound on speed.
+    pub(crate) fn without_speed(self, bound: Bound) -> Self {
+        match (self, bound) {
+            (Self::Slow(time), Bound::Speed(_)) => Self::Seen(Some(time)),
+            (verdict, _) => verdict,
         }
     }
 
@@ -175,6 +170,7 @@ impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Within(limit) => write!(f, "at most {limit:?}"),
+            Self::Speed(limit) => write!(f, "benchmark: at most {limit:?}"),
             Self::None => f.write_str("none"),
             Self::Open => f.write_str("no promise"),
         }
@@ -188,7 +184,6 @@ pub(crate) fn lines(scenario: &Scenario, findings: &[Finding], verdict: &Verdict
         Verdict::Slow(value) => ("SLOW", Some(value)),
         Verdict::Fail(value) => ("FAIL", value),
         Verdict::Seen(value) => ("SEEN", value),
-        Verdict::Skip(_) => ("SKIP", None),
     };
     let Scenario { name, bound, shows, .. } = scenario;
     let value = match value {
@@ -197,9 +192,7 @@ pub(crate) fn lines(scenario: &Scenario, findings: &[Finding], verdict: &Verdict
         Some(seconds) => format!("{seconds:.3} s"),
     };
     let mut lines = vec![format!("{word} {name:<18} {value:>9}  ({bound})  {shows}")];
-    if let Verdict::Skip(cause) = verdict {
-        lines.push(cause.to_string());
-    } else if findings.len() > 1 || verdict.is_failure() {
+    if findings.len() > 1 || verdict.is_failure() {
         let runs: Vec<String> = findings.iter().map(Finding::summary).collect();
         lines.push(format!("runs: {}", runs.join(", ")));
     }
@@ -226,6 +219,14 @@ mod tests {
     }
 
     #[test]
+    fn tests_waive_speed_bounds_but_not_deadlines_or_timeouts() {
+        let speed = Bound::Speed(Duration::from_secs(2));
+        let fails = |bound, run| Verdict::of(bound, &[run]).without_speed(bound).is_failure();
+        assert!(Verdict::of(speed, &[seconds(3)]).is_failure() && !fails(speed, seconds(3)));
+        assert!(fails(BOUND, seconds(3)) && fails(speed, Finding::timed_out("")));
+    }
+
+    #[test]
     fn secondary_time_above_its_bound_is_slow() {
         let goodbye = |secs| {
             seconds(1).also_within("goodbye", Duration::from_secs(secs), Duration::from_secs(1))
@@ -237,9 +238,8 @@ mod tests {
     #[test]
     fn one_timeout_or_violation_fails_all_runs() {
         for fault in [Finding::timed_out(""), Finding::failed("")] {
-            let runs = [seconds(3), seconds(3), fault.clone()];
+            let runs = [seconds(3), seconds(3), fault];
             assert_eq!(Verdict::of(BOUND, &runs), Verdict::Fail(Some(3.0)));
-            assert_eq!(Verdict::of(BOUND, &[Finding::skipped(""), fault]), Verdict::Fail(None));
         }
     }
 

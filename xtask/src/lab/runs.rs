@@ -46,7 +46,11 @@ pub(crate) fn own(dir: &Path) -> Result<()> {
 pub(crate) fn sweep(dir: &Path) -> Result<()> {
     for run in all(dir)? {
         if kind_of(run.owner) == Kind::Foreign {
-            fs::remove_dir_all(&run.dir)?;
+            match fs::remove_dir_all(&run.dir) {
+                // Its owner or a concurrent run has deleted it.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                result => result?,
+            }
         }
     }
     Ok(())

@@ -20,11 +20,12 @@ use crate::{
 };
 
 /// What the lab is made with.
-const PROGRAMS: [Needed; 4] = [
+const PROGRAMS: [Needed; 5] = [
     namespaces::UNSHARE,
     ("nsenter", "--version", "util-linux"),
     ("mount", "--version", "util-linux"),
     ("ip", "-V", "iproute2"),
+    ("nft", "--version", "nftables"),
 ];
 
 /// Everything of a kernel that each scenario needs.
@@ -77,8 +78,7 @@ impl Sandbox {
         runs::sweep(&dir)?;
         let scratch = tempfile::Builder::new().prefix(runs::PREFIX).tempdir_in(dir)?;
         runs::own(scratch.path())?;
-        // The one beside the programs: while `cargo xtask test` runs, cargo may have replaced the
-        // file that this process was started from.
+        // Not `current_exe`: a build may have replaced the file of this process.
         let xtask = programs.build.node.with_file_name("xtask");
         let tested = programs.tested.node.parent().context("programs are in a directory")?;
         Ok(Self { scratch, xtask, tested: tested.to_owned() })
@@ -145,10 +145,8 @@ mod tests {
     const STAYS: &str = "#!/bin/sh\necho here\nsleep 600 &\nsleep 600\n";
 
     #[test]
+    #[ignore = "needs user namespaces"]
     fn nothing_is_left_when_whoever_started_it_vanishes() {
-        if let Some(obstacle) = obstacle() {
-            return eprintln!("skipped: {obstacle}");
-        }
         let dir = tempfile::tempdir().unwrap();
         let stays = dir.path().join("stays");
         fs::write(&stays, STAYS).unwrap();

@@ -39,18 +39,30 @@ use std::{
 
 use anyhow::{Result, bail};
 
-use self::revocation::Kind::{Roster, SharedSecret};
+use self::{
+    Tier::{Bench, Ci, Release},
+    revocation::Kind::{Roster, SharedSecret},
+};
 use super::{
     report::{Bound, Finding},
-    strangers,
     world::World,
 };
-use crate::test::When::{self, All, ByHand, Everyday, Rotating};
+
+/// The command that runs a scenario.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// `.ci/run`: one scenario for each mechanism, and all that guard a private network.
+    Ci,
+    /// `.ci/release`: further variants, and long waits.
+    Release,
+    /// `cargo xtask lab run`: measurements whose results are in the manual.
+    Bench,
+}
 
 /// Something to be shown.
 #[derive(Clone, Copy)]
 pub(crate) struct Scenario {
-    pub(crate) when: When,
+    pub(crate) tier: Tier,
     /// What it is called on the command line.
     pub(crate) name: &'static str,
     /// How many hosts it needs besides the DHT's.
@@ -63,20 +75,12 @@ pub(crate) struct Scenario {
     pub(crate) shows: &'static str,
 }
 
-impl Scenario {
-    /// Returns whether the scenario needs all processors: nodes with fast clocks do.
-    pub(crate) fn runs_alone(&self) -> bool {
-        self.name.ends_with("-cut-65m")
-    }
-}
-
 type Play = &'static (dyn Fn(&mut World) -> Result<Finding> + Sync);
 
 /// All scenarios, in the order of `all`.
 pub(crate) static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
-    let filtered = FILTERED.iter().map(|it| Scenario { run: with_nft(it.run), ..*it });
     let families = heal::scenarios().chain(topologies::scenarios()).chain(setups::scenarios());
-    SINGLE.iter().copied().chain(filtered).chain(families).collect()
+    SINGLE.iter().copied().chain(families).collect()
 });
 
 /// The flags of a private network.
@@ -92,180 +96,159 @@ const HALF_SECOND: Bound = Bound::Within(Duration::from_millis(500));
 /// difference. What has to wait for a time-out or a name server may take 30 s, and what loses packets a minute.
 #[rustfmt::skip]
 const SINGLE: &[Scenario] = &[
-    s(All,      "bootstrap",                    2,  within(2),     &join::bootstrap,                   "a node joins by another's id and address"),
-    s(Everyday, "ticket",                       2,  within(2),     &join::ticket,                      "a node joins by another's ticket"),
-    s(All,      "black-hole-dns",               1,  within(1),     &join::black_hole_dns,              "a node serves though no resolver ever answers"),
-    s(Everyday, "private",                      4,  NONE,          &private::private,                  "same topic, two secrets: peers of the other network that are seen"),
-    s(Everyday, "restart-all",                  6,  within(10),    &restart::restart_all,              "6 nodes stop and come back, no DHT, no flag: all agree"),
-    s(All,      "crash-all",                    6,  within(10),    &restart::crash_all,                "6 nodes are killed 5 s after they agreed and come back, no DHT, no flag: all agree"),
-    s(Everyday, "one-of-two-killed",            2,  within(6),     &presence::others_killed,           "2 programs, one is killed: the other is told that it is lost"),
-    s(Everyday, "one-of-three-killed",          3,  within(6),     &presence::one_killed,              "3 programs, one is killed: another one is told that it is lost"),
-    s(All,      "two-of-three-killed",          3,  within(12),    &presence::others_killed,           "3 programs, 2 are killed at once: the third is told of both"),
-    s(All,      "one-of-two-stopped",           2,  within(1),     &presence::other_stopped,           "one of 2 programs is stopped for 30 s: lost, and back after it continues"),
-    s(All,      "cable-pulled",                 6,  within(2),     &presence::cable_pulled,            "6 programs, the cable of one is pulled for a minute: all know all again"),
-    s(All,      "switch-restarts",              6,  NONE,          &presence::switch_restarts,         "6 programs lose their links for 8 s: reports of lost peers"),
-    s(All,      "quick-restarts",               3,  NONE,          &presence::quick_restarts,          "a program that others found by mDNS is killed and started again 5 times, after 0.2 to 2 s: times that it is lost"),
-    s(Rotating, "quick-restarts-two",           2,  NONE,          &presence::quick_restarts,          "the same with 2 programs"),
-    s(All,      "quick-restarts-nodes",         3,  NONE,          &presence::quick_restarts_of_nodes, "the same with a node"),
-    s(Rotating, "quick-restarts-ten-nodes",     10, NONE,          &presence::quick_restarts_of_nodes, "the same with 8 nodes"),
-    s(All,      "dht-three",                    3,  within(5),     &dht::dht_three,                    "3 nodes start together, only the DHT, no flag: all agree"),
-    s(Rotating, "dht-three-no-relay",           3,  within(5),     &dht::dht_three_no_relay,           "the same with --relay disabled"),
-    s(All,      "dht-late",                     4,  within(3),     &dht::dht_late,                     "a fourth joins by the DHT: all agree"),
-    s(All,      "dht-mixed",                    4,  within(15),    &dht::dht_mixed,                    "the same three with a stock distributed-topic-tracker peer among them"),
-    s(Everyday, "dht-libtorrent",               3,  within(5),     &dht::libtorrent_three,             "3 nodes start together, the DHT is libtorrent's: all agree"),
-    s(Rotating, "dht-half-libtorrent",          3,  within(5),     &dht::half_libtorrent_three,        "the same where half of the DHT is libtorrent's: all agree"),
-    s(Rotating, "dht-libtorrent-late",          4,  within(3),     &dht::libtorrent_late,              "a fourth joins by libtorrent's DHT: all agree"),
-    s(Rotating, "dht-libtorrent-mixed",         4,  within(15),    &dht::libtorrent_mixed,             "3 nodes and a stock distributed-topic-tracker peer in libtorrent's DHT"),
-    s(All,      "dht-dead-writer",              13, within(30),    &dht::libtorrent_dead_writer,       "12 nodes start together in libtorrent's DHT, where a dead peer writes first in each minute: all agree"),
-    s(Rotating, "dht-libtorrent-squatted",      13, within(30),    &dht::libtorrent_squatted,          "12 nodes start together, a squatter holds the topic's places in libtorrent's DHT: all agree"),
-    s(Rotating, "dht-libtorrent-squatted-late", 5,  within(5),     &dht::libtorrent_squatted_late,     "the same with 3 nodes, and a fourth joins after 130 s: all agree"),
-    s(ByHand,   "dht-libtorrent-crowded",       13, OPEN,          &dht::libtorrent_crowded,           "12 nodes start together, and the squatter announces as much as the DHT keeps: all agree"),
-    s(All,      "private-dht",                  3,  within(5),     &private::private_dht,              "3 nodes start together with --dht-bootstrap, names lead nowhere: all agree"),
-    s(All,      "own-dht",                      3,  within(10),    &private::own_dht,                  "2 of 3 nodes serve the DHT (--dht-server), and there is no other: all agree"),
-    s(All,      "own-dht-moved",                3,  within(60),    &private::moved_dht,                "the only server of a DHT gets another address: a newcomer and those before agree"),
-    s(All,      "own-dht-early",                4,  within(60),    &private::early_dht_servers,        "2 DHT servers start before a name leads to the other, each has a node: all agree"),
-    s(All,      "mdns-simultaneous",            5,  within(1),     &join::simultaneous,                "2 nodes start together on one host, beside a running network of 3: all agree"),
-    s(All,      "mdns",                         3,  within(7),     &join::mdns,                        "3 nodes start together, only the local network: all agree"),
-    s(Everyday, "dns-txt",                      2,  within(5),     &join::dns_txt,                     "a node joins by a TXT record that holds an id and an address"),
-    s(Rotating, "dns-txt-ticket",               2,  within(5),     &join::dns_txt_ticket,              "the same, but the record holds a ticket"),
-    s(All,      "dht-garbage",                  3,  within(2),     &hostile::garbage,                  "the DHT answers garbage: 3 nodes serve, and join by id and address"),
-    s(Rotating, "dht-silent",                   3,  within(2),     &hostile::silent,                   "the DHT answers nothing: 3 nodes serve, and join by id and address"),
-    s(All,      "dht-strangers",                3,  within(2),     &hostile::strangers,                "the DHT is full of strangers: 3 nodes serve, and join by id and address"),
-    s(All,      "dht-silent-mdns",              3,  within(7),     &hostile::silent_mdns,              "the DHT answers nothing: 3 nodes start together, and meet by mDNS"),
-    s(Rotating, "dht-strangers-one",            3,  within(60),    &hostile::strangers_but_one,        "7 of 8 DHT servers are full of strangers, and nothing but the DHT: all agree"),
-    s(ByHand,   "dht-squatted",                 4,  OPEN,          &squatter::public,                  "the topic's places in the DHT are overwritten twice a second, 3 nodes start: all agree"),
-    s(All,      "dht-squatted-mdns",            4,  within(7),     &squatter::public_with_mdns,        "the same, but they may meet by mDNS: all agree"),
-    s(Rotating, "dht-squatted-joined",          4,  NONE,          &squatter::joined,                  "the same for 90 s, after 3 nodes agreed: peers that are missed"),
-    s(All,      "dht-private",                  3,  within(5),     &squatter::private_in_peace,        "3 nodes of a private network start together, only the DHT: all agree"),
-    s(Rotating, "dht-squatted-private",         4,  within(5),     &squatter::private,                 "the same beside an overwriter who knows the topic's name: all agree"),
-    s(Rotating, "events-nginx",                 1,  NONE,          &events::behind_nginx,              "Chromium behind nginx, 3 reconnects and 3 quiet minutes: events that are lost, repeated or a second late"),
-    s(All,      "loss",                         12, within(60),    &wires::loss,                       "12 nodes, 30 % loss, 50 ms delay, one bootstrap: all agree"),
-    s(ByHand,   "far-crawl",                    2,  NONE,          &far::crawl,                        "a crawl of 2,000 peers at a round trip of 50 ms: figures that miss what is asked of them"),
-    s(ByHand,   "farther-crawl",                2,  NONE,          &far::crawl_farther,                "the same at 200 ms: figures that miss what is asked of a crawl that finds by itself how many to ask at a time"),
-    s(Rotating, "partition",                    6,  within(30),    &partition::three_three,            "3 + 3 apart for 60 s, a newcomer in each half: all agree after the cut heals"),
-    s(Rotating, "partition-one",                6,  within(30),    &partition::one_five,               "1 + 5 apart for 60 s, a newcomer among the 5: all agree after the cut heals"),
-    s(All,      "partition-no-dht",             6,  within(30),    &partition::three_three_no_dht,     "3 + 3 apart for 60 s, no DHT, no mDNS, a newcomer in each half: all agree"),
-    s(All,      "partition-one-no-dht",         6,  within(30),    &partition::one_five_no_dht,        "1 + 5 apart for 60 s, no DHT, no mDNS, a newcomer among the 5: all agree"),
-    s(Everyday, "double-nat",                   2,  within(10),    &wires::double_nat,                 "2 nodes, each behind a home router, join by ticket through a relay"),
-    s(All,      "container-host",               2,  within(2),     &links::ticket_of_container_host,   "a node joins by the `id-cli ticket` of a host with nine bridges for containers"),
-    s(Rotating, "mdns-container-hosts",         3,  within(7),     &links::mdns_among_container_hosts, "3 such hosts, only the local network: all agree"),
-    s(All,      "dead-interfaces",              2,  within(5),     &links::ticket_of_host_with_dead_interfaces, "the same of a host with nine interfaces that have no carrier"),
-    s(All,      "mdns-many-lans",               19, within(30),    &links::mdns_in_many_lans,          "a host in 18 local networks finds the node in each of them"),
-    s(Everyday, "mdns-second-lan",              2,  within(7),     &links::mdns_in_second_lan,         "2 nodes meet by mDNS in a local network that isn't the first one of one of them"),
-    s(Everyday, "mdns-ipv6",                    3,  within(7),     &links::mdns_by_ipv6,               "3 nodes start together, only a local network without IPv4: all agree"),
-    s(All,      "mdns-stock",                   2,  within(7),     &links::mdns_with_stock,            "a node and iroh's own lookup on the local network find each other"),
-    s(Everyday, "relay-killed",                 4,  within(30),    &relays::killed,                    "the relay of 2 nodes behind NAT ends, another one is configured: neighbours again"),
-    s(All,      "relay-unplugged",              4,  within(30),    &relays::unplugged,                 "the same, but the relay's host vanishes without a word"),
-    s(Everyday, "own-relay",                    2,  within(10),    &relays::own,                       "2 nodes behind usual NAT, and a relay with a certificate of one's own: a direct path"),
-    s(All,      "own-relay-strict",             2,  within(10),    &relays::own_behind_strict_nat,     "the same behind the hardest kind of NAT: they join, by the relay"),
-    s(All,      "dns-changed",                  2,  within(30),    &names::changed,                    "a machine is told to ask another name server: its node joins by a TXT record"),
-    s(Everyday, "cluster-start",                10, within(5),     &cluster::start,                    "10 nodes with the Kubernetes manifest's arguments, only A records: all agree"),
-    s(All,      "cluster-late-records",         10, within(10),    &cluster::late_records,             "the same when the records appear after the nodes"),
-    s(All,      "cluster-rolling",              20, within(5),     &cluster::rolling,                  "all 10 are replaced in turn, and stay one network: the slowest join"),
-    s(Everyday, "dns-srv",                      3,  within(5),     &cluster::srv,                      "nodes join by SRV records in a search domain"),
-    s(All,      "dns-aaaa",                     2,  within(5),     &cluster::aaaa,                     "a node joins by an AAAA record in a search domain"),
-    s(Everyday, "bootstrap-hosts",              5,  within(5),     &cluster::forms,                    "IP:PORT, HOST and ID@HOST:PORT in id-node and id-cli; the hosts file, by a reload"),
-    s(All,      "advertise-name",               2,  within(40),    &cluster::advertised_name,          "an advertised name appears and changes: a peer sees the new address"),
-    s(All,      "dns-late",                     2,  within(30),    &names::late,                       "the name server starts 40 s after the node, which joins by a TXT record"),
-    s(Everyday, "dns-link-local",               2,  within(5),     &names::link_local,                 "the name server is at a link-local address: a node joins by a TXT record"),
-    s(All,      "dns-removed",                  2,  within(60),    &names::removed,                    "the TXT record of a dead peer is removed: its peer is looked for no longer"),
-    s(Rotating, "dns-changed-relay",            2,  within(30),    &names::relay,                      "2 nodes behind NAT learn the address of their relay 40 s after they started"),
-    s(All,      "no-third-party",               4,  NONE,          &private::no_third_party,           "3 nodes of a private network: others they send packets to"),
-    s(ByHand,   "contacts-public",              1,  OPEN,          &private::contacts_of_public_node,  "20 minutes of a node without settings: others it sends packets to"),
-    s(ByHand,   "contacts-private",             1,  OPEN,          &private::contacts_of_private_node, "the same with nothing but a secret"),
-    s(Everyday, "doctor-healthy",               2,  doctor::BOUND, &doctor::healthy,                   "doctor looks at two nodes that are well, and finds nothing; nor without a node"),
-    s(All,      "doctor-private",               2,  doctor::BOUND, &doctor::private,                   "doctor is given nothing, finds the private node that runs, and asks no third party"),
-    s(Everyday, "missing-machine",              6,  within(6),     &told::missing_machine,             "one of six machines is killed: peers, page, JSON, metrics and watch --exec all say so"),
-    s(Everyday, "secret-by-settings",           2,  within(10),    &secrets::by_settings,              "the secret is changed in the files of 2 nodes, and one gets its old file back: it stays"),
-    s(All,      "secret-nine-times",            3,  within(10),    &secrets::nine_times,               "the secret is changed nine times: the first lets nobody in, and a node that was off is back"),
-    s(Everyday, "roster",                       3,  within(2),     &roster::short_path,                "init, two invitations and a revocation: it is in force on all"),
-    s(All,      "roster-speed",                 6,  within(2),     &roster::revocation_speed,          "6 members, one of them off: a revocation is in force on all"),
-    s(ByHand,   "roster-speed-30",              31, within(2),     &roster::revocation_speed,          "the same with 30 live members; use release builds"),
-    s(ByHand,   "roster-10000",                 9,  OPEN,          &roster::ten_thousand,              "a roster of 10,000 members: time to join, with size and traffic at rest"),
-    s(All,      "roster-invitations",           5,  NONE,          &roster::invitations,               "empty, used, expired, reusable and revoked invitations: nodes that start in a network by mistake"),
-    s(All,      "roster-names",                 4,  NONE,          &roster::names,                     "a holder of the secret takes the name of a forgotten member: commands that accept it"),
-    s(All,      "roster-adoption",              5,  NONE,          &roster::adoption,                  "a network with a shared secret adopts a roster while a member is off: members that are lost"),
-    s(All,      "exclude-namesake",             3,  NONE,          &revocation::namesake,              "a stolen machine and its replacement share a name: wrong revocations"),
-    s(All,      "exclude-removed-secret",       5,  NONE,          &revocation::removed_secret,        "a stranger with a removed secret meets members that were off: secrets that it gets"),
-    s(All,      "exclude-interrupted",          4,  NONE,          &revocation::interrupted,           "`secret exclude` is killed half way: files that the revoked machine fetches"),
-    s(All,      "exclude-stranded",             5,  NONE,          &revocation::stranded,              "an untrusted machine, a reload and a cloned disk: members that are lost"),
-    s(All,      "revoke-two-sites",             6,  NONE,          &|it| revocation::two_administrators(it, Roster), "each side of a partition revokes a machine: revocations that are lost"),
-    s(All,      "exclude-two-sites",            6,  NONE,          &|it| revocation::two_administrators(it, SharedSecret), "the same without a roster"),
-    s(All,      "revoke-operator",              4,  NONE,          &|it| revocation::stolen_operator(it, Roster), "an operator's machine is stolen and used: members that follow it"),
-    s(All,      "exclude-operator",             4,  NONE,          &|it| revocation::stolen_operator(it, SharedSecret), "the same without a roster"),
-    s(All,      "revoke-full-disk",             4,  NONE,          &|it| revocation::full_disk(it, Roster), "disks are full during a revocation: members that return to the stolen secret"),
-    s(All,      "exclude-full-disk",            4,  NONE,          &|it| revocation::full_disk(it, SharedSecret), "the same without a roster"),
-    s(All,      "revoke-restored",              4,  NONE,          &|it| revocation::restored(it, Roster), "a restored backup starts beside the thief: members that stay there"),
-    s(All,      "exclude-restored",             4,  NONE,          &|it| revocation::restored(it, SharedSecret), "the same without a roster"),
-    s(All,      "prometheus",                   7,  within(10),    &told::prometheus,                  "Prometheus finds six nodes by /targets, and a seventh that joins"),
-    s(Rotating, "prometheus-alerts",            8,  NONE,          &alerts::through_changes,           "the manual's Prometheus and rules, one crash, then restarts, new addresses and a new secret: alerts that are false or end"),
-    s(All,      "doctor-causes",                6,  causes::BOUND, &causes::all,                       "one of six machines has a fault, of five causes in three ways each: doctor names the cause"),
-    s(All,      "doctor-no-dns",                2,  doctor::BOUND, &doctor::no_dns,                    "no resolver answers: doctor names it"),
-    s(All,      "doctor-no-udp",                2,  doctor::BOUND, &doctor::no_udp,                    "UDP is dropped on the way: doctor names it"),
-    s(Everyday, "doctor-wrong-secret",          2,  doctor::BOUND, &doctor::wrong_secret,              "the secret is another one than the peer's: doctor names it"),
-    s(All,      "doctor-bootstrap-host",        2,  doctor::BOUND, &doctor::bootstrap_host,            "a bootstrap host is silent, then has another secret: doctor names both"),
-    s(All,      "doctor-clock",                 2,  doctor::BOUND, &doctor::clock,                     "a clock is an hour ahead: doctor names it"),
-    s(All,      "doctor-loose-key",             2,  doctor::BOUND, &doctor::loose_key,                 "others may read the key: doctor names it"),
-    s(All,      "doctor-second-instance",       2,  doctor::BOUND, &doctor::second_instance,           "a node runs on the data directory already: doctor names it"),
-    s(All,      "doctor-dead-dht",              2,  doctor::BOUND, &doctor::dead_dht,                  "the DHT answers nothing: doctor names it"),
-    s(All,      "doctor-relay-down",            2,  doctor::BOUND, &doctor::relay_down,                "no relay runs where one is configured: doctor names it"),
-    s(All,      "doctor-newer-peer",            2,  doctor::BOUND, &doctor::newer_peer,                "the peer is of a newer protocol: doctor names it"),
-    s(All,      "doctor-full-disk",             2,  doctor::BOUND, &doctor::full_disk,                 "there is no room in the data directory: doctor names it"),
+    s(Release, "bootstrap",                    2,  speed(2),      &join::bootstrap,                   "a node joins by another's id and address"),
+    s(Ci,      "ticket",                       2,  speed(2),      &join::ticket,                      "a node joins by another's ticket"),
+    s(Ci,      "black-hole-dns",               1,  within(1),     &join::black_hole_dns,              "a node serves though no resolver ever answers"),
+    s(Ci,      "private",                      4,  NONE,          &private::private,                  "same topic, two secrets: peers of the other network that are seen"),
+    s(Ci,      "restart-all",                  6,  within(10),    &restart::restart_all,              "6 nodes stop and come back, no DHT, no flag: all agree"),
+    s(Ci,      "crash-all",                    6,  within(10),    &restart::crash_all,                "6 nodes are killed 5 s after they agreed and come back, no DHT, no flag: all agree"),
+    s(Ci,      "one-of-two-killed",            2,  within(6),     &presence::others_killed,           "2 programs, one is killed: the other is told that it is lost"),
+    s(Ci,      "one-of-three-killed",          3,  within(6),     &presence::one_killed,              "3 programs, one is killed: another one is told that it is lost"),
+    s(Release, "two-of-three-killed",          3,  within(12),    &presence::others_killed,           "3 programs, 2 are killed at once: the third is told of both"),
+    s(Ci,      "one-of-two-stopped",           2,  within(1),     &presence::other_stopped,           "one of 2 programs is stopped for 30 s: lost, and back after it continues"),
+    s(Release, "cable-pulled",                 6,  within(2),     &presence::cable_pulled,            "6 programs, the cable of one is pulled for a minute: all know all again"),
+    s(Ci,      "switch-restarts",              6,  NONE,          &presence::switch_restarts,         "6 programs lose their links for 8 s: reports of lost peers"),
+    s(Release, "quick-restarts",               3,  NONE,          &presence::quick_restarts,          "a program that others found by mDNS is killed and started again 5 times, after 0.2 to 2 s: times that it is lost"),
+    s(Release, "quick-restarts-two",           2,  NONE,          &presence::quick_restarts,          "the same with 2 programs"),
+    s(Ci,      "quick-restarts-nodes",         3,  NONE,          &presence::quick_restarts_of_nodes, "the same with a node"),
+    s(Release, "quick-restarts-ten-nodes",     10, NONE,          &presence::quick_restarts_of_nodes, "the same with 8 nodes"),
+    s(Ci,      "dht-three",                    3,  speed(5),      &dht::dht_three,                    "3 nodes start together, only the DHT, no flag: all agree"),
+    s(Release, "dht-late",                     4,  speed(3),      &dht::dht_late,                     "a fourth joins by the DHT: all agree"),
+    s(Ci,      "dht-mixed",                    4,  within(15),    &dht::dht_mixed,                    "the same three with a stock distributed-topic-tracker peer among them"),
+    s(Ci,      "dht-libtorrent",               3,  speed(5),      &dht::libtorrent_three,             "3 nodes start together, the DHT is libtorrent's: all agree"),
+    s(Release, "dht-dead-writer",              13, within(30),    &dht::libtorrent_dead_writer,       "12 nodes start together in libtorrent's DHT, where a dead peer writes first in each minute: all agree"),
+    s(Release, "dht-libtorrent-squatted",      13, within(30),    &dht::libtorrent_squatted,          "12 nodes start together, a squatter holds the topic's places in libtorrent's DHT: all agree"),
+    s(Bench,   "dht-libtorrent-crowded",       13, OPEN,          &dht::libtorrent_crowded,           "12 nodes start together, and the squatter announces as much as the DHT keeps: all agree"),
+    s(Ci,      "private-dht",                  3,  speed(5),      &private::private_dht,              "3 nodes start together with --dht-bootstrap, names lead nowhere: all agree"),
+    s(Ci,      "own-dht",                      3,  within(10),    &private::own_dht,                  "2 of 3 nodes serve the DHT (--dht-server), and there is no other: all agree"),
+    s(Release, "own-dht-moved",                3,  within(60),    &private::moved_dht,                "the only server of a DHT gets another address: a newcomer and those before agree"),
+    s(Release, "own-dht-early",                4,  within(60),    &private::early_dht_servers,        "2 DHT servers start before a name leads to the other, each has a node: all agree"),
+    s(Ci,      "mdns-simultaneous",            5,  speed(1),      &join::simultaneous,                "2 nodes start together on one host, beside a running network of 3: all agree"),
+    s(Ci,      "mdns",                         3,  within(7),     &join::mdns,                        "3 nodes start together, only the local network: all agree"),
+    s(Ci,      "dns-txt",                      2,  within(5),     &join::dns_txt,                     "a node joins by a TXT record that holds an id and an address"),
+    s(Release, "dns-txt-ticket",               2,  within(5),     &join::dns_txt_ticket,              "the same, but the record holds a ticket"),
+    s(Ci,      "dht-garbage",                  3,  speed(2),      &hostile::garbage,                  "the DHT answers garbage: 3 nodes serve, and join by id and address"),
+    s(Release, "dht-silent",                   3,  within(2),     &hostile::silent,                   "the DHT answers nothing: 3 nodes serve, and join by id and address"),
+    s(Release, "dht-strangers",                3,  speed(2),      &hostile::strangers,                "the DHT is full of strangers: 3 nodes serve, and join by id and address"),
+    s(Release, "dht-strangers-one",            3,  within(60),    &hostile::strangers_but_one,        "7 of 8 DHT servers are full of strangers, and nothing but the DHT: all agree"),
+    s(Bench,   "dht-squatted",                 4,  OPEN,          &squatter::public,                  "the topic's places in the DHT are overwritten twice a second, 3 nodes start: all agree"),
+    s(Release, "dht-squatted-mdns",            4,  within(7),     &squatter::public_with_mdns,        "the same, but they may meet by mDNS: all agree"),
+    s(Ci,      "dht-private",                  3,  speed(5),      &squatter::private_in_peace,        "3 nodes of a private network start together, only the DHT: all agree"),
+    s(Release, "dht-squatted-private",         4,  speed(5),      &squatter::private,                 "the same beside an overwriter who knows the topic's name: all agree"),
+    s(Release, "events-nginx",                 1,  NONE,          &events::behind_nginx,              "Chromium behind nginx, 3 reconnects and 3 quiet minutes: events that are lost, repeated or a second late"),
+    s(Ci,      "loss",                         12, within(60),    &wires::loss,                       "12 nodes, 30 % loss, 50 ms delay, one bootstrap: all agree"),
+    s(Bench,   "far-crawl",                    2,  NONE,          &far::crawl,                        "a crawl of 2,000 peers at a round trip of 50 ms: figures that miss what is asked of them"),
+    s(Bench,   "farther-crawl",                2,  NONE,          &far::crawl_farther,                "the same at 200 ms: figures that miss what is asked of a crawl that finds by itself how many to ask at a time"),
+    s(Ci,      "partition-40",                 40, within(60),    &partition::halves,                          "20 + 20 at rest are apart for 20 s, and remove peers: all agree after the cut heals"),
+    s(Release, "partition",                    6,  within(30),    &partition::three_three,            "3 + 3 apart for 60 s, a newcomer in each half: all agree after the cut heals"),
+    s(Release, "partition-one-no-dht",         6,  within(30),    &partition::one_five_no_dht,        "1 + 5 apart for 60 s, no DHT, no mDNS, a newcomer among the 5: all agree"),
+    s(Ci,      "double-nat",                   2,  within(10),    &wires::double_nat,                 "2 nodes, each behind a home router, join by ticket through a relay"),
+    s(Ci,      "container-host",               2,  speed(2),      &links::ticket_of_container_host,   "a node joins by the `id-cli ticket` of a host with nine bridges for containers"),
+    s(Release, "mdns-container-hosts",         3,  within(7),     &links::mdns_among_container_hosts, "3 such hosts, only the local network: all agree"),
+    s(Release, "dead-interfaces",              2,  within(5),     &links::ticket_of_host_with_dead_interfaces, "the same of a host with nine interfaces that have no carrier"),
+    s(Release, "mdns-many-lans",               19, within(30),    &links::mdns_in_many_lans,          "a host in 18 local networks finds the node in each of them"),
+    s(Ci,      "mdns-second-lan",              2,  within(7),     &links::mdns_in_second_lan,         "2 nodes meet by mDNS in a local network that isn't the first one of one of them"),
+    s(Ci,      "mdns-ipv6",                    3,  within(7),     &links::mdns_by_ipv6,               "3 nodes start together, only a local network without IPv4: all agree"),
+    s(Ci,      "mdns-stock",                   2,  within(7),     &links::mdns_with_stock,            "a node and iroh's own lookup on the local network find each other"),
+    s(Ci,      "relay-killed",                 4,  within(30),    &relays::killed,                    "the relay of 2 nodes behind NAT ends, another one is configured: neighbours again"),
+    s(Release, "relay-unplugged",              4,  within(30),    &relays::unplugged,                 "the same, but the relay's host vanishes without a word"),
+    s(Ci,      "own-relay",                    2,  within(10),    &relays::own,                       "2 nodes behind usual NAT, and a relay with a certificate of one's own: a direct path"),
+    s(Ci,      "own-relay-strict",             2,  within(10),    &relays::own_behind_strict_nat,     "the same behind the hardest kind of NAT: they join, by the relay"),
+    s(Ci,      "dns-changed",                  2,  within(30),    &names::changed,                    "a machine is told to ask another name server: its node joins by a TXT record"),
+    s(Ci,      "cluster-start",                10, speed(5),      &cluster::start,                    "10 nodes with the Kubernetes manifest's arguments, only A records: all agree"),
+    s(Release, "cluster-late-records",         10, within(10),    &cluster::late_records,             "the same when the records appear after the nodes"),
+    s(Release, "cluster-rolling",              20, within(5),     &cluster::rolling,                  "all 10 are replaced in turn, and stay one network: the slowest join"),
+    s(Ci,      "dns-srv",                      3,  within(5),     &cluster::srv,                      "nodes join by SRV records in a search domain"),
+    s(Ci,      "dns-aaaa",                     2,  within(5),     &cluster::aaaa,                     "a node joins by an AAAA record in a search domain"),
+    s(Ci,      "bootstrap-hosts",              5,  within(5),     &cluster::forms,                    "IP:PORT, HOST and ID@HOST:PORT in id-node and id-cli; the hosts file, by a reload"),
+    s(Release, "advertise-name",               2,  within(40),    &cluster::advertised_name,          "an advertised name appears and changes: a peer sees the new address"),
+    s(Release, "dns-late",                     2,  within(30),    &names::late,                       "the name server starts 40 s after the node, which joins by a TXT record"),
+    s(Ci,      "dns-link-local",               2,  within(5),     &names::link_local,                 "the name server is at a link-local address: a node joins by a TXT record"),
+    s(Release, "dns-removed",                  2,  within(60),    &names::removed,                    "the TXT record of a dead peer is removed: its peer is looked for no longer"),
+    s(Release, "dns-changed-relay",            2,  within(30),    &names::relay,                      "2 nodes behind NAT learn the address of their relay 40 s after they started"),
+    s(Ci,      "no-third-party",               4,  NONE,          &private::no_third_party,           "3 nodes of a private network: others they send packets to"),
+    s(Bench,   "contacts-public",              1,  OPEN,          &private::contacts_of_public_node,  "20 minutes of a node without settings: others it sends packets to"),
+    s(Bench,   "contacts-private",             1,  OPEN,          &private::contacts_of_private_node, "the same with nothing but a secret"),
+    s(Ci,      "doctor-healthy",               2,  doctor::BOUND, &doctor::healthy,                   "doctor looks at two nodes that are well, and finds nothing; nor without a node"),
+    s(Ci,      "doctor-private",               2,  doctor::BOUND, &doctor::private,                   "doctor is given nothing, finds the private node that runs, and asks no third party"),
+    s(Ci,      "missing-machine",              6,  within(6),     &told::missing_machine,             "one of six machines is killed: peers, page, JSON, metrics and watch --exec all say so"),
+    s(Ci,      "secret-by-settings",           2,  within(10),    &secrets::by_settings,              "the secret is changed in the files of 2 nodes, and one gets its old file back: it stays"),
+    s(Ci,      "secret-nine-times",            3,  within(10),    &secrets::nine_times,               "the secret is changed nine times: the first lets nobody in, and a node that was off is back"),
+    s(Ci,      "roster",                       3,  within(2),     &roster::short_path,                "init, two invitations and a revocation: it is in force on all"),
+    s(Ci,      "roster-speed",                 6,  within(2),     &roster::revocation_speed,          "6 members, one of them off: a revocation is in force on all"),
+    s(Bench,   "roster-speed-30",              31, within(2),     &roster::revocation_speed,          "the same with 30 live members; use release builds"),
+    s(Bench,   "roster-10000",                 9,  OPEN,          &roster::ten_thousand,              "a roster of 10,000 members: time to join, with size and traffic at rest"),
+    s(Ci,      "roster-invitations",           5,  NONE,          &roster::invitations,               "empty, used, expired, reusable and revoked invitations: nodes that start in a network by mistake"),
+    s(Ci,      "roster-names",                 4,  NONE,          &roster::names,                     "a holder of the secret takes the name of a forgotten member: commands that accept it"),
+    s(Ci,      "roster-adoption",              5,  NONE,          &roster::adoption,                  "a network with a shared secret adopts a roster while a member is off: members that are lost"),
+    s(Ci,      "exclude-namesake",             3,  NONE,          &revocation::namesake,              "a stolen machine and its replacement share a name: wrong revocations"),
+    s(Ci,      "exclude-removed-secret",       5,  NONE,          &revocation::removed_secret,        "a stranger with a removed secret meets members that were off: secrets that it gets"),
+    s(Ci,      "exclude-interrupted",          4,  NONE,          &revocation::interrupted,           "`secret exclude` is killed half way: files that the revoked machine fetches"),
+    s(Ci,      "exclude-stranded",             5,  NONE,          &revocation::stranded,              "an untrusted machine, a reload and a cloned disk: members that are lost"),
+    s(Ci,      "revoke-two-sites",             6,  NONE,          &|it| revocation::two_administrators(it, Roster), "each side of a partition revokes a machine: revocations that are lost"),
+    s(Ci,      "exclude-two-sites",            6,  NONE,          &|it| revocation::two_administrators(it, SharedSecret), "the same without a roster"),
+    s(Ci,      "revoke-operator",              4,  NONE,          &|it| revocation::stolen_operator(it, Roster), "an operator's machine is stolen and used: members that follow it"),
+    s(Ci,      "exclude-operator",             4,  NONE,          &|it| revocation::stolen_operator(it, SharedSecret), "the same without a roster"),
+    s(Ci,      "revoke-full-disk",             4,  NONE,          &|it| revocation::full_disk(it, Roster), "disks are full during a revocation: members that return to the stolen secret"),
+    s(Ci,      "exclude-full-disk",            4,  NONE,          &|it| revocation::full_disk(it, SharedSecret), "the same without a roster"),
+    s(Ci,      "revoke-restored",              4,  NONE,          &|it| revocation::restored(it, Roster), "a restored backup starts beside the thief: members that stay there"),
+    s(Ci,      "exclude-restored",             4,  NONE,          &|it| revocation::restored(it, SharedSecret), "the same without a roster"),
+    s(Ci,      "prometheus",                   7,  within(10),    &told::prometheus,                  "Prometheus finds six nodes by /targets, and a seventh that joins"),
+    s(Release, "prometheus-alerts",            8,  NONE,          &alerts::through_changes,           "the manual's Prometheus and rules, one crash, then restarts, new addresses and a new secret: alerts that are false or end"),
+    s(Ci,      "doctor-causes",                6,  causes::BOUND, &causes::all,                       "one of six machines has a fault, of five causes in three ways each: doctor names the cause"),
+    s(Release, "doctor-no-dns",                2,  doctor::BOUND, &doctor::no_dns,                    "no resolver answers: doctor names it"),
+    s(Release, "doctor-no-udp",                2,  doctor::BOUND, &doctor::no_udp,                    "UDP is dropped on the way: doctor names it"),
+    s(Release, "doctor-bootstrap-host",        2,  doctor::BOUND, &doctor::bootstrap_host,            "a bootstrap host is silent, then has another secret: doctor names both"),
+    s(Release, "doctor-dead-dht",              2,  doctor::BOUND, &doctor::dead_dht,                  "the DHT answers nothing: doctor names it"),
+    s(Release, "doctor-relay-down",            2,  doctor::BOUND, &doctor::relay_down,                "no relay runs where one is configured: doctor names it"),
+    s(Release, "doctor-newer-peer",            2,  doctor::BOUND, &doctor::newer_peer,                "the peer is of a newer protocol: doctor names it"),
+    s(Release, "doctor-full-disk",             2,  doctor::BOUND, &doctor::full_disk,                 "there is no room in the data directory: doctor names it"),
+    s(Ci,      "peers-firewalled",     3, HALF_SECOND,   &setups::table_beside_firewall, "the table of `id-cli peers` with a peer that can't be dialled"),
+    s(Ci,      "doctor-unadvertised",  2, NONE,          &setups::unadvertised,          "a container publishes another port than it binds: errors of doctor and its advice"),
+    s(Ci,      "doctor-relay-token",   1, doctor::BOUND, &relay_access::wrong_token,     "the relay refuses the token: doctor names it"),
+    s(Ci,      "relay-proxy",          2, NONE,          &relay_access::proxy,           "nodes and id-cli reach the relay through HTTPS_PROXY: credentials in logs"),
+    s(Release, "relay-unneeded-proxy", 3, within(30),    &relay_access::unneeded_proxy,  "HTTPS_PROXY doesn't lead to the relay, which starts late: 2 nodes agree"),
+    s(Ci,      "outsider-mdns",        4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Mdns), "mDNS names a host without the secret: topic ids and table entries that it gets"),
+    s(Ci,      "outsider-txt",         4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Txt), "a TXT record names a host without the secret: topic ids and table entries that it gets"),
+    s(Ci,      "outsider-srv",         4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Srv), "an SRV record names a host without the secret: topic ids and table entries that it gets"),
+    s(Ci,      "outsider-address",     4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Address), "--bootstrap HOST:PORT names a host without the secret: topic ids and table entries that it gets"),
+    s(Ci,      "outsider-id",          4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Id), "--bootstrap ID@HOST:PORT names a host without the secret: topic ids and table entries that it gets"),
+    s(Ci,      "dht-malformed-put",    3, within(30),    &services::malformed_put, "3 sites behind NAT get a malformed DHT packet: all agree, and each crawl is complete"),
+    s(Release, "dht-slow",             2, within(60),    &services::slow_dht, "each host sends 750 ms late, only the DHT: 2 nodes agree"),
+    s(Release, "dht-backoff",          2, NONE,          &services::silent_dht, "the DHT is silent, and then returns: requests beyond ten a minute"),
+    s(Ci,      "dns-second-server",    3, within(10),    &services::second_name_server, "a faster second name server denies the names of the first: all agree"),
+    s(Ci,      "dns-hosts-file",       2, within(3),     &services::hosts_file, "the seed is in a Latin-1 hosts file, and the name server is silent: both agree"),
+    s(Ci,      "dns-servfail",         1, NONE,          &services::server_failure, "SERVFAIL, with a search domain: advertised addresses that are withdrawn"),
+    s(Ci,      "one-open-port",        2, within(10),    &services::one_open_port, "stateless firewalls pass only UDP 4433, and a node joins by address: both agree"),
+    s(Release, "relay-rate-limit",     2, within(30),    &relay_access::rate_limit,      "the relay throttles: a node logs it"),
 ];
 
-/// Single scenarios that need packet filters.
-#[rustfmt::skip]
-const FILTERED: &[Scenario] = &[
-    s(All, "peers-firewalled",     3, HALF_SECOND,   &setups::table_beside_firewall, "the table of `id-cli peers` with a peer that can't be dialled"),
-    s(All, "doctor-unadvertised",  2, NONE,          &setups::unadvertised,          "a container publishes another port than it binds: errors of doctor and its advice"),
-    s(All, "doctor-relay-token",   1, doctor::BOUND, &relay_access::wrong_token,     "the relay refuses the token: doctor names it"),
-    s(All, "relay-proxy",          2, NONE,          &relay_access::proxy,           "nodes and id-cli reach the relay through HTTPS_PROXY: credentials in logs"),
-    s(All, "relay-unneeded-proxy", 3, within(30),    &relay_access::unneeded_proxy,  "HTTPS_PROXY doesn't lead to the relay, which starts late: 2 nodes agree"),
-    s(All, "outsider-mdns",        4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Mdns), "mDNS names a host without the secret: topic ids and table entries that it gets"),
-    s(All, "outsider-txt",         4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Txt), "a TXT record names a host without the secret: topic ids and table entries that it gets"),
-    s(All, "outsider-srv",         4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Srv), "an SRV record names a host without the secret: topic ids and table entries that it gets"),
-    s(All, "outsider-address",     4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Address), "--bootstrap HOST:PORT names a host without the secret: topic ids and table entries that it gets"),
-    s(All, "outsider-id",          4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Id), "--bootstrap ID@HOST:PORT names a host without the secret: topic ids and table entries that it gets"),
-    s(All, "dht-malformed-put",    3, within(30),    &services::malformed_put, "3 sites behind NAT get a malformed DHT packet: all agree, and each crawl is complete"),
-    s(All, "dht-slow",             2, within(60),    &services::slow_dht, "each host sends 750 ms late, only the DHT: 2 nodes agree"),
-    s(All, "dht-backoff",          2, NONE,          &services::silent_dht, "the DHT is silent, and then returns: requests beyond ten a minute"),
-    s(All, "dns-second-server",    3, within(10),    &services::second_name_server, "a faster second name server denies the names of the first: all agree"),
-    s(All, "dns-hosts-file",       2, within(3),     &services::hosts_file, "the seed is in a Latin-1 hosts file, and the name server is silent: both agree"),
-    s(All, "dns-servfail",         1, NONE,          &services::server_failure, "SERVFAIL, with a search domain: advertised addresses that are withdrawn"),
-    s(All, "one-open-port",        2, within(10),    &services::one_open_port, "stateless firewalls pass only UDP 4433, and a node joins by address: both agree"),
-    s(All, "relay-rate-limit",     2, within(30),    &relay_access::rate_limit,      "the relay throttles: a node logs it"),
-];
-
-/// Wraps a scenario so that it is skipped without `nft`.
-fn with_nft(run: impl Fn(&mut World) -> Result<Finding> + Sync + 'static) -> Play {
-    Box::leak(Box::new(move |world: &mut World| match strangers::has_nft() {
-        true => run(world),
-        false => Ok(Finding::skipped(strangers::NO_NFT)),
-    }))
+/// Leaks a closure for [`ALL`], which is built once.
+fn leak(run: impl Fn(&mut World) -> Result<Finding> + Sync + 'static) -> Play {
+    Box::leak(Box::new(run))
 }
 
 const fn s(
-    when: When,
+    tier: Tier,
     name: &'static str,
     n_hosts: usize,
     bound: Bound,
     run: Play,
     shows: &'static str,
 ) -> Scenario {
-    Scenario { when, name, n_hosts, bound, run, shows }
+    Scenario { tier, name, n_hosts, bound, run, shows }
 }
 
 const fn within(secs: u64) -> Bound {
     Bound::Within(Duration::from_secs(secs))
 }
 
+const fn speed(secs: u64) -> Bound {
+    Bound::Speed(Duration::from_secs(secs))
+}
+
 /// The deadline of a wait. It exceeds most bounds, so that a slow run still yields a time.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Returns the scenarios of a schedule.
-pub(crate) fn of(when: When) -> Vec<&'static Scenario> {
-    ALL.iter().filter(|scenario| scenario.when == when).collect()
-}
 
 /// Those of these names; `all` is all, and `heal-*` all that begin so.
 pub(crate) fn named(names: &[String]) -> Result<Vec<&'static Scenario>> {

@@ -23,11 +23,10 @@ use anyhow::{Context, Result, bail, ensure};
 use id_harness::{Program, Watchdog, forget_settings, node_addrs, poll, terminate};
 
 pub(crate) use self::{
-    dht::{DhtServers, Hostility, NO_LIBTORRENT, has_libtorrent},
+    dht::{DhtServers, Hostility},
     patient::Report,
     relays::CREDENTIALS,
     surroundings::Told,
-    watching::has_prometheus,
 };
 use super::network::{NODE_PORT, Network, Side};
 use crate::{

@@ -1,4 +1,4 @@
-//! The examples of the release, compiled as they were with today's libraries, and run with today's programs.
+//! The examples of the release, compiled as they were with today's libraries.
 
 use std::{
     collections::BTreeMap,
@@ -12,11 +12,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::release::Release;
-use crate::{
-    examples, outside,
-    project::{Binaries, Project, capture, pass},
-    swarm::no_loopback,
-};
+use crate::project::{Binaries, Project, capture, pass};
 
 /// Packages and their examples. Benchmarks that need id-node's `test-util` feature are left out.
 const EXAMPLES: [(&str, &str); 12] = [
@@ -34,16 +30,14 @@ const EXAMPLES: [(&str, &str); 12] = [
     ("id-ffi", "stream"),
 ];
 
-/// Compiles the release's examples, and runs them and its scripts, except for benchmarks and
-/// the examples that the Python check runs.
-///
-/// Returns a directory with today's programs and the compiled `examples`.
-pub(super) fn run(
-    compiler: &mut Compiler,
-    release: &Release,
-    todays: &Binaries,
-) -> Result<PathBuf> {
-    let programs = release.dir().join("todays");
+/// Returns the directory with today's programs and the release's compiled `examples`.
+pub(super) fn programs(release: &Release) -> PathBuf {
+    release.dir().join("todays")
+}
+
+/// Fills that directory.
+pub(super) fn build(compiler: &mut Compiler, release: &Release, todays: &Binaries) -> Result<()> {
+    let programs = programs(release);
     let _ = fs::remove_dir_all(&programs);
     let examples = programs.join("examples");
     fs::create_dir_all(&examples)?;
@@ -57,13 +51,7 @@ pub(super) fn run(
     for program in [&todays.node, &todays.cli] {
         symlink(program, programs.join(program.file_name().context("program has no name")?))?;
     }
-    examples::check(&release.scripts(), &programs)?;
-    // Without a namespace, the Python check reports that these examples did not run.
-    if examples.join("pipe").exists() && no_loopback().is_none() {
-        outside::check_pipe(&examples.join("pipe"))?;
-    }
-    println!("  the examples of {} work with today's libraries and programs", release.name);
-    Ok(programs)
+    Ok(())
 }
 
 /// Runs rustc against the libraries of today's build.

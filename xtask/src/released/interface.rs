@@ -15,8 +15,12 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{examples::Compiler, reexports::joined, release::Release};
-use crate::project::{Project, capture, succeeds};
+use super::{
+    examples::Compiler,
+    reexports::joined,
+    release::{RELEASES, Release},
+};
+use crate::project::{Project, capture};
 
 const LIBRARIES: [&str; 5] = ["id-proto", "id-client", "id-render", DISCOVERY, NODE];
 const DISCOVERY: &str = "id-discovery";
@@ -27,17 +31,8 @@ const NODE: &str = "id-node";
 const RUSTDOCFLAGS: &str = "-Z unstable-options --output-format json --document-hidden-items \
                             --document-private-items --cap-lints allow --cfg semver_check";
 
-/// Compares today's libraries with `releases`, newest first. Returns the missing tool, if any.
-pub(super) fn compare(
-    project: &Project,
-    releases: &[Release],
-    compiler: &Compiler,
-) -> Result<Option<&'static str>> {
-    if !succeeds(&mut project.cargo(["semver-checks", "--version"])) {
-        return Ok(Some(
-            "cargo-semver-checks is missing (cargo install cargo-semver-checks --locked)",
-        ));
-    }
+/// Compares today's libraries with `releases`.
+pub(super) fn compare(project: &Project, releases: &[Release], compiler: &Compiler) -> Result<()> {
     let dir = project.target_dir().join("released");
     let rustdoc = rustdoc(&dir)?;
     let todays = dir.join("today");
@@ -46,12 +41,13 @@ pub(super) fn compare(
     describe(cargo, &rustdoc, &todays)?;
 
     let mut faults = Vec::new();
-    for (i, release) in releases.iter().enumerate().filter(|(_, it)| it.has(DISCOVERY)) {
+    for release in releases.iter().filter(|it| it.has(DISCOVERY)) {
         if !description(release.dir(), NODE).exists() {
             describe(release.cargo(project, "doc"), &rustdoc, release.dir())?;
         }
         // The newest release was itself compared with the older ones, except for id-discovery.
-        for library in LIBRARIES.into_iter().filter(|library| i == 0 || *library == DISCOVERY) {
+        let is_newest = RELEASES[0].starts_with(release.name);
+        for library in LIBRARIES.into_iter().filter(|library| is_newest || *library == DISCOVERY) {
             let baseline = description(release.dir(), library);
             let imported = import_paths(compiler, library, &baseline);
             let compared = check_semver(project, &baseline, &description(&todays, library));
@@ -68,7 +64,7 @@ pub(super) fn compare(
         }
     }
     ensure!(faults.is_empty(), "a released API is broken:\n{}", faults.join("\n"));
-    Ok(None)
+    Ok(())
 }
 
 fn check_semver(project: &Project, baseline: &Path, current: &Path) -> Result<()> {

@@ -64,15 +64,16 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Starts a network of nodes of all releases and today's, and asks it everything that nodes are asked.
-pub(super) fn share(releases: &[Release], todays: &Binaries, n_nodes: u16) -> Result<()> {
+/// Runs three nodes of each version in one network, queries them, and joins each by its address.
+pub(super) fn check(releases: &[Release], todays: &Binaries) -> Result<()> {
     let mut mixed = Mixed::new(Side::all(releases, todays))?;
-    mixed.phases(n_nodes)?;
-    mixed.swarm.stop()
+    mixed.phases(3 * mixed.sides.len() as u16)?;
+    mixed.swarm.stop()?;
+    join_by_address(releases, todays)
 }
 
 /// Joins a private node of each release by its address alone, so that it has to prove the secret.
-pub(super) fn join_by_address(releases: &[Release], todays: &Binaries) -> Result<()> {
+fn join_by_address(releases: &[Release], todays: &Binaries) -> Result<()> {
     let sides = Side::all(releases, todays);
     let (today, released) = sides.split_last().context("no version")?;
     for seed in released {

@@ -9,10 +9,10 @@ use std::{
 use anyhow::{Context, Result};
 
 use super::features;
-use crate::project::{Binaries, Project, capture, cargo, pass, succeeds};
+use crate::project::{Binaries, Project, capture, cargo, pass};
 
 /// Commits of all releases, newest first. Their fixtures are in `crates/*/tests/released`.
-pub(super) const RELEASES: [&str; 4] = [
+pub(crate) const RELEASES: [&str; 4] = [
     "a39e9ff6c7d479ef4e00b0814bad88fcd858ad37",
     "ec6c41ba85f1320223f10c5812e3e37919041570",
     "a7b9fe77aeba994adfe4990f84264125ae4b49e3",
@@ -21,6 +21,15 @@ pub(super) const RELEASES: [&str; 4] = [
 
 /// Building an example enables dev-dependencies, so that dependencies get the same features as ours.
 const SHARE_DEPENDENCIES: [&str; 2] = ["--example", "offline_test"];
+
+/// The versions of a release's dependencies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lock {
+    /// Today's, which are already compiled.
+    Todays,
+    /// The versions that it was released with.
+    Own,
+}
 
 /// A release, on this machine.
 #[derive(Debug)]
@@ -33,24 +42,25 @@ pub(super) struct Release {
 }
 
 impl Release {
-    /// Builds its programs, unless an earlier run has. `None` if git doesn't have its commit.
-    pub(super) fn build(project: &Project, commit: &'static str) -> Result<Option<Self>> {
+    /// Takes its source from git, unless an earlier run has.
+    pub(super) fn unpack(project: &Project, commit: &'static str, lock: Lock) -> Result<Self> {
         let name = &commit[..7];
-        let dir = project.target_dir().join("released").join(name);
-        let source = dir.join("source");
-        if !source.exists() {
-            if !succeeds(&mut git(project, &["cat-file", "-e", commit])) {
-                return Ok(None);
-            }
-            unpack(project, commit, &source)?;
+        let parent = if lock == Lock::Own { "released/own-lock" } else { "released" };
+        let dir = project.target_dir().join(parent).join(name);
+        if !dir.join("source").exists() {
+            unpack(project, commit, lock, &dir.join("source"))?;
         }
-        let programs = dir.join("debug");
-        if Binaries::in_dir(&programs).is_err() {
-            eprintln!("building id-node and id-cli of {name}");
-            let mut cargo = in_source(project, "build", &dir);
-            pass(cargo.args(["--bin", "id-node", "--bin", "id-cli"]).args(SHARE_DEPENDENCIES))?;
+        let binaries = Binaries { node: dir.join("debug/id-node"), cli: dir.join("debug/id-cli") };
+        Ok(Self { name, binaries, dir })
+    }
+
+    /// Builds its programs, unless an earlier run has.
+    pub(super) fn build(&self, project: &Project) -> Result<()> {
+        if self.binaries.node.exists() && self.binaries.cli.exists() {
+            return Ok(());
         }
-        Ok(Some(Self { name, binaries: Binaries::in_dir(&programs)?, dir }))
+        let mut cargo = self.cargo(project, "build");
+        pass(cargo.args(["--bin", "id-node", "--bin", "id-cli"]).args(SHARE_DEPENDENCIES))
     }
 
     /// Returns the directory of its example scripts.
@@ -59,7 +69,7 @@ impl Release {
     }
 
     /// Returns the root of its workspace.
-    pub(super) fn source(&self) -> PathBuf {
+    fn source(&self) -> PathBuf {
         self.dir.join("source")
     }
 
@@ -96,7 +106,7 @@ fn in_source(project: &Project, command: &str, dir: &Path) -> Command {
     cargo
 }
 
-fn unpack(project: &Project, commit: &str, source: &Path) -> Result<()> {
+fn unpack(project: &Project, commit: &str, lock: Lock, source: &Path) -> Result<()> {
     // Renamed once complete.
     let unfinished = source.with_extension("unfinished");
     if unfinished.exists() {
@@ -105,7 +115,8 @@ fn unpack(project: &Project, commit: &str, source: &Path) -> Result<()> {
     fs::create_dir_all(&unfinished)?;
     let archive = unfinished.join("archive.tar");
     let output = format!("--output={}", archive.display());
-    capture(&mut git(project, &["archive", "--format=tar", &output, commit]))?;
+    capture(&mut git(project, &["archive", "--format=tar", &output, commit]))
+        .context("a shallow clone lacks the releases (git fetch --unshallow)")?;
     capture(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&unfinished))?;
     fs::remove_file(archive)?;
 
@@ -115,13 +126,17 @@ fn unpack(project: &Project, commit: &str, source: &Path) -> Result<()> {
     fs::rename(unfinished.join("crates"), unfinished.join(crates))?;
     let manifest = unfinished.join("Cargo.toml");
     let text = fs::read_to_string(&manifest)?.replace("\"crates/", &format!("\"{crates}/"));
-    features::write_package(project, &unfinished.join("todays-features"))?;
-    let text = text.replacen("members = [", "members = [\"todays-features\", ", 1);
-    let without_profiles = &text[..text.find("\n[profile.").unwrap_or(text.len())];
-    fs::write(manifest, without_profiles.to_owned() + &project.profiles()?)?;
-    fs::copy(project.root.join("Cargo.lock"), unfinished.join("Cargo.lock"))?;
-    // Adapts the lock file to the packages of the release.
-    capture(cargo(&unfinished).args(["metadata", "--format-version", "1"]))?;
+    let text = text[..text.find("\n[profile.").unwrap_or(text.len())].to_owned();
+    let text = text + &project.profiles()?;
+    if lock == Lock::Own {
+        fs::write(manifest, text)?;
+    } else {
+        features::write_package(project, &unfinished.join("todays-features"))?;
+        fs::write(manifest, text.replacen("members = [", "members = [\"todays-features\", ", 1))?;
+        fs::copy(project.root.join("Cargo.lock"), unfinished.join("Cargo.lock"))?;
+        // Adapts the lock file to the packages of the release.
+        capture(cargo(&unfinished).args(["metadata", "--format-version", "1"]))?;
+    }
     fs::rename(&unfinished, source).with_context(|| format!("can't make {}", source.display()))
 }
 

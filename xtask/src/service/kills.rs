@@ -25,7 +25,7 @@ pub(super) const LOCAL: [&str; 5] =
 const RUN: Duration = Duration::from_millis(500);
 /// How long a save is waited for.
 const SAVE: Duration = Duration::from_secs(2);
-/// How many are killed by `cargo xtask test`: two at each moment.
+/// How many are killed by the test `service::kills`: two at each moment.
 const N_SHORT: u32 = 10;
 
 /// When a node is killed.

@@ -78,10 +78,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs user namespaces and bash"]
     fn only_those_inside_are_counted() {
-        if let Some(obstacle) = obstacle() {
-            return eprintln!("skipped: {obstacle}");
-        }
         let scratch = tempfile::tempdir().unwrap();
         let watchdog = Watchdog::start(&scratch.path().join("files")).unwrap();
         let loopback = Loopback::new(&watchdog).unwrap();
@@ -93,9 +91,7 @@ mod tests {
 
         // Nobody listens there; the datagram travels nevertheless.
         let mut send = loopback.command(Path::new("bash"));
-        if !crate::project::succeeds(send.args(["-c", "echo hello >/dev/udp/127.0.0.1/9"])) {
-            return eprintln!("half of it skipped: bash is missing");
-        }
+        crate::project::pass(send.args(["-c", "echo hello >/dev/udp/127.0.0.1/9"])).unwrap();
         assert!(loopback.n_bytes().unwrap() > before);
     }
 }

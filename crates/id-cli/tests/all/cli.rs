@@ -257,17 +257,9 @@ fn completions_are_printed_for_every_shell() {
     assert_error(&run(&["completions", "csh"]), 2, "csh");
 }
 
-/// Whether there is such a program on this machine.
-fn has(program: &str) -> bool {
-    let version = Command::new(program).arg("--version").output();
-    version.is_ok_and(|version| version.status.success())
-}
-
 #[test]
+#[ignore = "needs bash"]
 fn bash_completion_works() {
-    if !has("bash") {
-        return eprintln!("SKIPPED: there is no bash");
-    }
     let script = run(&["completions", "bash"]).out;
     let home = home();
     fs::write(home.path().join("script"), script).unwrap();
@@ -306,11 +298,18 @@ fn every_command_has_a_manual_page_with_its_examples() {
         let page = fs::read_to_string(page).unwrap();
         assert!(page.contains("Examples:") || page.contains("Exit codes:"), "{page}");
     }
-    if has("mandoc") {
-        let lint = Command::new("mandoc").args(["-T", "lint", "-W", "error"]).args(&pages).output();
-        let lint = support::ended(lint.unwrap());
-        assert_eq!((lint.code, &*lint.out), (Some(0), ""));
-    }
+}
+
+#[test]
+#[ignore = "needs mandoc"]
+fn manual_pages_are_valid_roff() {
+    let home = home();
+    let dir = home.path().join("man1");
+    assert_eq!(run(&["man", text(&dir)]).code, Some(0));
+    let pages = fs::read_dir(&dir).unwrap().map(|page| page.unwrap().path());
+    let lint = Command::new("mandoc").args(["-T", "lint", "-W", "error"]).args(pages).output();
+    let lint = support::ended(lint.unwrap());
+    assert_eq!((lint.code, &*lint.out), (Some(0), ""));
 }
 
 #[cfg(unix)]

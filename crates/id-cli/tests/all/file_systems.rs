@@ -10,15 +10,6 @@ use crate::{
     support::{Ended, isolate, run},
 };
 
-fn has_strace() -> bool {
-    let traced = Command::new("strace").args(["-o", "/dev/null", "true"]).output();
-    let has_strace = traced.is_ok_and(|traced| traced.status.success());
-    if !has_strace {
-        eprintln!("SKIPPED: strace is missing, or may not trace");
-    }
-    has_strace
-}
-
 /// Runs `id-cli` in the home folder. Each fault is a list of system calls, and their error.
 fn failing(nodes: &Nodes, faults: &[(&str, &str)], args: &[&str]) -> Ended {
     let log = nodes.home.path().join("strace.log");
@@ -40,10 +31,8 @@ fn failing(nodes: &Nodes, faults: &[(&str, &str)], args: &[&str]) -> Ended {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace"]
 async fn get_tolerates_unsupported_operations() {
-    if !has_strace() {
-        return;
-    }
     let nodes = one().await;
     let home = nodes.home.path();
     let put = document(&ok(nodes.id_cli(&["put", "--json", &file(&nodes, "big", &large())])));
@@ -78,10 +67,8 @@ async fn get_tolerates_unsupported_operations() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace"]
 async fn get_reports_io_errors_as_such() {
-    if !has_strace() {
-        return;
-    }
     let nodes = one().await;
     ok(nodes.id_cli(&["put", &file(&nodes, "a", b"a")]));
     for (fault, message) in

@@ -1,10 +1,6 @@
 //! The manual's shell recipes, run as written.
 
-use std::{
-    env, fs,
-    os::unix::fs::symlink,
-    process::{Command, Stdio},
-};
+use std::{env, fs, os::unix::fs::symlink, process::Command};
 
 use id_proto::Network;
 use serde_json::{Value, json};
@@ -36,13 +32,9 @@ impl Shell {
         Self(dir)
     }
 
-    /// Creates a shell in which `id-cli peers` prints `document`. Returns `None` without jq.
-    fn listing(document: &Value, exit_code: u8) -> Option<Self> {
-        if Command::new("jq").arg("--version").stdout(Stdio::null()).status().is_err() {
-            eprintln!("skipped: jq is missing (package jq)");
-            return None;
-        }
-        Some(Self::new(&format!("cat <<'END'\n{document}\nEND\nexit {exit_code}")))
+    /// Creates a shell in which `id-cli peers` prints `document`.
+    fn listing(document: &Value, exit_code: u8) -> Self {
+        Self::new(&format!("cat <<'END'\n{document}\nEND\nexit {exit_code}"))
     }
 
     fn command(&self, script: &str) -> Command {
@@ -87,20 +79,22 @@ fn named(names: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "needs jq"]
 fn hosts_keeps_valid_names_unchanged() {
     let names = ["db", "db-lan", "db.id", "Db.Lan", "db_lan"];
-    let Some(shell) = Shell::listing(&named(&names), 0) else { return };
+    let shell = Shell::listing(&named(&names), 0);
     let ended = shell.run("sh hosts.sh");
     let lines = names.iter().zip(1..).map(|(name, n)| format!("192.0.2.{n} {name}.id\n"));
     assert_eq!((ended.code, ended.out, &*ended.err), (Some(0), lines.collect(), ""));
 }
 
 #[test]
+#[ignore = "needs jq"]
 fn hosts_skips_invalid_names() {
     let long = "a".repeat(64);
     let invalid =
         ["db.", ".db", "d..b", "db ", "db\n", "db\n192.0.2.9 x", "d\u{1b}b", "dß", "*", "", &long];
-    let Some(shell) = Shell::listing(&named(&[&["db"], &invalid[..]].concat()), 0) else { return };
+    let shell = Shell::listing(&named(&[&["db"], &invalid[..]].concat()), 0);
     let ended = shell.run("sh hosts.sh");
     assert_eq!(ended.out, "192.0.2.1 db.id\n");
     let warnings: Vec<_> = ended.err.lines().collect();
@@ -110,17 +104,19 @@ fn hosts_skips_invalid_names() {
 }
 
 #[test]
+#[ignore = "needs jq"]
 fn hosts_skips_every_duplicate() {
     let mut document = named(&["db.lan", "DB.lan", "web", "web", "mail"]);
     // A namesake counts even without an address.
     document["peers"][3]["addrs"] = json!([]);
-    let Some(shell) = Shell::listing(&document, 0) else { return };
+    let shell = Shell::listing(&document, 0);
     let ended = shell.run("sh hosts.sh");
     assert_eq!(ended.out, "192.0.2.5 mail.id\n");
     assert_eq!(ended.err.matches("duplicate name").count(), 4, "{}", ended.err);
 }
 
 #[test]
+#[ignore = "needs jq"]
 fn hosts_avoids_shared_addresses() {
     let peers = [
         peer("a-reached", &["10.9.0.2", "10.8.0.1", "192.0.2.1"], Some("192.0.2.1")),
@@ -132,7 +128,7 @@ fn hosts_avoids_shared_addresses() {
         peer("g-nat", &["10.0.2.15", "198.51.100.1"], Some("198.51.100.1")),
         peer("h-remote-loopback", &["127.0.0.2"], None),
     ];
-    let Some(shell) = Shell::listing(&json!({"peers": peers}), 0) else { return };
+    let shell = Shell::listing(&json!({"peers": peers}), 0);
     let ended = shell.run("sh hosts.sh");
     let expected = [
         "192.0.2.1 a-reached.id",
@@ -146,8 +142,9 @@ fn hosts_avoids_shared_addresses() {
 }
 
 #[test]
+#[ignore = "needs jq"]
 fn partial_listing_fails_both_scripts() {
-    let Some(shell) = Shell::listing(&named(&["db"]), 4) else { return };
+    let shell = Shell::listing(&named(&["db"]), 4);
     for script in ["sh hosts.sh", "sh ssh-config.sh"] {
         let ended = shell.run(script);
         assert_eq!((ended.code, &*ended.out), (Some(4), ""), "{script}");
@@ -155,14 +152,16 @@ fn partial_listing_fails_both_scripts() {
 }
 
 #[test]
+#[ignore = "needs jq"]
 fn ssh_config_has_the_same_hosts() {
-    let Some(shell) = Shell::listing(&named(&["db.lan", "web", "WEB", "*"]), 0) else { return };
+    let shell = Shell::listing(&named(&["db.lan", "web", "WEB", "*"]), 0);
     let alias = "ab".repeat(16);
     let expected = format!("Host db.lan.id\n  HostName 192.0.2.1\n  HostKeyAlias {alias}.id\n");
     assert_eq!(shell.run("sh ssh-config.sh").out, expected);
 }
 
 #[test]
+#[ignore = "needs jq"]
 fn event_handler_recovers_missed_crashes() {
     let gone = json!({"gone": [
         {"node_id": "ab".repeat(32), "name": "db", "state": "lost"},
@@ -176,7 +175,7 @@ fn event_handler_recovers_missed_crashes() {
         ("ID_EVENT=missed ID_STATE=", 0, "db is down\ncdcdcdcdcd is down\n"),
         ("ID_EVENT=missed ID_STATE=", 5, "events were missed, and peers can't be listed\n"),
     ] {
-        let Some(shell) = Shell::listing(&gone, exit_code) else { return };
+        let shell = Shell::listing(&gone, exit_code);
         let script = format!("logger() {{ echo \"$2\"; }}; {variables}\n{handler}");
         assert_eq!(shell.run(&script).out, logged, "{variables}");
     }

@@ -86,6 +86,7 @@ fn broadcasts_arrive_about_once() {
 /// This happens after a power cut or a secret rotation. All nodes then have the same neighbours,
 /// and none has a free slot.
 #[test]
+#[ignore = "long"]
 fn simultaneous_starts_settle() {
     for (seed, n) in (1..=4).flat_map(|seed| [6, 8, 12, 30].map(|n| (seed, n))) {
         let mut network = Network::new(seed);

@@ -90,6 +90,7 @@ fn check_generated(seeds: RangeInclusive<u64>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn generated_topologies_hold_the_invariant() {
     check_generated(1..=6);
 }
@@ -102,7 +103,7 @@ fn first_table_reaches_neighbours_that_synced_earlier() {
 
 #[test]
 #[ignore = "long"]
-fn more_generated_topologies_hold_the_invariant() {
+fn generated_topologies_hold_the_invariant_for_more_seeds() {
     check_generated(7..=30);
 }
 

@@ -5,6 +5,7 @@ use std::{fs, path::Path, process::Command};
 use crate::lab::id_node;
 
 #[tokio::test]
+#[ignore = "needs bash"]
 async fn completions_cover_all_shells_and_work_in_bash() {
     let home = tempfile::tempdir().unwrap();
     for shell in ["elvish", "fish", "powershell", "zsh", "bash"] {
@@ -20,10 +21,8 @@ async fn completions_cover_all_shells_and_work_in_bash() {
         "$(complete -p id-node | sed 's/.*-F \([^ ]*\).*/\1/')" id-node fi completions && echo "${COMPREPLY[@]}"
     "#;
     bash.args(["--norc", "-c", complete]).current_dir(home.path());
-    match bash.output() {
-        Ok(ended) => assert!(ended.stdout.ends_with(b"id-node\nfish\n"), "{ended:?}"),
-        Err(error) => eprintln!("SKIPPED: there is no bash: {error}"),
-    }
+    let ended = bash.output().unwrap();
+    assert!(ended.stdout.ends_with(b"id-node\nfish\n"), "{ended:?}");
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
 use super::Stage;
@@ -32,9 +32,7 @@ const ASK: &str = "(await axe.run(document, { resultTypes: ['violations'] })).vi
     ({ id, impact, help, nodes }) => ({ id, impact, help, places: nodes.slice(0, 3).map(({ html }) => html) }))";
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
-    let Some(axe) = &stage.axe else {
-        return Ok("SKIPPED: axe-core is missing".to_owned());
-    };
+    let axe = stage.axe.as_ref().context("--axe is missing")?;
     let mut n_minor = 0;
     for n_peers in [0, 5, 300] {
         let crowd = Crowd::gather(n_peers).await?;

@@ -1,6 +1,6 @@
 //! The example page of `id-client` lists and crawls a private network, through a relay server.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::Stage;
@@ -23,9 +23,7 @@ const ROWS: &str = "[...document.querySelectorAll('tbody tr')].map((row) => \
     [...row.cells].map((cell) => cell.textContent)).sort()";
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
-    let Some(dir) = &stage.crawler else {
-        return Ok("SKIPPED: the example page isn't built".to_owned());
-    };
+    let dir = stage.crawler.as_ref().context("--crawler is missing")?;
     let (browser, relay, files) = (&stage.browser, Relay::start().await?, Files::serve(dir).await?);
     let mut nodes = Nodes::new(&stage.node)?.with_relay(&relay.url);
     let (mut peers, mut url) = (Vec::new(), String::new());

@@ -42,9 +42,7 @@ struct Listener {
 }
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
-    let Some(program) = &stage.nginx else {
-        return Ok("SKIPPED: nginx is missing".to_owned());
-    };
+    let program = stage.nginx.as_ref().context("--nginx is missing")?;
     let (browser, mut nodes) = (&stage.browser, Nodes::new(&stage.node)?);
     let url = &nodes.start("lookout")?.url;
     let node: SocketAddr = url.split('/').nth(2).context("invalid URL")?.parse()?;

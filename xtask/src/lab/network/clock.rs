@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::Network;
 
@@ -18,22 +18,22 @@ const PLACES: [&str; 3] = [
     "/usr/lib/faketime/libfaketimeMT.so.1",
 ];
 
-/// Why no clock can be changed where [`library`] finds nothing.
-pub(crate) const NO_FAKETIME: &str = "libfaketime is missing (package libfaketime)";
-
-/// The library that changes a clock, if it is installed.
-pub(crate) fn library() -> Option<PathBuf> {
-    PLACES.iter().map(PathBuf::from).find(|place| place.exists())
+/// Returns the library that changes a clock.
+fn library() -> Result<PathBuf> {
+    let found = PLACES.iter().map(PathBuf::from).find(|place| place.exists());
+    found.context("libfaketime is missing (package libfaketime)")
 }
 
 impl Network {
     /// Shifts the wall clock of programs that are started on `host` from now on: `+1h`, `-10m`.
-    pub(crate) fn shift_clock(&mut self, host: usize, offset: &str) {
+    pub(crate) fn shift_clock(&mut self, host: usize, offset: &str) -> Result<()> {
         self.clocks.insert(host, offset.to_owned());
+        library().map(drop)
     }
 
     /// Puts the clocks of all programs that start from now on under the control of [`Network::set_clocks`].
     pub(crate) fn control_clocks(&mut self) -> Result<()> {
+        library()?;
         self.clocks_ahead = Some(Duration::ZERO);
         self.write_clock_file("+0 x1")
     }
@@ -58,7 +58,7 @@ impl Network {
 
     /// The variables by which a program on `host` gets its clock.
     pub(super) fn clock_variables(&self, host: usize) -> Vec<String> {
-        let Some(library) = library() else {
+        let Ok(library) = library() else {
             return Vec::new();
         };
         let mut variables = match (self.clocks.get(&host), self.clocks_ahead) {

@@ -5,10 +5,7 @@ use std::{path::Path, process::Command, time::Duration};
 use anyhow::Result;
 
 use super::{Network, batch, host_script, plug_in, port};
-use crate::{
-    lab::strangers,
-    project::{pass, succeeds},
-};
+use crate::project::{pass, succeeds};
 
 /// Destinations that a filter collects, for scenarios that ask for them.
 const SETS: &str = "set strangers { type ipv4_addr . inet_proto . inet_service; flags dynamic; \
@@ -32,8 +29,6 @@ pub(crate) enum Means {
     Netem,
     /// A program that carries frames between two TAP devices.
     Wire,
-    /// A packet filter, which loses but can't delay.
-    Nft,
 }
 
 impl Network {
@@ -47,11 +42,6 @@ impl Network {
             tc
         };
         (1..=self.n_hosts).all(|host| succeeds(&mut netem(host)))
-    }
-
-    /// Has nft lose packets. It can't delay any.
-    pub(crate) fn impair_by_nft(&self, impairment: Impairment) -> Result<()> {
-        self.filter(&format!("numgen random mod 100 < {} drop", impairment.loss_percent))
     }
 
     /// Takes every host's wire away, so that its two ends can be made by a program.
@@ -103,14 +93,9 @@ impl Network {
         ))
     }
 
-    /// Lets no multicast DNS through. Where there is no `nft`, no multicast at all, and so no IPv6.
+    /// Lets no multicast DNS through.
     pub(crate) fn mute_mdns(&self) -> Result<()> {
-        if strangers::has_nft() {
-            return self.filter("ip daddr 224.0.0.251 drop\nip6 daddr ff02::fb drop");
-        }
-        let off = |host| format!("link set {} type bridge_slave mcast_flood off", port(host));
-        let lines: Vec<String> = (1..=self.n_hosts).map(off).collect();
-        batch(Command::new("ip"), &lines.join("\n"))
+        self.filter("ip daddr 224.0.0.251 drop\nip6 daddr ff02::fb drop")
     }
 }
 
@@ -131,9 +116,6 @@ impl Impairment {
         match means {
             Means::Netem => format!("{loss_percent} % loss and {delay:?} delay by netem"),
             Means::Wire => format!("{loss_percent} % loss and {delay:?} delay by id-lab's wire"),
-            Means::Nft => {
-                format!("{loss_percent} % loss by nft, NO delay: this kernel has no netem")
-            }
         }
     }
 }

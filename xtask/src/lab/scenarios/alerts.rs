@@ -11,14 +11,7 @@ use id_harness::poll;
 use serde_json::Value;
 
 use super::{PRIVATE, converge};
-use crate::{
-    lab::{
-        network::has_ipv6,
-        report::Finding,
-        world::{World, has_prometheus},
-    },
-    outcome::Limit,
-};
+use crate::lab::{network::has_ipv6, report::Finding, world::World};
 
 const CONFIG: &str = include_str!("../../../../examples/service/prometheus.yaml");
 const RULES: &str = include_str!("../../../../docs/alerts.yml");
@@ -32,12 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Counts false alerts, and interruptions of the alert of a crashed machine.
 pub(super) fn through_changes(world: &mut World) -> Result<Finding> {
-    if !has_prometheus() {
-        return Ok(Finding::skipped("`prometheus` is missing (package prometheus)"));
-    }
-    if !has_ipv6() {
-        return Ok(Finding::unsupported(Limit::Ipv6));
-    }
+    ensure!(has_ipv6(), "the kernel has no IPv6");
     let monitor = [&PRIVATE[..], &["--http", "0.0.0.0:9479"]].concat();
     world.start(MONITOR, &monitor)?;
     let (invitation, _) = world.cli(MONITOR, &["ticket", "--with-secret"])?;

@@ -8,9 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::Bound;
 use crate::lab::{
-    network::{NO_FAKETIME, faketime},
     report::Finding,
-    strangers,
     world::{Report, World},
 };
 
@@ -93,12 +91,6 @@ const fn fault(
 }
 
 pub(super) fn all(world: &mut World) -> Result<Finding> {
-    if !strangers::has_nft() {
-        return Ok(Finding::skipped(strangers::NO_NFT));
-    }
-    if faketime().is_none() {
-        return Ok(Finding::skipped(NO_FAKETIME));
-    }
     let others: Vec<usize> = (2..=world.n_hosts()).collect();
     world.start_together(&others, &OFFICE)?;
     let mut longest = Duration::ZERO;
@@ -122,7 +114,7 @@ pub(super) fn all(world: &mut World) -> Result<Finding> {
 fn heal(world: &mut World) -> Result<()> {
     world.forget(SICK)?;
     world.set_firewall(SICK, "")?;
-    world.shift_clock(SICK, "+0");
+    world.shift_clock(SICK, "+0")?;
     Ok(())
 }
 
@@ -133,7 +125,7 @@ fn start_through(world: &mut World, flags: &[&str]) -> Result<()> {
 }
 
 fn shifted(world: &mut World, offset: &str) -> Result<()> {
-    world.shift_clock(SICK, offset);
+    world.shift_clock(SICK, offset)?;
     world.start(SICK, &OFFICE)
 }
 

@@ -12,7 +12,6 @@ use crate::{
         report::Finding,
         world::World,
     },
-    outcome::Limit,
     swarm::REST,
 };
 
@@ -83,9 +82,7 @@ pub(super) fn srv(world: &mut World) -> Result<Finding> {
 
 /// Nodes join by an AAAA record. The port defaults to their own.
 pub(super) fn aaaa(world: &mut World) -> Result<Finding> {
-    if !has_ipv6() {
-        return Ok(Finding::unsupported(Limit::Ipv6));
-    }
+    ensure!(has_ipv6(), "the kernel has no IPv6");
     use_cluster_dns(world)?;
     world.serve_zone(&[format!("--a=peers.{DOMAIN}={}", addr6(1))])?;
     for host in [1, 2] {

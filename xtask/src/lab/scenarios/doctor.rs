@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{Bound, PRIVATE};
 use crate::lab::{
-    network::{DHT_HOST, Dns, NO_FAKETIME, Network, addr, faketime},
+    network::{DHT_HOST, Dns, Network, addr},
     report::Finding,
     strangers,
     world::{Hostility, Report, World},
@@ -33,9 +33,6 @@ pub(super) fn healthy(world: &mut World) -> Result<Finding> {
 
 /// Without a flag, a doctor examines the node that runs, and asks nobody whom that one doesn't ask.
 pub(super) fn private(world: &mut World) -> Result<Finding> {
-    if !strangers::has_nft() {
-        return Ok(Finding::skipped(strangers::NO_NFT));
-    }
     const BLUE: [&str; 4] = ["--topic", "office", "--topic-secret", "blue"];
     // Both are there, and a private network uses neither.
     prepare(world)?;
@@ -58,9 +55,6 @@ pub(super) fn no_dns(world: &mut World) -> Result<Finding> {
 }
 
 pub(super) fn no_udp(world: &mut World) -> Result<Finding> {
-    if !strangers::has_nft() {
-        return Ok(Finding::skipped(strangers::NO_NFT));
-    }
     let relay = prepare(world)?;
     world.start(WELL, &["--relay", &relay])?;
     let ticket = world.ticket(WELL)?;
@@ -68,17 +62,6 @@ pub(super) fn no_udp(world: &mut World) -> Result<Finding> {
     let flags = ["--relay", &relay, "--bootstrap", &ticket];
     world.start(SICK, &flags)?;
     judge(&world.doctor(SICK, &flags)?, Some("udp"))
-}
-
-pub(super) fn wrong_secret(world: &mut World) -> Result<Finding> {
-    const BLUE: [&str; 4] = ["--topic", "office", "--topic-secret", "blue"];
-    const RED: [&str; 4] = ["--topic", "office", "--topic-secret", "red"];
-    let relay = prepare(world)?;
-    world.start(WELL, &[&BLUE[..], &["--no-dht=false", "--relay", &relay]].concat())?;
-    let peer = world.reference(WELL)?;
-    let flags = [&RED[..], &["--no-dht=false", "--relay", &relay, "--bootstrap", &peer]].concat();
-    world.start(SICK, &flags)?;
-    judge(&world.doctor(SICK, &flags)?, Some("membership"))
 }
 
 /// The bootstrap peer is given by host alone. First nothing runs there, then a node with another secret.
@@ -89,30 +72,6 @@ pub(super) fn bootstrap_host(world: &mut World) -> Result<Finding> {
     ensure!(cause.contains("cause is peers") && cause.contains(&host), "{cause}");
     world.start(WELL, &["--topic", "office", "--topic-secret", "red", "--bind", &host])?;
     judge(&world.doctor(SICK, &[])?, Some("membership"))
-}
-
-pub(super) fn clock(world: &mut World) -> Result<Finding> {
-    if faketime().is_none() {
-        return Ok(Finding::skipped(NO_FAKETIME));
-    }
-    world.shift_clock(SICK, "+1h");
-    examine_running(world, "clock")
-}
-
-pub(super) fn loose_key(world: &mut World) -> Result<Finding> {
-    let flags = start_both(world)?;
-    world.stop(&[SICK])?;
-    world.loosen_key(SICK)?;
-    judge(&world.doctor(SICK, &strs(&flags))?, Some("key"))
-}
-
-pub(super) fn second_instance(world: &mut World) -> Result<Finding> {
-    start_both(world)?;
-    // Somebody wants a node in another network too, and forgets that it needs a directory of its own.
-    let flags = ["--topic", "another", "--relay", "disabled"];
-    let said = world.start_in_vain(SICK, &flags)?;
-    ensure!(said.contains("another id-node runs"), "a second node says: {said}");
-    judge(&world.doctor(SICK, &flags)?, Some("instance"))
 }
 
 pub(super) fn dead_dht(world: &mut World) -> Result<Finding> {

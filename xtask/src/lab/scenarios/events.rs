@@ -12,12 +12,7 @@ const QUIET_SECS: &str = "180";
 
 /// Runs the browser story `events` with a quiet period of three minutes.
 pub(super) fn behind_nginx(world: &mut World) -> Result<Finding> {
-    if let Some(obstacle) = page::obstacle() {
-        return Ok(Finding::skipped(obstacle));
-    }
-    let Some(nginx) = page::nginx() else {
-        return Ok(Finding::skipped(page::NO_NGINX));
-    };
+    let nginx = page::nginx()?;
     let args = ["--only", "events", "--nginx", nginx, "--quiet-secs", QUIET_SECS];
     Ok(Finding::count(0).noting(world.run_browser(1, &args)?))
 }

@@ -7,7 +7,6 @@ use anyhow::Result;
 use crate::{
     bench::judged,
     lab::{report::Finding, world::World},
-    outcome::Limit,
 };
 
 const N_PEERS: usize = 2000;
@@ -40,7 +39,7 @@ pub(super) fn crawl(world: &mut World) -> Result<Finding> {
     let per_query = world.ask_farm(2, &["per-query", "1", "0"], one_by_one)?.rate();
     let one = world.ask_farm(2, &["crawl", "1", "0"], one_by_one)?.rate();
     if one > 1.0 / (2 * DELAY).as_secs_f64() {
-        return Ok(Finding::unsupported(Limit::PacketDelay).noting(impairment));
+        return Ok(Finding::failed("packets are not delayed").noting(impairment));
     }
     let mut lines = vec![
         impairment,
@@ -87,7 +86,7 @@ pub(super) fn crawl_farther(world: &mut World) -> Result<Finding> {
     let (fixed, found) = (rate("64")?, rate("auto")?);
     let again = world.ask_farm(2, &["again", "64"], &peers[..1])?.rate() / fixed;
     if fixed > 64.0 / (2 * delay).as_secs_f64() {
-        return Ok(Finding::unsupported(Limit::PacketDelay).noting(impairment));
+        return Ok(Finding::failed("packets are not delayed").noting(impairment));
     }
     let (gain, bound) = (found / fixed, format!(">= {LEAST_FOUND_GAIN}"));
     let holds = gain >= LEAST_FOUND_GAIN;

@@ -1,7 +1,7 @@
 //! Partition healing: two groups of nodes, each with neighbours of its own, must merge.
 //!
 //! A [`Cause`] separates the groups; then it goes away. One node of the first group has a [`Source`] of addresses of the
-//! second. Each pair of cause and source is a scenario. Each group has a newcomer that started during the partition:
+//! second. Each group has a newcomer that started during the partition:
 //! a table may still hold peers from before, so only a newcomer's id proves that the groups have merged.
 
 mod cause;
@@ -16,12 +16,12 @@ use self::{
     cause::Cause,
     source::{Hint, Source},
 };
-use super::{Scenario, within};
-use crate::{
-    lab::{report::Finding, world::World},
-    outcome::Limit,
-    test::When,
+use super::{
+    Scenario,
+    Tier::{self, Ci, Release},
+    leak, within,
 };
+use crate::lab::{report::Finding, world::World};
 
 /// The node that has a source. The first newcomer joins through it.
 const SEEKER: usize = 1;
@@ -42,52 +42,42 @@ const AGREEMENT_LIMIT: Duration = Duration::from_secs(150);
 /// Rest between two looks at a group, each of which may query its nodes. Origin: tables.rs.
 const QUERY_REST: Duration = Duration::from_millis(250);
 
-/// One scenario for each pair that makes sense. Names and closures are leaked: the list is made once.
+/// Each source and each cause occurs at least once.
+#[rustfmt::skip]
+const PAIRS: [(Tier, &str, Source, Cause, &str); 8] = [
+    (Ci,      "heal-sighup-seed",       Source::Reload,     Cause::Seed,       "the seed starts last, and a reload names it"),
+    (Ci,      "heal-flag-line",         Source::Flag,       Cause::Line,       "the line to the --bootstrap peer is down at the start"),
+    (Ci,      "heal-dns-renumbered",    Source::Dns,        Cause::Renumbered, "all get new addresses, and a TXT record follows"),
+    (Ci,      "heal-remembered-switch", Source::Remembered, Cause::Switch,     "the switch boots after nodes that remember each other"),
+    (Release, "heal-mdns-renumbered",   Source::Mdns,       Cause::Renumbered, "all get new addresses, and have only mDNS"),
+    (Release, "heal-dht-line",          Source::Dht,        Cause::Line,       "the line is down at the start, and there is only the DHT"),
+    (Release, "heal-mdns-cut",          Source::Mdns,       Cause::Cut,        "a cut lasts until the peers beyond it expire"),
+    (Release, "heal-flag-cut-65m",      Source::Flag,       Cause::LongCut,    "a cut lasts 65 minutes"),
+];
+
 pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
-    let pairs = source::ALL.iter().flat_map(|source| cause::ALL.iter().map(move |c| (source, c)));
-    pairs.filter(|(source, cause)| makes_sense(source.is, cause.is)).map(|(source, cause)| {
-        Scenario {
-            when: when(source.is, cause.is),
-            name: format!("heal-{}-{}", source.name, cause.name).leak(),
-            shows: format!("{}, known by {}: 2 + 2 agree", cause.words, source.words).leak(),
-            bound: within(60),
-            n_hosts: ALL.len(),
-            run: Box::leak(Box::new(|world: &mut World| play(world, source.is, cause.is))),
-        }
+    PAIRS.into_iter().map(|(tier, name, source, cause, shows)| Scenario {
+        tier,
+        name,
+        shows: format!("{shows}: 2 + 2 agree").leak(),
+        bound: within(60),
+        n_hosts: ALL.len(),
+        run: leak(move |world| play(world, source, cause)),
     })
 }
 
-/// A group that its seed joins late takes seconds; each of the others takes a minute or more.
-fn when(source: Source, cause: Cause) -> When {
-    match (cause, source) {
-        (Cause::Seed, Source::Reload) => When::Everyday,
-        (Cause::Seed, Source::Flag | Source::Dns) => When::All,
-        _ => When::Rotating,
-    }
-}
-
-fn makes_sense(source: Source, cause: Cause) -> bool {
-    match (source, cause) {
-        // Both hold a fixed address, and renumbering makes it invalid.
-        (Source::Flag | Source::Remembered, Cause::Renumbered) => false,
-        // Neither names a seed: a node that starts finds the others by itself, as `dht-late` and `mdns` show.
-        (Source::Dht | Source::Mdns, Cause::Seed) => false,
-        _ => true,
-    }
-}
-
 fn play(world: &mut World, source: Source, cause: Cause) -> Result<Finding> {
-    if let Some(obstacle) = cause.prepare(world)? {
-        return Ok(Finding::skipped(obstacle));
+    if cause == Cause::LongCut {
+        world.control_clocks()?;
     }
-    let hint = source.prepare(world, cause)?;
+    let hint = source.prepare(world)?;
     let ended_at = match cause.meets_strangers() {
         true => start_partitioned(world, source, cause, &hint)?,
         false => partition_connected(world, source, cause, &hint)?,
     };
     // A node without neighbours looks for others in any case, which isn't what is shown.
     if cause == Cause::LongCut && ALL.iter().any(|host| world.was_isolated(*host)) {
-        return Ok(Finding::unsupported(Limit::FastClocks));
+        bail!("a node lost all its neighbours while the clocks ran fast");
     }
     match world.await_agreement_since(ended_at, &ALL, MERGE_LIMIT)? {
         Ok(agreement) => Ok(Finding::took(agreement.seen_after)),
@@ -140,7 +130,6 @@ fn partition_connected(
         return Ok(ended_at);
     }
     replace_newcomers(world, source)?;
-    source.publish_newcomer(world)?;
     agree(world, &HERE)?;
     agree(world, &THERE)?;
     cause.last(world)?;
@@ -197,20 +186,5 @@ fn agree(world: &mut World, hosts: &[usize]) -> Result<()> {
     match agreed {
         Some(_) => Ok(()),
         None => bail!("no agreement before the merge: {}", world.who_misses_whom(hosts)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn each_sensible_pair_is_a_scenario_of_its_own() {
-        let names: Vec<&str> = scenarios().map(|scenario| scenario.name).collect();
-        assert_eq!(names.len(), source::ALL.len() * cause::ALL.len() - 4);
-        assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
-        assert!(names.contains(&"heal-dns-renumbered") && !names.contains(&"heal-flag-renumbered"));
     }
 }

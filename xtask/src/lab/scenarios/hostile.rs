@@ -35,10 +35,6 @@ pub(super) fn strangers(world: &mut World) -> Result<Finding> {
     by_bootstrap(world, Hostility::Strangers)
 }
 
-pub(super) fn silent_mdns(world: &mut World) -> Result<Finding> {
-    by_mdns(world, Hostility::Silent)
-}
-
 /// The DHT is all that they have. One server of it is left to them.
 pub(super) fn strangers_but_one(world: &mut World) -> Result<Finding> {
     world.mute_mdns()?;
@@ -57,12 +53,6 @@ fn by_bootstrap(world: &mut World, hostility: Hostility) -> Result<Finding> {
     world.start(1, &[])?;
     let peer = world.reference(1)?;
     let started_at = world.start_together(&[2, 3], &["--bootstrap", &peer])?;
-    judge(world, started_at)
-}
-
-fn by_mdns(world: &mut World, hostility: Hostility) -> Result<Finding> {
-    world.start_hostile_dht(hostility, &Network::dht_servers())?;
-    let started_at = world.start_together(&HOSTS, &[])?;
     judge(world, started_at)
 }
 

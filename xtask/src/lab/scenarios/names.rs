@@ -13,7 +13,6 @@ use crate::{
     lab::{
         network::{Dns, Nat, RELAY_NAME},
         report::Finding,
-        strangers,
         world::World,
     },
     swarm::REST,
@@ -90,9 +89,6 @@ fn publish_first(world: &mut World) -> Result<()> {
 
 /// Two homes whose only way is a relay, and the relay has a name.
 pub(super) fn relay(world: &mut World) -> Result<Finding> {
-    if !strangers::has_nft() {
-        return Ok(Finding::skipped(strangers::NO_NFT));
-    }
     let url = format!("http://{RELAY_NAME}:3340");
     for host in [1, 2] {
         world.move_home(host, Nat::Strict)?;

@@ -5,9 +5,9 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
-use super::{agreed_since, start_through_first};
+use super::{agreed_since, converge, start_through_first};
 use crate::lab::{report::Finding, world::World};
 
 /// A way to cut six nodes in two.
@@ -22,24 +22,40 @@ const THREE_THREE: Cut = Cut { there: &[4, 5, 6], newcomers: &[(3, 1), (6, 4)] }
 const ONE_FIVE: Cut = Cut { there: &[6], newcomers: &[(5, 1)] };
 
 pub(super) fn three_three(world: &mut World) -> Result<Finding> {
-    with_dht(world, &THREE_THREE)
-}
-
-pub(super) fn one_five(world: &mut World) -> Result<Finding> {
-    with_dht(world, &ONE_FIVE)
-}
-
-pub(super) fn three_three_no_dht(world: &mut World) -> Result<Finding> {
-    partition(world, &THREE_THREE, &["--no-dht"])
+    world.start_dht()?;
+    partition(world, &THREE_THREE, &[])
 }
 
 pub(super) fn one_five_no_dht(world: &mut World) -> Result<Finding> {
     partition(world, &ONE_FIVE, &["--no-dht"])
 }
 
-fn with_dht(world: &mut World, cut: &Cut) -> Result<Finding> {
-    world.start_dht()?;
-    partition(world, cut, &[])
+/// Cuts a network that is so large that its periodic announcements are minutes apart. Removed
+/// peers must return without them.
+pub(super) fn halves(world: &mut World) -> Result<Finding> {
+    /// Origin: the simulation; the comparisons after a join would repair the tables by chance.
+    const AT_REST: Duration = Duration::from_secs(200);
+    /// Origin: longer than the idle timeout of a link.
+    const APART: Duration = Duration::from_secs(20);
+    const FLAGS: [&str; 3] = ["--no-dht", "--no-mdns", "--no-relay"];
+    world.start(1, &FLAGS)?;
+    for host in 2..=world.n_hosts() {
+        let peer = world.reference(host / 2)?;
+        world.start(host, &[&FLAGS[..], &["--bootstrap", &peer]].concat())?;
+    }
+    converge(world)?;
+    thread::sleep(AT_REST);
+    let hosts = world.running();
+    let there: Vec<usize> = hosts.iter().copied().step_by(2).collect();
+    world.cut(&there)?;
+    thread::sleep(APART);
+    world.follow_logs()?;
+    let removed = hosts.iter().map(|host| hosts.len() - 1 - world.held(*host, &hosts).len());
+    let n_removed: usize = removed.sum();
+    ensure!(n_removed >= hosts.len(), "the cut removed only {n_removed} table entries");
+    world.heal(&there)?;
+    let finding = agreed_since(world, &hosts, SystemTime::now())?;
+    Ok(finding.noting(format!("the cut removed {n_removed} table entries")))
 }
 
 /// Cuts the network, and replaces in each half one node by a newcomer that joins through another:

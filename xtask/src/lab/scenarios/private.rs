@@ -116,9 +116,6 @@ pub(super) fn early_dht_servers(world: &mut World) -> Result<Finding> {
 }
 
 pub(super) fn no_third_party(world: &mut World) -> Result<Finding> {
-    if !strangers::has_nft() {
-        return Ok(Finding::skipped(strangers::NO_NFT));
-    }
     world.start_dht()?;
     strangers::watch(world.network())?;
     let secret = ["--topic-secret", "blue"];
@@ -152,9 +149,6 @@ pub(super) fn contacts_of_private_node(world: &mut World) -> Result<Finding> {
 }
 
 fn contacts(world: &mut World, flags: &[&str]) -> Result<Finding> {
-    if !strangers::has_nft() {
-        return Ok(Finding::skipped(strangers::NO_NFT));
-    }
     world.start_dht()?;
     strangers::watch(world.network())?;
     world.start(1, flags)?;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Result, bail};
 
 use super::{PATIENCE, agreed_since, since};
-use crate::lab::{network::Nat, report::Finding, strangers, world::World};
+use crate::lab::{network::Nat, report::Finding, world::World};
 
 /// How a relay ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,9 +27,6 @@ pub(super) fn unplugged(world: &mut World) -> Result<Finding> {
 /// Two homes whose only way is a relay. When it goes, the other one that they are configured with has just come.
 fn gone(world: &mut World, end: End) -> Result<Finding> {
     const RELAYS: [usize; 2] = [3, 4];
-    if !strangers::has_nft() {
-        return Ok(Finding::skipped(strangers::NO_NFT));
-    }
     for host in [1, 2] {
         world.move_home(host, Nat::Strict)?;
     }
@@ -57,9 +54,7 @@ fn gone(world: &mut World, end: End) -> Result<Finding> {
 }
 
 pub(super) fn own(world: &mut World) -> Result<Finding> {
-    if let Err(finding) = join_by_own_relay(world, Nat::Usual)? {
-        return Ok(finding);
-    }
+    join_by_own_relay(world, Nat::Usual)?;
     let started_at = world.started_at(2)?;
     Ok(match world.await_direct_path(2, 1, PATIENCE)? {
         Some(direct_at) => Finding::took(since(started_at, direct_at)),
@@ -68,20 +63,14 @@ pub(super) fn own(world: &mut World) -> Result<Finding> {
 }
 
 pub(super) fn own_behind_strict_nat(world: &mut World) -> Result<Finding> {
-    let (relay, peer) = match join_by_own_relay(world, Nat::Strict)? {
-        Ok(joined) => joined,
-        Err(finding) => return Ok(finding),
-    };
+    let (relay, peer) = join_by_own_relay(world, Nat::Strict)?;
     let started_at = world.started_at(2)?;
     let agreed = agreed_since(world, &[1, 2], started_at)?;
     Ok(agreed.noting(world.describe_path(2, &peer, &relay)?))
 }
 
 /// Two homes and a relay as `packaging/relay` describes it. Returns its URL, and the ticket of the first.
-fn join_by_own_relay(world: &mut World, nat: Nat) -> Result<Result<(String, String), Finding>> {
-    if !strangers::has_nft() {
-        return Ok(Err(Finding::skipped(strangers::NO_NFT)));
-    }
+fn join_by_own_relay(world: &mut World, nat: Nat) -> Result<(String, String)> {
     for host in [1, 2] {
         world.move_home(host, nat)?;
     }
@@ -90,5 +79,5 @@ fn join_by_own_relay(world: &mut World, nat: Nat) -> Result<Result<(String, Stri
     world.start(1, &flags)?;
     let peer = world.ticket(1)?;
     world.start(2, &[&flags[..], &["--bootstrap", &peer]].concat())?;
-    Ok(Ok((relay, peer)))
+    Ok((relay, peer))
 }

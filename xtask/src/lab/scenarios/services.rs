@@ -12,7 +12,7 @@ use id_harness::poll;
 use super::{PATIENCE, PRIVATE, agreed_since};
 use crate::{
     lab::{
-        network::{Dns, Nat, Network, addr, no_tap},
+        network::{Dns, Nat, Network, addr},
         report::Finding,
         world::{Hostility, World},
     },
@@ -50,9 +50,6 @@ pub(super) fn malformed_put(world: &mut World) -> Result<Finding> {
 }
 
 pub(super) fn slow_dht(world: &mut World) -> Result<Finding> {
-    if let Some(why) = no_tap() {
-        return Ok(Finding::skipped(why));
-    }
     world.impair(0, Duration::from_millis(750))?;
     world.mute_mdns()?;
     world.start_dht()?;

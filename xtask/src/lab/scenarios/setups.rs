@@ -11,14 +11,15 @@ use anyhow::{Context, Result, ensure};
 use id_harness::poll;
 use serde_json::Value;
 
-use super::{Bound, PATIENCE, PRIVATE, Scenario, converge, with_nft};
-use crate::{
-    lab::{
-        network::{DOCKER_SUBNET, NODE_PORT, Nat, Router, Site, addr},
-        report::Finding,
-        world::World,
-    },
-    test::When::{self, All, Rotating},
+use super::{
+    Bound, PATIENCE, PRIVATE, Scenario,
+    Tier::{self, Ci, Release},
+    converge, leak,
+};
+use crate::lab::{
+    network::{DOCKER_SUBNET, NODE_PORT, Nat, Router, Site, addr},
+    report::Finding,
+    world::World,
 };
 
 const N_HOSTS: usize = 12;
@@ -29,29 +30,29 @@ const OTHER_PORT: u16 = 14433;
 type Setup = fn(&mut World) -> Result<()>;
 
 #[rustfmt::skip]
-const SETUPS: &[(When, &str, Setup, &str)] = &[
-    (All,      "forwarded-port", forwarded_port, "all behind NAT, one with a forwarded port"),
-    (All,      "own-relay",      own_relay,      "all behind NAT, and a relay with a token"),
-    (Rotating, "public",         public,         "the public network behind NAT; the lab's relay and DHT stand in for the internet's"),
-    (All,      "relay-only",     relay_only,     "no UDP except DNS; all start together by the ticket printed at start"),
-    (Rotating, "proxy",          proxy,          "only an HTTP proxy leads to the relay"),
-    (Rotating, "offline",        offline,        "mDNS only"),
-    (Rotating, "subnets",        subnets,        "three routed subnets"),
-    (Rotating, "own-dht",        own_dht,        "two nodes serve the DHT"),
-    (All,      "host-network",   host_network,   "one port, and the same docker0 on each host"),
-    (All,      "published",      published,      "containers that publish the bound port"),
-    (All,      "advertised",     advertised,     "containers that publish another port, with --advertise"),
-    (Rotating, "one-to-one-nat", one_to_one_nat, "VMs with the same inner address behind 1:1 NAT"),
+const SETUPS: &[(Tier, &str, Setup, &str)] = &[
+    (Ci,      "forwarded-port", forwarded_port, "all behind NAT, one with a forwarded port"),
+    (Ci,      "own-relay",      own_relay,      "all behind NAT, and a relay with a token"),
+    (Release, "public",         public,         "the public network behind NAT; the lab's relay and DHT stand in for the internet's"),
+    (Release, "relay-only",     relay_only,     "no UDP except DNS; all start together by the ticket printed at start"),
+    (Release, "proxy",          proxy,          "only an HTTP proxy leads to the relay"),
+    (Release, "offline",        offline,        "mDNS only"),
+    (Release, "subnets",        subnets,        "three routed subnets"),
+    (Release, "own-dht",        own_dht,        "two nodes serve the DHT"),
+    (Release, "host-network",   host_network,   "one port, and the same docker0 on each host"),
+    (Release, "published",      published,      "containers that publish the bound port"),
+    (Ci,      "advertised",     advertised,     "containers that publish another port, with --advertise"),
+    (Release, "one-to-one-nat", one_to_one_nat, "VMs with the same inner address behind 1:1 NAT"),
 ];
 
 pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
-    SETUPS.iter().map(|&(when, name, setup, shows)| Scenario {
-        when,
+    SETUPS.iter().map(|&(tier, name, setup, shows)| Scenario {
+        tier,
         name: format!("setup-{name}").leak(),
         shows: format!("{shows}: errors of `peers --json` and `doctor`").leak(),
         bound: Bound::None,
         n_hosts: N_HOSTS,
-        run: with_nft(move |world| setup(world).map(|()| Finding::count(0))),
+        run: leak(move |world| setup(world).map(|()| Finding::count(0))),
     })
 }
 

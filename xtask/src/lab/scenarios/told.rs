@@ -8,10 +8,7 @@ use serde_json::Value;
 
 use super::PATIENCE;
 use crate::{
-    lab::{
-        report::Finding,
-        world::{World, has_prometheus},
-    },
+    lab::{report::Finding, world::World},
     swarm::REST,
 };
 
@@ -80,9 +77,6 @@ fn is_shown(world: &World, name: &str, state: &str) -> Result<bool> {
 /// Six nodes serve their metrics to the others, and a seventh comes.
 pub(super) fn prometheus(world: &mut World) -> Result<Finding> {
     const HTTP: u16 = 9479;
-    if !has_prometheus() {
-        return Ok(Finding::skipped("`prometheus` is missing (package prometheus)"));
-    }
     let http = format!("0.0.0.0:{HTTP}");
     let flags = [&OFFICE[..], &["--http", &http, "--tag", "app/odd.key=\u{e9}\""]].concat();
     let n_hosts = world.n_hosts();

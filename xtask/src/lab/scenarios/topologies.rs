@@ -7,48 +7,48 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use id_harness::topology::{Gateway, Topology};
 
-use super::{PATIENCE, PRIVATE, Scenario, converge, with_nft, within};
-use crate::{
-    lab::{
-        network::{NODE_PORT, Nat, Router, Site},
-        report::Finding,
-        world::World,
-    },
-    test::When::{All, ByHand, Rotating},
+use super::{
+    PATIENCE, PRIVATE, Scenario,
+    Tier::{Bench, Ci, Release},
+    converge, leak, within,
+};
+use crate::lab::{
+    network::{NODE_PORT, Nat, Router, Site},
+    report::Finding,
+    world::World,
 };
 
-const N_SEEDS: u64 = 20;
 const MAX_HOSTS: usize = 16;
-/// The seeds of every full run; the others rotate.
-const QUICK_SEEDS: [u64; 3] = [7, 10, 20];
+/// A sample of the topologies that the simulation sweeps.
+const SEEDS: [u64; 3] = [7, 10, 20];
 /// The time without a neighbour change after which a network is at rest. Origin: twice the timeout of a dial.
 const QUIET: Duration = Duration::from_secs(20);
 /// Bytes per second that a hub may send and receive for each spoke at rest, including headers.
 const MAX_SPOKE_RATE: f64 = 1000.0;
 
 pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
-    let generated = (1..=N_SEEDS).map(|seed| {
+    let generated = SEEDS.map(|seed| {
         let topology = Topology::generate(seed, MAX_HOSTS);
         Scenario {
-            when: if QUICK_SEEDS.contains(&seed) { All } else { Rotating },
+            tier: if seed == SEEDS[0] { Ci } else { Release },
             name: format!("topology-{seed}").leak(),
             shows: format!("{topology}: stable, and all detect a crash").leak(),
             bound: within(30),
             n_hosts: topology.hosts.len(),
-            run: with_nft(move |world| generated(world, &topology)),
+            run: leak(move |world| generated(world, &topology)),
         }
     });
     let hubs = [
-        (All, "hub-6", 1, 6, 30),
-        (All, "hub-15", 1, 15, 30),
-        (All, "hub-pair", 2, 15, 30),
-        (ByHand, "long-hub-6", 1, 6, 600),
-        (ByHand, "long-hub-15", 1, 15, 600),
-        (ByHand, "long-hub-100", 1, 100, 600),
-        (ByHand, "long-hub-pair", 2, 15, 600),
+        (Release, "hub-6", 1, 6, 30),
+        (Ci, "hub-15", 1, 15, 30),
+        (Release, "hub-pair", 2, 15, 30),
+        (Bench, "long-hub-6", 1, 6, 600),
+        (Bench, "long-hub-15", 1, 15, 600),
+        (Bench, "long-hub-100", 1, 100, 600),
+        (Bench, "long-hub-pair", 2, 15, 600),
     ];
-    let hubs = hubs.into_iter().map(|(when, name, n_hubs, n_spokes, secs)| Scenario {
-        when,
+    let hubs = hubs.into_iter().map(|(tier, name, n_hubs, n_spokes, secs)| Scenario {
+        tier,
         name,
         shows: format!(
             "{n_hubs} public, {n_spokes} behind NAT: stable for {secs} s, and all detect a crash"
@@ -56,7 +56,7 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
         .leak(),
         bound: within(8),
         n_hosts: n_hubs + n_spokes,
-        run: with_nft(move |world| hub_and_spokes(world, n_hubs, Duration::from_secs(secs))),
+        run: leak(move |world| hub_and_spokes(world, n_hubs, Duration::from_secs(secs))),
     });
     hubs.chain(generated)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::agreed_since;
-use crate::lab::{network::Nat, report::Finding, strangers, world::World};
+use crate::lab::{network::Nat, report::Finding, world::World};
 
 pub(super) fn loss(world: &mut World) -> Result<Finding> {
     let impairment = world.impair(30, Duration::from_millis(50))?;
@@ -21,9 +21,6 @@ pub(super) fn loss(world: &mut World) -> Result<Finding> {
 
 /// Two homes, and between them a relay. Neither's address is worth anything to the other.
 pub(super) fn double_nat(world: &mut World) -> Result<Finding> {
-    if !strangers::has_nft() {
-        return Ok(Finding::skipped(strangers::NO_NFT));
-    }
     for host in [1, 2] {
         world.move_home(host, Nat::Strict)?;
     }

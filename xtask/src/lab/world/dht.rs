@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::World;
 use crate::{
@@ -14,19 +14,13 @@ use crate::{
 const PYTHON: &str = "/usr/bin/python3";
 const LIBTORRENT_NODES: &str = include_str!("libtorrent_nodes.py");
 
-/// Why there are no libtorrent nodes where [`has_libtorrent`] says no.
-pub(crate) const NO_LIBTORRENT: &str =
-    "libtorrent's Python module is missing (Debian's package python3-libtorrent)";
-
 /// Which programs serve a DHT that means well.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DhtServers {
     /// The `mainline` crate's servers: of two values with the same sequence number, the last stays.
     Mainline,
-    /// libtorrent's nodes, as most of the internet's are: the first stays. Needs [`has_libtorrent`].
+    /// libtorrent's nodes, as most of the internet's are: the first stays.
     Libtorrent,
-    /// Half of each. Needs [`has_libtorrent`].
-    HalfLibtorrent,
 }
 
 /// What a DHT does to nodes.
@@ -53,11 +47,6 @@ impl Hostility {
     }
 }
 
-/// Whether libtorrent nodes can run here.
-pub(crate) fn has_libtorrent() -> bool {
-    succeeds(Command::new(PYTHON).args(["-c", "import libtorrent"]))
-}
-
 impl World {
     /// Starts the DHT's servers, all of the `mainline` crate, and waits until they know each other.
     pub(crate) fn start_dht(&mut self) -> Result<()> {
@@ -71,23 +60,17 @@ impl World {
 
     /// Starts a DHT of these servers, and waits until they know each other.
     pub(crate) fn start_dht_of(&mut self, servers: DhtServers) -> Result<()> {
-        let all = Network::dht_servers();
         match servers {
             DhtServers::Mainline => self.start_dht(),
-            DhtServers::Libtorrent => self.start_libtorrent_nodes(&all, &[]),
-            DhtServers::HalfLibtorrent => {
-                let (libtorrent, mainline) = all.split_at(all.len() / 2);
-                self.start_libtorrent_nodes(libtorrent, mainline)?;
-                let (bind, known) = (strs(mainline), strs(libtorrent));
-                let args = [&["dht", "--bind"], &bind[..], &["--bootstrap", known[0]]].concat();
-                self.help(DHT_HOST, "dht", &args)
-            }
+            DhtServers::Libtorrent => self.start_libtorrent_nodes(),
         }
     }
 
-    fn start_libtorrent_nodes(&mut self, own: &[String], others: &[String]) -> Result<()> {
+    fn start_libtorrent_nodes(&mut self) -> Result<()> {
+        let is_installed = succeeds(Command::new(PYTHON).args(["-c", "import libtorrent"]));
+        ensure!(is_installed, "libtorrent is missing (package python3-libtorrent)");
         let mut command = self.network.command(DHT_HOST, Path::new(PYTHON));
-        command.args(["-c", LIBTORRENT_NODES]).args(own).arg("--").args(others);
+        command.args(["-c", LIBTORRENT_NODES]).args(Network::dht_servers());
         self.help_by("libtorrent", command)
     }
 

@@ -1,7 +1,6 @@
 """Real DHT nodes: libtorrent sessions that do nothing but serve the DHT.
 
-Usage: libtorrent.py OWN… -- OTHERS…, each an ip:port. Says `ready` when all own nodes know each other, and
-makes the others known to them as soon as they answer. Runs until it is killed.
+Usage: libtorrent.py IP:PORT… Prints `ready` when all nodes know each other. Runs until it is killed.
 """
 
 import sys
@@ -40,15 +39,13 @@ def endpoint(text: str) -> tuple[str, int]:
 
 
 def main() -> None:
-    args = sys.argv[1:]
-    split = args.index("--")
-    own, others = args[:split], args[split + 1 :]
+    own = sys.argv[1:]
     sessions = {addr: libtorrent.session({**SETTINGS, "listen_interfaces": addr}) for addr in own}
     has_said = False
     while True:
         for addr, session in sessions.items():
             known = session.status().dht_nodes
-            wanted = [other for other in own + others if other != addr]
+            wanted = [other for other in own if other != addr]
             if known < len(wanted):
                 for other in wanted:
                     session.add_dht_node(endpoint(other))

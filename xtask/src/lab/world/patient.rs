@@ -1,14 +1,13 @@
 //! What is done to a host that a doctor is called to, and the doctor.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, File},
     io::Write,
-    os::unix::fs::PermissionsExt,
     process::Command,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use id_harness::forget_settings;
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -70,14 +69,8 @@ impl World {
     }
 
     /// Shifts the wall clock of programs that are started on `host` from now on.
-    pub(crate) fn shift_clock(&mut self, host: usize, offset: &str) {
-        self.network.shift_clock(host, offset);
-    }
-
-    /// Lets everybody read the key of the node on `host`.
-    pub(crate) fn loosen_key(&self, host: usize) -> Result<()> {
-        let key = self.data_dir(host).join("identity");
-        Ok(fs::set_permissions(key, Permissions::from_mode(0o644))?)
+    pub(crate) fn shift_clock(&mut self, host: usize, offset: &str) -> Result<()> {
+        self.network.shift_clock(host, offset)
     }
 
     /// Makes the data directory of `host` a small disk without any room left.
@@ -93,17 +86,6 @@ impl World {
                 Err(error) => return Err(error.into()),
             }
         }
-    }
-
-    /// A second start on the data directory of `host`, which must be refused.
-    pub(crate) fn start_in_vain(&self, host: usize, flags: &[&str]) -> Result<String> {
-        let mut node = self.network.command(host, &self.tools.node);
-        node.arg("--data-dir").arg(self.data_dir(host)).args(flags);
-        forget_settings(&mut node);
-        let output = node.output().context("can't run id-node")?;
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(output.status.code() == Some(1), "it ended with {}: {said}", output.status);
-        Ok(said)
     }
 
     /// Starts a peer of a newer protocol on `host`, and returns how to name it.

@@ -184,17 +184,13 @@ impl World {
         self.network.set_variable(name, value);
     }
 
-    /// Delays packets by [`LATENCY`], if the kernel has netem or TAP devices.
+    /// Delays packets by [`LATENCY`].
     pub(super) fn add_latency(&mut self) -> Result<()> {
         let impairment = Impairment { loss_percent: 0, delay: LATENCY };
         if self.network.impair_by_netem(impairment) {
             return Ok(());
         }
-        match no_tap() {
-            Some(obstacle) => eprintln!("no latency in this lab: no netem, and {obstacle}"),
-            None => self.wire(impairment, 0)?,
-        }
-        Ok(())
+        self.wire(impairment, 0)
     }
 
     /// Moves a host to a second local network, in which `between` is as well.
@@ -209,10 +205,6 @@ impl World {
         if self.network.impair_by_netem(impairment) {
             return Ok(impairment.describe(Means::Netem));
         }
-        if let Some(obstacle) = no_tap() {
-            self.network.impair_by_nft(impairment)?;
-            return Ok(format!("{}, and {obstacle}", impairment.describe(Means::Nft)));
-        }
         // Each run has bad luck of its own.
         let seed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.subsec_nanos();
         self.wire(impairment, seed)?;
@@ -220,6 +212,9 @@ impl World {
     }
 
     fn wire(&mut self, impairment: Impairment, seed: u32) -> Result<()> {
+        if let Some(obstacle) = no_tap() {
+            anyhow::bail!("cannot delay packets: the kernel has no netem, and {obstacle}");
+        }
         self.network.unplug_all()?;
         let (delay, loss) =
             (impairment.delay.as_millis().to_string(), impairment.loss_percent.to_string());

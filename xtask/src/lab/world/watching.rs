@@ -11,10 +11,7 @@ use id_harness::forget_settings;
 use serde_json::Value;
 
 use super::World;
-use crate::{
-    lab::network::addr,
-    project::{capture, succeeds},
-};
+use crate::{lab::network::addr, project::capture};
 
 /// Where Prometheus listens.
 const PROMETHEUS: u16 = 9090;
@@ -120,9 +117,4 @@ impl World {
         names.sort();
         names
     }
-}
-
-/// Whether there is a Prometheus here.
-pub(crate) fn has_prometheus() -> bool {
-    succeeds(std::process::Command::new("prometheus").arg("--version"))
 }

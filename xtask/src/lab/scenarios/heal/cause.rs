@@ -5,10 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::{ALL as ALL_HOSTS, HERE, THERE};
-use crate::lab::{
-    network::{NO_FAKETIME, faketime},
-    world::World,
-};
+use crate::lab::world::World;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
@@ -26,27 +23,11 @@ pub(super) enum Cause {
     Renumbered,
 }
 
-#[derive(Debug)]
-pub(super) struct Row {
-    pub(super) is: Cause,
-    pub(super) name: &'static str,
-    pub(super) words: &'static str,
-}
-
 /// Longer than a node looks for lost peers and a resolver caches the lack of a record, which is an hour each.
 const LONG: Duration = Duration::from_secs(65 * 60);
 /// How many times faster than normal the nodes' clocks run during a long cut. Origin: QUIC's idle time-out of 30 s becomes
 /// half a second. At 300 times it is a tenth, and the nodes of one group lose each other; hence no cut of a day.
 const SPEED: u32 = 60;
-
-pub(super) const ALL: &[Row] = &[
-    Row { is: Cause::Cut, name: "cut", words: "a cut until peers beyond it expire" },
-    Row { is: Cause::LongCut, name: "cut-65m", words: "a cut of 65 minutes" },
-    Row { is: Cause::Line, name: "line", words: "the line was down when nodes started" },
-    Row { is: Cause::Switch, name: "switch", words: "the switch boots after the nodes" },
-    Row { is: Cause::Seed, name: "seed", words: "the seed starts last" },
-    Row { is: Cause::Renumbered, name: "renumbered", words: "all get new addresses at once" },
-];
 
 /// How long a silent peer may stay in a table. Origin: four intervals of 30 s, a look for stale peers a minute,
 /// and a probe, which takes as long as a dial.
@@ -58,15 +39,6 @@ const LONGER_THAN_A_DIAL: Duration = Duration::from_secs(35);
 const SEED_IS_LATE: Duration = Duration::from_secs(10);
 
 impl Cause {
-    /// Puts the nodes' clocks under control if the cause needs that. `Some` says why it can't.
-    pub(super) fn prepare(self, world: &mut World) -> Result<Option<&'static str>> {
-        match self {
-            Self::LongCut if faketime().is_none() => Ok(Some(NO_FAKETIME)),
-            Self::LongCut => world.control_clocks().map(|()| None),
-            _ => Ok(None),
-        }
-    }
-
     /// Whether the groups don't know each other when it ends.
     pub(super) fn meets_strangers(self) -> bool {
         matches!(self, Self::Line | Self::Switch | Self::Seed)

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::{SEEKER, TARGET, THERE, agree, cause::Cause};
+use super::{SEEKER, TARGET, agree};
 use crate::lab::{network::Dns, world::World};
 
 /// Where the seeker gets the target's address from.
@@ -21,22 +21,6 @@ pub(super) enum Source {
     /// Multicast DNS.
     Mdns,
 }
-
-#[derive(Debug)]
-pub(super) struct Row {
-    pub(super) is: Source,
-    pub(super) name: &'static str,
-    pub(super) words: &'static str,
-}
-
-pub(super) const ALL: &[Row] = &[
-    Row { is: Source::Flag, name: "flag", words: "--bootstrap" },
-    Row { is: Source::Dns, name: "dns", words: "--bootstrap-dns" },
-    Row { is: Source::Remembered, name: "remembered", words: "remembered peers" },
-    Row { is: Source::Reload, name: "sighup", words: "a changed configuration file" },
-    Row { is: Source::Dht, name: "dht", words: "the DHT" },
-    Row { is: Source::Mdns, name: "mdns", words: "mDNS" },
-];
 
 /// What the seeker starts with.
 #[derive(Debug, Default)]
@@ -59,7 +43,7 @@ impl Source {
     }
 
     /// Disables the other sources and sets this one up.
-    pub(super) fn prepare(self, world: &mut World, cause: Cause) -> Result<Hint> {
+    pub(super) fn prepare(self, world: &mut World) -> Result<Hint> {
         match self {
             Self::Mdns => return Ok(Hint::default()),
             _ => world.mute_mdns()?,
@@ -77,10 +61,8 @@ impl Source {
                 vec!["--bootstrap-dns".to_owned(), DNS_NAME.to_owned()]
             }
             Self::Reload => {
-                // Groups that don't know each other yet: the file names the target only later.
-                let at_first =
-                    if cause.meets_strangers() { String::new() } else { naming(&target) };
-                let path = world.configure(SEEKER, &at_first)?;
+                // The file names the target only later.
+                let path = world.configure(SEEKER, "")?;
                 vec!["--config".to_owned(), path.display().to_string()]
             }
             Self::Remembered | Self::Dht | Self::Mdns => Vec::new(),
@@ -111,21 +93,9 @@ impl Source {
             _ => Ok(()),
         }
     }
-
-    /// Updates the configuration file with the other group's newcomer.
-    pub(super) fn publish_newcomer(self, world: &mut World) -> Result<()> {
-        match self {
-            Self::Reload => reload(world, &world.reference(THERE[1])?),
-            _ => Ok(()),
-        }
-    }
 }
 
 fn reload(world: &World, peer: &str) -> Result<()> {
-    world.configure(SEEKER, &naming(peer))?;
+    world.configure(SEEKER, &format!("bootstrap = \"{peer}\"\n"))?;
     world.reload(SEEKER)
-}
-
-fn naming(peer: &str) -> String {
-    format!("bootstrap = \"{peer}\"\n")
 }

@@ -432,7 +432,7 @@ fn dead_writer_does_not_prevent_joining() {
 
 #[test]
 #[ignore = "long"]
-fn dead_writer_does_not_prevent_joining_of_twelve() {
+fn dead_writer_does_not_prevent_joining_of_twelve_for_more_seeds() {
     beside_dead_writer(0..3, &[(2, 0.0, 0), (3, 0.2, 58), (12, 0.2, 30), (12, 0.0, 59)]);
 }
 
@@ -464,7 +464,7 @@ fn squatter_does_not_prevent_joining() {
 
 #[test]
 #[ignore = "long"]
-fn squatter_does_not_prevent_joining_of_twelve() {
+fn squatter_does_not_prevent_joining_of_twelve_for_more_seeds() {
     beside_squatter(0..3, &[(2, 0.0, 0), (3, 0.2, 100), (12, 0.2, 0), (12, 0.0, 100)]);
 }
 

@@ -1,0 +1,85 @@
+//! Finds the commands in the manual, so that each program's tests can parse them.
+
+use std::{
+    fmt::Display,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// Prefixes of the words that stand for a node in the manual, and the id that replaces them.
+const PLACEHOLDERS: [&str; 3] = ["idticket", "9f86", "NODE"];
+const NODE: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
+
+/// Calls `error_of` with the words of each call of `program` in a code block.
+///
+/// # Panics
+///
+/// If it returns an error, or if there is no such call.
+pub fn check<E: Display>(program: &str, error_of: impl Fn(Vec<String>) -> Option<E>) {
+    let (mut n_commands, mut errors) = (0, String::new());
+    for page in pages() {
+        for words in commands(&fs::read_to_string(&page).unwrap(), program) {
+            n_commands += 1;
+            let place = format!("{}: {}", page.display(), words.join(" "));
+            errors.extend(error_of(words).map(|error| format!("{place}\n{error}\n")));
+        }
+    }
+    assert!(n_commands > 0 && errors.is_empty(), "of {n_commands} commands:\n{errors}");
+}
+
+fn pages() -> impl Iterator<Item = PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let list = |dir| fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let dirs = list(root.join("crates")).chain(["", "docs", "examples"].map(|dir| root.join(dir)));
+    dirs.flat_map(list).filter(|path| path.extension().is_some_and(|it| it == "md"))
+}
+
+/// Returns the commands of the blocks that don't show output.
+fn commands(text: &str, program: &str) -> Vec<Vec<String>> {
+    let text = text.split("\\\n").map(str::trim_start).collect::<String>();
+    let blocks = text.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("text"));
+    blocks.flat_map(str::lines).filter_map(|line| command(line, program)).collect()
+}
+
+fn command(line: &str, program: &str) -> Option<Vec<String>> {
+    let line = without_prompt(line.trim_start()).trim_start_matches("sudo ");
+    let args = line.strip_prefix(program).filter(|it| it.is_empty() || it.starts_with(' '))?;
+    // The command ends before the first unquoted operator or description.
+    let ends = ["  ", " #", " |", "; ", " >", " 2>", " <", " &"];
+    let is_end = |at: &usize| ends.iter().any(|end| args[*at..].starts_with(end));
+    let mut ends = args.char_indices().map(|(at, _)| at).filter(is_end).chain([args.len()]);
+    let words = ends.find_map(|end| shlex::split(&args[..end]));
+    let words = words.unwrap_or_else(|| panic!("unbalanced quotes: {line}"));
+    Some([program.to_owned()].into_iter().chain(words.into_iter().map(argument)).collect())
+}
+
+/// Removes a leading `$` or `HOST$`.
+fn without_prompt(line: &str) -> &str {
+    match line.split_once("$ ") {
+        Some((host, command)) if host.chars().all(char::is_alphanumeric) => command.trim_start(),
+        _ => line,
+    }
+}
+
+/// Replaces a placeholder, but keeps its addresses.
+fn argument(word: String) -> String {
+    match PLACEHOLDERS.iter().any(|it| word.starts_with(it)) {
+        true => format!("{NODE}{}", word.find('@').map_or("", |at| &word[at..])),
+        false => word,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_are_split_as_by_a_shell() {
+        let text = "id-cli prose\n```sh\nsudo id-cli ping 9f86…@192.0.2.7:1 | cat  # why\n\
+                    id-client   a crate\nattic$  id-cli --exec \\\n  'a | b' &\n\
+                    ```\n```text\nid-cli peers, five nodes  26.7\n```\n";
+        let node = format!("{NODE}@192.0.2.7:1");
+        let expected = [["id-cli", "ping", &node], ["id-cli", "--exec", "a | b"]];
+        assert_eq!(commands(text, "id-cli"), expected);
+    }
+}

@@ -1,0 +1,126 @@
+//! The commands of `cargo xtask`, and the system tests that cargo-nextest runs.
+//!
+//! It builds and starts the real binaries and looks at them from outside, so it depends on none of
+//! the workspace's crates and compiles in seconds.
+
+mod adversary;
+mod architecture;
+mod bench;
+mod demo;
+mod documents;
+mod elsewhere;
+mod examples;
+mod features;
+mod js;
+mod lab;
+mod languages;
+mod logs;
+mod man;
+mod metrics;
+mod namespaces;
+mod numbers;
+mod outside;
+mod package;
+mod page;
+mod project;
+mod python;
+mod released;
+mod service;
+mod soak;
+mod source;
+mod speed;
+mod swarm;
+pub mod system_tests;
+mod tables;
+mod test;
+mod testnet;
+mod unit;
+mod usage;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use crate::project::Project;
+
+/// What a contributor runs.
+#[derive(Debug, Parser)]
+#[command(name = "cargo xtask", bin_name = "cargo xtask")]
+enum Command {
+    /// Starts five nodes on this machine, crawls them, prints what was found and stops them
+    Demo(demo::Demo),
+    /// Starts many nodes on this machine and measures when all of them know each other
+    Testnet(testnet::Testnet),
+    /// Runs real nodes in network namespaces, joined by a bridge, beside a real mainline DHT
+    Lab(lab::Lab),
+    /// Attacks a network of real nodes, role by role, and measures what its users feel of it
+    Adversary(adversary::Adversary),
+    /// Runs the named benchmark, or all of them except `faults`, `idle` and `large`
+    Bench(bench::Bench),
+    /// Looks at the peers page of real nodes in Chromium
+    Page(page::Page),
+    /// Measures how fast a node starts and stops, and kills it at random moments
+    Service(service::Service),
+    /// Lets nodes come and go for hours, and watches tables and memory
+    Soak(soak::Soak),
+    /// Runs `cargo test`, another tier of checks, or single tests
+    #[command(visible_alias = "ci")]
+    Test(test::Test),
+    /// Builds what system tests need; cargo-nextest calls it
+    #[command(hide = true)]
+    Prepare { what: system_tests::Fixture },
+    /// Builds the examples of `id-discovery` outside the workspace, and has them meet
+    Outside(outside::Outside),
+    /// Compiles the crates for other systems, and runs the programs for Windows under Wine
+    Elsewhere(elsewhere::Elsewhere),
+    /// Writes manual pages and completions, for packages
+    Man(man::Man),
+    /// Builds everything that a release offers for download
+    Package(package::Package),
+    /// Checks only the rules of docs/architecture.md that a program can check
+    Architecture(architecture::Architecture),
+}
+
+/// Runs the command that the arguments name.
+pub fn main() -> ExitCode {
+    match run(Command::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(command: Command) -> anyhow::Result<()> {
+    let project = Project::load()?;
+    match command {
+        Command::Demo(demo) => demo.run(),
+        Command::Testnet(testnet) => testnet.run(&project),
+        Command::Lab(lab) => lab.run(&project),
+        Command::Adversary(adversary) => adversary.run(&project),
+        Command::Bench(bench) => bench.run(&project),
+        Command::Man(man) => man.run(&project),
+        Command::Outside(outside) => outside.run(&project),
+        Command::Elsewhere(elsewhere) => elsewhere.run(&project),
+        Command::Package(package) => package.run(&project),
+        Command::Page(page) => page.run(&project),
+        Command::Service(service) => service.run(&project),
+        Command::Soak(soak) => soak.run(&project),
+        Command::Prepare { what } => what.prepare(&project),
+        Command::Test(test) => test.run(&project),
+        Command::Architecture(architecture) => architecture.run(&project),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_of_the_manual_parse() {
+        id_harness::manual::check("cargo xtask", |words| {
+            Command::try_parse_from(words).err().filter(clap::Error::use_stderr)
+        });
+    }
+}

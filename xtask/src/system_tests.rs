@@ -1,0 +1,110 @@
+//! The checks that need other programs or namespaces, as named tests.
+//!
+//! Names that start with `release::` belong to the release tier. A missing tool is a failure.
+
+use std::process::{Command, ExitCode};
+
+use anyhow::Result;
+use clap::ValueEnum;
+use libtest_mimic::{Arguments, Trial};
+
+use crate::{
+    adversary, examples, features, js,
+    lab::{SCENARIOS, Tier},
+    languages, metrics,
+    page::Page,
+    project::{Project, in_dir, pass},
+    python,
+    released::{self, RELEASES},
+    service, testnet, unit,
+};
+
+/// Files that a setup script of `.config/nextest.toml` builds before any test starts.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Fixture {
+    Programs,
+    Bindings,
+    Releases,
+}
+
+impl Fixture {
+    pub(crate) fn prepare(self, project: &Project) -> Result<()> {
+        match self {
+            Self::Programs => {
+                pass(project.workspace("build").args(["--lib", "--bins", "--examples"]))
+            }
+            Self::Bindings => {
+                python::Package::assemble(project, "debug")?;
+                js::install(project)
+            }
+            Self::Releases => released::prepare(project),
+        }
+    }
+}
+
+/// Lists or runs the tests, with the command line of any Rust test program.
+pub fn main() -> ExitCode {
+    let mut tests = vec![
+        xtask("demo", "demo"),
+        test("examples", |it| {
+            examples::check(&it.root.join("examples"), &it.target_dir().join("debug"))
+        }),
+        test("metrics", metrics::check),
+        test("page", |it| Page::default().look(it)),
+        test("bindings::python", python::check),
+        test("bindings::python-types", python::check_types),
+        test("bindings::javascript", js::check),
+        test("bindings::languages", languages::check),
+        test("service::kills", |it| service::kill_some(&it.built_binaries()?)),
+        test("service::power-cut", |it| service::cut_power(&it.built_binaries()?)),
+        test("service::unit-file", unit::verify),
+        test("service::systemd", unit::live),
+        test("compat::api", |it| released::check_api(it, 0..1)),
+        test("compat::network", released::check_network),
+        test("compat::secret", released::check_secret),
+        test("release::older-apis", |it| released::check_api(it, 1..RELEASES.len())),
+        test("release::hundred-at-rest", |it| testnet::check_rest(&it.built_binaries()?)),
+        test("release::features", features::check_sets),
+        test("release::msrv", features::check_minimum_rust),
+        test("release::fuzz", |it| {
+            pass(&mut in_dir(Command::new(it.root.join("testing/fuzz/run")), &it.root))
+        }),
+        xtask("release::browser-example", "page --only crawler"),
+        xtask("release::outside", "outside"),
+        xtask("release::packages", "package"),
+        xtask("release::targets", "elsewhere"),
+    ];
+    for commit in RELEASES {
+        let name = |prefix| format!("{prefix}::{}", &commit[..7]);
+        tests.push(test(name("compat::clients"), |it| released::check_clients(it, commit)));
+        tests.push(test(name("release::own-lock"), |it| released::check_own_lock(it, commit)));
+    }
+    for scenario in SCENARIOS.iter() {
+        let name = match scenario.tier {
+            Tier::Ci => format!("lab::{}", scenario.name),
+            Tier::Release => format!("release::lab::{}", scenario.name),
+            Tier::Bench => continue,
+        };
+        tests.push(xtask(name, &format!("lab run {} --no-build --no-speed-bounds", scenario.name)));
+    }
+    for (role, secs) in adversary::tests() {
+        let args = format!("adversary {role} --secs {secs} --no-build --no-speed-bounds");
+        tests.push(xtask(format!("release::hostile::{role}"), &args));
+    }
+    libtest_mimic::run(&Arguments::from_args(), tests).exit_code()
+}
+
+/// Creates a test that `cargo test --workspace` ignores, since only cargo-nextest prepares it.
+fn test(name: impl Into<String>, run: impl Fn(&Project) -> Result<()> + Send + 'static) -> Trial {
+    let run = move || Project::load().and_then(|project| run(&project));
+    Trial::test(name, move || Ok(run().map_err(|it| format!("{it:#}"))?)).with_ignored_flag(true)
+}
+
+/// Creates a test that runs `cargo xtask` with `args`.
+fn xtask(name: impl Into<String>, args: &str) -> Trial {
+    let args = args.to_owned();
+    test(name, move |project| {
+        let xtask = Command::new(project.target_dir().join("debug/xtask"));
+        pass(in_dir(xtask, &project.root).args(args.split(' ')))
+    })
+}

@@ -1,0 +1,5 @@
+//! The system tests, as a test program.
+
+fn main() -> std::process::ExitCode {
+    xtask::system_tests::main()
+}
