@@ -34,7 +34,9 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     let mut programs = PROGRAMS.map(start).into_iter().collect::<Result<Vec<_>>>()?;
     greet_each_other(&mut programs)?;
     for (off, (name, language)) in PROGRAMS.into_iter().enumerate() {
-        round(&site, &mut programs, off).with_context(|| format!("with {name} off"))?;
+        round(&site, &mut programs, off)
+            .inspect_err(|_| site.print_state(&programs))
+            .with_context(|| format!("with {name} off"))?;
         println!("{language} was off during a new secret and a revocation, and is a member again");
     }
     drop((cellar, attic));
@@ -191,6 +193,16 @@ impl Site {
         let mut command = self.loopback.command(&self.binaries.cli);
         forget_settings(&mut command);
         capture(command.args(args).arg("--data-dir").arg(self.path(DAEMONS[0])))
+    }
+
+    /// Prints the table and the output of each program, to diagnose a failure.
+    fn print_state(&self, programs: &[Program]) {
+        for (program, (name, _)) in programs.iter().zip(PROGRAMS) {
+            let list = |ticket: String| self.cli(&["peers", &ticket, "--depth", "0"]);
+            let table = program.value("ticket").and_then(list);
+            let table = table.unwrap_or_else(|error| format!("{error:#}"));
+            eprintln!("{name}:\n{table}\n{}\n{}", program.said().join("\n"), program.log());
+        }
     }
 
     /// Writes a single-use invitation, and returns the file's path.
