@@ -6,8 +6,9 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use id_harness::poll;
 
-use super::{agreed_since, converge, start_through_first};
+use super::{PATIENCE, agreed_since, converge, start_through_first};
 use crate::lab::{report::Finding, world::World};
 
 /// A way to cut six nodes in two.
@@ -30,9 +31,18 @@ pub(super) fn one_five_no_dht(world: &mut World) -> Result<Finding> {
     partition(world, &ONE_FIVE, &["--no-dht"])
 }
 
+pub(super) fn halves(world: &mut World) -> Result<Finding> {
+    cut_at_rest(world, &Vec::from_iter((1..=world.n_hosts()).step_by(2)))
+}
+
+/// Most of the other nodes keep their neighbours, and so have no reason to announce themselves.
+pub(super) fn pair(world: &mut World) -> Result<Finding> {
+    cut_at_rest(world, &[world.n_hosts() / 2, world.n_hosts()])
+}
+
 /// Cuts a network that is so large that its periodic announcements are minutes apart. Removed
 /// peers must return without them.
-pub(super) fn halves(world: &mut World) -> Result<Finding> {
+fn cut_at_rest(world: &mut World, there: &[usize]) -> Result<Finding> {
     /// Origin: the simulation; the comparisons after a join would repair the tables by chance.
     const AT_REST: Duration = Duration::from_secs(200);
     /// Origin: longer than the idle timeout of a link.
@@ -46,15 +56,22 @@ pub(super) fn halves(world: &mut World) -> Result<Finding> {
     converge(world)?;
     thread::sleep(AT_REST);
     let hosts = world.running();
-    let there: Vec<usize> = hosts.iter().copied().step_by(2).collect();
-    world.cut(&there)?;
+    world.cut(there)?;
     thread::sleep(APART);
     world.follow_logs()?;
     let removed = hosts.iter().map(|host| hosts.len() - 1 - world.held(*host, &hosts).len());
     let n_removed: usize = removed.sum();
     ensure!(n_removed >= hosts.len(), "the cut removed only {n_removed} table entries");
-    world.heal(&there)?;
-    let finding = agreed_since(world, &hosts, SystemTime::now())?;
+    world.heal(there)?;
+    // A peer that is out of reach is in the table, but unlisted. So the logs may agree before the
+    // listings do.
+    let (healed_at, mut gaps) = (Instant::now(), String::new());
+    let agreed = poll(healed_at + PATIENCE, Duration::from_secs(1), || {
+        let agreement = world.await_agreement_since(healed_at, &hosts, PATIENCE);
+        let agreement = agreement.unwrap_or_else(|error| Err(format!("{error:#}")));
+        Ok(agreement.map_err(|error| gaps = error).ok())
+    })?;
+    let finding = agreed.map_or(Finding::timed_out(gaps), |it| Finding::took(it.seen_after));
     Ok(finding.noting(format!("the cut removed {n_removed} table entries")))
 }
 
