@@ -40,7 +40,7 @@ fn launch(args: Vec<OsString>) -> io::Result<ExitCode> {
         build.args(SHOWN);
         if !programs.join("id-cli").with_extension(env::consts::EXE_EXTENSION).exists() {
             println!(
-                "Building id-node and id-cli: four minutes on two cores, and only the first time."
+                "Building id-node and id-cli: six minutes on two cores, and only the first time."
             );
         }
     }
