@@ -16,6 +16,7 @@ pub(crate) mod rate_limit;
 pub(crate) mod reconcile;
 pub(crate) mod reconnect;
 pub(crate) mod roster;
+pub(crate) mod rotation;
 pub(crate) mod sync_queue;
 
 pub(crate) use self::{

@@ -56,6 +56,14 @@ impl Membership {
         self.healer.missing().values().map(|lost| &lost.entry.announcement)
     }
 
+    /// Returns the peers to rejoin through: verified ones first, then the most recently heard, then
+    /// the lost.
+    pub(crate) fn peers_to_save(&self) -> Vec<SignedAnnouncement> {
+        let mut entries: Vec<_> = self.entries().collect();
+        entries.sort_by_key(|entry| std::cmp::Reverse((entry.verified, entry.heard)));
+        entries.iter().map(|entry| &entry.announcement).chain(self.lost()).cloned().collect()
+    }
+
     /// Returns the neighbours in the gossip topic.
     pub(crate) fn neighbours(&self) -> &BTreeSet<PublicKey> {
         self.neighbours.all()

@@ -75,16 +75,12 @@ impl Actor {
         }
     }
 
-    /// Saves the peers: verified ones first, then the most recently heard, then the recently lost.
+    /// Saves the peers for the next run.
     pub(super) fn save(&self) {
         let Some(dir) = self.data_dir.as_ref().filter(|_| self.context.role == Role::Member) else {
             return;
         };
-        let mut entries: Vec<_> = self.members().entries().cloned().collect();
-        entries.sort_by_key(|entry| std::cmp::Reverse((entry.verified, entry.heard)));
-        let peers =
-            entries.iter().map(|entry| &entry.announcement).chain(self.members().lost()).cloned();
-        let (tag, peers) = (self.context.network.tag(), peers.collect::<Vec<_>>());
+        let (tag, peers) = (self.context.network.tag(), self.members().peers_to_save());
         // An isolated node's empty table must not erase the peers to rejoin through.
         if !peers.is_empty()
             && let Err(error) = dir.save_peers_of(tag, peers)

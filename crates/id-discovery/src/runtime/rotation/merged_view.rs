@@ -1,6 +1,4 @@
-//! Merges the networks of a node into one view and one event stream, without duplicate events.
-
-mod present;
+//! The task that feeds the views and events of all networks to the [`Merger`].
 
 use std::sync::Arc;
 
@@ -8,12 +6,11 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream, SelectAll},
 };
-use id_proto::{NetworkTag, PeerState, iroh_base::PublicKey};
+use id_proto::NetworkTag;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::present::Present;
 use crate::{
-    core::{Peer, PeerEvent, View},
+    core::{PeerEvent, View, rotation::Merger},
     net::{Clock, Context},
     runtime::{EventSender, Instance, events::Subscribe},
 };
@@ -21,19 +18,16 @@ use crate::{
 /// The networks of a node, the one in use first.
 pub(super) type Networks = Vec<Arc<Instance>>;
 
-/// The task that merges them.
-pub(super) struct Merger {
+pub(super) struct MergerTask {
     clock: Clock,
     networks: watch::Receiver<Networks>,
     /// The updates of each network, including some that were left.
     updates: SelectAll<BoxStream<'static, Update>>,
     parts: Vec<Part>,
-    /// The views from which the current one was merged.
-    shown: Vec<Arc<View>>,
     view: watch::Sender<Arc<View>>,
     contexts: watch::Sender<Vec<Context>>,
     events: EventSender,
-    filter: EventFilter,
+    merger: Merger,
 }
 
 /// A network and its latest view.
@@ -50,7 +44,7 @@ struct Update {
     event: Option<PeerEvent>,
 }
 
-impl Merger {
+impl MergerTask {
     pub(super) fn new(
         clock: Clock,
         mut networks: watch::Receiver<Networks>,
@@ -63,11 +57,11 @@ impl Merger {
             networks,
             updates: SelectAll::new(),
             parts: Vec::new(),
-            shown: Vec::new(),
+
             view: watch::Sender::new(first.view()),
             contexts: watch::Sender::new(vec![first.context.clone()]),
             events,
-            filter: EventFilter::default(),
+            merger: Merger::new(first.view()),
         }
     }
 
@@ -95,7 +89,7 @@ impl Merger {
                     Err(_) => return,
                 },
                 Some(request) = subscriptions.recv() => {
-                    self.events.subscribe(request, self.filter.here.peers().collect());
+                    self.events.subscribe(request, self.merger.peers());
                 }
                 Some(done) = flushes.recv() => {
                     self.publish_view();
@@ -119,46 +113,22 @@ impl Merger {
             });
             self.parts.push(part);
         }
-        let left: Vec<_> = before.iter().map(|part| part.views.borrow().clone()).collect();
         self.publish_view();
-        let view = self.view.borrow().clone();
-        for entry in left.iter().flat_map(|view| &view.entries) {
-            let peer = entry.node_id();
-            if view.entry(&peer).is_none() && self.filter.here.remove(&peer) {
-                let since = Some(self.clock.now().unix);
-                let peer = Peer::new(entry.clone()).in_state(PeerState::Lost, since);
-                self.events.send(PeerEvent::Lost(peer));
-            }
-        }
     }
 
     fn on_update(&mut self, update: Update) {
         self.publish_view();
-        let Some(place) = self.parts.iter().position(|part| part.tag == update.of) else { return };
-        if let Some(PeerEvent::Missed(_)) = update.event {
-            // A subscriber that receives `Missed` reads the view to catch up.
-            let view = self.view.borrow().clone();
-            self.filter.here = Present::default();
-            view.visible().for_each(|entry| self.filter.here.set(&view.peer(entry)));
-        }
-        let event = update.event.and_then(|event| self.filter.pass(event, place, &self.shown));
+        let event = update.event.and_then(|event| self.merger.on_event(update.of, event));
         event.into_iter().for_each(|event| self.events.send(event));
     }
 
     /// Publishes the merged view. Called before each event, so that the view is never older.
     fn publish_view(&mut self) {
-        let parts = self.parts.iter_mut();
-        let views: Vec<_> = parts.map(|part| part.views.borrow_and_update().clone()).collect();
-        let is_same = |(one, other)| Arc::ptr_eq(one, other);
-        if views.len() == self.shown.len() && views.iter().zip(&self.shown).all(is_same) {
-            return;
-        }
-        if let Some((first, others)) = views.split_first() {
-            let view = first.united(others);
-            self.filter.here.refresh(&view.entries);
-            self.view.send_replace(view);
-        }
-        self.shown = views;
+        let views = self.parts.iter_mut().map(|part| part.views.borrow_and_update().clone());
+        let events = self.merger.on_views(views.collect(), self.clock.now());
+        let view = self.merger.view();
+        self.view.send_if_modified(|old| !Arc::ptr_eq(&std::mem::replace(old, view.clone()), view));
+        events.into_iter().for_each(|event| self.events.send(event));
     }
 }
 
@@ -171,45 +141,4 @@ fn updates_of(network: &Instance) -> BoxStream<'static, Update> {
     });
     let events = network.events().map(move |event| Update { of, event: Some(event) });
     stream::select(views, events).boxed()
-}
-
-/// A filter for events that other networks have made redundant.
-#[derive(Debug, Default)]
-struct EventFilter {
-    /// The peers that subscribers know as present. A new subscriber starts with these, and not with
-    /// the view, which is ahead of the events.
-    here: Present,
-}
-
-impl EventFilter {
-    /// Returns the event of the network at index `place` if it changes the merged state.
-    fn pass(&mut self, event: PeerEvent, place: usize, views: &[Arc<View>]) -> Option<PeerEvent> {
-        let is_elsewhere = |is_there: fn(&View, &PublicKey) -> bool, peer: &Peer| {
-            let others = views.iter().enumerate().filter(|(other, _)| *other != place);
-            others.map(|(_, view)| view).any(|view| is_there(view, &peer.id))
-        };
-        let has = |view: &View, peer: &PublicKey| view.entry(peer).is_some_and(|it| !it.is_held());
-        let is_new = match &event {
-            PeerEvent::Up(peer) => !self.here.contains(&peer.id),
-            PeerEvent::Back(peer) => {
-                !self.here.contains(&peer.id) || !is_elsewhere(View::has_unsuspected, peer)
-            }
-            PeerEvent::Changed(peer) => views[..place].iter().all(|view| !has(view, &peer.id)),
-            PeerEvent::Suspect(peer) => !is_elsewhere(View::has_unsuspected, peer),
-            PeerEvent::Left(peer) | PeerEvent::Lost(peer) => {
-                !is_elsewhere(has, peer) && (self.here.remove(&peer.id) || views.len() == 1)
-            }
-            PeerEvent::Missed(_) | PeerEvent::Unreachable(_) => true,
-        };
-        match &event {
-            PeerEvent::Up(peer) | PeerEvent::Back(peer) if is_new => self.here.set(peer),
-            PeerEvent::Changed(peer) | PeerEvent::Suspect(peer)
-                if is_new && self.here.contains(&peer.id) =>
-            {
-                self.here.set(peer);
-            }
-            _ => {}
-        }
-        is_new.then_some(event)
-    }
 }

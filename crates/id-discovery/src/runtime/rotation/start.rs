@@ -21,7 +21,7 @@ use tracing::warn;
 use super::{
     Rotation, Served,
     enrolment::{self, Enrolled},
-    merged_view::{Merger, Networks},
+    merged_view::{MergerTask, Networks},
     settings::{Settings, start_options},
     storage::{self, Snapshot, Storage},
     task::{Parts, RotationTask},
@@ -178,7 +178,7 @@ impl Prepared {
         let (live, context) = (Arc::new(live), first.context.clone());
 
         let (networks_sender, networks) = watch::channel(vec![Arc::new(first)]);
-        let merger = Merger::new(host.clock, networks.clone(), events);
+        let merger = MergerTask::new(host.clock, networks.clone(), events);
         let (view, contexts) = (merger.views(), merger.contexts());
         let (changes, change_queue) = mpsc::channel(MAX_REQUESTS);
         let secrets = Arc::new(Mutex::new(secrets));

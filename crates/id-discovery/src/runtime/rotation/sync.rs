@@ -1,21 +1,21 @@
 //! Makes the requests that fetch keyrings and roster records, as the core's schedules demand.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use id_client::{AskError, Client, FailKind};
 use id_proto::{
     Network, SyncRequest,
     iroh_base::{EndpointAddr, PublicKey},
-    roster::{Summary, SyncResponse},
+    roster::SyncResponse,
 };
-use rand::{random, seq::IteratorRandom};
+use rand::random;
 use tokio::{task::JoinSet, time::timeout};
 
 use super::task::Parts;
 use crate::core::{
     KeyringHint, Role,
-    keyring_sync::{Company, KeyringSync, MAX_POLLED},
-    sync_queue::{SyncJob, SyncKind, SyncQueue},
+    rotation::Syncer,
+    sync_queue::{SyncJob, SyncKind},
 };
 
 /// Timeout of each step of a request. Origin: a few satellite round trips.
@@ -33,33 +33,24 @@ pub(super) struct Outcome {
     is_legacy: bool,
 }
 
-pub(super) struct Syncer {
+pub(super) struct SyncDriver {
     parts: Parts,
-    schedule: KeyringSync,
-    queue: SyncQueue,
+    syncer: Syncer,
     pub(super) in_flight: JoinSet<Outcome>,
-    /// The peers of the previous run, which the node overwrites once it has met any.
-    remembered: Vec<EndpointAddr>,
 }
 
-impl Syncer {
+impl SyncDriver {
     pub(super) fn new(parts: Parts) -> Self {
-        Self {
-            schedule: KeyringSync::new(parts.now().mono),
-            parts,
-            queue: SyncQueue::default(),
-            in_flight: JoinSet::new(),
-            remembered: Vec::new(),
-        }
+        let syncer = Syncer::new(Vec::new(), random(), parts.now().mono);
+        Self { parts, syncer, in_flight: JoinSet::new() }
     }
 
     /// Polls all known peers again, at the start and whenever the trusted operators may differ.
     pub(super) async fn restart(&mut self) {
-        (self.schedule, self.queue) =
-            (KeyringSync::new(self.parts.now().mono), SyncQueue::default());
         let policy = self.parts.policy(&self.parts.handle.lock().wanted().used);
         let saved = self.parts.live.data_dir().await.into_iter().flat_map(|dir| dir.load_peers());
-        self.remembered = saved.map(|peer| policy.select(peer.endpoint_addr())).collect();
+        let remembered = saved.map(|peer| policy.select(peer.endpoint_addr())).collect();
+        self.syncer = Syncer::new(remembered, random(), self.parts.now().mono);
     }
 
     /// Returns whether the node requests keyrings. An observer is entitled to them only by a roster.
@@ -70,111 +61,48 @@ impl Syncer {
     }
 
     pub(super) fn due(&self) -> Option<Duration> {
-        let due = [self.schedule.due(), self.queue.due()].into_iter().flatten().min();
-        due.filter(|_| self.may_request())
+        self.syncer.due().filter(|_| self.may_request())
     }
 
     pub(super) fn on_hint(&mut self, hint: KeyringHint) {
-        let now = self.parts.now().mono;
-        match hint {
-            KeyringHint::Has(peer, version) if version > self.parts.handle.lock().version() => {
-                let n_peers = self.parts.handle.view.borrow().entries.len();
-                self.schedule.note(peer, version, n_peers, now, random());
-            }
-            KeyringHint::Notice(peer, theirs) => {
-                self.queue.on_notice(peer, [theirs, self.summary()], now);
-            }
-            // No backoff is needed: the dial that produced this hint was rate limited.
-            KeyringHint::Elsewhere(peer) if self.may_request() => self.start(SyncJob::once(peer)),
-            KeyringHint::Has(..) | KeyringHint::Elsewhere(_) => {}
+        if self.may_request() {
+            let (now, view) = (self.parts.now().mono, self.parts.handle.view.borrow().clone());
+            self.syncer.on_hint(hint, &self.parts.handle.lock(), &view, now);
         }
     }
 
     /// Spreads a change, which came from `source` unless this node made it.
     pub(super) fn on_change(&mut self, source: Option<PublicKey>) {
-        self.schedule.adopted(self.parts.handle.lock().version());
-        self.queue.on_change(source, self.parts.now().mono);
-        self.start_queued();
+        self.syncer.on_change(source, &self.parts.handle.lock(), self.parts.now().mono);
+        self.start_jobs();
     }
 
     /// Records the end of a request, after its response was merged.
     pub(super) fn on_outcome(&mut self, outcome: Outcome, has_changed: bool) {
         let (Outcome { job, result, is_legacy }, now) = (outcome, self.parts.now().mono);
-        if job.kind == SyncKind::Pull && !has_changed {
-            self.schedule.refused(&job.peer.id, now, random());
+        if result.as_ref().is_err_and(|error| error.kind != FailKind::Unsupported) {
+            return self.syncer.on_failed(job, now);
         }
-        match result {
-            Ok(response) if job.kind == SyncKind::Pull && !is_legacy => {
-                self.queue.on_pulled(job, [response.summary, self.summary()], now);
-            }
-            Err(error) if error.kind != FailKind::Unsupported => self.queue.on_failed(job, now),
-            _ => self.queue.on_ended(&job),
-        }
+        let theirs = result.ok().filter(|_| !is_legacy).map(|response| response.summary);
+        self.syncer.on_response(job, theirs, has_changed, &self.parts.handle.lock(), now);
     }
 
     pub(super) async fn run_due(&mut self) {
-        if !self.may_request() {
-            return;
-        }
-        let (now, view) = (self.parts.now().mono, self.parts.handle.view.borrow().clone());
-        let n_present = if view.isolated { 0 } else { view.entries.len() };
-        self.schedule.observe(Company { n_present, n_absent: view.n_absent() }, now, random());
-        let neighbour = || view.neighbours.iter().copied().choose(&mut rand::rng());
-        if let Some(peer) = self.schedule.take_peer(now, random(), neighbour) {
-            self.start(SyncJob::once(peer.into()));
-        }
-        if let Some(n) = self.schedule.take_due_poll(now) {
-            self.known_before(n).await.into_iter().for_each(|it| self.start(SyncJob::once(it)));
-        }
-        let own = self.summary();
-        let has_state = own.roster.is_some() || self.parts.handle.lock().keyring().is_some();
-        self.queue.set_neighbours(&view.neighbours, has_state, now);
-        if self.queue.take_due_repair(own.roster.is_some(), now, random()) {
-            let gone = view.gone().into_iter().map(|peer| peer.entry.node_id());
-            let peer =
-                view.entries.iter().map(|it| it.node_id()).chain(gone).choose(&mut rand::rng());
-            peer.into_iter().for_each(|peer| self.start(SyncJob::once(peer.into())));
-        }
-        self.start_queued();
-    }
-
-    fn start_queued(&mut self) {
-        while let Some(job) = self.queue.poll(self.summary(), self.parts.now().mono) {
-            self.start(job);
+        if self.may_request() {
+            let bootstrap = self.parts.live.bootstrap().await;
+            let (now, view) = (self.parts.now().mono, self.parts.handle.view.borrow().clone());
+            self.syncer.poll(&self.parts.handle.lock(), &view, &bootstrap, now);
+            self.start_jobs();
         }
     }
 
-    fn summary(&self) -> Summary {
-        self.parts.handle.lock().summary()
-    }
-
-    /// Returns `n` of the bootstrap peers and formerly known peers. While the node hears some
-    /// peers, it prefers the others.
-    async fn known_before(&self, n: usize) -> Vec<EndpointAddr> {
-        let bootstrap = self.parts.live.bootstrap().await;
-        let view = self.parts.handle.view.borrow().clone();
-        let gone = view.gone().into_iter().map(|peer| peer.entry.node_id());
-        let present = view.entries.iter().map(|entry| entry.node_id());
-        let others = self.remembered.iter().cloned().chain(gone.chain(present).map(Into::into));
-        let mut known: Vec<_> = bootstrap.iter().cloned().chain(others).collect();
-        let mut seen = BTreeSet::from([self.parts.host.endpoint.id()]);
-        known.retain(|peer| seen.insert(peer.id) && !self.parts.handle.lock().is_revoked(&peer.id));
-        // An inviter is asked at the start even if it is heard, because it names its operators.
-        let is_first = |peer: &EndpointAddr| n == MAX_POLLED && bootstrap.contains(peer);
-        let is_heard = |peer: &EndpointAddr| !view.isolated && view.entry(&peer.id).is_some();
-        known.sort_by_cached_key(|peer| (!is_first(peer), is_heard(peer), random::<u32>()));
-        known.truncate(n);
-        known
+    fn start_jobs(&mut self) {
+        let jobs = self.syncer.take_jobs(&self.parts.handle.lock(), self.parts.now().mono);
+        jobs.into_iter().for_each(|job| self.start(job));
     }
 
     fn start(&mut self, mut job: SyncJob) {
         let secrets = self.parts.handle.lock();
-        // A revoked operator could deliver records that contest its removal.
-        if secrets.is_revoked(&job.peer.id) {
-            drop(secrets);
-            self.queue.on_ended(&job);
-            return self.schedule.refused(&job.peer.id, self.parts.now().mono, random());
-        }
         let request = secrets.request(&job.peer.id, job.kind == SyncKind::Pull);
         let wanted = secrets.wanted();
         let may_fall_back = job.kind == SyncKind::Pull && secrets.roster().is_none();

@@ -19,8 +19,8 @@ use super::{
     merged_view::Networks,
     settings::Settings,
     storage::{Snapshot, Storage},
-    switch::Switch,
-    sync::{Outcome, Syncer},
+    switch::SwitchDriver,
+    sync::{Outcome, SyncDriver},
 };
 use crate::{
     core::{
@@ -73,8 +73,8 @@ impl Parts {
 
 pub(super) struct RotationTask {
     parts: Parts,
-    switch: Switch,
-    syncer: Syncer,
+    switch: SwitchDriver,
+    syncer: SyncDriver,
     storage: Storage,
     keys: SigningKeys,
     settings: SecretSettings,
@@ -126,8 +126,8 @@ impl RotationTask {
         kept_trust: BTreeSet<PublicKey>,
     ) -> Self {
         Self {
-            switch: Switch::new(parts.clone(), networks),
-            syncer: Syncer::new(parts.clone()),
+            switch: SwitchDriver::new(parts.clone(), networks),
+            syncer: SyncDriver::new(parts.clone()),
             applied: Applied::of(&parts.handle),
             parts,
             storage,

@@ -1,0 +1,11 @@
+//! The decisions of a node that is in one network per accepted secret.
+
+mod merger;
+mod switch;
+mod syncer;
+
+pub(crate) use self::{
+    merger::Merger,
+    switch::{Switch, SwitchStep, inheritance, likely_members},
+    syncer::Syncer,
+};

@@ -1,0 +1,159 @@
+//! Chooses the peers from which keyrings and roster records are requested.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use id_proto::{
+    iroh_base::{EndpointAddr, PublicKey},
+    roster::Summary,
+};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+
+use crate::core::{
+    KeyringHint, View,
+    keyring::Secrets,
+    keyring_sync::{Company, KeyringSync, MAX_POLLED},
+    sync_queue::{SyncJob, SyncKind, SyncQueue},
+};
+
+#[derive(Debug)]
+pub(crate) struct Syncer {
+    schedule: KeyringSync,
+    queue: SyncQueue,
+    /// The requests that bypass the queue, until [`Self::take_jobs`].
+    unqueued: Vec<EndpointAddr>,
+    /// The peers of the previous run.
+    remembered: Vec<EndpointAddr>,
+    rng: StdRng,
+}
+
+impl Syncer {
+    pub(crate) fn new(remembered: Vec<EndpointAddr>, seed: u64, now: Duration) -> Self {
+        let (schedule, rng) = (KeyringSync::new(now), StdRng::seed_from_u64(seed));
+        Self { schedule, queue: SyncQueue::default(), unqueued: Vec::new(), remembered, rng }
+    }
+
+    pub(crate) fn due(&self) -> Option<Duration> {
+        self.schedule.due().into_iter().chain(self.queue.due()).min()
+    }
+
+    pub(crate) fn on_hint(
+        &mut self,
+        hint: KeyringHint,
+        secrets: &Secrets,
+        view: &View,
+        now: Duration,
+    ) {
+        match hint {
+            KeyringHint::Has(peer, version) if version > secrets.version() => {
+                self.schedule.note(peer, version, view.entries.len(), now, self.rng.random());
+            }
+            KeyringHint::Has(..) => {}
+            KeyringHint::Notice(peer, theirs) => {
+                self.queue.on_notice(peer, [theirs, secrets.summary()], now);
+            }
+            // No backoff is needed: the dial that produced this hint was rate limited.
+            KeyringHint::Elsewhere(peer) => self.unqueued.push(peer),
+        }
+    }
+
+    /// Spreads a change, which came from `source` unless this node made it.
+    pub(crate) fn on_change(
+        &mut self,
+        source: Option<PublicKey>,
+        secrets: &Secrets,
+        now: Duration,
+    ) {
+        self.schedule.adopted(secrets.version());
+        self.queue.on_change(source, now);
+    }
+
+    /// Records a merged response. Earlier releases send no summary.
+    pub(crate) fn on_response(
+        &mut self,
+        job: SyncJob,
+        theirs: Option<Summary>,
+        has_changed: bool,
+        secrets: &Secrets,
+        now: Duration,
+    ) {
+        if !has_changed {
+            self.on_no_change(&job, now);
+        }
+        match theirs.filter(|_| job.kind == SyncKind::Pull) {
+            Some(theirs) => self.queue.on_pulled(job, [theirs, secrets.summary()], now),
+            None => self.queue.on_ended(&job),
+        }
+    }
+
+    /// Records a failed request that may succeed later.
+    pub(crate) fn on_failed(&mut self, job: SyncJob, now: Duration) {
+        self.on_no_change(&job, now);
+        self.queue.on_failed(job, now);
+    }
+
+    fn on_no_change(&mut self, job: &SyncJob, now: Duration) {
+        if job.kind == SyncKind::Pull {
+            self.schedule.refused(&job.peer.id, now, self.rng.random());
+        }
+    }
+
+    /// Runs the timers, given the merged `view`.
+    pub(crate) fn poll(
+        &mut self,
+        secrets: &Secrets,
+        view: &View,
+        bootstrap: &[EndpointAddr],
+        now: Duration,
+    ) {
+        let n_present = if view.isolated { 0 } else { view.entries.len() };
+        let company = Company { n_present, n_absent: view.n_absent() };
+        self.schedule.observe(company, now, self.rng.random());
+        let random = self.rng.random();
+        let neighbour = || view.neighbours.iter().copied().choose(&mut self.rng);
+        self.unqueued.extend(self.schedule.take_peer(now, random, neighbour).map(Into::into));
+        if let Some(n) = self.schedule.take_due_poll(now) {
+            self.poll_known(n, secrets, view, bootstrap);
+        }
+        let has_roster = secrets.roster().is_some();
+        self.queue.set_neighbours(&view.neighbours, has_roster || secrets.keyring().is_some(), now);
+        if self.queue.take_due_repair(has_roster, now, self.rng.random()) {
+            self.unqueued.extend(known(view).choose(&mut self.rng));
+        }
+    }
+
+    /// Returns the requests to start now.
+    pub(crate) fn take_jobs(&mut self, secrets: &Secrets, now: Duration) -> Vec<SyncJob> {
+        let mut jobs = Vec::new();
+        while let Some(job) = self.unqueued.pop().map(SyncJob::once).or_else(|| {
+            self.queue.due().filter(|due| now >= *due)?;
+            self.queue.poll(secrets.summary(), now)
+        }) {
+            // A revoked operator could deliver records that contest its removal.
+            match secrets.is_revoked(&job.peer.id) {
+                true => self.on_response(job, None, false, secrets, now),
+                false => jobs.push(job),
+            }
+        }
+        jobs
+    }
+
+    /// Polls `n` of the bootstrap peers and formerly known peers. While the node hears some peers,
+    /// it prefers the others.
+    fn poll_known(&mut self, n: usize, secrets: &Secrets, view: &View, bootstrap: &[EndpointAddr]) {
+        let named = bootstrap.iter().chain(&self.remembered).cloned();
+        let mut peers: Vec<_> = named.chain(known(view)).collect();
+        let mut seen = BTreeSet::from([view.own.node_id]);
+        peers.retain(|peer| seen.insert(peer.id) && !secrets.is_revoked(&peer.id));
+        // An inviter is asked at the start even if it is heard, because it names its operators.
+        let is_first = |peer: &EndpointAddr| n == MAX_POLLED && bootstrap.contains(peer);
+        let is_heard = |peer: &EndpointAddr| !view.isolated && view.entry(&peer.id).is_some();
+        peers.sort_by_cached_key(|it| (!is_first(it), is_heard(it), self.rng.random::<u32>()));
+        self.unqueued.extend(peers.into_iter().take(n));
+    }
+}
+
+/// Returns the gone and the present peers.
+fn known(view: &View) -> impl Iterator<Item = EndpointAddr> {
+    let gone = view.gone().into_iter().map(|peer| peer.entry.node_id());
+    gone.chain(view.entries.iter().map(|entry| entry.node_id())).map(Into::into)
+}
