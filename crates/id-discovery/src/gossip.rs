@@ -17,11 +17,11 @@
 
 mod app_topic;
 mod backlog;
-mod ban_list;
+pub(crate) mod ban_list;
 pub(crate) mod congestion;
 #[cfg(feature = "test-util")]
 pub(crate) mod fuzz;
-mod link;
+pub(crate) mod link;
 mod links;
 pub(crate) mod mesh;
 mod notice;

@@ -10,19 +10,22 @@
 //! - **Handshakes** take 1.5 round trips, and longer under loss.
 //! - **Probes and requests for tables and tags** read the peer's state directly after their handshake.
 //! - **Traffic** is the bytes of all link packets, plus a measured constant per handshake.
-//! - **Processing** takes no time. Send queues, bans and the swarm's rate limits are absent.
+//! - **Processing** takes no time. Send queues and the rate limit for unknown authors apply; bans
+//!   are absent.
 
 mod convergence;
 mod faults;
 mod healing;
+#[cfg(unix)]
+mod histories;
 mod node;
 mod presence;
-mod rotation;
 mod sync;
 mod tags;
 mod tests;
 #[cfg(unix)]
 mod topologies;
+mod trace;
 mod transport;
 
 use std::{
@@ -31,8 +34,9 @@ use std::{
     time::Duration,
 };
 
+use id_client::FailKind;
 use id_proto::{
-    Network as NetworkKeys, UnverifiedAnnouncement,
+    Network as NetworkKeys,
     iroh_base::{PublicKey, SecretKey},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -42,7 +46,7 @@ use self::{
     node::{Node, NodeParams},
     transport::{End, Faults},
 };
-use crate::core::membership::{self, MembershipConfig};
+use crate::core::membership;
 
 /// A node's index, in order of starting.
 type Id = usize;
@@ -72,7 +76,7 @@ enum SimEvent {
     /// A deadline of the core expires.
     Tick,
     /// A probe completes.
-    Probed { peer: Id, answer: Option<UnverifiedAnnouncement> },
+    Probed { peer: Id, answer: membership::ProbeResult },
     /// A sync completes; `None` if the peer is unreachable.
     Synced { with: Id, response: Option<sync::Response> },
     /// A request for tag sets is open until this time; `None` if the source is unreachable.
@@ -124,6 +128,13 @@ pub(super) struct Counts {
 }
 
 pub(super) struct Network {
+    keys: NetworkKeys,
+    /// Whether nodes apply the rules of a private network, whatever the keys.
+    is_private: bool,
+    /// Whether the decisions of all nodes are printed.
+    is_traced: bool,
+    /// The number of each node's first event. Earlier ones were for a previous run.
+    first_events: Vec<u64>,
     rng: StdRng,
     now: Duration,
     queue: BinaryHeap<Reverse<Scheduled>>,
@@ -152,6 +163,10 @@ impl Network {
     pub(super) fn new(seed: u64) -> Self {
         membership::decode_cache::turn_on();
         Self {
+            keys: NetworkKeys::public(),
+            is_private: true,
+            is_traced: std::env::var_os("TRACE").is_some(),
+            first_events: Vec::new(),
             rng: StdRng::seed_from_u64(seed),
             now: Duration::ZERO,
             queue: BinaryHeap::new(),
@@ -172,25 +187,31 @@ impl Network {
 
     /// Starts a node in a partition `group`, with `seeds` as its bootstrap peers.
     pub(super) fn start(&mut self, release: Release, group: usize, seeds: &[Id]) -> Id {
-        let id = self.nodes.len();
-        let key = key(id);
-        self.ids.insert(short(&key.public()), id);
+        let id = self.add_host(group);
         let seeds: Vec<_> = seeds.iter().map(|seed| self.nodes[*seed].key).collect();
         let clock_error = Duration::from_millis(self.rng.random_range(0..20_000));
-        let seed = self.rng.random();
-        let config = MembershipConfig::new(&NetworkKeys::public());
-        let params = NodeParams {
-            seed,
-            group,
-            started_at: self.now,
-            clock_error,
-            max_retained: self.max_retained,
-        };
+        let params = NodeParams { started_at: self.now, clock_error, ..NodeParams::default() };
+        self.launch(id, release, params, &seeds);
+        id
+    }
+
+    /// Adds a host on which no node runs yet.
+    fn add_host(&mut self, group: usize) -> Id {
+        let id = self.nodes.len();
+        self.nodes.push(Node::placeholder(key(id).public(), group));
+        self.nodes[id].is_alive = false;
+        self.ids.insert(short(&self.nodes[id].key), id);
         self.faults.push(Faults::default());
         self.sets_served.push(0);
-        self.nodes.push(Node::new(release, key, config, params));
-        self.with(id, |node, world| node.begin(&seeds, world));
+        self.first_events.push(0);
         id
+    }
+
+    /// Starts or restarts the node of a host.
+    fn launch(&mut self, id: Id, release: Release, params: NodeParams, seeds: &[PublicKey]) {
+        self.first_events[id] = self.n_sent + 1;
+        self.nodes[id] = Node::new(id, release, params, self);
+        self.with(id, |node, world| node.begin(seeds, world));
     }
 
     /// Starts `n` nodes, `gap` apart, with node 0 as their bootstrap peer.
@@ -204,6 +225,7 @@ impl Network {
 
     /// Crashes a node.
     pub(super) fn kill(&mut self, id: Id) {
+        self.break_links(id);
         self.nodes[id].is_alive = false;
     }
 
@@ -242,10 +264,13 @@ impl Network {
     pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while self.queue.peek().is_some_and(|next| next.0.at <= end) {
-            let Some(Reverse(Scheduled { at, to, event, .. })) = self.queue.pop() else {
+            let Some(Reverse(Scheduled { at, to, event, number })) = self.queue.pop() else {
                 break;
             };
             self.now = at;
+            if number < self.first_events[to] {
+                continue;
+            }
             if at < self.faults[to].paused_until {
                 self.schedule_at(self.faults[to].paused_until, to, *event);
             } else if self.nodes[to].is_alive {
@@ -371,7 +396,7 @@ impl World<'_> {
 
     /// iroh sends a dial over the path of an open connection, which passes NATs and firewalls.
     fn can_dial(&self, peer: Id) -> bool {
-        let is_linked = || self.network.nodes[peer].links.open().any(|(it, _)| it == self.me);
+        let is_linked = || self.network.are_linked(self.me, peer);
         self.carries(self.me, peer)
             && self.carries(peer, self.me)
             && (!self.network.undialable.contains(&(self.me, peer)) || is_linked())
@@ -388,8 +413,10 @@ impl World<'_> {
 
     /// Opens a link, after one and a half round trips.
     fn dial(&mut self, peer: Id) {
-        let Some(after) = self.handshake(peer, 3, DIAL_TIMEOUT) else {
-            return self.schedule(DIAL_TIMEOUT, SimEvent::Dialled { peer, link: None });
+        let after = self.handshake(peer, 3, DIAL_TIMEOUT);
+        let Some(after) = after.filter(|_| self.network.nodes[peer].is_alive) else {
+            return self
+                .schedule(after.unwrap_or(DIAL_TIMEOUT), SimEvent::Dialled { peer, link: None });
         };
         self.network.counts.connections += 1;
         self.network.counts.bytes += LINK_BYTES;
@@ -401,11 +428,13 @@ impl World<'_> {
 
     fn probe(&mut self, peer: Id, timeout: Duration) {
         let Some(after) = self.handshake(peer, 4, timeout) else {
-            return self.schedule(timeout, SimEvent::Probed { peer, answer: None });
+            return self
+                .schedule(timeout, SimEvent::Probed { peer, answer: Err(FailKind::Timeout) });
         };
         self.network.counts.connections += 1;
         self.network.counts.bytes += REQUEST_BYTES;
-        let answer = self.network.nodes[peer].own_announcement();
+        let node = &self.network.nodes[peer];
+        let answer = node.is_alive.then(|| node.own_announcement()).ok_or(FailKind::NotMember);
         self.schedule(after, SimEvent::Probed { peer, answer });
     }
 }

@@ -59,7 +59,7 @@ const DIALS: Rate = Rate { burst: 32, gap: Duration::from_secs(1) };
 const MAX_BUCKETS: usize = 1024;
 
 #[derive(Debug)]
-pub(super) struct RateLimiter {
+pub(crate) struct RateLimiter {
     unknown_authors: PeerBuckets<1>,
     dials: Bucket,
 }
@@ -72,7 +72,7 @@ impl Default for RateLimiter {
 
 impl RateLimiter {
     /// Takes a token for a statement of an unknown author from `neighbour`, if one is left.
-    pub(super) fn try_unknown_author(&mut self, neighbour: PublicKey, now: Duration) -> bool {
+    pub(crate) fn try_unknown_author(&mut self, neighbour: PublicKey, now: Duration) -> bool {
         self.unknown_authors.take(neighbour, 0, UNKNOWN_AUTHORS, now)
     }
 

@@ -33,7 +33,7 @@ use crate::{
 
 /// Capacity of the send queue; further frames are dropped. Origin: a one-second burst, or 0.5 MB of
 /// membership messages.
-const MAX_QUEUED: usize = 512;
+pub(crate) const MAX_QUEUED: usize = 512;
 /// Maximum number of streams waiting to be read; further ones are discarded. Origin: a peer opens a
 /// stream only after its last has ended, and waiting streams take memory.
 const MAX_STREAMS: usize = 1;

@@ -8,16 +8,16 @@ use std::{
 
 use id_client::FailKind;
 use id_proto::{
-    Network as NetworkKeys, UnverifiedAnnouncement,
-    iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
+    PeerState, SignedAnnouncement, Tags, UnverifiedAnnouncement,
+    iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
 use iroh_gossip::{TopicId, api::Event as TopicEvent, proto::PeerData};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
-use super::{DIAL_TIMEOUT, Id, Message, SimEvent, World};
+use super::{DIAL_TIMEOUT, Id, Message, Network, SimEvent, World};
 use crate::{
     core::{
-        Now, View,
+        AccessList, KeyringHint, Now, PeerEvent, View,
         backoff::Backoff,
         failure_detector::LinkCounters,
         membership::{
@@ -27,10 +27,17 @@ use crate::{
     },
     gossip::{
         Notice,
+        ban_list::RateLimiter,
         mesh::{self, Mesh},
         wire::{self, FrameRules, InboundFrame},
     },
 };
+
+/// The age at which the swarm closes a link to a non-neighbour.
+const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The age from which the swarm takes a neighbour's second connection for a restart.
+const CROSSED_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// The release that a node runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,12 +58,39 @@ pub(super) struct Node {
 }
 
 /// The parameters of a starting node.
+#[derive(Default, Clone)]
 pub(super) struct NodeParams {
-    pub(super) seed: u64,
-    pub(super) group: usize,
+    /// The zero of the host's monotonic clock.
     pub(super) started_at: Duration,
     pub(super) clock_error: Duration,
-    pub(super) max_retained: Option<usize>,
+    /// How often the host's address has changed.
+    pub(super) n_moves: u16,
+    pub(super) tags: Tags,
+    pub(super) access: AccessList,
+    /// The contents of the data directory.
+    pub(super) seq_floor: u64,
+    pub(super) remembered: Vec<SignedAnnouncement>,
+    pub(super) known: Vec<(SignedAnnouncement, PeerState, Duration)>,
+    /// Whether the node keeps its [`Reports`].
+    pub(super) has_reader: bool,
+}
+
+impl NodeParams {
+    pub(super) fn facts(&self) -> OwnFacts {
+        let here = TransportAddr::Ip(([8, 8, 8, 8], 1 + self.n_moves).into());
+        OwnFacts { name: None, blob_count: 0, addrs: vec![here] }
+    }
+
+    pub(super) fn clock(&self, now: Duration) -> Now {
+        Now { mono: now - self.started_at, unix: unix(now, self.clock_error) }
+    }
+}
+
+/// The outputs of a node for the tasks that span its host's networks.
+#[derive(Default)]
+pub(super) struct Reports {
+    pub(super) events: Vec<PeerEvent>,
+    pub(super) hints: Vec<KeyringHint>,
 }
 
 struct Inner {
@@ -67,6 +101,8 @@ struct Inner {
     started_at: Duration,
     clock_error: Duration,
     ticks_at: Duration,
+    rate_limiter: RateLimiter,
+    reports: Option<Reports>,
 }
 
 /// The neighbour search of the first release.
@@ -84,41 +120,42 @@ pub(super) struct Links {
 }
 
 impl Links {
+    pub(super) fn to(&self, peer: Id) -> Option<u64> {
+        self.open.get(&peer).copied()
+    }
+
     pub(super) fn open(&self) -> impl Iterator<Item = (Id, u64)> + '_ {
         self.open.iter().map(|(peer, link)| (*peer, *link))
     }
 }
 
 impl Node {
-    pub(super) fn new(
-        release: Release,
-        key: SecretKey,
-        mut config: MembershipConfig,
-        NodeParams { seed, group, started_at, clock_error, max_retained }: NodeParams,
-    ) -> Self {
-        let network = NetworkKeys::public();
+    pub(super) fn new(id: Id, release: Release, params: NodeParams, all: &mut Network) -> Self {
+        let (key, group, seed) = (super::key(id), all.nodes[id].group, all.rng.random());
+        let (network, facts, now) = (&all.keys, params.facts(), params.clock(all.now));
+        let NodeParams { started_at, clock_error, access, .. } = params;
+        let mut config = MembershipConfig { access, ..MembershipConfig::new(network) };
         if release == Release::First {
             config.max_received_per_sec = NonZeroU64::new(100).expect("not zero");
         }
-        let here = TransportAddr::Ip(([8, 8, 8, 8], 1).into());
-        let facts = OwnFacts { name: None, blob_count: 0, addrs: vec![here] };
-        let now = Now { mono: Duration::ZERO, unix: unix(started_at, clock_error) };
         let id = key.public();
-        let (mut membership, _) = Membership::new(key, config, facts, 0, now);
-        membership.begin_with_known(Vec::new(), true, now);
+        let (mut membership, _) = Membership::new(key, config, facts, params.seq_floor, now);
+        membership.begin_with_tags(params.tags, now);
+        membership.remember(params.remembered, now);
+        membership.begin_with_known(params.known, all.is_private, now);
         let mut rng = StdRng::seed_from_u64(seed);
         let first = (release == Release::First).then(|| First {
             rng: StdRng::seed_from_u64(rng.random()),
             backoff: Backoff::new(Duration::ZERO),
             wanted: BTreeSet::new(),
         });
-        let mut mesh = mesh::Config::new(network.gossip_topic().into(), true);
-        mesh.max_retained = max_retained.unwrap_or(mesh.max_retained);
+        let mut mesh = mesh::Config::new(network.gossip_topic().into(), all.is_private);
+        mesh.max_retained = all.max_retained.unwrap_or(mesh.max_retained);
         if release == Release::First {
             mesh.max_retained = 0;
         }
         let inner = Inner {
-            core: Core::new(membership, rng.random(), Duration::ZERO),
+            core: Core::new(membership, rng.random(), now.mono),
             first,
             topic: Mesh::new(
                 id,
@@ -131,6 +168,8 @@ impl Node {
             started_at,
             clock_error,
             ticks_at: Duration::MAX,
+            rate_limiter: RateLimiter::default(),
+            reports: params.has_reader.then(Reports::default),
         };
         let links = Links::default();
         Self { key: id, is_alive: true, group, links, inner: Some(Box::new(inner)) }
@@ -157,8 +196,8 @@ impl Node {
         self.inner.as_mut().expect("not a placeholder").core.view()
     }
 
-    pub(super) fn own_announcement(&self) -> Option<UnverifiedAnnouncement> {
-        UnverifiedAnnouncement::decode(self.members().own_announcement().bytes()).ok()
+    pub(super) fn own_announcement(&self) -> UnverifiedAnnouncement {
+        UnverifiedAnnouncement::decode(self.members().own_announcement().bytes()).expect("valid")
     }
 
     /// Describes this node's state for `peer`.
@@ -192,18 +231,8 @@ impl Node {
         self.schedule_tick(world);
     }
 
-    /// Sets the keyring version that the node announces.
-    pub(super) fn announce_keyring(&mut self, version: u64, is_news: bool, world: &mut World<'_>) {
-        let now = self.clock(world);
-        let inner = self.inner.as_mut().expect("not a placeholder");
-        let effects = inner.core.handle(Input::Keyring(Some(version), is_news), now);
-        self.perform_all(effects, world);
-        self.schedule_tick(world);
-    }
-
-    /// Returns the keyring version that `peer` announces.
-    pub(super) fn keyring_of(&self, peer: &PublicKey) -> Option<u64> {
-        self.members().keyring_of(peer)
+    pub(super) fn reports(&mut self) -> Option<&mut Reports> {
+        self.inner.as_mut()?.reports.as_mut()
     }
 
     /// Returns whether the node has a neighbour whose table it has fetched.
@@ -229,9 +258,7 @@ impl Node {
 
     pub(super) fn on_event(&mut self, event: SimEvent, world: &mut World<'_>) {
         match event {
-            SimEvent::Message { from, link, message }
-                if self.links.open.get(&from) == Some(&link) =>
-            {
+            SimEvent::Message { from, link, message } if world.link_age(from, link).is_some() => {
                 let rules = FrameRules { topic: self.inner().topic_id, max_len: usize::MAX };
                 let frame = match wire::decode(rules, &message).expect("valid frame").0 {
                     // The first release tries every introduced peer, and ignores notices.
@@ -239,13 +266,29 @@ impl Node {
                         InboundFrame::Message(it)
                     }
                     InboundFrame::Notice(_) if self.inner().first.is_some() => return,
+                    InboundFrame::Statement { author: Some(author), .. }
+                        if !self.within_rate_limit(from, &author, world) =>
+                    {
+                        return;
+                    }
                     frame => frame,
                 };
                 world.counts().copies += u64::from(matches!(frame, InboundFrame::Statement { .. }));
                 self.gossip(mesh::Input::Frame(world.key(from), frame), world);
             }
             SimEvent::Message { .. } => {}
+            SimEvent::Dialled { peer, link: Some(link) }
+                if !self.members().admits(&world.key(peer)) =>
+            {
+                world.close(peer, link);
+                self.on_event(SimEvent::Dialled { peer, link: None }, world);
+            }
             SimEvent::Dialled { peer, link: Some(link) } => {
+                let old = self.links.open.remove(&peer);
+                let age = old.and_then(|old| world.link_age(peer, old));
+                if age > Some(CROSSED_DIAL_WINDOW) && !self.links.waiting.contains_key(&peer) {
+                    self.gossip(mesh::Input::Disconnected(world.key(peer)), world);
+                }
                 self.links.open.insert(peer, link);
                 let waiting = self.links.waiting.remove(&peer).unwrap_or_default();
                 waiting.into_iter().for_each(|message| world.send(peer, link, message));
@@ -274,13 +317,30 @@ impl Node {
                 }
             }
             SimEvent::Probed { peer, answer } => {
-                let answer = answer.filter(|_| world.network.nodes[peer].is_alive);
-                let (peer, is_reachable) = (world.key(peer), answer.is_some());
-                self.step(Event::Probed { peer, answer: answer.ok_or(FailKind::Timeout) }, world);
+                let is_alive = world.network.nodes[peer].is_alive;
+                let answer = answer.and_then(|it| is_alive.then_some(it).ok_or(FailKind::Timeout));
+                let (peer, is_reachable) = (world.key(peer), answer.is_ok());
+                self.step(Event::Probed { peer, answer }, world);
                 self.first_release_on_probed(peer, is_reachable, world);
             }
             SimEvent::Synced { with, response } => self.on_synced(world.key(with), response, world),
             SimEvent::Tags { request, until } => self.on_tags(request, until, world),
+        }
+    }
+
+    /// Applies the rate limit for unknown authors as the swarm does.
+    fn within_rate_limit(&mut self, from: Id, author: &[u8; 32], world: &World<'_>) -> bool {
+        let inner = self.inner.as_mut().expect("not a placeholder");
+        inner.core.membership().has_entry(author)
+            || inner.topic.neighbours().contains(author)
+            || inner.rate_limiter.try_unknown_author(world.key(from), world.now())
+    }
+
+    /// Closes the link to a peer, if there is one.
+    pub(super) fn disconnect(&mut self, peer: Id, world: &mut World<'_>) {
+        if let Some(link) = self.links.to(peer) {
+            world.close(peer, link);
+            world.schedule(Duration::ZERO, SimEvent::Closed { peer, link });
         }
     }
 
@@ -295,6 +355,12 @@ impl Node {
     }
 
     fn poll_links(&mut self, at: Duration, world: &mut World<'_>) {
+        for (peer, link) in self.links.open().collect::<Vec<_>>() {
+            let is_neighbour = self.inner().topic.neighbours().contains(&world.key(peer));
+            if !is_neighbour && world.link_age(peer, link) >= Some(LINK_IDLE_TIMEOUT) {
+                self.disconnect(peer, world);
+            }
+        }
         let counters = |peer: &PublicKey| {
             let id = world.id(peer);
             let link = self.links.open.get(&id);
@@ -330,6 +396,7 @@ impl Node {
         let is_first = self.inner().first.is_some();
         let mut poll = None;
         for output in outputs {
+            world.trace(&output);
             match output {
                 Output::Effect(effect) => self.perform(effect, world),
                 Output::Join(peer) => self.gossip(mesh::Input::Join(vec![peer]), world),
@@ -349,21 +416,25 @@ impl Node {
                     peers.into_iter().for_each(|peer| self.send(peer, wire::PING.to_vec(), world));
                 }
                 Output::Silence { .. } | Output::Stalled(_) => {}
-                Output::Emit(event) => world.record_event(&event),
-                Output::RequestKeyring(_) | Output::ObservedAddrsChanged => {}
-                Output::Disconnect(peer) => {
-                    let id = world.id(&peer);
-                    if let Some(link) = self.links.open.get(&id) {
-                        world.close(id, *link);
-                        world.schedule(Duration::ZERO, SimEvent::Closed { peer: id, link: *link });
-                    }
-                }
+                Output::Emit(event) => match self.reports() {
+                    Some(reports) => reports.events.push(event),
+                    None => world.record_event(&event),
+                },
+                Output::RequestKeyring(peer) => self.hint(|| Some(KeyringHint::Elsewhere(peer))),
+                Output::ObservedAddrsChanged => {}
+                Output::Disconnect(peer) => self.disconnect(world.id(&peer), world),
                 Output::RequestNeighbour(peer, priority) => {
                     self.gossip(mesh::Input::RequestNeighbour(peer, priority), world);
                 }
             }
         }
         poll.into_iter().for_each(|at| self.poll_links(at, world));
+    }
+
+    fn hint(&mut self, hint: impl FnOnce() -> Option<KeyringHint>) {
+        if let Some(reports) = self.reports() {
+            reports.hints.extend(hint());
+        }
     }
 
     fn perform(&mut self, effect: MemberEffect, world: &mut World<'_>) {
@@ -381,10 +452,10 @@ impl Node {
                 let is_lost = reason != RemovalReason::Left && world.is_alive(&peer);
                 world.counts().false_removals += u64::from(is_lost);
             }
-            MemberEffect::Join(_)
-            | MemberEffect::Learned { .. }
-            | MemberEffect::Judged(_)
-            | MemberEffect::ReserveSeq(_) => {}
+            MemberEffect::Learned { entry, .. } => {
+                self.hint(|| Some(KeyringHint::Has(entry.node_id(), entry.announcement.keyring()?)))
+            }
+            MemberEffect::Join(_) | MemberEffect::Judged(_) | MemberEffect::ReserveSeq(_) => {}
         }
     }
 
@@ -421,6 +492,7 @@ impl Node {
     }
 
     fn on_topic(&mut self, event: TopicEvent, world: &mut World<'_>) {
+        world.trace_topic(&event);
         match event {
             TopicEvent::NeighborUp(peer) => {
                 world.counts().neighbours_up += 1;

@@ -11,16 +11,21 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// An application event: time, observer, kind and subject.
 pub(super) type RecordedEvent = (Duration, Id, &'static str, Id);
 
+pub(super) fn kind_of(event: &PeerEvent) -> Option<(&'static str, &Peer)> {
+    Some(match event {
+        PeerEvent::Up(peer) => ("up", peer),
+        PeerEvent::Changed(peer) => ("changed", peer),
+        PeerEvent::Back(peer) => ("back", peer),
+        PeerEvent::Left(peer) => ("left", peer),
+        PeerEvent::Lost(peer) => ("lost", peer),
+        PeerEvent::Suspect(peer) => ("suspect", peer),
+        _ => return None,
+    })
+}
+
 impl World<'_> {
     pub(super) fn record_event(&mut self, event: &PeerEvent) {
-        let (kind, peer): (_, &Peer) = match event {
-            PeerEvent::Up(peer) => ("up", peer),
-            PeerEvent::Back(peer) => ("back", peer),
-            PeerEvent::Left(peer) => ("left", peer),
-            PeerEvent::Lost(peer) => ("lost", peer),
-            PeerEvent::Suspect(peer) => ("suspect", peer),
-            _ => return,
-        };
+        let Some((kind, peer)) = kind_of(event) else { return };
         let entry = (self.now(), self.me, kind, self.id(&peer.id));
         self.network.events.iter_mut().for_each(|all| all.push(entry));
     }

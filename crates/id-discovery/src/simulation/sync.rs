@@ -25,7 +25,8 @@ pub(super) struct Response {
 impl Node {
     /// Runs all rounds against the peer's current table, and delivers the results after the last.
     pub(super) fn sync(&mut self, with: Id, world: &mut World<'_>) {
-        let Some(mut after) = world.handshake(with, 4, DIAL_TIMEOUT) else {
+        let after = world.handshake(with, 4, DIAL_TIMEOUT);
+        let Some(mut after) = after.filter(|_| world.network.nodes[with].is_alive) else {
             return world.schedule(DIAL_TIMEOUT, SimEvent::Synced { with, response: None });
         };
         let mut reconciler = self.members().reconciler(world.network.rng.random());

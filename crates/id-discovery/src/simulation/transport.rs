@@ -5,8 +5,11 @@ use std::{collections::VecDeque, time::Duration};
 
 use rand::RngExt;
 
-use super::{Id, Message, SimEvent, World};
-use crate::{core::failure_detector::LinkCounters, gossip::wire::PING};
+use super::{Id, Message, Network, SimEvent, World};
+use crate::{
+    core::failure_detector::LinkCounters,
+    gossip::{link::MAX_QUEUED, wire::PING},
+};
 
 /// Bytes of a packet without frames: IPv4, UDP, QUIC's short header and the authentication tag.
 const PACKET_BYTES: u64 = 20 + 8 + 10 + 16;
@@ -23,7 +26,7 @@ const HANDSHAKE_PTO: Duration = Duration::from_secs(1);
 /// Packets of a handshake that must all arrive.
 const HANDSHAKE_PACKETS: usize = 3;
 /// The idle timeout of a path. Origin: iroh.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The faults of one node.
 #[derive(Debug, Default, Clone, Copy)]
@@ -34,12 +37,22 @@ pub(super) struct Faults {
     pub(super) is_deaf: bool,
     /// The additional delay of the packets that it sends.
     pub(super) delay: Duration,
+    /// The loss rate of its packets, in both directions.
+    pub(super) loss: f64,
+    /// One bit per one-way block: a packet is dropped if its sender and its receiver share one.
+    pub(super) blocked_from: usize,
+    pub(super) blocked_to: usize,
+    /// Whether its endpoint runs for the network of another secret, and so completes handshakes.
+    pub(super) has_endpoint: bool,
 }
 
 /// One end of a connection.
 #[derive(Debug, Default)]
 pub(super) struct End {
     is_closed: bool,
+    /// Whether packets no longer reach this end, after a crash or a change of address.
+    is_broken: bool,
+    opened_at: Duration,
     counters: LinkCounters,
     /// Future increments of `counters`, in order of time.
     arriving: VecDeque<(Duration, LinkCounters)>,
@@ -61,7 +74,7 @@ pub(super) struct End {
 
 impl End {
     pub(super) fn new(now: Duration) -> Self {
-        Self { heard_at: now, arrives_at: now, ..Self::default() }
+        Self { opened_at: now, heard_at: now, arrives_at: now, ..Self::default() }
     }
 
     fn receive(&mut self, at: Duration, increment: LinkCounters) {
@@ -70,7 +83,30 @@ impl End {
     }
 }
 
+impl Network {
+    /// Silently ends the paths of a node's connections.
+    pub(super) fn break_links(&mut self, id: Id) {
+        let own = self.nodes[id].links.open().map(|(_, link)| link);
+        for link in own.chain(self.nodes.iter().filter_map(|node| node.links.to(id))) {
+            self.ends[link as usize].iter_mut().for_each(|end| end.is_broken = true);
+        }
+    }
+
+    /// Returns whether `peer` has a working connection to `id`.
+    pub(super) fn are_linked(&self, id: Id, peer: Id) -> bool {
+        let works = |end: &End| !end.is_broken && !end.is_closed;
+        self.nodes[peer].links.to(id).is_some_and(|it| self.ends[it as usize].iter().all(works))
+    }
+}
+
 impl World<'_> {
+    /// Returns the age of this node's end, unless it is closed.
+    pub(super) fn link_age(&mut self, peer: Id, link: u64) -> Option<Duration> {
+        let now = self.now();
+        let end = self.end(self.me, peer, link);
+        (!end.is_closed).then(|| now.saturating_sub(end.opened_at))
+    }
+
     fn end(&mut self, of: Id, peer: Id, link: u64) -> &mut End {
         &mut self.network.ends[link as usize][usize::from(of > peer)]
     }
@@ -91,6 +127,9 @@ impl World<'_> {
     pub(super) fn send(&mut self, peer: Id, link: u64, message: Message) {
         let now = self.now();
         let (len, end) = (message.len() as u64 + FRAME_BYTES, self.end(self.me, peer, link));
+        if end.undelivered.len() >= MAX_QUEUED {
+            return;
+        }
         let shares_packet = end.sent_at == Some(now);
         // A ping has no effect on the peer's mesh.
         end.undelivered.extend((message != PING).then_some(message));
@@ -126,7 +165,8 @@ impl World<'_> {
     /// acknowledgement.
     fn transmit(&mut self, peer: Id, link: u64) {
         let (me, now) = (self.me, self.now());
-        let is_open = !self.end(peer, me, link).is_closed;
+        let theirs = self.end(peer, me, link);
+        let is_open = !theirs.is_closed && !theirs.is_broken && self.network.nodes[peer].is_alive;
         let arrival = self.passage(me, peer, now).filter(|_| is_open);
         let end = self.end(me, peer, link);
         end.counters.sent += 1;
@@ -183,7 +223,7 @@ impl World<'_> {
         let end = self.end(me, peer, link);
         (end.is_closed, end.arrives_at) = (true, end.arrives_at.max(arrival));
         let at = end.arrives_at;
-        if self.carries(me, peer) {
+        if !end.is_broken && self.carries(me, peer) {
             self.deliver(peer, link);
             self.network.schedule_at(at, peer, SimEvent::Closed { peer: me, link });
         }
@@ -192,19 +232,25 @@ impl World<'_> {
     /// Returns whether packets can pass in this direction.
     pub(super) fn carries(&self, from: Id, to: Id) -> bool {
         let network = &self.network;
-        network.nodes[to].is_alive && network.are_connected(from, to) && !network.faults[to].is_deaf
+        let (sender, receiver) = (&network.faults[from], &network.faults[to]);
+        (network.nodes[to].is_alive || receiver.has_endpoint)
+            && network.are_connected(from, to)
+            && !receiver.is_deaf
+            && sender.blocked_from & receiver.blocked_to == 0
     }
 
     /// Returns when a packet that is sent at `at` is received, unless it is lost.
     fn passage(&mut self, from: Id, to: Id, at: Duration) -> Option<Duration> {
-        let is_lost = !self.carries(from, to) || self.loses_packet();
+        let is_lost = !self.carries(from, to) || self.loses_packet(from, to);
         let latency = self.latency(if from == self.me { to } else { from });
         let faults = &self.network.faults;
         (!is_lost).then(|| (at + latency + faults[from].delay).max(faults[to].paused_until))
     }
 
-    fn loses_packet(&mut self) -> bool {
-        self.network.loss > 0.0 && self.network.rng.random_bool(self.network.loss)
+    fn loses_packet(&mut self, from: Id, to: Id) -> bool {
+        let network = &mut self.network;
+        let loss = network.loss.max(network.faults[from].loss).max(network.faults[to].loss);
+        loss > 0.0 && network.rng.random_bool(loss)
     }
 
     /// Returns how long a new connection with `n_flights` one-way trips takes, or `None` if that
@@ -219,7 +265,7 @@ impl World<'_> {
         let mut took = (self.latency(peer) + (faults[0].delay + faults[1].delay) / 2) * n_flights
             + faults[1].paused_until.saturating_sub(self.now());
         let mut pto = HANDSHAKE_PTO;
-        while took <= timeout && (0..HANDSHAKE_PACKETS).any(|_| self.loses_packet()) {
+        while took <= timeout && (0..HANDSHAKE_PACKETS).any(|_| self.loses_packet(self.me, peer)) {
             (took, pto) = (took + pto, (pto * 2).min(MAX_PTO));
         }
         (took <= timeout && self.can_dial(peer)).then_some(took)

@@ -47,9 +47,12 @@ impl Membership {
         self.announcer.own()
     }
 
-    /// Returns the keyring version that a peer announces.
-    pub(crate) fn keyring_of(&self, peer: &PublicKey) -> Option<u64> {
-        self.table.get(peer)?.announcement.keyring()
+    pub(crate) fn has_entry(&self, peer: &[u8; 32]) -> bool {
+        self.table.get_by_bytes(peer).is_some()
+    }
+
+    pub(crate) fn admits(&self, peer: &PublicKey) -> bool {
+        self.access.admits(peer)
     }
 
     /// Asserts the invariants that hold after every event.

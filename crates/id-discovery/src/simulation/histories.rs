@@ -1,0 +1,121 @@
+//! Checks the guarantees of the peer list under generated histories of overlapping faults.
+//!
+//! Dials reach a host by its id, as with a relay or DNS, so a change of address only breaks its
+//! connections. A data directory is current at a crash.
+
+mod checker;
+mod cluster;
+mod history;
+mod host;
+
+use std::ops::Range;
+
+use self::{
+    checker::{Broken, check},
+    history::{Fault, History, Layout, Rules, Step},
+};
+use super::tests::report;
+
+/// Returns the smallest variant of a history that still breaks the same guarantee.
+fn shrink(mut history: History, broken: Broken) -> History {
+    let fails = |it: &History| check(it).is_err_and(|(other, _)| other == broken);
+    while let Some(smaller) = history.smaller().into_iter().find(fails) {
+        history = smaller;
+    }
+    history
+}
+
+/// Checks the history of each seed. A single one is shrunk if it fails.
+fn check_seeds(seeds: Range<u64>, history_of: impl Fn(u64) -> History) {
+    let mut n_failed = 0;
+    for mut history in seeds.clone().map(history_of) {
+        let mut verdict = check(&history);
+        if let (Err((broken, _)), 1) = (&verdict, seeds.end - seeds.start) {
+            history = shrink(history, *broken);
+            report("the smallest history:");
+            verdict = check(&history);
+        }
+        if let Err((broken, what)) = verdict {
+            report(&format!("SEED={} {broken:?} {what}: {history}", history.seed));
+            n_failed += 1;
+        }
+    }
+    assert_eq!(n_failed, 0, "failed histories among the seeds {seeds:?}");
+}
+
+fn check_case(n_seeds: u64, rules: Rules, layout: &Layout, steps: &[Step]) {
+    check_seeds(0..n_seeds, |seed| History {
+        seed,
+        rules,
+        layout: layout.clone(),
+        steps: steps.to_vec(),
+    });
+}
+
+#[test]
+fn generated_histories_keep_the_guarantees() {
+    check_seeds(0..10, History::generate);
+}
+
+#[test]
+#[ignore = "long"]
+fn more_generated_histories_keep_the_guarantees() {
+    check_seeds(10..300, History::generate);
+}
+
+#[test]
+#[ignore = "takes an hour; N is the number of histories, SEED the first seed"]
+fn histories_by_hand() {
+    let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
+    check_seeds(number("SEED", 0)..number("SEED", 0) + number("N", 10_000), History::generate);
+}
+
+#[test]
+fn host_dies_with_its_bastion() {
+    check_case(
+        1,
+        Rules::Secret,
+        &Layout::branch(30, 1),
+        &[Step::new(100.0, Fault::Crash, 28..30, 0.0)],
+    );
+}
+
+#[test]
+#[ignore = "long"]
+fn branch_office_loses_power() {
+    check_case(
+        2,
+        Rules::Secret,
+        &Layout::branch(73, 2),
+        &[Step::new(100.0, Fault::Crash, 70..73, 0.0)],
+    );
+}
+
+#[test]
+fn crash_just_before_a_partition_heals() {
+    let steps =
+        [Step::new(100.0, Fault::Cut, 3..6, 40.0), Step::new(137.0, Fault::Crash, [5], 0.0)];
+    check_case(8, Rules::Secret, &Layout::open(6), &steps);
+}
+
+#[test]
+fn revocation_in_a_healthy_network() {
+    check_case(4, Rules::Roster, &Layout::open(8), &[Step::new(60.0, Fault::Revoke, [7], 0.0)]);
+}
+
+#[test]
+fn crash_just_before_a_revocation() {
+    let steps = [Step::new(60.0, Fault::Crash, [3], 0.0), Step::new(61.0, Fault::Revoke, [4], 0.0)];
+    check_case(4, Rules::Roster, &Layout::open(5), &steps);
+}
+
+#[test]
+fn paused_node_holds_the_last_announcement_of_a_dead_one() {
+    let steps = [
+        Step::new(60.0, Fault::Cut, [2, 3], 4.0),
+        Step::new(61.0, Fault::Tag { is_large: false }, [3], 0.0),
+        Step::new(62.5, Fault::Pause, [2], 45.0),
+        Step::new(63.0, Fault::Crash, [3], 0.0),
+    ];
+    check_case(4, Rules::Secret, &Layout::open(5), &steps);
+}

@@ -1,0 +1,48 @@
+//! Prints the decisions of simulated nodes, if the variable `TRACE` is set.
+
+use id_proto::GossipMessage;
+use iroh_gossip::api::Event as TopicEvent;
+
+use super::{World, presence::kind_of, tests::report};
+use crate::core::{membership::Effect, overlay::Output};
+
+impl World<'_> {
+    pub(super) fn trace(&self, output: &Output) {
+        if !self.network.is_traced {
+            return;
+        }
+        let line = match output {
+            Output::Effect(Effect::Broadcast(bytes)) => match GossipMessage::decode(bytes) {
+                Ok(GossipMessage::Announce(it)) => Some(("announce", it.claimed().node_id)),
+                Ok(GossipMessage::Suspect(it)) => Some(("accuse", it.claimed().suspect)),
+                Ok(GossipMessage::Retract(it)) => Some(("retract", it.claimed().0.suspect)),
+                Ok(GossipMessage::Leave(it)) => Some(("leave", it.claimed().node_id)),
+                _ => None,
+            },
+            Output::Effect(Effect::Probe(addr)) => Some(("dial", addr.id)),
+            Output::Effect(Effect::SyncFrom(peer)) => Some(("sync", *peer)),
+            Output::Join(peer) => Some(("join", *peer)),
+            Output::RequestNeighbour(peer, _) => Some(("request", *peer)),
+            Output::Disconnect(peer) => Some(("disconnect", *peer)),
+            Output::Silence { peer, is_silent: true } => Some(("silent", *peer)),
+            Output::Silence { peer, is_silent: false } => Some(("heard", *peer)),
+            Output::Emit(event) => kind_of(event).map(|(kind, peer)| (kind, peer.id)),
+            _ => None,
+        };
+        line.into_iter().for_each(|(what, peer)| self.print(what, self.id(&peer)));
+    }
+
+    pub(super) fn trace_topic(&self, event: &TopicEvent) {
+        match event {
+            _ if !self.network.is_traced => {}
+            TopicEvent::NeighborUp(peer) => self.print("link", self.id(peer)),
+            TopicEvent::NeighborDown(peer) => self.print("unlink", self.id(peer)),
+            _ => {}
+        }
+    }
+
+    fn print(&self, what: &str, peer: usize) {
+        let (at, network) = (self.now().as_secs_f64(), self.network.keys.tag().0[0]);
+        report(&format!("{at:.2} {network:02x} n{} {what} n{peer}", self.me));
+    }
+}
