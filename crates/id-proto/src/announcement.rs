@@ -18,6 +18,7 @@ use crate::{
     signed::{SIGNATURE_LEN, Signed, Statement, Unverified, sealed::DecodeWithKey},
     tag_set::TagSet,
     tags::Tags,
+    watchers::Watchers,
     wire::{self, AnnouncementBody, AnnouncementV1, LeaveBody, LeaveV1},
 };
 
@@ -159,18 +160,33 @@ impl SignedAnnouncement {
         failure_timeout: Duration,
         key: &SecretKey,
     ) -> Result<Self, SignError> {
+        Self::sign_with_watchers(announcement, tags, keyring, failure_timeout, None, key)
+    }
+
+    /// Signs like [`Self::sign_with_timeout`], and names the author's `watchers`. An author that
+    /// names them must keep them current, and respond to recalls.
+    pub fn sign_with_watchers(
+        announcement: PeerAnnouncement,
+        tags: &Tags,
+        keyring: Option<u64>,
+        failure_timeout: Duration,
+        watchers: Option<Watchers>,
+        key: &SecretKey,
+    ) -> Result<Self, SignError> {
         if announcement.node_id != key.public() {
             return Err(SignError::NotTheAuthor);
         }
         if !FAILURE_TIMEOUTS.contains(&failure_timeout) {
             return Err(SignError::OutOfBounds { field: "failure_timeout" });
         }
-        let refutes = (failure_timeout <= DEFAULT_FAILURE_TIMEOUT).then(wire::refutes);
+        let refutes = if failure_timeout <= DEFAULT_FAILURE_TIMEOUT { wire::REFUTES } else { 0 };
+        let bits = refutes | watchers.map_or(0, Watchers::to_capabilities);
+        let capabilities = (bits != 0).then(|| wire::capabilities(bits));
         let timeout = (failure_timeout != DEFAULT_FAILURE_TIMEOUT)
             .then(|| wire::failure_timeout(failure_timeout.as_millis() as u32));
         let set = (!tags.is_inline()).then(|| TagSet::from(tags));
         let digest = set.as_ref().map(|set| wire::tag_digest(set.digest()));
-        let items = refutes.into_iter().chain(wire::tags(tags.inline().into_iter()));
+        let items = capabilities.into_iter().chain(wire::tags(tags.inline().into_iter()));
         let items = items.chain(keyring.map(wire::keyring)).chain(timeout).chain(digest);
         let body = announcement.encode_with(items.collect())?;
         let mut signed = Self::sign_body(announcement, &body, key)?;
@@ -186,8 +202,19 @@ impl SignedAnnouncement {
     /// Returns whether the author refutes suspicions. Only then is a missing refutation evidence of
     /// failure.
     pub fn refutes(&self) -> bool {
-        let refutes = |it| wire::decode_refutes(it) || wire::decode_failure_timeout(it).is_some();
+        let refutes = |it| {
+            wire::decode_capabilities(it) & wire::REFUTES != 0
+                || wire::decode_failure_timeout(it).is_some()
+        };
         self.items().into_iter().any(refutes)
+    }
+
+    /// Returns the author's watchers, or `None` if its release names none.
+    pub fn watchers(&self) -> Option<Watchers> {
+        self.items()
+            .into_iter()
+            .map(wire::decode_capabilities)
+            .find_map(Watchers::from_capabilities)
     }
 
     /// Returns the author's failure timeout, clamped to [`FAILURE_TIMEOUTS`]: about how long it may

@@ -43,6 +43,7 @@ mod tag_set;
 mod tags;
 #[cfg(feature = "service")]
 mod tags_request;
+mod watchers;
 mod wire;
 
 pub use announcement::{
@@ -97,6 +98,7 @@ pub use tag_set::{TagDigest, TagSet};
 pub use tags::{TagError, TagFilter, Tags};
 #[cfg(feature = "service")]
 pub use tags_request::TagsRequest;
+pub use watchers::{IdPrefix, Watchers};
 
 /// Runs the README's example as a doctest.
 #[cfg(doctest)]

@@ -121,7 +121,7 @@ const N_ADDR_KINDS: usize = 3;
 const N_ITEM_KINDS: usize = 8;
 
 /// Capability bit: the author refutes suspicions.
-const REFUTES: u64 = 1;
+pub(crate) const REFUTES: u64 = 1;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum About<'a> {
@@ -485,15 +485,17 @@ pub(crate) fn decode_addr(bytes: &[u8]) -> Result<Option<TransportAddr>, DecodeE
     Ok(Some(addr))
 }
 
-/// Encodes the extension item that advertises refutation of suspicions.
-pub(crate) fn refutes() -> Vec<u8> {
-    encode(&Addr::Capabilities(REFUTES))
+/// Encodes the extension item with the author's capability bits.
+pub(crate) fn capabilities(bits: u64) -> Vec<u8> {
+    encode(&Addr::Capabilities(bits))
 }
 
-/// Returns whether an item of the address list advertises refutation.
-pub(crate) fn decode_refutes(addr: &[u8]) -> bool {
-    let item = decode(addr, MAX_ADDR_LEN, N_ITEM_KINDS);
-    matches!(item, Ok(Addr::Capabilities(bits)) if bits & REFUTES != 0)
+/// Returns the capability bits in an item of the address list; none for other items.
+pub(crate) fn decode_capabilities(addr: &[u8]) -> u64 {
+    match decode(addr, MAX_ADDR_LEN, N_ITEM_KINDS) {
+        Ok(Addr::Capabilities(bits)) => bits,
+        _ => 0,
+    }
 }
 
 /// Encodes the extension item with the author's keyring version.
