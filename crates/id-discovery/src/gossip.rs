@@ -30,8 +30,9 @@ mod shared_connection;
 mod swarm;
 pub(crate) mod wire;
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
+use futures::future::join;
 use id_proto::{iroh_base::PublicKey, limits::MAX_GOSSIP_LEN};
 use iroh::{
     endpoint::Connection,
@@ -71,7 +72,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeout for leaving a topic. Origin: a `Disconnect` takes one round trip, which is a third of a
 /// second to the other side of the world.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(350);
-/// Capacity of the command queue. Origin: a guess; more than a few mean that the task hangs.
+/// Capacity of the command queue. Origin: a guess; the sender waits when it is full.
 const MAX_COMMANDS: usize = 64;
 /// Capacity of the queue of incoming streams. Origin: [`MAX_COMMANDS`].
 const MAX_INCOMING: usize = 64;
@@ -84,6 +85,8 @@ const MAX_EVENTS: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Topic {
     commands: mpsc::Sender<TopicCommand>,
+    /// The commands since the last [`Self::send_queued`].
+    queued: VecDeque<TopicCommand>,
     task: AbortOnDropHandle<()>,
 }
 
@@ -119,11 +122,11 @@ impl Topic {
         let (swarm, link_events) =
             Swarm::new(context.clone(), rules, TopicKind::Membership, topics.clone());
         let task = context.supervisor.spawn("gossip", swarm.run(link_events, channels));
-        (Self { commands, task }, events)
+        (Self { commands, queued: VecDeque::new(), task }, events)
     }
 
     /// Queues a message for broadcast.
-    pub(crate) fn broadcast(&self, message: Vec<u8>) {
+    pub(crate) fn broadcast(&mut self, message: Vec<u8>) {
         if message.len() > MAX_GOSSIP_LEN {
             return warn!(len = message.len(), "dropping oversized gossip message");
         }
@@ -131,26 +134,32 @@ impl Topic {
     }
 
     /// Waits up to [`FLUSH_TIMEOUT`] until all earlier commands have been processed.
-    pub(crate) async fn flush(&self) {
+    pub(crate) async fn flush(&mut self) {
         let (done, flushed) = oneshot::channel();
         self.command(TopicCommand::Flush(done));
-        let _ = timeout(FLUSH_TIMEOUT, flushed).await;
+        let _ = timeout(FLUSH_TIMEOUT, join(self.send_queued(), flushed)).await;
     }
 
     /// Leaves the topic and stops its task, within [`SHUTDOWN_TIMEOUT`].
-    pub(crate) async fn shutdown(self) {
+    pub(crate) async fn shutdown(mut self) {
         let (done, left) = oneshot::channel();
         self.command(TopicCommand::Leave(done));
-        if timeout(SHUTDOWN_TIMEOUT, left).await.is_err() {
+        if timeout(SHUTDOWN_TIMEOUT, join(self.send_queued(), left)).await.is_err() {
             warn!("timed out disconnecting from gossip neighbours");
         }
         drop(self.task);
     }
 
-    /// Queues a command, or drops it if the queue is full.
-    pub(crate) fn command(&self, command: TopicCommand) {
-        if let Err(error) = self.commands.try_send(command) {
-            warn!(%error, "failed to queue gossip command");
+    /// Queues a command until [`Self::send_queued`].
+    pub(crate) fn command(&mut self, command: TopicCommand) {
+        self.queued.push_back(command);
+    }
+
+    /// Hands the queued commands to the topic's task, which never waits for its caller or a peer.
+    pub(crate) async fn send_queued(&mut self) {
+        while let Some(command) = self.queued.pop_front() {
+            // An error means that the task has ended, which fails the node.
+            let _ = self.commands.send(command).await;
         }
     }
 }

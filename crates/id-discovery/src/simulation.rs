@@ -15,7 +15,6 @@
 
 mod convergence;
 mod faults;
-mod healing;
 #[cfg(unix)]
 mod histories;
 mod node;
@@ -44,7 +43,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 pub(super) use self::node::Release;
 use self::{
     node::{Node, NodeParams},
-    transport::{End, Faults},
+    transport::{End, Faults, MAX_PTO},
 };
 use crate::core::membership;
 
@@ -67,6 +66,8 @@ enum SimEvent {
     Message { from: Id, link: u64, message: Message },
     /// A dial has succeeded or failed.
     Dialled { peer: Id, link: Option<u64> },
+    /// A handshake without a response is retransmitted, for a link or else for a probe.
+    Redial { peer: Id, is_link: bool, time_left: Duration },
     /// The peer has closed the link.
     Closed { peer: Id, link: u64 },
     /// The link's retransmission timer may have expired.
@@ -153,6 +154,8 @@ pub(super) struct Network {
     isolated: Option<(Id, Id)>,
     /// Pairs in which the first node cannot dial the second, unless they have a link.
     undialable: HashSet<(Id, Id)>,
+    /// Until when such a pair can use the mapping of a connection in the other direction.
+    mappings: HashMap<(Id, Id), Duration>,
     /// Replaces the neighbour limit of nodes that start from now on.
     max_retained: Option<usize>,
     /// The application events of all nodes, if they are being recorded.
@@ -180,6 +183,7 @@ impl Network {
             loss: 0.0,
             isolated: None,
             undialable: HashSet::new(),
+            mappings: HashMap::new(),
             max_retained: None,
             events: None,
         }
@@ -396,7 +400,10 @@ impl World<'_> {
 
     /// iroh sends a dial over the path of an open connection, which passes NATs and firewalls.
     fn can_dial(&self, peer: Id) -> bool {
-        let is_linked = || self.network.are_linked(self.me, peer);
+        let is_linked = || {
+            self.network.are_linked(self.me, peer)
+                || self.network.mappings.get(&(self.me, peer)) > Some(&self.now())
+        };
         self.carries(self.me, peer)
             && self.carries(peer, self.me)
             && (!self.network.undialable.contains(&(self.me, peer)) || is_linked())
@@ -412,11 +419,13 @@ impl World<'_> {
     }
 
     /// Opens a link, after one and a half round trips.
-    fn dial(&mut self, peer: Id) {
-        let after = self.handshake(peer, 3, DIAL_TIMEOUT);
+    fn dial(&mut self, peer: Id, timeout: Duration) {
+        if self.redials(peer, true, timeout) {
+            return;
+        }
+        let after = self.handshake(peer, 3, timeout);
         let Some(after) = after.filter(|_| self.network.nodes[peer].is_alive) else {
-            return self
-                .schedule(after.unwrap_or(DIAL_TIMEOUT), SimEvent::Dialled { peer, link: None });
+            return self.schedule(after.unwrap_or(timeout), SimEvent::Dialled { peer, link: None });
         };
         self.network.counts.connections += 1;
         self.network.counts.bytes += LINK_BYTES;
@@ -426,7 +435,20 @@ impl World<'_> {
         self.network.schedule_at(at, peer, SimEvent::Dialled { peer: me, link });
     }
 
+    /// Returns whether the peer is unreachable now, and the handshake is repeated later.
+    fn redials(&mut self, peer: Id, is_link: bool, timeout: Duration) -> bool {
+        let time_left = timeout.saturating_sub(MAX_PTO);
+        let redials = !time_left.is_zero() && !self.can_dial(peer);
+        if redials {
+            self.schedule(MAX_PTO, SimEvent::Redial { peer, is_link, time_left });
+        }
+        redials
+    }
+
     fn probe(&mut self, peer: Id, timeout: Duration) {
+        if self.redials(peer, false, timeout) {
+            return;
+        }
         let Some(after) = self.handshake(peer, 4, timeout) else {
             return self
                 .schedule(timeout, SimEvent::Probed { peer, answer: Err(FailKind::Timeout) });
@@ -434,7 +456,8 @@ impl World<'_> {
         self.network.counts.connections += 1;
         self.network.counts.bytes += REQUEST_BYTES;
         let node = &self.network.nodes[peer];
-        let answer = node.is_alive.then(|| node.own_announcement()).ok_or(FailKind::NotMember);
+        let is_served = node.is_alive && node.members().admits(&self.key(self.me));
+        let answer = is_served.then(|| node.own_announcement()).ok_or(FailKind::NotMember);
         self.schedule(after, SimEvent::Probed { peer, answer });
     }
 }

@@ -39,36 +39,35 @@ pub enum PeerEvent {
 }
 
 impl PeerEvent {
-    /// Returns the event for replacing the entry `old` by `new`, or `None` if nothing visible
-    /// changed.
-    pub(crate) fn of(old: Option<&Entry>, new: &Arc<Entry>, was_missed: bool) -> Option<Self> {
-        let is_same = |old: &Entry| {
-            let (old, new) = (&old.announcement, &new.announcement);
-            (&old.name, old.blob_count, &old.addrs, &old.agent)
-                == (&new.name, new.blob_count, &new.addrs, &new.agent)
-                && old.tags() == new.tags()
+    /// Returns the events that turn `before` into the present peer `after`.
+    pub(crate) fn between(before: Option<&Peer>, after: Peer, was_lost: bool) -> Vec<Self> {
+        let is_suspect = after.state == PeerState::Suspected;
+        let Some(before) = before else {
+            let here = Peer::new(after.entry.clone());
+            let arrival = if was_lost { Self::Back(here) } else { Self::Up(here) };
+            return [arrival]
+                .into_iter()
+                .chain(is_suspect.then_some(Self::Suspect(after)))
+                .collect();
         };
-        let peer = Peer::new(new.clone());
-        match old {
-            Some(Entry { tags: TagState::Held { is_back: false }, .. }) => Some(Self::Up(peer)),
-            Some(Entry { tags: TagState::Held { is_back: true }, .. }) => Some(Self::Back(peer)),
-            _ if was_missed => Some(Self::Back(peer)),
-            None => Some(Self::Up(peer)),
-            Some(old) if is_same(old) => None,
-            Some(_) => Some(Self::Changed(peer)),
+        match (before.state == after.state, is_suspect) {
+            (true, _) if before.entry.looks_like(&after.entry) => Vec::new(),
+            (true, _) => vec![Self::Changed(after)],
+            (false, true) => vec![Self::Suspect(after)],
+            (false, false) => vec![Self::Back(after)],
         }
     }
 
-    /// Returns whether the event is about a peer that is held back until its tags arrive.
-    pub(crate) fn is_held(&self) -> bool {
+    /// Returns the peer that the event is about.
+    pub(crate) fn subject(&self) -> Option<&Peer> {
         match self {
             Self::Up(peer)
             | Self::Changed(peer)
             | Self::Suspect(peer)
             | Self::Back(peer)
             | Self::Left(peer)
-            | Self::Lost(peer) => peer.entry.is_held(),
-            Self::Missed(_) | Self::Unreachable(_) => false,
+            | Self::Lost(peer) => Some(peer),
+            Self::Missed(_) | Self::Unreachable(_) => None,
         }
     }
 }

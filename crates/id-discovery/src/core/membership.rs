@@ -8,12 +8,14 @@
 //! - `announcer`: signs this node's statements; `schedule` times them, and `duplicate` handles
 //!   another node with the same key.
 //! - `table`, `tombstones`, `presence`: live peers, removed peers, and the states shown for both.
+//! - `record`: the precedence of claims about a peer, and the events of each change.
 //! - `neighbours`, `configured`: the active view, and the operator's bootstrap peers.
 //! - `detector`: pings the neighbours, and tracks this node's own health.
-//! - `suspicions`, `checks`: SWIM-style suspicion timers, and the dials that confirm a failure.
+//! - `suspicions`: SWIM-style suspicion timers.
+//! - `watch_graph`, `challenges`: find the peers without a live watcher, and make them respond.
 //! - `dials`, `verifier`: dials in flight, probes of stale peers, and dials of unverified peers.
-//! - `syncs`, `anti_entropy`, `catch_up`: table fetches, comparisons, and repairs after a surge.
-//! - `healer`, `recalls`: redial lost peers to heal partitions, and have them announce themselves.
+//! - `digests`, `syncs`: notice that a neighbour's table differs, and fetch the difference.
+//! - `healer`: redials lost peers to heal partitions.
 //! - `budgets`, `audits`: rate limits per peer, and the samples that let long tables exceed them.
 //! - `tags`: fetches and bounds the tag sets that announcements sign by digest.
 //!
@@ -23,16 +25,15 @@
 
 mod admission;
 mod announcer;
-mod anti_entropy;
 mod audits;
 mod budgets;
-mod catch_up;
-mod checks;
+mod challenges;
 mod config;
 mod configured;
 #[cfg(test)]
 pub(crate) mod decode_cache;
 mod dials;
+mod digests;
 mod duplicate;
 mod event;
 mod facade;
@@ -44,7 +45,7 @@ mod merge;
 mod neighbours;
 mod outbox;
 mod presence;
-mod recalls;
+mod record;
 mod refusals;
 mod schedule;
 mod suspicions;
@@ -57,8 +58,9 @@ mod tombstones;
 mod topology;
 mod verifier;
 pub(crate) mod view;
+mod watch_graph;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::iroh_base::{PublicKey, RelayUrl, SecretKey};
@@ -76,6 +78,7 @@ pub use self::{
 pub(crate) use self::{
     announcer::floor_without_record,
     dials::DialReason,
+    digests::TableStatus,
     event::ProbeResult,
     presence::REMEMBER_GONE,
     table::ById,
@@ -85,15 +88,15 @@ use self::{
     announcer::{Announcer, Audience},
     audits::Audits,
     budgets::{Budget, Budgets},
-    checks::Checks,
+    challenges::Challenges,
     configured::ConfiguredPeers,
     dials::Dials,
+    digests::TableDigest,
     event::Removal,
     healer::{PartitionHealer, RetryPriority},
     neighbours::Neighbours,
     outbox::Outbox,
     presence::Presence,
-    recalls::Recalls,
     suspicions::Suspicions,
     syncs::Syncs,
     table::Table,
@@ -116,22 +119,25 @@ pub struct Membership {
     relays: Vec<RelayUrl>,
     announcer: Announcer,
     table: Table,
+    /// The digest of the unsuspected entries.
+    digest: TableDigest,
     tombstones: Tombstones,
     presence: Presence,
     neighbours: Neighbours,
     configured: ConfiguredPeers,
     detector: FailureDetector,
     suspicions: Suspicions,
-    checks: Checks,
+    challenges: Challenges,
     dials: Dials,
     verifier: Verifier,
     syncs: Syncs,
     healer: PartitionHealer,
-    recalls: Recalls,
     budgets: Budgets,
     audits: Audits,
     tags: TagSets,
     out: Outbox,
+    /// From the start of this node's last stall until its buffers are drained.
+    stall: Range<Duration>,
     /// The time of the last event, which is also the time of views.
     last_event: Duration,
 }
@@ -160,18 +166,19 @@ impl Membership {
             relays: Vec::new(),
             announcer: Announcer::new(key, &config, facts, seq_floor, now, &mut out),
             table,
+            digest: TableDigest::default(),
             tombstones: Tombstones::new(MAX_DEPARTED),
             presence: Presence::new(),
             neighbours: Neighbours::default(),
             configured: ConfiguredPeers::new(config.configured.clone()),
             detector: FailureDetector::default(),
             suspicions: Suspicions::default(),
-            checks: Checks::new(me),
+            challenges: Challenges::default(),
             dials: Dials::new(config.max_probes, now.mono + config.sweep_interval()),
             verifier: Verifier::new(config.verify_gap, seed, now.mono),
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
             healer: PartitionHealer::new(me),
-            recalls: Recalls::default(),
+            stall: Range::default(),
             budgets: Budgets::new(config.max_entries),
             audits: Audits::new(audit_seed.into()),
             tags: TagSets::new(me),
@@ -225,15 +232,19 @@ impl Membership {
         if self.announcer.is_leaving() {
             return sweep;
         }
-        let sync = self.syncs.due(self.neighbours.all(), &self.table);
-        let sync = sync.map(|due| due.max(self.sync_allowed_at()));
+        let sync = self.next_sync().map(|(due, _)| due);
         let verification = self.verifier.due(&self.table).filter(|_| !self.is_isolated());
         let verification =
             verification.map(|due| due.max(self.detector.health().optional_dial_at()));
-        let suspect = self.suspicions.due(self.table.len(), self.detector.health());
+        let suspect = self.suspicions.due();
+        let doubt = suspect
+            .into_iter()
+            .chain(self.challenges.due())
+            .min()
+            .filter(|_| self.neighbours.hears_any());
         let lost = self.healer.due().map(|due| due.max(self.dials.lost_until()));
-        let (recall, tags) = (self.recalls.due(self.last_event), self.tags.next_expiry());
-        let others = [sync, lost, recall, verification, suspect, self.presence.due(), tags];
+        let others =
+            [sync, lost, verification, doubt, self.presence.due(), self.tags.next_expiry()];
         let next = sweep.min(self.announcer.next_due());
         others.into_iter().flatten().fold(next, Duration::min)
     }
@@ -245,17 +256,21 @@ impl Membership {
         }
         self.expire_tags(now);
         self.observe_presence(now);
-        self.resolve_suspicions(now);
+        // An isolated node judges no peer.
+        if self.neighbours.hears_any() && !self.announcer.is_leaving() {
+            self.resolve_suspicions(now);
+            self.run_challenges(now);
+        }
         self.probe(now);
         // Another announcement would undo the leave.
         if self.announcer.is_leaving() {
             return;
         }
         self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
-        self.recall(now);
-        if now.mono >= self.sync_allowed_at()
-            && let Some(peer) = self.syncs.start(self.neighbours.all(), &self.table, now)
-        {
+        let own_seq = Some(self.announcer.last_broadcast().seq);
+        self.syncs.digests.set_own(self.digest.replace(&self.me, None, own_seq), now.mono);
+        if let Some((_, peer)) = self.next_sync().filter(|(due, _)| now.mono >= *due) {
+            self.syncs.start(peer, &self.table, now.mono);
             self.detector.on_optional_dial(now.mono);
             self.out.stats.syncs += 1;
             self.out.effects.push(Effect::SyncFrom(peer));
@@ -272,10 +287,11 @@ impl Membership {
         }
     }
 
-    /// Returns from when a sync may start. Under heavy loss, only joins and merges do not wait.
-    fn sync_allowed_at(&self) -> Duration {
-        let is_needed = !self.presence.has_synced() || self.syncs.has_strangers();
-        if is_needed { Duration::ZERO } else { self.detector.health().optional_dial_at() }
+    /// Returns the next sync's time and source. Under heavy loss, only joins and merges do not wait.
+    fn next_sync(&self) -> Option<(Duration, PublicKey)> {
+        let optional_at =
+            self.presence.has_synced().then(|| self.detector.health().optional_dial_at());
+        self.syncs.next(&self.neighbours, &self.table, optional_at.unwrap_or_default())
     }
 
     fn audience(&self) -> Audience {
@@ -336,8 +352,10 @@ impl Membership {
     /// Removes a peer from the table; all removals go through here. A tombstone keeps replays from
     /// restoring the peer, and the healer redials it if it may return.
     fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
+        self.digest = self.digest.replace(&peer, self.alive_seq(&peer), None);
         let Some(entry) = self.table.remove(&peer) else { return };
         self.suspicions.on_removed(peer);
+        self.challenges.on_removed(&peer);
         self.tags.remove(&peer);
         self.out.changed = true;
         self.out.stats.count_removal(why);
@@ -352,7 +370,7 @@ impl Membership {
         let was_neighbour = self.neighbours.contains(&peer) || self.healer.was_neighbour(&peer);
         if why == Removal::Suspected && was_neighbour {
             self.lose(&entry, RetryPriority::Neighbour, now.mono, now);
-        } else if why.is_silence() && entry.verified.is_some() {
+        } else if why.is_silence() && (entry.verified.is_some() || self.is_private()) {
             // A peer that never answered may be a Sybil identity, and is not redialled.
             self.lose(&entry, RetryPriority::Answered, now.mono, now);
         }

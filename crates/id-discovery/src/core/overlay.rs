@@ -44,7 +44,7 @@ use crate::core::{
     failure_detector::{FailureTimeout, LinkCounters},
     membership::{
         DialReason, Effect, Event, Membership, ProbeResult, RemovalReason, Stats, SyncEnd,
-        TagRequest,
+        TableStatus, TagRequest,
     },
     reconnect::{Candidates, Connectivity},
     roster::ReservedNames,
@@ -73,6 +73,8 @@ pub(crate) enum Input<'a> {
     Event(Event<'a>),
     /// The counters of all neighbours, in response to [`Output::PollLinks`] with this time.
     Links(Duration, Vec<(PublicKey, LinkCounters)>),
+    /// The digest of a neighbour's table.
+    Digest(PublicKey, TableStatus),
     /// The connection to a neighbour has ended without a `Disconnect`.
     LinkLost(PublicKey),
     /// Sets this node's failure timeout.
@@ -152,6 +154,8 @@ pub(crate) enum Output {
     GraftAll,
     /// Send these neighbours a frame that they must acknowledge.
     Ping(Vec<PublicKey>),
+    /// Send this neighbour the digest of the table.
+    SendDigest(PublicKey, TableStatus),
     /// Log that a neighbour has fallen silent or recovered.
     Silence { peer: PublicKey, is_silent: bool },
     /// Log that this node has not run for this long.
@@ -230,8 +234,13 @@ impl Core {
                 self.search.on_neighbour_down(peer, now.mono);
                 self.membership.take_in(event, now);
             }
+            Input::Event(event @ (Event::NeighbourUp(_) | Event::Synced { .. })) => {
+                self.membership.take_in(event, now);
+                self.send_digests(&[], now.mono);
+            }
             Input::Event(event) => self.membership.take_in(event, now),
             Input::Links(_, links) => self.on_links(&links, now),
+            Input::Digest(peer, digest) => self.membership.on_digest(peer, digest, now.mono),
             Input::LinkLost(peer) => self.membership.on_link_lost(peer, now),
             Input::FailureTimeout(timeout) => self.membership.set_failure_timeout(timeout, now),
             Input::Found { peer, source } => self.on_found(peer, source, now.mono),
@@ -317,9 +326,15 @@ impl Core {
         for (peers, is_silent) in [(findings.recovered, false), (findings.silent, true)] {
             self.outputs.extend(peers.into_iter().map(|peer| Output::Silence { peer, is_silent }));
         }
+        self.send_digests(&findings.pings, now.mono);
         if !findings.pings.is_empty() {
             self.outputs.push(Output::Ping(findings.pings));
         }
+    }
+
+    fn send_digests(&mut self, pinged: &[PublicKey], now: Duration) {
+        let digests = self.membership.due_digests(pinged, now).into_iter();
+        self.outputs.extend(digests.map(|(peer, digest)| Output::SendDigest(peer, digest)));
     }
 
     fn on_observed(&mut self, by: PublicKey, addr: SocketAddr, was_dialled: bool) {
@@ -336,8 +351,8 @@ impl Core {
     }
 
     fn on_found(&mut self, peer: EndpointAddr, source: Source, now: Duration) {
-        // The DHT search has already found that the peer is in another partition.
-        if source == Source::Dht && !self.membership.is_isolated() {
+        // The DHT search, or the switch between secrets, has found that the peer is in another partition.
+        if matches!(source, Source::Dht | Source::Remembered) && !self.membership.is_isolated() {
             self.outputs.push(Output::RequestNeighbour(peer.id, Priority::High));
         } else {
             self.candidates.add(peer, source, now, self.rng.random());
@@ -387,7 +402,6 @@ impl Core {
             self.isolated.attempted(now, self.rng.random());
             self.dial_known_peers(now);
         }
-        self.membership.set_confined(self.search.is_exhausted());
         let requests = self.search.poll(&self.membership, &mut self.rng, now).into_iter();
         self.outputs
             .extend(requests.map(|(peer, priority)| Output::RequestNeighbour(peer, priority)));
@@ -441,13 +455,15 @@ impl Core {
     fn dial_known_peers(&mut self, now: Duration) {
         let has_links = !self.membership.neighbours().is_empty();
         let max = if has_links { MAX_DIALLED_AT_FIRST } else { MAX_DIALLED };
+        let idle = || {
+            self.membership.entries().filter(|entry| {
+                !self.membership.is_dialled_for(&entry.node_id(), DialReason::Isolated)
+            })
+        };
         // Behind NAT, only the few that have answered before may be reachable.
-        let verified = self.membership.entries().filter(|entry| entry.verified.is_some());
-        let mut sample = verified.sample(&mut self.rng, max / 2);
-        let others = self
-            .membership
-            .entries()
-            .filter(|entry| sample.iter().all(|it| it.node_id() != entry.node_id()));
+        let mut sample =
+            idle().filter(|entry| entry.verified.is_some()).sample(&mut self.rng, max / 2);
+        let others = idle().filter(|entry| sample.iter().all(|it| it.node_id() != entry.node_id()));
         sample.extend(others.sample(&mut self.rng, max - sample.len()));
         let addrs = sample.into_iter().map(|entry| self.membership.dialable(&entry.announcement));
         for addr in addrs.map(|addr| self.membership.search_addr(addr)).collect::<Vec<_>>() {

@@ -29,9 +29,9 @@ const STRANGERS: Rate = Rate { burst: 4, gap: Duration::from_secs(6) };
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// The maximum of that delay. Origin: a bootstrap peer that returns is joined within half a minute.
 const LONGEST_WAIT: Duration = Duration::from_secs(20);
-/// How often a connected node retries a candidate. Origin: partitions merge within a minute after
+/// How often a connected node retries a candidate. Origin: partitions merge within 45 s after
 /// the fault ends, with a dial's timeout to spare.
-const RETRY_INTERVAL: Duration = Duration::from_secs(25);
+const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 /// How long a connected node waits to hear a candidate by gossip before it dials. Origin: a join
 /// and a sync take a second or two.
 const GOSSIP_WAIT: Duration = Duration::from_secs(10);

@@ -9,6 +9,7 @@ use id_proto::iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::wire::PING;
+use crate::core::membership::TableStatus;
 
 /// Maximum number of peers in a referral. Origin: a node needs three neighbours.
 pub(super) const MAX_REFERRALS: usize = 3;
@@ -28,6 +29,8 @@ pub(crate) enum Notice {
     Observed { addr: SocketAddr, was_dialled: bool },
     /// Whether another neighbour watches the sender, so that this link may be pinged less often.
     Pace { is_slow: bool },
+    /// The digest of the sender's table.
+    Digest(TableStatus),
 }
 
 /// The size of a neighbour set, coarse enough to change rarely. Append only.
@@ -42,7 +45,7 @@ pub(crate) enum Degree {
 }
 
 impl Notice {
-    pub(super) fn to_frame(&self) -> Vec<u8> {
+    pub(crate) fn to_frame(&self) -> Vec<u8> {
         postcard::to_extend(self, PING.to_vec()).expect("writing to a Vec cannot fail")
     }
 

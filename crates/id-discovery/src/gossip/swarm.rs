@@ -29,7 +29,7 @@ use tracing::{debug, warn};
 
 use self::effects::{DialResult, MAX_DIALS};
 use super::{
-    GossipCount,
+    GossipCount, Notice,
     app_topic::JoinSelector,
     backlog::{Backlog, IHAVE_INTERVAL},
     ban_list::{BanList, RateLimiter},
@@ -68,6 +68,7 @@ pub(crate) enum TopicCommand {
     /// Reports the counters of all neighbours, with this time.
     Poll(Duration),
     Ping(Vec<PublicKey>),
+    Notify(PublicKey, Notice),
     /// Responds once all earlier commands have been processed.
     Flush(oneshot::Sender<()>),
     /// Leaves the topic, and responds once the links are flushed.
@@ -263,6 +264,11 @@ impl Swarm {
             TopicCommand::Disconnect(peer) => self.links.close(End::Closed, |it| *it == peer),
             TopicCommand::Poll(at) => self.report_counters(at),
             TopicCommand::Ping(peers) => self.ping(peers),
+            TopicCommand::Notify(peer, notice) => {
+                if self.mesh.neighbours().contains(&peer) {
+                    self.send(peer, notice.to_frame());
+                }
+            }
             TopicCommand::Flush(done) | TopicCommand::Leave(done) => drop(done.send(())),
         }
     }

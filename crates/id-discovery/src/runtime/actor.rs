@@ -171,6 +171,9 @@ impl Actor {
     async fn process_inputs(&mut self, mut sources: Sources) -> Option<oneshot::Sender<()>> {
         let mut addrs = self.context.endpoint.watch_addr().stream();
         loop {
+            if let Some(topic) = &mut self.topic {
+                topic.send_queued().await;
+            }
             let deadline =
                 tokio::time::Instant::from_std(self.context.clock.instant(self.deadline()));
             tokio::select! {
@@ -407,8 +410,8 @@ impl Actor {
         }
     }
 
-    fn broadcast(&self, message: Vec<u8>) {
-        if let (Role::Member, Some(topic)) = (self.context.role, &self.topic) {
+    fn broadcast(&mut self, message: Vec<u8>) {
+        if let (Role::Member, Some(topic)) = (self.context.role, &mut self.topic) {
             topic.broadcast(message);
         }
     }
@@ -447,7 +450,7 @@ impl Actor {
         self.publish_view(self.context.clock.now().mono);
         self.save();
         self.step(Event::Leaving);
-        if let Some(topic) = self.topic.take() {
+        if let Some(mut topic) = self.topic.take() {
             topic.flush().await;
             if !self.members().is_isolated() && self.context.role == Role::Member {
                 tokio::time::sleep(LEAVE_LINGER).await;

@@ -119,3 +119,34 @@ fn paused_node_holds_the_last_announcement_of_a_dead_one() {
     ];
     check_case(4, Rules::Secret, &Layout::open(5), &steps);
 }
+
+/// Each side removes peers that cannot hear of it, and whose next announcement is minutes away.
+fn check_healing(n: usize, n_seeds: u64, lengths: &[f64]) {
+    for length in lengths {
+        for (fault, hosts) in [
+            (Fault::Block(vec![n - 2, n - 1]), 0..n),
+            (Fault::Cut, n - 2..n),
+            (Fault::Cut, n / 2..n),
+            (Fault::Cut, n - n / 5..n),
+        ] {
+            check_case(
+                n_seeds,
+                Rules::Secret,
+                &Layout::open(n),
+                &[Step::new(60.0, fault, hosts, *length)],
+            );
+        }
+    }
+}
+
+#[test]
+fn short_partitions_heal() {
+    check_healing(32, 1, &[20.0]);
+}
+
+#[test]
+#[ignore = "long"]
+fn partitions_heal_for_more_seeds() {
+    check_healing(32, 15, &[12.0, 20.0, 60.0]);
+    check_healing(100, 3, &[12.0, 20.0, 60.0]);
+}

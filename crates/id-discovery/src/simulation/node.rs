@@ -277,6 +277,12 @@ impl Node {
                 self.gossip(mesh::Input::Frame(world.key(from), frame), world);
             }
             SimEvent::Message { .. } => {}
+            SimEvent::Redial { peer, is_link: false, time_left } => world.probe(peer, time_left),
+            SimEvent::Redial { peer, time_left, .. } => {
+                if self.links.waiting.contains_key(&peer) {
+                    world.dial(peer, time_left);
+                }
+            }
             SimEvent::Dialled { peer, link: Some(link) }
                 if !self.members().admits(&world.key(peer)) =>
             {
@@ -410,6 +416,9 @@ impl Node {
                 Output::RequestNeighbour(..) | Output::PollLinks(_) | Output::RequestTags(_)
                     if is_first => {}
                 Output::RequestTags(request) => world.request_tags(request),
+                Output::SendDigest(peer, digest) => {
+                    self.send(peer, Notice::Digest(digest).to_frame(), world)
+                }
                 Output::GraftAll => self.gossip(mesh::Input::GraftAll, world),
                 Output::PollLinks(at) => poll = Some(at),
                 Output::Ping(peers) => {
@@ -485,6 +494,9 @@ impl Node {
                 mesh::Output::Notice(peer, Notice::Full) => {
                     self.step(Input::LimitReached(peer), world)
                 }
+                mesh::Output::Notice(peer, Notice::Digest(digest)) => {
+                    self.step(Input::Digest(peer, digest), world)
+                }
                 mesh::Output::LimitReached => self.step(Input::LimitReached(self.key), world),
                 mesh::Output::PeerAddrs(..) | mesh::Output::Notice(..) => {}
             }
@@ -529,7 +541,7 @@ impl Node {
         let waiting = self.links.waiting.entry(peer).or_default();
         waiting.push(message);
         if waiting.len() == 1 {
-            world.dial(peer);
+            world.dial(peer, DIAL_TIMEOUT);
         }
     }
 

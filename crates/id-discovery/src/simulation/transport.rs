@@ -20,7 +20,7 @@ const ACK_BYTES: u64 = PACKET_BYTES + 10;
 /// QUIC's `max_ack_delay`.
 const ACK_DELAY: Duration = Duration::from_millis(25);
 /// The longest gap between two retransmissions. Origin: noq.
-const MAX_PTO: Duration = Duration::from_secs(2);
+pub(super) const MAX_PTO: Duration = Duration::from_secs(2);
 /// The timeout of a handshake packet, which doubles. Origin: QUIC's initial round trip of 333 ms.
 const HANDSHAKE_PTO: Duration = Duration::from_secs(1);
 /// Packets of a handshake that must all arrive.

@@ -116,7 +116,7 @@ impl Secrets {
     }
 
     /// Returns whether the roster, or else the keyring, lists `node` as a member.
-    fn is_listed(&self, node: &PublicKey, now: u64) -> bool {
+    pub(crate) fn is_listed(&self, node: &PublicKey, now: u64) -> bool {
         match &self.roster {
             Some(roster) => roster.member(node, now).is_some(),
             None => self.keyring.as_ref().is_some_and(|it| it.members.contains(node)),

@@ -14,17 +14,14 @@ use super::decode_cache::{decode, verify};
 use super::{
     Effect, Entry, Membership, Moment, Now, Refusal, Removal, Verdict,
     budgets::{Budget, MEMBER_RATE, Space, author_rate},
+    challenges::Stage,
     event::{Provenance, valid_for},
+    record::State,
     refusals::Refused,
-    syncs::Gain,
+    syncs::BATCH,
     table::{EvictionPriority, TableFull},
     verifier::VERIFY_AFTER,
 };
-use crate::core::PeerEvent;
-
-/// A first neighbour that lists this many new peers is not isolated. Origin: more than start
-/// together and meet only each other.
-const ESTABLISHED: usize = 64;
 
 impl Membership {
     pub(super) fn on_gossip(&mut self, message: &[u8], from: PublicKey, now: Now) {
@@ -33,7 +30,10 @@ impl Membership {
         }
         match decode(message) {
             Ok(GossipMessage::Announce(it)) => {
-                self.admit_announcement(it, Provenance::Gossip(from), Duration::ZERO, now);
+                // The message may have waited in a buffer while this node was paused.
+                let sent_at =
+                    if self.stall.contains(&now.mono) { self.stall.start } else { now.mono };
+                self.admit_announcement(it, Provenance::Gossip(from), now.mono - sent_at, now);
             }
             Ok(GossipMessage::Leave(leave)) => self.on_leave(leave, from, now),
             Ok(GossipMessage::Suspect(suspicion)) => {
@@ -58,43 +58,62 @@ impl Membership {
         }
         let sealed = SealedEntry::decode(item);
         if let Some(held) = sealed.as_ref().ok().and_then(|sealed| self.stored_author(sealed)) {
-            self.on_sign_of_life(&held);
-            self.syncs.on_entry(by, &held, Gain::Nothing);
+            self.on_vouched(&held, &by);
+            self.count_listed(&by, &held, Verdict::Refused(Refusal::NotNewer));
             return self.out.stats.count_refusal(Refusal::NotNewer);
         }
         let entry = match sealed.and_then(SealedEntry::open) {
             Ok(entry) => entry,
             Err(error) => return self.out.stats.count_refusal(Refusal::from(&error)),
         };
-        let (size, author) = (self.table.len(), entry.announcement.claimed().node_id);
-        // A responder's own entry that is new here has not been gossiped in this partition.
-        let was_heard =
-            author != by && self.table.contains(&author) && self.hears(&author, now.mono);
-        let (was_removed, via) = (self.tombstones.contains(&author), Provenance::Synced(by));
+        let (author, seq) =
+            (entry.announcement.claimed().node_id, entry.announcement.claimed().seq);
         // The entry keeps the age that it has at the responder.
-        let verdict = self.admit_announcement(entry.announcement, via, entry.age, now);
-        // The last announcement of a dead peer may have reached only its neighbours.
-        if verdict == Verdict::New && was_removed {
-            self.suspect_and_dial(author, now);
+        let verdict =
+            self.admit_announcement(entry.announcement, Provenance::Synced(by), entry.age, now);
+        self.count_listed(&by, &author, verdict);
+        match verdict {
+            Verdict::Refused(Refusal::Departed | Refusal::Expired) => {
+                self.challenges.dispute(author, seq, Stage::Recall, now.mono)
+            }
+            Verdict::New => self.on_fetched(author, by, now),
+            _ => {}
         }
-        if verdict == Verdict::Refused(Refusal::Departed) {
-            self.on_departed_listed(author, by, now);
+    }
+
+    /// Takes an entry in the table of `by` as a sign of life, unless that table may be outdated.
+    fn on_vouched(&mut self, peer: &PublicKey, by: &PublicKey) {
+        if !self.syncs.digests.is_recovering(by) {
+            self.on_sign_of_life(peer);
         }
-        let is_news = matches!(verdict, Verdict::New | Verdict::Newer);
-        let gain = match is_news {
-            _ if self.table.len() > size => Gain::Peer,
-            true => Gain::Update,
-            false => Gain::Nothing,
-        };
-        self.syncs.on_entry(by, &author, gain);
-        if gain == Gain::Peer {
-            self.audits.on_added(by, author, now.mono);
+    }
+
+    fn count_listed(&mut self, by: &PublicKey, author: &PublicKey, verdict: Verdict) {
+        let Some(sync) = self.syncs.in_flight(by) else { return };
+        sync.unlisted.remove(author);
+        // Each entry may be a sign of life.
+        sync.reads_all |= self.presence.has_out_of_reach();
+        match verdict {
+            Verdict::New => sync.n_added += 1,
+            Verdict::Newer => {}
+            Verdict::Refused(Refusal::IntroducerBudget) => sync.n_over_budget += 1,
+            Verdict::Refused(_) => sync.n_known += 1,
         }
-        if self.neighbours.is_first(&by) && self.table.n_claimed(&by) >= ESTABLISHED {
+    }
+
+    /// Handles a new peer from the table of `by`. The first ones from another partition are
+    /// rebroadcast, since earlier releases would fetch them only minutes later.
+    fn on_fetched(&mut self, author: PublicKey, by: PublicKey, now: Now) {
+        self.audits.on_added(by, author, now.mono);
+        if self.neighbours.is_first(&by) && self.table.n_claimed(&by) >= BATCH {
             self.announcer.on_established();
         }
-        if is_news && !was_heard && self.hears(&author, now.mono) {
-            self.rebroadcast(author, by, now);
+        let is_own_join = !self.presence.has_synced()
+            || self.neighbours.in_join_window(now.mono) && self.table.len() >= BATCH;
+        let is_merge =
+            self.syncs.in_flight(&by).is_some_and(|it| it.is_merge && it.n_added <= BATCH);
+        if let Some(entry) = self.table.get(&author).filter(|_| is_merge && !is_own_join) {
+            self.out.effects.push(Effect::Broadcast(GossipMessage::announce(&entry.announcement)));
         }
     }
 
@@ -103,9 +122,14 @@ impl Membership {
         if !self.access.admits(&by) {
             return;
         }
-        for peer in ranges.iter().flat_map(|range| self.table.ids_in(*range)) {
-            self.presence.on_alive(peer, &self.table, &mut self.out);
-            self.syncs.on_match(by, peer);
+        let listed = ranges.iter().flat_map(|range| self.table.ids_in(*range));
+        for peer in listed.copied().collect::<Vec<_>>() {
+            self.on_vouched(&peer, &by);
+            if let Some(sync) = self.syncs.in_flight(&by) {
+                sync.unlisted.remove(&peer);
+                // The responder sends only the ranges that differ.
+                sync.reads_all = true;
+            }
         }
     }
 
@@ -140,17 +164,6 @@ impl Membership {
         Verdict::Refused(reason)
     }
 
-    /// Rebroadcasts the announcement of `author` if `by`, which supplied it, belongs to a partition
-    /// that is merging with this one.
-    pub(super) fn rebroadcast(&mut self, author: PublicKey, by: PublicKey, now: Now) {
-        if let Some(entry) = self.table.get(&author)
-            && (self.healer.take_rebroadcast(&by, now.mono)
-                || self.has_synced() && self.is_forming(now))
-        {
-            self.out.effects.push(Effect::Broadcast(GossipMessage::announce(&entry.announcement)));
-        }
-    }
-
     /// Accepts or refuses an announcement. All announcements go through here.
     pub(super) fn admit_announcement(
         &mut self,
@@ -164,31 +177,8 @@ impl Membership {
             let refusal = self.on_own_announcement(announcement, via, age, now);
             return self.dismiss(refusal);
         }
-        match self.check_and_insert(announcement, via, age, now) {
-            Ok((entry, old)) => {
-                let is_new = old.is_none();
-                self.out.stats.believed += 1;
-                self.out.changed = true;
-                let was_lost = is_new && self.was_lost(&author);
-                if !entry.is_overdue(now.mono) {
-                    self.healer.found(&author);
-                }
-                let is_refuted = self.on_refutation(author, now.mono.saturating_sub(age), now);
-                if let Some(old) = &old
-                    && self.neighbours.on_announced(old, &entry, now.mono)
-                {
-                    self.out.dead_links.push(author);
-                }
-                let was_out = self.presence.on_accepted(&entry, old.as_deref(), now.mono);
-                let was_missed = was_out || was_lost || is_refuted;
-                self.out.events.extend(PeerEvent::of(old.as_deref(), &entry, was_missed));
-                if is_new {
-                    self.syncs.announced(&author);
-                    self.catch_up_after(&entry, via, now);
-                }
-                self.out.effects.push(Effect::Learned { entry, is_new });
-                if is_new { Verdict::New } else { Verdict::Newer }
-            }
+        match self.check_announcement(announcement, via, age, now) {
+            Ok(entry) => self.merge(entry, via, now.mono.saturating_sub(age), now),
             Err(refusal) => {
                 self.refuse(author, seq, via, refusal, now);
                 Verdict::Refused(refusal)
@@ -196,17 +186,52 @@ impl Membership {
         }
     }
 
-    /// Returns whether a peer that was not in the table had been removed for silence.
-    pub(super) fn was_lost(&self, peer: &PublicKey) -> bool {
-        self.healer.missing().contains_key(peer) || self.tombstones.fell_silent(peer)
+    /// Stores an entry that takes precedence, and was heard at `heard_at`.
+    fn merge(
+        &mut self,
+        entry: Arc<Entry>,
+        via: Provenance,
+        heard_at: Duration,
+        now: Now,
+    ) -> Verdict {
+        let (author, seq) = (entry.node_id(), entry.announcement.seq);
+        let old = self.table.get(&author).cloned();
+        // Neither proves that the peer is alive now. An accuser can claim to know any number, so
+        // its suspicion must give way even so.
+        let is_doubtful = self.suspicions.covers(&author, seq)
+            || matches!(via, Provenance::Synced(_))
+                && old.is_none()
+                && self.tombstones.fell_silent(&author)
+                && entry.watchers.is_none();
+        self.transition(&author, |this| {
+            this.table.insert(entry.clone());
+            this.on_refutation(author, heard_at, now);
+            this.presence.on_accepted(&entry, old.as_deref(), now.mono);
+        });
+        if is_doubtful {
+            self.await_response(author, seq, Stage::Recall, now);
+        }
+        if !entry.is_overdue(now.mono) {
+            self.healer.found(&author);
+        }
+        match &old {
+            Some(old) if self.neighbours.on_announced(old, &entry, now.mono) => {
+                self.out.dead_links.push(author)
+            }
+            Some(_) => {}
+            None => self.syncs.announced(&author),
+        }
+        if old.is_none() && matches!(via, Provenance::Gossip(_)) {
+            self.syncs.on_new_peer(now.mono);
+        }
+        self.out.stats.believed += 1;
+        self.out.effects.push(Effect::Learned { entry, is_new: old.is_none() });
+        if old.is_none() { Verdict::New } else { Verdict::Newer }
     }
 
     /// Increments the counter of a refusal, and records it for explanations unless it is routine.
     fn refuse(&mut self, author: PublicKey, seq: u64, via: Provenance, reason: Refusal, now: Now) {
         self.out.stats.count_refusal(reason);
-        if let (Provenance::Synced(by), Refusal::IntroducerBudget) = (via, reason) {
-            self.syncs.count_over_budget(by);
-        }
         let held = self.table.get(&author).map(|entry| entry.announcement.seq);
         // Syncs routinely repeat current and former entries; gossip rarely delivers older ones.
         let is_ordinary = match reason {
@@ -223,32 +248,17 @@ impl Membership {
         }
     }
 
-    /// Schedules syncs if the new `entry` indicates that further peers are missing.
-    fn catch_up_after(&mut self, entry: &Entry, via: Provenance, now: Now) {
-        if matches!(via, Provenance::Gossip(_))
-            && self.presence.has_synced()
-            && self.announcer.suggests_more_peers(&entry.announcement, &self.table)
-        {
-            self.syncs.catch_up(now.mono);
-        }
-        // The peers of a node's own join are no surge.
-        if self.syncs.is_catching_up() || !self.neighbours.in_join_window(now.mono) {
-            self.syncs.on_new_peer(now.mono);
-        }
-    }
-
-    /// Runs all checks, the signature last, and stores the entry. Returns the new entry and the one
-    /// that it replaces.
+    /// Runs all checks, the signature last, and returns the entry to store.
     ///
     /// Budgets are charged only after the signature is verified, or a forger could exhaust those of
     /// other peers.
-    fn check_and_insert(
+    fn check_announcement(
         &mut self,
         announcement: UnverifiedAnnouncement,
         via: Provenance,
         age: Duration,
         now: Now,
-    ) -> Result<(Arc<Entry>, Option<Arc<Entry>>), Refusal> {
+    ) -> Result<Arc<Entry>, Refusal> {
         let claimed = announcement.claimed();
         self.precheck(claimed, age, now)?;
         if !self.names.permits(&claimed.node_id, claimed.name.as_deref()) {
@@ -260,7 +270,8 @@ impl Membership {
         let mut budget =
             old.as_ref().map_or_else(|| self.tombstones.author(&author), |it| it.author);
         // Responses and refutations are exempt from the author's rate limit.
-        let is_wanted = via.is_solicited() || self.suspicions.is_suspect(&author);
+        let state = self.record(&author).map(|record| record.state);
+        let is_wanted = via.is_solicited() || matches!(state, Some(State::Suspect | State::Dead));
         if !is_wanted && !budget.has(rate, now.mono) {
             return Err(Refusal::AuthorBudget);
         }
@@ -270,6 +281,14 @@ impl Membership {
             None => self.allocate_slot(author, via, heard, now)?,
         };
         let announcement = self.check_signature(announcement, via, now)?;
+        // This may be the last announcement before a crash. A recall gets a fresh one.
+        let is_old =
+            age > 2 * limits::DEFAULT_FAILURE_TIMEOUT && !matches!(via, Provenance::Imported(_));
+        let is_hearsay = via.introducer().is_some_and(|by| self.syncs.digests.is_recovering(&by));
+        let is_gone = state >= Some(State::Dead) || is_hearsay && self.presence.is_gone(&author);
+        if is_gone && is_old && announcement.watchers().is_some() {
+            return Err(Refusal::Departed);
+        }
         if !via.is_solicited() {
             budget.take(rate, now.mono);
         }
@@ -285,9 +304,7 @@ impl Membership {
             None => Entry { verify_at: Moment::at(now.mono + VERIFY_AFTER), ..new },
         };
         let new = self.resolve_tags(new, old.as_deref(), via, now);
-        let entry = Arc::new(Entry { author: budget, ..new });
-        self.table.insert(entry.clone());
-        Ok((entry, old))
+        Ok(Arc::new(Entry { author: budget, ..new }))
     }
 
     /// Verifies a signature, unless the sender has exhausted its budget for bad signatures.
@@ -355,14 +372,7 @@ impl Membership {
         if age > claimed.lifetime() {
             return Err(Refusal::Expired);
         }
-        let held = self.table.get(&author).map(|entry| entry.announcement.seq);
-        if held.is_some_and(|seq| claimed.seq() <= seq) {
-            return Err(Refusal::NotNewer);
-        }
-        if self.tombstones.seq(&author).is_some_and(|seq| claimed.seq() <= seq) {
-            return Err(Refusal::Departed);
-        }
-        Ok(())
+        self.check_precedence(&author, claimed.seq())
     }
 
     /// Checks the network, the author and the timestamp of a statement.

@@ -4,7 +4,7 @@ use std::{num::NonZeroU64, time::Duration};
 
 use id_proto::{
     GossipMessage, Leave, NetworkTag, PeerAnnouncement, Retraction, SignedAnnouncement,
-    SignedLeave, SignedRetraction, SignedSuspicion, Statement, Suspicion, Tags,
+    SignedLeave, SignedRetraction, SignedSuspicion, Statement, Suspicion, Tags, Watchers,
     iroh_base::{PublicKey, SecretKey, TransportAddr},
     limits,
 };
@@ -22,9 +22,6 @@ use crate::core::failure_detector::FailureTimeout;
 /// the traffic, and anti-entropy repairs tables at less cost.
 const MIN_HEARTBEATS: u64 = 2;
 const MAX_HEARTBEATS: u64 = 16;
-/// Added to a table's size before intervals are compared. Origin: the interval of this many peers
-/// exceeds that of the longest failure timeout.
-const SIZE_MARGIN: usize = 36;
 /// Between these limits, that number grows by one for this many peers. Origin: periodic
 /// announcements then cost 30 nodes 180 B/s each, and 100 nodes 60 B/s.
 const PEERS_PER_HEARTBEAT: u64 = 4;
@@ -59,6 +56,8 @@ pub(super) struct Announcer {
     max_received_per_sec: NonZeroU64,
     /// The current announcement.
     own: SignedAnnouncement,
+    /// The announcement that peers hold. `own` is newer while a change waits for the rate limit.
+    last_broadcast: SignedAnnouncement,
     seq: Seq,
     schedule: AnnounceSchedule,
     duplicates: Duplicates,
@@ -79,10 +78,21 @@ impl Announcer {
         let (network_tag, agent, tags) =
             (config.network_tag, config.agent.clone(), Tags::default());
         let timeout = FailureTimeout::default();
-        let signer = Signer { key, network_tag, agent, facts, tags, keyring: None, timeout };
+        let signer = Signer {
+            key,
+            network_tag,
+            agent,
+            facts,
+            tags,
+            keyring: None,
+            timeout,
+            watchers: config.gossip.then(Watchers::default),
+        };
         let mut seq = Seq::new(seq_floor);
+        let own = signer.sign(config.announce_interval, seq.next(now, &mut out.effects), now);
         Self {
-            own: signer.sign(config.announce_interval, seq.next(now, &mut out.effects), now),
+            last_broadcast: own.clone(),
+            own,
             signer,
             min_interval: config.announce_interval,
             max_received_per_sec: config.max_received_per_sec,
@@ -96,6 +106,25 @@ impl Announcer {
 
     pub(super) fn own(&self) -> &SignedAnnouncement {
         &self.own
+    }
+
+    pub(super) fn last_broadcast(&self) -> &SignedAnnouncement {
+        &self.last_broadcast
+    }
+
+    /// Sets the watchers that the next announcement names.
+    pub(super) fn set_watchers(&mut self, watchers: Watchers) {
+        self.signer.watchers = self.signer.watchers.and(Some(watchers));
+    }
+
+    pub(super) fn announce_by(&mut self, at: Duration) {
+        self.schedule.want(at);
+    }
+
+    /// Returns whether a recall of `seq` needs a response. A recent announcement may have crossed it.
+    pub(super) fn is_recalled(&self, seq: u64, now: Duration) -> bool {
+        let is_recent = |at| now < at + self.signer.timeout.step();
+        seq >= self.last_broadcast.seq || !self.schedule.last_sent().is_some_and(is_recent)
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -189,6 +218,7 @@ impl Announcer {
             self.schedule.announced(self.interval(table), seed, was_sent, now);
             if !self.has_withheld {
                 out.is_urgent |= is_refutation;
+                self.last_broadcast = self.own.clone();
                 out.stats.announced += 1;
                 out.effects.push(Effect::Broadcast(GossipMessage::announce(&self.own)));
             }
@@ -209,21 +239,7 @@ impl Announcer {
     /// each node receives announcements. Unverified peers count only up to a limit, or thousands of
     /// Sybil identities could silence the network.
     fn interval(&self, table: &Table) -> Duration {
-        self.interval_among(table.len().min(table.n_credible()))
-    }
-
-    /// Returns whether `announcement` has the interval of a network much larger than `table`.
-    pub(super) fn suggests_more_peers(
-        &self,
-        announcement: &PeerAnnouncement,
-        table: &Table,
-    ) -> bool {
-        let interval = Duration::from_secs(announcement.interval_secs.into());
-        interval > self.interval_among(2 * table.len() + SIZE_MARGIN)
-    }
-
-    fn interval_among(&self, n_peers: usize) -> Duration {
-        let n_peers = n_peers as u64;
+        let n_peers = table.len().min(table.n_credible()) as u64;
         let growth = n_peers.saturating_sub(GROWS_FROM) / PEERS_PER_HEARTBEAT;
         let heartbeats = (MIN_HEARTBEATS + growth).min(MAX_HEARTBEATS);
         let by_budget = (heartbeats * n_peers).div_ceil(self.max_received_per_sec.get());
@@ -235,18 +251,18 @@ impl Announcer {
         clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)).max(by_timeout))
     }
 
-    /// Broadcasts a suspicion of the author of `suspect`, and returns its sequence number.
+    /// Broadcasts a suspicion of the author of `suspect`, and returns it.
     pub(super) fn suspect(
         &mut self,
         suspect: &PeerAnnouncement,
         now: Now,
         out: &mut Outbox,
-    ) -> u64 {
+    ) -> SignedSuspicion {
         let suspicion = self.draft_suspicion(suspect, now, out);
         let signed = SignedSuspicion::sign(suspicion, &self.signer.key).expect("always in bounds");
         out.broadcast_urgently(GossipMessage::suspect(&signed));
         out.suspicions.raised += 1;
-        signed.seq
+        signed
     }
 
     /// Broadcasts the retraction of a suspicion.
@@ -392,6 +408,8 @@ struct Signer {
     /// The version of the network's keyring that this node holds.
     keyring: Option<u64>,
     timeout: FailureTimeout,
+    /// `None` without gossip.
+    watchers: Option<Watchers>,
 }
 
 impl Signer {
@@ -399,8 +417,16 @@ impl Signer {
     fn sign(&self, interval: Duration, seq: u64, now: Now) -> SignedAnnouncement {
         let interval = clamp_interval(interval);
         let Self { tags, keyring, timeout, key, .. } = self;
-        let sign =
-            |it| SignedAnnouncement::sign_with_timeout(it, tags, *keyring, timeout.get(), key);
+        let sign = |it| {
+            SignedAnnouncement::sign_with_watchers(
+                it,
+                tags,
+                *keyring,
+                timeout.get(),
+                self.watchers,
+                key,
+            )
+        };
         let mut announcement = PeerAnnouncement {
             node_id: self.key.public(),
             name: self.facts.name.clone(),

@@ -19,12 +19,6 @@ use std::{
 
 use id_proto::iroh_base::PublicKey;
 
-/// Timeout of a [`DialReason::Final`] dial, in steps. Origin: a handshake takes two round trips,
-/// and a longer wait delays the removal.
-const FINAL_STEPS: f64 = 3.0;
-/// Timeout of a dial whose failure only raises a refutable suspicion, in steps. Origin: a node
-/// behind NAT has one neighbour, and its crash should be known within 8 s.
-const CHECK_STEPS: f64 = 1.75;
 /// A dial without a result is abandoned after this time, so that a lost result does not leak its
 /// slot. Origin: far longer than any dial may take (10 s).
 pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(60);
@@ -39,10 +33,8 @@ pub(crate) enum DialReason {
     /// The peer is stale or due for verification, and only this introducer vouches for it. The
     /// introducer's budget pays for the dial.
     Claimed(PublicKey),
-    /// The peer may be dead. A failure raises a suspicion.
-    Check,
-    /// There is other evidence that the peer is dead. A failure leads to its removal.
-    Final,
+    /// The peer is challenged. Only a response matters, since the challenge has its own deadline.
+    Challenged,
     /// The peer was lost and may have returned.
     Lost,
     /// A source names the peer, but it is not heard: it may be in another partition.
@@ -54,12 +46,7 @@ pub(crate) enum DialReason {
 impl DialReason {
     /// Returns whether the dial takes a probe slot. Other dials have their own rate limits.
     pub(super) fn is_probe(&self) -> bool {
-        matches!(self, Self::Silent | Self::Claimed(_)) || self.is_urgent()
-    }
-
-    /// Returns whether the dial has a short timeout, because failure detection waits for it.
-    fn is_urgent(&self) -> bool {
-        matches!(self, Self::Check | Self::Final)
+        matches!(self, Self::Silent | Self::Claimed(_) | Self::Challenged)
     }
 }
 
@@ -68,8 +55,6 @@ impl DialReason {
 struct Dial {
     since: Duration,
     reasons: Vec<DialReason>,
-    /// Whether the suspicion that it checks was refuted meanwhile.
-    is_moot: bool,
 }
 
 /// The dials in flight, and the peers that wait for a probe.
@@ -99,10 +84,8 @@ impl Dials {
     pub(super) fn start(&mut self, peer: PublicKey, reason: DialReason, now: Duration) -> bool {
         self.since.remove(&peer);
         let dial = self.in_flight.remove(&peer).filter(|dial| now < dial.since + ABANDON_AFTER);
-        let mut dial = dial.unwrap_or(Dial { since: now, reasons: Vec::new(), is_moot: false });
-        let is_waited_for = !reason.is_urgent() || dial.reasons.iter().any(DialReason::is_urgent);
-        let is_new = dial.reasons.is_empty() || !is_waited_for;
-        dial.is_moot &= !reason.is_urgent();
+        let mut dial = dial.unwrap_or(Dial { since: now, reasons: Vec::new() });
+        let is_new = dial.reasons.is_empty();
         if !dial.reasons.contains(&reason) {
             dial.reasons.push(reason);
         }
@@ -112,19 +95,7 @@ impl Dials {
 
     /// Records the end of a dial, and returns its reasons.
     pub(super) fn ended(&mut self, peer: &PublicKey) -> Vec<DialReason> {
-        let Some(Dial { mut reasons, is_moot, .. }) = self.in_flight.remove(peer) else {
-            return Vec::new();
-        };
-        reasons.retain(|reason| !(is_moot && reason.is_urgent()));
-        reasons
-    }
-
-    /// Makes the failure of a running check meaningless, because the peer has proved alive. A slow
-    /// peer answers no dial in time.
-    pub(super) fn disregard_checks(&mut self, peer: &PublicKey) {
-        if let Some(dial) = self.in_flight.get_mut(peer) {
-            dial.is_moot = true;
-        }
+        self.in_flight.remove(peer).map(|dial| dial.reasons).unwrap_or_default()
     }
 
     pub(super) fn abandon_all(&mut self) {
@@ -137,13 +108,6 @@ impl Dials {
 
     pub(super) fn is_probed(&self, peer: &PublicKey) -> bool {
         self.is_for(peer, DialReason::is_probe)
-    }
-
-    /// Returns the timeout of the peer's dial in steps, if failure detection waits for it.
-    pub(super) fn timeout(&self, peer: &PublicKey) -> Option<f64> {
-        let reasons = &self.in_flight.get(peer)?.reasons;
-        let timeouts = [(DialReason::Final, FINAL_STEPS), (DialReason::Check, CHECK_STEPS)];
-        timeouts.into_iter().find(|(reason, _)| reasons.contains(reason)).map(|(_, it)| it)
     }
 
     /// Returns the peers that are being dialled.

@@ -3,13 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_proto::{
-    PeerAnnouncement, PeerState, SignedAnnouncement, Source, Statement, Tags,
+    GossipMessage, PeerAnnouncement, PeerState, SignedAnnouncement, Source, Statement, Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
 use super::{
     DialReason, Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
-    neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
+    challenges::STAGE_STEPS, neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
 };
 use crate::core::{PeerEvent, at_relays, reconcile::Reconciler};
 
@@ -34,7 +34,7 @@ impl Membership {
 
     /// Takes the peer events that the last input caused, except for peers that are held back.
     pub(crate) fn take_events(&mut self) -> Vec<PeerEvent> {
-        self.out.events.retain(|event| !event.is_held());
+        self.out.events.retain(|event| event.subject().is_none_or(|peer| !peer.entry().is_held()));
         std::mem::take(&mut self.out.events)
     }
 
@@ -94,11 +94,13 @@ impl Membership {
     }
 
     /// Returns whether the peer is in this partition: it is a neighbour, or gossip delivers its
-    /// announcements on schedule.
+    /// announcements on schedule and it is not in doubt.
     pub(crate) fn hears(&self, peer: &PublicKey, now: Duration) -> bool {
         *peer == self.me
             || self.neighbours.contains(peer)
             || self.table.get(peer).is_some_and(|entry| entry.is_relayed(now))
+                && self.challenges.since(peer).is_none()
+                && !self.presence.is_out_of_reach(peer)
     }
 
     /// Returns whether the peer is in the table and in this partition, with no sync from it
@@ -145,8 +147,7 @@ impl Membership {
         at_relays(addr, &self.relays)
     }
 
-    /// Dials a peer. If a dial is in flight, its result serves this reason too; an urgent reason
-    /// does not wait for a slower dial.
+    /// Dials a peer. If a dial is in flight, its result serves this reason too.
     pub(crate) fn dial(&mut self, addr: EndpointAddr, reason: DialReason, now: Duration) {
         if self.dials.start(addr.id, reason, now) {
             self.out.effects.push(Effect::Probe(addr));
@@ -157,9 +158,13 @@ impl Membership {
         self.dials.is_for(peer, |it| *it == reason)
     }
 
-    /// Returns the timeout of a dial that decides whether the peer is dead.
+    /// Returns the timeout of a new dial, if it is shorter than usual.
     pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
-        self.dials.timeout(peer).map(|n_steps| self.step_of(peer).mul_f64(n_steps))
+        let shortest = self.step_of(peer) * (STAGE_STEPS + 1);
+        let lost =
+            self.healer.missing().get(peer).filter(|_| self.is_dialled_for(peer, DialReason::Lost));
+        let challenged = self.is_dialled_for(peer, DialReason::Challenged).then_some(shortest);
+        challenged.or(lost.map(|lost| lost.gap(self.last_event).max(shortest)))
     }
 
     /// Abandons the dials in flight after a change of path, so that peers can be dialled anew.
@@ -167,16 +172,12 @@ impl Membership {
         self.dials.abandon_all();
     }
 
-    /// Records whether this node fails to dial most live peers.
-    pub(crate) fn set_confined(&mut self, is_confined: bool) {
-        self.checks.set_confined(is_confined);
-    }
-
     /// Records that the peer is in another partition that is about to merge with this one, so its
     /// table is rebroadcast here.
     pub(crate) fn note_other_part(&mut self, peer: PublicKey, now: Now) {
-        self.healer.returned(peer, now.mono);
-        self.rebroadcast(peer, peer, now);
+        self.syncs.want_from(peer, now.mono);
+        let own = self.table.get(&peer).map(|entry| GossipMessage::announce(&entry.announcement));
+        self.out.effects.extend(own.map(Effect::Broadcast));
     }
 
     /// Has the healer redial the peers of an earlier run.
@@ -257,13 +258,12 @@ impl Membership {
 
     /// Forgets a peer that is gone, and stops redialling it.
     pub(crate) fn forget(&mut self, peer: &PublicKey, now: Now) {
-        if self.presence.is_out_of_reach(peer) {
+        if self.presence.is_gone(peer) {
             self.remove(*peer, Removal::Denied, now);
-        }
-        if self.presence.forget(peer) {
             self.healer.found(peer);
             self.out.changed = true;
         }
+        self.presence.forget(peer);
     }
 
     /// Sets how long gone peers are remembered.

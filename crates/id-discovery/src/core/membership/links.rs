@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Membership, Now, anti_entropy::Cause, neighbours::Silence};
+use super::{Membership, Now, TableStatus, neighbours::Silence};
 use crate::core::failure_detector::{FailureTimeout, Findings, LinkCounters};
 
-/// Maximum number of suspicions per poll; the rest follow at the next. Origin: the burst that peers
-/// accept from one author, and half of the queue of gossip commands.
-const MAX_PER_POLL: usize = 32;
+/// How long after a pause or isolation a node may list long-dead peers, in steps. Origin: its hold,
+/// and the longest wait for suspects.
+const RECOVERY_STEPS: u32 = 40;
 
 impl Membership {
     /// Returns the failure timeout that applies between this node and `peer`.
@@ -40,6 +40,16 @@ impl Membership {
     pub(crate) fn on_stall(&mut self, length: Duration, now: Now) {
         self.detector.on_stall(length, now.mono);
         self.announcer.on_stall(length, now);
+        if length >= self.detector.timeout().get() {
+            self.begin_recovery(now.mono);
+        }
+        self.stall =
+            now.mono.saturating_sub(length)..now.mono + self.detector.timeout().poll_interval();
+    }
+
+    fn begin_recovery(&mut self, now: Duration) {
+        self.syncs.reset_timer(now);
+        self.syncs.digests.recovering_until = now + self.detector.timeout().step() * RECOVERY_STEPS;
     }
 
     /// Runs the failure detector on the counters of all links.
@@ -52,6 +62,29 @@ impl Membership {
         findings
     }
 
+    /// Returns the digests that are due, given the neighbours that are being `pinged`.
+    pub(crate) fn due_digests(
+        &mut self,
+        pinged: &[PublicKey],
+        now: Duration,
+    ) -> Vec<(PublicKey, TableStatus)> {
+        let step = self.detector.timeout().step().mul_f64(self.detector.health().slowdown());
+        let due = |peer| {
+            Some((peer, self.syncs.digests.take_due(peer, pinged.contains(&peer), step, now)?))
+        };
+        self.neighbours
+            .heard()
+            .filter(|_| self.config.verify_gap.is_some())
+            .filter_map(due)
+            .collect()
+    }
+
+    pub(crate) fn on_digest(&mut self, peer: PublicKey, digest: TableStatus, now: Duration) {
+        if self.neighbours.contains(&peer) && self.config.verify_gap.is_some() {
+            self.syncs.digests.on_digest(peer, digest, now);
+        }
+    }
+
     pub(super) fn on_findings(&mut self, findings: &Findings, now: Now) {
         let was_isolated = self.is_isolated();
         for peer in &findings.recovered {
@@ -59,8 +92,7 @@ impl Membership {
             self.on_sign_of_life(peer);
             // The link has outlasted a partition in which the peer was removed.
             if self.tombstones.fell_silent(peer) && !self.table.contains(peer) {
-                self.healer.returned(*peer, now.mono);
-                self.syncs.want_from(*peer);
+                self.syncs.want_from(*peer, now.mono);
             }
         }
         for peer in &findings.silent {
@@ -69,6 +101,9 @@ impl Membership {
             {
                 self.out.dead_links.push(*peer);
             }
+        }
+        if !findings.recovered.is_empty() || !findings.silent.is_empty() {
+            self.challenges.on_change();
         }
         self.out.changed |= self.is_isolated() != was_isolated;
         self.observe_presence(now);
@@ -92,17 +127,12 @@ impl Membership {
         }
         // A neighbour with enough accusers is reviewed as soon as one of them retracts.
         let open = self.neighbours.silent().filter(|peer| !self.suspicions.is_certain(peer));
-        let mut n_sent = 0;
         for peer in open.copied().collect::<Vec<_>>() {
             let Some(seq) = self.table.get(&peer).map(|it| it.announcement.seq) else { continue };
             match self.neighbours.review(&peer, seq, self.step_of(&peer), now.mono) {
                 Some(Silence::Suspect) => self.suspect(peer, now),
                 Some(Silence::DeadLink) => self.out.dead_links.push(peer),
-                None => continue,
-            }
-            n_sent += 1;
-            if n_sent == MAX_PER_POLL {
-                break;
+                None => {}
             }
         }
     }
@@ -125,15 +155,22 @@ impl Membership {
         }
         self.detector.on_connected(self.presence.has_out_of_reach(), now.mono);
         self.announcer.on_connected(now);
-        self.presence.take_unresolved().iter().for_each(|peer| self.acquit(peer));
         if self.presence.end_isolation() {
-            self.syncs.begin(Cause::Deaths, now.mono);
-            self.syncs.read_all();
+            // The responses may have been missed. A dead peer comes into doubt again.
+            let suspects: Vec<_> = self.suspicions.suspects().copied().collect();
+            suspects.iter().for_each(|peer| self.acquit(peer, now));
+            self.challenges.clear();
+            self.begin_recovery(now.mono);
+            if !self.presence.has_synced() {
+                self.syncs.want();
+            }
         }
     }
 
     /// Records a sign of life, and reports the peer as back if it was out of reach.
     pub(super) fn on_sign_of_life(&mut self, peer: &PublicKey) {
-        self.presence.on_alive(peer, &self.table, &mut self.out);
+        if self.presence.is_out_of_reach(peer) {
+            self.transition(peer, |this| this.presence.on_alive(peer));
+        }
     }
 }

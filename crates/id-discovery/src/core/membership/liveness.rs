@@ -3,11 +3,11 @@
 //! Suspicion works as in SWIM. A node whose connection to a neighbour falls silent broadcasts a
 //! suspicion, and the suspect refutes it with a newer announcement, or the accuser retracts it. A
 //! peer that several nodes suspect is removed unless that happens in time. If only one node
-//! suspects it, a few others dial it, and suspect it too if the dial fails.
+//! suspects it, a few others [challenge](super::challenges) it.
 //!
 //! Forged suspicions cannot remove a peer that is able to refute them, and no node removes a
-//! neighbour whose connection is alive. A dead peer that no neighbour watches is probed once it is
-//! stale (see [`super::dials`]).
+//! neighbour whose connection is alive. As a last resort, a stale peer is probed (see
+//! [`super::dials`]).
 
 use std::time::Duration;
 
@@ -19,24 +19,17 @@ use id_proto::{
 
 use super::{
     Budget, DialReason, Effect, Entry, Membership, Moment, Now, Refusal, Removal,
-    anti_entropy::Cause,
+    challenges::{STAGE_STEPS, Stage},
     event::{ProbeResult, Provenance},
-    suspicions::Decision,
+    record::{Record, State},
     table::{DialEnd, Dialled},
 };
 
-/// How long after its refutation a suspicion may still arrive. Origin: the latencies of gossip
-/// paths differ by less.
-const GOSSIP_REORDERING: Duration = Duration::from_secs(1);
-
 impl Membership {
-    /// Drops a suspicion that no other node has confirmed.
-    pub(super) fn acquit(&mut self, peer: &PublicKey) {
-        self.suspicions.clear(peer);
-        match self.is_isolated() {
-            true => self.presence.on_unresolved(*peer, &mut self.out),
-            false => self.presence.on_acquitted(peer, &self.table, &mut self.out),
-        }
+    /// Ends the suspicion and the challenge of a peer that has proved alive.
+    pub(super) fn acquit(&mut self, peer: &PublicKey, now: Now) {
+        self.challenges.on_response(peer, now.mono);
+        self.transition(peer, |this| this.suspicions.clear(peer));
     }
 
     /// Broadcasts a suspicion of the peer.
@@ -45,8 +38,8 @@ impl Membership {
         // A hub has hundreds of neighbours, and each suspicion reaches every node.
         let is_needed = !self.suspicions.is_certain(&peer);
         let Some(entry) = entry.filter(|_| is_needed && self.may_accuse(now)) else { return };
-        let seq = self.announcer.suspect(&entry.announcement, now, &mut self.out);
-        self.note_suspicion(peer, (self.me, seq), now);
+        let suspicion = self.announcer.suspect(&entry.announcement, now, &mut self.out);
+        self.note_suspicion(&suspicion, now);
     }
 
     /// Withdraws this node's suspicion of a neighbour that responds again. On a slow path, that is
@@ -69,9 +62,18 @@ impl Membership {
         self.check_origin(retraction.claimed(), now)?;
         let Suspicion { node_id: by, suspect, suspect_seq, seq, .. } = retraction.claimed().0;
         // A recall: this node has missed the suspicion, and may have been removed.
-        if suspect == self.me && suspect_seq == self.announcer.own().seq {
+        let is_recall = seq == 0 || suspect_seq == self.announcer.own().seq;
+        if suspect == self.me && is_recall && self.announcer.is_recalled(suspect_seq, now.mono) {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;
             self.announcer.refute(now);
+            return Ok(());
+        }
+        // A neighbour's removal is only a doubt here, which the response to its recall will end.
+        if seq == 0 && by == from && self.alive_seq(&suspect) == Some(suspect_seq) {
+            self.check_signature(retraction, Provenance::Gossip(from), now)?;
+            if self.challenges.since(&suspect).is_none() {
+                self.await_response(suspect, suspect_seq, Stage::Dial, now);
+            }
             return Ok(());
         }
         if !self.suspicions.is_retractable(&suspect, &by, seq) {
@@ -84,8 +86,7 @@ impl Membership {
 
     fn note_retraction(&mut self, peer: PublicKey, by: PublicKey, now: Now) {
         if self.suspicions.retract(&peer, &by, now.mono) {
-            self.on_refutation(peer, now.mono, now);
-            self.acquit(&peer);
+            self.transition(&peer, |this| this.on_refutation(peer, now.mono, now));
         }
     }
 
@@ -97,7 +98,7 @@ impl Membership {
     ) -> Result<(), Refusal> {
         let claimed = suspicion.claimed();
         self.check_origin(claimed, now)?;
-        let Suspicion { node_id: by, seq, suspect, suspect_seq, .. } = *claimed;
+        let Suspicion { node_id: by, suspect, suspect_seq, .. } = *claimed;
         if suspect == self.me {
             self.check_signature(suspicion, Provenance::Gossip(from), now)?;
             self.out.suspicions.refuted += 1;
@@ -108,128 +109,78 @@ impl Membership {
         // Older releases cannot refute a suspicion.
         let held = self.table.get(&suspect).filter(|entry| entry.announcement.refutes());
         let Some(held) = held else { return Err(Refusal::NotNewer) };
-        // The suspect may have sent the newer announcement only to this node, and then died.
-        let is_outdated = suspect_seq < held.announcement.seq;
-        if is_outdated && held.heard.age(now.mono) < GOSSIP_REORDERING {
+        let held_seq = held.announcement.seq;
+        let is_outdated =
+            Some(Record { seq: suspect_seq, state: State::Suspect }) < self.record(&suspect);
+        if is_outdated && held.heard.age(now.mono) < self.timeout_of(&suspect).step() {
             return Err(Refusal::NotNewer);
         }
-        if !self.table.contains(&by) || !self.budgets.has(&by, Budget::Suspicion, now.mono) {
+        // A hub or a few survivors must be able to report any number of peers.
+        let is_free = (held.names(&by) || self.challenges.since(&suspect).is_some())
+            && !(is_outdated
+                || self.suspicions.is_by(&by, &suspect)
+                || self.suspicions.is_certain(&suspect));
+        if !self.table.contains(&by)
+            || !is_free && !self.budgets.has(&by, Budget::Suspicion, now.mono)
+        {
             return Err(Refusal::AuthorBudget);
         }
-        self.check_signature(suspicion, Provenance::Gossip(from), now)?;
-        self.budgets.charge(by, Budget::Suspicion, now.mono);
+        let suspicion = self.check_signature(suspicion, Provenance::Gossip(from), now)?;
+        if !is_free {
+            self.budgets.charge(by, Budget::Suspicion, now.mono);
+        }
         if is_outdated {
-            self.check_outdated_suspect(suspect, now);
+            // The suspect may have sent the newer announcement only to this node, and then died.
+            self.await_response(suspect, held_seq, Stage::Dial, now);
             return Err(Refusal::NotNewer);
         }
-        self.note_suspicion(suspect, (by, seq), now);
+        self.note_suspicion(&suspicion, now);
         Ok(())
     }
 
-    /// Dials a suspect whose accusers hold an older announcement, so their suspicions do not count
-    /// here. If the dial fails, this node raises a suspicion of its own.
-    fn check_outdated_suspect(&mut self, peer: PublicKey, now: Now) {
-        if self.checks.has_budget(now.mono) && self.check_liveness(peer, DialReason::Check, now) {
-            self.checks.charge(now.mono);
-        }
+    /// Challenges a peer from `stage` on, unless it responds to another node's broadcast first.
+    pub(super) fn await_response(&mut self, peer: PublicKey, seq: u64, stage: Stage, now: Now) {
+        self.challenges.dispute(peer, seq, stage, now.mono + self.step_of(&peer) * STAGE_STEPS);
     }
 
-    fn note_suspicion(&mut self, peer: PublicKey, by: (PublicKey, u64), now: Now) {
-        let timeout = self.timeout_of(&peer);
-        if self.suspicions.note(peer, by, timeout, now.mono) {
-            self.presence.on_suspected(&peer, timeout, &self.table, now.mono, &mut self.out);
-        }
+    fn note_suspicion(&mut self, suspicion: &Suspicion, now: Now) {
+        let peer = &suspicion.suspect;
+        let (timeout, doubted_at) = (self.timeout_of(peer), self.challenges.since(peer));
+        self.transition(peer, |this| {
+            if this.suspicions.note(suspicion, doubted_at, timeout, now.mono)
+                && let Some(entry) = this.table.get(peer)
+            {
+                this.presence.on_suspected(entry, timeout, doubted_at.unwrap_or(now.mono));
+            }
+        });
     }
 
-    /// Handles an announcement that the peer sent at `at`. Returns whether it refutes a suspicion.
-    pub(super) fn on_refutation(&mut self, peer: PublicKey, at: Duration, now: Now) -> bool {
-        let Some(delay) = self.suspicions.refute(&peer, at) else { return false };
-        self.dials.disregard_checks(&peer);
-        if self.detector.health().is_healthy(now.mono) {
+    /// Handles evidence that the peer was alive at `at`.
+    pub(super) fn on_refutation(&mut self, peer: PublicKey, at: Duration, now: Now) {
+        self.challenges.on_response(&peer, now.mono);
+        if let Some(delay) = self.suspicions.refute(&peer, at)
+            && self.detector.health().is_healthy(now.mono)
+        {
             self.suspicions.record_delay(peer, delay, self.timeout_of(&peer), now.mono);
         }
-        true
     }
 
-    /// Acts on the suspicions whose timers have expired.
+    /// Removes the suspects whose time is up.
     pub(super) fn resolve_suspicions(&mut self, now: Now) {
-        // A removal shrinks the table, which may bring other timers forward.
-        while self.resolve_due_suspicions(now) {}
-    }
-
-    /// Returns whether any decision was due.
-    fn resolve_due_suspicions(&mut self, now: Now) -> bool {
-        let decisions = self.suspicions.decide(self.table.len(), self.detector.health(), now.mono);
-        for &(peer, decision) in &decisions {
-            let is_heard = self.neighbours.is_heard(&peer);
-            if is_heard && decision == Decision::Check {
-                // The accuser may have noticed the silence sooner than this node will.
-                continue;
+        let expired = self.suspicions.expired(self.table.len(), self.detector.health(), now.mono);
+        if !expired.is_empty() {
+            if self.suspicions.n_suspects() >= self.table.len().div_ceil(10).max(2) {
+                self.challenges.mass_failure = self.suspicions.since(&expired[0]).map(Moment::at);
+                self.syncs.reset_timer(now.mono);
             }
-            if is_heard && decision == Decision::Remove && self.detector.awaits(&peer) {
-                self.suspicions.defer(&peer, now.mono);
-                continue;
-            }
-            if is_heard || !self.neighbours.hears_any() {
-                self.acquit(&peer);
-                continue;
-            }
-            match decision {
-                Decision::Remove => self.remove_dead(peer, now),
-                Decision::Check => self.check(peer, now),
-                Decision::Acquit => self.acquit(&peer),
+            for peer in expired {
+                match self.neighbours.is_heard(&peer) {
+                    false => self.remove(peer, Removal::Suspected, now),
+                    true if self.detector.awaits(&peer) => self.suspicions.defer(&peer, now.mono),
+                    true => self.acquit(&peer, now),
+                }
             }
         }
-        !decisions.is_empty()
-    }
-
-    /// Removes a confirmed suspect, and looks for peers that may have died with it.
-    fn remove_dead(&mut self, peer: PublicKey, now: Now) {
-        let is_correlated = self.checks.on_death(self.table.len(), now.mono);
-        if is_correlated {
-            self.syncs.want_comparison(Cause::Deaths, now.mono);
-        }
-        self.remove(peer, Removal::Suspected, now);
-        let n_dials = self.syncs.on_dead(&peer);
-        self.dial_unlisted(n_dials, now);
-        let is_watched = |id: &PublicKey| self.is_watched(id) || self.suspicions.is_suspect(id);
-        if is_correlated
-            && let Some(orphan) = self.checks.next_orphan(&self.table, is_watched, now.mono)
-            && self.check_liveness(orphan, DialReason::Check, now)
-        {
-            self.checks.on_orphan_dialled(orphan, now.mono);
-        }
-    }
-
-    /// Dials a suspect if it is this node's turn.
-    fn check(&mut self, peer: PublicKey, now: Now) {
-        if let Some(reason) = self.checks.duty(&peer, &self.table, &self.suspicions, now.mono) {
-            self.check_liveness(peer, reason, now);
-        }
-    }
-
-    /// Returns whether a live connection or a probe will reveal the peer's failure.
-    fn is_watched(&self, peer: &PublicKey) -> bool {
-        self.neighbours.is_heard(peer) || self.dials.is_probed(peer)
-    }
-
-    /// Dials a peer unless it is already watched. Returns whether it was dialled.
-    fn check_liveness(&mut self, peer: PublicKey, reason: DialReason, now: Now) -> bool {
-        let may_dial = !self.is_watched(&peer) && self.dials.has_slot();
-        let entry = self.table.get(&peer).filter(|entry| may_dial && entry.announcement.refutes());
-        let Some(entry) = entry.cloned() else { return false };
-        self.dial_entry(&entry, reason, now);
-        true
-    }
-
-    /// Dials and suspects a peer that is probably dead. The suspicion lets a live peer that accepts
-    /// no dials refute. Returns whether it was dialled.
-    pub(super) fn suspect_and_dial(&mut self, peer: PublicKey, now: Now) -> bool {
-        let is_dialled = self.check_liveness(peer, DialReason::Final, now);
-        if is_dialled {
-            self.suspect(peer, now);
-        }
-        is_dialled
     }
 
     pub(super) fn dial_entry(&mut self, entry: &Entry, reason: DialReason, now: Now) {
@@ -265,9 +216,14 @@ impl Membership {
         });
         // Joining a peer that was merely verified could displace two of its neighbours.
         let is_verified_only = introducer.is_some() && self.healer.expects(&peer, now.mono);
-        let is_back = !is_verified_only && self.healer.answered(&peer, now.mono);
+        let is_back = !is_verified_only && self.healer.found(&peer);
+        // Only releases that name watchers are sure to respond to a recall that reaches them.
+        let is_outside = reasons.contains(&DialReason::Challenged)
+            && self.table.get(&peer).is_some_and(|entry| entry.watchers.is_some())
+            && !self.hears(&peer, now.mono);
         // An isolated node dials all known peers, and joins any that answers.
-        if (is_back || self.is_isolated()) && !self.neighbours.contains(&peer) {
+        if (is_back || is_outside || self.is_isolated()) && !self.neighbours.contains(&peer) {
+            self.syncs.want_from(peer, now.mono);
             self.out.effects.push(Effect::Join(peer));
         }
         self.out.stats.probes_answered += 1;
@@ -275,9 +231,7 @@ impl Membership {
         self.admit_announcement(answer, Provenance::Dialled, Duration::ZERO, now);
         // The handshake proves that the peer is alive, even if its announcement is not new.
         self.mark_verified(peer, now);
-        if self.suspicions.is_suspect(&peer) {
-            self.acquit(&peer);
-        }
+        self.acquit(&peer, now);
     }
 
     /// Records whether a known or configured peer answered from another network.
@@ -295,28 +249,20 @@ impl Membership {
         self.out.changed |= self.configured.on_dial(peer, is_elsewhere, error.is_none());
     }
 
-    /// Suspects or removes a peer whose probe failed, unless it was heard meanwhile. An isolated
+    /// Removes a stale peer whose probe failed, unless it was heard meanwhile. An isolated
     /// node removes no peer, since the fault is probably its own.
     fn on_dial_failed(&mut self, peer: PublicKey, reasons: &[DialReason], now: Now) {
         if !reasons.iter().any(DialReason::is_probe) {
             return;
         }
         self.out.stats.probes_failed += 1;
-        if reasons.contains(&DialReason::Final) {
-            // The dial may have failed at once or at a NAT, so the peer still has time to refute.
-            return self.suspicions.note_unreachable(&peer);
-        }
-        if reasons.contains(&DialReason::Check) || self.suspicions.is_suspect(&peer) {
-            self.suspect(peer, now);
-        }
         let is_stale = self.table.get(&peer).is_some_and(|entry| entry.is_stale(now.mono));
-        if is_stale && !self.is_isolated() {
+        if is_stale && !self.is_isolated() && reasons[0] != DialReason::Challenged {
             self.remove(peer, Removal::ProbeFailed, now);
         }
     }
 
     pub(super) fn mark_verified(&mut self, peer: PublicKey, now: Now) {
-        self.syncs.note_alive(&peer);
         self.verifier.on_answered(&peer, &mut self.table);
         if let Some(before) = self.table.mark_verified(&peer, now.mono) {
             self.out.changed = true;
@@ -332,7 +278,7 @@ impl Membership {
         self.tombstones.expire(now);
         self.budgets.expire(now.mono);
         self.audits.expire(now.mono);
-        self.recalls.expire(now.mono);
+        self.syncs.expire(now.mono);
         self.suspicions.expire(now.mono);
         self.out.changed |=
             self.presence.expire(now.mono) | self.announcer.expire_duplicate(now.mono);

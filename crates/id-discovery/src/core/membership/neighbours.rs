@@ -80,6 +80,10 @@ impl Neighbours {
         self.contains(peer) && !self.silent.contains_key(peer)
     }
 
+    pub(super) fn heard(&self) -> impl Iterator<Item = PublicKey> {
+        self.all.iter().copied().filter(|peer| !self.silent.contains_key(peer))
+    }
+
     pub(super) fn n_heard(&self) -> usize {
         self.all.len() - self.silent.len()
     }

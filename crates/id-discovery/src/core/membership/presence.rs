@@ -9,13 +9,8 @@
 mod newcomers;
 mod snapshot;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use id_client::FailKind;
 use id_proto::{PeerState, SignedAnnouncement, Source, iroh_base::PublicKey};
 
 use self::newcomers::Newcomers;
@@ -73,8 +68,6 @@ pub(super) struct Presence {
     isolated: Option<(Duration, Duration)>,
     /// The peers in the table that are out of reach, and since when.
     out_of_reach: BTreeMap<PublicKey, Moment>,
-    /// Suspects that could be neither confirmed nor cleared during isolation.
-    unresolved: BTreeSet<PublicKey>,
     /// Removed peers. Shared with views, and copied on write.
     gone: Arc<GonePeers>,
     /// Peers of an earlier run whose state is not yet known.
@@ -203,21 +196,18 @@ impl Presence {
         let may_be_silent_for = RESPONSE_VALID_FOR.min(now.mono - since);
         for entry in table.iter() {
             let (peer, silent_for) = (entry.node_id(), entry.heard.age(now.mono));
-            // A refusal cancels the peer's earlier response, as after a revocation of this node.
-            let has_refused = entry.last_dial.is_some_and(|dial| {
-                let is_refusal =
-                    matches!(dial.end.result(), Err(FailKind::Refused | FailKind::NotMember));
-                is_refusal && dial.at.age(now.mono) < silent_for
+            // A failed dial cancels the peer's earlier response, as after a revocation of this node.
+            let has_failed = entry.last_dial.is_some_and(|dial| {
+                dial.end.result().is_err() && dial.at.age(now.mono) < silent_for
             });
             let is_due =
                 entry.timeout() <= detector.timeout() || now.mono >= since + grace(entry.timeout());
-            if (silent_for >= may_be_silent_for || has_refused)
+            if (silent_for >= may_be_silent_for || has_failed)
                 && !self.is_out_of_reach(&peer)
                 && is_due
             {
                 let since = Moment::before(now.mono, may_be_silent_for);
                 self.out_of_reach.insert(peer, since);
-                self.unresolved.remove(&peer);
                 let gone = GonePeer { entry: entry.clone(), state: PeerState::OutOfReach, since };
                 out.events.push(PeerEvent::Lost(gone.shown(now)));
                 out.changed = true;
@@ -225,24 +215,13 @@ impl Presence {
         }
     }
 
-    /// Ends the isolation, if any. Returns whether it has left peers out of reach.
+    /// Ends the isolation. Returns whether there was one.
     pub(super) fn end_isolation(&mut self) -> bool {
-        self.isolated.take().is_some() && self.has_out_of_reach()
+        self.isolated.take().is_some()
     }
 
-    /// Takes the suspects that were left unresolved during isolation.
-    pub(super) fn take_unresolved(&mut self) -> BTreeSet<PublicKey> {
-        std::mem::take(&mut self.unresolved)
-    }
-
-    /// Records an accepted announcement, which replaces `old` in the table. Returns whether its
-    /// author was out of reach.
-    pub(super) fn on_accepted(
-        &mut self,
-        entry: &Entry,
-        old: Option<&Entry>,
-        now: Duration,
-    ) -> bool {
+    /// Records an accepted announcement, which replaces `old` in the table.
+    pub(super) fn on_accepted(&mut self, entry: &Entry, old: Option<&Entry>, now: Duration) {
         let peer = entry.node_id();
         match old {
             Some(old) if old.announcement.name != entry.announcement.name => {
@@ -254,7 +233,7 @@ impl Presence {
             _ => {}
         }
         self.forget(&peer);
-        self.out_of_reach.remove(&peer).is_some()
+        self.on_alive(&peer);
     }
 
     /// Records a new identity, which replaces the gone peers of its name.
@@ -272,47 +251,18 @@ impl Presence {
         }
     }
 
-    /// Records a sign of life, and reports the peer as back if it was out of reach.
-    pub(super) fn on_alive(&mut self, peer: &PublicKey, table: &Table, out: &mut Outbox) {
-        if self.out_of_reach.remove(peer).is_some() {
-            self.report(peer, PeerEvent::Back, table, out);
-        }
+    /// Records a sign of life.
+    pub(super) fn on_alive(&mut self, peer: &PublicKey) {
+        self.out_of_reach.remove(peer);
     }
 
-    /// Reports the first suspicion of a peer.
-    pub(super) fn on_suspected(
-        &mut self,
-        peer: &PublicKey,
-        timeout: FailureTimeout,
-        table: &Table,
-        now: Duration,
-        out: &mut Outbox,
-    ) {
-        if let Some(entry) = table.get(peer).filter(|_| !self.is_out_of_reach(peer)) {
+    /// Records the first suspicion of a peer.
+    pub(super) fn on_suspected(&mut self, entry: &Entry, timeout: FailureTimeout, now: Duration) {
+        if !self.is_out_of_reach(&entry.node_id()) {
             // With a longer timeout, more time has passed since the peer fell silent.
             let longer = timeout.step().saturating_sub(FailureTimeout::default().step()) * 3;
             self.newcomers.on_suspected(entry, now.saturating_sub(longer));
         }
-        let event = |it: Peer| PeerEvent::Suspect(it.in_state(PeerState::Suspected, None));
-        self.report(peer, event, table, out);
-    }
-
-    /// Reports a suspect as back.
-    pub(super) fn on_acquitted(&self, peer: &PublicKey, table: &Table, out: &mut Outbox) {
-        self.report(peer, PeerEvent::Back, table, out);
-    }
-
-    /// Keeps showing a peer as suspected, because an isolated node cannot decide.
-    pub(super) fn on_unresolved(&mut self, peer: PublicKey, out: &mut Outbox) {
-        self.unresolved.insert(peer);
-        out.changed = true;
-    }
-
-    /// Marks the view as changed, and emits an event unless the peer is out of reach.
-    fn report(&self, id: &PublicKey, emit: fn(Peer) -> PeerEvent, table: &Table, out: &mut Outbox) {
-        out.changed = true;
-        let entry = table.get(id).filter(|_| !self.is_out_of_reach(id));
-        out.events.extend(entry.cloned().map(Peer::new).map(emit));
     }
 
     /// Reports and remembers a peer that was removed from the table.
@@ -325,7 +275,6 @@ impl Presence {
         out: &mut Outbox,
     ) {
         self.newcomers.remove(entry);
-        self.unresolved.remove(&entry.node_id());
         let out_of_reach = self.out_of_reach.remove(&entry.node_id());
         let since = out_of_reach.unwrap_or(Moment::before(now.mono, Duration::ZERO));
         let has_left = matches!(why, Removal::Left { .. });
@@ -338,7 +287,9 @@ impl Presence {
             let event = if has_left { PeerEvent::Left } else { PeerEvent::Lost };
             out.events.push(event(gone.shown(now)));
             // The successor has joined already, so the last event of the name would be this one.
-            successor.iter().for_each(|peer| self.report(peer, PeerEvent::Back, table, out));
+            let shown =
+                successor.filter(|it| !self.is_out_of_reach(it)).and_then(|it| table.get(&it));
+            out.events.extend(shown.cloned().map(Peer::new).map(PeerEvent::Back));
         }
         if has_departed && (self.trusts_claims || entry.verified.is_some()) {
             let state = if successor.is_some() { PeerState::Replaced } else { state };
@@ -465,7 +416,7 @@ impl Presence {
             Some((*peer, GonePeer { entry, state: PeerState::OutOfReach, since: *since }))
         });
         PresenceSnapshot {
-            suspects: suspects.chain(&self.unresolved).copied().collect(),
+            suspects: suspects.copied().collect(),
             out_of_reach: out_of_reach.collect(),
             gone: self.gone.clone(),
             earlier: self.earlier.clone(),

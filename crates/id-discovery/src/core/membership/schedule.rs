@@ -129,7 +129,8 @@ impl AnnounceSchedule {
         self.held_until = until;
     }
 
-    fn want(&mut self, at: Duration) {
+    /// Schedules an announcement for `at`, or as soon after it as the rate limit allows.
+    pub(super) fn want(&mut self, at: Duration) {
         self.wanted_at = Some(self.wanted_at.map_or(at, |wanted| wanted.min(at)));
     }
 

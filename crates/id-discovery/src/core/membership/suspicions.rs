@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use id_proto::iroh_base::PublicKey;
+use id_proto::{Suspicion, iroh_base::PublicKey};
 
 use crate::core::{
     failure_detector::{FailureTimeout, LocalHealth, MAX_DELAY_STEPS, PeakDelay},
@@ -18,34 +18,23 @@ const CERTAIN: usize = 3;
 const STEPS_PER_DECADE: f64 = 0.5;
 /// The extra time to refute two accusers, in steps. Origin: a third may need that long to notice.
 const TWO_ACCUSERS_STEPS: f64 = 1.75;
-/// The extra time to refute a sole accuser whose dial has failed, in steps. Origin: a guess.
-const UNREACHABLE_STEPS: f64 = 0.5;
 /// The time to refute after the first retraction, in steps. Origin: a response came that much later
 /// than the suspicion's two steps allowed, so the refutation is as late; the rest is for gossip.
 const RETRACTED_STEPS: f64 = 2.5;
-/// How long an unconfirmed suspicion outlasts the time to refute it. Origin: its lifetime.
-const REMEMBERED: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent suspects; further failures are found by staleness. Origin: half of
 /// a network of thousands may be cut off at once.
 const MAX_SUSPECTS: usize = 4096;
 /// Maximum number of peers whose refutation delay is remembered. Origin: a guess; 80 kB.
 const MAX_HISTORIES: usize = 1024;
 
-/// The action for a suspect whose timer has expired.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Decision {
-    /// It has only one accuser: other nodes should dial it.
-    Check,
-    /// It has not refuted a confirmed suspicion in time.
-    Remove,
-    /// The single suspicion was never confirmed.
-    Acquit,
-}
-
 #[derive(Debug)]
 struct Suspect {
     timeout: FailureTimeout,
     since: Duration,
+    /// When the peer came into doubt, which may be before its first accuser.
+    doubted_at: Duration,
+    /// The newest announcement that an accuser claims to know.
+    seq: u64,
     /// When the last accuser was added.
     confirmed_at: Duration,
     /// The earliest removal.
@@ -55,7 +44,6 @@ struct Suspect {
     shared_wait: Duration,
     /// The accusers, each with the sequence number of its last suspicion.
     by: BTreeMap<PublicKey, u64>,
-    is_checked: bool,
     /// Whether this node suspects it, and has failed to dial it.
     is_unreachable: bool,
     /// When an accuser first withdrew its suspicion.
@@ -89,6 +77,8 @@ pub(crate) struct SuspicionCounts {
 pub(super) struct Suspicions {
     suspects: BTreeMap<PublicKey, Suspect>,
     histories: BTreeMap<PublicKey, History>,
+    /// When to compute the deadlines again: at the first one, or after a poll interval.
+    review_at: Duration,
 }
 
 impl Suspicions {
@@ -114,6 +104,20 @@ impl Suspicions {
         self.suspects.get(peer).is_some_and(|suspect| suspect.by.len() >= CERTAIN)
     }
 
+    /// Returns whether the peer will be removed unless it refutes.
+    pub(super) fn is_confirmed(&self, peer: &PublicKey) -> bool {
+        self.suspects.get(peer).is_some_and(|it| it.by.len() > 1 || it.is_unreachable)
+    }
+
+    pub(super) fn since(&self, peer: &PublicKey) -> Option<Duration> {
+        self.suspects.get(peer).map(|suspect| suspect.since)
+    }
+
+    /// Returns whether an accuser already knew the announcement `seq`.
+    pub(super) fn covers(&self, peer: &PublicKey, seq: u64) -> bool {
+        self.suspects.get(peer).is_some_and(|suspect| suspect.seq >= seq)
+    }
+
     pub(super) fn note_unreachable(&mut self, peer: &PublicKey) {
         if let Some(suspect) = self.suspects.get_mut(peer) {
             suspect.is_unreachable = true;
@@ -123,15 +127,17 @@ impl Suspicions {
     /// Records a suspicion. Returns whether it is the first for this peer.
     pub(super) fn note(
         &mut self,
-        peer: PublicKey,
-        (by, seq): (PublicKey, u64),
+        suspicion: &Suspicion,
+        doubted_at: Option<Duration>,
         timeout: FailureTimeout,
         now: Duration,
     ) -> bool {
+        let Suspicion { node_id: by, seq, suspect: peer, suspect_seq, .. } = *suspicion;
         let is_first = !self.is_suspect(&peer);
         if is_first && self.suspects.len() >= MAX_SUSPECTS {
             return false;
         }
+        self.review_at = self.review_at.min(now + timeout.poll_interval());
         let granted = self.histories.get(&peer).map(|it| it.delay.timeout(now));
         let new = || Suspect {
             timeout,
@@ -140,11 +146,13 @@ impl Suspicions {
             not_before: now + granted.unwrap_or_default(),
             shared_wait: Duration::ZERO,
             by: BTreeMap::new(),
-            is_checked: false,
+            doubted_at: doubted_at.unwrap_or(now).min(now),
+            seq: 0,
             is_unreachable: false,
             retracted_at: None,
         };
         let suspect = self.suspects.entry(peer).or_insert_with(new);
+        suspect.seq = suspect.seq.max(suspect_seq);
         if let Some(last) = suspect.by.get_mut(&by) {
             *last = seq.max(*last);
         } else if suspect.by.len() < CERTAIN {
@@ -226,28 +234,32 @@ impl Suspicions {
         self.histories.retain(|_, history| now < history.until());
     }
 
-    /// Returns when the next timer expires, for a table of `n_peers`.
-    pub(super) fn due(&self, n_peers: usize, health: &LocalHealth) -> Option<Duration> {
-        self.suspects.values().map(|suspect| suspect.next(n_peers, health).0).min()
+    /// Returns when to call [`Self::expired`].
+    pub(super) fn due(&self) -> Option<Duration> {
+        (!self.suspects.is_empty()).then_some(self.review_at)
     }
 
-    /// Returns the decisions that are due. The caller must remove, clear or defer each suspect,
-    /// unless it is to be checked.
-    pub(super) fn decide(
+    /// Returns the suspects whose time is up. The caller must remove, clear or defer each.
+    pub(super) fn expired(
         &mut self,
         n_peers: usize,
         health: &LocalHealth,
         now: Duration,
-    ) -> Vec<(PublicKey, Decision)> {
-        let n_suspects = self.suspects.len();
-        let decide = |(peer, suspect): (&PublicKey, &mut Suspect)| {
-            suspect.shared_wait =
-                suspect.shared_wait.max(suspect.timeout.for_many(n_suspects, n_peers));
-            let (due, decision) = suspect.next(n_peers, health);
-            suspect.is_checked |= now >= due;
-            (now >= due).then_some((*peer, decision))
-        };
-        self.suspects.iter_mut().filter_map(decide).collect()
+    ) -> Vec<PublicKey> {
+        let (n_suspects, mut expired) = (self.suspects.len(), Vec::new());
+        if now < self.review_at {
+            return expired;
+        }
+        self.review_at = Duration::MAX;
+        for (peer, it) in &mut self.suspects {
+            it.shared_wait = it.shared_wait.max(it.timeout.for_many(n_suspects, n_peers));
+            self.review_at = self.review_at.min(now + it.timeout.poll_interval());
+            match it.deadline(n_peers, health).unwrap_or(Duration::MAX) {
+                deadline if now >= deadline => expired.push(*peer),
+                deadline => self.review_at = self.review_at.min(deadline),
+            }
+        }
+        expired
     }
 
     /// Asserts the invariants that hold after every event.
@@ -259,28 +271,27 @@ impl Suspicions {
 }
 
 impl Suspect {
-    /// Returns the next decision and its time.
-    fn next(&self, n_peers: usize, health: &LocalHealth) -> (Duration, Decision) {
+    /// Returns the time of the removal, once the suspicion is confirmed.
+    fn deadline(&self, n_peers: usize, health: &LocalHealth) -> Option<Duration> {
         let steps = |n: f64| self.timeout.step().mul_f64(n * health.slowdown());
         let n_decades = ((n_peers + 1) as f64 / 100.0).log10().max(0.0);
-        let refuted_by = self.since
-            + self.timeout.refutation().mul_f64(health.slowdown())
+        let wait = self.timeout.refutation().mul_f64(health.slowdown())
             + steps(STEPS_PER_DECADE * n_decades);
-        let removal = |n_more_steps: f64| {
-            let more = steps(n_more_steps).max(self.shared_wait);
+        let for_doubt = match self.by.len() {
+            // In a network of three nodes there are only two accusers.
+            n if n >= CERTAIN.min(n_peers.max(2)) => Duration::ZERO,
+            1 if !self.is_unreachable => return None,
+            _ => steps(TWO_ACCUSERS_STEPS),
+        };
+        let limits = [
+            self.since + wait + for_doubt,
+            self.doubted_at + wait + self.shared_wait,
             // Each further suspicion gets its own time to be refuted.
-            let due = (refuted_by + more).max(self.confirmed_at + steps(1.0));
-            let late = self.retracted_at.map(|at| at + steps(RETRACTED_STEPS));
-            (due.max(self.not_before).max(late.unwrap_or_default()), Decision::Remove)
-        };
-        // In a network of three nodes there are only two accusers.
-        let (due, decision) = match self.by.len() {
-            n if n >= CERTAIN.min(n_peers.max(2)) => removal(0.0),
-            _ if self.is_unreachable => removal(UNREACHABLE_STEPS),
-            2 => removal(TWO_ACCUSERS_STEPS),
-            _ if self.is_checked => (refuted_by + REMEMBERED, Decision::Acquit),
-            _ => (self.since + steps(1.0), Decision::Check),
-        };
-        (due.max(health.held_until()), decision)
+            self.confirmed_at + steps(1.0),
+            self.retracted_at.map_or(Duration::ZERO, |at| at + steps(RETRACTED_STEPS)),
+            self.not_before,
+            health.held_until(),
+        ];
+        limits.into_iter().max()
     }
 }

@@ -7,7 +7,7 @@ mod index;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Bound::{Excluded, Included, Unbounded},
+    ops::Bound::{Excluded, Unbounded},
     sync::Arc,
     time::Duration,
 };
@@ -119,13 +119,6 @@ impl Table {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Entry>> + Clone {
         self.entries.iter().map(ById::entry)
-    }
-
-    /// Returns all ids in ring order, starting after `peer`.
-    pub(super) fn after(&self, peer: &PublicKey) -> impl Iterator<Item = &PublicKey> {
-        let later = self.entries.range::<[u8; 32], _>((Excluded(peer.as_bytes()), Unbounded));
-        let others = self.entries.range::<[u8; 32], _>((Unbounded, Included(peer.as_bytes())));
-        later.chain(others).map(|it| &it.entry().announcement.node_id)
     }
 
     /// Looks up an id that has not been validated as a key.

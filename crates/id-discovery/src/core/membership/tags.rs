@@ -10,7 +10,7 @@ mod slots;
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use id_proto::{PeerState, SignedAnnouncement, TagDigest, TagSet, iroh_base::PublicKey};
+use id_proto::{SignedAnnouncement, TagDigest, TagSet, iroh_base::PublicKey};
 
 pub(crate) use self::fetches::TagRequest;
 use self::{
@@ -19,7 +19,6 @@ use self::{
     slots::{Claim, NoSlot, TagSlots},
 };
 use super::{Entry, Membership, Now, SyncEnd, View, event::Provenance};
-use crate::core::{Peer, PeerEvent};
 
 /// How long a newcomer is held back for its set. Origin: the deliverer's wait, and a few round trips
 /// to other sources.
@@ -160,7 +159,7 @@ impl Membership {
         acquired != Err(NoSlot)
     }
 
-    fn is_certain(&self, entry: &Entry) -> bool {
+    pub(super) fn is_certain(&self, entry: &Entry) -> bool {
         entry.verified.is_some() || self.table.is_protected(&entry.node_id())
     }
 
@@ -264,16 +263,7 @@ impl Membership {
         let Some(old) = self.table.get(&peer).cloned() else { return };
         let tags = TagState::of(&announcement);
         let entry = Arc::new(Entry { announcement, tags, ..(*old).clone() });
-        self.table.insert(entry.clone());
-        self.out.changed = true;
-        if self.presence.is_out_of_reach(&peer) {
-            return;
-        }
-        self.out.events.extend(PeerEvent::of(Some(&old), &entry, false));
-        if old.is_held() && self.suspicions.is_suspect(&peer) {
-            let peer = Peer::new(entry).in_state(PeerState::Suspected, None);
-            self.out.events.push(PeerEvent::Suspect(peer));
-        }
+        self.transition(&peer, |this| this.table.insert(entry));
     }
 
     /// Asserts that the state of each entry agrees with the components.

@@ -65,6 +65,9 @@ impl Membership {
         self.healer.check_invariants();
         self.suspicions.check_invariants();
         assert!(self.neighbours.silent().all(|peer| self.neighbours.contains(peer)));
+        let ids = self.table.iter().map(|entry| entry.node_id());
+        let add = |digest: super::TableDigest, id| digest.replace(&id, None, self.alive_seq(&id));
+        assert_eq!(ids.fold(Default::default(), add), self.digest);
         self.check_access();
         self.check_tags();
         self.out.refusals.check_invariants();

@@ -82,11 +82,6 @@ impl Tombstones {
         Self { max, ..Self::default() }
     }
 
-    /// Returns the last known sequence number of a removed peer.
-    pub(super) fn seq(&self, peer: &PublicKey) -> Option<u64> {
-        self.gone.get(peer).map(|gone| gone.seq)
-    }
-
     pub(super) fn get(&self, peer: &PublicKey) -> Option<&Tombstone> {
         self.gone.get(peer)
     }

@@ -3,16 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use id_client::AddressPolicy;
-use id_proto::{GossipMessage, Source, iroh_base::PublicKey};
+use id_proto::{IdPrefix, Source, iroh_base::PublicKey};
 
 use super::{
-    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd, anti_entropy::Cause,
-    syncs::NEWCOMER,
+    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
+    challenges::{STAGE_STEPS, Stage},
+    syncs::BATCH,
 };
 use crate::core::{AccessList, roster::ReservedNames};
-
-/// A network with fewer peers may still be forming. Origin: a guess at the size of one site.
-const SMALL_NETWORK: usize = 32;
 
 impl Membership {
     pub(super) fn on_neighbour_up(&mut self, peer: PublicKey, now: Now) {
@@ -23,25 +21,32 @@ impl Membership {
         self.table.protect(peer);
         self.tags.on_neighbour_up(&peer);
         let is_first = !self.neighbours.hears_any();
-        let is_settled = !is_first && !self.neighbours.in_join_window(now.mono);
         if is_first {
             self.neighbours.open_join_window(peer, now.mono);
-            let knew_others = self.table.len() > 1;
-            let cause = if knew_others { Cause::Deaths } else { Cause::Joined };
-            self.syncs.begin(cause, now.mono);
+            self.announcer.set_watchers([IdPrefix::from(&peer)].into_iter().collect());
+            self.syncs.want();
         }
-        let entry = self.table.get(&peer);
-        let overdue = entry.is_some_and(|entry| entry.is_overdue(now.mono));
         // The peer's first announcement may arrive before this event.
-        let is_stranger = entry.is_none_or(|entry| entry.is_self_introduced());
-        if is_stranger && is_settled {
-            // The peer may connect this partition to an unknown one.
-            self.healer.returned(peer, now.mono);
+        let is_new = self.table.get(&peer).is_some_and(|entry| {
+            entry.is_self_introduced()
+                && entry.heard.age(now.mono) < self.detector.timeout().silence()
+        });
+        if self.challenges.since(&peer).is_some() || self.syncs.is_pending(&peer) {
+            // The link may lead to suspects that have not heard their suspicions.
+            for entry in self.suspicions.suspects().filter_map(|it| self.table.get(it)) {
+                self.challenges.dispute(
+                    entry.node_id(),
+                    entry.announcement.seq,
+                    Stage::Recall,
+                    now.mono,
+                );
+            }
         }
-        let is_back = self.healer.neighbour_up(&peer, overdue, now.mono);
-        if is_back || is_stranger {
-            self.syncs.want_from(peer);
+        if is_new || !self.hears(&peer, now.mono) {
+            self.syncs.want_from(peer, now.mono);
         }
+        self.healer.found(&peer);
+        self.challenges.on_change();
         self.out.changed |= self.neighbours.insert(peer);
         self.on_sign_of_life(&peer);
         self.announcer.on_neighbour_up(is_first, now);
@@ -58,76 +63,44 @@ impl Membership {
     fn remove_neighbour(&mut self, peer: &PublicKey) {
         self.out.changed |= self.neighbours.remove(peer);
         self.detector.forget(peer);
+        self.challenges.on_change();
         self.syncs.neighbour_down(peer);
         if !self.configured.contains(peer) {
             self.table.unprotect(peer);
         }
     }
 
-    /// Returns whether the node has just joined a small network whose partitions may still be
-    /// merging. New entries in a synced table are then new to its other neighbours too.
-    pub(super) fn is_forming(&self, now: Now) -> bool {
-        self.neighbours.in_join_window(now.mono)
-            && self.table.len() < SMALL_NETWORK
-            && self.syncs.compares()
-    }
-
     pub(super) fn on_synced(&mut self, peer: PublicKey, end: SyncEnd, now: Now) {
-        if let Some(mut unlisted) = self.syncs.ended(peer, end, self.table.len(), now) {
-            if !self.checks.had_notable_death(2 * NEWCOMER, now.mono) {
-                let age = |peer: &PublicKey| self.table.get(peer).map(|it| it.heard.age(now.mono));
-                unlisted.retain(|peer| age(peer) >= Some(NEWCOMER));
-            }
-            let n_dials = self.syncs.set_unlisted(unlisted);
-            self.dial_unlisted(n_dials, now);
+        // The source may have removed these. It has probably not met a recently heard one yet.
+        let recent = self.detector.timeout().step() * 5 * STAGE_STEPS;
+        let unlisted = self.syncs.ended(peer, end, now.mono);
+        let unlisted = unlisted.iter().filter_map(|peer| self.table.get(peer));
+        for entry in unlisted.filter(|it| it.heard.age(now.mono) >= recent).take(BATCH / 2) {
+            self.challenges.dispute(
+                entry.node_id(),
+                entry.announcement.seq,
+                Stage::Recall,
+                now.mono,
+            );
         }
-        self.healer.on_sync_ended(&peer);
-        // The first table may come from a node that is still joining.
-        let is_growing = (self.syncs.brought_news() || !self.has_synced()) && self.is_forming(now);
-        if end == SyncEnd::Complete && !self.presence.has_ever_synced() && self.is_forming(now) {
-            self.share_first_table(peer, now);
-        }
-        // This node dialled the peer, so the handshake verifies it.
+        self.challenges.on_change();
         if end != SyncEnd::Failed {
             self.out.changed |= self.presence.on_synced();
         }
         if end == SyncEnd::Complete {
             self.neighbours.count_table();
-            if is_growing || self.syncs.was_cut_short() && self.neighbours.is_joining(now.mono) {
+            // Another responder has its own budget.
+            if self.syncs.was_cut_short() && self.neighbours.is_joining(now.mono) {
                 self.syncs.want();
             }
-            self.mark_verified(peer, now);
-        }
-    }
-
-    /// Rebroadcasts the first table, from `by`, unless that has introduced all other neighbours.
-    ///
-    /// A neighbour that it has not introduced is just as new, or in another partition. It has
-    /// probably read this node's table before these entries arrived.
-    fn share_first_table(&mut self, by: PublicKey, now: Now) {
-        let is_told = |entry: &Entry| entry.source == Source::Told(by);
-        let is_covered =
-            |peer: &PublicKey| *peer == by || self.table.get(peer).is_some_and(|it| is_told(it));
-        if self.neighbours().iter().all(is_covered) {
-            return;
-        }
-        let told =
-            self.table.iter().filter(|it| is_told(it) && self.hears(&it.node_id(), now.mono));
-        let messages: Vec<_> = told.map(|it| GossipMessage::announce(&it.announcement)).collect();
-        self.out.effects.extend(messages.into_iter().map(Effect::Broadcast));
-    }
-
-    /// Suspects and dials up to `n` peers that were missing from a neighbour's table.
-    pub(super) fn dial_unlisted(&mut self, n: usize, now: Now) {
-        let mut n_dialled = 0;
-        while n_dialled < n
-            && self.dials.has_slot()
-            && let Some(peer) = self.syncs.pop_unlisted()
-        {
-            if self.suspect_and_dial(peer, now) {
-                self.syncs.on_unlisted_dialled(peer);
-                n_dialled += 1;
+            // A small table may be that of a node that is still joining.
+            if self.table.len() >= BATCH {
+                self.syncs.drop_strangers(|it| {
+                    self.table.get(it).is_some_and(|it| it.source == Source::Told(peer))
+                });
             }
+            // This node dialled the peer, so the handshake verifies it.
+            self.mark_verified(peer, now);
         }
     }
 

@@ -58,12 +58,6 @@ impl NeighbourSearch {
         self.backoff.due()
     }
 
-    /// Returns whether the search has failed, which suggests that this node can't dial most peers.
-    pub(super) fn is_exhausted(&self) -> bool {
-        self.due().is_some()
-            && self.backoff.n_attempts() > LOW_PRIORITY_REQUESTS + SAMPLES.len() as u32
-    }
-
     /// Records a peer that is likely to be reachable.
     pub(super) fn hint(&mut self, peer: PublicKey, now: Duration) {
         if !self.hints.contains(&peer) {

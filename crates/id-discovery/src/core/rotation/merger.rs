@@ -41,49 +41,58 @@ impl Merger {
         self.view = first.united(others);
         self.here.refresh(&self.view.entries);
         let before = std::mem::replace(&mut self.parts, parts);
-        let left = before.iter().filter(|old| self.parts.iter().all(|it| tag(it) != tag(old)));
-        let lost = left.flat_map(|view| &view.entries).filter(|entry| {
-            self.view.entry(&entry.node_id()).is_none() && self.here.remove(&entry.node_id())
-        });
-        let lost = lost.map(|it| Peer::new(it.clone()).in_state(PeerState::Lost, Some(now.unix)));
-        lost.map(PeerEvent::Lost).collect()
+        if before.iter().map(tag).eq(self.parts.iter().map(tag)) {
+            return Vec::new();
+        }
+        // The last events of a network that was left never arrive.
+        let missing = self.here.peers().filter(|peer| self.shown(&peer.id).is_none());
+        let departure = |peer: Peer| match before.iter().any(|view| view.has_left(&peer.id)) {
+            true => PeerEvent::Left(peer.in_state(PeerState::Left, Some(now.unix))),
+            false => PeerEvent::Lost(peer.in_state(PeerState::Lost, Some(now.unix))),
+        };
+        let changes = self.view.visible().flat_map(|it| self.changes(self.view.peer(it), false));
+        self.emit(missing.map(departure).chain(changes).collect())
     }
 
     /// Handles an event of the network `of`, whose view must be at least as new.
-    pub(crate) fn on_event(&mut self, of: NetworkTag, event: PeerEvent) -> Option<PeerEvent> {
-        let (views, place) = (&self.parts, self.parts.iter().position(|it| tag(it) == of)?);
-        if let PeerEvent::Missed(_) = event {
-            // A subscriber that receives `Missed` reads the view to catch up.
-            self.here = Present::default();
-            self.view.visible().for_each(|entry| self.here.set(&self.view.peer(entry)));
-        }
-        let is_elsewhere = |is_there: fn(&View, &PublicKey) -> bool, peer: &Peer| {
-            let others = views.iter().enumerate().filter(|(other, _)| *other != place);
-            others.map(|(_, view)| view).any(|view| is_there(view, &peer.id))
+    pub(crate) fn on_event(&mut self, of: NetworkTag, event: PeerEvent) -> Vec<PeerEvent> {
+        let Some(peer) = event.subject() else {
+            if let PeerEvent::Missed(_) = event {
+                // A subscriber that receives `Missed` reads the view to catch up.
+                self.here = Present::default();
+                self.view.visible().for_each(|entry| self.here.set(&self.view.peer(entry)));
+            }
+            return vec![event];
         };
-        let has = |view: &View, peer: &PublicKey| view.entry(peer).is_some_and(|it| !it.is_held());
-        let is_new = match &event {
-            PeerEvent::Up(peer) => !self.here.contains(&peer.id),
-            PeerEvent::Back(peer) => {
-                !self.here.contains(&peer.id) || !is_elsewhere(View::has_unsuspected, peer)
-            }
-            PeerEvent::Changed(peer) => views[..place].iter().all(|view| !has(view, &peer.id)),
-            PeerEvent::Suspect(peer) => !is_elsewhere(View::has_unsuspected, peer),
-            PeerEvent::Left(peer) | PeerEvent::Lost(peer) => {
-                !is_elsewhere(has, peer) && (self.here.remove(&peer.id) || views.len() == 1)
-            }
-            PeerEvent::Missed(_) | PeerEvent::Unreachable(_) => true,
+        let (is_here, is_back) =
+            (self.here.get(&peer.id).is_some(), matches!(event, PeerEvent::Back(_)));
+        let is_alone = self.parts.iter().map(tag).eq([of]);
+        let events = match (&event, self.shown(&peer.id)) {
+            // With several networks, an event only says which peer to look at.
+            (_, Some(shown)) if !is_alone => self.changes(shown, is_back),
+            (PeerEvent::Left(_) | PeerEvent::Lost(_), _) if is_here => vec![event],
+            (PeerEvent::Left(_) | PeerEvent::Back(_), _) if is_alone => vec![event],
+            (PeerEvent::Lost(_), _) => Vec::new(),
+            _ if is_alone => self.changes(peer.clone(), false),
+            _ => Vec::new(),
         };
-        match &event {
-            PeerEvent::Up(peer) | PeerEvent::Back(peer) if is_new => self.here.set(peer),
-            PeerEvent::Changed(peer) | PeerEvent::Suspect(peer)
-                if is_new && self.here.contains(&peer.id) =>
-            {
-                self.here.set(peer);
-            }
-            _ => {}
+        self.emit(events)
+    }
+
+    fn shown(&self, peer: &PublicKey) -> Option<Peer> {
+        self.view.entry(peer).filter(|it| !it.is_held()).map(|entry| self.view.peer(entry))
+    }
+
+    fn changes(&self, peer: Peer, was_lost: bool) -> Vec<PeerEvent> {
+        PeerEvent::between(self.here.get(&peer.id).as_ref(), peer, was_lost)
+    }
+
+    /// Applies the events as a subscriber would, and returns them.
+    fn emit(&mut self, events: Vec<PeerEvent>) -> Vec<PeerEvent> {
+        for peer in events.iter().filter_map(PeerEvent::subject) {
+            if peer.state().is_present() { self.here.set(peer) } else { self.here.remove(&peer.id) }
         }
-        is_new.then_some(event)
+        events
     }
 }
 

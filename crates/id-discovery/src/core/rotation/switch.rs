@@ -18,11 +18,15 @@ const MAX_THROUGH: usize = 30;
 /// switch later.
 const LEAVE_AFTER: Duration = Duration::from_secs(10);
 
+/// How long a node stays after all members have followed. Origin: they must see this node in the new
+/// network too, which may take a sync and a request for its tags, each with a lost packet.
+const LINGER: Duration = Duration::from_secs(4);
+
 /// An action on the network at this index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum SwitchStep {
-    /// Give it [`likely_members`]. A node that restarts during a change knows no peer there.
-    Introduce(usize),
+    /// Link it to these peers from the node's other networks.
+    Introduce(usize, Vec<EndpointAddr>),
     /// Pass its [`inheritance`] to the network in use, and leave it.
     Leave(usize),
 }
@@ -31,13 +35,15 @@ pub(crate) enum SwitchStep {
 pub(crate) struct Switch {
     changed_at: Duration,
     leave_at: Option<Duration>,
+    /// Since when the network in use lists all members of the old ones.
+    ready_since: Option<Duration>,
     introductions: Backoff,
 }
 
 impl Switch {
     /// Records that the wanted networks may have changed.
     pub(crate) fn on_change(&mut self, now: Duration) {
-        self.changed_at = now;
+        *self = Self { changed_at: now, ..Self::default() };
     }
 
     /// Returns when to poll, unless a view changes first.
@@ -50,14 +56,18 @@ impl Switch {
         &mut self,
         secrets: &Secrets,
         views: &[Arc<View>],
+        rng: &mut impl Rng,
         now: Now,
     ) -> Vec<SwitchStep> {
-        let isolated: Vec<_> = (0..views.len()).filter(|at| views[*at].isolated).collect();
-        self.introductions.observe((1..views.len()).contains(&isolated.len()), now.mono, FIRST);
+        let wanted = secrets.wanted();
+        let kept = views.iter().enumerate().filter(|(_, it)| wanted.has(it.own.network_tag));
+        let missing = kept.map(|(at, view)| (at, introductions(view, views, secrets, rng, now)));
+        let missing: Vec<_> = missing.filter(|(_, peers)| !peers.is_empty()).collect();
+        self.introductions.observe(!missing.is_empty(), now.mono, FIRST);
         let mut steps = Vec::new();
         if self.introductions.due().is_some_and(|due| now.mono >= due) {
-            self.introductions.attempted(now.mono, 0.5);
-            steps.extend(isolated.into_iter().map(SwitchStep::Introduce));
+            self.introductions.attempted(now.mono, rng.random());
+            steps.extend(missing.into_iter().map(|(at, peers)| SwitchStep::Introduce(at, peers)));
         }
         steps.extend(self.take_unwanted(secrets, views, now).into_iter().map(SwitchStep::Leave));
         steps
@@ -72,15 +82,41 @@ impl Switch {
             self.leave_at = None;
             return Vec::new();
         }
-        let tags: Vec<_> = views.iter().map(|it| it.own.network_tag).collect();
-        let is_confined = !secrets.restrictions(&tags, now.unix.as_secs()).confined.is_empty();
-        let mut peers = unwanted.iter().flat_map(|at| &views[*at].entries);
-        let is_ready = new.has_joined()
-            && (!is_confined || peers.all(|it| new.entry(&it.node_id()).is_some()));
-        let leave_at = if is_ready { now.mono } else { self.changed_at + LEAVE_AFTER };
+        let mut peers = unwanted.iter().flat_map(|at| &views[*at].entries).map(|it| it.node_id());
+        let is_awaited = |peer| {
+            new.entry(&peer).is_none_or(|it| it.is_held())
+                && secrets.is_listed(&peer, now.unix.as_secs())
+        };
+        let is_ready = new.has_joined() && !peers.any(is_awaited);
+        self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(now.mono));
+        let deadline = self.changed_at + LEAVE_AFTER;
+        let leave_at = self.ready_since.map_or(deadline, |since| deadline.min(since + LINGER));
         self.leave_at = (now.mono < leave_at).then_some(leave_at);
         if self.leave_at.is_some() { Vec::new() } else { unwanted }
     }
+}
+
+/// Returns the peers of other networks to which that of `view` should link. Its first links may lead
+/// to an island, and behind NAT the neighbours in another network may be the only way out.
+fn introductions(
+    view: &View,
+    all: &[Arc<View>],
+    secrets: &Secrets,
+    rng: &mut impl Rng,
+    now: Now,
+) -> Vec<EndpointAddr> {
+    let mut peers = Vec::new();
+    for other in all.iter().filter(|it| !it.isolated) {
+        let is_missing =
+            |peer: &&_| view.entry(peer).is_none() && secrets.is_listed(peer, now.unix.as_secs());
+        let missing = other.neighbours.iter().filter(is_missing).filter_map(|it| other.entry(it));
+        peers.extend(missing.map(|entry| entry.announcement.endpoint_addr()));
+        if view.isolated {
+            peers.extend(likely_members(other, secrets.keyring().map(|it| it.version), rng));
+        }
+    }
+    peers.truncate(MAX_THROUGH);
+    peers
 }
 
 /// Returns the peers through which to join a network, first the ones with the keyring `version`.

@@ -18,7 +18,7 @@ use crate::{
 
 impl Actor {
     /// Translates an overlay output into a gossip command.
-    pub(super) fn command_topic(&self, output: Output) {
+    pub(super) fn command_topic(&mut self, output: Output) {
         let command = match output {
             Output::Join(peer) => TopicCommand::Join(vec![peer]),
             Output::RequestNeighbour(peer, priority) => {
@@ -28,6 +28,7 @@ impl Actor {
             Output::GraftAll => TopicCommand::GraftAll,
             Output::PollLinks(at) => TopicCommand::Poll(at),
             Output::Ping(peers) => TopicCommand::Ping(peers),
+            Output::SendDigest(peer, digest) => TopicCommand::Notify(peer, Notice::Digest(digest)),
             Output::Effect(_)
             | Output::ObservedAddrsChanged
             | Output::Emit(_)
@@ -36,7 +37,7 @@ impl Actor {
             | Output::RequestTags(_)
             | Output::RequestKeyring(_) => return,
         };
-        if let Some(topic) = &self.topic {
+        if let Some(topic) = &mut self.topic {
             topic.command(command);
         }
     }
@@ -44,6 +45,7 @@ impl Actor {
     pub(super) fn on_notice(&mut self, by: PublicKey, notice: Notice) {
         match notice {
             Notice::Referral(peers) => self.step(Input::Referral(peers)),
+            Notice::Digest(digest) => self.step(Input::Digest(by, digest)),
             Notice::Full => self.step(Input::LimitReached(by)),
             Notice::Observed { addr, was_dialled } => {
                 self.step(Input::Observed { by, addr, was_dialled })

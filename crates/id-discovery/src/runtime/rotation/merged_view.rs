@@ -118,8 +118,9 @@ impl MergerTask {
 
     fn on_update(&mut self, update: Update) {
         self.publish_view();
-        let event = update.event.and_then(|event| self.merger.on_event(update.of, event));
-        event.into_iter().for_each(|event| self.events.send(event));
+        let events =
+            update.event.into_iter().flat_map(|event| self.merger.on_event(update.of, event));
+        events.for_each(|event| self.events.send(event));
     }
 
     /// Publishes the merged view. Called before each event, so that the view is never older.

@@ -61,12 +61,13 @@ impl SwitchDriver {
     async fn perform_steps(&mut self) {
         let networks = self.networks.borrow().clone();
         let views: Vec<_> = networks.iter().map(|it| it.view()).collect();
-        let steps = self.switch.poll(&self.parts.handle.lock(), &views, self.parts.now());
+        let steps =
+            self.switch.poll(&self.parts.handle.lock(), &views, &mut rand::rng(), self.parts.now());
         for step in steps {
             match step {
-                SwitchStep::Introduce(at) => {
-                    let version = self.parts.handle.lock().keyring().map(|it| it.version);
-                    let peers = self.through(networks[at].network(), version);
+                SwitchStep::Introduce(at, peers) => {
+                    let policy = self.parts.policy(networks[at].network());
+                    let peers = peers.into_iter().map(|peer| policy.select(peer)).collect();
                     networks[at].send(Command::Introduce(peers)).await;
                 }
                 SwitchStep::Leave(at) => self.leave(networks[at].clone(), &networks[0]).await,

@@ -5,10 +5,11 @@ use std::{sync::Arc, time::Duration};
 use super::{
     cluster::Cluster,
     history::{Fault, History, OPERATOR},
+    host::Host,
 };
 use crate::{
     core::{Peer, View},
-    simulation::{Id, presence::kind_of},
+    simulation::{Id, REQUEST_BYTES, presence::kind_of},
 };
 
 /// How long a dead peer may be listed: in an otherwise healthy network, and during other faults.
@@ -18,7 +19,7 @@ const DEAD_DURING_FAULTS: Duration = Duration::from_secs(120);
 /// How long after its end a fault may still have effects.
 const RECOVERY: Duration = Duration::from_secs(45);
 
-/// How long the lists must then stay right, and the mean bytes per second and host in that time.
+/// How long the lists must then stay right, and the mean bytes per second and node in that time.
 const REST: Duration = Duration::from_secs(40);
 const TRAFFIC_AT_REST: u64 = 1000;
 
@@ -41,8 +42,8 @@ struct Pair {
     /// The result of replaying the events.
     listed: Option<Peer>,
     has_departed: bool,
-    /// Since when the two have been reachable for each other.
-    reachable_since: Option<Duration>,
+    /// Since when the first could have had one connection to the second.
+    dialable_since: Option<Duration>,
 }
 
 struct Checker<'a> {
@@ -81,9 +82,16 @@ impl Checker<'_> {
         let before = bytes(self);
         self.run_until(recovered + REST)?;
         self.check_lists()?;
-        let n_awake = self.awake_since.iter().flatten().count().max(1) as u64;
-        let rate = (bytes(self) - before) / n_awake / REST.as_secs();
-        require(rate <= TRAFFIC_AT_REST, Broken::Traffic, || format!("hosts send {rate} B/s"))
+        let n_nodes = self.cluster.hosts.iter().flat_map(Host::networks).count().max(1) as u64;
+        // Nodes that started together may all verify a peer and sync in this time.
+        let rate =
+            ((bytes(self) - before) / n_nodes).saturating_sub(2 * REQUEST_BYTES) / REST.as_secs();
+        // A revoked host keeps trying to return.
+        let has_outcast = (0..self.pairs.len())
+            .any(|id| self.died_at[id].is_none() && self.is_revoked(id, OPERATOR));
+        require(rate <= TRAFFIC_AT_REST || has_outcast, Broken::Traffic, || {
+            format!("nodes send {rate} B/s")
+        })
     }
 
     fn run_until(&mut self, end: Duration) -> Verdict {
@@ -107,8 +115,16 @@ impl Checker<'_> {
     }
 
     fn update_truth(&mut self) {
-        let (now, parts) = (self.now(), self.components());
+        let (now, network) = (self.now(), &self.cluster.networks.all[0]);
         let since = |old: Option<Duration>, holds: bool| holds.then(|| old.unwrap_or(now));
+        let moves =
+            self.cluster.history.steps.iter().filter(|it| it.fault == Fault::Move && it.at == now);
+        let moved: Vec<_> = moves.flat_map(|it| it.hosts.clone()).collect();
+        let is_up = |id| self.cluster.is_awake(id) && !self.is_revoked(id, OPERATOR);
+        let is_up: Vec<_> = (0..self.pairs.len()).map(is_up).collect();
+        let passes = |from: Id, to: Id| {
+            is_up[from] && network.faults[from].blocked_from & network.faults[to].blocked_to == 0
+        };
         for (id, row) in self.pairs.iter_mut().enumerate() {
             let is_dead = self.cluster.hosts[id].process.is_none();
             self.died_at[id] = since(self.died_at[id], is_dead);
@@ -117,47 +133,48 @@ impl Checker<'_> {
                 row.fill(Pair::default());
             }
             for (peer, pair) in row.iter_mut().enumerate() {
-                pair.reachable_since = since(pair.reachable_since, parts[id] == parts[peer]);
+                let is_dialable = passes(id, peer)
+                    && passes(peer, id)
+                    && network.are_connected(id, peer)
+                    && !network.undialable.contains(&(id, peer));
+                let before =
+                    pair.dialable_since.filter(|_| !moved.contains(&id) && !moved.contains(&peer));
+                pair.dialable_since = since(before, is_dialable);
             }
         }
     }
 
-    /// Returns each host's component in the graph of the connections that can be opened now.
-    fn components(&self) -> Vec<Id> {
-        let (network, n) = (&self.cluster.networks.all[0], self.pairs.len());
-        let is_up: Vec<_> =
-            (0..n).map(|id| self.cluster.is_awake(id) && !self.is_revoked(id, OPERATOR)).collect();
-        let passes = |from: Id, to: Id| {
-            is_up[from] && network.faults[from].blocked_from & network.faults[to].blocked_to == 0
+    /// Returns the hosts that have stayed reachable for `id`: one path of possible connections has
+    /// led to each for the time of a recovery.
+    fn reachable(&self, id: Id) -> Vec<bool> {
+        let has_held = |from: Id, to: Id| {
+            self.pairs[from][to].dialable_since.is_some_and(|since| self.now() >= since + RECOVERY)
         };
-        let mut parts: Vec<_> = (0..n).collect();
-        for (from, to) in (0..n).flat_map(|from| (0..n).map(move |to| (from, to))) {
-            let (kept, merged) = (parts[from], parts[to]);
-            if kept != merged
-                && passes(from, to)
-                && passes(to, from)
-                && network.are_connected(from, to)
-                && !network.undialable.contains(&(from, to))
-            {
-                parts.iter_mut().filter(|it| **it == merged).for_each(|it| *it = kept);
+        let (mut is_reached, mut open) = (vec![false; self.pairs.len()], vec![id]);
+        while let Some(from) = open.pop() {
+            for (to, is_reached) in is_reached.iter_mut().enumerate() {
+                if !*is_reached && (has_held(from, to) || has_held(to, from)) {
+                    *is_reached = true;
+                    open.push(to);
+                }
             }
         }
-        parts
+        is_reached
     }
 
     fn check_events(&mut self, id: Id) -> Verdict {
-        let now = self.now();
+        let (now, mut reachable) = (self.now(), None);
         let events = std::mem::take(&mut self.cluster.hosts[id].running().events);
         for (kind, peer) in events.iter().filter_map(kind_of) {
             let of = self.cluster.id(&peer.id);
-            let (pair, what) = (&mut self.pairs[id][of], || format!("n{id} reports {kind} n{of}"));
             let is_departure = matches!(kind, "lost" | "left");
+            let is_false = is_departure && reachable.get_or_insert_with(|| self.reachable(id))[of];
+            let (pair, what) = (&mut self.pairs[id][of], || format!("n{id} reports {kind} n{of}"));
             let was_listed =
                 std::mem::replace(&mut pair.listed, (!is_departure).then(|| peer.clone()))
                     .is_some();
             require(was_listed || !matches!(kind, "suspect" | "changed"), Broken::Replay, what)?;
-            let has_stayed = pair.reachable_since.is_some_and(|since| now > since + RECOVERY);
-            require(!(is_departure && has_stayed), Broken::FalseDeparture, what)?;
+            require(!is_false, Broken::FalseDeparture, what)?;
             let has_returned =
                 std::mem::replace(&mut pair.has_departed, is_departure) && !is_departure;
             let is_long_dead = self.died_at[of].is_some_and(|at| now > at + DEAD_FOR);
@@ -174,11 +191,12 @@ impl Checker<'_> {
         if self.checked_views[id].replace(view.clone()).is_some_and(|old| Arc::ptr_eq(&old, view)) {
             return Ok(());
         }
-        for (of, pair) in self.pairs[id].iter().enumerate() {
+        for (of, pair) in self.pairs[id].iter_mut().enumerate() {
             let listed = view.entry(&self.cluster.key(of)).filter(|entry| !entry.is_held());
-            let is_same = match (listed, &pair.listed) {
+            let is_same = match (listed, &mut pair.listed) {
+                (Some(entry), Some(peer)) if Arc::ptr_eq(entry, peer.entry()) => true,
                 (Some(entry), Some(peer)) => {
-                    Arc::ptr_eq(entry, peer.entry()) || entry.announcement.tag("v") == peer.tag("v")
+                    std::mem::replace(peer, Peer::new(entry.clone())).entry().looks_like(entry)
                 }
                 (entry, peer) => entry.is_none() && peer.is_none(),
             };
@@ -210,11 +228,12 @@ impl Checker<'_> {
 
     fn check_lists(&self) -> Verdict {
         for (id, row) in self.pairs.iter().enumerate() {
+            let reachable = self.reachable(id);
             for (of, pair) in row.iter().enumerate().filter(|(of, _)| *of != id) {
                 let tag = self.cluster.hosts[of].params.tags.get("v");
-                let wrong = match (&pair.listed, pair.reachable_since) {
-                    (None, Some(_)) => "lacks",
-                    (Some(peer), Some(_)) if peer.tag("v") != tag => "has old tags of",
+                let wrong = match (&pair.listed, reachable[of]) {
+                    (None, true) => "lacks",
+                    (Some(peer), true) if peer.tag("v") != tag => "has old tags of",
                     (Some(_), _) if self.died_at[of].is_some() || self.is_revoked(of, id) => {
                         "lists"
                     }

@@ -259,6 +259,9 @@ impl<'a> Cluster<'a> {
             let mut world = World { network: &mut self.networks.all[index.unwrap_or(0)], me: id };
             let took = world.handshake(peer, 4, REQUEST_TIMEOUT);
             world.counts().bytes += took.map_or(0, |_| REQUEST_BYTES);
+            for network in self.networks.all.iter_mut().filter(|_| took.is_some()) {
+                network.mappings.insert((peer, id), now + REQUEST_TIMEOUT);
+            }
             let at = now + took.unwrap_or(REQUEST_TIMEOUT);
             self.hosts[id].running().requests.push((at, took.is_some(), job));
         }

@@ -202,7 +202,7 @@ impl Host {
         process.events.extend(process.merger.on_views(process.views(), now));
         process
             .events
-            .extend(events.into_iter().filter_map(|(of, it)| process.merger.on_event(of, it)));
+            .extend(events.into_iter().flat_map(|(of, it)| process.merger.on_event(of, it)));
 
         let (view, is_due) = (process.merger.view(), |due| now.mono >= due);
         let has_news = !Arc::ptr_eq(view, &before) || !process.hints.is_empty();
@@ -218,14 +218,10 @@ impl Host {
 
     fn switch(&mut self, now: Now, networks: &mut Networks) {
         let Some(process) = self.process.as_mut().filter(|it| it.joined.len() > 1) else { return };
-        let (joined, merged) = (process.joined.clone(), process.merger.view().clone());
-        for step in process.switch.poll(&self.secrets, &process.views(), now) {
+        let joined = process.joined.clone();
+        for step in process.switch.poll(&self.secrets, &process.views(), &mut networks.rng, now) {
             match step {
-                SwitchStep::Introduce(at) => {
-                    let version = self.secrets.keyring().map(|it| it.version);
-                    let peers = likely_members(&merged, version, &mut networks.rng);
-                    self.introduce(joined[at].0, peers, networks);
-                }
+                SwitchStep::Introduce(at, peers) => self.introduce(joined[at].0, peers, networks),
                 SwitchStep::Leave(at) => {
                     let (index, view) = &joined[at];
                     let known = inheritance(view, &self.secrets, now);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use id_client::FailKind;
-use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, iroh_base::PublicKey};
+use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, Watchers, iroh_base::PublicKey};
 
 use crate::core::{
     Bucket,
@@ -74,6 +74,8 @@ pub struct Entry {
     pub(in crate::core::membership) author: Bucket,
     /// The announced failure timeout in milliseconds, as on the wire. Each poll of a link needs it.
     pub(in crate::core::membership) timeout_millis: u32,
+    /// The announced watchers, which each scan of the table needs.
+    pub(in crate::core::membership) watchers: Option<Watchers>,
     /// Whether the announcement has its tag set.
     pub(crate) tags: TagState,
 }
@@ -88,6 +90,7 @@ impl Entry {
     ) -> Self {
         Self {
             timeout_millis: announcement.failure_timeout().as_millis() as u32,
+            watchers: announcement.watchers(),
             tags: TagState::of(&announcement),
             announcement,
             source,
@@ -113,6 +116,7 @@ impl Entry {
         Self {
             announcement: self.announcement,
             timeout_millis: self.timeout_millis,
+            watchers: self.watchers,
             tags: self.tags,
             heard: self.heard.max(old.heard),
             relayed: self.relayed.max(old.relayed),
@@ -129,6 +133,18 @@ impl Entry {
     /// Returns the peer's id.
     pub fn node_id(&self) -> PublicKey {
         self.announcement.node_id
+    }
+
+    /// Returns whether applications see no difference between two entries of one peer.
+    pub(crate) fn looks_like(&self, other: &Self) -> bool {
+        let (a, b) = (&self.announcement, &other.announcement);
+        (&a.name, a.blob_count, &a.addrs, &a.agent) == (&b.name, b.blob_count, &b.addrs, &b.agent)
+            && a.tags() == b.tags()
+    }
+
+    /// Returns whether the peer names `node` as a watcher.
+    pub(in crate::core::membership) fn names(&self, node: &PublicKey) -> bool {
+        self.watchers.is_some_and(|watchers| watchers.contains(node))
     }
 
     /// Returns the failure timeout that the peer asks for.
@@ -194,6 +210,6 @@ mod tests {
     #[test]
     #[cfg(target_pointer_width = "64")]
     fn entry_stays_small() {
-        assert!(size_of::<super::Entry>() <= 152, "{}", size_of::<super::Entry>());
+        assert!(size_of::<super::Entry>() <= 168, "{}", size_of::<super::Entry>());
     }
 }

@@ -10,9 +10,7 @@ use id_proto::{
     iroh_base::{PublicKey, TransportAddr},
 };
 
-use super::fixture::{
-    Peer, World, announced, asked_for_table, effects_of, probed, secret, secs, unverified,
-};
+use super::fixture::{Peer, World, announced, effects_of, probed, secret, secs, unverified};
 use crate::core::membership::{Effect, Event, Refusal, SyncEnd};
 
 /// The allowance of a joining node, which is also the usual quota of this table size.
@@ -156,47 +154,6 @@ fn credit_does_not_apply_to_gossip_and_expires() {
     assert!(world.node.audits.credit(&by) >= QUOTA);
     world.run_for(secs(661));
     assert_eq!(world.node.audits.credit(&by), 0);
-}
-
-#[test]
-fn long_sync_does_not_use_up_the_rounds_of_catching_up() {
-    let mut world = joiner();
-    let peer = world.neighbour();
-    world.advance(secs(61));
-    read(&mut world, 100, |_| true);
-    world.run_for(secs(40));
-    let mut n_syncs = 0;
-    for _ in 0..12 {
-        let mut effects = world.handle(Event::Synced { peer, end: SyncEnd::Complete });
-        effects.extend(effects_of(world.run_for(secs(1))));
-        n_syncs += asked_for_table(&effects).len();
-    }
-    assert!(n_syncs >= 11, "{n_syncs} syncs");
-}
-
-#[test]
-fn stranger_from_a_larger_network_causes_syncs_even_in_the_first_minute() {
-    // A newcomer, one with the longest failure timeout, and a member of a network of 100.
-    for (interval_secs, is_expected) in [(30, false), (200, false), (1600, true)] {
-        let mut world = joiner();
-        let peer = world.neighbour();
-        let count_syncs = |world: &mut World| {
-            let second = |_| {
-                let mut effects = world.handle(Event::Synced { peer, end: SyncEnd::Complete });
-                effects.extend(effects_of(world.run_for(secs(1))));
-                asked_for_table(&effects).len()
-            };
-            (0..20).map(second).sum::<usize>()
-        };
-        count_syncs(&mut world);
-        let stranger = Peer { interval_secs, ..Peer::new(2000) }.announce(world.now);
-        world.hear(&stranger);
-        let n_syncs = count_syncs(&mut world);
-        assert!(
-            if is_expected { n_syncs >= 12 } else { n_syncs <= 1 },
-            "{interval_secs}: {n_syncs}"
-        );
-    }
 }
 
 #[test]

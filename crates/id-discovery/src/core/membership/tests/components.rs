@@ -10,8 +10,7 @@ use id_proto::{
 use super::fixture::{Peer, UNIX_START, secs};
 use crate::core::failure_detector::FailureTimeout;
 use crate::core::membership::{
-    Checks, ConfiguredPeers, DialReason, Dials, Entry, Moment, Neighbours, Now, Suspicions, Table,
-    Verifier, neighbours::Silence,
+    ConfiguredPeers, Dials, Entry, Moment, Neighbours, Now, Table, Verifier, neighbours::Silence,
 };
 
 /// Returns the entry of a self-introduced peer that listens on `ports`.
@@ -71,46 +70,6 @@ fn only_entirely_new_addresses_are_a_move() {
     assert!(!is_dead_link(&[], &[1]));
     assert!(!is_dead_link(&[1, 2], &[2, 3]));
     assert!(is_dead_link(&[1, 2], &[3]));
-}
-
-#[test]
-fn accuser_and_next_three_nodes_check_a_suspect() {
-    let duty = |me: usize| {
-        let ((ids, table), mut suspicions) = (ring(8, me), Suspicions::default());
-        suspicions.note(ids[5], (ids[6], 1), FailureTimeout::default(), secs(0));
-        Checks::new(ids[me]).duty(&ids[5], &table, &suspicions, secs(1))
-    };
-    assert_eq!(duty(6), Some(DialReason::Final));
-    assert_eq!([7, 0, 1].map(duty), [Some(DialReason::Check); 3]);
-    assert_eq!([2, 3, 4].map(duty), [None; 3]);
-}
-
-#[test]
-fn orphan_scan_restarts_after_an_unrelated_death() {
-    let (ids, table) = ring(5, 0);
-    let mut checks = Checks::new(ids[0]);
-    let next = |checks: &Checks| checks.next_orphan(&table, |id| *id == ids[1], secs(100));
-    assert!(!checks.on_death(5, secs(0)));
-    checks.on_orphan_dialled(ids[2], secs(0));
-    assert!(checks.on_death(4, secs(9)));
-    assert_eq!(next(&checks), Some(ids[3]));
-    assert!(!checks.on_death(3, secs(39)));
-    assert_eq!(next(&checks), Some(ids[2]));
-    checks.set_confined(true);
-    assert_eq!(next(&checks), None);
-}
-
-#[test]
-fn mass_failure_is_a_tenth_of_the_table() {
-    let n_until_correlated = |n_peers: usize| {
-        let mut checks = Checks::new(Peer::new(1).id());
-        (1..).find(|n| checks.on_death(n_peers + 1 - n, secs(0))).unwrap()
-    };
-    assert_eq!([3, 20, 29, 100, 50_000].map(n_until_correlated), [2, 2, 3, 10, 64]);
-
-    let mut checks = Checks::new(Peer::new(1).id());
-    assert!((0..3600).all(|second| !checks.on_death(1000, secs(second))), "one death a second");
-    assert!(!checks.had_notable_death(secs(3600), secs(3600)));
 }
 
 #[test]

@@ -8,7 +8,9 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, announced, effects_of, forgotten, millis, probed, secs};
-use crate::core::membership::{Effect, Event, MembershipConfig, Refusal, RemovalReason};
+use crate::core::membership::{
+    DialReason, Effect, Event, MembershipConfig, Refusal, RemovalReason, SyncEnd,
+};
 
 /// Longer than the time to refute three accusers in a small network.
 const SOON: Duration = Duration::from_millis(2500);
@@ -150,7 +152,7 @@ fn retraction_withdraws_only_its_authors_earlier_suspicion() {
         let suspicions: Vec<_> = peers.iter_mut().map(|it| it.suspect(&world, &suspect)).collect();
         suspicions[..3].iter().for_each(|suspicion| drop(world.gossip(suspicion)));
         retracting.for_each(|n| drop(world.gossip(&retraction(&peers[n], &suspicions[n], seq))));
-        world.run_for(secs(10));
+        world.run_for(secs(3));
         assert_eq!(world.has(&suspect), stays);
     }
 }
@@ -202,7 +204,7 @@ fn only_a_stall_that_may_cause_a_removal_is_followed_by_an_announcement() {
 
 #[test]
 fn more_accusers_shorten_the_suspicion_timeout() {
-    for (n, within) in [(3, SOON), (2, SOON * 2), (1, Duration::MAX)] {
+    for (n, within) in [(3, SOON), (2, SOON * 2), (1, SOON * 2)] {
         let (mut world, mut peers) = network(9);
         let dead = peers.pop().unwrap();
         let start = world.now.mono;
@@ -212,8 +214,9 @@ fn more_accusers_shorten_the_suspicion_timeout() {
         }
         let done = world.run_for(secs(90));
         let gone = done.iter().find(|(_, effect)| matches!(effect, Effect::Forgotten { .. }));
-        assert_eq!(gone.is_some(), within < Duration::MAX, "{n} suspect it");
-        assert!(gone.is_none_or(|(at, _)| *at - start <= within), "{n}: {gone:?}");
+        let is_dial = |(_, effect): &(_, Effect)| matches!(effect, Effect::Probe(_));
+        assert_eq!(done.iter().any(is_dial), n == 1, "a single suspicion needs a failed dial");
+        assert!(gone.is_some_and(|(at, _)| *at - start <= within), "{n}: {gone:?}");
         let expected = gone.map(|_| (dead.id(), RemovalReason::ProbeFailed));
         assert_eq!(forgotten(&effects_of(done)), expected.into_iter().collect::<Vec<_>>());
     }
@@ -244,8 +247,7 @@ fn only_a_later_announcement_refutes_a_suspicion() {
     world.run_for(secs(10));
     assert!(world.has(&suspect));
     suspicions.iter().for_each(|suspicion| drop(world.gossip(suspicion)));
-    world.run_for(secs(10));
-    assert!(world.has(&suspect), "it has refuted them");
+    assert!(!world.node.suspicions.is_suspect(&suspect.id()), "it has refuted them");
     peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &suspect))));
     world.run_for(secs(10));
     assert!(!world.has(&suspect));
@@ -315,12 +317,12 @@ fn sole_accuser_removes_after_a_failed_dial() {
     let asked = probed(&effects_of(world.run_for(secs(2))));
     assert!(asked.contains(&dead.id()) && asked.contains(&alive.id()), "{asked:?}");
     assert!(forgotten(&world.probe_fails(dead)).is_empty(), "it may still refute");
+    let answer = alive.clone().announce(world.now);
+    world.probe_answers(alive, &answer);
     // Two suspects at once get more time.
     assert!(forgotten(&effects_of(world.run_for(secs(2)))).is_empty());
     let gone = forgotten(&effects_of(world.run_for(secs(1))));
     assert_eq!(gone, [(dead.id(), RemovalReason::ProbeFailed)]);
-    let answer = alive.clone().announce(world.now);
-    world.probe_answers(alive, &answer);
     world.run_for(secs(60));
     assert!(world.has(alive));
 }
@@ -339,52 +341,87 @@ fn refutation_outweighs_a_failed_dial() {
     assert!(world.has(&alive));
 }
 
+/// Runs for ten seconds, in which the peer must be dialled, suspected and removed.
+fn assert_fails_challenge(world: &mut World, peer: &Peer) {
+    let effects = effects_of(world.run_for(secs(10)));
+    assert_eq!((probed(&effects), suspected(&effects)), (vec![peer.id()], vec![peer.id()]));
+    assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::ProbeFailed)]);
+}
+
 #[test]
-fn anti_entropy_dials_unlisted_peers() {
-    let verify_gap = Some(Duration::from_secs(3600));
-    let (mut world, mut peers) = network_with(5, |config| config.verify_gap = verify_gap);
-    world.meet(&mut peers[0]);
-    let neighbour = world.neighbour();
-    let asks = |effect: &Effect| matches!(effect, Effect::SyncFrom(peer) if *peer == neighbour);
-    // A joiner fetches a second table, which isn't compared.
-    world
-        .handle(Event::Synced { peer: neighbour, end: crate::core::membership::SyncEnd::Complete });
-    let mut compare_after = |time| {
-        assert!(effects_of(world.run_for(time)).iter().any(asks));
-        let now = world.now;
+fn peer_that_an_earlier_release_does_not_list_is_challenged() {
+    let (mut world, peers) = network_with(5, |config| config.verify_gap = Some(secs(3600)));
+    for is_recent in [true, false] {
+        assert_eq!(world.node.syncs.source(), Some(world.neighbour()));
         for peer in &peers[1..] {
             let announcement = world.entry(peer).announcement.clone();
-            world.told(&announcement, now.mono);
+            world.told(&announcement, world.now.mono);
         }
-        world.handle(Event::Synced {
-            peer: neighbour,
-            end: crate::core::membership::SyncEnd::Complete,
-        })
-    };
-    assert!(suspected(&compare_after(secs(5))).is_empty(), "the neighbour may not have met it yet");
-    let effects = compare_after(secs(13));
-    assert_eq!(probed(&effects), [peers[0].id()]);
-    assert_eq!(suspected(&effects), [peers[0].id()], "it may refute it");
-    assert!(forgotten(&world.probe_fails(&peers[0])).is_empty(), "a dial can fail at once");
-    assert_eq!(forgotten(&effects_of(world.run_for(secs(3)))).len(), 1);
+        world.handle(Event::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
+        match is_recent {
+            true => assert_eq!(probed(&effects_of(world.run_for(secs(10)))), []),
+            false => assert_fails_challenge(&mut world, &peers[0]),
+        }
+    }
 }
 
 /// The accusers hold an older announcement than the one that the peer sent only to this node.
 #[test]
-fn outdated_suspicion_triggers_a_check() {
+fn outdated_suspicion_starts_a_challenge() {
     let (mut world, mut peers) = network(9);
     let mut dead = peers.remove(0);
     let suspicions: Vec<_> = peers.iter_mut().map(|peer| peer.suspect(&world, &dead)).collect();
-    let news = dead.announce(world.now);
-    world.told(&news, Duration::ZERO);
-    assert_eq!(probed(&world.gossip(&suspicions[0])), [], "it has just spoken");
-    world.advance(secs(2));
-    assert_eq!(probed(&world.gossip(&suspicions[1])), [dead.id()]);
-    assert_eq!(probed(&world.gossip(&suspicions[2])), [], "it is being dialled");
-    world.advance(secs(3));
-    assert_eq!(suspected(&world.probe_fails(&dead)), [dead.id()], "it may refute it");
-    assert!(world.has(&dead));
-    assert!(probed(&effects_of(world.run_for(secs(2)))).contains(&dead.id()));
-    world.advance(secs(3));
-    assert_eq!(forgotten(&world.probe_fails(&dead)), [(dead.id(), RemovalReason::ProbeFailed)]);
+    world.meet(&mut dead);
+    world.gossip(&suspicions[0]);
+    assert_eq!(probed(&effects_of(world.run_for(secs(5)))), [], "it has just spoken");
+    world.gossip(&suspicions[1]);
+    assert_fails_challenge(&mut world, &dead);
+}
+
+#[test]
+fn late_announcement_that_the_accusers_knew_does_not_save_a_dead_peer() {
+    let (mut world, mut peers) = network(9);
+    let mut dead = peers.remove(0);
+    let missed = dead.announce(world.now);
+    peers.iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &dead))));
+    world.hear(&missed);
+    assert_fails_challenge(&mut world, &dead);
+}
+
+#[test]
+fn suspicion_of_a_future_announcement_can_be_refuted() {
+    let (mut world, mut peers) = network(9);
+    let mut alive = peers.remove(0);
+    for peer in &mut peers {
+        world.gossip(&peer.suspect_id(&world, alive.id(), u64::MAX));
+    }
+    // The refutation, and the response to this node's recall.
+    for time in [secs(3), secs(60)] {
+        world.meet(&mut alive);
+        world.run_for(time);
+        assert!(world.has(&alive));
+    }
+}
+
+#[test]
+fn timeout_of_an_older_dial_does_not_fail_a_challenge() {
+    let (mut world, mut peers) = network(9);
+    let alive = peers.remove(0);
+    world.node.dial(alive.id().into(), DialReason::Named, world.now.mono);
+    world.gossip(&peers[0].suspect(&world, &alive));
+    world.run_for(secs(1));
+    assert_eq!(suspected(&world.probe_fails(&alive)), []);
+}
+
+#[test]
+fn forgotten_neighbour_that_was_out_of_reach_is_not_redialled() {
+    let (mut world, peers) = network(1);
+    let peer = peers[0].id();
+    world.handle(Event::NeighbourUp(peer));
+    [peer, world.neighbour()]
+        .into_iter()
+        .for_each(|it| drop(world.handle(Event::NeighbourDown(it))));
+    world.run_for(secs(10));
+    world.node.forget(&peer, world.now);
+    assert_eq!(probed(&effects_of(world.run_for(secs(600)))), []);
 }

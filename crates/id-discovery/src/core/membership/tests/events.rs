@@ -67,7 +67,7 @@ fn suspect_lost_and_back_are_reported() {
 }
 
 #[test]
-fn unconfirmed_suspect_is_reported_back() {
+fn suspect_that_answers_a_dial_is_reported_back() {
     let (mut world, mut peers) = network(3);
     let suspicion = {
         let (accuser, suspect) = peers.split_at_mut(1);
@@ -75,13 +75,10 @@ fn unconfirmed_suspect_is_reported_back() {
     };
     world.gossip(&suspicion);
     assert_eq!(told(&mut world), [("suspect", 2)]);
-    let mut later = Vec::new();
-    for _ in 0..70 {
-        world.advance(secs(1));
-        world.tick();
-        later.extend(told(&mut world));
-    }
-    assert_eq!(later, [("back", 2)]);
+    world.run_for(secs(2));
+    let unchanged = world.entry(&peers[1]).announcement.clone();
+    world.probe_answers(&peers[1], &unchanged);
+    assert_eq!(told(&mut world), [("back", 2)]);
 }
 
 #[test]

@@ -135,7 +135,11 @@ fn tombstone_outlasts_replays_at_any_interval() {
             assert!(!world.has(&peer), "{interval_secs} s, at {:?}", world.now.mono);
         }
         assert!(world.refused(Refusal::Expired) > 0, "the test went on for long enough");
-        assert_eq!(world.node.tombstones.seq(&peer.id()), None, "and then it is forgotten");
+        assert_eq!(
+            world.node.tombstones.get(&peer.id()).map(|it| it.seq),
+            None,
+            "and then it is forgotten"
+        );
     }
 }
 
@@ -189,15 +193,24 @@ fn tombstones_are_bounded_and_evicted_by_rank() {
         departed.remember_stranger(id(n), 1, now);
     }
     departed.check_invariants();
-    assert_eq!(departed.seq(&verified.node_id()), Some(5), "made-up keys push out nobody real");
-    assert_eq!(departed.seq(&claimed.node_id()), Some(6));
-    let n_remembered = (0..=MAX).filter(|n| departed.seq(&id(*n)).is_some()).count();
+    assert_eq!(
+        departed.get(&verified.node_id()).map(|it| it.seq),
+        Some(5),
+        "made-up keys push out nobody real"
+    );
+    assert_eq!(departed.get(&claimed.node_id()).map(|it| it.seq), Some(6));
+    let n_remembered =
+        (0..=MAX).filter(|n| departed.get(&id(*n)).map(|it| it.seq).is_some()).count();
     assert_eq!(n_remembered, usize::from(MAX) - 2);
     for n in 0..=MAX {
         departed.remember(&entry(1000 + n, None), 1, Removal::ProbeFailed, now);
     }
     departed.check_invariants();
-    assert_eq!(departed.seq(&verified.node_id()), Some(5), "nor do those who were once believed");
+    assert_eq!(
+        departed.get(&verified.node_id()).map(|it| it.seq),
+        Some(5),
+        "nor do those who were once believed"
+    );
 }
 
 #[test]
@@ -208,9 +221,9 @@ fn tombstone_keeps_the_highest_seq() {
     let peer = known.node_id();
     departed.remember(&known, 5, Removal::ProbeFailed, now);
     departed.remember_stranger(peer, 3, now);
-    assert_eq!(departed.seq(&peer), Some(5));
+    assert_eq!(departed.get(&peer).map(|it| it.seq), Some(5));
     departed.remember(&known, 9, Removal::ProbeFailed, now);
-    assert_eq!(departed.seq(&peer), Some(9));
+    assert_eq!(departed.get(&peer).map(|it| it.seq), Some(9));
     departed.check_invariants();
 }
 
@@ -227,7 +240,7 @@ fn unverified_tombstone_expires_with_the_last_announcement() {
     let forgotten_after = |departed: &mut Tombstones, peer: &Entry| {
         let is_known = |departed: &mut Tombstones, after| {
             departed.expire(Now { mono: now.mono + after, ..now });
-            departed.seq(&peer.node_id()).is_some()
+            departed.get(&peer.node_id()).map(|it| it.seq).is_some()
         };
         (0..1000).map(secs).find(|after| !is_known(departed, *after))
     };
@@ -251,7 +264,7 @@ fn snapshot_prefers_high_ranks_and_recent_tombstones() {
     assert_eq!(shown.len(), MAX_DEPARTED / 2);
     assert!(shown.contains_key(&verified.node_id()));
     assert!(shown.contains_key(&id(last)) && !shown.contains_key(&id(0)));
-    assert!(departed.seq(&id(0)).is_some(), "but remembered");
+    assert!(departed.get(&id(0)).map(|it| it.seq).is_some(), "but remembered");
 }
 
 /// Returns the id of the `n`th invented peer.

@@ -9,7 +9,7 @@ use id_proto::{
 
 use super::{
     detection::network,
-    fixture::{Peer, World, announced, asked_for_table, effects_of, forge, gossip_message, secs},
+    fixture::{Peer, World, announced, effects_of, forge, gossip_message, secs},
 };
 use crate::core::membership::{Effect, Refusal, Removal};
 
@@ -40,24 +40,17 @@ fn recalled(effects: &[Effect]) -> Vec<(PublicKey, u64)> {
 }
 
 #[test]
-fn listed_peer_is_recalled_once_and_stays_removed() {
-    let (mut world, last) = with_removed(1, Removal::Suspected);
-    let last = &last[0];
-    assert_eq!(recalled(&world.told(last, secs(0))), [], "the neighbour may be late");
-    let effects = effects_of(world.run_for(secs(20)));
-    assert_eq!(asked_for_table(&effects), [world.neighbour()]);
-    assert_eq!(recalled(&world.told(last, secs(0))), [(last.node_id, last.seq)]);
-    assert_eq!(recalled(&world.told(last, secs(0))), []);
-    assert_eq!(world.node.table_size(), 0);
-}
-
-#[test]
-fn only_suspects_are_recalled() {
-    for why in [Removal::Left { seq: u64::MAX }, Removal::ProbeFailed, Removal::Unasked] {
+fn listed_peer_is_recalled_once_in_10s_and_stays_removed() {
+    for why in [Removal::Suspected, Removal::Left { seq: u64::MAX }, Removal::ProbeFailed] {
         let (mut world, last) = with_removed(1, why);
-        world.run_for(secs(20));
-        assert_eq!(recalled(&world.told(&last[0], secs(0))), []);
-        assert_eq!(world.refused(Refusal::Departed), 1, "{why:?}");
+        let last = &last[0];
+        for _ in 0..2 {
+            assert_eq!(recalled(&world.told(last, secs(0))), [(last.node_id, last.seq)]);
+            assert_eq!(recalled(&effects_of(world.run_for(secs(9)))), []);
+            assert_eq!(recalled(&world.told(last, secs(0))), []);
+            world.run_for(secs(1));
+        }
+        assert_eq!((world.node.table_size(), world.refused(Refusal::Departed)), (0, 4));
     }
 }
 

@@ -63,14 +63,14 @@ fn joiner_syncs_from_a_second_neighbour() {
 }
 
 #[test]
-fn complete_table_without_news_ends_the_syncs() {
-    let (world, asked) = joiner_with_table_of(100, true);
+fn large_table_that_introduces_the_other_neighbours_ends_the_syncs() {
+    let (world, asked) = joiner_with_table_of(100, false);
     assert_eq!(asked, [world.neighbour()]);
 }
 
 #[test]
-fn table_with_news_does_not_end_the_syncs() {
-    let (world, asked) = joiner_with_table_of(100, false);
+fn neighbour_that_the_table_did_not_introduce_is_synced() {
+    let (world, asked) = joiner_with_table_of(100, true);
     assert_eq!(asked, [world.neighbour(), id(1)]);
 }
 
@@ -156,7 +156,7 @@ fn repeated_failures_back_off() {
     // A new neighbour gets its chance as soon as the shortest gap is over.
     world.handle(Event::NeighbourUp(id(2)));
     assert!(asked_for_table(&effects_of(world.run_for(secs(2)))).len() <= 1);
-    assert_eq!(world.node.syncs.due(world.node.neighbours(), &world.node.table), None);
+    assert_eq!(world.node.next_sync(), None);
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn number_of_skipped_sources_is_bounded() {
         world.handle(Event::Synced { peer: id(seed), end: SyncEnd::NoSource });
         world.handle(Event::NeighbourDown(id(seed)));
     }
-    assert!(world.node.syncs.n_no_sources() <= 32);
+    assert!(world.node.syncs.n_no_sources() <= 64);
 }
 
 /// An attacker can invent entries without end.

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use id_proto::{PeerState, iroh_base::PublicKey};
 
 use crate::core::{
-    Peer, PeerEvent,
+    Peer,
     membership::{ById, Entry},
 };
 
@@ -17,8 +17,8 @@ pub(super) struct Present {
 }
 
 impl Present {
-    pub(super) fn contains(&self, peer: &PublicKey) -> bool {
-        self.entries.contains(peer.as_bytes())
+    pub(super) fn get(&self, peer: &PublicKey) -> Option<Peer> {
+        self.entries.get(peer.as_bytes()).map(|it| self.peer(it))
     }
 
     pub(super) fn set(&mut self, peer: &Peer) {
@@ -41,25 +41,29 @@ impl Present {
             while let Some(new) = newer.next_if(|new| new.node_id() <= held.node_id()) {
                 let is_renewal = new.node_id() == held.node_id()
                     && new.tags == held.tags
-                    && PeerEvent::of(Some(held), new, false).is_none();
+                    && held.looks_like(new);
                 renewed.extend(is_renewal.then(|| ById::new(new)));
             }
         }
         renewed.into_iter().for_each(|entry| drop(self.entries.replace(entry)));
     }
 
-    /// Returns whether the peer was present.
-    pub(super) fn remove(&mut self, peer: &PublicKey) -> bool {
+    pub(super) fn remove(&mut self, peer: &PublicKey) {
         self.suspects.remove(peer);
-        self.entries.remove(peer.as_bytes())
+        self.entries.remove(peer.as_bytes());
     }
 
     pub(super) fn peers(&self) -> impl Iterator<Item = Peer> {
-        let peers = self.entries.iter().map(|it| Peer::new(it.entry().clone()));
-        peers.map(|peer| match self.suspects.contains(&peer.id) {
-            true => peer.in_state(PeerState::Suspected, None),
-            false => peer,
-        })
+        self.entries.iter().map(|it| self.peer(it))
+    }
+
+    fn peer(&self, entry: &ById) -> Peer {
+        let peer = Peer::new(entry.entry().clone());
+        if self.suspects.contains(&peer.id) {
+            peer.in_state(PeerState::Suspected, None)
+        } else {
+            peer
+        }
     }
 }
 

@@ -1,0 +1,281 @@
+//! Challenges: a peer in doubt must prove that it is alive.
+//!
+//! A peer is in doubt if it is suspected, if it has no [live watcher](super::watch_graph), or if a
+//! neighbour's table disagrees about it. The challenger broadcasts a recall, then dials the peer,
+//! and then suspects it. A newer announcement ends that at any stage. A peer that answers only the
+//! dial is alive outside the overlay, and becomes a neighbour.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use id_proto::{IdPrefix, iroh_base::PublicKey};
+
+use super::{
+    Budget, DialReason, Entry, Membership, Moment, Now, budgets::Space, jitter,
+    tombstones::MAX_DEPARTED, watch_graph::WatchGraph,
+};
+use crate::core::{Bucket, Rate};
+
+/// The time for a response to a recall or a dial, in steps. Origin: that for a ping.
+pub(super) const STAGE_STEPS: u32 = 2;
+
+/// The rate of a node's recalls and dials. Origin: a thousand peers take 20 s.
+const RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(20) };
+
+/// The pause between two scans, per entry. Origin: they then take under 1 % of a core.
+const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
+
+/// The next action of a challenge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Wait for this node's turn, which each scan recomputes, and then recall.
+    Turn,
+    Recall,
+    Dial,
+    Accuse,
+}
+
+#[derive(Debug)]
+struct Challenge {
+    stage: Stage,
+    due: Duration,
+    since: Duration,
+    /// The announcement about which tables disagree. Without one, a live watcher ends the doubt.
+    disputed: Option<u64>,
+    /// How often the peer has responded without getting a watcher, as behind a denied node.
+    n_responses: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Challenges {
+    open: BTreeMap<PublicKey, Challenge>,
+    budget: Bucket,
+    /// No challenge is due before this time.
+    next: Option<Duration>,
+    needs_scan: bool,
+    scan_at: Duration,
+    /// The last mass failure. Earlier releases name no watchers, and must be heard after one.
+    pub(super) mass_failure: Option<Moment>,
+}
+
+impl Challenges {
+    /// Records that the table or the neighbours have changed.
+    pub(super) fn on_change(&mut self) {
+        self.needs_scan = true;
+    }
+
+    /// Returns since when the peer is in doubt.
+    pub(super) fn since(&self, peer: &PublicKey) -> Option<Duration> {
+        self.open.get(peer).map(|challenge| challenge.since)
+    }
+
+    /// Challenges the announcement `seq`, from `stage` at `due` on, unless that is under way.
+    pub(super) fn dispute(&mut self, peer: PublicKey, seq: u64, stage: Stage, due: Duration) {
+        let is_new = self.open.get(&peer).is_none_or(|it| it.disputed < Some(seq));
+        if is_new && self.open.len() < MAX_DEPARTED {
+            let since = self.since(&peer).unwrap_or(due);
+            self.open
+                .insert(peer, Challenge { stage, due, since, disputed: Some(seq), n_responses: 0 });
+            self.next = Some(Duration::ZERO);
+        }
+    }
+
+    /// Records a sign of life. The next scan decides whether the peer stays in doubt.
+    pub(super) fn on_response(&mut self, peer: &PublicKey, now: Duration) {
+        if let Some(old) = self.open.remove(peer).filter(|it| it.disputed.is_none()) {
+            let (stage, n_responses) = (Stage::Turn, old.n_responses + 1);
+            self.open.insert(
+                *peer,
+                Challenge { stage, due: Duration::MAX, since: now, n_responses, ..old },
+            );
+        }
+        self.needs_scan = true;
+    }
+
+    pub(super) fn on_removed(&mut self, peer: &PublicKey) {
+        self.open.remove(peer);
+        self.needs_scan = true;
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.open.clear();
+        self.needs_scan = true;
+    }
+
+    pub(super) fn due(&self) -> Option<Duration> {
+        self.next.into_iter().chain(self.needs_scan.then_some(self.scan_at)).min()
+    }
+}
+
+impl Membership {
+    /// Scans the table if it has changed, and advances the challenges that are due.
+    pub(super) fn run_challenges(&mut self, now: Now) {
+        if self.challenges.needs_scan && now.mono >= self.challenges.scan_at {
+            let gap = SCAN_GAP_PER_ENTRY * self.table.len() as u32;
+            self.challenges.scan_at = now.mono + gap.max(self.detector.timeout().poll_interval());
+            self.scan(now);
+            (self.challenges.needs_scan, self.challenges.next) = (false, Some(now.mono));
+        }
+        if self.challenges.next.is_none_or(|next| now.mono < next) {
+            return;
+        }
+        let due = self.challenges.open.iter().filter(|(_, it)| now.mono >= it.due);
+        let mut due: Vec<_> = due.map(|(peer, it)| (it.due, *peer)).collect();
+        due.sort();
+        for (_, peer) in due {
+            if self.challenges.budget.has(RATE, now.mono) {
+                self.advance(peer, now);
+            }
+        }
+        let Challenges { open, budget, next, scan_at, .. } = &mut self.challenges;
+        *next = open.values().map(|it| it.due.max(now.mono + budget.next_in(RATE, now.mono))).min();
+        if *scan_at <= now.mono {
+            *scan_at = now.mono + RATE.gap;
+        }
+    }
+
+    /// Renews this node's watchers, and finds the peers that have none.
+    fn scan(&mut self, now: Now) {
+        let (me, prefix) = (IdPrefix::from(&self.me), |it: &Entry| IdPrefix::from(&it.node_id()));
+        let alive = self.presence.reachable(&self.table);
+        let alive: Vec<_> =
+            alive.filter(|it| !self.suspicions.is_suspect(&it.node_id())).cloned().collect();
+        let links: Vec<_> =
+            alive.iter().map(|it| (prefix(it), it.watchers.unwrap_or_default())).collect();
+        let mut graph = WatchGraph::new(me, &links);
+        self.name_watchers(&graph, now);
+
+        // A partial table has gaps in the graph, and the recalls of an observer reach no peer.
+        let can_judge = self.config.verify_gap.is_some()
+            && self.presence.has_synced()
+            && !self.syncs.is_partial()
+            && self.table.space() == Space::Free;
+        for entry in &alive {
+            let is_exempt =
+                entry.watchers.is_none() && Some(entry.heard) >= self.challenges.mass_failure;
+            if !can_judge || is_exempt || self.neighbours.is_heard(&entry.node_id()) {
+                graph.link(me, prefix(entry));
+            }
+        }
+        let challengers =
+            alive.iter().filter(|it| it.watchers.is_some() && graph.is_connected(prefix(it)));
+        let ring: Vec<_> = challengers.map(|entry| entry.node_id()).collect();
+        let mut turns = BTreeMap::new();
+        for entry in self.table.iter() {
+            let (peer, is_watched) = (entry.node_id(), graph.is_connected(prefix(entry)));
+            if self.suspicions.is_suspect(&peer) || !is_watched && can_judge {
+                turns.insert(peer, self.turn(entry, &ring));
+            } else if entry.names(&self.me) && !self.neighbours.contains(&peer) && can_judge {
+                // Other nodes rely on this one. A live peer corrects the name within this time.
+                turns.insert(peer, 5 * STAGE_STEPS);
+            }
+        }
+        self.schedule_turns(turns, now.mono);
+    }
+
+    /// Returns the steps until this node challenges a peer. Its accusers and the three nodes that
+    /// follow it on the `ring` of ids go first. Each further round has four times as many.
+    fn turn(&self, entry: &Entry, ring: &[PublicKey]) -> u32 {
+        let peer = entry.node_id();
+        let [from, to] = [peer, self.me].map(|id| ring.partition_point(|it| *it < id));
+        let rank = if peer < self.me { to - from } else { to + ring.len() - from };
+        // Behind NAT, few nodes can dial the peer, and these probably can.
+        let can_dial = self.configured.contains(&peer) || entry.verified.is_some();
+        let is_first = self.presence.is_out_of_reach(&peer)
+            || self.suspicions.is_by(&self.me, &peer)
+            || can_dial && !self.suspicions.is_suspect(&peer);
+        1 + if is_first { 0 } else { (rank + 1).ilog(4) * 2 * STAGE_STEPS }
+    }
+
+    fn schedule_turns(&mut self, turns: BTreeMap<PublicKey, u32>, now: Duration) {
+        self.challenges.open.retain(|peer, it| it.disputed.is_some() || turns.contains_key(peer));
+        for (peer, n_steps) in turns.into_iter().take(MAX_DEPARTED) {
+            let (step, suspected_at) = (self.step_of(&peer), self.suspicions.since(&peer));
+            let new = Challenge {
+                stage: Stage::Turn,
+                due: now,
+                since: now,
+                disputed: None,
+                n_responses: 0,
+            };
+            let challenge = self.challenges.open.entry(peer).or_insert(new);
+            if challenge.stage == Stage::Turn {
+                let backoff = step * ((1 << challenge.n_responses.min(16)) - 1);
+                challenge.due = suspected_at.unwrap_or(challenge.since + backoff) + step * n_steps;
+            }
+        }
+    }
+
+    /// Chooses the watchers for the next announcement. That is due at once if it connects this node
+    /// to a larger component, and soon if a listed watcher is no longer a neighbour.
+    fn name_watchers(&mut self, graph: &WatchGraph, now: Now) {
+        let named = self.announcer.last_broadcast().watchers().unwrap_or_default();
+        let mut heard: Vec<_> = self.neighbours.heard().collect();
+        heard.sort_by_cached_key(|peer| {
+            let adds_link = self.table.get(peer).map(|entry| !entry.names(&self.me));
+            (adds_link, jitter::bits(peer) ^ jitter::bits(&self.me))
+        });
+        let heard: Vec<_> = heard.iter().map(IdPrefix::from).collect();
+        let best = graph.choose(&heard);
+        self.announcer.set_watchers(best);
+        if graph.reach(best) >= 2 * graph.reach(named) {
+            self.announcer.refute(now);
+        } else if named.iter().any(|it| graph.contains(it) && !heard.contains(&it)) {
+            self.announcer.announce_by(now.mono + self.detector.timeout().step() * 2 * STAGE_STEPS);
+        }
+    }
+
+    /// Performs the due stage of a challenge, and schedules the next.
+    fn advance(&mut self, peer: PublicKey, now: Now) {
+        let Some(&Challenge { stage, disputed, .. }) = self.challenges.open.get(&peer) else {
+            return;
+        };
+        let entry = self.table.get(&peer).filter(|it| it.announcement.refutes()).cloned();
+        let seq = entry.as_ref().map(|it| it.announcement.seq).or(disputed);
+        let (is_heard, is_suspect) =
+            (self.neighbours.is_heard(&peer), self.suspicions.is_suspect(&peer));
+        let (next, n_stages) = match (stage, entry, seq) {
+            // A suspicion has asked the peer already.
+            (Stage::Turn | Stage::Recall, _, Some(seq))
+                if stage == Stage::Recall || !is_suspect =>
+            {
+                self.challenges.budget.take(RATE, now.mono);
+                self.announcer.recall(peer, seq, now, &mut self.out);
+                (Stage::Dial, 1)
+            }
+            (Stage::Dial, None, _) => (Stage::Accuse, 4),
+            (_, None, _) => return drop(self.challenges.open.remove(&peer)),
+            (Stage::Turn, ..) if self.suspicions.is_confirmed(&peer) => (Stage::Turn, 1),
+            (Stage::Accuse, ..) if is_heard => return self.acquit(&peer, now),
+            (Stage::Accuse, ..) if !self.may_accuse(now) => (Stage::Dial, 1),
+            (Stage::Accuse, ..) => {
+                if !self.suspicions.is_by(&self.me, &peer) {
+                    self.suspect(peer, now);
+                }
+                self.suspicions.note_unreachable(&peer);
+                (Stage::Recall, 5)
+            }
+            (_, Some(entry), _) => {
+                if !is_heard {
+                    self.dial_challenged(&entry, now);
+                }
+                (Stage::Accuse, 1)
+            }
+        };
+        let due = now.mono + self.step_of(&peer) * STAGE_STEPS * n_stages;
+        self.challenges.open.entry(peer).and_modify(|it| (it.stage, it.due) = (next, due));
+    }
+
+    /// Dials a peer as far as the limits allow. A stranger's address may be a third party's.
+    fn dial_challenged(&mut self, entry: &Entry, now: Now) {
+        self.challenges.budget.take(RATE, now.mono);
+        let is_free = self.is_private() || self.is_certain(entry);
+        if self.dials.has_slot()
+            && (is_free || self.budgets.has(&entry.introducer, Budget::Dial, now.mono))
+        {
+            self.dial_entry(entry, DialReason::Challenged, now);
+            if !is_free {
+                self.dial_entry(entry, DialReason::Claimed(entry.introducer), now);
+            }
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Neighbours exchange digests of their tables, and sync while these differ.
+//!
+//! As in Trickle (RFC 6206), agreement costs almost nothing. A difference that syncs cannot remove,
+//! as between nodes with different access lists, doubles the wait for that neighbour each time.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use id_proto::iroh_base::PublicKey;
+use serde::{Deserialize, Serialize};
+
+use super::jitter;
+use crate::core::failure_detector::FailureTimeout;
+
+/// Maximum number of this node's former digests that still count as a match. Origin: more changes
+/// than a network of the largest size has in flight.
+const MAX_RECENT: usize = 64;
+
+/// A summary of the unsuspected entries of a table, its owner's included. It is only a hint: a
+/// hostile author can craft collisions, which the periodic sync then finds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TableDigest {
+    n_entries: u32,
+    hash: u32,
+}
+
+impl TableDigest {
+    /// Returns the digest after a peer's sequence number has changed. `None` if it does not count.
+    pub(super) fn replace(self, peer: &PublicKey, old: Option<u64>, new: Option<u64>) -> Self {
+        let hash = |seq: u64| (jitter::spread(jitter::bits(peer) ^ seq) >> 32) as u32;
+        Self {
+            n_entries: self.n_entries + u32::from(new.is_some()) - u32::from(old.is_some()),
+            hash: self.hash ^ old.map_or(0, hash) ^ new.map_or(0, hash),
+        }
+    }
+}
+
+/// What a node tells its neighbours about its table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TableStatus {
+    digest: TableDigest,
+    /// Whether the node was paused or isolated so recently that it may list long-dead peers.
+    is_recovering: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Digests {
+    own: TableDigest,
+    pub(super) recovering_until: Duration,
+    /// Former values of `own`, and when each was replaced.
+    recent: VecDeque<(TableDigest, Duration)>,
+    links: BTreeMap<PublicKey, Link>,
+}
+
+#[derive(Debug, Default)]
+struct Link {
+    sent: Option<(TableStatus, Duration)>,
+    theirs: Option<TableDigest>,
+    is_recovering: bool,
+    sync_at: Option<Duration>,
+    /// The syncs since the digests last matched.
+    n_syncs: u32,
+}
+
+impl Digests {
+    pub(super) fn set_own(&mut self, own: TableDigest, now: Duration) {
+        if own != self.own {
+            self.recent.truncate(MAX_RECENT - 1);
+            self.recent.push_front((std::mem::replace(&mut self.own, own), now));
+            for link in self.links.values_mut().filter(|link| link.theirs == Some(own)) {
+                (link.sync_at, link.n_syncs) = (None, 0);
+            }
+        }
+    }
+
+    /// Returns the digest to send to a neighbour now. A change waits for a ping, whose packet it
+    /// shares, for up to five steps.
+    pub(super) fn take_due(
+        &mut self,
+        peer: PublicKey,
+        is_pinged: bool,
+        step: Duration,
+        now: Duration,
+    ) -> Option<TableStatus> {
+        let own = TableStatus { digest: self.own, is_recovering: now < self.recovering_until };
+        let link = self.links.entry(peer).or_default();
+        let is_due = |(sent, at)| sent != own && (is_pinged || now >= at + step * 5);
+        link.sent.is_none_or(is_due).then(|| link.sent.insert((own, now)).0)
+    }
+
+    /// Handles a neighbour's digest. A difference gets time to resolve by gossip, and more in a
+    /// larger network, where some broadcast is usually in flight.
+    pub(super) fn on_digest(&mut self, peer: PublicKey, status: TableStatus, now: Duration) {
+        let TableStatus { digest: theirs, is_recovering } = status;
+        let in_flight = FailureTimeout::default().silence();
+        let (link, n) = (self.links.entry(peer).or_default(), self.own.n_entries);
+        (link.theirs, link.is_recovering) = (Some(theirs), is_recovering);
+        if theirs == self.own
+            || self.recent.iter().any(|it| it.0 == theirs && now < it.1 + in_flight)
+        {
+            (link.sync_at, link.n_syncs) = (None, 0);
+            return;
+        }
+        let lacks_peers = theirs.n_entries > n + n / 256;
+        let wait = if lacks_peers { in_flight / 4 } else { in_flight * (1 + n / 256) };
+        let at = now + wait * (1 << link.n_syncs.min(10));
+        link.sync_at = Some(link.sync_at.map_or(at, |due| due.min(at)));
+    }
+
+    /// Returns the neighbours whose tables differ, each with the time to sync from it.
+    pub(super) fn differing(&self) -> impl Iterator<Item = (Duration, PublicKey)> {
+        self.links.iter().filter_map(|(peer, link)| Some((link.sync_at?, *peer)))
+    }
+
+    /// Returns whether the neighbour sends digests. Earlier releases do not.
+    pub(super) fn covers(&self, peer: &PublicKey) -> bool {
+        self.links.get(peer).is_some_and(|link| link.theirs.is_some())
+    }
+
+    pub(super) fn is_recovering(&self, peer: &PublicKey) -> bool {
+        self.links.get(peer).is_some_and(|link| link.is_recovering)
+    }
+
+    pub(super) fn on_sync_started(&mut self, peer: &PublicKey) {
+        if let Some(link) = self.links.get_mut(peer) {
+            (link.sync_at, link.n_syncs) = (None, link.n_syncs.saturating_add(1));
+        }
+    }
+
+    /// Repeats the digest for the source, which may have to sync in turn. Fetched peers are news
+    /// that gossip will not bring, so all neighbours then get it at once.
+    pub(super) fn on_sync_ended(
+        &mut self,
+        source: &PublicKey,
+        has_added: bool,
+        is_productive: bool,
+    ) {
+        for (peer, link) in &mut self.links {
+            link.sent.take_if(|_| has_added || peer == source);
+            if is_productive {
+                link.n_syncs = 0;
+            }
+        }
+    }
+
+    pub(super) fn forget(&mut self, peer: &PublicKey) {
+        self.links.remove(peer);
+    }
+}

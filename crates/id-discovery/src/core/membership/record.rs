@@ -1,0 +1,89 @@
+//! The record of a peer: which of two claims about it wins, and the events of a change.
+
+use id_proto::{PeerState, iroh_base::PublicKey};
+
+use super::{Membership, Refusal, Removal, TagState};
+use crate::core::{Peer, PeerEvent};
+
+/// The liveness of a peer, in ascending precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum State {
+    Alive,
+    Suspect,
+    Dead,
+    Left,
+}
+
+/// A claim about a peer. As in SWIM, section 4.2, the higher sequence number wins, and then the
+/// worse state. Only the peer itself can sign a higher number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Record {
+    pub(super) seq: u64,
+    pub(super) state: State,
+}
+
+impl Membership {
+    /// Returns this node's record of a peer. Present and removed peers are stored apart, because
+    /// each kind has its own bound and order of eviction.
+    pub(super) fn record(&self, peer: &PublicKey) -> Option<Record> {
+        let Some(entry) = self.table.get(peer) else {
+            let gone = self.tombstones.get(peer)?;
+            let has_left = matches!(gone.reason, Removal::Left { .. });
+            return Some(Record {
+                seq: gone.seq,
+                state: if has_left { State::Left } else { State::Dead },
+            });
+        };
+        let state = if self.suspicions.is_suspect(peer) { State::Suspect } else { State::Alive };
+        Some(Record { seq: entry.announcement.seq, state })
+    }
+
+    /// Returns the sequence number of a peer that is in the table and not suspected.
+    pub(super) fn alive_seq(&self, peer: &PublicKey) -> Option<u64> {
+        self.record(peer).filter(|it| it.state == State::Alive).map(|it| it.seq)
+    }
+
+    /// Checks that the peer's own statement with `seq` takes precedence over its record.
+    pub(super) fn check_precedence(&self, peer: &PublicKey, seq: u64) -> Result<(), Refusal> {
+        match self.record(peer).filter(|held| *held >= Record { seq, state: State::Alive }) {
+            None => Ok(()),
+            Some(held) if held.state >= State::Dead => Err(Refusal::Departed),
+            Some(_) => Err(Refusal::NotNewer),
+        }
+    }
+
+    /// Applies a change that leaves the peer in the table, and emits its events. Departures go
+    /// through [`Self::remove`].
+    pub(super) fn transition(&mut self, peer: &PublicKey, change: impl FnOnce(&mut Self)) {
+        let before = self.shown(peer);
+        let was_lost = before.is_none() && self.was_lost(peer);
+        let old = self.alive_seq(peer);
+        change(self);
+        self.digest = self.digest.replace(peer, old, self.alive_seq(peer));
+        if let Some(after) = self.shown(peer) {
+            self.out.events.extend(PeerEvent::between(before.as_ref(), after, was_lost));
+        }
+        self.out.changed = true;
+        self.challenges.on_change();
+    }
+
+    /// Returns the peer as applications see it, if they list it.
+    fn shown(&self, peer: &PublicKey) -> Option<Peer> {
+        let entry = self
+            .table
+            .get(peer)
+            .filter(|it| !it.is_held() && !self.presence.is_out_of_reach(peer))?;
+        let state =
+            if self.suspicions.is_suspect(peer) { PeerState::Suspected } else { PeerState::Here };
+        Some(Peer::new(entry.clone()).in_state(state, None))
+    }
+
+    /// Returns whether applications last saw the peer as lost.
+    pub(super) fn was_lost(&self, peer: &PublicKey) -> bool {
+        match self.table.get(peer).map(|entry| entry.tags) {
+            Some(TagState::Held { is_back }) => is_back,
+            Some(_) => self.presence.is_out_of_reach(peer),
+            None => self.healer.missing().contains_key(peer) || self.tombstones.fell_silent(peer),
+        }
+    }
+}
