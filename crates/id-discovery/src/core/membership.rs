@@ -105,7 +105,9 @@ use self::{
     verifier::Verifier,
     view::{DialTimes, Knowledge},
 };
-use crate::core::{AccessList, failure_detector::FailureDetector, roster::ReservedNames};
+use crate::core::{
+    AccessList, failure_detector::FailureDetector, interface::Output, roster::ReservedNames,
+};
 
 /// The membership state machine of one node in one network.
 #[derive(Debug)]
@@ -196,10 +198,9 @@ impl Membership {
         self.take_effects()
     }
 
-    /// Handles one event, and leaves its effects for [`Self::take_effects`].
+    /// Handles one event, and leaves its outputs for [`Self::take_outputs`].
     pub(crate) fn take_in(&mut self, event: Event<'_>, now: Now) {
         self.last_event = now.mono;
-        self.out.events.clear();
         match event {
             Event::Gossip { message, from } => self.on_gossip(message, from, now),
             Event::Told { item, by } => self.on_sync_entry(item, by, now),
@@ -222,8 +223,13 @@ impl Membership {
         self.run_due(now);
     }
 
-    pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.out.effects)
+    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
+        std::mem::take(&mut self.out.outputs)
+    }
+
+    /// Takes the outputs, and returns the ones that the public interface has.
+    fn take_effects(&mut self) -> Vec<Effect> {
+        self.take_outputs().into_iter().filter_map(Output::into_effect).collect()
     }
 
     /// Returns when [`Event::Tick`] is due, unless another event comes first.
@@ -273,7 +279,7 @@ impl Membership {
             self.syncs.start(peer, &self.table, now.mono);
             self.detector.on_optional_dial(now.mono);
             self.out.stats.syncs += 1;
-            self.out.effects.push(Effect::SyncFrom(peer));
+            self.out.push(Effect::SyncFrom(peer));
         }
         self.audit(now);
         if now.mono >= self.detector.health().optional_dial_at() {
@@ -360,7 +366,7 @@ impl Membership {
         self.out.changed = true;
         self.out.stats.count_removal(why);
         self.presence.on_gone(&entry, why, &self.table, now, &mut self.out);
-        self.out.effects.push(Effect::Forgotten { peer, reason: why.into() });
+        self.out.push(Effect::Forgotten { peer, reason: why.into() });
         match why {
             Removal::Evicted | Removal::Denied => return,
             Removal::Left { seq } => self.tombstones.remember(&entry, seq, why, now),

@@ -14,10 +14,7 @@ use std::{
 
 use futures::StreamExt;
 use id_client::Client;
-use id_proto::{
-    PeerState, SignedAnnouncement, Tags,
-    iroh_base::{EndpointAddr, PublicKey, RelayUrl},
-};
+use id_proto::iroh_base::{EndpointAddr, PublicKey, RelayUrl};
 use iroh::Watcher;
 use iroh_gossip::api::Event as GossipEvent;
 use tokio::{
@@ -32,10 +29,8 @@ pub(crate) use self::sync_pages::SyncPage;
 use crate::{
     core::{
         AccessList, KeyringHint, PeerEvent, Role, View,
-        failure_detector::FailureTimeout,
-        membership::{self, Entry, Event, News, OwnFacts, Stats},
+        membership::{self, Entry, Event, News, OwnFacts},
         overlay::{Core, Input, Output, Source},
-        roster::ReservedNames,
     },
     gossip::{self, Events, Topic},
     net::{Context, KeyringHints},
@@ -60,18 +55,10 @@ pub(crate) const FIRST_SAVE: Duration = Duration::from_secs(5);
 pub(crate) enum Command {
     SetName(Option<String>),
     SetBlobCount(u64),
-    SetTags(Tags),
-    /// Announce this keyring version; immediately if the flag is set, for a version that originates
-    /// here.
-    SetKeyring(Option<u64>, bool),
-    ReserveNames(ReservedNames),
+    /// An input that needs nothing but the core.
+    Core(Box<Input<'static>>),
     /// Try to join through peers from another of the node's networks.
     Introduce(Vec<EndpointAddr>),
-    /// Take over the peers and counters of the network whose secret was replaced.
-    Inherit(Vec<(SignedAnnouncement, PeerState, Duration)>, Box<Stats>),
-    /// Set how long gone peers are listed.
-    RememberGone(Duration),
-    SetFailureTimeout(FailureTimeout),
     /// Forget a gone peer. The response is whether it was known.
     Forget(PublicKey, oneshot::Sender<bool>),
     /// Replace the access list.
@@ -84,6 +71,12 @@ pub(crate) enum Command {
     Ping(oneshot::Sender<()>),
     /// Save the peers, broadcast a leave, and stop.
     Leave(oneshot::Sender<()>),
+}
+
+impl From<Input<'static>> for Command {
+    fn from(input: Input<'static>) -> Self {
+        Self::Core(Box::new(input))
+    }
 }
 
 /// The configured addresses of the bootstrap peers.
@@ -226,18 +219,13 @@ impl Actor {
             Command::SetBlobCount(blob_count) => {
                 self.change(OwnFacts { blob_count, ..self.facts.clone() });
             }
-            Command::SetTags(tags) => self.step(Input::Tags(tags)),
-            Command::SetKeyring(version, is_news) => self.step(Input::Keyring(version, is_news)),
-            Command::ReserveNames(names) => self.step(Input::ReservedNames(names)),
+            Command::Core(input) => self.step(*input),
             Command::Introduce(peers) => {
                 for peer in peers {
                     self.context.addresses.found.note(peer.clone());
                     self.step(Input::Found { peer, source: Source::Remembered });
                 }
             }
-            Command::Inherit(known, counted) => self.step(Input::Inherited(known, counted)),
-            Command::RememberGone(time) => self.step(Input::RememberGone(time)),
-            Command::SetFailureTimeout(timeout) => self.step(Input::FailureTimeout(timeout)),
             Command::Forget(peer, done) => {
                 let was_known = self.members().is_gone(&peer);
                 self.step(Input::Forget(peer));

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     bootstrap::Channels,
-    core::{AccessList, View, failure_detector::FailureTimeout},
+    core::{AccessList, View, failure_detector::FailureTimeout, overlay::Input},
     net::{AnnounceAddrs, Context, address_book::LookupGuard, hosts::MAX_SEEDS},
     rpc::{Responder, networks::Joined, operator::ReloadEnd},
 };
@@ -105,7 +105,7 @@ impl Instance {
     pub(crate) async fn apply(&self, change: Change) {
         match change {
             Change::Name(name) => self.send(Command::SetName(name)).await,
-            Change::Tags(tags) => self.send(Command::SetTags(tags)).await,
+            Change::Tags(tags) => self.send(Input::Tags(tags)).await,
             Change::Access(list) => drop(self.request(|done| Command::SetAccess(list, done)).await),
             Change::Bootstrap(peers) => {
                 self.request(|done| Command::SetBootstrap(peers, done)).await;
@@ -115,8 +115,8 @@ impl Instance {
                 self.relays.send_replace(relays.clone());
                 self.send(Command::SetRelays(relays)).await;
             }
-            Change::RememberGone(time) => self.send(Command::RememberGone(time)).await,
-            Change::FailureTimeout(timeout) => self.send(Command::SetFailureTimeout(timeout)).await,
+            Change::RememberGone(time) => self.send(Input::RememberGone(time)).await,
+            Change::FailureTimeout(timeout) => self.send(Input::FailureTimeout(timeout)).await,
         }
     }
 
@@ -161,9 +161,9 @@ impl Instance {
         self.tasks.iter().for_each(AbortOnDropHandle::abort);
     }
 
-    pub(crate) async fn send(&self, command: Command) {
+    pub(crate) async fn send(&self, command: impl Into<Command>) {
         // The actor ends early only by a panic, which fails the node.
-        let _ = self.commands.send(command).await;
+        let _ = self.commands.send(command.into()).await;
     }
 
     async fn request<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {

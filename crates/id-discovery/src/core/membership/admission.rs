@@ -12,7 +12,7 @@ use id_proto::{
 #[cfg(test)]
 use super::decode_cache::{decode, verify};
 use super::{
-    Effect, Entry, Membership, Moment, Now, Refusal, Removal, Verdict,
+    Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
     budgets::{Budget, MEMBER_RATE, Space, author_rate},
     challenges::Stage,
     event::{Provenance, valid_for},
@@ -113,7 +113,7 @@ impl Membership {
         let is_merge =
             self.syncs.in_flight(&by).is_some_and(|it| it.is_merge && it.n_added <= BATCH);
         if let Some(entry) = self.table.get(&author).filter(|_| is_merge && !is_own_join) {
-            self.out.effects.push(Effect::Broadcast(GossipMessage::announce(&entry.announcement)));
+            self.out.push(Effect::Broadcast(GossipMessage::announce(&entry.announcement)));
         }
     }
 
@@ -155,7 +155,7 @@ impl Membership {
         } else {
             self.dismiss(Refusal::Denied)
         };
-        self.out.effects.push(Effect::Judged(verdict));
+        self.out.push(Effect::Judged(verdict));
     }
 
     /// Increments the counter of a refusal that has no author to record.
@@ -216,7 +216,7 @@ impl Membership {
         }
         match &old {
             Some(old) if self.neighbours.on_announced(old, &entry, now.mono) => {
-                self.out.dead_links.push(author)
+                self.out.outputs.push(Output::Disconnect(author))
             }
             Some(_) => {}
             None => self.syncs.announced(&author),
@@ -225,7 +225,7 @@ impl Membership {
             self.syncs.on_new_peer(now.mono);
         }
         self.out.stats.believed += 1;
-        self.out.effects.push(Effect::Learned { entry, is_new: old.is_none() });
+        self.out.push(Effect::Learned { entry, is_new: old.is_none() });
         if old.is_none() { Verdict::New } else { Verdict::Newer }
     }
 

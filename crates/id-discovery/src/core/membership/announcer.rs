@@ -89,7 +89,7 @@ impl Announcer {
             watchers: config.gossip.then(Watchers::default),
         };
         let mut seq = Seq::new(seq_floor);
-        let own = signer.sign(config.announce_interval, seq.next(now, &mut out.effects), now);
+        let own = signer.sign(config.announce_interval, seq.next(now, out), now);
         Self {
             last_broadcast: own.clone(),
             own,
@@ -217,10 +217,9 @@ impl Announcer {
             let was_sent = audience != Audience::Nobody && !self.has_withheld;
             self.schedule.announced(self.interval(table), seed, was_sent, now);
             if !self.has_withheld {
-                out.is_urgent |= is_refutation;
                 self.last_broadcast = self.own.clone();
                 out.stats.announced += 1;
-                out.effects.push(Effect::Broadcast(GossipMessage::announce(&self.own)));
+                out.broadcast(GossipMessage::announce(&self.own), is_refutation);
             }
         } else if self.schedule.is_renewal_due(now) {
             self.renew(table, now, out);
@@ -229,7 +228,7 @@ impl Announcer {
 
     /// Signs a new announcement without broadcasting it.
     fn renew(&mut self, table: &Table, now: Now, out: &mut Outbox) {
-        let seq = self.seq.next(now, &mut out.effects);
+        let seq = self.seq.next(now, out);
         self.own = self.signer.sign(self.interval(table), seq, now);
         self.schedule.renewed();
         out.changed = true;
@@ -251,58 +250,41 @@ impl Announcer {
         clamp_interval(self.min_interval.max(Duration::from_secs(by_budget)).max(by_timeout))
     }
 
-    /// Broadcasts a suspicion of the author of `suspect`, and returns it.
+    /// Broadcasts a suspicion of the author of `of`, and returns it.
     pub(super) fn suspect(
         &mut self,
-        suspect: &PeerAnnouncement,
-        now: Now,
-        out: &mut Outbox,
-    ) -> SignedSuspicion {
-        let suspicion = self.draft_suspicion(suspect, now, out);
-        let signed = SignedSuspicion::sign(suspicion, &self.signer.key).expect("always in bounds");
-        out.broadcast_urgently(GossipMessage::suspect(&signed));
-        out.suspicions.raised += 1;
-        signed
-    }
-
-    /// Broadcasts the retraction of a suspicion.
-    pub(super) fn retract(&mut self, suspect: &PeerAnnouncement, now: Now, out: &mut Outbox) {
-        let retraction = Retraction(self.draft_suspicion(suspect, now, out));
-        let signed =
-            SignedRetraction::sign(retraction, &self.signer.key).expect("always in bounds");
-        out.broadcast_urgently(GossipMessage::retract(&signed));
-    }
-
-    /// Broadcasts a retraction that cancels no suspicion, since the peer may well be dead.
-    pub(super) fn recall(&self, suspect: PublicKey, suspect_seq: u64, now: Now, out: &mut Outbox) {
-        let (node_id, network_tag) = (self.own.node_id, self.signer.network_tag);
-        let timestamp_secs = now.unix.as_secs();
-        let recall = Retraction(Suspicion {
-            node_id,
-            timestamp_secs,
-            suspect,
-            suspect_seq,
-            seq: 0,
-            network_tag,
-        });
-        let signed = SignedRetraction::sign(recall, &self.signer.key).expect("always in bounds");
-        out.broadcast_urgently(GossipMessage::retract(&signed));
-    }
-
-    fn draft_suspicion(
-        &mut self,
-        suspect: &PeerAnnouncement,
+        of: &PeerAnnouncement,
         now: Now,
         out: &mut Outbox,
     ) -> Suspicion {
-        Suspicion {
-            node_id: self.own.node_id,
-            timestamp_secs: now.unix.as_secs(),
-            suspect: suspect.node_id,
-            suspect_seq: suspect.seq,
-            seq: self.seq.next(now, &mut out.effects),
-            network_tag: self.signer.network_tag,
-        }
+        let draft =
+            Suspicion { seq: self.seq.next(now, out), ..self.draft(of.node_id, of.seq, now) };
+        let signed = SignedSuspicion::sign(draft.clone(), &self.signer.key).expect("in bounds");
+        out.broadcast(GossipMessage::suspect(&signed), true);
+        out.suspicions.raised += 1;
+        draft
+    }
+
+    /// Broadcasts the retraction of a suspicion.
+    pub(super) fn retract(&mut self, of: &PeerAnnouncement, now: Now, out: &mut Outbox) {
+        let seq = self.seq.next(now, out);
+        self.send_retraction(Suspicion { seq, ..self.draft(of.node_id, of.seq, now) }, out);
+    }
+
+    /// Broadcasts a retraction that cancels no suspicion, but makes the peer announce itself.
+    pub(super) fn recall(&self, peer: PublicKey, seq: u64, now: Now, out: &mut Outbox) {
+        self.send_retraction(self.draft(peer, seq, now), out);
+    }
+
+    fn send_retraction(&self, draft: Suspicion, out: &mut Outbox) {
+        let signed = SignedRetraction::sign(Retraction(draft), &self.signer.key);
+        out.broadcast(GossipMessage::retract(&signed.expect("in bounds")), true);
+    }
+
+    fn draft(&self, suspect: PublicKey, suspect_seq: u64, now: Now) -> Suspicion {
+        let (node_id, network_tag) = (self.own.node_id, self.signer.network_tag);
+        let timestamp_secs = now.unix.as_secs();
+        Suspicion { node_id, timestamp_secs, suspect, suspect_seq, seq: 0, network_tag }
     }
 
     /// Broadcasts a leave.
@@ -315,11 +297,11 @@ impl Announcer {
         let leave = Leave {
             node_id: self.own.node_id,
             timestamp_secs: now.unix.as_secs(),
-            seq: self.seq.next(now, &mut out.effects),
+            seq: self.seq.next(now, out),
             network_tag: self.signer.network_tag,
         };
         let signed = SignedLeave::sign(leave, &self.signer.key).expect("always in bounds");
-        out.broadcast_urgently(GossipMessage::leave(&signed));
+        out.broadcast(GossipMessage::leave(&signed), true);
     }
 
     /// Returns whether `seq` is at most the last sequence number that this node used.
@@ -363,7 +345,7 @@ impl Announcer {
                 self.schedule.hold(until);
                 let beacon =
                     self.signer.sign(self.interval(table), theirs.seq.saturating_sub(1), now);
-                out.effects.push(Effect::Broadcast(GossipMessage::announce(&beacon)));
+                out.push(Effect::Broadcast(GossipMessage::announce(&beacon)));
             }
             Response::Ignore => {}
         }
@@ -477,12 +459,12 @@ impl Seq {
     }
 
     /// Returns the next number: Unix milliseconds, or the last number plus one if that is higher.
-    pub(super) fn next(&mut self, now: Now, effects: &mut Vec<Effect>) -> u64 {
+    pub(super) fn next(&mut self, now: Now, out: &mut Outbox) -> u64 {
         self.last = millis(now.unix).max(self.last.saturating_add(1));
         if self.last > self.reserved {
             let soon = millis(now.unix.saturating_add(RESERVE));
             self.reserved = soon.max(self.last.saturating_add(SPARE));
-            effects.push(Effect::ReserveSeq(self.reserved));
+            out.push(Effect::ReserveSeq(self.reserved));
         }
         self.last
     }

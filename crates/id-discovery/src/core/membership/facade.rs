@@ -11,33 +11,12 @@ use super::{
     DialReason, Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
     challenges::STAGE_STEPS, neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
 };
-use crate::core::{PeerEvent, at_relays, reconcile::Reconciler};
+use crate::core::{at_relays, reconcile::Reconciler};
 
 /// Maximum number of relays at which a peer is dialled. Origin: twice the configurable number.
 const MAX_RELAYS: usize = 8;
 
 impl Membership {
-    /// Takes the neighbours whose connections lead to a former address and must be closed.
-    pub(crate) fn take_dead_links(&mut self) -> Vec<PublicKey> {
-        std::mem::take(&mut self.out.dead_links)
-    }
-
-    /// Returns whether the pending effects include an urgent broadcast, and resets that.
-    pub(crate) fn take_urgency(&mut self) -> bool {
-        std::mem::take(&mut self.out.is_urgent)
-    }
-
-    /// Takes the peers that answered from another network. The secret may have been rotated.
-    pub(crate) fn take_found_elsewhere(&mut self) -> Vec<EndpointAddr> {
-        std::mem::take(&mut self.out.found_elsewhere)
-    }
-
-    /// Takes the peer events that the last input caused, except for peers that are held back.
-    pub(crate) fn take_events(&mut self) -> Vec<PeerEvent> {
-        self.out.events.retain(|event| event.subject().is_none_or(|peer| !peer.entry().is_held()));
-        std::mem::take(&mut self.out.events)
-    }
-
     /// Returns the number of peers in the table.
     pub fn table_size(&self) -> usize {
         self.table.len()
@@ -150,7 +129,7 @@ impl Membership {
     /// Dials a peer. If a dial is in flight, its result serves this reason too.
     pub(crate) fn dial(&mut self, addr: EndpointAddr, reason: DialReason, now: Duration) {
         if self.dials.start(addr.id, reason, now) {
-            self.out.effects.push(Effect::Probe(addr));
+            self.out.push(Effect::Probe(addr));
         }
     }
 
@@ -177,7 +156,7 @@ impl Membership {
     pub(crate) fn note_other_part(&mut self, peer: PublicKey, now: Now) {
         self.syncs.want_from(peer, now.mono);
         let own = self.table.get(&peer).map(|entry| GossipMessage::announce(&entry.announcement));
-        self.out.effects.extend(own.map(Effect::Broadcast));
+        own.into_iter().for_each(|message| self.out.broadcast(message, false));
     }
 
     /// Has the healer redial the peers of an earlier run.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Membership, Now, TableStatus, neighbours::Silence};
+use super::{Membership, Now, Output, TableStatus, neighbours::Silence};
 use crate::core::failure_detector::{FailureTimeout, Findings, LinkCounters};
 
 /// How long after a pause or isolation a node may list long-dead peers, in steps. Origin: its hold,
@@ -99,7 +99,7 @@ impl Membership {
             if self.neighbours.on_silent(*peer, self.timeout_of(peer), now.mono)
                 == Silence::DeadLink
             {
-                self.out.dead_links.push(*peer);
+                self.out.outputs.push(Output::Disconnect(*peer));
             }
         }
         if !findings.recovered.is_empty() || !findings.silent.is_empty() {
@@ -131,7 +131,7 @@ impl Membership {
             let Some(seq) = self.table.get(&peer).map(|it| it.announcement.seq) else { continue };
             match self.neighbours.review(&peer, seq, self.step_of(&peer), now.mono) {
                 Some(Silence::Suspect) => self.suspect(peer, now),
-                Some(Silence::DeadLink) => self.out.dead_links.push(peer),
+                Some(Silence::DeadLink) => self.out.outputs.push(Output::Disconnect(peer)),
                 None => {}
             }
         }

@@ -18,7 +18,7 @@ use id_proto::{
 };
 
 use super::{
-    Budget, DialReason, Effect, Entry, Membership, Moment, Now, Refusal, Removal,
+    Budget, DialReason, Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal,
     challenges::{STAGE_STEPS, Stage},
     event::{ProbeResult, Provenance},
     record::{Record, State},
@@ -224,7 +224,7 @@ impl Membership {
         // An isolated node dials all known peers, and joins any that answers.
         if (is_back || is_outside || self.is_isolated()) && !self.neighbours.contains(&peer) {
             self.syncs.want_from(peer, now.mono);
-            self.out.effects.push(Effect::Join(peer));
+            self.out.push(Effect::Join(peer));
         }
         self.out.stats.probes_answered += 1;
         introducer.into_iter().for_each(|it| self.budgets.give_back(it, Budget::Dial));
@@ -242,9 +242,7 @@ impl Membership {
             let known = missing.or_else(|| self.table.get(&peer));
             let addr = known.map(|known| self.dialable(&known.announcement));
             let configured = || self.is_configured(&peer).then(|| EndpointAddr::new(peer));
-            let found = addr.or_else(configured);
-            self.out.found_elsewhere.retain(|found| found.id != peer);
-            self.out.found_elsewhere.extend(found);
+            self.out.outputs.extend(addr.or_else(configured).map(Output::RequestKeyring));
         }
         self.out.changed |= self.configured.on_dial(peer, is_elsewhere, error.is_none());
     }

@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use id_proto::iroh_base::{EndpointAddr, PublicKey};
-
 use super::{
     Effect, Refusal, Removal, RemovalReason, refusals::Refusals, suspicions::SuspicionCounts,
 };
-use crate::core::PeerEvent;
+use crate::core::{PeerEvent, interface::Output};
 
 /// How a view differs from the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,15 +21,7 @@ pub enum News {
 /// The buffer to which handlers and components append. No decision depends on its contents.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    pub(super) effects: Vec<Effect>,
-    /// Whether a broadcast among the effects must not wait for a lazy link.
-    pub(super) is_urgent: bool,
-    /// The peer events that the last input caused.
-    pub(super) events: Vec<PeerEvent>,
-    /// Neighbours whose connections lead to a former address.
-    pub(super) dead_links: Vec<PublicKey>,
-    /// Known or configured peers that answered from another network.
-    pub(super) found_elsewhere: Vec<EndpointAddr>,
+    pub(super) outputs: Vec<Output>,
     /// Shared with views, and copied on write.
     pub(super) refusals: Arc<Refusals>,
     pub(super) suspicions: SuspicionCounts,
@@ -43,9 +33,22 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn broadcast_urgently(&mut self, message: Vec<u8>) {
-        self.is_urgent = true;
-        self.effects.push(Effect::Broadcast(message));
+    pub(super) fn push(&mut self, effect: Effect) {
+        self.outputs.push(Output::Effect(effect));
+    }
+
+    /// Queues a broadcast. An urgent one does not wait for a lazy link.
+    pub(super) fn broadcast(&mut self, message: Vec<u8>, is_urgent: bool) {
+        if is_urgent && !self.outputs.iter().any(|it| matches!(it, Output::GraftAll)) {
+            self.outputs.push(Output::GraftAll);
+        }
+        self.push(Effect::Broadcast(message));
+    }
+
+    /// Queues the events, except for peers that are held back until their tags arrive.
+    pub(super) fn emit(&mut self, events: impl IntoIterator<Item = PeerEvent>) {
+        let is_shown = |it: &PeerEvent| it.subject().is_none_or(|peer| !peer.entry().is_held());
+        self.outputs.extend(events.into_iter().filter(is_shown).map(Output::Emit));
     }
 
     pub(super) fn news(&self) -> News {

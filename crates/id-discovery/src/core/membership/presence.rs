@@ -209,7 +209,7 @@ impl Presence {
                 let since = Moment::before(now.mono, may_be_silent_for);
                 self.out_of_reach.insert(peer, since);
                 let gone = GonePeer { entry: entry.clone(), state: PeerState::OutOfReach, since };
-                out.events.push(PeerEvent::Lost(gone.shown(now)));
+                out.emit([PeerEvent::Lost(gone.shown(now))]);
                 out.changed = true;
             }
         }
@@ -285,11 +285,11 @@ impl Presence {
             self.newcomers.successor(entry, has_left, now.mono).filter(|_| has_departed);
         if has_left || out_of_reach.is_none() {
             let event = if has_left { PeerEvent::Left } else { PeerEvent::Lost };
-            out.events.push(event(gone.shown(now)));
+            out.emit([event(gone.shown(now))]);
             // The successor has joined already, so the last event of the name would be this one.
             let shown =
                 successor.filter(|it| !self.is_out_of_reach(it)).and_then(|it| table.get(&it));
-            out.events.extend(shown.cloned().map(Peer::new).map(PeerEvent::Back));
+            out.emit(shown.cloned().map(Peer::new).map(PeerEvent::Back));
         }
         if has_departed && (self.trusts_claims || entry.verified.is_some()) {
             let state = if successor.is_some() { PeerState::Replaced } else { state };

@@ -61,7 +61,7 @@ impl Membership {
         change(self);
         self.digest = self.digest.replace(peer, old, self.alive_seq(peer));
         if let Some(after) = self.shown(peer) {
-            self.out.events.extend(PeerEvent::between(before.as_ref(), after, was_lost));
+            self.out.emit(PeerEvent::between(before.as_ref(), after, was_lost));
         }
         self.out.changed = true;
         self.challenges.on_change();

@@ -109,7 +109,7 @@ impl Membership {
         if *self.policy != policy {
             self.policy = Arc::new(policy);
             let entries = self.table.iter().cloned();
-            self.out.effects.extend(entries.map(|entry| Effect::Learned { entry, is_new: false }));
+            entries.for_each(|entry| self.out.push(Effect::Learned { entry, is_new: false }));
         }
     }
 

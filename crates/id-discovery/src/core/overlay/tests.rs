@@ -2,11 +2,14 @@
 
 use id_proto::{
     GossipMessage, Network, PeerAnnouncement, SignedAnnouncement,
-    iroh_base::{SecretKey, TransportAddr},
+    iroh_base::{RelayUrl, SecretKey, TransportAddr},
 };
 
 use super::*;
-use crate::core::membership::{MembershipConfig, OwnFacts};
+use crate::core::{
+    failure_detector::FailureTimeout,
+    membership::{MembershipConfig, OwnFacts},
+};
 
 const START: Duration = Duration::from_secs(1_800_000_000);
 const SECOND: Duration = Duration::from_secs(1);

@@ -22,9 +22,10 @@ use crate::{
         failure_detector::FailureTimeout,
         keyring::{Restrictions, Secrets},
         membership::{MembershipConfig, REMEMBER_GONE},
+        overlay::Input,
     },
     net::{Access, HostConfig, KeyringHints},
-    runtime::{Change, Command, Host, Instance, NodeConfig, NodeError, StartOptions},
+    runtime::{Change, Host, Instance, NodeConfig, NodeError, StartOptions},
     store::data_dir::DataDir,
 };
 
@@ -110,7 +111,7 @@ impl Settings {
         };
         state.warn_of_name();
         let (config, tags) = (state.config_for(secrets.wanted().used), state.tags.clone());
-        let names = Command::ReserveNames(state.restrictions.names.clone());
+        let names = Input::ReservedNames(state.restrictions.names.clone());
         #[cfg(not(feature = "blobs"))]
         let _ = is_first;
         let settings = Self {
@@ -158,7 +159,7 @@ impl Settings {
         let joined =
             Instance::enter(host.clone(), config, state.tags.clone(), self.complete(options))?;
         joined.apply(Change::FailureTimeout(state.failure_timeout)).await;
-        joined.send(Command::ReserveNames(state.restrictions.names.clone())).await;
+        joined.send(Input::ReservedNames(state.restrictions.names.clone())).await;
         joined.apply(Change::RememberGone(state.remember_gone)).await;
         joined.apply(Change::Relays(state.relays.clone())).await;
         let joined = Arc::new(joined);
@@ -217,7 +218,7 @@ impl Settings {
         if old.names != new.names {
             let all = networks.borrow().clone();
             for network in all {
-                network.send(Command::ReserveNames(new.names.clone())).await;
+                network.send(Input::ReservedNames(new.names.clone())).await;
             }
         }
         if name != state.name() {

@@ -10,6 +10,7 @@ use super::{merged_view::Networks, settings::start_options, task::Parts};
 use crate::{
     core::{
         View,
+        overlay::Input,
         rotation::{Switch, SwitchStep, inheritance, likely_members},
     },
     runtime::{Command, Instance},
@@ -102,7 +103,7 @@ impl SwitchDriver {
             let gone = gone.into_iter().filter(|(_, state, _)| !state.is_present()).collect();
             let joined = self.networks.borrow().last().cloned();
             if let Some(joined) = joined {
-                joined.send(Command::Inherit(gone, Box::default())).await;
+                joined.send(Input::Inherited(gone, Box::default())).await;
             }
         }
         self.networks.send_if_modified(|networks| {
@@ -114,7 +115,7 @@ impl SwitchDriver {
         let all = networks.borrow().clone();
         self.parts.live.use_access_of(all[0].network().tag()).await;
         for network in all {
-            network.send(Command::SetKeyring(version, is_news)).await;
+            network.send(Input::Keyring(version, is_news)).await;
         }
     }
 
@@ -131,7 +132,7 @@ impl SwitchDriver {
     async fn leave(&mut self, network: Arc<Instance>, used: &Instance) {
         let dir = self.parts.live.data_dir().await;
         let (view, tag) = (network.view(), network.network().tag());
-        used.send(Command::Inherit(self.known(&view), view.stats.clone().into())).await;
+        used.send(Input::Inherited(self.known(&view), view.stats.clone().into())).await;
         self.networks.send_modify(|all| all.retain(|it| !Arc::ptr_eq(it, &network)));
         info!(event = "network_left", network = %tag, "left the network of an old secret");
         self.leaving.spawn(async move {

@@ -18,7 +18,8 @@ pub(super) fn told(world: &mut World) -> Vec<(&'static str, u16)> {
         PeerEvent::Back(entry) => ("back", who(&entry)),
         other => panic!("{other:?}"),
     };
-    world.node.take_events().into_iter().map(name).collect()
+    world.take_effects();
+    world.events.drain(..).map(name).collect()
 }
 
 #[test]

@@ -10,11 +10,13 @@ use id_proto::{
 };
 
 use crate::core::{
+    PeerEvent,
     failure_detector::Findings,
     membership::{
         Effect, Entry, Event, Membership, MembershipConfig, Now, OwnFacts, Refusal, RemovalReason,
         SyncEnd,
     },
+    overlay::Output,
 };
 
 /// Unix time at the zero of the node's own clock.
@@ -136,6 +138,8 @@ pub(super) struct World {
     /// The effects of the start.
     pub(super) first: Vec<Effect>,
     n_events: usize,
+    /// The peer events of the last input.
+    pub(super) events: Vec<PeerEvent>,
 }
 
 impl World {
@@ -149,7 +153,7 @@ impl World {
         configure(&mut config);
         let now = Now { mono: Duration::ZERO, unix: UNIX_START };
         let (node, first) = Membership::new(secret(0), config, facts(), 0, now);
-        Self { node, now, first, n_events: 0 }
+        Self { node, now, first, n_events: 0, events: Vec::new() }
     }
 
     /// Creates a node with one neighbour that has announced itself and synced.
@@ -178,7 +182,10 @@ impl World {
     }
 
     pub(super) fn handle(&mut self, event: Event<'_>) -> Vec<Effect> {
-        let effects = self.node.handle(event, self.now);
+        self.node.out.outputs.retain(|it| !matches!(it, Output::Emit(_)));
+        self.events.clear();
+        self.node.take_in(event, self.now);
+        let effects = self.take_effects();
         self.n_events += 1;
         if self.node.table_size() <= LARGE || self.n_events.is_multiple_of(LARGE) {
             self.node.check_invariants(self.now);
@@ -191,7 +198,19 @@ impl World {
         let (silent, recovered) =
             if is_silent { (vec![peer], vec![]) } else { (vec![], vec![peer]) };
         self.node.on_findings(&Findings { silent, recovered, pings: Vec::new() }, self.now);
-        self.node.take_effects()
+        self.take_effects()
+    }
+
+    /// Takes the node's outputs, and keeps its events.
+    pub(super) fn take_effects(&mut self) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        for output in self.node.take_outputs() {
+            match output {
+                Output::Emit(event) => self.events.push(event),
+                output => effects.extend(output.into_effect()),
+            }
+        }
+        effects
     }
 
     pub(super) fn tick(&mut self) -> Vec<Effect> {

@@ -15,10 +15,19 @@ fn at(unix_millis: u64) -> Now {
     Now { mono: Duration::ZERO, unix: Duration::from_millis(unix_millis) }
 }
 
+impl Seq {
+    fn next_into(&mut self, now: Now, effects: &mut Vec<Effect>) -> u64 {
+        let mut out = crate::core::membership::Outbox::default();
+        let next = self.next(now, &mut out);
+        effects.extend(out.outputs.into_iter().filter_map(|it| it.into_effect()));
+        next
+    }
+}
+
 #[test]
 fn seq_is_unix_milliseconds() {
     let mut seq = Seq::new(0);
-    assert_eq!(seq.next(at(1_700_000_000_123), &mut Vec::new()), 1_700_000_000_123);
+    assert_eq!(seq.next_into(at(1_700_000_000_123), &mut Vec::new()), 1_700_000_000_123);
 }
 
 #[test]
@@ -26,10 +35,10 @@ fn one_reservation_covers_a_minute() {
     let mut seq = Seq::new(0);
     let mut effects = Vec::new();
     for second in 0..=60 {
-        seq.next(at(second * 1000), &mut effects);
+        seq.next_into(at(second * 1000), &mut effects);
     }
     assert!(matches!(effects[..], [Effect::ReserveSeq(60_000)]), "{effects:?}");
-    seq.next(at(60_001), &mut effects);
+    seq.next_into(at(60_001), &mut effects);
     assert_eq!(effects.len(), 2);
 }
 
@@ -54,9 +63,9 @@ fn restart_with_a_lost_reservation_continues_above_used_numbers() {
     for run in 0..100 {
         let now = at(1_700_000_000_000 + 2000 * run);
         let without = floor_without_record(now.unix);
-        assert!(Seq::new(without).next(now, &mut Vec::new()) > last, "start {run}");
+        assert!(Seq::new(without).next_into(now, &mut Vec::new()) > last, "start {run}");
         let mut effects = Vec::new();
-        last = Seq::new(without.max(record)).next(now, &mut effects);
+        last = Seq::new(without.max(record)).next_into(now, &mut effects);
         let [Effect::ReserveSeq(up_to)] = effects[..] else { panic!("{effects:?}") };
         record = up_to;
     }
@@ -107,7 +116,7 @@ proptest! {
                 seq = Seq::new(durable);
             }
             let mut effects = Vec::new();
-            let next = seq.next(at(unix), &mut effects);
+            let next = seq.next_into(at(unix), &mut effects);
             for effect in effects {
                 let Effect::ReserveSeq(up_to) = effect else { unreachable!() };
                 durable = up_to;
