@@ -396,7 +396,13 @@ mod tests {
                 SignedAnnouncement::sign_with_timeout(draft(), &tags, None, timeout, &key());
             let signed = signed.ok()?;
             assert!(signed.refutes() && signed.failure_timeout() == timeout);
-            Some((signed.items().len(), signed.items().into_iter().any(wire::decode_refutes)))
+            Some((
+                signed.items().len(),
+                signed
+                    .items()
+                    .into_iter()
+                    .any(|it| wire::decode_capabilities(it) & wire::REFUTES != 0),
+            ))
         };
         let expected = [None, Some((2, true)), Some((1, true)), Some((1, false)), None];
         assert_eq!([0, 1, 5, 6, 601].map(items), expected);

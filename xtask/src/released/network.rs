@@ -106,9 +106,12 @@ impl<'a> Mixed<'a> {
         self.ask_everything()?;
 
         // One node of each release leaves, so that today's becomes the bootstrap peer.
-        let gone = (1..n_sides).map(|_| self.swarm.stop_one(0)).collect::<Result<Vec<_>>>()?;
-        let names: Vec<&str> = gone.iter().map(|node| node.name.as_str()).collect();
-        self.agree(&format!("goodbyes of {} are heard by all", names.join(" and ")))?;
+        // They go in turn: a leave is lost if its forwarder leaves too, and the first release then
+        // lists the peer until it is stale.
+        for _ in 1..n_sides {
+            let gone = self.swarm.stop_one(0)?;
+            self.agree(&format!("the leave of {} reaches all nodes", gone.name))?;
+        }
         self.start(self.sides[0], n_nodes)?;
         self.agree("one of the first release joins through one of today's")
     }

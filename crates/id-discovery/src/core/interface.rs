@@ -40,6 +40,8 @@ pub(crate) enum Input<'a> {
     Configured(BTreeMap<PublicKey, EndpointAddr>),
     /// The responder of a sync has the same entries as this node in these ranges.
     Matching { by: PublicKey, ranges: Vec<IdRange> },
+    /// Broadcasts a new announcement.
+    Announce,
     /// Replaces this node's tags.
     Tags(Tags),
     /// A page of the response to the [`Output::RequestTags`] with this id.

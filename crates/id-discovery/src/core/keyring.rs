@@ -307,6 +307,10 @@ impl Secrets {
         &self.networks[..self.keyring.as_ref().map_or(0, |it| it.n_stolen)]
     }
 
+    pub(crate) fn was_compromised(&self) -> bool {
+        !self.compromised().is_empty()
+    }
+
     /// Returns whether an exclusion has begun, but has not removed the old secrets yet.
     fn accepts_compromised(&self) -> bool {
         self.compromised().iter().any(|(_, state)| *state != SecretState::Removed)

@@ -138,6 +138,7 @@ impl Core {
                 self.membership.take_in(Event::ConfiguredChanged(peers), now);
             }
             Input::Matching { by, ranges } => self.membership.on_matching(by, &ranges),
+            Input::Announce => self.membership.announce(now),
             Input::Tags(tags) => self.membership.set_tags(tags, now),
             Input::TagSets(id, sets) => self.membership.on_tag_sets(id, &sets, now),
             Input::TagRequestEnded(id, end) => self.membership.on_tag_request_ended(id, end, now),

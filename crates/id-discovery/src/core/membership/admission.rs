@@ -73,7 +73,9 @@ impl Membership {
             self.admit_announcement(entry.announcement, Provenance::Synced(by), entry.age, now);
         self.count_listed(&by, &author, verdict);
         match verdict {
-            Verdict::Refused(Refusal::Departed | Refusal::Expired) => {
+            Verdict::Refused(Refusal::Departed | Refusal::Expired)
+                if !self.table.contains(&author) =>
+            {
                 self.challenges.dispute(author, seq, Stage::Recall, now.mono)
             }
             Verdict::New => self.on_fetched(author, by, now),
@@ -82,8 +84,9 @@ impl Membership {
     }
 
     /// Takes an entry in the table of `by` as a sign of life, unless that table may be outdated.
+    /// In a large network, recalling every peer would cost more than a brief wrong entry.
     fn on_vouched(&mut self, peer: &PublicKey, by: &PublicKey) {
-        if !self.syncs.digests.is_recovering(by) {
+        if !self.syncs.digests.is_recovering(by) || self.table.len() > 4 * BATCH {
             self.on_sign_of_life(peer);
         }
     }
@@ -271,7 +274,9 @@ impl Membership {
             old.as_ref().map_or_else(|| self.tombstones.author(&author), |it| it.author);
         // Responses and refutations are exempt from the author's rate limit.
         let state = self.record(&author).map(|record| record.state);
-        let is_wanted = via.is_solicited() || matches!(state, Some(State::Suspect | State::Dead));
+        let is_wanted = via.is_solicited()
+            || self.challenges.awaits(&author)
+            || matches!(state, Some(State::Suspect | State::Dead));
         if !is_wanted && !budget.has(rate, now.mono) {
             return Err(Refusal::AuthorBudget);
         }

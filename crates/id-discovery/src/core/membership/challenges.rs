@@ -68,9 +68,14 @@ impl Challenges {
         self.open.get(peer).map(|challenge| challenge.since)
     }
 
+    /// Returns whether a recall of the peer is unanswered.
+    pub(super) fn awaits(&self, peer: &PublicKey) -> bool {
+        self.open.get(peer).is_some_and(|it| matches!(it.stage, Stage::Dial | Stage::Accuse))
+    }
+
     /// Challenges the announcement `seq`, from `stage` at `due` on, unless that is under way.
     pub(super) fn dispute(&mut self, peer: PublicKey, seq: u64, stage: Stage, due: Duration) {
-        let is_new = self.open.get(&peer).is_none_or(|it| it.disputed < Some(seq));
+        let is_new = self.open.get(&peer).is_none_or(|it| it.disputed.is_none());
         if is_new && self.open.len() < MAX_DEPARTED {
             let since = self.since(&peer).unwrap_or(due);
             self.open
@@ -119,9 +124,11 @@ impl Membership {
             return;
         }
         let due = self.challenges.open.iter().filter(|(_, it)| now.mono >= it.due);
-        let mut due: Vec<_> = due.map(|(peer, it)| (it.due, *peer)).collect();
+        // Listed peers go first, since a neighbour can dispute any number of others.
+        let mut due: Vec<_> =
+            due.map(|(peer, it)| (!self.table.contains(peer), it.due, *peer)).collect();
         due.sort();
-        for (_, peer) in due {
+        for (.., peer) in due {
             if self.challenges.budget.has(RATE, now.mono) {
                 self.advance(peer, now);
             }
@@ -150,8 +157,9 @@ impl Membership {
             && !self.syncs.is_partial()
             && self.table.space() == Space::Free;
         for entry in &alive {
-            let is_exempt =
-                entry.watchers.is_none() && Some(entry.heard) >= self.challenges.mass_failure;
+            let is_exempt = entry.watchers.is_none()
+                && (Some(entry.heard) >= self.challenges.mass_failure
+                    || !entry.announcement.refutes());
             if !can_judge || is_exempt || self.neighbours.is_heard(&entry.node_id()) {
                 graph.link(me, prefix(entry));
             }

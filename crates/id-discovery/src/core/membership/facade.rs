@@ -35,12 +35,17 @@ impl Membership {
         self.healer.missing().values().map(|lost| &lost.entry.announcement)
     }
 
-    /// Returns the peers to rejoin through: verified ones first, then the most recently heard, then
-    /// the lost.
+    /// Returns the peers to rejoin through: present and former neighbours first, which behind NAT
+    /// may be the only ones to accept a dial, then verified ones, then the most recently heard.
     pub(crate) fn peers_to_save(&self) -> Vec<SignedAnnouncement> {
-        let mut entries: Vec<_> = self.entries().collect();
-        entries.sort_by_key(|entry| std::cmp::Reverse((entry.verified, entry.heard)));
-        entries.iter().map(|entry| &entry.announcement).chain(self.lost()).cloned().collect()
+        let lost = self.healer.missing().iter().filter(|(peer, _)| !self.table.contains(peer));
+        let mut entries: Vec<_> = self.entries().chain(lost.map(|(_, it)| &it.entry)).collect();
+        entries.sort_by_cached_key(|it| {
+            let peer = it.node_id();
+            let links = (self.neighbours.contains(&peer), self.healer.was_neighbour(&peer));
+            std::cmp::Reverse((links, it.verified, it.heard))
+        });
+        entries.iter().map(|entry| entry.announcement.clone()).collect()
     }
 
     /// Returns the neighbours in the gossip topic.
@@ -172,6 +177,10 @@ impl Membership {
 
     pub(crate) fn announces_relay(&self) -> bool {
         self.announcer.announces_relay()
+    }
+
+    pub(crate) fn announce(&mut self, now: Now) {
+        self.announcer.refute(now);
     }
 
     /// Replaces the announced tags.

@@ -115,7 +115,7 @@ impl Suspicions {
 
     /// Returns whether an accuser already knew the announcement `seq`.
     pub(super) fn covers(&self, peer: &PublicKey, seq: u64) -> bool {
-        self.suspects.get(peer).is_some_and(|suspect| suspect.seq >= seq)
+        self.suspects.get(peer).is_some_and(|suspect| suspect.seq == seq)
     }
 
     pub(super) fn note_unreachable(&mut self, peer: &PublicKey) {
@@ -283,7 +283,10 @@ impl Suspect {
             1 if !self.is_unreachable => return None,
             _ => steps(TWO_ACCUSERS_STEPS),
         };
+        // If no neighbour saw it fail, it may only lack a link. Three rounds of challengers dial it.
+        let is_unwitnessed = self.since >= self.doubted_at + steps(3.0);
         let limits = [
+            self.doubted_at + steps(if is_unwitnessed { 12.0 } else { 0.0 }),
             self.since + wait + for_doubt,
             self.doubted_at + wait + self.shared_wait,
             // Each further suspicion gets its own time to be refuted.

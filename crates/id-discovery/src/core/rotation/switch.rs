@@ -18,15 +18,21 @@ const MAX_THROUGH: usize = 30;
 /// switch later.
 const LEAVE_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a node stays after all members have followed. Origin: they must see this node in the new
-/// network too, which may take a sync and a request for its tags, each with a lost packet.
-const LINGER: Duration = Duration::from_secs(4);
+/// How long a node stays after all members have followed. Origin: they need its announcement in the
+/// new network, and a request for its tags, with a lost packet.
+const LINGER: Duration = Duration::from_secs(3);
+
+/// Maximum time to wait for live members in an old network that serves no other node. Origin: after
+/// a revocation they fetch the secret hop by hop, perhaps under loss.
+const CONFINED_FOR: Duration = Duration::from_secs(40);
 
 /// An action on the network at this index.
 #[derive(Debug)]
 pub(crate) enum SwitchStep {
     /// Link it to these peers from the node's other networks.
     Introduce(usize, Vec<EndpointAddr>),
+    /// Announce this node, for the members that joined later.
+    Announce(usize),
     /// Pass its [`inheritance`] to the network in use, and leave it.
     Leave(usize),
 }
@@ -69,7 +75,9 @@ impl Switch {
             self.introductions.attempted(now.mono, rng.random());
             steps.extend(missing.into_iter().map(|(at, peers)| SwitchStep::Introduce(at, peers)));
         }
+        let was_ready = self.ready_since.is_some();
         steps.extend(self.take_unwanted(secrets, views, now).into_iter().map(SwitchStep::Leave));
+        steps.extend((self.ready_since.is_some() && !was_ready).then_some(SwitchStep::Announce(0)));
         steps
     }
 
@@ -87,9 +95,12 @@ impl Switch {
             new.entry(&peer).is_none_or(|it| it.is_held())
                 && secrets.is_listed(&peer, now.unix.as_secs())
         };
-        let is_ready = new.has_joined() && !peers.any(is_awaited);
+        let is_waiting = peers.any(is_awaited);
+        let is_ready = new.has_joined() && !is_waiting;
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(now.mono));
-        let deadline = self.changed_at + LEAVE_AFTER;
+        // After a revocation, every unwanted network is confined to members.
+        let may_wait = secrets.was_compromised() && (is_waiting || is_ready);
+        let deadline = self.changed_at + if may_wait { CONFINED_FOR } else { LEAVE_AFTER };
         let leave_at = self.ready_since.map_or(deadline, |since| deadline.min(since + LINGER));
         self.leave_at = (now.mono < leave_at).then_some(leave_at);
         if self.leave_at.is_some() { Vec::new() } else { unwanted }

@@ -71,6 +71,7 @@ impl SwitchDriver {
                     let peers = peers.into_iter().map(|peer| policy.select(peer)).collect();
                     networks[at].send(Command::Introduce(peers)).await;
                 }
+                SwitchStep::Announce(at) => networks[at].send(Input::Announce).await,
                 SwitchStep::Leave(at) => self.leave(networks[at].clone(), &networks[0]).await,
             }
         }

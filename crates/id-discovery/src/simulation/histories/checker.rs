@@ -162,13 +162,26 @@ impl Checker<'_> {
         is_reached
     }
 
+    /// Returns whether a one-way block has recently hit one of the hosts. If it has broken all links
+    /// of that host, it looks like a crash until the host has found a peer that is not blocked.
+    fn was_blocked(&self, hosts: [Id; 2]) -> bool {
+        let steps = self.cluster.history.steps.iter();
+        steps.filter(|it| (it.at..it.at + DEAD_FOR).contains(&self.now())).any(|step| {
+            let Fault::Block(to) = &step.fault else { return false };
+            let fewer = if to.len() < step.hosts.len() { to } else { &step.hosts };
+            hosts.iter().any(|id| fewer.contains(id) || to.len() == fewer.len() && to.contains(id))
+        })
+    }
+
     fn check_events(&mut self, id: Id) -> Verdict {
         let (now, mut reachable) = (self.now(), None);
         let events = std::mem::take(&mut self.cluster.hosts[id].running().events);
         for (kind, peer) in events.iter().filter_map(kind_of) {
             let of = self.cluster.id(&peer.id);
             let is_departure = matches!(kind, "lost" | "left");
-            let is_false = is_departure && reachable.get_or_insert_with(|| self.reachable(id))[of];
+            let is_false = is_departure
+                && reachable.get_or_insert_with(|| self.reachable(id))[of]
+                && !self.was_blocked([id, of]);
             let (pair, what) = (&mut self.pairs[id][of], || format!("n{id} reports {kind} n{of}"));
             let was_listed =
                 std::mem::replace(&mut pair.listed, (!is_departure).then(|| peer.clone()))

@@ -123,10 +123,10 @@ impl Layout {
     }
 
     fn generate(rng: &mut StdRng) -> Self {
-        let n = match rng.random_range(0..500) {
+        let n = match rng.random_range(0..1000) {
             0 => rng.random_range(101..=200),
-            1..5 => rng.random_range(41..=100),
-            5..50 => rng.random_range(17..=40),
+            1..6 => rng.random_range(41..=100),
+            6..50 => rng.random_range(17..=40),
             _ => rng.random_range(2..=16),
         };
         match rng.random_range(0..10) {

@@ -222,6 +222,7 @@ impl Host {
         for step in process.switch.poll(&self.secrets, &process.views(), &mut networks.rng, now) {
             match step {
                 SwitchStep::Introduce(at, peers) => self.introduce(joined[at].0, peers, networks),
+                SwitchStep::Announce(at) => networks.step(joined[at].0, self.id, Input::Announce),
                 SwitchStep::Leave(at) => {
                     let (index, view) = &joined[at];
                     let known = inheritance(view, &self.secrets, now);

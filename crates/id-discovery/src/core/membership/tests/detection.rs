@@ -393,7 +393,7 @@ fn suspicion_of_a_future_announcement_can_be_refuted() {
     let (mut world, mut peers) = network(9);
     let mut alive = peers.remove(0);
     for peer in &mut peers {
-        world.gossip(&peer.suspect_id(&world, alive.id(), u64::MAX));
+        world.gossip(&peer.suspect_id(&world, alive.id(), alive.seq + 1));
     }
     // The refutation, and the response to this node's recall.
     for time in [secs(3), secs(60)] {
