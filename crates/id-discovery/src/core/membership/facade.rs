@@ -1,6 +1,10 @@
 //! The queries and commands that the overlay and the runtime call on a [`Membership`].
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use id_proto::{
     GossipMessage, PeerAnnouncement, PeerState, SignedAnnouncement, Source, Statement, Tags,
@@ -36,14 +40,18 @@ impl Membership {
     }
 
     /// Returns the peers to rejoin through: present and former neighbours first, which behind NAT
-    /// may be the only ones to accept a dial, then verified ones, then the most recently heard.
+    /// may be the only ones to accept a dial, then verified ones, then the watchers of most peers.
     pub(crate) fn peers_to_save(&self) -> Vec<SignedAnnouncement> {
         let lost = self.healer.missing().iter().filter(|(peer, _)| !self.table.contains(peer));
         let mut entries: Vec<_> = self.entries().chain(lost.map(|(_, it)| &it.entry)).collect();
+        let mut n_watched = BTreeMap::new();
+        for watcher in entries.iter().flat_map(|it| it.watchers.unwrap_or_default().iter()) {
+            *n_watched.entry(watcher).or_insert(0) += 1;
+        }
         entries.sort_by_cached_key(|it| {
             let peer = it.node_id();
             let links = (self.neighbours.contains(&peer), self.healer.was_neighbour(&peer));
-            std::cmp::Reverse((links, it.verified, it.heard))
+            std::cmp::Reverse((links, it.verified, n_watched.get(&(&peer).into()), it.heard))
         });
         entries.iter().map(|entry| entry.announcement.clone()).collect()
     }

@@ -43,9 +43,4 @@ impl View {
             entries,
         })
     }
-
-    /// Returns whether the peer is present and not suspected.
-    pub(crate) fn has_unsuspected(&self, peer: &PublicKey) -> bool {
-        self.entry(peer).is_some() && !self.is_suspected(peer)
-    }
 }

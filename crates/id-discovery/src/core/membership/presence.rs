@@ -117,10 +117,6 @@ impl Presence {
         self.has_synced
     }
 
-    pub(super) fn has_ever_synced(&self) -> bool {
-        self.has_ever_synced
-    }
-
     /// Returns whether a table has arrived, and no other is needed to complete the join.
     pub(super) fn has_joined(&self) -> bool {
         self.has_synced && !self.is_join_pending

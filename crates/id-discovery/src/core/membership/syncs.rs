@@ -122,6 +122,16 @@ impl Syncs {
         self.no_sources.remove(peer);
     }
 
+    /// Ends the short intervals if no neighbour has needed them. A new one has sent no digest yet.
+    pub(super) fn neighbour_up(&mut self, now: Duration) {
+        if let (Some((due, interval)), Some(period)) = (self.timer, self.period)
+            && interval < PERIOD
+            && now > due + interval
+        {
+            self.timer = Some((due + period, period));
+        }
+    }
+
     /// Abandons the sync from a neighbour that went, since it may never respond.
     pub(super) fn neighbour_down(&mut self, peer: &PublicKey) {
         self.strangers.remove(peer);

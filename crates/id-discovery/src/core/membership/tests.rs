@@ -4,6 +4,7 @@ mod access;
 mod admission;
 mod audits;
 mod budget;
+mod challenges;
 mod components;
 mod detection;
 mod duplicate;

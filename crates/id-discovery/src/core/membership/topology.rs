@@ -20,6 +20,7 @@ impl Membership {
         }
         self.table.protect(peer);
         self.tags.on_neighbour_up(&peer);
+        self.syncs.neighbour_up(now.mono);
         let is_first = !self.neighbours.hears_any();
         if is_first {
             self.neighbours.open_join_window(peer, now.mono);

@@ -252,7 +252,8 @@ fn synced_entries_pass_the_same_checks() {
         (signed_with(&world, 3, |draft| draft.network_tag = tag), Refusal::OtherNetwork),
     ];
     for (announcement, reason) in cases {
-        assert!(world.told(&announcement, secs(0)).is_empty());
+        let n_recalls = usize::from(reason == Refusal::Expired);
+        assert_eq!(world.told(&announcement, secs(0)).len(), n_recalls);
         assert_eq!(world.refused(reason), 1);
     }
     assert_eq!(world.node.table_size(), 0);

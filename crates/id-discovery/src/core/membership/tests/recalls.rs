@@ -22,7 +22,7 @@ fn with_removed(n: u16, why: Removal) -> (World, Vec<SignedAnnouncement>) {
     (world, last)
 }
 
-fn recalled(effects: &[Effect]) -> Vec<(PublicKey, u64)> {
+pub(super) fn recalled(effects: &[Effect]) -> Vec<(PublicKey, u64)> {
     let recall = |effect: &Effect| match effect {
         Effect::Broadcast(bytes) => match GossipMessage::decode(bytes).unwrap() {
             GossipMessage::Retract(it) => Some(it.verify().unwrap().0.clone()),

@@ -1,0 +1,69 @@
+//! The cost of peers without a watcher, and of tables that keep differing.
+
+use id_proto::{SignedAnnouncement, Tags, Watchers, limits::DEFAULT_FAILURE_TIMEOUT};
+
+use super::{
+    fixture::{Peer, World, effects_of, probed, secs},
+    recalls::recalled,
+};
+use crate::core::membership::{TableDigest, digests::Digests};
+
+fn judge() -> World {
+    World::settled_with(|config| config.verify_gap = Some(secs(3600)))
+}
+
+/// Delivers an announcement with an empty set of watchers.
+fn announce_unwatched(world: &mut World, peer: &mut Peer) {
+    let (draft, tags, watchers) =
+        (peer.draft(world.now), Tags::default(), Some(Watchers::default()));
+    let signed = SignedAnnouncement::sign_with_watchers(
+        draft,
+        &tags,
+        None,
+        DEFAULT_FAILURE_TIMEOUT,
+        watchers,
+        &peer.key,
+    );
+    world.hear(&signed.unwrap());
+}
+
+#[test]
+fn unwatched_peer_that_responds_stays_and_is_recalled_ever_less_often() {
+    let (mut world, mut peer, mut n_recalls) =
+        (judge(), Peer { interval_secs: 3600, ..Peer::new(1) }, 0);
+    announce_unwatched(&mut world, &mut peer);
+    for _ in 0..3600 {
+        if !recalled(&effects_of(world.run_for(secs(1)))).is_empty() {
+            n_recalls += 1;
+            announce_unwatched(&mut world, &mut peer);
+        }
+        assert!(world.node.alive_seq(&peer.id()).is_some());
+    }
+    assert!((8..=12).contains(&n_recalls), "{n_recalls} recalls in an hour");
+}
+
+#[test]
+fn invented_peers_are_removed_within_the_limit_on_failed_dials() {
+    let mut world = judge();
+    (1..=200).for_each(|seed| announce_unwatched(&mut world, &mut Peer::new(seed)));
+    assert_eq!(probed(&effects_of(world.run_for(secs(30)))).len(), 16);
+    assert_eq!(world.node.table_size(), 0);
+}
+
+#[test]
+fn lasting_difference_doubles_the_wait_for_that_neighbour_only() {
+    let ([odd, other], now) = ([1, 2].map(|seed| Peer::new(seed).id()), secs(10));
+    let [mut ours, mut theirs] = [1, 2].map(|seq| {
+        let mut digests = Digests::default();
+        digests.set_own(TableDigest::default().replace(&odd, None, Some(seq)), secs(0));
+        digests
+    });
+    let status = theirs.take_due(odd, false, secs(1), now).unwrap();
+    let waits = [odd, odd, odd, other].map(|peer| {
+        ours.on_digest(peer, status, now);
+        let (due, _) = ours.differing().next().unwrap();
+        ours.on_sync_started(&peer);
+        (due - now).as_secs()
+    });
+    assert_eq!(waits, [2, 4, 8, 2]);
+}
