@@ -251,7 +251,10 @@ impl Membership {
                 (Stage::Dial, 1)
             }
             (Stage::Dial, None, _) => (Stage::Accuse, 4),
-            (_, None, _) => return drop(self.challenges.open.remove(&peer)),
+            (_, None, _) => {
+                self.challenges.open.remove(&peer);
+                return;
+            }
             (Stage::Turn, ..) if self.suspicions.is_confirmed(&peer) => (Stage::Turn, 1),
             (Stage::Accuse, ..) if is_heard => return self.acquit(&peer, now),
             (Stage::Accuse, ..) if !self.may_accuse(now) => (Stage::Dial, 1),
