@@ -5,8 +5,8 @@
 //! dials: gossip's dial of an absent peer takes half a minute and blocks later ones.
 //!
 //! The cost does not grow with the network. Each node's delay is proportional to the network's
-//! size, so all nodes together dial a lost peer about once per [`GAP`], and one node dials at most
-//! that often. Former neighbours dial more often, since they may be the only ones that can.
+//! size, so all nodes together dial a lost peer about once per [`GAP`], and one node spends at most
+//! the bytes of one such dial. Former neighbours dial more often, since they may be the only ones that can.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,8 +24,7 @@ use crate::core::{make_room, overlay::ACTIVE_VIEW};
 pub(super) const LOST_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Minimum gap between two dials by this node. Origin: a dial of a dead peer takes as long.
 pub(super) const GAP: Duration = Duration::from_secs(10);
-/// How long after a loss dials are three times as frequent, and a third as long. Origin: most outages
-/// end by then.
+/// How long after a loss dials are shorter and more frequent. Origin: most outages end by then.
 const RECENT: Duration = Duration::from_secs(300);
 
 /// Later, the gap for a peer is the time since its loss divided by this. Origin: after a one-day
@@ -60,7 +59,7 @@ pub(super) struct LostPeer {
 }
 
 impl LostPeer {
-    /// Returns the gap after a dial of this peer, which is also that dial's timeout.
+    /// Returns how often all nodes together dial this peer, which is also a dial's timeout.
     pub(super) fn gap(&self, now: Duration) -> Duration {
         if now < self.since + RECENT { GAP / 3 } else { GAP }
     }
@@ -139,7 +138,8 @@ impl PartitionHealer {
         missing.n_dials += 1;
         missing.dial_at = now.mono + self.turn(&missing, n_nodes, now.mono);
         let entry = missing.entry.clone();
-        self.next_dial = now.mono + missing.gap(now.mono);
+        // Retransmissions back off, so a short dial costs more than half as much as a long one.
+        self.next_dial = now.mono + GAP.min(missing.gap(now.mono) * 2);
         self.missing.insert(peer, missing);
         Some(entry)
     }

@@ -283,10 +283,10 @@ impl Suspect {
             1 if !self.is_unreachable => return None,
             _ => steps(TWO_ACCUSERS_STEPS),
         };
-        // If no neighbour saw it fail, it may only lack a link. Three rounds of challengers dial it.
+        // If no neighbour saw it fail, it may only lack a link. Two rounds of challengers dial it.
         let is_unwitnessed = self.since >= self.doubted_at + steps(3.0);
         let limits = [
-            self.doubted_at + steps(if is_unwitnessed { 12.0 } else { 0.0 }),
+            self.doubted_at + steps(if is_unwitnessed { 10.0 } else { 0.0 }),
             self.since + wait + for_doubt,
             self.doubted_at + wait + self.shared_wait,
             // Each further suspicion gets its own time to be refuted.

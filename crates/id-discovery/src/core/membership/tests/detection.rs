@@ -341,9 +341,9 @@ fn refutation_outweighs_a_failed_dial() {
     assert!(world.has(&alive));
 }
 
-/// Runs for ten seconds, in which the peer must be dialled, suspected and removed.
+/// Runs for 13 s, in which the peer must be dialled, suspected and removed.
 fn assert_fails_challenge(world: &mut World, peer: &Peer) {
-    let effects = effects_of(world.run_for(secs(10)));
+    let effects = effects_of(world.run_for(secs(13)));
     assert_eq!((probed(&effects), suspected(&effects)), (vec![peer.id()], vec![peer.id()]));
     assert_eq!(forgotten(&effects), [(peer.id(), RemovalReason::ProbeFailed)]);
 }

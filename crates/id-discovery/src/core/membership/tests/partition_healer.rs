@@ -163,7 +163,7 @@ fn lost_peers_are_dialled_one_at_a_time_in_turn() {
     while world.now.mono < end {
         for (at, effect) in world.run_for(secs(1)) {
             for peer in probed(&[effect]) {
-                assert!(last.is_none_or(|last| at >= last + GAP / 3), "too soon");
+                assert!(last.is_none_or(|last| at >= last + GAP / 3 * 2), "too soon");
                 last = Some(at);
                 asked.push(peer);
                 world.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) });
