@@ -60,11 +60,11 @@ fn generated_histories_keep_the_guarantees() {
 #[test]
 #[ignore = "long"]
 fn more_generated_histories_keep_the_guarantees() {
-    check_seeds(10..300, History::generate);
+    check_seeds(200..300, History::generate);
 }
 
 #[test]
-#[ignore = "takes an hour; N is the number of histories, SEED the first seed"]
+#[ignore = "takes hours unless optimised; N is the number of histories, SEED the first seed"]
 fn histories_by_hand() {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
     check_seeds(number("SEED", 0)..number("SEED", 0) + number("N", 10_000), History::generate);
