@@ -309,6 +309,17 @@ impl World {
 
     /// What we say of ourselves is new, and reserved; of others we pass on what they signed.
     fn check_broadcast(&mut self, message: &[u8]) {
+        let challenge = match GossipMessage::decode(message) {
+            Ok(GossipMessage::Suspect(it)) => Some(it.verify().map(|it| (it.node_id, it.suspect))),
+            Ok(GossipMessage::Retract(it)) => {
+                Some(it.verify().map(|it| (it.0.node_id, it.0.suspect)))
+            }
+            _ => None,
+        };
+        if let Some(challenge) = challenge {
+            let (author, subject) = challenge.expect("a challenge is signed");
+            return assert!(author == self.me && subject != self.me);
+        }
         assert!(message.len() <= MAX_GOSSIP_LEN);
         let Ok(GossipMessage::Announce(said)) = GossipMessage::decode(message) else {
             panic!("something else than an announcement is said")
