@@ -1,10 +1,8 @@
 //! A simulated node: its core, mesh and links.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    num::NonZeroU64,
-    time::Duration,
-};
+mod first_release;
+
+use std::{collections::BTreeMap, num::NonZeroU64, time::Duration};
 
 use id_client::FailKind;
 use id_proto::{
@@ -12,13 +10,13 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
 use iroh_gossip::{TopicId, api::Event as TopicEvent, proto::PeerData};
-use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
+use self::first_release::First;
 use super::{DIAL_TIMEOUT, Id, Message, Network, SimEvent, World};
 use crate::{
     core::{
         AccessList, KeyringHint, Now, PeerEvent, View,
-        backoff::Backoff,
         failure_detector::LinkCounters,
         membership::{
             Effect as MemberEffect, Event, Membership, MembershipConfig, OwnFacts, RemovalReason,
@@ -105,13 +103,6 @@ struct Inner {
     reports: Option<Reports>,
 }
 
-/// The neighbour search of the first release.
-struct First {
-    rng: StdRng,
-    backoff: Backoff,
-    wanted: BTreeSet<PublicKey>,
-}
-
 /// A node's links, one per peer, and the frames queued for pending dials.
 #[derive(Default)]
 pub(super) struct Links {
@@ -144,11 +135,7 @@ impl Node {
         membership.remember(params.remembered, now);
         membership.begin_with_known(params.known, all.is_private, now);
         let mut rng = StdRng::seed_from_u64(seed);
-        let first = (release == Release::First).then(|| First {
-            rng: StdRng::seed_from_u64(rng.random()),
-            backoff: Backoff::new(Duration::ZERO),
-            wanted: BTreeSet::new(),
-        });
+        let first = (release == Release::First).then(|| First::new(rng.random()));
         let mut mesh = mesh::Config::new(network.gossip_topic().into(), all.is_private);
         mesh.max_retained = all.max_retained.unwrap_or(mesh.max_retained);
         if release == Release::First {
@@ -542,36 +529,6 @@ impl Node {
         waiting.push(message);
         if waiting.len() == 1 {
             world.dial(peer, DIAL_TIMEOUT);
-        }
-    }
-
-    /// Probes 16 peers if a first-release node has fewer than three neighbours.
-    fn first_release_search(&mut self, world: &mut World<'_>) {
-        let now = self.clock(world).mono;
-        let Some(inner) = self.inner.as_mut() else { return };
-        let (members, Some(first)) = (inner.core.membership(), &mut inner.first) else { return };
-        first.backoff.observe(members.wants_neighbours(), now, Duration::ZERO);
-        if first.backoff.due().is_none_or(|due| now < due) {
-            return;
-        }
-        first.backoff.attempted(now, first.rng.random());
-        let others = members.entries().map(|entry| entry.node_id());
-        let others = others.filter(|peer| !members.neighbours().contains(peer));
-        first.wanted = others.sample(&mut first.rng, 16).into_iter().collect();
-        first.wanted.iter().for_each(|peer| world.probe(world.id(peer), DIAL_TIMEOUT));
-    }
-
-    /// Joins a probed peer if the first-release node still needs neighbours.
-    fn first_release_on_probed(
-        &mut self,
-        peer: PublicKey,
-        is_reachable: bool,
-        world: &mut World<'_>,
-    ) {
-        let Some(inner) = self.inner.as_mut() else { return };
-        let is_wanted = inner.first.as_mut().is_some_and(|first| first.wanted.remove(&peer));
-        if is_wanted && is_reachable && inner.core.membership().wants_neighbours() {
-            self.gossip(mesh::Input::Join(vec![peer]), world);
         }
     }
 }
