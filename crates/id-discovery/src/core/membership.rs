@@ -13,7 +13,7 @@
 //! - `detector`: pings the neighbours, and tracks this node's own health.
 //! - `suspicions`: SWIM-style suspicion timers.
 //! - `watch_graph`, `challenges`: find the peers without a live watcher, and make them respond.
-//! - `dials`, `verifier`: dials in flight, probes of stale peers, and dials of unverified peers.
+//! - `dials`, `verifier`: the queue of all dials, and the choice of peers to verify.
 //! - `digests`, `syncs`: notice that a neighbour's table differs, and fetch the difference.
 //! - `healer`: redials lost peers to heal partitions.
 //! - `budgets`, `audits`: rate limits per peer, and the samples that let long tables exceed them.
@@ -39,6 +39,7 @@ mod event;
 mod facade;
 mod healer;
 mod jitter;
+mod lanes;
 mod links;
 mod liveness;
 mod merge;
@@ -131,6 +132,8 @@ pub struct Membership {
     suspicions: Suspicions,
     challenges: Challenges,
     dials: Dials,
+    /// When to look for stale peers and expired state next.
+    next_sweep: Duration,
     verifier: Verifier,
     syncs: Syncs,
     healer: PartitionHealer,
@@ -176,10 +179,11 @@ impl Membership {
             detector: FailureDetector::default(),
             suspicions: Suspicions::default(),
             challenges: Challenges::default(),
-            dials: Dials::new(config.max_probes, now.mono + config.sweep_interval()),
+            dials: Dials::new(),
+            next_sweep: now.mono + config.sweep_interval(),
             verifier: Verifier::new(config.verify_gap, seed, now.mono),
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
-            healer: PartitionHealer::new(me),
+            healer: PartitionHealer::default(),
             stall: Range::default(),
             budgets: Budgets::new(config.max_entries),
             audits: Audits::new(audit_seed.into()),
@@ -234,7 +238,7 @@ impl Membership {
 
     /// Returns when [`Event::Tick`] is due, unless another event comes first.
     pub fn next_deadline(&self) -> Duration {
-        let sweep = self.dials.next_sweep();
+        let sweep = self.next_sweep;
         if self.announcer.is_leaving() {
             return sweep;
         }
@@ -248,16 +252,16 @@ impl Membership {
             .chain(self.challenges.due())
             .min()
             .filter(|_| self.neighbours.hears_any());
-        let lost = self.healer.due().map(|due| due.max(self.dials.lost_until()));
+        let dial = self.next_dial(self.last_event).map(|(due, _)| due);
         let others =
-            [sync, lost, verification, doubt, self.presence.due(), self.tags.next_expiry()];
+            [sync, dial, verification, doubt, self.presence.due(), self.tags.next_expiry()];
         let next = sweep.min(self.announcer.next_due());
         others.into_iter().flatten().fold(next, Duration::min)
     }
 
     /// Runs the timers of all components.
     fn run_due(&mut self, now: Now) {
-        if self.dials.start_sweep(self.config.sweep_interval(), now.mono) {
+        if now.mono >= self.next_sweep {
             self.sweep(now);
         }
         self.expire_tags(now);
@@ -267,7 +271,6 @@ impl Membership {
             self.resolve_suspicions(now);
             self.run_challenges(now);
         }
-        self.probe(now);
         // Another announcement would undo the leave.
         if self.announcer.is_leaving() {
             return;
@@ -285,12 +288,7 @@ impl Membership {
         if now.mono >= self.detector.health().optional_dial_at() {
             self.verify(now);
         }
-        if now.mono >= self.dials.lost_until()
-            && let Some(entry) = self.healer.start(self.table.len() + 1, now)
-        {
-            let addr = self.search_addr(self.dialable(&entry.announcement));
-            self.dial(addr, DialReason::Lost, now.mono);
-        }
+        self.run_dials(now.mono);
     }
 
     /// Returns the next sync's time and source. Under heavy loss, only joins and merges do not wait.
@@ -343,11 +341,11 @@ impl Membership {
             budgets: self.budgets.clone(),
             n_introducers: self.table.n_introducers(),
             tombstones: self.tombstones.snapshot(self.last_event),
-            missing: self.healer.missing().clone(),
+            missing: self.healer.missing().map(|(peer, it)| (*peer, it.clone())).collect(),
             refusals: self.out.refusals.clone(),
             dials: DialTimes {
-                in_flight: self.dials.in_flight().copied().collect(),
-                next_sweep: self.dials.next_sweep(),
+                in_flight: self.dials.in_flight.keys().copied().collect(),
+                next_sweep: self.next_sweep,
                 sweep_interval: self.config.sweep_interval(),
                 next_verification: self.verifier.due(&self.table),
                 policy: Some(self.policy.clone()),
@@ -372,21 +370,13 @@ impl Membership {
             Removal::Left { seq } => self.tombstones.remember(&entry, seq, why, now),
             _ => self.tombstones.remember(&entry, entry.announcement.seq, why, now),
         }
-        // Its link may have timed out before the suspicion did.
-        let was_neighbour = self.neighbours.contains(&peer) || self.healer.was_neighbour(&peer);
-        if why == Removal::Suspected && was_neighbour {
-            self.lose(&entry, RetryPriority::Neighbour, now.mono, now);
-        } else if why.is_silence() && (entry.verified.is_some() || self.is_private()) {
-            // A peer that never answered may be a Sybil identity, and is not redialled.
-            self.lose(&entry, RetryPriority::Answered, now.mono, now);
-        }
-    }
-
-    /// Has the healer redial the peer from `dial_from` on. Without gossip there is no overlay to
-    /// heal.
-    fn lose(&mut self, entry: &Arc<Entry>, priority: RetryPriority, dial_from: Duration, now: Now) {
-        if self.config.gossip {
-            self.healer.lose(entry, priority, dial_from, self.table.len() + 1, now.mono);
+        // A stranger that never answered may be a Sybil identity, and is not redialled.
+        if self.neighbours.contains(&peer) || self.healer.was_neighbour(&peer) {
+            self.lose(entry, RetryPriority::Neighbour, now.mono);
+        } else if entry.verified.is_some() {
+            self.lose(entry, RetryPriority::Answered, now.mono);
+        } else if self.is_private() && why != Removal::Unasked {
+            self.lose(entry, RetryPriority::Member, now.mono);
         }
     }
 }

@@ -50,6 +50,11 @@ const MAX_DIALLED: usize = 16;
 /// The same while its silent connections are still open. Origin: most outages end before they
 /// close, and every other node may be dialling too.
 const MAX_DIALLED_AT_FIRST: usize = 4;
+/// After this many rounds, a peer that has refused this node is skipped for [`REFUSED_FOR`]. Origin:
+/// they take half a minute, in which a member would have received a new secret.
+const QUICK_ROUNDS: u32 = 6;
+/// Origin: a refusal costs both ends two handshakes, with the request for the keyring.
+const REFUSED_FOR: Duration = Duration::from_secs(60);
 /// The rate at which an isolated node joins peers that answered. Origin: one is enough but may
 /// vanish; each join costs up to ten nodes a neighbour.
 const JOINS: Rate = Rate { burst: 3, gap: Duration::from_secs(1) };
@@ -338,16 +343,17 @@ impl Core {
     fn dial_known_peers(&mut self, now: Duration) {
         let has_links = !self.membership.neighbours().is_empty();
         let max = if has_links { MAX_DIALLED_AT_FIRST } else { MAX_DIALLED };
-        let idle = || {
-            self.membership.entries().filter(|entry| {
-                !self.membership.is_dialled_for(&entry.node_id(), DialReason::Isolated)
-            })
-        };
-        // Behind NAT, only the few that have answered before may be reachable.
-        let mut sample =
-            idle().filter(|entry| entry.verified.is_some()).sample(&mut self.rng, max / 2);
-        let others = idle().filter(|entry| sample.iter().all(|it| it.node_id() != entry.node_id()));
-        sample.extend(others.sample(&mut self.rng, max - sample.len()));
+        let is_settled = self.isolated.n_attempts() > QUICK_ROUNDS;
+        let mut sample = self.membership.rejoin_order();
+        sample.retain(|entry| {
+            let peer = entry.node_id();
+            self.membership.entry(&peer).is_some()
+                && !self.membership.is_dialled_for(&peer, DialReason::Isolated)
+                && !(is_settled && entry.refused_at().is_some_and(|at| now < at + REFUSED_FOR))
+        });
+        // Behind NAT, only the first few may be reachable.
+        let others = sample.split_off(sample.len().min(max / 2));
+        sample.extend(others.into_iter().sample(&mut self.rng, max / 2));
         let addrs = sample.into_iter().map(|entry| self.membership.dialable(&entry.announcement));
         for addr in addrs.map(|addr| self.membership.search_addr(addr)).collect::<Vec<_>>() {
             self.membership.dial(addr, DialReason::Isolated, now);

@@ -63,6 +63,14 @@ fn more_generated_histories_keep_the_guarantees() {
     check_seeds(200..300, History::generate);
 }
 
+/// In each, only one or two pairs of hosts that were never linked can rejoin the network.
+#[test]
+fn rare_paths_through_nat_are_found() {
+    for seed in [4512, 6971, 7377, 9707] {
+        check_seeds(seed..seed + 1, History::generate);
+    }
+}
+
 #[test]
 #[ignore = "takes hours unless optimised; N is the number of histories, SEED the first seed"]
 fn histories_by_hand() {

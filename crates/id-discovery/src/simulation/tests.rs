@@ -76,7 +76,8 @@ fn broadcasts_arrive_about_once() {
     let mut network = converged(3, 40, Release::Current);
     network.run_for(MINUTE);
     let (copies, deliveries) = (network.counts().copies, network.counts().deliveries);
-    network.run_for(3 * MINUTE);
+    // One announcement interval.
+    network.run_for(5 * MINUTE);
     let counts = network.counts();
     let ratio = (counts.copies - copies) as f64 / (counts.deliveries - deliveries) as f64;
     report(&format!("each broadcast arrives {ratio:.2} times"));

@@ -108,9 +108,6 @@ impl Membership {
     /// rebroadcast, since earlier releases would fetch them only minutes later.
     fn on_fetched(&mut self, author: PublicKey, by: PublicKey, now: Now) {
         self.audits.on_added(by, author, now.mono);
-        if self.neighbours.is_first(&by) && self.table.n_claimed(&by) >= BATCH {
-            self.announcer.on_established();
-        }
         let is_own_join = !self.presence.has_synced()
             || self.neighbours.in_join_window(now.mono) && self.table.len() >= BATCH;
         let is_merge =
@@ -290,7 +287,9 @@ impl Membership {
         let is_old =
             age > 2 * limits::DEFAULT_FAILURE_TIMEOUT && !matches!(via, Provenance::Imported(_));
         let is_hearsay = via.introducer().is_some_and(|by| self.syncs.digests.is_recovering(&by));
-        let is_gone = state >= Some(State::Dead) || is_hearsay && self.presence.is_gone(&author);
+        let is_gone = state >= Some(State::Dead)
+            || self.presence.was_lost_after(&author, heard)
+            || is_hearsay && self.presence.is_gone(&author);
         if is_gone && is_old && announcement.watchers().is_some() {
             return Err(Refusal::Departed);
         }
@@ -412,12 +411,12 @@ impl Membership {
     }
 
     fn on_left(&mut self, peer: PublicKey, seq: u64, now: Now) {
-        self.healer.found(&peer);
         if self.table.contains(&peer) {
             self.remove(peer, Removal::Left { seq }, now);
         } else {
             self.tombstones.remember_stranger(peer, seq, now);
         }
+        self.healer.on_left(peer);
     }
 
     /// Handles an announcement in this node's name, and returns the reason for refusing it.

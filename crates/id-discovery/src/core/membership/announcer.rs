@@ -186,13 +186,11 @@ impl Announcer {
         }
     }
 
-    pub(super) fn on_neighbour_up(&mut self, is_first: bool, now: Now) {
-        self.schedule.on_neighbour_up(is_first, now);
-    }
-
-    /// Records that the first announcement has reached an established network.
-    pub(super) fn on_established(&mut self) {
-        self.schedule.on_established();
+    /// Announces this node to its first neighbour. If that was isolated too, the
+    /// [watchers](super::challenges) cause another announcement once a larger network is in reach.
+    pub(super) fn on_first_neighbour(&mut self, peer: &PublicKey, now: Now) {
+        self.set_watchers([peer.into()].into_iter().collect());
+        self.schedule.want(now.mono);
     }
 
     /// Schedules an announcement that refutes a suspicion.

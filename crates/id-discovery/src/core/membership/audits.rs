@@ -8,10 +8,7 @@
 //! An overloaded node misses answers, so later syncs dial the silent peers of a sample again. Drawing
 //! other peers instead would give a responder further chances with the same entries.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -32,8 +29,8 @@ const VALID_FOR: Duration = Duration::from_secs(600);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// How often a sampled peer is dialled. Origin: a guess.
 const MAX_ATTEMPTS: u8 = 3;
-/// Maximum number of queued draws per responder. Origin: the samples of a full table.
-const MAX_QUEUED: usize = 8 * SIZE;
+/// Maximum number of draws per responder. Origin: the samples of a full table.
+const MAX_DRAWS: usize = 8 * SIZE;
 /// Maximum number of responders with credit. Origin: three times HyParView's active view.
 const MAX_RESPONDERS: usize = 16;
 
@@ -49,9 +46,8 @@ struct Audit {
     /// The number of peers that it has added since the last sample, and a uniform sample of them.
     n_added: usize,
     reservoir: Vec<PublicKey>,
-    /// The draws that wait for a dial, by the time at which they are due.
-    queued: VecDeque<Draw>,
-    dialled: BTreeMap<PublicKey, Draw>,
+    /// The sampled peers that have not answered.
+    draws: BTreeMap<PublicKey, Draw>,
     n_credited: usize,
     until: Duration,
 }
@@ -59,37 +55,11 @@ struct Audit {
 /// A sampled peer.
 #[derive(Debug, Clone, Copy)]
 struct Draw {
-    peer: PublicKey,
     /// The number of entries that it stands for.
     worth: usize,
     n_attempts: u8,
-    due: Duration,
-}
-
-impl Audit {
-    /// Queues the sample of the peers that were added since the last one, if they are enough.
-    fn draw(&mut self) {
-        if self.n_added < MIN_ENTRIES {
-            return;
-        }
-        let worth = std::mem::take(&mut self.n_added) / SIZE;
-        for peer in std::mem::take(&mut self.reservoir) {
-            self.queued.push_front(Draw { peer, worth, n_attempts: 0, due: Duration::ZERO });
-        }
-        self.queued.truncate(MAX_QUEUED);
-    }
-
-    fn pop_due(&mut self, now: Duration) -> Option<Draw> {
-        self.queued.front().filter(|draw| draw.due <= now)?;
-        self.queued.pop_front()
-    }
-
-    fn on_silent(&mut self, draw: Draw, now: Duration) {
-        let n_attempts = draw.n_attempts + 1;
-        if n_attempts < MAX_ATTEMPTS && self.queued.len() < MAX_QUEUED {
-            self.queued.push_back(Draw { n_attempts, due: now + RETRY_AFTER, ..draw });
-        }
-    }
+    /// When to queue its dial; `None` once that is done.
+    due: Option<Duration>,
 }
 
 impl Audits {
@@ -116,8 +86,8 @@ impl Audits {
     }
 
     #[cfg(test)]
-    pub(super) fn is_dialled(&self, by: &PublicKey, peer: &PublicKey) -> bool {
-        self.of.get(by).is_some_and(|audit| audit.dialled.contains_key(peer))
+    pub(super) fn is_drawn(&self, by: &PublicKey, peer: &PublicKey) -> bool {
+        self.of.get(by).is_some_and(|audit| audit.draws.contains_key(peer))
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
@@ -128,12 +98,13 @@ impl Audits {
 impl Membership {
     /// Returns whether the next page of `by`'s table should wait for the dials of a sample.
     pub(crate) fn pauses_sync(&self, by: &PublicKey) -> bool {
-        self.audits.of.get(by).is_some_and(|audit| !audit.dialled.is_empty())
+        let is_dialled = |peer| self.is_dialled_for(peer, DialReason::Unverified);
+        self.audits.of.get(by).is_some_and(|audit| audit.draws.keys().any(is_dialled))
             && self.syncs.source() == Some(*by)
             && self.is_near_quota(by, self.last_event)
     }
 
-    /// Dials the due draws of the table that is being read, as far as its responder's budget allows.
+    /// Samples the table that is being read, and queues the dials that are due.
     pub(super) fn audit(&mut self, now: Now) {
         let Some(by) = self.syncs.source().filter(|_| self.config.verify_gap.is_some()) else {
             return;
@@ -142,32 +113,36 @@ impl Membership {
             return;
         }
         let Some(audit) = self.audits.of.get_mut(&by) else { return };
-        audit.draw();
-        while self.budgets.has(&by, Budget::Dial, now.mono)
-            && self.dials.has_slot()
-            && let Some(draw) = self.audits.of.get_mut(&by).and_then(|it| it.pop_due(now.mono))
-        {
-            // A peer that is gone or cannot be dialled counts as invented.
-            let entry = self.table.get(&draw.peer);
-            let entry = entry.filter(|entry| !self.dialable(&entry.announcement).is_empty());
-            let Some(entry) = entry.cloned() else { continue };
-            self.audits.of.entry(by).or_default().dialled.insert(draw.peer, draw);
-            self.out.stats.verifications += 1;
-            self.dial_entry(&entry, DialReason::Claimed(by), now);
+        if audit.n_added >= MIN_ENTRIES {
+            let worth = std::mem::take(&mut audit.n_added) / SIZE;
+            for peer in audit.reservoir.drain(..) {
+                make_room(&mut audit.draws, MAX_DRAWS, &peer, |it| MAX_ATTEMPTS - it.n_attempts);
+                audit.draws.insert(peer, Draw { worth, n_attempts: 0, due: Some(now.mono) });
+            }
+        }
+        // A peer that is gone or cannot be dialled counts as invented.
+        let due = audit.draws.iter_mut().filter_map(|(peer, draw)| {
+            draw.due.take_if(|due| *due <= now.mono).and_then(|_| self.table.get(peer).cloned())
+        });
+        for entry in due.collect::<Vec<_>>() {
+            self.queue_probe(&entry, DialReason::Unverified, now.mono);
         }
     }
 
     /// Credits the responder whose sample includes `peer`, if the peer `has_answered`.
     pub(super) fn on_audited(&mut self, peer: &PublicKey, has_answered: bool, now: Duration) {
         for (by, audit) in &mut self.audits.of {
-            match audit.dialled.remove(peer) {
+            match audit.draws.remove(peer) {
                 Some(Draw { worth, .. }) if has_answered => {
                     // The peer itself becomes verified.
                     audit.n_credited += worth - 1;
                     (1..worth).for_each(|_| self.budgets.give_back(by, Budget::Insert));
                 }
-                Some(draw) => audit.on_silent(draw, now),
-                None => {}
+                Some(Draw { worth, n_attempts: n, .. }) if n + 1 < MAX_ATTEMPTS => {
+                    let due = Some(now + RETRY_AFTER);
+                    audit.draws.insert(*peer, Draw { worth, n_attempts: n + 1, due });
+                }
+                _ => {}
             }
         }
     }

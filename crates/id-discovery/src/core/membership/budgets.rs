@@ -49,7 +49,7 @@ const EVICT: Rate = Rate { burst: 64, gap: REFILL_GAP };
 /// The rate of failed dials per introducer. Origin: a quarter of the probe slots; at one
 /// verification per second, five hostile neighbours cause an eighth of the dials, and one causes a
 /// fortieth.
-const DIALS: Rate = Rate { burst: 16, gap: Duration::from_secs(40) };
+pub(super) const DIALS: Rate = Rate { burst: 16, gap: Duration::from_secs(40) };
 /// Origin: a newcomer is still heard under fewer than 50 forgeries per second. A check takes at
 /// most 50 µs, so this costs 0.25 % of a core.
 const FORGED_STRANGERS: Rate = Rate { burst: 64, gap: Duration::from_millis(20) };
@@ -66,7 +66,7 @@ const SUSPICIONS: Rate = Rate { burst: 32, gap: Duration::from_secs(10) };
 pub(super) const MAX_BUDGETED_PEERS: usize = 1024;
 
 /// The average gap at which one author's announcements are accepted. Origin: security.md.
-const AUTHOR_GAP: Duration = Duration::from_secs(5);
+pub(super) const AUTHOR_GAP: Duration = Duration::from_secs(5);
 /// The burst that is accepted from one author. Origin: a node may refute a suspicion, leave and
 /// restart within seconds.
 pub(super) const AUTHOR_BURST: u32 = 5;

@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, time::Duration};
 use id_proto::{IdPrefix, iroh_base::PublicKey};
 
 use super::{
-    Budget, DialReason, Entry, Membership, Moment, Now, budgets::Space, jitter,
-    tombstones::MAX_DEPARTED, watch_graph::WatchGraph,
+    DialReason, Entry, Membership, Moment, Now, budgets::Space, jitter, tombstones::MAX_DEPARTED,
+    watch_graph::WatchGraph,
 };
 use crate::core::{Bucket, Rate};
 
@@ -191,13 +191,15 @@ impl Membership {
         let is_first = self.presence.is_out_of_reach(&peer)
             || self.suspicions.is_by(&self.me, &peer)
             || can_dial && !self.suspicions.is_suspect(&peer);
-        1 + if is_first { 0 } else { (rank + 1).ilog(4) * 2 * STAGE_STEPS }
+        // The first round usually confirms a suspicion. Without one, it may take all to find a link.
+        let n_stages = if self.suspicions.witnessed_at(&peer).is_some() { 2 } else { 1 };
+        1 + if is_first { 0 } else { (rank + 1).ilog(4) * n_stages * STAGE_STEPS }
     }
 
     fn schedule_turns(&mut self, turns: BTreeMap<PublicKey, u32>, now: Duration) {
         self.challenges.open.retain(|peer, it| it.disputed.is_some() || turns.contains_key(peer));
         for (peer, n_steps) in turns.into_iter().take(MAX_DEPARTED) {
-            let (step, suspected_at) = (self.step_of(&peer), self.suspicions.since(&peer));
+            let (step, suspected_at) = (self.step_of(&peer), self.suspicions.witnessed_at(&peer));
             let new = Challenge {
                 stage: Stage::Turn,
                 due: now,
@@ -234,13 +236,16 @@ impl Membership {
 
     /// Performs the due stage of a challenge, and schedules the next.
     fn advance(&mut self, peer: PublicKey, now: Now) {
-        let Some(&Challenge { stage, disputed, .. }) = self.challenges.open.get(&peer) else {
+        let Some(&Challenge { stage, disputed, since, .. }) = self.challenges.open.get(&peer)
+        else {
             return;
         };
         let entry = self.table.get(&peer).filter(|it| it.announcement.refutes()).cloned();
         let seq = entry.as_ref().map(|it| it.announcement.seq).or(disputed);
         let (is_heard, is_suspect) =
             (self.neighbours.is_heard(&peer), self.suspicions.is_suspect(&peer));
+        let seeks_link = self.suspicions.witnessed_at(&peer).is_none()
+            && now.mono < since + self.step_of(&peer) * 3 * STAGE_STEPS;
         let (next, n_stages) = match (stage, entry, seq) {
             // A suspicion has asked the peer already.
             (Stage::Turn | Stage::Recall, _, Some(seq))
@@ -255,7 +260,9 @@ impl Membership {
                 self.challenges.open.remove(&peer);
                 return;
             }
-            (Stage::Turn, ..) if self.suspicions.is_confirmed(&peer) => (Stage::Turn, 1),
+            (Stage::Turn, ..) if self.suspicions.is_confirmed(&peer) && !seeks_link => {
+                (Stage::Turn, 1)
+            }
             (Stage::Accuse, ..) if is_heard => return self.acquit(&peer, now),
             (Stage::Accuse, ..) if !self.may_accuse(now) => (Stage::Dial, 1),
             (Stage::Accuse, ..) => {
@@ -267,26 +274,13 @@ impl Membership {
             }
             (_, Some(entry), _) => {
                 if !is_heard {
-                    self.dial_challenged(&entry, now);
+                    self.challenges.budget.take(RATE, now.mono);
+                    self.queue_probe(&entry, DialReason::Challenged, now.mono);
                 }
                 (Stage::Accuse, 1)
             }
         };
         let due = now.mono + self.step_of(&peer) * STAGE_STEPS * n_stages;
         self.challenges.open.entry(peer).and_modify(|it| (it.stage, it.due) = (next, due));
-    }
-
-    /// Dials a peer as far as the limits allow. A stranger's address may be a third party's.
-    fn dial_challenged(&mut self, entry: &Entry, now: Now) {
-        self.challenges.budget.take(RATE, now.mono);
-        let is_free = self.is_private() || self.is_certain(entry);
-        if self.dials.has_slot()
-            && (is_free || self.budgets.has(&entry.introducer, Budget::Dial, now.mono))
-        {
-            self.dial_entry(entry, DialReason::Challenged, now);
-            if !is_free {
-                self.dial_entry(entry, DialReason::Claimed(entry.introducer), now);
-            }
-        }
     }
 }

@@ -1,221 +1,201 @@
-//! The dials in flight, and the queue of stale peers to probe.
+//! The dial queue, and the dials in flight.
 //!
-//! A peer may be dialled for several reasons at once; one dial then serves all of them.
-//!
-//! Probes bound how long a dead peer stays in a table: its staleness, one sweep and one probe. By
-//! default that is 120 to 190 s. If more peers die at once than there are slots, each further batch
-//! takes one more probe. Nodes sweep at different times, so a live but unheard peer is not dialled
-//! by all of them at once.
-//!
-//! Verified peers are probed first. Unverified ones follow, round-robin by introducer and within
-//! the introducer's [`super::Budget::Dial`]; otherwise a thousand Sybil identities could take all
-//! slots. An unverified peer that waits for [`QUEUE_TIMEOUT`] is removed without a probe.
+//! Challenges, sweeps, verification, audits and the healer queue `(reason, peer)` with a due time.
+//! Only the queue decides when a dial starts and who pays for it. An unverified peer's address may
+//! be a third party's, so its introducer's [`Budget::Dial`] pays, and a response refunds that.
+//! Redials of lost peers share one rate. One dial serves all reasons that arise while it is in flight.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    ops::Bound::{Excluded, Unbounded},
-    time::Duration,
-};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use id_proto::iroh_base::PublicKey;
+use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
-/// A dial without a result is abandoned after this time, so that a lost result does not leak its
+use super::{Budget, Effect, Entry, Membership, Now, Removal, RetryPriority, lanes::Lanes};
+
+/// A request without a result is abandoned after this time, so that a lost result does not leak its
 /// slot. Origin: far longer than any dial may take (10 s).
 pub(super) const ABANDON_AFTER: Duration = Duration::from_secs(60);
-/// How long a stale, unverified peer waits for a probe. Origin: the default staleness.
+/// A stale, unverified peer that waits this long is removed without a probe. Origin: the default
+/// staleness.
 pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The reason for a dial.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The reason for a dial, the most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DialReason {
-    /// The peer is stale, and is verified, configured or a neighbour.
-    Silent,
-    /// The peer is stale or due for verification, and only this introducer vouches for it. The
-    /// introducer's budget pays for the dial.
-    Claimed(PublicKey),
     /// The peer is challenged. Only a response matters, since the challenge has its own deadline.
     Challenged,
+    /// The peer has not announced itself for four intervals, and is removed unless it responds.
+    Stale,
+    /// Only its introducer vouches for the peer.
+    Unverified,
     /// The peer was lost and may have returned.
     Lost,
-    /// A source names the peer, but it is not heard: it may be in another partition.
+    /// A source names the peer, but it is not heard. The overlay paces this reason and the next.
     Named,
     /// This node is isolated and needs any neighbour.
     Isolated,
 }
 
-impl DialReason {
-    /// Returns whether the dial takes a probe slot. Other dials have their own rate limits.
-    pub(super) fn is_probe(&self) -> bool {
-        matches!(self, Self::Silent | Self::Claimed(_) | Self::Challenged)
-    }
+/// The limit for which a queued dial waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Limit {
+    /// A probe slot, and the budget of this introducer.
+    Probe(DialReason, Option<PublicKey>),
+    Redial(Reverse<RetryPriority>),
 }
 
 /// A dial in flight.
-#[derive(Debug)]
-struct Dial {
+#[derive(Debug, Default)]
+pub(crate) struct Dial {
     since: Duration,
-    reasons: Vec<DialReason>,
+    pub(super) reasons: Vec<DialReason>,
+    pub(super) payer: Option<PublicKey>,
 }
 
-/// The dials in flight, and the peers that wait for a probe.
-#[derive(Debug, Default)]
+impl Dial {
+    /// Returns whether the dial takes a probe slot.
+    pub(super) fn is_probe(&self) -> bool {
+        self.reasons.iter().any(|reason| *reason < DialReason::Lost)
+    }
+}
+
+#[derive(Debug)]
 pub(super) struct Dials {
-    /// Maximum number of concurrent probes.
-    max: usize,
-    /// When to look for stale peers next.
-    next_sweep: Duration,
-    in_flight: BTreeMap<PublicKey, Dial>,
-    /// The queue of peers that are probed at no introducer's expense.
-    waiting: VecDeque<PublicKey>,
-    /// The queues of unverified peers, by introducer. None is empty.
-    claimed: BTreeMap<PublicKey, VecDeque<PublicKey>>,
-    /// The introducer that was served last.
-    last: Option<PublicKey>,
-    /// When each unverified peer was first queued.
-    since: BTreeMap<PublicKey, Duration>,
+    pub(super) in_flight: BTreeMap<PublicKey, Dial>,
+    queue: Lanes<Limit, (DialReason, PublicKey)>,
+    next_redial: Duration,
 }
 
 impl Dials {
-    pub(super) fn new(max: usize, next_sweep: Duration) -> Self {
-        Self { max, next_sweep, ..Self::default() }
+    pub(super) fn new() -> Self {
+        Self { in_flight: BTreeMap::new(), queue: Lanes::new(), next_redial: Duration::ZERO }
     }
 
-    /// Records a reason to dial the peer. Returns whether a new dial is needed.
-    pub(super) fn start(&mut self, peer: PublicKey, reason: DialReason, now: Duration) -> bool {
-        self.since.remove(&peer);
-        let dial = self.in_flight.remove(&peer).filter(|dial| now < dial.since + ABANDON_AFTER);
-        let mut dial = dial.unwrap_or(Dial { since: now, reasons: Vec::new() });
-        let is_new = dial.reasons.is_empty();
+    /// Sets the time of a lost peer's next dial.
+    pub(super) fn queue_redial(&mut self, peer: PublicKey, priority: RetryPriority, due: Duration) {
+        self.queue.insert((DialReason::Lost, peer), Limit::Redial(Reverse(priority)), due);
+    }
+}
+
+impl Membership {
+    /// Queues a probe of a peer in the table, unless it is queued for this reason.
+    pub(super) fn queue_probe(&mut self, entry: &Entry, reason: DialReason, due: Duration) {
+        let key = (reason, entry.node_id());
+        let is_real = self.is_certain(entry) || self.access.vouches_for(&key.1);
+        let payer = (!is_real || reason == DialReason::Unverified).then_some(entry.introducer);
+        if !self.dials.queue.places().contains_key(&key) {
+            self.dials.queue.insert(key, Limit::Probe(reason, payer), due);
+        }
+    }
+
+    /// Returns the next dial that the limits allow, and its time. Among introducers, the one with
+    /// the fewest pending and failed dials goes first.
+    pub(super) fn next_dial(&self, now: Duration) -> Option<(Duration, (DialReason, PublicKey))> {
+        let probes = self.dials.in_flight.values().filter(|dial| dial.is_probe());
+        let has_slot = probes.count() < self.config.max_probes;
+        let allowed = self.dials.queue.heads().filter_map(|(due, limit, key)| {
+            let (due, tokens) = match limit {
+                Limit::Probe(..) if !has_slot => return None,
+                Limit::Probe(_, Some(by)) => (due, self.budgets.left(&by, Budget::Dial, now)),
+                Limit::Probe(_, None) => (due, u32::MAX),
+                Limit::Redial(_) => (due.max(self.dials.next_redial), u32::MAX),
+            };
+            (tokens > 0).then_some((due.max(now), Reverse(tokens), limit, key))
+        });
+        allowed.min().map(|(due, .., key)| (due, key))
+    }
+
+    /// Starts the dials that are due.
+    pub(super) fn run_dials(&mut self, now: Duration) {
+        self.dials.in_flight.retain(|_, dial| now < dial.since + ABANDON_AFTER);
+        while let Some((_, key @ (reason, peer))) = self.next_dial(now).filter(|it| it.0 <= now) {
+            let (limit, _) = self.dials.queue.places()[&key];
+            self.dials.queue.remove(&key);
+            let Some(entry) = self.dial_target(key, now) else { continue };
+            let addr = self.dialable(&entry.announcement);
+            match limit {
+                Limit::Redial(_) => {
+                    let Some(gap) = self.on_redial_due(peer, now) else { continue };
+                    self.dials.next_redial = now + gap;
+                    self.dial(self.search_addr(addr), reason, now);
+                }
+                // That dial may have sent its last packet before the peer returned.
+                _ if self.dial_timeout(&peer).is_some() => {
+                    self.dials.queue.insert(key, limit, now + self.step_of(&peer) / 4);
+                }
+                Limit::Probe(_, payer) => {
+                    self.out.stats.verifications += u64::from(reason == DialReason::Unverified);
+                    let dial = self.dial(addr, reason, now);
+                    if let (None, Some(payer)) = (dial.payer, payer) {
+                        dial.payer = Some(payer);
+                        self.budgets.charge(payer, Budget::Dial, now);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the entry to dial, if the reason still holds. An isolated node probes no peer.
+    fn dial_target(
+        &self,
+        (reason, peer): (DialReason, PublicKey),
+        now: Duration,
+    ) -> Option<&Entry> {
+        let entry = self.entry(&peer).filter(|_| !self.is_isolated());
+        match reason {
+            DialReason::Challenged => entry.filter(|_| self.challenges.awaits(&peer)),
+            DialReason::Stale => entry.filter(|it| it.is_stale(now)),
+            // Without a dialable address it would take a lookup: too costly for a mere claim.
+            DialReason::Unverified => {
+                entry.filter(|it| !self.dialable(&it.announcement).is_empty())
+            }
+            _ => self.healer.entry(&peer).filter(|_| self.is_in_topic()),
+        }
+    }
+
+    /// Drops the queued dials that are needless or overdue, which bounds the queue.
+    pub(super) fn prune_dials(&mut self, now: Now) {
+        for (key, (limit, due)) in self.dials.queue.places().clone() {
+            if self.dial_target(key, now.mono).is_none() {
+                self.dials.queue.remove(&key);
+            } else if matches!(limit, Limit::Probe(DialReason::Stale, Some(_)))
+                && now.mono >= due + QUEUE_TIMEOUT
+            {
+                self.dials.queue.remove(&key);
+                self.remove(key.1, Removal::Unasked, now);
+            }
+        }
+    }
+
+    /// Dials a peer now. If a dial is in flight, its result serves this reason too.
+    pub(crate) fn dial(
+        &mut self,
+        addr: EndpointAddr,
+        reason: DialReason,
+        now: Duration,
+    ) -> &mut Dial {
+        let dial = self.dials.in_flight.entry(addr.id).or_insert_with(|| {
+            self.out.push(Effect::Probe(addr));
+            Dial { since: now, ..Dial::default() }
+        });
         if !dial.reasons.contains(&reason) {
             dial.reasons.push(reason);
         }
-        self.in_flight.insert(peer, dial);
-        is_new
+        dial
     }
 
-    /// Records the end of a dial, and returns its reasons.
-    pub(super) fn ended(&mut self, peer: &PublicKey) -> Vec<DialReason> {
-        self.in_flight.remove(peer).map(|dial| dial.reasons).unwrap_or_default()
+    pub(crate) fn is_dialled_for(&self, peer: &PublicKey, reason: DialReason) -> bool {
+        self.dials.in_flight.get(peer).is_some_and(|dial| dial.reasons.contains(&reason))
     }
 
-    pub(super) fn abandon_all(&mut self) {
-        self.in_flight.clear();
+    /// Returns the timeout of the dial in flight, if it is shorter than usual.
+    pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
+        let Dial { reasons, since, .. } = self.dials.in_flight.get(peer)?;
+        let is_recent = reasons[0] == DialReason::Lost && self.healer.is_recent(peer, *since);
+        (is_recent || reasons[0] == DialReason::Challenged).then(|| self.step_of(peer) * 3)
     }
 
-    pub(super) fn is_for(&self, peer: &PublicKey, is_meant: impl Fn(&DialReason) -> bool) -> bool {
-        self.in_flight.get(peer).is_some_and(|dial| dial.reasons.iter().any(is_meant))
-    }
-
-    pub(super) fn is_probed(&self, peer: &PublicKey) -> bool {
-        self.is_for(peer, DialReason::is_probe)
-    }
-
-    /// Returns the peers that are being dialled.
-    pub(super) fn in_flight(&self) -> impl Iterator<Item = &PublicKey> {
-        self.in_flight.keys()
-    }
-
-    /// Returns until when no lost peer may be dialled. Only one such dial runs at a time.
-    pub(super) fn lost_until(&self) -> Duration {
-        let lost = self.in_flight.values().filter(|dial| dial.reasons.contains(&DialReason::Lost));
-        lost.map(|dial| dial.since + ABANDON_AFTER).max().unwrap_or_default()
-    }
-
-    pub(super) fn next_sweep(&self) -> Duration {
-        self.next_sweep
-    }
-
-    /// Returns whether a sweep is due, and then schedules the next one.
-    pub(super) fn start_sweep(&mut self, interval: Duration, now: Duration) -> bool {
-        let is_due = now >= self.next_sweep;
-        if is_due {
-            self.next_sweep = now + interval;
-        }
-        is_due
-    }
-
-    /// Replaces the queues with the `stale` peers, each with the introducer to charge, if any.
-    /// Returns the peers that have waited too long.
-    pub(super) fn sweep(
-        &mut self,
-        stale: impl Iterator<Item = (PublicKey, Option<PublicKey>)>,
-        now: Duration,
-    ) -> Vec<PublicKey> {
-        self.abandon_overdue(now);
-        let before = std::mem::take(&mut self.since);
-        self.cancel_waiting();
-        let mut given_up = Vec::new();
-        for (peer, introducer) in stale {
-            if self.is_probed(&peer) {
-                continue;
-            }
-            let Some(introducer) = introducer else {
-                self.waiting.push_back(peer);
-                continue;
-            };
-            let since = before.get(&peer).copied().unwrap_or(now);
-            if now >= since + QUEUE_TIMEOUT {
-                given_up.push(peer);
-            } else {
-                self.since.insert(peer, since);
-                self.claimed.entry(introducer).or_default().push_back(peer);
-            }
-        }
-        given_up
-    }
-
-    /// Abandons the dials whose results never arrived.
-    pub(super) fn abandon_overdue(&mut self, now: Duration) {
-        self.in_flight.retain(|_, dial| now < dial.since + ABANDON_AFTER);
-    }
-
-    /// Empties the queues.
-    pub(super) fn cancel_waiting(&mut self) {
-        self.waiting.clear();
-        self.claimed.clear();
-        self.since.clear();
-    }
-
-    pub(super) fn has_slot(&self) -> bool {
-        let is_probe = |dial: &&Dial| dial.reasons.iter().any(DialReason::is_probe);
-        self.in_flight.values().filter(is_probe).count() < self.max
-    }
-
-    /// Dequeues the next peer to probe, if a slot is free. `may_dial` filters introducers.
-    pub(super) fn next(
-        &mut self,
-        may_dial: impl Fn(&PublicKey) -> bool,
-    ) -> Option<(PublicKey, DialReason)> {
-        if !self.has_slot() {
-            return None;
-        }
-        if let Some(peer) = self.waiting.pop_front() {
-            return Some((peer, DialReason::Silent));
-        }
-        let introducer = self.next_introducer(may_dial)?;
-        let queue = self.claimed.get_mut(&introducer)?;
-        let peer = queue.pop_front()?;
-        if queue.is_empty() {
-            self.claimed.remove(&introducer);
-        }
-        self.last = Some(introducer);
-        Some((peer, DialReason::Claimed(introducer)))
-    }
-
-    fn next_introducer(&self, may_dial: impl Fn(&PublicKey) -> bool) -> Option<PublicKey> {
-        let later = self.last.map(|last| self.claimed.range((Excluded(last), Unbounded)));
-        let turns = later.into_iter().flatten().chain(&self.claimed);
-        turns.map(|(introducer, _)| *introducer).find(|introducer| may_dial(introducer))
-    }
-
-    /// Asserts the invariants that hold after every event.
-    #[cfg(test)]
-    pub(super) fn check_invariants(&self, may_dial: impl Fn(&PublicKey) -> bool) {
-        let n_probes = self.in_flight.keys().filter(|peer| self.is_probed(peer)).count();
-        assert!(n_probes <= self.max);
-        assert!(self.waiting.is_empty() || !self.has_slot(), "a slot is idle");
-        let idle = self.has_slot() && self.next_introducer(may_dial).is_some();
-        assert!(!idle, "a slot is idle");
-        assert!(self.claimed.values().all(|queue| !queue.is_empty()));
+    /// Abandons the dials in flight after a change of path, so that peers can be dialled anew.
+    pub(crate) fn forget_dials(&mut self) {
+        self.dials.in_flight.clear();
     }
 }

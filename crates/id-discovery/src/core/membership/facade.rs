@@ -12,8 +12,8 @@ use id_proto::{
 };
 
 use super::{
-    DialReason, Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
-    challenges::STAGE_STEPS, neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
+    Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
+    neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
 };
 use crate::core::{at_relays, reconcile::Reconciler};
 
@@ -36,13 +36,13 @@ impl Membership {
 
     /// Returns the peers that vanished without a leave and may return.
     pub fn lost(&self) -> impl Iterator<Item = &SignedAnnouncement> {
-        self.healer.missing().values().map(|lost| &lost.entry.announcement)
+        self.healer.missing().map(|(_, lost)| &lost.entry.announcement)
     }
 
     /// Returns the peers to rejoin through: present and former neighbours first, which behind NAT
     /// may be the only ones to accept a dial, then verified ones, then the watchers of most peers.
-    pub(crate) fn peers_to_save(&self) -> Vec<SignedAnnouncement> {
-        let lost = self.healer.missing().iter().filter(|(peer, _)| !self.table.contains(peer));
+    pub(crate) fn rejoin_order(&self) -> Vec<&Arc<Entry>> {
+        let lost = self.healer.missing().filter(|(peer, _)| !self.table.contains(peer));
         let mut entries: Vec<_> = self.entries().chain(lost.map(|(_, it)| &it.entry)).collect();
         let mut n_watched = BTreeMap::new();
         for watcher in entries.iter().flat_map(|it| it.watchers.unwrap_or_default().iter()) {
@@ -53,7 +53,11 @@ impl Membership {
             let links = (self.neighbours.contains(&peer), self.healer.was_neighbour(&peer));
             std::cmp::Reverse((links, it.verified, n_watched.get(&(&peer).into()), it.heard))
         });
-        entries.iter().map(|entry| entry.announcement.clone()).collect()
+        entries
+    }
+
+    pub(crate) fn peers_to_save(&self) -> Vec<SignedAnnouncement> {
+        self.rejoin_order().iter().map(|entry| entry.announcement.clone()).collect()
     }
 
     /// Returns the neighbours in the gossip topic.
@@ -139,31 +143,6 @@ impl Membership {
         at_relays(addr, &self.relays)
     }
 
-    /// Dials a peer. If a dial is in flight, its result serves this reason too.
-    pub(crate) fn dial(&mut self, addr: EndpointAddr, reason: DialReason, now: Duration) {
-        if self.dials.start(addr.id, reason, now) {
-            self.out.push(Effect::Probe(addr));
-        }
-    }
-
-    pub(crate) fn is_dialled_for(&self, peer: &PublicKey, reason: DialReason) -> bool {
-        self.dials.is_for(peer, |it| *it == reason)
-    }
-
-    /// Returns the timeout of a new dial, if it is shorter than usual.
-    pub(crate) fn dial_timeout(&self, peer: &PublicKey) -> Option<Duration> {
-        let shortest = self.step_of(peer) * (STAGE_STEPS + 1);
-        let lost =
-            self.healer.missing().get(peer).filter(|_| self.is_dialled_for(peer, DialReason::Lost));
-        let challenged = self.is_dialled_for(peer, DialReason::Challenged).then_some(shortest);
-        challenged.or(lost.map(|lost| lost.gap(self.last_event).max(shortest)))
-    }
-
-    /// Abandons the dials in flight after a change of path, so that peers can be dialled anew.
-    pub(crate) fn forget_dials(&mut self) {
-        self.dials.abandon_all();
-    }
-
     /// Records that the peer is in another partition that is about to merge with this one, so its
     /// table is rebroadcast here.
     pub(crate) fn note_other_part(&mut self, peer: PublicKey, now: Now) {
@@ -178,7 +157,7 @@ impl Membership {
             let (id, heard) = (peer.node_id, Moment::before(now.mono, peer.lifetime()));
             if id != self.me && self.access.admits(&id) {
                 let entry = Arc::new(Entry::new(peer, Source::Gossip, id, heard));
-                self.lose(&entry, RetryPriority::Answered, now.mono, now);
+                self.lose(entry, RetryPriority::Answered, now.mono);
             }
         }
     }

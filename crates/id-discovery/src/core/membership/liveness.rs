@@ -18,7 +18,7 @@ use id_proto::{
 };
 
 use super::{
-    Budget, DialReason, Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal,
+    Budget, DialReason, Effect, Membership, Moment, Now, Output, Refusal, Removal,
     challenges::{STAGE_STEPS, Stage},
     event::{ProbeResult, Provenance},
     record::{Record, State},
@@ -183,15 +183,8 @@ impl Membership {
         }
     }
 
-    pub(super) fn dial_entry(&mut self, entry: &Entry, reason: DialReason, now: Now) {
-        if let DialReason::Claimed(introducer) = reason {
-            self.budgets.charge(introducer, Budget::Dial, now.mono);
-        }
-        self.dial(self.dialable(&entry.announcement), reason, now.mono);
-    }
-
     pub(super) fn on_probed(&mut self, peer: PublicKey, answer: ProbeResult, now: Now) {
-        let reasons = self.dials.ended(&peer);
+        let dial = self.dials.in_flight.remove(&peer).unwrap_or_default();
         // A denied peer, or one that answers with another id, counts as being in another network.
         let answer = answer.map_err(DialEnd::Failed).and_then(|answer| {
             let (id, tag) = (answer.claimed().node_id, answer.claimed().network_tag);
@@ -206,19 +199,26 @@ impl Membership {
                 self.out.changed = true;
                 let dialled = Dialled { at: Moment::at(now.mono), end };
                 self.table.note_dial(&peer, dialled);
-                self.healer.note_dial(&peer, dialled);
-                return self.on_dial_failed(peer, &reasons, now);
+                self.healer.note_dial(peer, dialled);
+                self.out.stats.probes_failed += u64::from(dial.is_probe());
+                // An isolated node removes no peer, since the fault is probably its own.
+                let is_stale = self.table.get(&peer).is_some_and(|entry| entry.is_stale(now.mono));
+                if is_stale
+                    && !self.is_isolated()
+                    && dial.is_probe()
+                    && dial.reasons[0] != DialReason::Challenged
+                {
+                    self.remove(peer, Removal::ProbeFailed, now);
+                }
+                return;
             }
         };
-        let introducer = reasons.iter().find_map(|reason| match reason {
-            DialReason::Claimed(introducer) => Some(introducer),
-            _ => None,
-        });
         // Joining a peer that was merely verified could displace two of its neighbours.
-        let is_verified_only = introducer.is_some() && self.healer.expects(&peer, now.mono);
+        let is_verified_only = dial.payer.is_some() && self.healer.expects(&peer, now.mono);
         let is_back = !is_verified_only && self.healer.found(&peer);
         // Only releases that name watchers are sure to respond to a recall that reaches them.
-        let is_outside = reasons.contains(&DialReason::Challenged)
+        let is_outside = (dial.reasons.contains(&DialReason::Challenged)
+            || self.challenges.awaits(&peer))
             && self.table.get(&peer).is_some_and(|entry| entry.watchers.is_some())
             && !self.hears(&peer, now.mono);
         // An isolated node dials all known peers, and joins any that answers.
@@ -227,7 +227,7 @@ impl Membership {
             self.out.push(Effect::Join(peer));
         }
         self.out.stats.probes_answered += 1;
-        introducer.into_iter().for_each(|it| self.budgets.give_back(it, Budget::Dial));
+        dial.payer.iter().for_each(|it| self.budgets.give_back(it, Budget::Dial));
         self.admit_announcement(answer, Provenance::Dialled, Duration::ZERO, now);
         // The handshake proves that the peer is alive, even if its announcement is not new.
         self.mark_verified(peer, now);
@@ -238,26 +238,12 @@ impl Membership {
     fn note_network(&mut self, peer: PublicKey, error: Option<DialEnd>) {
         let is_elsewhere = error.is_some_and(|end| end.result() == Err(FailKind::NotMember));
         if is_elsewhere {
-            let missing = self.healer.missing().get(&peer).map(|missing| &missing.entry);
-            let known = missing.or_else(|| self.table.get(&peer));
+            let known = self.healer.entry(&peer).or_else(|| self.entry(&peer));
             let addr = known.map(|known| self.dialable(&known.announcement));
             let configured = || self.is_configured(&peer).then(|| EndpointAddr::new(peer));
             self.out.outputs.extend(addr.or_else(configured).map(Output::RequestKeyring));
         }
         self.out.changed |= self.configured.on_dial(peer, is_elsewhere, error.is_none());
-    }
-
-    /// Removes a stale peer whose probe failed, unless it was heard meanwhile. An isolated
-    /// node removes no peer, since the fault is probably its own.
-    fn on_dial_failed(&mut self, peer: PublicKey, reasons: &[DialReason], now: Now) {
-        if !reasons.iter().any(DialReason::is_probe) {
-            return;
-        }
-        self.out.stats.probes_failed += 1;
-        let is_stale = self.table.get(&peer).is_some_and(|entry| entry.is_stale(now.mono));
-        if is_stale && !self.is_isolated() && reasons[0] != DialReason::Challenged {
-            self.remove(peer, Removal::ProbeFailed, now);
-        }
     }
 
     pub(super) fn mark_verified(&mut self, peer: PublicKey, now: Now) {
@@ -273,6 +259,8 @@ impl Membership {
 
     /// Expires old state, and queues stale peers for a probe.
     pub(super) fn sweep(&mut self, now: Now) {
+        self.next_sweep = now.mono + self.config.sweep_interval();
+        self.healer.keep(|_| true, now.mono);
         self.tombstones.expire(now);
         self.budgets.expire(now.mono);
         self.audits.expire(now.mono);
@@ -280,48 +268,21 @@ impl Membership {
         self.suspicions.expire(now.mono);
         self.out.changed |=
             self.presence.expire(now.mono) | self.announcer.expire_duplicate(now.mono);
-        // Silence from all peers indicates this node's isolation, not their failure.
-        let may_expire = !self.is_isolated();
-        let table = &self.table;
-        let stale = table.iter().filter(|entry| may_expire && entry.is_stale(now.mono));
-        let stale = stale.map(|entry| {
-            let is_claimed = entry.verified.is_none() && !table.is_protected(&entry.node_id());
-            (entry.node_id(), is_claimed.then_some(entry.introducer))
-        });
-        for peer in self.dials.sweep(stale, now.mono) {
-            self.remove(peer, Removal::Unasked, now);
+        let stale = self.table.iter().filter(|entry| entry.is_stale(now.mono));
+        for entry in stale.cloned().collect::<Vec<_>>() {
+            self.queue_probe(&entry, DialReason::Stale, now.mono);
         }
-    }
-
-    /// Starts queued probes while there are free slots.
-    pub(super) fn probe(&mut self, now: Now) {
-        self.dials.abandon_overdue(now.mono);
-        if self.is_isolated() {
-            return self.dials.cancel_waiting();
-        }
-        while let Some((peer, reason)) =
-            self.dials.next(|introducer| self.budgets.has(introducer, Budget::Dial, now.mono))
-        {
-            // The peer may have been heard while it was queued.
-            let entry = self.table.get(&peer).filter(|entry| entry.is_stale(now.mono)).cloned();
-            if let Some(entry) = entry {
-                self.dial_entry(&entry, reason, now);
-            }
-        }
+        self.prune_dials(now);
     }
 
     /// Dials an unverified peer, if one is due.
     pub(super) fn verify(&mut self, now: Now) {
         let can_pay = |by: &PublicKey| self.budgets.has(by, Budget::Dial, now.mono);
         if !self.is_isolated()
- && let Some(entry) = self.verifier.poll(&mut self.table, &self.dials, can_pay, now.mono)
-            // Without a dialable address it would take a lookup: too costly for a mere claim.
-            && !self.dialable(&entry.announcement).is_empty()
-            && !self.dials.is_probed(&entry.node_id())
+            && let Some(entry) = self.verifier.poll(&mut self.table, can_pay, now.mono)
         {
-            self.out.stats.verifications += 1;
             self.detector.on_optional_dial(now.mono);
-            self.dial_entry(&entry, DialReason::Claimed(entry.introducer), now);
+            self.queue_probe(&entry, DialReason::Unverified, now.mono);
         }
     }
 }

@@ -54,8 +54,6 @@ pub(super) struct Neighbours {
     silent: BTreeMap<PublicKey, Accusations>,
     /// When neighbours announced entirely new addresses.
     moved: BTreeMap<PublicKey, Duration>,
-    /// The neighbour that opened the join window.
-    first: Option<PublicKey>,
     /// The end of the join window.
     join_until: Duration,
     /// How many more tables get the allowance of a joining node.
@@ -160,13 +158,8 @@ impl Neighbours {
     }
 
     /// Starts the period after the first neighbour in which whole tables are accepted.
-    pub(super) fn open_join_window(&mut self, first: PublicKey, now: Duration) {
-        self.first = Some(first);
+    pub(super) fn open_join_window(&mut self, now: Duration) {
         (self.join_until, self.n_join_tables) = (now + JOINING, JOINING_TABLES);
-    }
-
-    pub(super) fn is_first(&self, peer: &PublicKey) -> bool {
-        self.first.as_ref() == Some(peer)
     }
 
     pub(super) fn in_join_window(&self, now: Duration) -> bool {

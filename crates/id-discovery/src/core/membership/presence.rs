@@ -113,6 +113,11 @@ impl Presence {
         self.is_out_of_reach(peer) || self.gone.contains_key(peer)
     }
 
+    /// Returns whether the peer was reported lost after `heard`, perhaps under an earlier secret.
+    pub(super) fn was_lost_after(&self, peer: &PublicKey, heard: Moment) -> bool {
+        self.gone.get(peer).is_some_and(|it| it.state == PeerState::Lost && it.since > heard)
+    }
+
     pub(super) fn has_synced(&self) -> bool {
         self.has_synced
     }

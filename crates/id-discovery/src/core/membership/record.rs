@@ -83,7 +83,7 @@ impl Membership {
         match self.table.get(peer).map(|entry| entry.tags) {
             Some(TagState::Held { is_back }) => is_back,
             Some(_) => self.presence.is_out_of_reach(peer),
-            None => self.healer.missing().contains_key(peer) || self.tombstones.fell_silent(peer),
+            None => self.healer.is_missing(peer) || self.tombstones.fell_silent(peer),
         }
     }
 }

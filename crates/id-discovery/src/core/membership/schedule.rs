@@ -4,23 +4,15 @@
 
 use std::time::Duration;
 
-use super::{Now, jitter};
+use super::{Now, budgets::AUTHOR_GAP, jitter};
 use crate::core::{Bucket, Rate, failure_detector::FailureTimeout};
 
-/// Minimum gap between announcements that new neighbours trigger. Origin: a guess; a joining node
-/// gets up to five neighbours within a second.
-const NEIGHBOUR_GAP: Duration = Duration::from_secs(1);
-/// How long after the first neighbour further ones trigger an announcement. Origin: twice that
-/// second. Later the network knows this node, and a new neighbour fetches a table anyway.
-const JOINING: Duration = Duration::from_secs(2);
 /// Minimum gap between refutations, unless the failure timeout needs a shorter one. Origin: about a
 /// fifth of the time that peers wait for one by default.
 const REFUTATION_GAP: Duration = Duration::from_millis(500);
 /// How long a change is held back to batch it with further ones. Origin: a guess; too short for
 /// people to notice.
 const CHANGE_DEBOUNCE: Duration = Duration::from_millis(200);
-/// The average gap at which peers accept announcements of one author. Origin: security.md.
-const AUTHOR_GAP: Duration = Duration::from_secs(5);
 /// The burst that peers accept from one author. Origin: release a7b9fe7 accepts no more.
 const AUTHOR_BURST: u32 = 3;
 /// The part of the burst that stays unused, so that peers accept the first announcement after an
@@ -40,8 +32,6 @@ pub(super) struct AnnounceSchedule {
     regular_at: Duration,
     /// When an announcement that an event triggered is due.
     wanted_at: Option<Duration>,
-    /// When to announce to the neighbours that followed the first.
-    repetition_at: Option<Duration>,
     /// When an announcement that bypasses the public rate limit is due.
     expedited_at: Option<Duration>,
     expedited: Bucket,
@@ -55,8 +45,6 @@ pub(super) struct AnnounceSchedule {
     held_until: Duration,
     /// When an announcement was last sent to at least one neighbour.
     last_sent: Option<Duration>,
-    /// Until when new neighbours trigger announcements.
-    joining_until: Duration,
     /// When the rate limit is fully replenished, at one announcement per [`CHARGE`].
     charged_until: Duration,
 }
@@ -64,27 +52,6 @@ pub(super) struct AnnounceSchedule {
 impl AnnounceSchedule {
     pub(super) fn new(now: Now) -> Self {
         Self { regular_at: now.mono, ..Self::default() }
-    }
-
-    /// Announces to the first neighbour at once. The following neighbours share one more
-    /// announcement, in case the first was isolated too.
-    pub(super) fn on_neighbour_up(&mut self, is_first: bool, now: Now) {
-        if is_first {
-            self.joining_until = now.mono + JOINING;
-        }
-        if now.mono >= self.joining_until {
-            return;
-        }
-        let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + NEIGHBOUR_GAP);
-        match is_first {
-            true => self.want(now.mono.max(after_gap)),
-            false => self.repetition_at = Some(now.mono.max(after_gap)),
-        }
-    }
-
-    /// Cancels the announcement to the following neighbours, because the first was not isolated.
-    pub(super) fn on_established(&mut self) {
-        (self.joining_until, self.repetition_at) = (Duration::ZERO, None);
     }
 
     /// Schedules a debounced announcement of a change.
@@ -147,8 +114,7 @@ impl AnnounceSchedule {
     }
 
     fn announcement_at(&self) -> Duration {
-        let caused = self.wanted_at.into_iter().chain(self.repetition_at).min();
-        let caused = caused.map(|at| at.max(self.within_budget()));
+        let caused = self.wanted_at.map(|at| at.max(self.within_budget()));
         let others = [caused, self.expedited_at, self.refutation_at, self.confirmation_at];
         others.into_iter().flatten().fold(self.regular_at, Duration::min).max(self.held_until)
     }
@@ -175,8 +141,7 @@ impl AnnounceSchedule {
         let mixed = jitter::spread(seed);
         // Up to an eighth earlier, never later: peers expect it within the announced interval.
         self.regular_at = now.mono + interval - interval * (mixed >> 57) as u32 / 1024;
-        (self.wanted_at, self.repetition_at) = (None, None);
-        self.refutation_at = None;
+        (self.wanted_at, self.refutation_at) = (None, None);
         self.confirmation_at = self.confirmation_at.filter(|at| *at > now.mono);
         let is_expedited = self.expedited_at.take().is_some();
         if !was_sent {

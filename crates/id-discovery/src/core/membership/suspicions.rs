@@ -113,6 +113,11 @@ impl Suspicions {
         self.suspects.get(peer).map(|suspect| suspect.since)
     }
 
+    /// Returns since when the peer is suspected, if a neighbour saw it fail.
+    pub(super) fn witnessed_at(&self, peer: &PublicKey) -> Option<Duration> {
+        self.suspects.get(peer).filter(|it| it.is_witnessed()).map(|it| it.since)
+    }
+
     /// Returns whether an accuser already knew the announcement `seq`.
     pub(super) fn covers(&self, peer: &PublicKey, seq: u64) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.seq == seq)
@@ -271,6 +276,11 @@ impl Suspicions {
 }
 
 impl Suspect {
+    /// Returns whether the first suspicion came sooner than a challenge could have failed.
+    fn is_witnessed(&self) -> bool {
+        self.since < self.doubted_at + self.timeout.step() * 3
+    }
+
     /// Returns the time of the removal, once the suspicion is confirmed.
     fn deadline(&self, n_peers: usize, health: &LocalHealth) -> Option<Duration> {
         let steps = |n: f64| self.timeout.step().mul_f64(n * health.slowdown());
@@ -283,10 +293,9 @@ impl Suspect {
             1 if !self.is_unreachable => return None,
             _ => steps(TWO_ACCUSERS_STEPS),
         };
-        // If no neighbour saw it fail, it may only lack a link. Two rounds of challengers dial it.
-        let is_unwitnessed = self.since >= self.doubted_at + steps(3.0);
         let limits = [
-            self.doubted_at + steps(if is_unwitnessed { 10.0 } else { 0.0 }),
+            // Without a witness, it may only lack a link. Three rounds of challengers dial it.
+            self.doubted_at + steps(if self.is_witnessed() { 0.0 } else { 10.0 }),
             self.since + wait + for_doubt,
             self.doubted_at + wait + self.shared_wait,
             // Each further suspicion gets its own time to be refuted.

@@ -1,10 +1,9 @@
 //! Handlers for tags that an announcement signs by digest.
 //!
-//! `slots` bounds their memory, `fetches` plans their requests, and `deadlines` bounds the time for
-//! which a missing set is concealed. Applications see a peer's tags change in one step: a newcomer
+//! `slots` bounds their memory, and `fetches` plans their requests.
+//! Applications see a peer's tags change in one step: a newcomer
 //! is held back until its set arrives, and a known peer keeps its earlier tags until then.
 
-mod deadlines;
 mod fetches;
 mod slots;
 
@@ -14,11 +13,10 @@ use id_proto::{SignedAnnouncement, TagDigest, TagSet, iroh_base::PublicKey};
 
 pub(crate) use self::fetches::TagRequest;
 use self::{
-    deadlines::Deadlines,
     fetches::{AuthorDial, Missing, TagFetches},
     slots::{Claim, NoSlot, TagSlots},
 };
-use super::{Entry, Membership, Now, SyncEnd, View, event::Provenance};
+use super::{Entry, Membership, Now, SyncEnd, View, event::Provenance, lanes::Lanes};
 
 /// How long a newcomer is held back for its set. Origin: the deliverer's wait, and a few round trips
 /// to other sources.
@@ -48,12 +46,21 @@ impl TagState {
     }
 }
 
+/// What waits for a missing set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Wait {
+    Entry,
+    /// This node's join, too.
+    Join,
+}
+
 /// The components that obtain the sets of the table's entries.
 #[derive(Debug)]
 pub(super) struct TagSets {
     slots: TagSlots,
     fetches: TagFetches,
-    deadlines: Deadlines,
+    /// Until when each missing set is concealed.
+    deadlines: Lanes<Wait>,
     /// This node's replaced sets, newest first. Shared with views, and copied on write.
     former: Arc<VecDeque<TagSet>>,
 }
@@ -68,13 +75,13 @@ pub(crate) struct TagSnapshot {
 
 impl TagSets {
     pub(super) fn new(me: PublicKey) -> Self {
-        let (slots, deadlines, former) = Default::default();
-        Self { slots, fetches: TagFetches::new(me), deadlines, former }
+        let (slots, former) = Default::default();
+        Self { slots, fetches: TagFetches::new(me), deadlines: Lanes::new(), former }
     }
 
     /// Returns when [`Membership::expire_tags`] next has work to do.
     pub(super) fn next_expiry(&self) -> Option<Duration> {
-        self.deadlines.next()
+        self.deadlines.heads().map(|it| it.0).min()
     }
 
     pub(super) fn on_neighbour_up(&mut self, peer: &PublicKey) {
@@ -98,11 +105,12 @@ impl TagSets {
 
     fn stop_waiting(&mut self, peer: &PublicKey) {
         self.fetches.cancel(peer);
-        self.deadlines.clear(peer);
+        self.deadlines.remove(peer);
     }
 
     pub(super) fn snapshot(&self) -> TagSnapshot {
-        TagSnapshot { former: self.former.clone(), delays_join: self.deadlines.delays_join() }
+        let delays_join = self.deadlines.lane(Wait::Join).next().is_some();
+        TagSnapshot { former: self.former.clone(), delays_join }
     }
 }
 
@@ -130,14 +138,12 @@ impl Membership {
         }
         self.tags.fetches.want(self.missing(&entry, digest, via), now.mono);
         let Some(old) = old else {
-            self.tags.deadlines.set(author, now.mono + HOLD_FOR);
-            if !self.presence.has_joined() {
-                self.tags.deadlines.delay_join(author);
-            }
+            let wait = if self.presence.has_joined() { Wait::Entry } else { Wait::Join };
+            self.tags.deadlines.insert(author, wait, now.mono + HOLD_FOR);
             return Entry { tags: TagState::Held { is_back: self.was_lost(&author) }, ..entry };
         };
         if old.tags == TagState::Complete {
-            self.tags.deadlines.set(author, now.mono + EARLIER_TAGS_FOR);
+            self.tags.deadlines.insert(author, Wait::Entry, now.mono + EARLIER_TAGS_FOR);
         }
         let announcement = entry.announcement.with_earlier_tags(&old.announcement);
         Entry { announcement, tags: if old.is_held() { old.tags } else { entry.tags }, ..entry }
@@ -229,7 +235,7 @@ impl Membership {
         let Some(entry) = self.table.get(&author) else { return };
         let announcement = entry.announcement.with_earlier_tags(complete);
         match announcement.missing_tags() {
-            Some(_) => self.tags.deadlines.set(author, now.mono + EARLIER_TAGS_FOR),
+            Some(_) => self.tags.deadlines.insert(author, Wait::Entry, now.mono + EARLIER_TAGS_FOR),
             None => self.tags.stop_waiting(&author),
         }
         self.show_tags(announcement);
@@ -246,7 +252,9 @@ impl Membership {
 
     /// Stops concealing the sets that have been missing for too long. Their fetches continue.
     pub(super) fn expire_tags(&mut self, now: Now) {
-        while let Some(peer) = self.tags.deadlines.pop(now.mono) {
+        while let Some((.., peer)) = self.tags.deadlines.heads().min().filter(|it| it.0 <= now.mono)
+        {
+            self.tags.deadlines.remove(&peer);
             self.show_inline_tags(&peer);
         }
     }
@@ -276,7 +284,7 @@ impl Membership {
         for entry in self.table.iter() {
             let (peer, has_set) = (entry.node_id(), entry.announcement.tag_set().is_some());
             let is_concealed = entry.is_held() || has_set && entry.tags == TagState::Partial;
-            assert_eq!(deadlines.contains(&peer), is_concealed);
+            assert_eq!(deadlines.places().contains_key(&peer), is_concealed);
             assert!(!has_set || self.is_private() || slots.contains(&peer));
         }
     }

@@ -29,7 +29,7 @@ mod verification;
 
 use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 
-use super::{Membership, budgets};
+use super::{Membership, healer::MAX_LOST};
 
 impl Membership {
     /// Returns all counters by name, including those of suspicions.
@@ -61,9 +61,8 @@ impl Membership {
         self.table.check_invariants();
         self.tombstones.check_invariants();
         self.budgets.check_invariants(now.mono);
-        let may_dial = |by: &_| self.budgets.has(by, budgets::Budget::Dial, now.mono);
-        self.dials.check_invariants(may_dial);
-        self.healer.check_invariants();
+        let probes = self.dials.in_flight.values().filter(|dial| dial.is_probe());
+        assert!(probes.count() <= self.config.max_probes && self.lost().count() <= MAX_LOST);
         self.suspicions.check_invariants();
         assert!(self.neighbours.silent().all(|peer| self.neighbours.contains(peer)));
         let ids = self.table.iter().map(|entry| entry.node_id());

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use id_client::AddressPolicy;
-use id_proto::{IdPrefix, Source, iroh_base::PublicKey};
+use id_proto::{Source, iroh_base::PublicKey};
 
 use super::{
     Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
@@ -21,10 +21,9 @@ impl Membership {
         self.table.protect(peer);
         self.tags.on_neighbour_up(&peer);
         self.syncs.neighbour_up(now.mono);
-        let is_first = !self.neighbours.hears_any();
-        if is_first {
-            self.neighbours.open_join_window(peer, now.mono);
-            self.announcer.set_watchers([IdPrefix::from(&peer)].into_iter().collect());
+        if !self.neighbours.hears_any() {
+            self.neighbours.open_join_window(now.mono);
+            self.announcer.on_first_neighbour(&peer, now);
             self.syncs.want();
         }
         // The peer's first announcement may arrive before this event.
@@ -50,14 +49,13 @@ impl Membership {
         self.challenges.on_change();
         self.out.changed |= self.neighbours.insert(peer);
         self.on_sign_of_life(&peer);
-        self.announcer.on_neighbour_up(is_first, now);
     }
 
     pub(super) fn on_neighbour_down(&mut self, peer: PublicKey, now: Now) {
         self.remove_neighbour(&peer);
         // The peer may just have other neighbours now, and then announces itself on schedule.
         if let Some(entry) = self.table.get(&peer).cloned() {
-            self.lose(&entry, RetryPriority::Neighbour, entry.overdue_at(now.mono), now);
+            self.lose(entry.clone(), RetryPriority::Neighbour, entry.overdue_at(now.mono));
         }
     }
 
@@ -123,7 +121,7 @@ impl Membership {
         self.access = access;
         let denied = self.neighbours().iter().filter(|peer| !self.access.admits(peer)).copied();
         denied.collect::<Vec<_>>().iter().for_each(|peer| self.remove_neighbour(peer));
-        self.healer.keep(|peer| self.access.admits(peer));
+        self.healer.keep(|peer| self.access.admits(peer), now.mono);
         self.presence.keep(|peer| self.access.admits(peer));
         for entry in self.table.iter().cloned().collect::<Vec<_>>() {
             self.apply_access(&entry, now);

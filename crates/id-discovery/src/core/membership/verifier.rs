@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use id_proto::iroh_base::PublicKey;
 
 use self::sample::Sample;
-use super::{Dials, Entry, Table};
+use super::{Entry, Table};
 
 /// Delay before a new peer may be verified. Origin: a guess; peers arrive in batches, and some
 /// leave at once.
@@ -56,7 +56,6 @@ impl Verifier {
     pub(super) fn poll(
         &mut self,
         table: &mut Table,
-        dials: &Dials,
         may_dial: impl Fn(&PublicKey) -> bool,
         now: Duration,
     ) -> Option<Arc<Entry>> {
@@ -71,7 +70,7 @@ impl Verifier {
             None => table.to_verify(self.last_introducer, now, may_dial).cloned(),
         };
         table.set_estimate(self.sample.estimate());
-        let entry = next.filter(|_| dials.has_slot())?;
+        let entry = next?;
         self.last_introducer = Some(entry.introducer);
         table.verify_later(&entry.node_id(), now + VERIFY_AGAIN);
         Some(entry)

@@ -193,6 +193,13 @@ impl Entry {
         self.last_dial.map(|dialled| dialled.end.result())
     }
 
+    /// Returns the time of the last dial, if the peer did not accept this node as a member.
+    pub(crate) fn refused_at(&self) -> Option<Duration> {
+        self.last_dial
+            .filter(|it| it.end.result() == Err(FailKind::NotMember))
+            .map(|it| it.at.mono())
+    }
+
     /// Returns the entry in wire form, with its ages at `now`.
     pub fn to_wire(&self, now: Duration) -> PeerEntry<SignedAnnouncement> {
         PeerEntry {

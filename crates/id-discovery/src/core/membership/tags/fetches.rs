@@ -5,10 +5,7 @@
 //! serves only its neighbours. After a failure, the other neighbours and the author are tried in
 //! rounds, with exponential backoff.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::{
     SignedAnnouncement, TagDigest, TagSet,
@@ -19,7 +16,14 @@ use id_proto::{
 use super::slots::N_SLOTS;
 use crate::core::{
     Bucket, PeerBuckets, Rate, make_room,
-    membership::{SyncEnd, Table, jitter, neighbours::Neighbours},
+    membership::{
+        SyncEnd, Table,
+        budgets::{DIALS, MAX_BUDGETED_PEERS},
+        dials::ABANDON_AFTER,
+        jitter,
+        lanes::Lanes,
+        neighbours::Neighbours,
+    },
     with_jitter,
 };
 
@@ -37,11 +41,6 @@ const REQUESTS: Rate = Rate { burst: 16, gap: Duration::from_millis(50) };
 /// The rate of requested sets on a public network. Origin: the burst fills all slots; authors that
 /// keep changing their tags then cause at most 150 kB/s.
 const PUBLIC_SETS: Rate = Rate { burst: N_SLOTS as u32, gap: Duration::from_millis(30) };
-/// The rate of failed dials of one introducer's authors on a public network, where their addresses
-/// may be a third party's. Origin: that of failed probes.
-const AUTHOR_DIALS: Rate = Rate { burst: 16, gap: Duration::from_secs(40) };
-/// Maximum number of introducers with that budget. Origin: a guess at an hour's neighbours.
-const MAX_INTRODUCERS: usize = 256;
 /// Maximum number of sources in one round. Origin: the active view, and the author.
 const MAX_SOURCES: usize = 6;
 /// How many sources are tried before the author. Origin: the deliverer and one more neighbour; each
@@ -57,8 +56,6 @@ const NO_SOURCE_FOR: Duration = Duration::from_secs(600);
 const MAX_NO_SOURCES: usize = 32;
 /// How many due retries are examined for one batch. Origin: four batches.
 const MAX_EXAMINED: usize = 4 * MAX_REQUESTED_SETS;
-/// A request without a result is abandoned after this time. Origin: three times its timeouts.
-const ABANDON_AFTER: Duration = Duration::from_secs(60);
 
 /// A request that the driver must send. It reports the sets, and then the end exactly once.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,14 +92,8 @@ struct Fetch {
     /// The sources of the current round.
     tried: Vec<PublicKey>,
     n_rounds: u32,
-    stage: Stage,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Queued(Lane, Duration),
-    /// In the request with this id.
-    Requested(u64),
+    /// The id of its last request, which is in flight unless the fetch is queued.
+    request: Option<u64>,
 }
 
 /// A queue with its own limit of requests in flight, so that a slow source delays no other.
@@ -128,8 +119,8 @@ pub(super) struct TagFetches {
     me: PublicKey,
     /// By author.
     fetches: BTreeMap<PublicKey, Fetch>,
-    /// The queued authors, by due time. No lane is empty.
-    lanes: BTreeMap<Lane, BTreeSet<(Duration, PublicKey)>>,
+    /// The queued authors.
+    lanes: Lanes<Lane>,
     in_flight: BTreeMap<u64, InFlight>,
     next_id: u64,
     /// Peers that serve no sets, and until when they are skipped.
@@ -137,6 +128,7 @@ pub(super) struct TagFetches {
     requests: Bucket,
     /// Charged only on a public network.
     sets: Bucket,
+    /// The failed dials of each introducer's authors, whose addresses may be a third party's.
     author_dials: PeerBuckets<1>,
 }
 
@@ -145,13 +137,13 @@ impl TagFetches {
         Self {
             me,
             fetches: BTreeMap::new(),
-            lanes: BTreeMap::new(),
+            lanes: Lanes::new(),
             in_flight: BTreeMap::new(),
             next_id: 0,
             no_sources: BTreeMap::new(),
             requests: Bucket::default(),
             sets: Bucket::default(),
-            author_dials: PeerBuckets::new(MAX_INTRODUCERS),
+            author_dials: PeerBuckets::new(MAX_BUDGETED_PEERS),
         }
     }
 
@@ -163,17 +155,16 @@ impl TagFetches {
             fetch.missing = missing;
             return;
         }
-        self.dequeue(&author);
         let deliverer = missing.deliverer.filter(|it| *it == author || self.is_source(it, now));
         let (lane, due) = (deliverer.map_or(Lane::Retries, Lane::Deliverer), now + BATCH_DELAY);
-        let stage = Stage::Queued(lane, due);
-        self.fetches.insert(author, Fetch { missing, tried: Vec::new(), n_rounds: 0, stage });
-        self.enqueue(author, lane, due);
+        self.fetches
+            .insert(author, Fetch { missing, tried: Vec::new(), n_rounds: 0, request: None });
+        self.lanes.insert(author, lane, due);
     }
 
     /// Stops fetching the author's sets.
     pub(super) fn cancel(&mut self, author: &PublicKey) {
-        self.dequeue(author);
+        self.lanes.remove(author);
         if self.fetches.remove(author).is_some() {
             self.stop_awaiting(author, u64::MAX);
         }
@@ -209,7 +200,7 @@ impl TagFetches {
             let max = MAX_REQUESTED_SETS.min(self.sets.left(PUBLIC_SETS, now) as usize);
             let batch = match lane {
                 Lane::Deliverer(source) => {
-                    Some((source, self.lanes[&lane].iter().take(max).map(|it| it.1).collect()))
+                    Some((source, self.lanes.lane(lane).take(max).map(|it| it.1).collect()))
                 }
                 Lane::Retries => self.retries(neighbours, table, max, now),
             };
@@ -230,7 +221,7 @@ impl TagFetches {
         let complete: Vec<_> =
             request.awaited.iter().filter_map(|it| it.with_tag_set(set)).collect();
         if let Some(introducer) = request.charged.take_if(|_| !complete.is_empty()) {
-            self.author_dials.give_back(&introducer, 0, AUTHOR_DIALS);
+            self.author_dials.give_back(&introducer, 0, DIALS);
         }
         // An older set that arrives later must not replace this one.
         complete.iter().for_each(|it| self.stop_awaiting(&it.node_id, it.seq));
@@ -245,8 +236,8 @@ impl TagFetches {
             self.no_sources.insert(source, now + NO_SOURCE_FOR);
         }
         for author in awaited.iter().map(|it| it.node_id) {
-            if self.fetches.get(&author).is_some_and(|it| it.stage == Stage::Requested(id)) {
-                self.enqueue(author, Lane::Retries, now);
+            if self.fetches.get(&author).is_some_and(|it| it.request == Some(id)) {
+                self.lanes.insert(author, Lane::Retries, now);
             }
         }
     }
@@ -258,8 +249,7 @@ impl TagFetches {
             self.in_flight.len() < MAX_IN_FLIGHT
                 && self.in_flight.values().filter(|it| it.lane == *lane).count() < max
         };
-        let lanes = self.lanes.iter().filter(|(lane, _)| has_room(lane));
-        lanes.filter_map(|(lane, queue)| Some((queue.first()?.0, *lane))).min()
+        self.lanes.heads().map(|(due, lane, _)| (due, lane)).filter(|it| has_room(&it.1)).min()
     }
 
     /// Returns the next source of the first retry, and the due retries that share it. If the first
@@ -271,16 +261,18 @@ impl TagFetches {
         max: usize,
         now: Duration,
     ) -> Option<(PublicKey, Vec<PublicKey>)> {
-        let queue = self.lanes.get(&Lane::Retries)?;
-        let (_, first) = *queue.first()?;
+        let (_, first) = self.lanes.lane(Lane::Retries).next()?;
         let Some(source) = self.next_source(&first, neighbours, table, now) else {
             self.end_round(first, now);
             return None;
         };
-        let due = queue.iter().take_while(|(at, _)| *at <= now + BATCH_DELAY).take(MAX_EXAMINED);
+        let due = self.lanes.lane(Lane::Retries).take_while(|it| it.0 <= now + BATCH_DELAY);
         let shares_source =
             |it: &PublicKey| self.next_source(it, neighbours, table, now) == Some(source);
-        Some((source, due.map(|(_, author)| *author).filter(shares_source).take(max).collect()))
+        Some((
+            source,
+            due.take(MAX_EXAMINED).map(|it| it.1).filter(shares_source).take(max).collect(),
+        ))
     }
 
     fn next_source(
@@ -294,7 +286,7 @@ impl TagFetches {
         let may_dial = match missing.author_dial {
             _ if neighbours.contains(author) => true,
             AuthorDial::Allowed => true,
-            AuthorDial::ChargedTo(by) => self.author_dials.left(&by, 0, AUTHOR_DIALS, now) > 0,
+            AuthorDial::ChargedTo(by) => self.author_dials.left(&by, 0, DIALS, now) > 0,
             AuthorDial::Forbidden => false,
         };
         let author = Some(*author).filter(|it| may_dial && !tried.contains(it));
@@ -317,7 +309,11 @@ impl TagFetches {
         fetch.tried.clear();
         fetch.n_rounds = fetch.n_rounds.saturating_add(1);
         // The jitter is the node's, so that sets that failed together stay in one batch.
-        self.enqueue(author, Lane::Retries, now + with_jitter(pause, jitter::of_node(&self.me)));
+        self.lanes.insert(
+            author,
+            Lane::Retries,
+            now + with_jitter(pause, jitter::of_node(&self.me)),
+        );
     }
 
     fn request(
@@ -333,9 +329,9 @@ impl TagFetches {
         self.requests.take(REQUESTS, now);
         let (mut wanted, mut awaited, mut charged) = (Vec::new(), Vec::new(), None);
         for author in authors {
-            self.dequeue(author);
+            self.lanes.remove(author);
             let Some(fetch) = self.fetches.get_mut(author) else { continue };
-            fetch.stage = Stage::Requested(id);
+            fetch.request = Some(id);
             fetch.tried.push(source);
             wanted.push((*author, fetch.missing.digest));
             awaited.push(fetch.missing.announcement.clone());
@@ -343,7 +339,7 @@ impl TagFetches {
                 && *author == source
                 && !neighbours.contains(author)
             {
-                self.author_dials.take(introducer, 0, AUTHOR_DIALS, now);
+                self.author_dials.take(introducer, 0, DIALS, now);
                 charged = Some(introducer);
             }
         }
@@ -357,25 +353,6 @@ impl TagFetches {
         self.no_sources.get(peer).is_none_or(|until| now >= *until)
     }
 
-    fn enqueue(&mut self, author: PublicKey, lane: Lane, due: Duration) {
-        self.dequeue(&author);
-        if let Some(fetch) = self.fetches.get_mut(&author) {
-            fetch.stage = Stage::Queued(lane, due);
-            self.lanes.entry(lane).or_default().insert((due, author));
-        }
-    }
-
-    fn dequeue(&mut self, author: &PublicKey) {
-        if let Some(Stage::Queued(lane, due)) = self.fetches.get(author).map(|it| it.stage)
-            && let Some(queue) = self.lanes.get_mut(&lane)
-        {
-            queue.remove(&(due, *author));
-            if queue.is_empty() {
-                self.lanes.remove(&lane);
-            }
-        }
-    }
-
     /// Ignores the responses for the author's announcements up to `seq`.
     fn stop_awaiting(&mut self, author: &PublicKey, seq: u64) {
         for request in self.in_flight.values_mut() {
@@ -387,17 +364,14 @@ impl TagFetches {
     #[cfg(test)]
     pub(super) fn check_invariants(&self) -> impl Iterator<Item = &PublicKey> {
         assert!(self.in_flight.len() <= MAX_IN_FLIGHT);
-        let mut n_queued = 0;
         for (author, fetch) in &self.fetches {
             assert!(fetch.tried.len() <= MAX_SOURCES);
-            n_queued += usize::from(matches!(fetch.stage, Stage::Queued(..)));
-            assert!(match fetch.stage {
-                Stage::Queued(lane, due) => self.lanes[&lane].contains(&(due, *author)),
-                Stage::Requested(id) =>
-                    self.in_flight[&id].awaited.iter().any(|it| it.node_id == *author),
-            });
+            let request = fetch.request.and_then(|id| self.in_flight.get(&id));
+            let is_awaited =
+                request.is_some_and(|it| it.awaited.iter().any(|it| it.node_id == *author));
+            assert_ne!(is_awaited, self.lanes.places().contains_key(author));
         }
-        assert_eq!(self.lanes.values().map(BTreeSet::len).sum::<usize>(), n_queued);
+        assert!(self.lanes.places().keys().all(|author| self.fetches.contains_key(author)));
         self.fetches.keys()
     }
 }

@@ -10,8 +10,8 @@ use id_proto::{
     iroh_base::{PublicKey, TransportAddr},
 };
 
-use super::fixture::{Peer, World, announced, effects_of, probed, secret, secs, unverified};
-use crate::core::membership::{Effect, Event, Refusal, SyncEnd};
+use super::fixture::{Peer, World, probed, secs, unverified};
+use crate::core::membership::{Event, Refusal, SyncEnd};
 
 /// The allowance of a joining node, which is also the usual quota of this table size.
 const QUOTA: usize = 2048;
@@ -90,7 +90,7 @@ fn sync_again(world: &mut World, wait: Duration) -> Vec<PublicKey> {
     world.node.syncs.want();
     let effects = world.tick();
     assert_eq!(world.node.syncs.source(), Some(peer));
-    let is_sampled = |it: &PublicKey| world.node.audits.is_dialled(&peer, it);
+    let is_sampled = |it: &PublicKey| world.node.audits.is_drawn(&peer, it);
     probed(&effects).into_iter().filter(is_sampled).collect()
 }
 
@@ -154,15 +154,4 @@ fn credit_does_not_apply_to_gossip_and_expires() {
     assert!(world.node.audits.credit(&by) >= QUOTA);
     world.run_for(secs(661));
     assert_eq!(world.node.audits.credit(&by), 0);
-}
-
-#[test]
-fn joiner_repeats_its_announcement_only_in_a_small_network() {
-    for (n_entries, n_expected) in [(63, 1), (64, 0)] {
-        let mut world = joiner();
-        let mut effects: Vec<Effect> = world.handle(Event::NeighbourUp(secret(1001).public()));
-        read(&mut world, n_entries, |_| true);
-        effects.extend(effects_of(world.run_for(secs(10))));
-        assert_eq!(announced(&effects).len(), n_expected);
-    }
 }

@@ -6,7 +6,7 @@ use super::{
     fixture::{Peer, World, effects_of, probed, secs},
     recalls::recalled,
 };
-use crate::core::membership::{TableDigest, digests::Digests};
+use crate::core::membership::{Event, TableDigest, digests::Digests};
 
 fn judge() -> World {
     World::settled_with(|config| config.verify_gap = Some(secs(3600)))
@@ -44,10 +44,34 @@ fn unwatched_peer_that_responds_stays_and_is_recalled_ever_less_often() {
 
 #[test]
 fn invented_peers_are_removed_within_the_limit_on_failed_dials() {
-    let mut world = judge();
-    (1..=200).for_each(|seed| announce_unwatched(&mut world, &mut Peer::new(seed)));
-    assert_eq!(probed(&effects_of(world.run_for(secs(30)))).len(), 16);
-    assert_eq!(world.node.table_size(), 0);
+    for is_private in [false, true] {
+        let mut world = judge();
+        world.node.begin_with_known(Vec::new(), is_private, world.now);
+        (1..=200).for_each(|seed| announce_unwatched(&mut world, &mut Peer::new(seed)));
+        assert_eq!(probed(&effects_of(world.run_for(secs(10)))).len(), 16);
+        // Only a private network redials them.
+        let n_redials = probed(&effects_of(world.run_for(secs(20)))).len();
+        assert!(n_redials <= if is_private { 8 } else { 0 }, "{n_redials}");
+        assert_eq!(world.node.table_size(), 0);
+    }
+}
+
+/// An observer's suspicion is never broadcast, so only its dial can find a restarted neighbour.
+#[test]
+fn challenge_does_not_rely_on_the_dial_of_an_earlier_one() {
+    let (mut world, mut peer) = (World::settled(), Peer::new(1));
+    world.meet(&mut peer);
+    world.handle(Event::NeighbourUp(peer.id()));
+    world.silence(peer.id(), true);
+    assert_eq!(probed(&effects_of(world.run_for(secs(2)))), [peer.id()]);
+    let restarted = world.meet(&mut peer);
+    world.silence(peer.id(), true);
+    world.run_for(secs(2));
+    world.probe_fails(&peer);
+    assert_eq!(probed(&effects_of(world.run_for(secs(1)))), [peer.id()]);
+    world.probe_answers(&peer, &restarted);
+    world.run_for(secs(5));
+    assert!(world.has(&peer));
 }
 
 #[test]

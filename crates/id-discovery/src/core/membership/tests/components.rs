@@ -10,7 +10,7 @@ use id_proto::{
 use super::fixture::{Peer, UNIX_START, secs};
 use crate::core::failure_detector::FailureTimeout;
 use crate::core::membership::{
-    ConfiguredPeers, Dials, Entry, Moment, Neighbours, Now, Table, Verifier, neighbours::Silence,
+    ConfiguredPeers, Entry, Moment, Neighbours, Now, Table, Verifier, neighbours::Silence,
 };
 
 /// Returns the entry of a self-introduced peer that listens on `ports`.
@@ -73,17 +73,13 @@ fn only_entirely_new_addresses_are_a_move() {
 }
 
 #[test]
-fn verifier_paces_dials_and_needs_a_free_slot() {
+fn verifier_paces_dials() {
     let (_, mut table) = ring(4, 0);
     let mut verifier = Verifier::new(Some(secs(1)), [0; 32], secs(0));
-    let mut poll = |n_slots, now| {
-        let dials = Dials::new(n_slots, secs(0));
-        verifier.poll(&mut table, &dials, |_| true, secs(now)).map(|entry| entry.node_id())
-    };
-    let first = poll(1, 0).unwrap();
-    assert_eq!(poll(1, 59), None);
-    assert_eq!(poll(0, 60), None);
-    assert_ne!(poll(1, 120).unwrap(), first);
+    let mut poll = |now| verifier.poll(&mut table, |_| true, secs(now)).map(|it| it.node_id());
+    let first = poll(0).unwrap();
+    assert_eq!(poll(59), None);
+    assert_ne!(poll(60).unwrap(), first);
 }
 
 #[test]

@@ -233,7 +233,7 @@ fn sweep_drops_only_refilled_budgets() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
     flood(&mut world, secret(2000).public(), &mut peer, STRANGERS);
-    let just_before = world.node.dials.next_sweep() - millis(1);
+    let just_before = world.node.next_sweep - millis(1);
     world.run_until(just_before);
     let forger = world.neighbour();
     flood(&mut world, forger, &mut peer, STRANGERS);

@@ -65,6 +65,16 @@ fn neighbour_that_left_is_not_dialled() {
 }
 
 #[test]
+fn peer_that_left_is_dialled_for_minutes_while_another_is_lost() {
+    let ((mut world, _), mut peer) = (with_lost_neighbour(), Peer::new(2));
+    let announcement = world.meet(&mut peer);
+    world.probe_answers(&peer, &announcement);
+    world.hear_leave(&peer.leave(world.now));
+    assert!(probed(&effects_of(world.run_for(secs(360)))).contains(&peer.id()));
+    assert!(!probed(&effects_of(world.run_for(secs(3600)))).contains(&peer.id()));
+}
+
+#[test]
 fn answering_lost_peer_is_joined_and_synced() {
     let (mut world, mut peer) = with_lost_neighbour();
     until_dialled(&mut world, &peer);
@@ -148,7 +158,7 @@ fn ordinary_syncs_are_not_rebroadcast() {
 }
 
 #[test]
-fn lost_peers_are_dialled_one_at_a_time_in_turn() {
+fn lost_peers_are_dialled_in_turn_at_a_bounded_rate() {
     let mut world = World::settled();
     let n = MAX_LOST as u16 + 20;
     for seed in 1..=n {
@@ -163,7 +173,7 @@ fn lost_peers_are_dialled_one_at_a_time_in_turn() {
     while world.now.mono < end {
         for (at, effect) in world.run_for(secs(1)) {
             for peer in probed(&[effect]) {
-                assert!(last.is_none_or(|last| at >= last + GAP / 3 * 2), "too soon");
+                assert!(last.is_none_or(|last| at >= last + GAP / 4), "too soon");
                 last = Some(at);
                 asked.push(peer);
                 world.handle(Event::Probed { peer, answer: Err(FailKind::Timeout) });

@@ -69,7 +69,7 @@ fn first_neighbour_triggers_an_announcement() {
 }
 
 #[test]
-fn five_neighbours_trigger_two_announcements() {
+fn five_neighbours_trigger_one_announcement() {
     let mut world = World::new();
     world.tick();
     let mut effects = Vec::new();
@@ -78,8 +78,7 @@ fn five_neighbours_trigger_two_announcements() {
         effects.extend(world.handle(Event::NeighbourUp(secret(seed).public())));
     }
     assert_eq!(announced(&effects).len(), 1);
-    let first = world.now.mono - millis(200);
-    assert_eq!(times(&world.run_for(secs(20))), [first + secs(1)], "one for the other four");
+    assert!(times(&world.run_for(secs(20))).is_empty());
 }
 
 #[test]

@@ -12,12 +12,9 @@ use id_proto::{
 };
 
 use super::fixture::{
-    Peer, VERIFY_GAP, World, effects_of, forgotten, millis, probed, secret, secs, unverified,
+    Peer, VERIFY_GAP, World, effects_of, forgotten, probed, secret, secs, unverified,
 };
-use crate::core::membership::{
-    Effect, Event, RemovalReason, SyncEnd,
-    dials::{DialReason, Dials},
-};
+use crate::core::membership::{DialReason, Effect, Event, RemovalReason, SyncEnd};
 
 /// The burst of failed dials per introducer.
 const DIALS: usize = 16;
@@ -142,22 +139,9 @@ fn peer_is_not_dialled_twice_at_once() {
     let mut peer = Peer::new(1);
     let announcement = announce_at(&world, &mut peer, &["1.1.1.1:1"]);
     world.hear(&announcement);
-    world.node.dials.start(peer.id(), DialReason::Silent, world.now.mono);
+    world.node.dial(peer.id().into(), DialReason::Stale, world.now.mono);
+    assert_eq!(probed(&world.take_effects()), [peer.id()]);
     assert_eq!(probed(&effects_of(world.run_for(secs(10)))), []);
-}
-
-#[test]
-fn lost_probe_result_blocks_its_slot_for_a_minute() {
-    let (mut dials, now) = (Dials::new(1, secs(0)), World::new().now.mono);
-    let [lost, next] = [1, 2].map(|seed| Peer::new(seed).id());
-    dials.start(lost, DialReason::Silent, now);
-    let sweep = |dials: &mut Dials, after| {
-        dials.sweep([lost, next].map(|peer| (peer, None)).into_iter(), now + after);
-        dials.next(|_| true).map(|(peer, _)| peer)
-    };
-    assert_eq!(sweep(&mut dials, millis(59_999)), None);
-    assert!(dials.is_probed(&lost));
-    assert_eq!(sweep(&mut dials, secs(60)), Some(lost), "it is stale as before");
 }
 
 #[test]
