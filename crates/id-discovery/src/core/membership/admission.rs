@@ -86,9 +86,18 @@ impl Membership {
     /// Takes an entry in the table of `by` as a sign of life, unless that table may be outdated.
     /// In a large network, recalling every peer would cost more than a brief wrong entry.
     fn on_vouched(&mut self, peer: &PublicKey, by: &PublicKey) {
-        if !self.syncs.digests.is_recovering(by) || self.table.len() > 4 * BATCH {
+        if !self.may_be_outdated(by) || self.table.len() > 4 * BATCH {
             self.on_sign_of_life(peer);
         }
+    }
+
+    /// Returns whether the table of `by` may list long-dead peers. A response can precede the digest
+    /// that says so, or outlast the link. Earlier releases and observers exchange no digests.
+    fn may_be_outdated(&self, by: &PublicKey) -> bool {
+        self.syncs.digests.is_recovering(by).unwrap_or_else(|| {
+            self.config.verify_gap.is_some()
+                && self.entry(by).is_some_and(|it| it.watchers.is_some())
+        })
     }
 
     fn count_listed(&mut self, by: &PublicKey, author: &PublicKey, verdict: Verdict) {
@@ -286,7 +295,7 @@ impl Membership {
         // This may be the last announcement before a crash. A recall gets a fresh one.
         let is_old =
             age > 2 * limits::DEFAULT_FAILURE_TIMEOUT && !matches!(via, Provenance::Imported(_));
-        let is_hearsay = via.introducer().is_some_and(|by| self.syncs.digests.is_recovering(&by));
+        let is_hearsay = via.introducer().is_some_and(|by| self.may_be_outdated(&by));
         let is_gone = state >= Some(State::Dead)
             || self.presence.was_lost_after(&author, heard)
             || is_hearsay && self.presence.is_gone(&author);

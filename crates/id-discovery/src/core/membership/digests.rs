@@ -116,11 +116,19 @@ impl Digests {
 
     /// Returns whether the neighbour sends digests. Earlier releases do not.
     pub(super) fn covers(&self, peer: &PublicKey) -> bool {
-        self.links.get(peer).is_some_and(|link| link.theirs.is_some())
+        self.is_recovering(peer).is_some()
     }
 
-    pub(super) fn is_recovering(&self, peer: &PublicKey) -> bool {
-        self.links.get(peer).is_some_and(|link| link.is_recovering)
+    /// Returns whether the peer says that it is recovering, if it has sent a digest on this link.
+    pub(super) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
+        self.links.get(peer).filter(|link| link.theirs.is_some()).map(|link| link.is_recovering)
+    }
+
+    /// Ends the backoff, and syncs by `at` from the neighbours whose tables differ.
+    pub(super) fn reset(&mut self, at: Duration) {
+        for link in self.links.values_mut() {
+            (link.sync_at, link.n_syncs) = (link.sync_at.map(|due| due.min(at)), 0);
+        }
     }
 
     pub(super) fn on_sync_started(&mut self, peer: &PublicKey) {

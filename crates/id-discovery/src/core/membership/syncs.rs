@@ -103,6 +103,7 @@ impl Syncs {
     /// Resets the timer, because tables may differ.
     pub(super) fn reset_timer(&mut self, now: Duration) {
         self.timer = self.period.map(|_| (now + PERIOD / 150, PERIOD / 150));
+        self.digests.reset(now + PERIOD / 150);
     }
 
     /// Records a new peer from gossip. A lasting flood does not keep resetting the timer.

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{PeerState, SignedAnnouncement, iroh_base::EndpointAddr};
+use id_proto::{
+    PeerState, SignedAnnouncement, Watchers,
+    iroh_base::{EndpointAddr, PublicKey},
+};
 use rand::{Rng, RngExt};
 
 use crate::core::{
@@ -90,12 +93,15 @@ impl Switch {
             self.leave_at = None;
             return Vec::new();
         }
-        let mut peers = unwanted.iter().flat_map(|at| &views[*at].entries).map(|it| it.node_id());
-        let is_awaited = |peer| {
-            new.entry(&peer).is_none_or(|it| it.is_held())
-                && secrets.is_listed(&peer, now.unix.as_secs())
-        };
-        let is_waiting = peers.any(is_awaited);
+        let is_waiting = unwanted.iter().any(|at| {
+            let old = &views[*at];
+            // An isolated node would keep its suspects for as long as it stays.
+            let peers = old.entries.iter().map(|it| it.node_id());
+            let mut peers = peers.filter(|peer| !(old.isolated && old.is_suspected(peer)));
+            peers.any(|peer| {
+                !has_followed(&peer, new) && secrets.is_listed(&peer, now.unix.as_secs())
+            })
+        });
         let is_ready = new.has_joined() && !is_waiting;
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(now.mono));
         // After a revocation, every unwanted network is confined to members.
@@ -105,6 +111,12 @@ impl Switch {
         self.leave_at = (now.mono < leave_at).then_some(leave_at);
         if self.leave_at.is_some() { Vec::new() } else { unwanted }
     }
+}
+
+/// Returns whether broadcasts in the `new` network reach the peer. It answers dials sooner.
+fn has_followed(peer: &PublicKey, new: &View) -> bool {
+    new.entry(peer)
+        .is_some_and(|it| !it.is_held() && it.announcement.watchers() != Some(Watchers::default()))
 }
 
 /// Returns the peers of other networks to which that of `view` should link. Its first links may lead
