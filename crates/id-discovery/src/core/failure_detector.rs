@@ -162,6 +162,10 @@ impl FailureDetector {
         slowdowns.sort_by(f64::total_cmp);
         let median = slowdowns.get(slowdowns.len().saturating_sub(1) / 2);
         self.health.set_slowdown(median.copied().unwrap_or(1.0), now);
+        let mut delays: Vec<_> = self.links.values().map(|link| link.delay.timeout(now)).collect();
+        delays.sort();
+        self.health.delay =
+            delays.get(delays.len().saturating_sub(1) / 2).copied().unwrap_or_default();
         // Polls are never exactly on time, so each deadline counts from the nearest one.
         let rounded = now + self.timeout.poll_interval() / 2;
         let needs_witness = self.find_silent(rounded, &mut findings.silent);

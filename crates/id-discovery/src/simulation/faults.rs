@@ -219,6 +219,18 @@ fn bufferbloat(mut network: Network) {
     assert_eq!(network.n_lost(), 0);
 }
 
+/// Its dials fail, and it gets the refutations that it must request late.
+#[test]
+fn node_with_a_slow_uplink_gives_suspects_more_time() {
+    let mut network = Network::settled(1, N);
+    for tenth in 0..100 {
+        network.faults[0].delay = secs(3) * tenth.min(50) / 50;
+        network.run_for(secs(1) / 10);
+    }
+    let took = network.time_to_lose(N - 1, 0..1);
+    assert!((secs(7)..=secs(13)).contains(&took), "{took:?}");
+}
+
 #[test]
 fn sudden_delay_below_the_timeout_loses_no_peer() {
     for_seeds(1..2, sudden_delay);

@@ -19,6 +19,8 @@ pub(crate) struct LocalHealth {
     isolated_since: Option<Duration>,
     held_until: Duration,
     slowdown: f64,
+    /// Twice the recent delay that most links share, which this node's own uplink probably causes.
+    pub(crate) delay: Duration,
     /// Under heavy loss, when the next optional dial may start.
     optional_dial_at: Option<Duration>,
 }
@@ -29,6 +31,7 @@ impl Default for LocalHealth {
             isolated_since: None,
             held_until: Duration::ZERO,
             slowdown: 1.0,
+            delay: Duration::ZERO,
             optional_dial_at: None,
         }
     }

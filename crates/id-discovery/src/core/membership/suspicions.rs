@@ -301,6 +301,8 @@ impl Suspect {
             // Each further suspicion gets its own time to be refuted.
             self.confirmed_at + steps(1.0),
             self.retracted_at.map_or(Duration::ZERO, |at| at + steps(RETRACTED_STEPS)),
+            // This node may have to request the refutation over its own slow uplink.
+            self.since + health.delay,
             self.not_before,
             health.held_until(),
         ];
