@@ -119,7 +119,7 @@ impl FailureDetector {
     /// Records that this node has not run for `length`. Responses may be waiting in its buffers,
     /// so pending pings start over.
     pub(crate) fn on_stall(&mut self, length: Duration, now: Duration) {
-        self.health.on_fault(length, self.timeout, now);
+        self.health.on_stall(length, self.timeout, now);
         self.links.values_mut().for_each(|link| link.waiting_since = None);
     }
 

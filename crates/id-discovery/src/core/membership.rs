@@ -249,7 +249,9 @@ impl Membership {
         let suspect = self.suspicions.due();
         let doubt = suspect
             .into_iter()
-            .chain(self.challenges.due())
+            .chain(
+                self.challenges.due().map(|due| due.max(self.detector.health().overloaded_until())),
+            )
             .min()
             .filter(|_| self.neighbours.hears_any());
         let dial = self.next_dial(self.last_event).map(|(due, _)| due);

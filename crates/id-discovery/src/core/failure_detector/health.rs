@@ -18,6 +18,9 @@ pub(crate) struct LocalHealth {
     /// When the current isolation began.
     isolated_since: Option<Duration>,
     held_until: Duration,
+    /// The end of the last stall.
+    stalled_at: Option<Duration>,
+    overloaded_until: Duration,
     slowdown: f64,
     /// Twice the recent delay that most links share, which this node's own uplink probably causes.
     pub(crate) delay: Duration,
@@ -30,6 +33,8 @@ impl Default for LocalHealth {
         Self {
             isolated_since: None,
             held_until: Duration::ZERO,
+            stalled_at: None,
+            overloaded_until: Duration::ZERO,
             slowdown: 1.0,
             delay: Duration::ZERO,
             optional_dial_at: None,
@@ -56,7 +61,22 @@ impl LocalHealth {
 
     /// Returns from when the node may dial for verification or anti-entropy.
     pub(crate) fn optional_dial_at(&self) -> Duration {
-        self.optional_dial_at.unwrap_or_default()
+        self.optional_dial_at.unwrap_or_default().max(self.overloaded_until)
+    }
+
+    /// Returns until when the node starts no challenge, redial or optional dial. Its doubts probably
+    /// come from its own backlog, which that work would lengthen.
+    pub(crate) fn overloaded_until(&self) -> Duration {
+        self.overloaded_until
+    }
+
+    /// Records a stall. One that begins soon after another indicates overload, not a pause.
+    pub(super) fn on_stall(&mut self, length: Duration, timeout: FailureTimeout, now: Duration) {
+        let (began, span) = (now.saturating_sub(length), timeout.step() * 5);
+        if self.stalled_at.replace(now).is_some_and(|at| (at..at + span).contains(&began)) {
+            self.overloaded_until = now + span;
+        }
+        self.on_fault(length, timeout, now);
     }
 
     pub(super) fn on_optional_dial(&mut self, now: Duration) {

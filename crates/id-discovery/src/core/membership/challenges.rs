@@ -114,6 +114,9 @@ impl Challenges {
 impl Membership {
     /// Scans the table if it has changed, and advances the challenges that are due.
     pub(super) fn run_challenges(&mut self, now: Now) {
+        if now.mono < self.detector.health().overloaded_until() {
+            return;
+        }
         if self.challenges.needs_scan && now.mono >= self.challenges.scan_at {
             let gap = SCAN_GAP_PER_ENTRY * self.table.len() as u32;
             self.challenges.scan_at = now.mono + gap.max(self.detector.timeout().poll_interval());

@@ -92,12 +92,13 @@ impl Membership {
     pub(super) fn next_dial(&self, now: Duration) -> Option<(Duration, (DialReason, PublicKey))> {
         let probes = self.dials.in_flight.values().filter(|dial| dial.is_probe());
         let has_slot = probes.count() < self.config.max_probes;
+        let redial_at = self.dials.next_redial.max(self.detector.health().overloaded_until());
         let allowed = self.dials.queue.heads().filter_map(|(due, limit, key)| {
             let (due, tokens) = match limit {
                 Limit::Probe(..) if !has_slot => return None,
                 Limit::Probe(_, Some(by)) => (due, self.budgets.left(&by, Budget::Dial, now)),
                 Limit::Probe(_, None) => (due, u32::MAX),
-                Limit::Redial(_) => (due.max(self.dials.next_redial), u32::MAX),
+                Limit::Redial(_) => (due.max(redial_at), u32::MAX),
             };
             (tokens > 0).then_some((due.max(now), Reverse(tokens), limit, key))
         });

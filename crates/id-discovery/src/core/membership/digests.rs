@@ -62,6 +62,8 @@ struct Link {
     sync_at: Option<Duration>,
     /// The syncs since the digests last matched.
     n_syncs: u32,
+    /// Whether they ever did. Until then, this node may have joined too late for a broadcast.
+    has_matched: bool,
 }
 
 impl Digests {
@@ -70,7 +72,7 @@ impl Digests {
             self.recent.truncate(MAX_RECENT - 1);
             self.recent.push_front((std::mem::replace(&mut self.own, own), now));
             for link in self.links.values_mut().filter(|link| link.theirs == Some(own)) {
-                (link.sync_at, link.n_syncs) = (None, 0);
+                (link.sync_at, link.n_syncs, link.has_matched) = (None, 0, true);
             }
         }
     }
@@ -94,17 +96,20 @@ impl Digests {
     /// larger network, where some broadcast is usually in flight.
     pub(super) fn on_digest(&mut self, peer: PublicKey, status: TableStatus, now: Duration) {
         let TableStatus { digest: theirs, is_recovering } = status;
-        let in_flight = FailureTimeout::default().silence();
+
         let (link, n) = (self.links.entry(peer).or_default(), self.own.n_entries);
+        // Syncs that race a slow broadcast would slow it further, on every node that it has yet to reach.
+        let shortest = FailureTimeout::default().silence();
+        let in_flight = shortest * (1 + (n / 32).min(3));
         (link.theirs, link.is_recovering) = (Some(theirs), is_recovering);
         if theirs == self.own
             || self.recent.iter().any(|it| it.0 == theirs && now < it.1 + in_flight)
         {
-            (link.sync_at, link.n_syncs) = (None, 0);
+            (link.sync_at, link.n_syncs, link.has_matched) = (None, 0, true);
             return;
         }
-        let lacks_peers = theirs.n_entries > n + n / 256;
-        let wait = if lacks_peers { in_flight / 4 } else { in_flight * (1 + n / 256) };
+        let lacks_peers = theirs.n_entries > n + n / if link.has_matched { 32 } else { 256 };
+        let wait = if lacks_peers { shortest / 4 } else { in_flight + shortest * (n / 256) };
         let at = now + wait * (1 << link.n_syncs.min(10));
         link.sync_at = Some(link.sync_at.map_or(at, |due| due.min(at)));
     }

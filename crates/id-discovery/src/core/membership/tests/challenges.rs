@@ -91,3 +91,33 @@ fn lasting_difference_doubles_the_wait_for_that_neighbour_only() {
     });
     assert_eq!(waits, [2, 4, 8, 2]);
 }
+
+#[test]
+fn node_that_keeps_stalling_postpones_its_challenges() {
+    let mut world = judge();
+    for second in 0..20 {
+        world.node.on_stall(secs(1) / 2, world.now);
+        if second == 1 {
+            announce_unwatched(&mut world, &mut Peer::new(1));
+        }
+        assert!(recalled(&effects_of(world.run_for(secs(1)))).is_empty());
+    }
+    assert_eq!(recalled(&effects_of(world.run_for(secs(6)))).len(), 1);
+}
+
+#[test]
+fn single_join_among_a_hundred_is_left_to_gossip() {
+    let (peer, now) = (Peer::new(1).id(), secs(100));
+    let of = |n: u64| {
+        let mut digests = Digests::default();
+        let add = |digest: TableDigest, seq| digest.replace(&peer, None, Some(seq));
+        digests.set_own((0..n).fold(TableDigest::default(), add), secs(0));
+        digests
+    };
+    let mut ours = of(100);
+    let waits = [100, 101, 110].map(|n| {
+        ours.on_digest(peer, of(n).take_due(peer, false, secs(1), now).unwrap(), now);
+        ours.differing().next().map(|(due, _)| due - now)
+    });
+    assert_eq!(waits, [None, Some(secs(8)), Some(secs(1) / 2)]);
+}
