@@ -1,7 +1,7 @@
 //! The dial queue, and the dials in flight.
 //!
 //! Challenges, sweeps, verification, audits and the healer queue `(reason, peer)` with a due time.
-//! Only the queue decides when a dial starts and who pays for it. An unverified peer's address may
+//! Only the queue decides when a dial starts and which budget pays. An unverified peer's address may
 //! be a third party's, so its introducer's [`Budget::Dial`] pays, and a response refunds that.
 //! Redials of lost peers share one rate. One dial serves all reasons that arise while it is in flight.
 
