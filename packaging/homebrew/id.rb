@@ -11,7 +11,7 @@ class Id < Formula
 
   def install
     %w[id-node id-cli].each do |name|
-      system "cargo", "install", *std_cargo_args(path: "crates/#{name}")
+      system "cargo", "install", "--profile", "dist", *std_cargo_args(path: "crates/#{name}")
       generate_completions_from_executable(bin/name, "completions")
       man1.mkpath
       system bin/name, "man", man1
