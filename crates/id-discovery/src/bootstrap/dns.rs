@@ -148,13 +148,16 @@ impl Driver {
         self.schedule.set_isolated(view.isolated, now);
         for task in self.schedule.poll(now, |peer| view.hears(peer, now)) {
             let (lookup, context) = (self.lookup.clone(), context.clone());
+            let is_busy = matches!(&task, Task::Probe(addr) if self.schedule.is_busy(addr));
             self.tasks.spawn(async move {
                 match task {
                     Task::Lookup(query) => {
                         let result = lookup.resolve(&query).await;
                         Outcome::Lookup(query, result)
                     }
-                    Task::Probe(addr) => Outcome::Probe(addr, identify(&context, addr).await),
+                    Task::Probe(addr) => {
+                        Outcome::Probe(addr, identify(&context, addr, is_busy).await)
+                    }
                 }
             });
         }
@@ -268,8 +271,15 @@ impl Driver {
 }
 
 /// Returns the id of the member at `addr`, which may be this node.
-async fn identify(context: &Context, addr: SocketAddr) -> Result<PublicKey, ProbeError> {
-    let id = probe::node_key(context, addr).await?;
+async fn identify(
+    context: &Context,
+    addr: SocketAddr,
+    is_busy: bool,
+) -> Result<PublicKey, ProbeError> {
+    let id = match is_busy {
+        true => probe::server_key(&context.endpoint, addr).await?,
+        false => probe::node_key(context, addr).await?,
+    };
     if id == context.endpoint.id() || is_member_at(context, &id, addr) {
         return Ok(id);
     }

@@ -28,6 +28,9 @@ const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x
 /// Maximum number of unread bytes per connection. Origin: a guess; all responses are short.
 const RECEIVE_WINDOW: u32 = 64 * 1024;
 
+/// The additional ALPN of a handshake that only reads the key. A busy node refuses these first.
+pub(crate) const KEY_ALPN: &[u8] = b"id/key";
+
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// A socket for connections to one address. It closes with the last of them.
@@ -65,6 +68,7 @@ impl PlainQuic {
 
     fn start(&self, key: &SecretKey, verifier: Arc<Verifier>) -> Result<noq::Connecting, Error> {
         let provider = crypto_provider();
+        let hint = verifier.expected.is_none().then(|| KEY_ALPN.to_vec());
         let pkcs8 = PrivateKeyDer::Pkcs8([PKCS8_PREFIX, &key.to_bytes()].concat().into());
         let spki = public_key_to_spki(&alg_id::ED25519, key.public().as_bytes()).to_vec();
         let key =
@@ -77,6 +81,7 @@ impl PlainQuic {
                 key.into(),
             )));
         tls.alpn_protocols = vec![META_ALPN.to_vec()];
+        tls.alpn_protocols.extend(hint);
         let mut config = noq::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
         let mut transport = noq::TransportConfig::default();
         transport.receive_window(RECEIVE_WINDOW.into()).datagram_receive_buffer_size(None);

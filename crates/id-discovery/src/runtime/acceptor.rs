@@ -4,6 +4,8 @@
 //! [`Router`](iroh::protocol::Router) runs MTU discovery and hole punching on each, which is more
 //! than half of their bytes. This loop defers both until a connection has lasted for a while.
 
+mod joins;
+
 use std::sync::Arc;
 
 use id_client::limited_transport;
@@ -17,8 +19,12 @@ use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{debug, error};
 
+use self::joins::Joins;
 use super::{gate::Gate, registration::Handlers};
-use crate::{gossip::congestion, net::Supervisor};
+use crate::{
+    gossip::congestion,
+    net::{Supervisor, plain_quic::KEY_ALPN},
+};
 
 /// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
 /// is 4096.
@@ -79,6 +85,7 @@ async fn run(
 ) {
     let filter = handlers.incoming_filter();
     let mut connections = JoinSet::new();
+    let joins = Arc::new(Joins::new());
     loop {
         let incoming = tokio::select! {
             biased;
@@ -91,6 +98,14 @@ async fn run(
         };
         let Some(incoming) = incoming else { break };
         match filter(&incoming) {
+            IncomingFilterOutcome::Accept if asks_for_key(&incoming) => {
+                connections.spawn(begin_join(
+                    incoming,
+                    handlers.clone(),
+                    configs.clone(),
+                    joins.clone(),
+                ));
+            }
             IncomingFilterOutcome::Accept => {
                 connections.spawn(accept(incoming, handlers.clone(), configs.clone()));
             }
@@ -115,6 +130,24 @@ fn log_result(ended: Result<Result<(), AcceptError>, tokio::task::JoinError>) {
         Err(error) if error.is_panic() => error!(%error, "a connection's task has panicked"),
         Err(_) => {}
     }
+}
+
+fn asks_for_key(incoming: &Incoming) -> bool {
+    let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
+    alpns.into_iter().flatten().map_while(Result::ok).any(|alpn| *alpn == *KEY_ALPN)
+}
+
+async fn begin_join(
+    incoming: Incoming,
+    handlers: Arc<Handlers>,
+    configs: Configs,
+    joins: Arc<Joins>,
+) -> Result<(), AcceptError> {
+    let Some(slot) = joins.admit().await else {
+        incoming.refuse();
+        return Ok(());
+    };
+    tokio::join!(slot, accept(incoming, handlers, configs)).1
 }
 
 async fn accept(

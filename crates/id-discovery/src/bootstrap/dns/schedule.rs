@@ -69,6 +69,8 @@ struct Name {
 #[derive(Debug, Default)]
 struct Target {
     result: Option<Result<PublicKey, ProbeError>>,
+    /// Whether a handshake from another port than the endpoint's was refused, and so got through.
+    has_refused: bool,
     timer: Timer,
 }
 
@@ -148,7 +150,7 @@ impl Schedule {
         let mut due: Vec<_> =
             self.targets.iter_mut().filter(|(_, it)| it.timer.is_due(now)).collect();
         due.sort_by_key(|(_, target)| target.timer.n_attempts);
-        for (addr, Target { result, timer }) in due {
+        for (addr, Target { result, timer, .. }) in due {
             if !self.is_isolated
                 && matches!(result, Some(Ok(id)) if *id == self.me || is_present(id))
             {
@@ -213,9 +215,21 @@ impl Schedule {
         now: Duration,
     ) {
         if let Some(target) = self.targets.get_mut(&addr) {
+            // A refusal costs a busy node little, and it may soon have time.
+            let is_waiting = self.is_isolated && result == Err(ProbeError::Refused);
+            target.has_refused = result.is_err() && (target.has_refused || is_waiting);
             target.result = Some(result);
-            target.timer.finish(now, PROBE_INTERVAL, &mut self.rng);
+            target.timer.finish(
+                now,
+                if is_waiting { PROBE_INTERVAL / 2 } else { PROBE_INTERVAL },
+                &mut self.rng,
+            );
         }
+    }
+
+    /// Returns whether silence at `addr` means overload, not a firewall.
+    pub(super) fn is_busy(&self, addr: &SocketAddr) -> bool {
+        self.targets.get(addr).is_some_and(|target| target.has_refused)
     }
 
     /// Returns the peers that the names lead to, without this node.

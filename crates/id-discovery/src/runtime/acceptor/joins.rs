@@ -1,0 +1,86 @@
+//! Paces new joins by the load of this node, so that it finishes the ones that it has started.
+//!
+//! A join by address begins with a handshake that only reads the node's key. Three more connections
+//! and a table follow. If a node accepted more joins than it can serve, all would time out and retry.
+
+use std::{
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
+
+/// Number of joins that may begin together. Origin: a guess; 80 a second on an idle machine.
+const MAX_BEGINNING: usize = 4;
+/// How long the load is sampled after a join has begun. Origin: its handshakes on a local network.
+const SAMPLE_TIME: Duration = Duration::from_millis(50);
+/// A join keeps its slot for this multiple of the node's lag. Origin: a guess; a lag of 50 ms then
+/// halves ten joins a second.
+const LAG_FACTOR: u32 = 16;
+/// How long a join waits for a slot. Origin: its first packet is repeated after a second.
+const MAX_WAIT: Duration = Duration::from_millis(500);
+/// Origin: more than get a slot in that time.
+const MAX_WAITING: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Joins {
+    slots: Semaphore,
+    waiting: Semaphore,
+    /// The recent peak of how late the samples ended.
+    lag: Mutex<Duration>,
+}
+
+impl Joins {
+    pub(super) fn new() -> Self {
+        Self {
+            slots: Semaphore::new(MAX_BEGINNING),
+            waiting: Semaphore::new(MAX_WAITING),
+            lag: Mutex::default(),
+        }
+    }
+
+    fn record(&self, sample: Duration) -> Duration {
+        let mut lag = self.lag.lock().unwrap_or_else(PoisonError::into_inner);
+        *lag = sample.min(MAX_WAIT / 2).max(*lag * 3 / 4);
+        *lag
+    }
+
+    /// Waits for a slot, and returns the future that frees it. The caller cannot prolong that.
+    pub(super) async fn admit(&self) -> Option<impl Future<Output = ()>> {
+        let _waiting = self.waiting.try_acquire().ok()?;
+        let slot = timeout(MAX_WAIT, self.slots.acquire()).await.ok()?.ok()?;
+        let due = Instant::now() + SAMPLE_TIME;
+        Some(async move {
+            sleep(SAMPLE_TIME).await;
+            sleep(self.record(due.elapsed()) * LAG_FACTOR).await;
+            drop(slot);
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn lagging_node_refuses_joins_until_it_has_recovered() {
+        let joins = Joins::new();
+        let join = async || {
+            joins.admit().await?.await;
+            Some(())
+        };
+        let n_admitted = async |n| join_all((0..n).map(|_| join())).await.iter().flatten().count();
+        assert_eq!(n_admitted(20).await, 20);
+        joins.record(Duration::from_secs(1));
+        assert_eq!(n_admitted(20).await, MAX_BEGINNING);
+        for _ in 0..20 {
+            assert_eq!(n_admitted(1).await, 1);
+        }
+        assert_eq!(n_admitted(20).await, 20);
+    }
+}
