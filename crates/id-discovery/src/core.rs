@@ -18,6 +18,7 @@ pub(crate) mod reconcile;
 pub(crate) mod reconnect;
 pub(crate) mod roster;
 pub(crate) mod rotation;
+pub(crate) mod scale;
 pub(crate) mod sync_queue;
 
 pub(crate) use self::{

@@ -10,8 +10,8 @@
 //! - **Handshakes** take 1.5 round trips, and longer under loss.
 //! - **Probes and requests for tables and tags** read the peer's state directly after their handshake.
 //! - **Traffic** is the bytes of all link packets, plus a measured constant per handshake.
-//! - **Processing** takes no time. Send queues and the rate limit for unknown authors apply; bans
-//!   are absent.
+//! - **Processing** takes no time, unless a node is starved (`processor`). Send queues and the rate
+//!   limit for unknown authors apply; bans are absent.
 
 mod convergence;
 mod faults;
@@ -19,6 +19,7 @@ mod faults;
 mod histories;
 mod node;
 mod presence;
+mod processor;
 mod sync;
 mod tags;
 mod tests;
@@ -275,9 +276,10 @@ impl Network {
             if number < self.first_events[to] {
                 continue;
             }
-            if at < self.faults[to].paused_until {
-                self.schedule_at(self.faults[to].paused_until, to, *event);
+            if at < self.faults[to].runs_at() {
+                self.schedule_at(self.faults[to].runs_at(), to, *event);
             } else if self.nodes[to].is_alive {
+                self.charge(to, event.cost());
                 self.with(to, |node, world| node.on_event(*event, world));
             }
         }
@@ -455,6 +457,7 @@ impl World<'_> {
         };
         self.network.counts.connections += 1;
         self.network.counts.bytes += REQUEST_BYTES;
+        self.network.charge(peer, processor::HANDSHAKE_COST);
         let node = &self.network.nodes[peer];
         let is_served = node.is_alive && node.members().admits(&self.key(self.me));
         let answer = is_served.then(|| node.own_announcement()).ok_or(FailKind::NotMember);

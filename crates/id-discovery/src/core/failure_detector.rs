@@ -123,6 +123,12 @@ impl FailureDetector {
         self.links.values_mut().for_each(|link| link.waiting_since = None);
     }
 
+    /// Records that a poll comes at `now`, in a network that `is_large` or not.
+    pub(crate) fn on_poll(&mut self, is_large: bool, now: Duration) {
+        let late = now.saturating_sub(self.polled_at + self.timeout.poll_interval());
+        self.health.on_lag(if is_large { late } else { Duration::ZERO }, self.timeout, now);
+    }
+
     /// Records a dial that failure detection does not need.
     pub(crate) fn on_optional_dial(&mut self, now: Duration) {
         self.health.on_optional_dial(now);

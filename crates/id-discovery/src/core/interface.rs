@@ -17,6 +17,7 @@ use super::{
     membership::{Effect, Event, Stats, SyncEnd, TableStatus, TagRequest},
     reconnect::Source,
     roster::ReservedNames,
+    scale::MeshPolicy,
 };
 
 /// An input to the core; a superset of the public [`Event`].
@@ -71,6 +72,8 @@ pub(crate) enum Input<'a> {
     Observed { by: PublicKey, addr: SocketAddr, was_dialled: bool },
     /// A neighbour names peers that probably accept connections.
     Referral(Vec<PublicKey>),
+    /// This peer has passed the node's join on in a large network, and may soon close its own link.
+    Forwarded(PublicKey),
     /// This node or a peer has refused a request at its neighbour limit.
     LimitReached(PublicKey),
 }
@@ -107,6 +110,8 @@ pub(crate) enum Output {
     /// Push the next broadcast to all neighbours. The only eager one may be dead or slow, and a
     /// lazy one would request it a round trip later.
     GraftAll,
+    /// Apply this policy from now on.
+    MeshPolicy(MeshPolicy),
     /// Send these neighbours a frame that they must acknowledge.
     Ping(Vec<PublicKey>),
     /// Send this neighbour the digest of the table.

@@ -278,7 +278,8 @@ impl Membership {
             return;
         }
         self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
-        let own_seq = Some(self.announcer.last_broadcast().seq);
+        let own_seq =
+            self.announcer.forwarder().is_none().then_some(self.announcer.last_broadcast().seq);
         self.syncs.digests.set_own(self.digest.replace(&self.me, None, own_seq), now.mono);
         if let Some((_, peer)) = self.next_sync().filter(|(due, _)| now.mono >= *due) {
             self.syncs.start(peer, &self.table, now.mono);

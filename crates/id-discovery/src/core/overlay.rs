@@ -40,6 +40,7 @@ use crate::core::{
     failure_detector::LinkCounters,
     membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason},
     reconnect::{Candidates, Connectivity},
+    scale::MeshPolicy,
 };
 
 /// The size of HyParView's active view. Origin: iroh-gossip's, from the HyParView paper, p. 9.
@@ -75,6 +76,8 @@ pub(crate) struct Core {
     search: NeighbourSearch,
     observed: ObservedAddrs,
     polls: Polls,
+    /// The policy that the mesh has.
+    policy: MeshPolicy,
     joins: Bucket,
     /// Until when a silent connection may lead through the previous relay.
     moved_until: Duration,
@@ -92,6 +95,7 @@ impl Core {
             search: NeighbourSearch::default(),
             observed: ObservedAddrs::default(),
             polls: Polls::default(),
+            policy: MeshPolicy::default(),
             joins: Bucket::default(),
             moved_until: Duration::ZERO,
             outputs: Vec::new(),
@@ -161,6 +165,11 @@ impl Core {
             Input::Referral(peers) => {
                 peers.into_iter().for_each(|it| self.search.hint(it, now.mono))
             }
+            Input::Forwarded(by) => {
+                self.membership.on_forwarded(by, now.mono);
+                self.search.on_forwarded();
+                self.send_policy(now.mono);
+            }
             Input::LimitReached(by) => self.membership.note_neighbour_limit(by, now.mono),
         }
         self.perform_effects(now.mono);
@@ -215,6 +224,7 @@ impl Core {
             self.outputs.extend(peers.into_iter().map(|peer| Output::Silence { peer, is_silent }));
         }
         self.send_digests(&findings.pings, now.mono);
+        self.send_policy(now.mono);
         if !findings.pings.is_empty() {
             self.outputs.push(Output::Ping(findings.pings));
         }
@@ -223,6 +233,13 @@ impl Core {
     fn send_digests(&mut self, pinged: &[PublicKey], now: Duration) {
         let digests = self.membership.due_digests(pinged, now).into_iter();
         self.outputs.extend(digests.map(|(peer, digest)| Output::SendDigest(peer, digest)));
+    }
+
+    fn send_policy(&mut self, now: Duration) {
+        let policy = self.membership.mesh_policy(now);
+        if std::mem::replace(&mut self.policy, policy) != self.policy {
+            self.outputs.push(Output::MeshPolicy(self.policy.clone()));
+        }
     }
 
     fn on_observed(&mut self, by: PublicKey, addr: SocketAddr, was_dialled: bool) {

@@ -8,6 +8,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    task::Poll,
     time::Duration,
 };
 
@@ -247,7 +248,10 @@ impl Pacer {
     async fn spend(&mut self, cost: u32) {
         self.busy_until =
             self.busy_until.max(Instant::now()) + Duration::from_secs(cost.into()) / MAX_RATE;
-        sleep_until(self.busy_until - Duration::from_secs(1)).await;
+        let free_at = self.busy_until - Duration::from_secs(1);
+        if free_at > Instant::now() {
+            sleep_until(free_at).await;
+        }
     }
 }
 
@@ -356,6 +360,9 @@ impl StallDetector {
     /// Awaits `future`, or fails with [`End::Stalled`] if it stays blocked while the peer is alive.
     async fn unless_stalled<T>(&mut self, future: impl Future<Output = T>) -> Result<T, End> {
         let (mut future, mut n_polls) = (pin!(future), 0);
+        if let Poll::Ready(done) = futures::poll!(&mut future) {
+            return Ok(done);
+        }
         self.n_datagrams = self.connection.stats().udp_rx.datagrams;
         self.n_silent_polls = 0;
         self.polls.reset();

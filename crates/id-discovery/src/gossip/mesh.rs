@@ -7,6 +7,7 @@
 //! have enough other neighbours (`neighbours`) and a broadcast has taken a path around it
 //! (`redundancy`).
 
+mod batch;
 mod grafts;
 mod neighbours;
 mod redundancy;
@@ -31,6 +32,7 @@ use tracing::warn;
 
 pub(super) use self::neighbours::Neighbours;
 use self::{
+    batch::Batch,
     grafts::GraftTimeouts,
     redundancy::{Redundancy, TRIAL_TIME},
     refill::Refill,
@@ -40,7 +42,10 @@ use super::{
     notice::Notice,
     wire::{self, InboundFrame, Message},
 };
-use crate::core::overlay::{ACTIVE_VIEW, Priority};
+use crate::core::{
+    overlay::{ACTIVE_VIEW, Priority},
+    scale::{BATCH_TIME, JOIN_TIME, MeshPolicy},
+};
 
 /// Number of neighbours that a node needs. Origin: the active view less two; broadcasts reach all
 /// nodes with three.
@@ -85,6 +90,9 @@ impl Config {
 #[derive(Debug)]
 pub(crate) enum Input {
     Frame(PublicKey, InboundFrame),
+    /// A statement whose author is not in the peer table.
+    Newcomer(PublicKey, InboundFrame),
+    Policy(MeshPolicy),
     Broadcast(Vec<u8>),
     /// Makes all neighbours eager peers of Plumtree, until duplicates prune them again.
     GraftAll,
@@ -124,6 +132,7 @@ pub(crate) enum Timer {
     Protocol(proto::Timer<PublicKey>),
     Notices,
     TrialEnd,
+    Batch,
 }
 
 pub(crate) struct Mesh {
@@ -134,6 +143,8 @@ pub(crate) struct Mesh {
     neighbours: Neighbours,
     redundancy: Redundancy,
     refill: Refill,
+    policy: MeshPolicy,
+    batch: Batch,
     grafts: GraftTimeouts,
     are_notices_scheduled: bool,
     alert_until: Duration,
@@ -165,6 +176,8 @@ impl Mesh {
             neighbours: Neighbours::default(),
             redundancy: Redundancy::default(),
             refill: Refill::default(),
+            policy: MeshPolicy::default(),
+            batch: Batch::default(),
             grafts: GraftTimeouts::default(),
             are_notices_scheduled: false,
             alert_until: Duration::ZERO,
@@ -182,12 +195,14 @@ impl Mesh {
     pub(crate) fn handle(&mut self, input: Input, now: Duration) -> Vec<Output> {
         self.now = now;
         match input {
-            Input::Frame(peer, frame) => self.on_frame(peer, frame),
-            Input::Broadcast(content) => self.broadcast(content),
-            Input::GraftAll => {
-                let all: Vec<_> = self.neighbours.iter().collect();
-                all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
+            Input::Newcomer(peer, frame) if self.policy.is_surging => self.flood(peer, frame),
+            Input::Policy(policy) => {
+                self.neighbours.pin(&policy.pinned);
+                self.policy = policy;
             }
+            Input::Frame(peer, frame) | Input::Newcomer(peer, frame) => self.on_frame(peer, frame),
+            Input::Broadcast(content) => self.broadcast(content),
+            Input::GraftAll => self.graft_all(),
             Input::Join(peers) => self.command(Command::Join(peers)),
             Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
             // The state machine only sends requests to peers of its own choice, so this bypasses
@@ -196,7 +211,10 @@ impl Mesh {
                 let request = wire::neighbour_request(priority, &self.own_addrs);
                 self.outputs.extend(request.map(|frame| Output::Send(peer, frame)));
             }
-            Input::Disconnected(peer) => self.on_disconnected(peer),
+            Input::Disconnected(peer) => {
+                self.on_disconnected(peer);
+                self.skip_needless_refill();
+            }
             // The state machine drops its connection entry only on a message from a non-neighbour.
             Input::Forget(peer) => {
                 self.inject(peer, &wire::EMPTY_SHUFFLE_REPLY);
@@ -215,6 +233,7 @@ impl Mesh {
             }
             Input::Timer(Timer::Notices) => self.send_notices(),
             Input::Timer(Timer::TrialEnd) => self.finish_trial(),
+            Input::Timer(Timer::Batch) => self.outputs.extend(self.batch.take()),
             Input::Quit => self.quit(),
         }
         for peer in self.redundancy.take_proven() {
@@ -230,18 +249,43 @@ impl Mesh {
         self.command(Command::Broadcast(content.into(), Scope::Swarm));
     }
 
+    fn graft_all(&mut self) {
+        let all: Vec<_> = self.neighbours.iter().collect();
+        all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
+    }
+
+    /// Receives a broadcast, and passes it to all neighbours with the next [`Batch`].
+    fn flood(&mut self, peer: PublicKey, frame: InboundFrame) {
+        self.graft_all();
+        self.on_frame(peer, frame);
+        if self.batch.collect(&mut self.outputs) {
+            self.outputs.push(Output::Schedule(BATCH_TIME, Timer::Batch));
+        }
+    }
+
     fn on_frame(&mut self, peer: PublicKey, frame: InboundFrame) {
         match frame {
             InboundFrame::Message(message) | InboundFrame::Statement { message, .. } => {
-                if self.neighbours.is_retained(&peer) {
-                    let offered = wire::offered(&message).into_iter();
-                    offered.for_each(|content| self.redundancy.on_offer(peer, content));
+                let is_retained = self.neighbours.is_retained(&peer);
+                if is_retained || !self.batch.is_empty() {
+                    for content in wire::offered(&message) {
+                        self.batch.on_offer(peer, content);
+                        if is_retained {
+                            self.redundancy.on_offer(peer, content);
+                        }
+                    }
                 }
                 self.receive(peer, *message);
             }
             InboundFrame::ShuffleReply(message) => self.on_shuffle_reply(peer, *message),
+            InboundFrame::Request(message) if self.policy.is_large && wire::is_join(&message) => {
+                self.on_large_join(peer, *message)
+            }
             InboundFrame::Request(message) => self.on_request(peer, *message),
-            InboundFrame::Disconnect(message) => self.on_disconnect_message(peer, *message),
+            InboundFrame::Disconnect(message) => {
+                self.on_disconnect_message(peer, *message);
+                self.skip_needless_refill();
+            }
             InboundFrame::Notice(notice) => self.on_notice(peer, notice),
             InboundFrame::TooLong(_) | InboundFrame::HopLimit => {}
         }
@@ -260,6 +304,14 @@ impl Mesh {
     fn limit_refill(&mut self) {
         if !self.refill.may_continue(self.neighbours.len(), self.now) {
             self.withdraw_request();
+        } else {
+            self.skip_needless_refill();
+        }
+    }
+
+    fn skip_needless_refill(&mut self) {
+        if self.policy.is_large && !self.refill.is_worthwhile(self.neighbours.len(), self.now) {
+            self.withdraw_request();
         }
     }
 
@@ -272,6 +324,18 @@ impl Mesh {
         {
             self.inject(peer, &wire::DISCONNECT);
         }
+    }
+
+    /// Accepts a join, and starts only one random walk. The walks would lead mostly to other recent
+    /// joiners, so the joiner chooses its other neighbours from the table.
+    fn on_large_join(&mut self, peer: PublicKey, join: Message) {
+        // This precedes the response, at which the joiner would announce itself.
+        self.outputs.push(Output::Send(peer, Notice::Forwarded.to_frame()));
+        self.on_request(peer, join);
+        let is_walk =
+            |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_forward_join(frame));
+        let mut has_walk = false;
+        self.outputs.retain(|it| !(is_walk(it) && std::mem::replace(&mut has_walk, true)));
     }
 
     fn on_request(&mut self, peer: PublicKey, request: Message) {
@@ -317,6 +381,10 @@ impl Mesh {
                 self.step(InEvent::PeerDisconnected(peer));
                 self.outputs.push(Output::Notice(peer, Notice::Full));
             }
+            (false, Notice::Forwarded) if self.neighbours.is_empty() => {
+                self.refill.on_forwarded(self.now);
+                self.outputs.push(Output::Notice(peer, Notice::Forwarded));
+            }
             (true, Notice::Full) | (false, _) => {}
             (true, notice) => self.outputs.push(Output::Notice(peer, notice)),
         }
@@ -346,6 +414,7 @@ impl Mesh {
     }
 
     fn quit(&mut self) {
+        self.outputs.extend(self.batch.take());
         self.finish_trial();
         for peer in self.neighbours.iter().filter(|peer| self.neighbours.is_retained(peer)) {
             self.outputs.extend([Output::Send(peer, wire::QUIT.to_vec()), Output::Close(peer)]);
@@ -405,6 +474,7 @@ impl Mesh {
                 // The `Disconnect` is dropped. The `ShuffleReply` before it is sent, since it may
                 // give the neighbour other links.
                 Some(frame) if wire::is_last(&frame) && self.neighbours.is_retained(&peer) => {}
+                Some(frame) if frame == wire::PRUNE && self.policy.is_surging => {}
                 Some(frame) => {
                     let frame = self.redundancy.filter(&peer, frame);
                     self.outputs.extend(frame.map(|frame| Output::Send(peer, frame)));
@@ -466,7 +536,8 @@ impl Mesh {
         let peers: Vec<_> = self.neighbours.spare().filter(|peer| Some(*peer) != from).collect();
         if !peers.is_empty() {
             self.redundancy.start(*blake3::hash(content).as_bytes(), peers);
-            self.outputs.push(Output::Schedule(TRIAL_TIME, Timer::TrialEnd));
+            let time = if self.policy.is_surging { JOIN_TIME } else { TRIAL_TIME };
+            self.outputs.push(Output::Schedule(time, Timer::TrialEnd));
         }
     }
 

@@ -31,6 +31,8 @@ pub(crate) enum Notice {
     Pace { is_slow: bool },
     /// The digest of the sender's table.
     Digest(TableStatus),
+    /// The sender passes the receiver's join on in a large network, and may soon close this link.
+    Forwarded,
 }
 
 /// The size of a neighbour set, coarse enough to change rarely. Append only.
@@ -75,6 +77,7 @@ mod tests {
             (Notice::Full, vec![2]),
             (observed, vec![3, 0, 10, 0, 0, 7, 0xd1, 0x22, 1]),
             (Notice::Pace { is_slow: true }, vec![4, 1]),
+            (Notice::Forwarded, vec![6]),
         ] {
             let frame = [&[1, 3, 0][..], &bytes].concat();
             assert_eq!(notice.to_frame(), frame);

@@ -8,13 +8,14 @@ mod effects;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
 
 use futures::StreamExt;
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
-use iroh::{Watcher, endpoint::Connection};
+use iroh::endpoint::Connection;
 use iroh_gossip::{
     api::{Event, Message as Content},
     proto::{DeliveryScope, PeerData},
@@ -40,7 +41,10 @@ use super::{
     shared_connection::{Incoming, NetworkTopics, SharedConnection, Topics},
     wire::{FrameRules, InboundFrame},
 };
-use crate::{core::overlay::Priority, net::Context};
+use crate::{
+    core::{overlay::Priority, scale::MeshPolicy},
+    net::Context,
+};
 
 /// Maximum number of frames queued per pending dial. Origin: a guess; a new peer gets two or three.
 const MAX_QUEUED: usize = 16;
@@ -62,6 +66,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum TopicCommand {
     Broadcast(Vec<u8>),
     GraftAll,
+    Policy(MeshPolicy),
     Join(Vec<PublicKey>),
     RequestNeighbour(PublicKey, Priority),
     Disconnect(PublicKey),
@@ -125,7 +130,9 @@ pub(super) struct Swarm {
     started: Instant,
     /// The peers of the current join or neighbour request. Their dials are not rate-limited.
     requested: BTreeSet<PublicKey>,
-    timers: BTreeMap<(Instant, u64), Timer>,
+    maintain_at: Instant,
+    /// The timers of the mesh, each with how late it may run.
+    timers: BTreeMap<(Instant, u64), (Duration, Timer)>,
     n_timers: u64,
     events: VecDeque<super::Event>,
     /// The restarted peer whose new connection must stay open during this step.
@@ -180,6 +187,7 @@ impl Swarm {
             rate_limiter: RateLimiter::default(),
             started,
             requested: BTreeSet::new(),
+            maintain_at: started,
             timers: BTreeMap::new(),
             n_timers: 0,
             events: VecDeque::new(),
@@ -200,21 +208,22 @@ impl Swarm {
         channels: Channels,
     ) {
         let Channels { mut commands, mut incoming, events } = channels;
-        let mut addrs = self.context.endpoint.watch_addr().stream();
+        let mut addrs = self.context.own_addrs();
         let mut lists = self.context.access.changes();
-        let mut maintenance = tokio::time::interval(MAINTENANCE_INTERVAL);
         let mut ihaves = tokio::time::interval(IHAVE_INTERVAL);
-        for interval in [&mut maintenance, &mut ihaves] {
-            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        }
+        ihaves.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut timer = pin!(sleep_until(self.started));
         loop {
-            let timer = self.timers.first_key_value().map(|((at, _), _)| *at);
-            let (is_busy, is_idle) = (self.has_backpressure(), self.is_idle());
+            let deadline = self.deadline();
+            if let Some(at) = deadline.filter(|at| *at != timer.deadline()) {
+                timer.as_mut().reset(at);
+            }
+            let is_busy = self.has_backpressure();
             if events.is_closed() {
                 self.events.clear();
             }
             tokio::select! {
-                () = sleep_until(Instant::now() + BACKPRESSURE_POLL), if is_busy => {}
+                () = sleep_until(Instant::now() + BACKPRESSURE_POLL), if is_busy => self.on_timers(),
                 command = commands.recv(), if !is_busy => match command {
                     Some(TopicCommand::Leave(done)) => {
                         self.leave(link_events).await;
@@ -241,11 +250,8 @@ impl Swarm {
                         permit.send(event);
                     }
                 }
-                () = sleep_until(timer.unwrap_or_else(Instant::now)), if timer.is_some() && !is_busy => {
-                    self.on_timers();
-                }
+                () = &mut timer, if deadline.is_some() && !is_busy => self.on_timers(),
                 _ = ihaves.tick(), if !self.backlog.is_empty() => self.advertise_backlog(),
-                _ = maintenance.tick(), if !is_idle => self.on_maintenance_tick(),
             }
         }
     }
@@ -257,12 +263,16 @@ impl Swarm {
                 self.step(Input::Broadcast(message));
             }
             TopicCommand::GraftAll => self.step(Input::GraftAll),
+            TopicCommand::Policy(policy) => self.step(Input::Policy(policy)),
             TopicCommand::Join(peers) => self.join(peers),
             TopicCommand::RequestNeighbour(peer, priority) => {
                 self.request_neighbour(peer, priority)
             }
             TopicCommand::Disconnect(peer) => self.links.close(End::Closed, |it| *it == peer),
-            TopicCommand::Poll(at) => self.report_counters(at),
+            TopicCommand::Poll(at) => {
+                self.report_counters(at);
+                self.on_timers();
+            }
             TopicCommand::Ping(peers) => self.ping(peers),
             TopicCommand::Notify(peer, notice) => {
                 if self.mesh.neighbours().contains(&peer) {
@@ -296,13 +306,31 @@ impl Swarm {
         self.links.close(End::Refused, |peer| !(access.admits(peer) && self.kind.admits(peer)));
     }
 
+    /// Returns when to wake up for timers. Periodic ones get time to run with the next poll instead.
+    fn deadline(&self) -> Option<Instant> {
+        let maintenance =
+            (!self.is_idle()).then(|| self.maintain_at + self.slack(MAINTENANCE_INTERVAL));
+        // Only the timer that cleans Plumtree's cache has slack.
+        let timers = self.timers.iter().take(2).map(|((at, _), (slack, _))| *at + *slack);
+        timers.chain(maintenance).min()
+    }
+
+    fn slack(&self, delay: Duration) -> Duration {
+        let is_polled = matches!(self.kind, TopicKind::Membership);
+        if is_polled && delay == MAINTENANCE_INTERVAL { delay } else { Duration::ZERO }
+    }
+
     fn on_timers(&mut self) {
         let now = Instant::now();
+        if now >= self.maintain_at {
+            self.maintain_at = now + MAINTENANCE_INTERVAL;
+            self.on_maintenance_tick();
+        }
         // Many timers may be due at once, each with a message to the same neighbour.
         while !self.has_backpressure()
             && let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now)
         {
-            let timer = entry.remove();
+            let (_, timer) = entry.remove();
             self.step(Input::Timer(timer));
         }
     }
@@ -387,8 +415,11 @@ impl Swarm {
 
     fn on_frame(&mut self, peer: PublicKey, link: u64, frame: InboundFrame) {
         match frame {
-            InboundFrame::Statement { author, .. } if !self.within_rate_limit(peer, author) => {
-                return self.context.gossip.count(GossipCount::Rationed);
+            InboundFrame::Statement { author, .. } if self.is_unknown(author) => {
+                return match self.rate_limiter.try_unknown_author(peer, self.started.elapsed()) {
+                    true => self.step(Input::Newcomer(peer, frame)),
+                    false => self.context.gossip.count(GossipCount::Rationed),
+                };
             }
             InboundFrame::TooLong(content) => return self.on_too_long(peer, content),
             InboundFrame::Request(_) => self.detect_restart(peer, link),
@@ -409,15 +440,11 @@ impl Swarm {
         }
     }
 
-    /// Returns whether a statement is within the rate limit. Known authors are exempt.
-    fn within_rate_limit(&mut self, neighbour: PublicKey, author: Option<[u8; 32]>) -> bool {
-        if matches!(self.kind, TopicKind::App(_)) {
-            return true;
-        }
+    /// Returns whether the author of a membership statement is neither listed nor a neighbour.
+    fn is_unknown(&self, author: Option<[u8; 32]>) -> bool {
         let is_known =
             |id| self.context.address_book.has(id) || self.mesh.neighbours().contains(id);
-        author.as_ref().is_some_and(is_known)
-            || self.rate_limiter.try_unknown_author(neighbour, self.started.elapsed())
+        matches!(self.kind, TopicKind::Membership) && !author.as_ref().is_some_and(is_known)
     }
 
     /// Delivers an oversized message locally, so that it is counted. It is not forwarded.

@@ -136,6 +136,9 @@ pub(super) const LOW_PRIORITY_REQUEST: [u8; 4] = [0, 4, 1, 0];
 /// `Graft` of no content, which adds its sender to Plumtree's eager peers.
 pub(super) const GRAFT: [u8; 4] = [1, 2, 0, 0];
 
+/// `Prune`, the response to a duplicate.
+pub(super) const PRUNE: [u8; 2] = [1, 1];
+
 /// Plumtree's message id: the hash of the payload.
 pub(super) type MessageId = [u8; 32];
 
@@ -171,6 +174,14 @@ pub(super) fn offered(message: &Message) -> Vec<MessageId> {
         Ok(Wire::Gossip(Broadcast::IHave(ids))) => ids.into_iter().map(|(id, _)| id).collect(),
         _ => Vec::new(),
     }
+}
+
+pub(super) fn is_forward_join(frame: &[u8]) -> bool {
+    frame.starts_with(&[0, 1])
+}
+
+pub(super) fn is_join(message: &Message) -> bool {
+    write(message).is_some_and(|frame| frame.starts_with(&[0, 0]))
 }
 
 /// Returns whether `frame` is a `Neighbor` message.

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use futures::{Stream, stream::select_all};
 use id_client::AddressPolicy;
 use id_proto::{
     Network,
     iroh_base::{EndpointAddr, TransportAddr},
 };
-use iroh::Endpoint;
+use iroh::{Endpoint, Watcher};
 use tokio::sync::{mpsc, watch};
 
 use super::{
@@ -52,6 +53,12 @@ impl Context {
     pub(crate) fn announced(&self, own: &EndpointAddr) -> Vec<TransportAddr> {
         let selected = self.announce_addrs.select(own, self.network.is_private());
         self.addresses.advertised.prepend_to(selected)
+    }
+
+    /// Returns the endpoint's addresses, now and at each change.
+    pub(crate) fn own_addrs(&self) -> impl Stream<Item = EndpointAddr> + Unpin + use<> {
+        // Polling iroh's stream is costly, and `select_all` does so only after a change.
+        select_all([self.endpoint.watch_addr().stream()])
     }
 
     /// Returns the dial policy of a node with the addresses `own`.

@@ -15,7 +15,6 @@ use std::{
 use futures::StreamExt;
 use id_client::Client;
 use id_proto::iroh_base::{EndpointAddr, PublicKey, RelayUrl};
-use iroh::Watcher;
 use iroh_gossip::api::Event as GossipEvent;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -127,6 +126,8 @@ pub(crate) struct Actor {
     pub(crate) data_dir: Option<Arc<DataDir>>,
     pub(crate) published_at: Duration,
     pub(crate) save_at: Duration,
+    /// The sequence number to reserve on disk before the next broadcast.
+    pub(crate) unreserved: Option<u64>,
     pub(crate) tasks: JoinSet<Outcome>,
     /// The sender that sync tasks use.
     pub(crate) page_sender: mpsc::Sender<SyncPage>,
@@ -162,8 +163,9 @@ impl Actor {
     /// Processes inputs until the actor must stop. Returns the response channel of
     /// [`Command::Leave`].
     async fn process_inputs(&mut self, mut sources: Sources) -> Option<oneshot::Sender<()>> {
-        let mut addrs = self.context.endpoint.watch_addr().stream();
+        let mut addrs = self.context.own_addrs();
         loop {
+            self.write_due().await;
             if let Some(topic) = &mut self.topic {
                 topic.send_queued().await;
             }
@@ -175,8 +177,11 @@ impl Actor {
                     Some(command) => self.on_command(command),
                     None => return None,
                 },
-                event = next_event(&mut sources.topic) => self.on_topic(event),
-                Some(page) = sources.pages.recv() => self.on_sync_page(page),
+                event = next_event(&mut sources.topic) => {
+                    self.on_topic(event);
+                    self.on_queued(&mut sources.topic).await;
+                }
+                Some(page) = sources.pages.recv() => self.on_sync_page(page).await,
                 Some(request) = sources.operator_requests.recv() => match request {
                     Request::Import(import) => self.on_import(import),
                     Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)),
@@ -259,7 +264,7 @@ impl Actor {
         self.networks.update_access();
         self.step(Event::AccessChanged(list));
         self.publish_view(self.context.clock.now().mono);
-        self.save();
+        self.saving().into_iter().for_each(|save| save());
     }
 
     fn on_addr(&mut self, addr: &EndpointAddr) {
@@ -271,6 +276,15 @@ impl Actor {
         self.note_relay(addr);
         if has_gained {
             self.step(Input::AddressGained);
+        }
+    }
+
+    /// Handles the events that are waiting, so that they share one view.
+    async fn on_queued(&mut self, events: &mut Option<Events>) {
+        let Some(events) = events else { return };
+        for n in 1..=events.len() {
+            events.try_recv().into_iter().for_each(|event| self.on_topic(event));
+            share_thread(n).await;
         }
     }
 
@@ -392,7 +406,7 @@ impl Actor {
                 let network = self.context.network.tag();
                 info!(event = "peer_removed", peer = %peer, reason, table_size, %network, "peer removed");
             }
-            Effect::ReserveSeq(seq) => self.reserve_seq(seq),
+            Effect::ReserveSeq(seq) => self.unreserved = Some(seq),
             // `on_import` reports verdicts, and the overlay consumes joins.
             Effect::Judged(_) | Effect::Join(_) => {}
         }
@@ -426,18 +440,13 @@ impl Actor {
         }
     }
 
-    fn reserve_seq(&self, seq: u64) {
-        let reserved = self.data_dir.as_ref().map(|dir| dir.reserve_seq(seq));
-        if let Some(Err(error)) = reserved {
-            warn!(%error, "cannot reserve sequence numbers: if the clock steps back, peers may ignore this node after a restart");
-        }
-    }
-
     async fn leave(mut self) {
         self.tasks.shutdown().await;
         self.publish_view(self.context.clock.now().mono);
-        self.save();
+        self.save_at = Duration::ZERO;
+        self.write_due().await;
         self.step(Event::Leaving);
+        self.write_due().await;
         if let Some(mut topic) = self.topic.take() {
             topic.flush().await;
             if !self.members().is_isolated() && self.context.role == Role::Member {
@@ -445,6 +454,13 @@ impl Actor {
             }
             topic.shutdown().await;
         }
+    }
+}
+
+/// Lets other tasks run before the `n`th statement, if the last ones have taken about a millisecond.
+async fn share_thread(n: usize) {
+    if n.is_multiple_of(8) {
+        tokio::task::yield_now().await;
     }
 }
 

@@ -82,8 +82,24 @@ fn rare_races_keep_the_guarantees() {
 #[test]
 #[ignore = "takes hours unless optimised; N is the number of histories, SEED the first seed"]
 fn histories_by_hand() {
+    check_seeds(seeds_by_hand(10_000), History::generate);
+}
+
+#[test]
+#[ignore = "long"]
+fn overloaded_histories_keep_the_guarantees() {
+    check_seeds(0..8, History::overloaded);
+}
+
+#[test]
+#[ignore = "takes an hour unless optimised; N is the number of histories, SEED the first seed"]
+fn overloads_by_hand() {
+    check_seeds(seeds_by_hand(300), History::overloaded);
+}
+
+fn seeds_by_hand(n: u64) -> Range<u64> {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
-    check_seeds(number("SEED", 0)..number("SEED", 0) + number("N", 10_000), History::generate);
+    number("SEED", 0)..number("SEED", 0) + number("N", n)
 }
 
 #[test]

@@ -253,15 +253,9 @@ impl Node {
                         InboundFrame::Message(it)
                     }
                     InboundFrame::Notice(_) if self.inner().first.is_some() => return,
-                    InboundFrame::Statement { author: Some(author), .. }
-                        if !self.within_rate_limit(from, &author, world) =>
-                    {
-                        return;
-                    }
                     frame => frame,
                 };
-                world.counts().copies += u64::from(matches!(frame, InboundFrame::Statement { .. }));
-                self.gossip(mesh::Input::Frame(world.key(from), frame), world);
+                self.on_frame(world.key(from), frame, world);
             }
             SimEvent::Message { .. } => {}
             SimEvent::Redial { peer, is_link: false, time_left } => world.probe(peer, time_left),
@@ -322,11 +316,17 @@ impl Node {
     }
 
     /// Applies the rate limit for unknown authors as the swarm does.
-    fn within_rate_limit(&mut self, from: Id, author: &[u8; 32], world: &World<'_>) -> bool {
+    fn on_frame(&mut self, from: PublicKey, frame: InboundFrame, world: &mut World<'_>) {
         let inner = self.inner.as_mut().expect("not a placeholder");
-        inner.core.membership().has_entry(author)
-            || inner.topic.neighbours().contains(author)
-            || inner.rate_limiter.try_unknown_author(world.key(from), world.now())
+        let InboundFrame::Statement { author: Some(author), .. } = &frame else {
+            return self.gossip(mesh::Input::Frame(from, frame), world);
+        };
+        world.counts().copies += 1;
+        if inner.core.membership().has_entry(author) || inner.topic.neighbours().contains(author) {
+            self.gossip(mesh::Input::Frame(from, frame), world);
+        } else if inner.rate_limiter.try_unknown_author(from, world.now()) {
+            self.gossip(mesh::Input::Newcomer(from, frame), world);
+        }
     }
 
     /// Closes the link to a peer, if there is one.
@@ -406,6 +406,7 @@ impl Node {
                 Output::SendDigest(peer, digest) => {
                     self.send(peer, Notice::Digest(digest).to_frame(), world)
                 }
+                Output::MeshPolicy(policy) => self.gossip(mesh::Input::Policy(policy), world),
                 Output::GraftAll => self.gossip(mesh::Input::GraftAll, world),
                 Output::PollLinks(at) => poll = Some(at),
                 Output::Ping(peers) => {
@@ -483,6 +484,9 @@ impl Node {
                 }
                 mesh::Output::Notice(peer, Notice::Digest(digest)) => {
                     self.step(Input::Digest(peer, digest), world)
+                }
+                mesh::Output::Notice(peer, Notice::Forwarded) => {
+                    self.step(Input::Forwarded(peer), world)
                 }
                 mesh::Output::LimitReached => self.step(Input::LimitReached(self.key), world),
                 mesh::Output::PeerAddrs(..) | mesh::Output::Notice(..) => {}

@@ -55,6 +55,7 @@ impl Node {
             n_rounds += 1;
         }
         after += world.latency(with) * 2 * (n_rounds - 1);
+        world.network.charge(with, super::processor::HANDSHAKE_COST);
         world.counts().connections += 1;
         world.counts().bytes +=
             REQUEST_BYTES + ROUND_BYTES * u64::from(n_rounds - 1) + len as u64 * 11 / 10;

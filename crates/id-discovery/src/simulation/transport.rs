@@ -33,6 +33,11 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) struct Faults {
     /// Until when the process is stopped. Its socket buffers the packets.
     pub(super) paused_until: Duration,
+    /// Among how many processes its processor is shared; zero if it has no limit.
+    pub(super) n_sharing: u32,
+    /// The time that its work has taken since it was last throttled.
+    pub(super) debt: Duration,
+    pub(super) throttled_until: Duration,
     /// Whether it receives no packets.
     pub(super) is_deaf: bool,
     /// The additional delay of the packets that it sends.
@@ -44,6 +49,12 @@ pub(super) struct Faults {
     pub(super) blocked_to: usize,
     /// Whether its endpoint runs for the network of another secret, and so completes handshakes.
     pub(super) has_endpoint: bool,
+}
+
+impl Faults {
+    pub(super) fn runs_at(&self) -> Duration {
+        self.paused_until.max(self.throttled_until)
+    }
 }
 
 /// One end of a connection.
@@ -244,7 +255,7 @@ impl World<'_> {
         let is_lost = !self.carries(from, to) || self.loses_packet(from, to);
         let latency = self.latency(if from == self.me { to } else { from });
         let faults = &self.network.faults;
-        (!is_lost).then(|| (at + latency + faults[from].delay).max(faults[to].paused_until))
+        (!is_lost).then(|| (at + latency + faults[from].delay).max(faults[to].runs_at()))
     }
 
     fn loses_packet(&mut self, from: Id, to: Id) -> bool {
@@ -263,7 +274,7 @@ impl World<'_> {
     ) -> Option<Duration> {
         let faults = [self.me, peer].map(|id| self.network.faults[id]);
         let mut took = (self.latency(peer) + (faults[0].delay + faults[1].delay) / 2) * n_flights
-            + faults[1].paused_until.saturating_sub(self.now());
+            + faults[1].runs_at().saturating_sub(self.now());
         let mut pto = HANDSHAKE_PTO;
         while took <= timeout && (0..HANDSHAKE_PACKETS).any(|_| self.loses_packet(self.me, peer)) {
             (took, pto) = (took + pto, (pto * 2).min(MAX_PTO));

@@ -22,7 +22,7 @@ const FALSE_SILENCE: f64 = 1e-5;
 const ATTEMPTS: f64 = 8.0;
 /// Maximum factor by which loss extends timeouts. Origin: reached at 55 % loss; it keeps the
 /// default below iroh's idle timeout.
-const MAX_SLOWDOWN: f64 = 6.0;
+pub(super) const MAX_SLOWDOWN: f64 = 6.0;
 
 /// The longest recent delay after which a peer responded after all.
 #[derive(Debug, Clone, Copy, Default)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::FailureTimeout;
+use super::{FailureTimeout, estimates::MAX_SLOWDOWN};
 
 /// The longest hold after a local fault, in steps. Origin: after an outage of a relay, its clients
 /// reconnect up to 10.3 s apart.
@@ -13,6 +13,10 @@ const HEAVY_LOSS: f64 = 2.0;
 /// The gap between optional dials under heavy loss. Origin: a guess; a few hundred bytes a second.
 const OPTIONAL_DIAL_GAP: Duration = Duration::from_secs(120);
 
+/// How often a broadcast waits for a processor, which must fit into one step. Origin: two waits at
+/// each level of Plumtree's tree among hundreds of nodes.
+const WAITS_PER_STEP: f64 = 25.0;
+
 #[derive(Debug)]
 pub(crate) struct LocalHealth {
     /// When the current isolation began.
@@ -20,8 +24,11 @@ pub(crate) struct LocalHealth {
     held_until: Duration,
     /// The end of the last stall.
     stalled_at: Option<Duration>,
+    overloaded_since: Duration,
     overloaded_until: Duration,
     slowdown: f64,
+    /// The moving average of how late polls are, in steps.
+    lag: f64,
     /// Twice the recent delay that most links share, which this node's own uplink probably causes.
     pub(crate) delay: Duration,
     /// Under heavy loss, when the next optional dial may start.
@@ -34,8 +41,10 @@ impl Default for LocalHealth {
             isolated_since: None,
             held_until: Duration::ZERO,
             stalled_at: None,
+            overloaded_since: Duration::ZERO,
             overloaded_until: Duration::ZERO,
             slowdown: 1.0,
+            lag: 0.0,
             delay: Duration::ZERO,
             optional_dial_at: None,
         }
@@ -54,9 +63,9 @@ impl LocalHealth {
         self.isolated_since.is_none() && now >= self.held_until
     }
 
-    /// Returns the factor by which packet loss on most links extends all timeouts.
+    /// Returns the factor by which packet loss on most links, or a busy processor, extends all timeouts.
     pub(crate) fn slowdown(&self) -> f64 {
-        self.slowdown
+        self.slowdown.max((self.lag * WAITS_PER_STEP).min(MAX_SLOWDOWN))
     }
 
     /// Returns from when the node may dial for verification or anti-entropy.
@@ -74,9 +83,29 @@ impl LocalHealth {
     pub(super) fn on_stall(&mut self, length: Duration, timeout: FailureTimeout, now: Duration) {
         let (began, span) = (now.saturating_sub(length), timeout.step() * 5);
         if self.stalled_at.replace(now).is_some_and(|at| (at..at + span).contains(&began)) {
-            self.overloaded_until = now + span;
+            self.on_overload(span, timeout, now);
         }
         self.on_fault(length, timeout, now);
+    }
+
+    /// Records how late a poll is. Every node of a large network handles the same broadcasts, so
+    /// the others probably lag as much. A single pause has no effect.
+    pub(super) fn on_lag(&mut self, late: Duration, timeout: FailureTimeout, now: Duration) {
+        // The resolution of some systems' timers would count as lag in shorter steps.
+        let step = timeout.max(FailureTimeout::default()).step();
+        self.lag += (late.div_duration_f64(step).min(8.0 / WAITS_PER_STEP) - self.lag) / 8.0;
+        if self.lag * WAITS_PER_STEP >= HEAVY_LOSS {
+            self.on_overload(timeout.silence(), timeout, now);
+        }
+    }
+
+    /// Postpones work by `span`. A lasting overload still leaves it one step after every two holds.
+    fn on_overload(&mut self, span: Duration, timeout: FailureTimeout, now: Duration) {
+        if now > self.overloaded_until + timeout.step() {
+            self.overloaded_since = now;
+        }
+        let limit = self.overloaded_since + timeout.step() * 2 * MAX_HOLD_STEPS;
+        self.overloaded_until = self.overloaded_until.max(limit.min(now + span));
     }
 
     pub(super) fn on_optional_dial(&mut self, now: Duration) {
@@ -102,5 +131,25 @@ impl LocalHealth {
             return None;
         }
         self.isolated_since.take().map(|since| now.saturating_sub(since))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lasting_lag_extends_timeouts_and_rations_work() {
+        let (mut health, timeout) = (LocalHealth::default(), FailureTimeout::default());
+        health.on_lag(Duration::from_secs(60), timeout, Duration::ZERO);
+        assert!(health.slowdown() < 1.01, "a single pause");
+        let may_work = |now: &Duration| {
+            health.on_lag(Duration::from_millis(120), timeout, *now);
+            *now >= health.overloaded_until()
+        };
+        let times: Vec<_> =
+            (1..100).map(Duration::from_secs).filter(may_work).map(|it| it.as_secs()).collect();
+        assert_eq!(times, [1, 2, 3, 4, 5, 36, 37, 68, 69]);
+        assert!((health.slowdown() - 3.0).abs() < 0.01);
     }
 }

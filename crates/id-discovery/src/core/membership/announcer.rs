@@ -15,7 +15,7 @@ use super::{
     jitter,
     schedule::AnnounceSchedule,
 };
-use crate::core::failure_detector::FailureTimeout;
+use crate::core::{failure_detector::FailureTimeout, scale::JOIN_TIME};
 
 /// The fewest and most announcements of which one is periodic; the others report a change. Origin:
 /// in a small network, periodic ones reveal partitions soon. In a large one they would be most of
@@ -63,6 +63,8 @@ pub(super) struct Announcer {
     duplicates: Duplicates,
     /// Whether an announcement was withheld from silent neighbours.
     has_withheld: bool,
+    /// While the first announcement waits for lasting neighbours: the peer that forwarded the join.
+    forwarder: Option<PublicKey>,
     is_leaving: bool,
 }
 
@@ -100,6 +102,7 @@ impl Announcer {
             schedule: AnnounceSchedule::new(now),
             duplicates: Duplicates::new(now.mono),
             has_withheld: false,
+            forwarder: None,
             is_leaving: false,
         }
     }
@@ -115,6 +118,23 @@ impl Announcer {
     /// Sets the watchers that the next announcement names.
     pub(super) fn set_watchers(&mut self, watchers: Watchers) {
         self.signer.watchers = self.signer.watchers.and(Some(watchers));
+    }
+
+    /// Holds the first announcement back while the join brings other neighbours.
+    pub(super) fn await_watchers(&mut self, forwarder: PublicKey, now: Duration) {
+        if self.schedule.last_sent().is_none() && self.forwarder.is_none() {
+            self.forwarder = Some(forwarder);
+            self.schedule.defer(now + 2 * JOIN_TIME);
+        }
+    }
+
+    pub(super) fn forwarder(&self) -> Option<PublicKey> {
+        self.forwarder
+    }
+
+    /// Ends that wait by `at`.
+    pub(super) fn stop_waiting(&mut self, at: Duration) {
+        self.schedule.resume_by(at);
     }
 
     pub(super) fn announce_by(&mut self, at: Duration) {
@@ -207,6 +227,7 @@ impl Announcer {
     /// gossip is signed anyway, so that queries see it.
     pub(super) fn poll(&mut self, table: &Table, audience: Audience, now: Now, out: &mut Outbox) {
         if self.schedule.is_due(now) {
+            self.forwarder = None;
             // A node that has received a suspicion is not deaf.
             let is_refutation = self.schedule.is_refuting();
             self.has_withheld = audience == Audience::Silent && !is_refutation;

@@ -21,6 +21,10 @@ pub(super) const STAGE_STEPS: u32 = 2;
 /// The rate of a node's recalls and dials. Origin: a thousand peers take 20 s.
 const RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(20) };
 
+/// The rate at which a node of a large network recalls unsuspected peers, and how many more each
+/// unanswered recall allows. A gap in one table would otherwise make every peer announce itself.
+/// Origin: as in TCP's slow start; [`RATE`] is reached within two stages.
+const FIRST_RECALLS: Rate = Rate { burst: 8, gap: Duration::from_secs(1) };
 /// The pause between two scans, per entry. Origin: they then take under 1 % of a core.
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
 
@@ -43,15 +47,21 @@ struct Challenge {
     disputed: Option<u64>,
     /// How often the peer has responded without getting a watcher, as behind a denied node.
     n_responses: u32,
+    /// Until when another node's recall stands in for this node's.
+    recalled_until: Duration,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Challenges {
     open: BTreeMap<PublicKey, Challenge>,
     budget: Bucket,
+    first_recalls: Bucket,
+    /// The recalls that unanswered ones have allowed.
+    n_earned: u32,
     /// No challenge is due before this time.
     next: Option<Duration>,
-    needs_scan: bool,
+    /// When the changes since the last scan call for another.
+    scan_wanted: Option<Duration>,
     scan_at: Duration,
     /// The last mass failure. Earlier releases name no watchers, and must be heard after one.
     pub(super) mass_failure: Option<Moment>,
@@ -60,12 +70,25 @@ pub(super) struct Challenges {
 impl Challenges {
     /// Records that the table or the neighbours have changed.
     pub(super) fn on_change(&mut self) {
-        self.needs_scan = true;
+        self.scan_by(Duration::ZERO);
+    }
+
+    /// Requests a scan by `at`.
+    pub(super) fn scan_by(&mut self, at: Duration) {
+        self.scan_wanted = Some(self.scan_wanted.map_or(at, |wanted| wanted.min(at)));
+    }
+
+    fn scan_due(&self) -> Option<Duration> {
+        self.scan_wanted.map(|at| at.max(self.scan_at))
     }
 
     /// Returns since when the peer is in doubt.
     pub(super) fn since(&self, peer: &PublicKey) -> Option<Duration> {
         self.open.get(peer).map(|challenge| challenge.since)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
     }
 
     /// Returns whether a recall of the peer is unanswered.
@@ -78,10 +101,29 @@ impl Challenges {
         let is_new = self.open.get(&peer).is_none_or(|it| it.disputed.is_none());
         if is_new && self.open.len() < MAX_DEPARTED {
             let since = self.since(&peer).unwrap_or(due);
-            self.open
-                .insert(peer, Challenge { stage, due, since, disputed: Some(seq), n_responses: 0 });
+            self.open.insert(
+                peer,
+                Challenge {
+                    stage,
+                    due,
+                    since,
+                    disputed: Some(seq),
+                    n_responses: 0,
+                    recalled_until: Duration::ZERO,
+                },
+            );
             self.next = Some(Duration::ZERO);
         }
+    }
+
+    /// Records another node's recall, whose response may take `until` this time.
+    pub(super) fn on_recall(&mut self, peer: PublicKey, until: Duration) {
+        self.open.entry(peer).and_modify(|it| it.recalled_until = until);
+    }
+
+    fn take_recall(&mut self, now: Duration) -> bool {
+        self.first_recalls.take(FIRST_RECALLS, now)
+            || self.n_earned.checked_sub(1).map(|n| self.n_earned = n).is_some()
     }
 
     /// Records a sign of life. The next scan decides whether the peer stays in doubt.
@@ -93,21 +135,20 @@ impl Challenges {
                 Challenge { stage, due: Duration::MAX, since: now, n_responses, ..old },
             );
         }
-        self.needs_scan = true;
     }
 
     pub(super) fn on_removed(&mut self, peer: &PublicKey) {
         self.open.remove(peer);
-        self.needs_scan = true;
+        self.on_change();
     }
 
     pub(super) fn clear(&mut self) {
         self.open.clear();
-        self.needs_scan = true;
+        self.on_change();
     }
 
     pub(super) fn due(&self) -> Option<Duration> {
-        self.next.into_iter().chain(self.needs_scan.then_some(self.scan_at)).min()
+        self.next.into_iter().chain(self.scan_due()).min()
     }
 }
 
@@ -117,11 +158,11 @@ impl Membership {
         if now.mono < self.detector.health().overloaded_until() {
             return;
         }
-        if self.challenges.needs_scan && now.mono >= self.challenges.scan_at {
+        if self.challenges.scan_due().is_some_and(|due| now.mono >= due) {
             let gap = SCAN_GAP_PER_ENTRY * self.table.len() as u32;
             self.challenges.scan_at = now.mono + gap.max(self.detector.timeout().poll_interval());
             self.scan(now);
-            (self.challenges.needs_scan, self.challenges.next) = (false, Some(now.mono));
+            (self.challenges.scan_wanted, self.challenges.next) = (None, Some(now.mono));
         }
         if self.challenges.next.is_none_or(|next| now.mono < next) {
             return;
@@ -201,6 +242,7 @@ impl Membership {
 
     fn schedule_turns(&mut self, turns: BTreeMap<PublicKey, u32>, now: Duration) {
         self.challenges.open.retain(|peer, it| it.disputed.is_some() || turns.contains_key(peer));
+        self.challenges.n_earned = self.challenges.n_earned.min(turns.len() as u32);
         for (peer, n_steps) in turns.into_iter().take(MAX_DEPARTED) {
             let (step, suspected_at) = (self.step_of(&peer), self.suspicions.witnessed_at(&peer));
             let new = Challenge {
@@ -209,6 +251,7 @@ impl Membership {
                 since: now,
                 disputed: None,
                 n_responses: 0,
+                recalled_until: Duration::ZERO,
             };
             let challenge = self.challenges.open.entry(peer).or_insert(new);
             if challenge.stage == Stage::Turn {
@@ -223,6 +266,12 @@ impl Membership {
     fn name_watchers(&mut self, graph: &WatchGraph, now: Now) {
         let named = self.announcer.last_broadcast().watchers().unwrap_or_default();
         let mut heard: Vec<_> = self.neighbours.heard().collect();
+        if let Some(forwarder) = self.announcer.forwarder()
+            && heard.iter().filter(|it| **it != forwarder && self.table.contains(it)).count() > 1
+        {
+            heard.retain(|peer| *peer != forwarder);
+            self.announcer.stop_waiting(now.mono);
+        }
         heard.sort_by_cached_key(|peer| {
             let adds_link = self.table.get(peer).map(|entry| !entry.names(&self.me));
             (adds_link, jitter::bits(peer) ^ jitter::bits(&self.me))
@@ -239,7 +288,8 @@ impl Membership {
 
     /// Performs the due stage of a challenge, and schedules the next.
     fn advance(&mut self, peer: PublicKey, now: Now) {
-        let Some(&Challenge { stage, disputed, since, .. }) = self.challenges.open.get(&peer)
+        let Some(&Challenge { stage, disputed, since, recalled_until, .. }) =
+            self.challenges.open.get(&peer)
         else {
             return;
         };
@@ -254,9 +304,18 @@ impl Membership {
             (Stage::Turn | Stage::Recall, _, Some(seq))
                 if stage == Stage::Recall || !is_suspect =>
             {
-                self.challenges.budget.take(RATE, now.mono);
-                self.announcer.recall(peer, seq, now, &mut self.out);
-                (Stage::Dial, 1)
+                if now.mono < recalled_until {
+                    (Stage::Dial, 1)
+                } else if stage == Stage::Turn
+                    && self.is_large()
+                    && !self.challenges.take_recall(now.mono)
+                {
+                    (Stage::Turn, 1)
+                } else {
+                    self.challenges.budget.take(RATE, now.mono);
+                    self.announcer.recall(peer, seq, now, &mut self.out);
+                    (Stage::Dial, 1)
+                }
             }
             (Stage::Dial, None, _) => (Stage::Accuse, 4),
             (_, None, _) => {
@@ -278,6 +337,8 @@ impl Membership {
             (_, Some(entry), _) => {
                 if !is_heard {
                     self.challenges.budget.take(RATE, now.mono);
+                    self.challenges.n_earned =
+                        self.challenges.n_earned.saturating_add(FIRST_RECALLS.burst);
                     self.queue_probe(&entry, DialReason::Challenged, now.mono);
                 }
                 (Stage::Accuse, 1)

@@ -46,7 +46,7 @@ pub struct MembershipConfig {
     /// Minimum time between two dials that verify a peer known only from other peers. `None`
     /// disables these dials and the periodic comparison of tables. Default: 1 s.
     ///
-    /// It applies to a sample of a large table, and while the table is nearly full. Otherwise the
+    /// It applies while the table is nearly full. Otherwise the
     /// gap is 60 times as long, and 600 times once eight peers are verified. The default is a
     /// guess: a dial costs both ends half a millisecond.
     pub verify_gap: Option<Duration>,

@@ -12,11 +12,13 @@ use id_proto::iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::jitter;
-use crate::core::failure_detector::FailureTimeout;
+use crate::core::{failure_detector::FailureTimeout, scale::LARGE};
 
 /// Maximum number of this node's former digests that still count as a match. Origin: more changes
 /// than a network of the largest size has in flight.
 const MAX_RECENT: usize = 64;
+/// The longest that a surge delays a sync. Origin: a third of the time in which lists must be right.
+const SURGE_GAP: Duration = Duration::from_secs(15);
 
 /// A summary of the unsuspected entries of a table, its owner's included. It is only a hint: a
 /// hostile author can craft collisions, which the periodic sync then finds.
@@ -52,6 +54,8 @@ pub(super) struct Digests {
     /// Former values of `own`, and when each was replaced.
     recent: VecDeque<(TableDigest, Duration)>,
     links: BTreeMap<PublicKey, Link>,
+    /// The start of the last sync.
+    synced_at: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +68,10 @@ struct Link {
     n_syncs: u32,
     /// Whether they ever did. Until then, this node may have joined too late for a broadcast.
     has_matched: bool,
+    /// Whether the neighbour was unknown, and has not been synced from.
+    is_stranger: bool,
+    /// Whether the sync is due early, because the neighbour had more entries.
+    is_early: bool,
 }
 
 impl Digests {
@@ -98,9 +106,8 @@ impl Digests {
         let TableStatus { digest: theirs, is_recovering } = status;
 
         let (link, n) = (self.links.entry(peer).or_default(), self.own.n_entries);
-        // Syncs that race a slow broadcast would slow it further, on every node that it has yet to reach.
-        let shortest = FailureTimeout::default().silence();
-        let in_flight = shortest * (1 + (n / 32).min(3));
+        let (shortest, in_flight) = (FailureTimeout::default().silence(), time_in_flight(n));
+        link.sync_at.take_if(|_| link.theirs.is_none());
         (link.theirs, link.is_recovering) = (Some(theirs), is_recovering);
         if theirs == self.own
             || self.recent.iter().any(|it| it.0 == theirs && now < it.1 + in_flight)
@@ -111,17 +118,45 @@ impl Digests {
         let lacks_peers = theirs.n_entries > n + n / if link.has_matched { 32 } else { 256 };
         let wait = if lacks_peers { shortest / 4 } else { in_flight + shortest * (n / 256) };
         let at = now + wait * (1 << link.n_syncs.min(10));
-        link.sync_at = Some(link.sync_at.map_or(at, |due| due.min(at)));
+        if link.sync_at.is_none_or(|due| at < due) {
+            (link.sync_at, link.is_early) = (Some(at), lacks_peers);
+        }
+    }
+
+    /// Syncs from an unknown neighbour `at` this time, unless it sends a digest first.
+    pub(super) fn expect(&mut self, peer: PublicKey, at: Duration) {
+        let link = self.links.entry(peer).or_default();
+        (link.sync_at, link.is_stranger) = (Some(at), true);
     }
 
     /// Returns the neighbours whose tables differ, each with the time to sync from it.
-    pub(super) fn differing(&self) -> impl Iterator<Item = (Duration, PublicKey)> {
-        self.links.iter().filter_map(|(peer, link)| Some((link.sync_at?, *peer)))
+    ///
+    /// Tables always differ in a surge, so one sync per [`SURGE_GAP`] checks for gaps until `calm_at`.
+    pub(super) fn differing(
+        &self,
+        calm_at: Duration,
+    ) -> impl Iterator<Item = (Duration, PublicKey)> {
+        let n = self.own.n_entries;
+        self.links.iter().filter_map(move |(peer, link)| {
+            let (due, n_theirs) = (link.sync_at?, link.theirs.map_or(0, |it| it.n_entries));
+            if n as usize <= LARGE + 1 || n_theirs > n + n / 4 + LARGE as u32 {
+                return Some((due, *peer));
+            }
+            let has_caught_up = link.is_early && n >= n_theirs;
+            let due = if has_caught_up { due + time_in_flight(n) } else { due };
+            let calm_at = if n_theirs > n { calm_at } else { calm_at + time_in_flight(n) / 2 };
+            Some((due.max(calm_at.min(due.max(self.synced_at) + SURGE_GAP)), *peer))
+        })
     }
 
     /// Returns whether the neighbour sends digests. Earlier releases do not.
     pub(super) fn covers(&self, peer: &PublicKey) -> bool {
         self.is_recovering(peer).is_some()
+    }
+
+    /// Returns whether a sync from this neighbour waits for its first digest.
+    pub(super) fn is_expected(&self, peer: &PublicKey) -> bool {
+        self.links.get(peer).is_some_and(|link| link.is_stranger)
     }
 
     /// Returns whether the peer says that it is recovering, if it has sent a digest on this link.
@@ -136,10 +171,13 @@ impl Digests {
         }
     }
 
-    pub(super) fn on_sync_started(&mut self, peer: &PublicKey) {
-        if let Some(link) = self.links.get_mut(peer) {
+    /// Returns whether the source is a stranger whose table has never matched.
+    pub(super) fn on_sync_started(&mut self, peer: &PublicKey, now: Duration) -> bool {
+        self.synced_at = now;
+        self.links.get_mut(peer).is_some_and(|link| {
             (link.sync_at, link.n_syncs) = (None, link.n_syncs.saturating_add(1));
-        }
+            std::mem::take(&mut link.is_stranger) && !link.has_matched
+        })
     }
 
     /// Repeats the digest for the source, which may have to sync in turn. Fetched peers are news
@@ -161,4 +199,10 @@ impl Digests {
     pub(super) fn forget(&mut self, peer: &PublicKey) {
         self.links.remove(peer);
     }
+}
+
+/// Returns how long a broadcast may take among `n` nodes. Syncs that race a slow one would slow it
+/// further, on every node that it has yet to reach.
+fn time_in_flight(n: u32) -> Duration {
+    FailureTimeout::default().silence() * (1 + (n / 32).min(3))
 }

@@ -7,7 +7,8 @@ use std::{
 };
 
 use id_proto::{
-    GossipMessage, PeerAnnouncement, PeerState, SignedAnnouncement, Source, Statement, Tags,
+    GossipMessage, IdPrefix, PeerAnnouncement, PeerState, SignedAnnouncement, Source, Statement,
+    Tags,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
@@ -15,7 +16,11 @@ use super::{
     Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
     neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
 };
-use crate::core::{at_relays, reconcile::Reconciler};
+use crate::core::{
+    at_relays,
+    reconcile::Reconciler,
+    scale::{LARGE, MeshPolicy},
+};
 
 /// Maximum number of relays at which a peer is dialled. Origin: twice the configurable number.
 const MAX_RELAYS: usize = 8;
@@ -44,16 +49,19 @@ impl Membership {
     pub(crate) fn rejoin_order(&self) -> Vec<&Arc<Entry>> {
         let lost = self.healer.missing().filter(|(peer, _)| !self.table.contains(peer));
         let mut entries: Vec<_> = self.entries().chain(lost.map(|(_, it)| &it.entry)).collect();
-        let mut n_watched = BTreeMap::new();
-        for watcher in entries.iter().flat_map(|it| it.watchers.unwrap_or_default().iter()) {
-            *n_watched.entry(watcher).or_insert(0) += 1;
-        }
+        let n_watched = count_watched(entries.iter().copied());
         entries.sort_by_cached_key(|it| {
             let peer = it.node_id();
             let links = (self.neighbours.contains(&peer), self.healer.was_neighbour(&peer));
             std::cmp::Reverse((links, it.verified, n_watched.get(&(&peer).into()), it.heard))
         });
         entries
+    }
+
+    /// Sorts peers by how many others name them as watchers.
+    pub(crate) fn sort_by_watched(&self, peers: &mut [PublicKey]) {
+        let n_watched = count_watched(self.entries());
+        peers.sort_by_key(|peer| n_watched.get(&peer.into()));
     }
 
     pub(crate) fn peers_to_save(&self) -> Vec<SignedAnnouncement> {
@@ -68,6 +76,30 @@ impl Membership {
     /// Returns the number of neighbours whose connections are not silent.
     pub(crate) fn n_heard(&self) -> usize {
         self.neighbours.n_heard()
+    }
+
+    /// Returns whether the rules for [large networks](crate::core::scale) apply.
+    pub(crate) fn is_large(&self) -> bool {
+        self.table.len() > LARGE || self.announcer.forwarder().is_some()
+    }
+
+    pub(crate) fn mesh_policy(&self, now: Duration) -> MeshPolicy {
+        let (is_large, named) = (self.is_large(), self.announcer.last_broadcast().watchers());
+        let is_named = |peer: &PublicKey| {
+            named.is_some_and(|it| it.contains(peer))
+                || self.entry(peer).is_some_and(|it| it.names(&self.me))
+        };
+        let pinned =
+            self.neighbours().iter().copied().filter(|it| is_large && is_named(it)).collect();
+        MeshPolicy { is_large, is_surging: now < self.syncs.surge.until(), pinned }
+    }
+
+    /// Delays a newcomer's announcement until it has other neighbours than `by`. A node that has
+    /// restarted may be a suspect, and cannot wait.
+    pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
+        if self.lost().next().is_none() {
+            self.announcer.await_watchers(by, now);
+        }
     }
 
     /// Returns whether gossip is on and the node is not leaving.
@@ -274,4 +306,12 @@ impl Membership {
     ) -> impl Iterator<Item = (&SignedAnnouncement, PeerState, Duration)> {
         self.presence.known(&self.table, now)
     }
+}
+
+fn count_watched<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> BTreeMap<IdPrefix, usize> {
+    let mut counts = BTreeMap::new();
+    for watcher in entries.flat_map(|it| it.watchers.unwrap_or_default().iter()) {
+        *counts.entry(watcher).or_insert(0) += 1;
+    }
+    counts
 }

@@ -57,6 +57,7 @@ impl Membership {
         let links = links.iter().filter(|(peer, _)| self.neighbours.contains(peer));
         let samples: Vec<_> =
             links.map(|(peer, counters)| (*peer, *counters, self.timeout_of(peer))).collect();
+        self.detector.on_poll(self.is_large(), now.mono);
         let findings = self.detector.poll(samples.into_iter(), now.mono);
         self.on_findings(&findings, now);
         findings
@@ -74,7 +75,7 @@ impl Membership {
         };
         self.neighbours
             .heard()
-            .filter(|_| self.config.verify_gap.is_some())
+            .filter(|_| self.config.verify_gap.is_some() && self.announcer.forwarder().is_none())
             .filter_map(due)
             .collect()
     }

@@ -68,6 +68,11 @@ impl Membership {
             self.announcer.refute(now);
             return Ok(());
         }
+        if seq == 0 && self.is_large() && self.challenges.since(&suspect).is_some() {
+            self.check_signature(retraction, Provenance::Gossip(from), now)?;
+            self.challenges.on_recall(suspect, now.mono + self.step_of(&suspect));
+            return Ok(());
+        }
         // A neighbour's removal is only a doubt here, which the response to its recall will end.
         if seq == 0 && by == from && self.alive_seq(&suspect) == Some(suspect_seq) {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;

@@ -159,7 +159,7 @@ impl Presence {
 
     /// Returns the entries that are not out of reach.
     pub(super) fn reachable<'a>(&self, table: &'a Table) -> impl Iterator<Item = &'a Arc<Entry>> {
-        table.iter().filter(|entry| !self.is_out_of_reach(&entry.node_id()))
+        table.iter().filter(|entry| !self.is_out_of_reach(&entry.announcement.node_id))
     }
 
     /// Returns how many of the reachable entries are unverified.

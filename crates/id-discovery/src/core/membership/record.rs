@@ -1,5 +1,7 @@
 //! The record of a peer: which of two claims about it wins, and the events of a change.
 
+use std::time::Duration;
+
 use id_proto::{PeerState, iroh_base::PublicKey};
 
 use super::{Membership, Refusal, Removal, TagState};
@@ -64,7 +66,12 @@ impl Membership {
             self.out.emit(PeerEvent::between(before.as_ref(), after, was_lost));
         }
         self.out.changed = true;
-        self.challenges.on_change();
+        // A scan reads the whole table, and in a surge a newcomer may arrive before its watchers.
+        let can_wait = before.is_none()
+            && self.last_event < self.syncs.surge.until()
+            && self.announcer.forwarder().is_none()
+            && self.challenges.is_empty();
+        self.challenges.scan_by(if can_wait { self.syncs.surge.until() } else { Duration::ZERO });
     }
 
     /// Returns the peer as applications see it, if they list it.

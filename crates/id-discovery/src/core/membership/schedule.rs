@@ -43,6 +43,8 @@ pub(super) struct AnnounceSchedule {
     confirmation_at: Option<Duration>,
     /// Until when all announcements are suppressed.
     held_until: Duration,
+    /// Until when they are signed for queries, but not broadcast.
+    deferred_until: Duration,
     /// When an announcement was last sent to at least one neighbour.
     last_sent: Option<Duration>,
     /// When the rate limit is fully replenished, at one announcement per [`CHARGE`].
@@ -96,6 +98,15 @@ impl AnnounceSchedule {
         self.held_until = until;
     }
 
+    /// Postpones broadcasts until the given time.
+    pub(super) fn defer(&mut self, until: Duration) {
+        self.deferred_until = until;
+    }
+
+    pub(super) fn resume_by(&mut self, at: Duration) {
+        self.deferred_until = self.deferred_until.min(at);
+    }
+
     /// Schedules an announcement for `at`, or as soon after it as the rate limit allows.
     pub(super) fn want(&mut self, at: Duration) {
         self.wanted_at = Some(self.wanted_at.map_or(at, |wanted| wanted.min(at)));
@@ -116,7 +127,12 @@ impl AnnounceSchedule {
     fn announcement_at(&self) -> Duration {
         let caused = self.wanted_at.map(|at| at.max(self.within_budget()));
         let others = [caused, self.expedited_at, self.refutation_at, self.confirmation_at];
-        others.into_iter().flatten().fold(self.regular_at, Duration::min).max(self.held_until)
+        others
+            .into_iter()
+            .flatten()
+            .fold(self.regular_at, Duration::min)
+            .max(self.held_until)
+            .max(self.deferred_until)
     }
 
     /// Returns whether an announcement is due.

@@ -12,7 +12,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 
 use super::{Neighbours, SyncEnd, Table, digests::Digests};
-use crate::core::{Bucket, Rate, make_room};
+use crate::core::{Bucket, Rate, make_room, scale::Surge};
 
 /// The longest interval of the timer. Origin: a sync of equal tables then costs 30 B/s.
 const PERIOD: Duration = Duration::from_secs(300);
@@ -66,6 +66,7 @@ pub(super) struct Syncs {
     timer: Option<(Duration, Duration)>,
     arrivals: Bucket,
     pub(super) digests: Digests,
+    pub(super) surge: Surge,
     /// Whether a sync is wanted from any source.
     is_wanted: bool,
     /// Neighbours, or peers about to be, that may come from another partition; and since when.
@@ -216,7 +217,8 @@ impl Syncs {
             |peer: &PublicKey| neighbours.is_heard(peer) && !self.no_sources.contains_key(peer);
         let stranger = self.strangers.keys().copied().find(is_source);
         let (due, source) = stranger.map(|peer| (Duration::ZERO, peer)).or_else(|| {
-            let differing = self.digests.differing().filter(|(_, peer)| is_source(peer));
+            let differing =
+                self.digests.differing(self.surge.until()).filter(|(_, peer)| is_source(peer));
             let (due, source) = differing.chain(self.next_in_turn(neighbours, table)).min()?;
             Some((due.max(optional_at), source))
         })?;
@@ -239,7 +241,9 @@ impl Syncs {
         let (due, interval) = if self.is_wanted { (Duration::ZERO, PERIOD) } else { self.timer? };
         let last = self.last.as_ref().map(|sync| sync.source);
         let is_source = |peer: &PublicKey| !self.no_sources.contains_key(peer);
-        let can_wait = |peer: &PublicKey| interval < PERIOD && self.digests.covers(peer);
+        let can_wait = |peer: &PublicKey| {
+            interval < PERIOD && (self.digests.covers(peer) || self.digests.is_expected(peer))
+        };
         let sources = neighbours.heard().filter(is_source);
         let source =
             sources.min_by_key(|peer| (can_wait(peer), Some(*peer) <= last)).or_else(|| {
@@ -252,7 +256,8 @@ impl Syncs {
 
     /// Records the start of the sync that [`Self::next`] has returned.
     pub(super) fn start(&mut self, source: PublicKey, table: &Table, now: Duration) {
-        let is_merge = self.strangers.remove(&source).is_some();
+        let is_stranger = self.digests.on_sync_started(&source, now) && now >= self.surge.until();
+        let is_merge = self.strangers.remove(&source).is_some() || is_stranger;
         let mut unlisted = BTreeSet::new();
         if let (Some((due, interval)), Some(period)) = (self.timer, self.period)
             && now >= due
@@ -265,7 +270,6 @@ impl Syncs {
             }
         }
         self.n_failures += u32::from(self.source().is_some());
-        self.digests.on_sync_started(&source);
         (self.is_wanted, self.is_hurried) = (false, false);
         self.last = Some(Sync {
             source,

@@ -10,7 +10,7 @@ use super::{
     challenges::{STAGE_STEPS, Stage},
     syncs::BATCH,
 };
-use crate::core::{AccessList, roster::ReservedNames};
+use crate::core::{AccessList, roster::ReservedNames, scale::JOIN_TIME};
 
 impl Membership {
     pub(super) fn on_neighbour_up(&mut self, peer: PublicKey, now: Now) {
@@ -42,7 +42,11 @@ impl Membership {
                 );
             }
         }
-        if is_new || !self.hears(&peer, now.mono) {
+        let is_unknown = self.record(&peer).is_none() && !self.healer.is_missing(&peer);
+        if (is_new || is_unknown) && self.is_large() && self.neighbours.hears_any() {
+            // It is usually a joiner, whose table is a copy of this one.
+            self.syncs.digests.expect(peer, now.mono + 2 * JOIN_TIME);
+        } else if is_new || !self.hears(&peer, now.mono) {
             self.syncs.want_from(peer, now.mono);
         }
         self.healer.found(&peer);
@@ -83,6 +87,7 @@ impl Membership {
             );
         }
         self.challenges.on_change();
+        self.announcer.stop_waiting(now.mono + JOIN_TIME);
         if end != SyncEnd::Failed {
             self.out.changed |= self.presence.on_synced();
         }

@@ -47,9 +47,16 @@ impl Verifier {
 
     /// Returns the time of the next dial, if verification is enabled and any peer is unverified.
     pub(super) fn due(&self, table: &Table) -> Option<Duration> {
-        let is_urgent = table.is_nearly_full() || self.sample.is_incomplete(table.len());
-        let due = if is_urgent { self.earliest } else { self.next };
-        self.gap.filter(|_| table.n_unverified() > 0).map(|_| due)
+        let gap = self.gap?;
+        let due = match table.is_nearly_full() {
+            true => self.earliest,
+            // All nodes of a growing network need a sample at the same time.
+            false if self.sample.is_incomplete(table.len()) => {
+                self.next.min(self.earliest + gap * (IDLE_SLOWDOWN - 1))
+            }
+            false => self.next,
+        };
+        (table.n_unverified() > 0).then_some(due)
     }
 
     /// Returns the peer to verify now, and postpones its next turn. `may_dial` filters introducers.

@@ -15,10 +15,17 @@ use std::{
 };
 
 use id_proto::iroh_base::{PublicKey, TransportAddr};
-use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
+use rand::{
+    RngExt,
+    rngs::StdRng,
+    seq::{IteratorRandom, SliceRandom},
+};
 
 use super::{ACTIVE_VIEW, Backoff, FIRST, Priority};
-use crate::core::membership::{Entry, Membership};
+use crate::core::{
+    membership::{Entry, Membership},
+    scale::ENOUGH_NEIGHBOURS,
+};
 
 /// The number of low-priority requests that come first. Origin: a guess; three in four nodes have a
 /// free slot.
@@ -51,6 +58,8 @@ pub(super) struct NeighbourSearch {
     tried: BTreeMap<PublicKey, (Duration, Vec<TransportAddr>)>,
     /// Referred peers and former neighbours.
     hints: VecDeque<PublicKey>,
+    /// Whether the node is joining a large network, and chooses its neighbours once it has the table.
+    is_forwarded: bool,
 }
 
 impl NeighbourSearch {
@@ -72,6 +81,10 @@ impl NeighbourSearch {
         self.hint(peer, now);
     }
 
+    pub(super) fn on_forwarded(&mut self) {
+        self.is_forwarded = true;
+    }
+
     /// Returns the requests that are due.
     pub(super) fn poll(
         &mut self,
@@ -82,7 +95,12 @@ impl NeighbourSearch {
         if members.is_isolated() {
             self.n_rounds = 0;
         }
-        let has_slot = members.n_heard() < ACTIVE_VIEW.min(members.table_size());
+        if members.has_synced() && std::mem::take(&mut self.is_forwarded) {
+            self.backoff = Backoff::default();
+            return choose_first(members, rng).map(|peer| (peer, Priority::High)).collect();
+        }
+        let n_wanted = if members.is_large() { ENOUGH_NEIGHBOURS } else { ACTIVE_VIEW };
+        let has_slot = members.n_heard() < n_wanted.min(members.table_size());
         let is_mixing = has_slot && self.n_rounds < LOW_PRIORITY_REQUESTS;
         let is_needed = !members.is_isolated() && (is_mixing || members.wants_neighbours());
         // HyParView refills a slot from its passive view first.
@@ -142,4 +160,14 @@ impl NeighbourSearch {
         }
         chosen.into_iter().map(Entry::node_id).collect()
     }
+}
+
+/// Returns the neighbours for a joiner of a large network: those of a sample that watch the fewest.
+fn choose_first(members: &Membership, rng: &mut StdRng) -> impl Iterator<Item = PublicKey> {
+    let peers = members.entries().map(|entry| entry.node_id());
+    let mut sample =
+        peers.filter(|it| !members.neighbours().contains(it)).sample(rng, 2 * ENOUGH_NEIGHBOURS);
+    sample.shuffle(rng);
+    members.sort_by_watched(&mut sample);
+    sample.into_iter().take(ENOUGH_NEIGHBOURS - 1)
 }

@@ -7,6 +7,9 @@ use id_proto::iroh_base::PublicKey;
 use super::{ACTIVE_VIEW, MIN_NEIGHBOURS};
 use crate::gossip::notice::{Degree, MAX_REFERRALS, Notice};
 
+/// Maximum number of links that stay open because announcements name them. Origin: twice the mean.
+const MAX_PINNED: usize = 8;
+
 #[derive(Debug, Default)]
 pub(crate) struct Neighbours(BTreeMap<PublicKey, Neighbour>);
 
@@ -15,6 +18,8 @@ struct Neighbour {
     since: Duration,
     /// Whether it is outside HyParView's active view.
     is_retained: bool,
+    /// Whether an announcement names the link.
+    is_pinned: bool,
     /// The degree that it reports. Earlier releases report none.
     degree: Option<Degree>,
     sent_degree: Option<Degree>,
@@ -79,6 +84,10 @@ impl Neighbours {
         self.0.remove(peer);
     }
 
+    pub(super) fn pin(&mut self, peers: &[PublicKey]) {
+        self.0.iter_mut().for_each(|(peer, it)| it.is_pinned = peers.contains(peer));
+    }
+
     /// Records the degree that `peer` reports. Returns whether it has changed.
     pub(super) fn set_degree(&mut self, peer: &PublicKey, degree: Degree) -> bool {
         self.0.get_mut(peer).is_some_and(|it| it.degree.replace(degree) != Some(degree))
@@ -124,7 +133,10 @@ impl Neighbours {
     pub(super) fn spare(&self) -> impl Iterator<Item = PublicKey> {
         let independent = self.0.iter().filter(|(_, it)| !it.is_dependent());
         let has_surplus = self.len() > ACTIVE_VIEW && independent.clone().count() > MIN_NEIGHBOURS;
-        independent.filter(move |(_, it)| has_surplus && it.is_retained).map(|(peer, _)| *peer)
+        let keeps_pinned = independent.clone().filter(|(_, it)| it.is_pinned).count() <= MAX_PINNED;
+        independent
+            .filter(move |(_, it)| has_surplus && it.is_retained && !(it.is_pinned && keeps_pinned))
+            .map(|(peer, _)| *peer)
     }
 
     /// Returns the notices that bring each neighbour up to date, and records them as sent.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::MIN_NEIGHBOURS;
+use crate::core::scale::{ENOUGH_NEIGHBOURS, JOIN_TIME};
 
 /// Refusals in a row after which a node with enough neighbours gives up. Origin: a guess; three in
 /// four nodes of a large network have a free slot.
@@ -18,6 +19,8 @@ const SEARCH_TIME: Duration = Duration::from_secs(15);
 pub(super) struct Refill {
     n_refused: u32,
     since: Duration,
+    /// Until when a join brings further neighbours.
+    joining_until: Duration,
 }
 
 impl Refill {
@@ -31,9 +34,23 @@ impl Refill {
         is_recent && (n_neighbours < MIN_NEIGHBOURS || self.n_refused < MAX_REFUSED)
     }
 
+    pub(super) fn on_forwarded(&mut self, now: Duration) {
+        self.joining_until = now + JOIN_TIME;
+    }
+
+    /// Returns whether a request is worth its connection in a large network.
+    pub(super) fn is_worthwhile(&self, n_neighbours: usize, now: Duration) -> bool {
+        let n_wanted = match self.n_refused {
+            _ if now < self.joining_until => 1,
+            0 => ENOUGH_NEIGHBOURS,
+            _ => MIN_NEIGHBOURS,
+        };
+        n_neighbours < n_wanted
+    }
+
     /// Restarts the search because a neighbour came or went.
     pub(super) fn restart(&mut self, now: Duration) {
-        *self = Self { n_refused: 0, since: now };
+        *self = Self { n_refused: 0, since: now, ..*self };
     }
 }
 

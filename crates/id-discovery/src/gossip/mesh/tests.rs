@@ -161,3 +161,42 @@ fn idle_node_requests_no_link_after_shuffle() {
     let refill = node.input(Input::Disconnected(peer(1)));
     assert_eq!(receivers(&refill, wire::is_neighbour_request), [peer(8)].into());
 }
+
+fn large(n: u8, is_surging: bool, pinned: Vec<PublicKey>) -> Mesh {
+    let mut mesh = hub(n);
+    mesh.input(Input::Policy(MeshPolicy { is_large: true, is_surging, pinned }));
+    mesh
+}
+
+#[test]
+fn named_links_stay_open_up_to_a_limit() {
+    let n_spare = |n| large(n, false, (1..=n).map(peer).collect()).neighbours.spare().count();
+    assert_eq!([n_spare(8), n_spare(9)], [0, 4]);
+}
+
+#[test]
+fn joiner_of_a_large_network_is_told_before_it_is_accepted() {
+    let outputs = large(5, false, Vec::new()).frame(peer(6), JOIN);
+    assert!(
+        matches!(&outputs[0], Output::Send(to, frame) if *to == peer(6) && *frame == Notice::Forwarded.to_frame())
+    );
+}
+
+#[test]
+fn surge_batches_only_newcomers_and_only_for_neighbours_that_lack_them() {
+    let mut mesh = large(4, true, Vec::new());
+    let gossip = |content: &[u8]| {
+        [&[1, 0][..], blake3::hash(content).as_bytes(), &[content.len() as u8], content, &[0, 1]]
+            .concat()
+    };
+    let (frame, _) =
+        wire::decode(FrameRules { topic: TOPIC, max_len: 100 }, &gossip(CONTENT)).unwrap();
+    mesh.frame(peer(4), &wire::PRUNE);
+    assert!(receivers(&mesh.input(Input::Newcomer(peer(1), frame)), is_content).is_empty());
+    assert_eq!(receivers(&mesh.frame(peer(1), &gossip(b"\0a refutation")), is_content).len(), 3);
+    assert!(receivers(&mesh.frame(peer(2), &gossip(CONTENT)), |_| true).is_empty());
+    assert_eq!(
+        receivers(&mesh.input(Input::Timer(Timer::Batch)), is_content),
+        [peer(3), peer(4)].into()
+    );
+}

@@ -62,7 +62,7 @@ impl Swarm {
             }
             Output::Schedule(delay, timer) => {
                 self.n_timers += 1;
-                self.timers.insert((now + delay, self.n_timers), timer);
+                self.timers.insert((now + delay, self.n_timers), (self.slack(delay), timer));
             }
             Output::Close(peer) if self.reconnecting == Some(peer) => {}
             Output::Close(peer) => self.links.finish(|it, _| *it == peer),

@@ -26,6 +26,7 @@ impl Actor {
             }
             Output::Disconnect(peer) => TopicCommand::Disconnect(peer),
             Output::GraftAll => TopicCommand::GraftAll,
+            Output::MeshPolicy(policy) => TopicCommand::Policy(policy),
             Output::PollLinks(at) => TopicCommand::Poll(at),
             Output::Ping(peers) => TopicCommand::Ping(peers),
             Output::SendDigest(peer, digest) => TopicCommand::Notify(peer, Notice::Digest(digest)),
@@ -46,6 +47,7 @@ impl Actor {
         match notice {
             Notice::Referral(peers) => self.step(Input::Referral(peers)),
             Notice::Digest(digest) => self.step(Input::Digest(by, digest)),
+            Notice::Forwarded => self.step(Input::Forwarded(by)),
             Notice::Full => self.step(Input::LimitReached(by)),
             Notice::Observed { addr, was_dialled } => {
                 self.step(Input::Observed { by, addr, was_dialled })

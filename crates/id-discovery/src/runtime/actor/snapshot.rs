@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::Actor;
@@ -69,29 +70,45 @@ impl Actor {
         if is_due {
             self.publish_view(now);
         }
+    }
+
+    /// Writes what is due to the data directory. A slow disk must not delay acknowledgements, so
+    /// this runs on another thread.
+    pub(super) async fn write_due(&mut self) {
+        if let Some(seq) = self.unreserved.take()
+            && let Some(dir) = self.data_dir.clone()
+            && let Ok(Err(error)) = spawn_blocking(move || dir.reserve_seq(seq)).await
+        {
+            warn!(%error, "cannot reserve sequence numbers: if the clock steps back, peers may ignore this node after a restart");
+        }
+        let now = self.context.clock.now().mono;
         if now >= self.save_at {
             self.save_at = now + SAVE_INTERVAL;
-            self.save();
+            if let Some(save) = self.saving() {
+                let _ = spawn_blocking(save).await;
+            }
         }
     }
 
-    /// Saves the peers for the next run.
-    pub(super) fn save(&self) {
-        let Some(dir) = self.data_dir.as_ref().filter(|_| self.context.role == Role::Member) else {
-            return;
-        };
+    /// Returns the blocking work that saves the peers for the next run.
+    pub(super) fn saving(&self) -> Option<impl FnOnce() + use<>> {
+        let dir = self.data_dir.clone().filter(|_| self.context.role == Role::Member)?;
         let (tag, peers) = (self.context.network.tag(), self.members().peers_to_save());
-        // An isolated node's empty table must not erase the peers to rejoin through.
-        if !peers.is_empty()
-            && let Err(error) = dir.save_peers_of(tag, peers)
-        {
-            warn!(%error, "cannot save the peers: a restart will need a bootstrap peer");
-        }
         let now = self.context.clock.now();
         let known = self.members().known(now.mono);
-        let known = known.map(|(peer, state, age)| (peer, state, now.unix.saturating_sub(age)));
-        if let Err(error) = dir.save_known_of(tag, known) {
-            warn!(%error, "cannot save the gone peers: a restart will forget them");
-        }
+        let known: Vec<_> = known
+            .map(|(peer, state, age)| (peer.clone(), state, now.unix.saturating_sub(age)))
+            .collect();
+        Some(move || {
+            // An isolated node's empty table must not erase the peers to rejoin through.
+            if !peers.is_empty()
+                && let Err(error) = dir.save_peers_of(tag, peers)
+            {
+                warn!(%error, "cannot save the peers: a restart will need a bootstrap peer");
+            }
+            if let Err(error) = dir.save_known_of(tag, known.iter().map(|it| (&it.0, it.1, it.2))) {
+                warn!(%error, "cannot save the gone peers: a restart will forget them");
+            }
+        })
     }
 }

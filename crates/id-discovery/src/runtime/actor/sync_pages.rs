@@ -3,7 +3,7 @@
 use id_proto::{IdRange, iroh_base::PublicKey};
 use tokio::sync::oneshot;
 
-use super::Actor;
+use super::{Actor, share_thread};
 use crate::core::{membership::Event, overlay::Input};
 
 /// A page of a peer's table, received during a sync.
@@ -18,11 +18,12 @@ pub(crate) struct SyncPage {
 }
 
 impl Actor {
-    pub(super) fn on_sync_page(&mut self, sync: SyncPage) {
+    pub(super) async fn on_sync_page(&mut self, sync: SyncPage) {
         if !sync.matching.is_empty() {
             self.step(Input::Matching { by: sync.by, ranges: sync.matching });
         }
-        for item in &sync.entries {
+        for (n, item) in (1..).zip(&sync.entries) {
+            share_thread(n).await;
             self.step(Event::Told { item, by: sync.by });
         }
         match self.members().pauses_sync(&sync.by) {

@@ -179,6 +179,7 @@ impl Instance {
             pending_events: Vec::new(),
             data_dir: config.data_dir,
             published_at: clock.now().mono,
+            unreserved: None,
             save_at: clock.now().mono + FIRST_SAVE,
             tasks: JoinSet::new(),
             page_sender,

@@ -120,7 +120,11 @@ impl Checker<'_> {
         let moves =
             self.cluster.history.steps.iter().filter(|it| it.fault == Fault::Move && it.at == now);
         let moved: Vec<_> = moves.flat_map(|it| it.hosts.clone()).collect();
-        let is_up = |id| self.cluster.is_awake(id) && !self.is_revoked(id, OPERATOR);
+        let is_up = |id: Id| {
+            self.cluster.is_awake(id)
+                && !self.is_revoked(id, OPERATOR)
+                && network.faults[id].n_sharing == 0
+        };
         let is_up: Vec<_> = (0..self.pairs.len()).map(is_up).collect();
         let passes = |from: Id, to: Id| {
             is_up[from] && network.faults[from].blocked_from & network.faults[to].blocked_to == 0

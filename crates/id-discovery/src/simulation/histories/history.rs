@@ -24,6 +24,8 @@ pub(super) enum Fault {
     /// They shut down gracefully.
     Stop,
     Pause,
+    /// Each shares a processor among this many processes.
+    Starve(u32),
     /// They reach only each other.
     Cut,
     /// Their packets to these hosts are dropped.
@@ -122,8 +124,9 @@ impl Layout {
         self.sites.len()
     }
 
-    fn generate(rng: &mut StdRng) -> Self {
+    fn generate(is_large: bool, rng: &mut StdRng) -> Self {
         let n = match rng.random_range(0..1000) {
+            _ if is_large => rng.random_range(20..=48),
             0 => rng.random_range(101..=200),
             1..6 => rng.random_range(41..=100),
             6..50 => rng.random_range(17..=40),
@@ -159,9 +162,31 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn generate(seed: u64) -> Self {
+        Self::of_size(seed, false)
+    }
+
+    /// Returns a history of a large network, in which some or all hosts also lack processor time.
+    pub(super) fn overloaded(seed: u64) -> Self {
+        let (mut history, rng) = (Self::of_size(seed, true), &mut StdRng::seed_from_u64(seed + 1));
+        let hosts = if rng.random() {
+            (0..history.layout.len()).collect()
+        } else {
+            history.layout.pick(rng)
+        };
+        let (at, fault) = (
+            rng.random_range(0.1..history.end().as_secs_f64()),
+            Fault::Starve(span(rng, 100.0, 3000.0) as u32),
+        );
+        history.steps.push(Step::new(at, fault, hosts, span(rng, 10.0, 90.0)));
+        history.steps.sort_by_key(|step| step.at);
+        history
+    }
+
+    fn of_size(seed: u64, is_large: bool) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
         let rules = [Rules::Public, Rules::Secret, Rules::Roster][rng.random_range(0..3)];
-        let mut history = Self { seed, rules, layout: Layout::generate(rng), steps: Vec::new() };
+        let mut history =
+            Self { seed, rules, layout: Layout::generate(is_large, rng), steps: Vec::new() };
         let mut at = rng.random_range(60.0..100.0);
         // The shortest bound applies only to crashes in an otherwise healthy network.
         if rng.random_ratio(1, 5) {

@@ -85,8 +85,8 @@ fn lasting_difference_doubles_the_wait_for_that_neighbour_only() {
     let status = theirs.take_due(odd, false, secs(1), now).unwrap();
     let waits = [odd, odd, odd, other].map(|peer| {
         ours.on_digest(peer, status, now);
-        let (due, _) = ours.differing().next().unwrap();
-        ours.on_sync_started(&peer);
+        let (due, _) = ours.differing(std::time::Duration::ZERO).next().unwrap();
+        ours.on_sync_started(&peer, std::time::Duration::ZERO);
         (due - now).as_secs()
     });
     assert_eq!(waits, [2, 4, 8, 2]);
@@ -117,7 +117,7 @@ fn single_join_among_a_hundred_is_left_to_gossip() {
     let mut ours = of(100);
     let waits = [100, 101, 110].map(|n| {
         ours.on_digest(peer, of(n).take_due(peer, false, secs(1), now).unwrap(), now);
-        ours.differing().next().map(|(due, _)| due - now)
+        ours.differing(std::time::Duration::ZERO).next().map(|(due, _)| due - now)
     });
     assert_eq!(waits, [None, Some(secs(8)), Some(secs(1) / 2)]);
 }
