@@ -2,7 +2,7 @@
 
 mod cli;
 
-use std::{io::Write, process::ExitCode, sync::Arc, time::Duration};
+use std::{io::Write, panic::resume_unwind, process::ExitCode, sync::Arc, thread, time::Duration};
 
 use anyhow::{Context, Result};
 use id_discovery::daemon::SecretSettings;
@@ -29,6 +29,8 @@ use crate::cli::{
 
 /// Timeout for the final close of the endpoint. Origin: too short to notice.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
+/// Origin: that of the main thread on Linux.
+const STACK_SIZE: usize = 8 << 20;
 
 fn main() -> ExitCode {
     #[cfg(windows)]
@@ -105,8 +107,23 @@ fn show(settings: &Settings, json: bool) -> Result<()> {
 fn run(settings: &Settings) -> Result<()> {
     let logger = Logger::install(settings.log_format, settings.live.log_level);
     cli::heap::share_among_threads();
-    let runtime = tokio::runtime::Runtime::new().context("can't start the runtime")?;
-    let outcome = runtime.block_on(run_node(settings, &logger)).map_err(cli::with_hint);
+    // The main thread's stack is too small for all tasks on Windows.
+    let thread = thread::Builder::new().stack_size(STACK_SIZE);
+    thread::scope(|scope| {
+        let running = thread.spawn_scoped(scope, || run_tasks(settings, &logger));
+        running.context("can't start the runtime")?.join().unwrap_or_else(|it| resume_unwind(it))
+    })
+}
+
+/// Runs the node on this thread, unless tokio's variable asks for workers. Waking a second thread
+/// costs more than most of a node's tasks.
+fn run_tasks(settings: &Settings, logger: &Logger) -> Result<()> {
+    let mut builder = match std::env::var_os("TOKIO_WORKER_THREADS") {
+        Some(_) => tokio::runtime::Builder::new_multi_thread(),
+        None => tokio::runtime::Builder::new_current_thread(),
+    };
+    let runtime = builder.enable_all().build().context("can't start the runtime")?;
+    let outcome = runtime.block_on(run_node(settings, logger)).map_err(cli::with_hint);
     // A system DNS lookup cannot be cancelled, and may take 30 s.
     runtime.shutdown_background();
     outcome
