@@ -24,7 +24,7 @@ pub(crate) use self::record::judged;
 use self::{farm::Programs, record::Report};
 use crate::project::{Project, pass};
 
-/// Runs the named benchmark in release builds, or all of them except `faults`, `idle` and `large`.
+/// Runs the named benchmark in release builds, or all of them except `faults`, `scale`, `idle` and `large`.
 ///
 /// The exit code is 1 if a figure misses what is asked of it. The machine should have nothing else to do.
 #[derive(Debug, Args)]
@@ -42,6 +42,8 @@ enum Command {
     Speed(What),
     /// Failure detection under network faults, beside Serf; runs only if named
     Faults(faults::Faults),
+    /// Hundreds of real nodes that start together or lack processor time, beside Serf; runs only if named
+    Scale(faults::Scale),
     /// Traffic at rest with a DHT, with a relay, and of a node that is alone; runs only if named
     Idle(nodes::Options),
     /// Real nodes in networks of 1,000 to 50,000, at rest and under churn; runs only if named
@@ -110,6 +112,7 @@ impl Bench {
             Some(Command::Idle(options)) => {
                 return options.run("idle", project, self.write, idle::measure);
             }
+            Some(Command::Scale(scale)) => return scale.run(project, self.write),
             Some(Command::Large(large)) => return large.run(project, self.write),
             Some(Command::FaultsTrial(trial)) => return trial.run(),
         };

@@ -13,6 +13,7 @@ mod observer;
 mod plot;
 mod queue;
 mod runner;
+mod scale;
 mod table;
 mod trial;
 
@@ -25,11 +26,11 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum, value_parser};
 
-pub(super) use self::trial::TrialArgs;
 use self::{
     case::{Case, Fault, Scenario, System},
     runner::{Measurement, Runner},
 };
+pub(super) use self::{scale::Scale, trial::TrialArgs};
 use super::record::{self, Report};
 use crate::{
     lab, namespaces,

@@ -69,9 +69,14 @@ impl Options {
 /// Builds the programs as they are packaged, and id-lab. Returns their directories.
 fn build(project: &Project) -> Result<(PathBuf, PathBuf)> {
     pass(project.workspace("build").args(["--bin", "id-lab"]))?;
+    Ok((build_dist(project)?, project.target_dir().join("debug")))
+}
+
+/// Builds the programs as they are installed, and returns their directory.
+pub(super) fn build_dist(project: &Project) -> Result<PathBuf> {
     let mut dist = project.cargo(["build", "--locked", "--profile", "dist"]);
     pass(dist.args(["--package", "id-node", "--package", "id-cli"]))?;
-    Ok((project.target_dir().join("dist"), project.target_dir().join("debug")))
+    Ok(project.target_dir().join("dist"))
 }
 
 impl Setup {

@@ -73,6 +73,13 @@ impl Journal {
             && listed.all(|(_, subject)| *subject < n_alive)
     }
 
+    /// Returns whether `observer` lists exactly the other `members`.
+    pub(super) fn lists(&self, observer: usize, members: &BTreeSet<usize>) -> bool {
+        let state = self.lock();
+        let listed = state.listed.range((observer, 0)..(observer + 1, 0)).map(|it| &it.1);
+        listed.eq(members.iter().filter(|it| **it != observer))
+    }
+
     /// Returns whether all `observers` have reported this tag value or a later one.
     pub(super) fn has_tag(&self, mut observers: Range<usize>, value: u64) -> bool {
         let state = self.lock();

@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Stdio,
     sync::Mutex,
     thread,
@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     case::{Case, Fault, Scenario, System},
@@ -116,16 +117,7 @@ impl Runner {
             scratch: scratch.path().to_owned(),
             log_dir: kept.unwrap_or_else(|| scratch.path().to_owned()),
         };
-        let mut command = namespaces::command(SET_UP);
-        command.arg(scratch.path()).arg(&self.xtask).args(["bench", "faults-trial"]);
-        command.arg(serde_json::to_string(&trial)?).stdout(Stdio::piped());
-        let mut child = namespaces::start(&mut command)?;
-        // The sandbox ends when this pipe closes, however this process ends.
-        let _lifeline = child.stdin.take();
-        let output = io::read_to_string(child.stdout.take().context("stdout is not a pipe")?)?;
-        let status = child.wait()?;
-        ensure!(status.success(), "the sandbox ended with {status}");
-        serde_json::from_str::<Result<Outcome, String>>(&output)?.map_err(|error| anyhow!(error))
+        in_sandbox(&self.xtask, &["faults-trial"], scratch.path(), &trial)
     }
 
     /// Creates an empty directory for a trial's logs, if they are kept.
@@ -139,6 +131,25 @@ impl Runner {
         fs::create_dir(&dir)?;
         Ok(Some(dir))
     }
+}
+
+/// Runs a trial by `xtask bench` with `args` in namespaces of its own, and returns its outcome.
+pub(super) fn in_sandbox<T: DeserializeOwned>(
+    xtask: &Path,
+    args: &[&str],
+    scratch: &Path,
+    trial: &impl Serialize,
+) -> Result<T> {
+    let mut command = namespaces::command(SET_UP);
+    command.arg(scratch).arg(xtask).arg("bench").args(args);
+    command.arg(serde_json::to_string(trial)?).stdout(Stdio::piped());
+    let mut child = namespaces::start(&mut command)?;
+    // The sandbox ends when this pipe closes, however this process ends.
+    let _lifeline = child.stdin.take();
+    let output = io::read_to_string(child.stdout.take().context("stdout is not a pipe")?)?;
+    let status = child.wait()?;
+    ensure!(status.success(), "the sandbox ended with {status}");
+    serde_json::from_str::<Result<T, String>>(&output)?.map_err(|error| anyhow!(error))
 }
 
 /// Returns the index of the scenario and the number of each run, in the order of their starts.
