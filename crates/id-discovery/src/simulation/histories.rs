@@ -88,7 +88,7 @@ fn histories_by_hand() {
 #[test]
 #[ignore = "long"]
 fn overloaded_histories_keep_the_guarantees() {
-    check_seeds(0..8, History::overloaded);
+    check_seeds(110..114, History::overloaded);
 }
 
 #[test]

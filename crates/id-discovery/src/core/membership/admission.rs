@@ -95,8 +95,8 @@ impl Membership {
     /// that says so, or outlast the link. Earlier releases and observers exchange no digests.
     fn may_be_outdated(&self, by: &PublicKey) -> bool {
         self.syncs.digests.is_recovering(by).unwrap_or_else(|| {
-            self.config.verify_gap.is_some()
-                && self.entry(by).is_some_and(|it| it.watchers.is_some())
+            let entry = self.entry(by).or_else(|| self.presence.last_entry(by));
+            self.config.verify_gap.is_some() && entry.is_some_and(|it| it.watchers.is_some())
         })
     }
 
