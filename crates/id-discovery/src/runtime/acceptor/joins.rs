@@ -4,7 +4,7 @@
 //! and a table follow. If a node accepted more joins than it can serve, all would time out and retry.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -22,8 +22,11 @@ const SAMPLE_TIME: Duration = Duration::from_millis(50);
 const LAG_FACTOR: u32 = 16;
 /// How long a join waits for a slot. Origin: its first packet is repeated after a second.
 const MAX_WAIT: Duration = Duration::from_millis(500);
-/// Origin: more than get a slot in that time.
-const MAX_WAITING: usize = 64;
+/// Origin: the limit on pending handshakes.
+const MAX_WAITING: usize = 256;
+/// A node with less lag refuses no join, or a light flood could shut joiners out. Origin: just above
+/// the resolution of Windows' timers.
+const MIN_LAG: Duration = Duration::from_millis(16);
 
 #[derive(Debug)]
 pub(super) struct Joins {
@@ -42,21 +45,30 @@ impl Joins {
         }
     }
 
+    fn lag(&self) -> MutexGuard<'_, Duration> {
+        self.lag.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn record(&self, sample: Duration) -> Duration {
-        let mut lag = self.lag.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lag = self.lag();
         *lag = sample.min(MAX_WAIT / 2).max(*lag * 3 / 4);
         *lag
     }
 
     /// Waits for a slot, and returns the future that frees it. The caller cannot prolong that.
     pub(super) async fn admit(&self) -> Option<impl Future<Output = ()>> {
-        let _waiting = self.waiting.try_acquire().ok()?;
-        let slot = timeout(MAX_WAIT, self.slots.acquire()).await.ok()?.ok()?;
+        let slot = match self.waiting.try_acquire() {
+            Ok(_waiting) => timeout(MAX_WAIT, self.slots.acquire()).await.ok(),
+            Err(_) => None,
+        };
+        if slot.is_none() && *self.lag() >= MIN_LAG {
+            return None;
+        }
         let due = Instant::now() + SAMPLE_TIME;
         Some(async move {
+            let Some(_slot) = slot else { return };
             sleep(SAMPLE_TIME).await;
             sleep(self.record(due.elapsed()) * LAG_FACTOR).await;
-            drop(slot);
         })
     }
 }
@@ -75,7 +87,7 @@ mod tests {
             Some(())
         };
         let n_admitted = async |n| join_all((0..n).map(|_| join())).await.iter().flatten().count();
-        assert_eq!(n_admitted(20).await, 20);
+        assert_eq!(n_admitted(1000).await, 1000);
         joins.record(Duration::from_secs(1));
         assert_eq!(n_admitted(20).await, MAX_BEGINNING);
         for _ in 0..20 {
