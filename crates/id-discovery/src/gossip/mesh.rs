@@ -385,7 +385,7 @@ impl Mesh {
                 self.refill.on_forwarded(self.now);
                 self.outputs.push(Output::Notice(peer, Notice::Forwarded));
             }
-            (true, Notice::Full) | (false, _) => {}
+            (true, Notice::Full | Notice::Forwarded) | (false, _) => {}
             (true, notice) => self.outputs.push(Output::Notice(peer, notice)),
         }
     }

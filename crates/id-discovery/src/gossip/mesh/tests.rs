@@ -200,3 +200,10 @@ fn surge_batches_only_newcomers_and_only_for_neighbours_that_lack_them() {
         [peer(3), peer(4)].into()
     );
 }
+
+/// The notice makes its receiver dial three peers.
+#[test]
+fn only_a_node_without_neighbours_heeds_a_forwarded_join() {
+    let n_outputs = |n, from| hub(n).frame(peer(from), &Notice::Forwarded.to_frame()).len();
+    assert_eq!([n_outputs(0, 1), n_outputs(3, 1), n_outputs(3, 9)], [1, 0, 0]);
+}
