@@ -258,6 +258,12 @@ impl Mesh {
     fn flood(&mut self, peer: PublicKey, frame: InboundFrame) {
         self.graft_all();
         self.on_frame(peer, frame);
+        // A batched broadcast takes longer around a link under trial.
+        for output in &mut self.outputs {
+            if let Output::Schedule(time, Timer::TrialEnd) = output {
+                *time = JOIN_TIME;
+            }
+        }
         if self.batch.collect(&mut self.outputs) {
             self.outputs.push(Output::Schedule(BATCH_TIME, Timer::Batch));
         }
@@ -536,8 +542,7 @@ impl Mesh {
         let peers: Vec<_> = self.neighbours.spare().filter(|peer| Some(*peer) != from).collect();
         if !peers.is_empty() {
             self.redundancy.start(*blake3::hash(content).as_bytes(), peers);
-            let time = if self.policy.is_surging { JOIN_TIME } else { TRIAL_TIME };
-            self.outputs.push(Output::Schedule(time, Timer::TrialEnd));
+            self.outputs.push(Output::Schedule(TRIAL_TIME, Timer::TrialEnd));
         }
     }
 

@@ -207,3 +207,9 @@ fn only_a_node_without_neighbours_heeds_a_forwarded_join() {
     let n_outputs = |n, from| hub(n).frame(peer(from), &Notice::Forwarded.to_frame()).len();
     assert_eq!([n_outputs(0, 1), n_outputs(3, 1), n_outputs(3, 9)], [1, 0, 0]);
 }
+
+#[test]
+fn surge_withholds_a_refutation_no_longer_than_usual() {
+    let outputs = large(7, true, Vec::new()).input(Input::Broadcast(CONTENT.into()));
+    assert!(outputs.iter().any(|it| matches!(it, Output::Schedule(TRIAL_TIME, Timer::TrialEnd))));
+}
