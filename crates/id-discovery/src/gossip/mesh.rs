@@ -12,6 +12,7 @@ mod grafts;
 mod neighbours;
 mod redundancy;
 mod refill;
+mod requests;
 #[cfg(test)]
 mod tests;
 
@@ -294,77 +295,6 @@ impl Mesh {
             }
             InboundFrame::Notice(notice) => self.on_notice(peer, notice),
             InboundFrame::TooLong(_) | InboundFrame::HopLimit => {}
-        }
-    }
-
-    /// Adds peers to the passive view. The state machine then sends one of them a `Neighbor`
-    /// request, which is withdrawn if the refill has ended.
-    fn on_shuffle_reply(&mut self, peer: PublicKey, peers: Message) {
-        if !self.neighbours.contains(&peer) {
-            self.refill.count_refusal();
-        }
-        self.receive(peer, peers);
-        self.limit_refill();
-    }
-
-    fn limit_refill(&mut self) {
-        if !self.refill.may_continue(self.neighbours.len(), self.now) {
-            self.withdraw_request();
-        } else {
-            self.skip_needless_refill();
-        }
-    }
-
-    fn skip_needless_refill(&mut self) {
-        if self.policy.is_large && !self.refill.is_worthwhile(self.neighbours.len(), self.now) {
-            self.withdraw_request();
-        }
-    }
-
-    /// Drops the request that the state machine has just made, as if it had been refused.
-    fn withdraw_request(&mut self) {
-        let is_request =
-            |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_neighbour_request(frame));
-        if let Some(index) = self.outputs.iter().position(is_request)
-            && let Output::Send(peer, _) = self.outputs.remove(index)
-        {
-            self.inject(peer, &wire::DISCONNECT);
-        }
-    }
-
-    /// Accepts a join, and starts only one random walk. The walks would lead mostly to other recent
-    /// joiners, so the joiner chooses its other neighbours from the table.
-    fn on_large_join(&mut self, peer: PublicKey, join: Message) {
-        // This precedes the response, at which the joiner would announce itself.
-        self.outputs.push(Output::Send(peer, Notice::Forwarded.to_frame()));
-        self.on_request(peer, join);
-        let is_walk =
-            |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_forward_join(frame));
-        let mut has_walk = false;
-        self.outputs.retain(|it| !(is_walk(it) && std::mem::replace(&mut has_walk, true)));
-    }
-
-    fn on_request(&mut self, peer: PublicKey, request: Message) {
-        let (n, Config { max_retained, is_private, .. }) = (self.neighbours.len(), self.config);
-        if n < ACTIVE_VIEW || self.neighbours.contains(&peer) {
-            return self.receive(peer, request);
-        }
-        if !is_private && self.now < self.alert_until {
-            // An offender that keeps returning under new keys evicts only itself.
-            self.neighbours.newest().into_iter().for_each(|newest| self.dismiss(newest));
-        } else if max_retained > 0 && n >= ACTIVE_VIEW + max_retained {
-            return self.refuse(peer);
-        }
-        self.receive(peer, request);
-    }
-
-    /// Refuses a request by downgrading it to low priority. The refusal names other peers to try.
-    fn refuse(&mut self, peer: PublicKey) {
-        let before_close = self.outputs.len();
-        self.inject(peer, &wire::LOW_PRIORITY_REQUEST);
-        if !self.neighbours.contains(&peer) {
-            self.outputs.insert(before_close, Output::Send(peer, Notice::Full.to_frame()));
-            self.outputs.push(Output::LimitReached);
         }
     }
 
