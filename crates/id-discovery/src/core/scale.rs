@@ -13,13 +13,13 @@ use id_proto::iroh_base::PublicKey;
 
 use super::{Bucket, Rate};
 
-/// A network with more peers is large. Origin: a broadcast then costs as much as all links of a join.
+/// A network with more peers is large. Origin: a guess.
 pub(crate) const LARGE: usize = 16;
 /// The neighbours that a node of a large network seeks. Origin: one more than broadcasts need. Most
 /// peers are full, so a fifth takes several connections.
 pub(crate) const ENOUGH_NEIGHBOURS: usize = 4;
-/// How long a node collects newcomers' announcements in a surge. Origin: they cross a thousand
-/// nodes in two seconds.
+/// How long a node collects newcomers' announcements in a surge. Origin: a guess; five hops
+/// take at most two seconds.
 pub(crate) const BATCH_TIME: Duration = Duration::from_millis(400);
 /// How long a join may take to get its links, or its announcement to spread. Origin: five batches,
 /// or the ten round trips between continents of a random walk and a handshake.

@@ -162,7 +162,7 @@ impl NeighbourSearch {
     }
 }
 
-/// Returns the neighbours for a joiner of a large network: those of a sample that watch the fewest.
+/// Returns a joiner's first neighbours: the sampled peers that are named least often as watchers.
 fn choose_first(members: &Membership, rng: &mut StdRng) -> impl Iterator<Item = PublicKey> {
     let peers = members.entries().map(|entry| entry.node_id());
     let mut sample =
