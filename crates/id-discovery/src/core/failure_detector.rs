@@ -143,8 +143,14 @@ impl FailureDetector {
     /// peers as gone.
     pub(crate) fn on_connected(&mut self, has_reported: bool, now: Duration) {
         if let Some(length) = self.health.set_isolated(false, now).filter(|_| !has_reported) {
-            self.health.on_fault(length, self.timeout, now);
+            self.health.on_outage(length, self.timeout, now);
         }
+    }
+
+    /// Records that a neighbour has not shared this node's isolation. The network has then stayed
+    /// up, and the hold only needs to cover a sync.
+    pub(crate) fn on_unaffected_neighbour(&mut self, now: Duration) {
+        self.health.end_outage_by(now + self.timeout.silence());
     }
 
     /// Processes the counters of all neighbours, each with the timeout that applies to it.

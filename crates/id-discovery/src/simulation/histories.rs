@@ -97,6 +97,24 @@ fn overloads_by_hand() {
     check_seeds(seeds_by_hand(300), History::overloaded);
 }
 
+/// Measures a limit that docs/failure-detection.md states, so some seeds fail.
+#[test]
+#[ignore = "takes an hour unless optimised; N is the number of histories, SEED the first seed"]
+fn mass_failures_by_hand() {
+    check_seeds(seeds_by_hand(400), History::mass_failure);
+}
+
+/// A survivor is isolated for some seconds, or two groups of survivors meet again.
+#[test]
+#[ignore = "long"]
+fn survivors_of_mass_failures_remove_the_dead() {
+    for seed in [86, 97, 193] {
+        check_seeds(seed..seed + 1, History::mass_failure);
+    }
+    let steps = vec![Step::new(60.0, Fault::Crash, [9, 23, 26, 28, 37], 0.0)];
+    check_seeds(168..169, |seed| History { steps: steps.clone(), ..History::mass_failure(seed) });
+}
+
 fn seeds_by_hand(n: u64) -> Range<u64> {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
     number("SEED", 0)..number("SEED", 0) + number("N", n)

@@ -21,7 +21,9 @@ const WAITS_PER_STEP: f64 = 25.0;
 pub(crate) struct LocalHealth {
     /// When the current isolation began.
     isolated_since: Option<Duration>,
+    /// The end of the hold after a stall, and of that after an isolation.
     held_until: Duration,
+    outage_until: Duration,
     /// The end of the last stall.
     stalled_at: Option<Duration>,
     overloaded_since: Duration,
@@ -40,6 +42,7 @@ impl Default for LocalHealth {
         Self {
             isolated_since: None,
             held_until: Duration::ZERO,
+            outage_until: Duration::ZERO,
             stalled_at: None,
             overloaded_since: Duration::ZERO,
             overloaded_until: Duration::ZERO,
@@ -55,12 +58,12 @@ impl LocalHealth {
     /// Returns until when the node suspects and removes no peer. After a local fault its knowledge
     /// is out of date, and peers that shared the fault may still be recovering.
     pub(crate) fn held_until(&self) -> Duration {
-        self.held_until
+        self.held_until.max(self.outage_until)
     }
 
     /// Returns whether a peer's silence is evidence against that peer.
     pub(crate) fn is_healthy(&self, now: Duration) -> bool {
-        self.isolated_since.is_none() && now >= self.held_until
+        self.isolated_since.is_none() && now >= self.held_until()
     }
 
     /// Returns the factor by which packet loss on most links, or a busy processor, extends all timeouts.
@@ -85,7 +88,7 @@ impl LocalHealth {
         if self.stalled_at.replace(now).is_some_and(|at| (at..at + span).contains(&began)) {
             self.on_overload(span, timeout, now);
         }
-        self.on_fault(length, timeout, now);
+        self.held_until = self.held_until.max(now + hold(length, timeout));
     }
 
     /// Records how late a poll is. Every node of a large network handles the same broadcasts, so
@@ -118,10 +121,14 @@ impl LocalHealth {
         self.optional_dial_at = (slowdown >= HEAVY_LOSS).then_some(at);
     }
 
-    /// Records a local fault that has just ended, and holds for twice its `length`.
-    pub(super) fn on_fault(&mut self, length: Duration, timeout: FailureTimeout, now: Duration) {
-        let hold = (length * 2).min(timeout.step() * MAX_HOLD_STEPS);
-        self.held_until = self.held_until.max(now + hold);
+    /// Records an isolation that has just ended.
+    pub(super) fn on_outage(&mut self, length: Duration, timeout: FailureTimeout, now: Duration) {
+        self.outage_until = self.outage_until.max(now + hold(length, timeout));
+    }
+
+    /// Ends the hold after an isolation by `at`.
+    pub(super) fn end_outage_by(&mut self, at: Duration) {
+        self.outage_until = self.outage_until.min(at);
     }
 
     /// Records whether the node is isolated. Returns the length of an isolation that has ended.
@@ -132,6 +139,11 @@ impl LocalHealth {
         }
         self.isolated_since.take().map(|since| now.saturating_sub(since))
     }
+}
+
+/// Returns how long a node holds after a local fault of this `length`.
+fn hold(length: Duration, timeout: FailureTimeout) -> Duration {
+    (length * 2).min(timeout.step() * MAX_HOLD_STEPS)
 }
 
 #[cfg(test)]

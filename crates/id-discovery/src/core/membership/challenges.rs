@@ -49,6 +49,16 @@ struct Challenge {
     n_responses: u32,
     /// Until when another node's recall stands in for this node's.
     recalled_until: Duration,
+    /// The announcement that a neighbour has recalled. It is disputed if a watcher appears while
+    /// that recall is pending, since the watcher may have removed the peer.
+    recalled: Option<u64>,
+}
+
+impl Challenge {
+    fn new(stage: Stage, due: Duration, since: Duration, disputed: Option<u64>) -> Self {
+        let recalled_until = Duration::ZERO;
+        Self { stage, due, since, disputed, n_responses: 0, recalled_until, recalled: None }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -101,24 +111,16 @@ impl Challenges {
         let is_new = self.open.get(&peer).is_none_or(|it| it.disputed.is_none());
         if is_new && self.open.len() < MAX_DEPARTED {
             let since = self.since(&peer).unwrap_or(due);
-            self.open.insert(
-                peer,
-                Challenge {
-                    stage,
-                    due,
-                    since,
-                    disputed: Some(seq),
-                    n_responses: 0,
-                    recalled_until: Duration::ZERO,
-                },
-            );
+            self.open.insert(peer, Challenge::new(stage, due, since, Some(seq)));
             self.next = Some(Duration::ZERO);
         }
     }
 
     /// Records another node's recall, whose response may take `until` this time.
-    pub(super) fn on_recall(&mut self, peer: PublicKey, until: Duration) {
-        self.open.entry(peer).and_modify(|it| it.recalled_until = until);
+    pub(super) fn on_recall(&mut self, peer: PublicKey, disputed: Option<u64>, until: Duration) {
+        if let Some(it) = self.open.get_mut(&peer) {
+            (it.recalled, it.recalled_until) = (disputed.or(it.recalled), until);
+        }
     }
 
     fn take_recall(&mut self, now: Duration) -> bool {
@@ -132,7 +134,14 @@ impl Challenges {
             let (stage, n_responses) = (Stage::Turn, old.n_responses + 1);
             self.open.insert(
                 *peer,
-                Challenge { stage, due: Duration::MAX, since: now, n_responses, ..old },
+                Challenge {
+                    stage,
+                    due: Duration::MAX,
+                    since: now,
+                    n_responses,
+                    recalled: None,
+                    ..old
+                },
             );
         }
     }
@@ -241,18 +250,17 @@ impl Membership {
     }
 
     fn schedule_turns(&mut self, turns: BTreeMap<PublicKey, u32>, now: Duration) {
-        self.challenges.open.retain(|peer, it| it.disputed.is_some() || turns.contains_key(peer));
+        self.challenges.open.retain(|peer, it| {
+            let is_in_doubt = it.disputed.is_some() || turns.contains_key(peer);
+            if !is_in_doubt && now < it.recalled_until {
+                *it = Challenge::new(Stage::Recall, it.recalled_until, now, it.recalled);
+            }
+            is_in_doubt || it.disputed.is_some()
+        });
         self.challenges.n_earned = self.challenges.n_earned.min(turns.len() as u32);
         for (peer, n_steps) in turns.into_iter().take(MAX_DEPARTED) {
             let (step, suspected_at) = (self.step_of(&peer), self.suspicions.witnessed_at(&peer));
-            let new = Challenge {
-                stage: Stage::Turn,
-                due: now,
-                since: now,
-                disputed: None,
-                n_responses: 0,
-                recalled_until: Duration::ZERO,
-            };
+            let new = Challenge::new(Stage::Turn, now, now, None);
             let challenge = self.challenges.open.entry(peer).or_insert(new);
             if challenge.stage == Stage::Turn {
                 let backoff = step * ((1 << challenge.n_responses.min(16)) - 1);

@@ -83,6 +83,10 @@ impl Membership {
     pub(crate) fn on_digest(&mut self, peer: PublicKey, digest: TableStatus, now: Duration) {
         if self.neighbours.contains(&peer) && self.config.verify_gap.is_some() {
             self.syncs.digests.on_digest(peer, digest, now);
+            // A survivor of a mass failure may have needed many dials to find this neighbour.
+            if self.is_large() && self.syncs.digests.is_recovering(&peer) == Some(false) {
+                self.detector.on_unaffected_neighbour(now);
+            }
         }
     }
 

@@ -68,16 +68,15 @@ impl Membership {
             self.announcer.refute(now);
             return Ok(());
         }
-        if seq == 0 && self.is_large() && self.challenges.since(&suspect).is_some() {
-            self.check_signature(retraction, Provenance::Gossip(from), now)?;
-            self.challenges.on_recall(suspect, now.mono + self.step_of(&suspect));
-            return Ok(());
-        }
         // A neighbour's removal is only a doubt here, which the response to its recall will end.
-        if seq == 0 && by == from && self.alive_seq(&suspect) == Some(suspect_seq) {
+        let disputed = self.alive_seq(&suspect).filter(|held| by == from && *held == suspect_seq);
+        let is_challenged = self.challenges.since(&suspect).is_some();
+        if seq == 0 && (disputed.is_some() || is_challenged && self.is_large()) {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;
-            if self.challenges.since(&suspect).is_none() {
+            if !is_challenged {
                 self.await_response(suspect, suspect_seq, Stage::Dial, now);
+            } else if self.is_large() {
+                self.challenges.on_recall(suspect, disputed, now.mono + self.step_of(&suspect));
             }
             return Ok(());
         }

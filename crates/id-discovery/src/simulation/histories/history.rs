@@ -182,6 +182,15 @@ impl History {
         history
     }
 
+    /// Returns a history in which so many hosts crash that some survivors lose all their neighbours.
+    pub(super) fn mass_failure(seed: u64) -> Self {
+        let (history, rng) = (Self::of_size(seed, true), &mut StdRng::seed_from_u64(seed + 1));
+        let n = history.layout.len();
+        let n_dead = rng.random_range(n / 3..=n * 2 / 3);
+        let crash = Step::new(60.0, Fault::Crash, (0..n).sample(rng, n_dead), 0.0);
+        Self { steps: vec![crash], ..history }
+    }
+
     fn of_size(seed: u64, is_large: bool) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
         let rules = [Rules::Public, Rules::Secret, Rules::Roster][rng.random_range(0..3)];
