@@ -17,7 +17,7 @@ use futures::{TryStreamExt, future::try_join_all};
 use id_client::{
     AskError, Client,
     id_proto::{
-        DEFAULT_SECRET, DEFAULT_TOPIC, Network, PeerEntry, PeerRef, PeersPage,
+        DEFAULT_SECRET, DEFAULT_TOPIC, Network, PeerEntry, PeerRef, PeersPage, SealedEntry,
         UnverifiedAnnouncement, iroh_base::PublicKey,
     },
     iroh::{
@@ -26,7 +26,7 @@ use id_client::{
     },
 };
 use serde_json::{Value, json};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 /// How long a node may take to answer. Origin: far above the bound, and the caller goes on.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -99,9 +99,12 @@ async fn run(cli: Cli) -> Result<Value> {
     let deadline = Instant::now() + Duration::from_secs(cli.secs);
     let every = Duration::from_millis(cli.every_ms.max(1));
     let honest = Arc::new(Honest::new(nodes.iter().map(|node| node.id).collect()));
-    let asking = nodes
-        .into_iter()
-        .map(|node| tokio::spawn(ask_until(client.clone(), node, honest.clone(), deadline, every)));
+    // Simultaneous downloads would wait for each other in this process, and not for the nodes.
+    let gap = every / nodes.len().max(1) as u32;
+    let asking = (0..).zip(nodes).map(|(n, node)| {
+        let turns = interval_at((Instant::now() + gap * n).into(), every);
+        tokio::spawn(ask_until(client.clone(), node, honest.clone(), deadline, turns))
+    });
     let all = try_join_all(asking).await?.into_iter().fold(Findings::default(), Findings::and);
     endpoint.close().await;
     Ok(all.to_json())
@@ -176,36 +179,24 @@ fn percentile(figures: &[f64], percent: usize) -> Option<f64> {
     figures.get(rank - 1).copied()
 }
 
-/// Who is honest, and a quick way to see who can't be.
+/// The ids of the honest nodes.
 #[derive(Debug)]
 struct Honest {
-    ids: BTreeSet<PublicKey>,
-    /// With which two bytes an id begins. Ten ids leave one stranger's entry of forty to be decoded.
-    starts: Box<[bool]>,
+    ids: BTreeSet<[u8; 32]>,
 }
 
 impl Honest {
     fn new(ids: BTreeSet<PublicKey>) -> Self {
-        let mut starts = vec![false; 1 << 16].into_boxed_slice();
-        ids.iter().for_each(|id| starts[start(id.as_bytes())] = true);
-        Self { ids, starts }
+        Self { ids: ids.iter().map(|id| *id.as_bytes()).collect() }
     }
 
-    /// The entry, if it is an honest node's.
-    ///
-    /// Signatures aren't checked: whose entry it is says enough. Strangers' entries aren't even
-    /// decoded if it can be helped, for a key's point takes 10 µs, and the caller must stay cheap.
+    /// Decodes an entry if it is an honest node's. Signatures are not checked, and other entries
+    /// are skipped, since this work delays the queries that are still being timed.
     fn entry(&self, item: &[u8]) -> Option<PeerEntry<UnverifiedAnnouncement>> {
-        if !item.windows(2).any(|window| self.starts[start(window)]) {
-            return None;
-        }
-        let entry = PeerEntry::decode(item).ok()?;
-        self.ids.contains(&entry.announcement.claimed().node_id).then_some(entry)
+        let sealed = SealedEntry::decode(item).ok()?;
+        self.ids.get(&sealed.claimed_author()?)?;
+        sealed.open().ok()
     }
-}
-
-fn start(id: &[u8]) -> usize {
-    usize::from(id[0]) << 8 | usize::from(id[1])
 }
 
 async fn ask_until(
@@ -213,10 +204,9 @@ async fn ask_until(
     node: EndpointAddr,
     honest: Arc<Honest>,
     deadline: Instant,
-    every: Duration,
+    mut turns: Interval,
 ) -> Findings {
     let mut findings = Findings::default();
-    let mut turns = interval(every);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut was_heard = false;
     loop {
