@@ -74,7 +74,7 @@ fn rare_paths_through_nat_are_found() {
 /// These have races between mass failures, pauses and changes of the secret.
 #[test]
 fn rare_races_keep_the_guarantees() {
-    for seed in [4570, 7407, 7736] {
+    for seed in [1867, 4570, 7407, 7736] {
         check_seeds(seed..seed + 1, History::generate);
     }
 }

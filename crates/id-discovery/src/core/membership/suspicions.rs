@@ -251,13 +251,13 @@ impl Suspicions {
         health: &LocalHealth,
         now: Duration,
     ) -> Vec<PublicKey> {
-        let (n_suspects, mut expired) = (self.suspects.len(), Vec::new());
+        let mut expired = Vec::new();
         if now < self.review_at {
             return expired;
         }
         self.review_at = Duration::MAX;
-        for (peer, it) in &mut self.suspects {
-            it.shared_wait = it.shared_wait.max(it.timeout.for_many(n_suspects, n_peers));
+        self.share_waits(n_peers);
+        for (peer, it) in &self.suspects {
             self.review_at = self.review_at.min(now + it.timeout.poll_interval());
             match it.deadline(n_peers, health).unwrap_or(Duration::MAX) {
                 deadline if now >= deadline => expired.push(*peer),
@@ -265,6 +265,24 @@ impl Suspicions {
             }
         }
         expired
+    }
+
+    /// Extends the waits of concurrent suspects, whom an outage may explain. It runs from the start
+    /// of that outage, so a peer that comes into doubt late does not get the whole wait again.
+    fn share_waits(&mut self, n_peers: usize) {
+        let mut suspects: Vec<_> = self.suspects.values_mut().collect();
+        suspects.sort_by_key(|it| it.doubted_at);
+        let starts: Vec<_> = suspects.iter().map(|it| it.doubted_at).collect();
+        // Each timeout has its own end, or one peer could extend the wait for all.
+        let mut ends = BTreeMap::<_, Duration>::new();
+        for it in suspects {
+            let detection = it.timeout.step() + it.timeout.silence();
+            let n_failing =
+                starts.len() - starts.partition_point(|at| *at + detection < it.doubted_at);
+            let end = ends.entry(it.timeout).or_default();
+            *end = (it.doubted_at + it.timeout.for_many(n_failing, n_peers)).max(*end);
+            it.shared_wait = it.shared_wait.max(*end - it.doubted_at);
+        }
     }
 
     /// Asserts the invariants that hold after every event.
