@@ -13,13 +13,8 @@ use noq::congestion::CubicConfig;
 /// Returns the transport settings for both ends of a gossip connection.
 ///
 /// Like a request, it skips MTU discovery, whose probes would double the cost of a new link.
-/// Packets are acknowledged at once: they are too rare to share a delayed one, which costs a wake-up.
 pub(crate) fn transport() -> QuicTransportConfigBuilder {
-    let mut acks = noq::AckFrequencyConfig::default();
-    acks.ack_eliciting_threshold(0_u32.into());
-    for_questions(limited_transport())
-        .ack_frequency_config(Some(acks))
-        .congestion_controller_factory(Arc::new(Factory))
+    for_questions(limited_transport()).congestion_controller_factory(Arc::new(Factory))
 }
 
 struct Factory;
