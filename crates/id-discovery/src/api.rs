@@ -6,5 +6,6 @@ pub(crate) mod discovery;
 mod find;
 pub(crate) mod hidden;
 pub(crate) mod invitation;
+pub(crate) mod loss;
 #[cfg(feature = "test-util")]
 pub mod untrusted;

@@ -39,7 +39,7 @@ pub use iroh_gossip::api::Event as GossipEvent;
 #[cfg(feature = "blobs")]
 pub use crate::store::blobs::BlobStore;
 pub use crate::{
-    api::{builder::Builder, discovery::Discovery, invitation::Invitation},
+    api::{builder::Builder, discovery::Discovery, invitation::Invitation, loss::PEER_LOST},
     bootstrap::DhtBootstrap,
     core::{
         Role,

@@ -8,13 +8,18 @@ use id_proto::{
 };
 use iroh::{
     Endpoint,
-    endpoint::{ConnectError, ConnectOptions, Connection},
+    endpoint::{ConnectError, ConnectOptions, Connection, ConnectionError},
     protocol::{IncomingFilter, ProtocolHandler, RouterBuilder},
 };
 use iroh_gossip::TopicId;
 use tokio::time::Instant;
 
-use super::{builder::Builder, find::find, invitation::Invitation};
+use super::{
+    builder::Builder,
+    find::find,
+    invitation::Invitation,
+    loss::{self, unless_lost},
+};
 use crate::{
     core::{AccessList, Peer, RegisterError},
     gossip::{Audience, GossipError, GossipTopic},
@@ -211,17 +216,20 @@ impl Discovery {
     ///
     /// # Errors
     ///
-    /// Fails if the peer cannot be reached, does not serve `alpn`, or is not a member.
+    /// Fails if the peer cannot be reached, is [lost](ConnectMemberError::Lost), does not serve
+    /// `alpn`, or is not a member.
     pub fn connect_member<A: Into<EndpointAddr>>(
         &self,
         peer: A,
         alpn: &[u8],
     ) -> impl Future<Output = Result<Connection, ConnectMemberError>> + Send + use<A> {
         let (endpoint, gate) = (self.endpoint().clone(), self.0.gate.clone());
-        let (peer, alpn) = (peer.into(), alpn.to_vec());
+        let (peer, alpn, views): (EndpointAddr, _, _) = (peer.into(), alpn.to_vec(), self.watch());
         async move {
+            let (id, dial) =
+                (peer.id, id_client::connect(&endpoint, peer, &alpn, ConnectOptions::new()));
             let connection =
-                id_client::connect(&endpoint, peer, &alpn, ConnectOptions::new()).await?;
+                unless_lost(views, id, dial).await.ok_or(ConnectMemberError::Lost)??;
             gate.admit(&connection).await.then_some(connection).ok_or(ConnectMemberError::NotMember)
         }
     }
@@ -232,13 +240,37 @@ impl Discovery {
     ///
     /// # Errors
     ///
-    /// Fails if the peer cannot be reached, or does not serve `alpn`.
+    /// Fails if the peer cannot be reached, or does not serve `alpn`. The dial times out early if the
+    /// peer is [lost](ConnectMemberError::Lost).
     pub async fn connect(
         &self,
         peer: impl Into<EndpointAddr>,
         alpn: &[u8],
     ) -> Result<Connection, ConnectError> {
-        id_client::connect(self.endpoint(), peer, alpn, ConnectOptions::new()).await
+        let connected = self.connect_unless_lost(peer.into(), alpn).await;
+        connected.unwrap_or_else(|| Err(ConnectionError::TimedOut.into()))
+    }
+
+    /// Like [`connect`](Self::connect), but returns `None` for a lost peer.
+    #[doc(hidden)]
+    pub async fn connect_unless_lost(
+        &self,
+        peer: EndpointAddr,
+        alpn: &[u8],
+    ) -> Option<Result<Connection, ConnectError>> {
+        let (id, dial) =
+            (peer.id, id_client::connect(self.endpoint(), peer, alpn, ConnectOptions::new()));
+        unless_lost(self.watch(), id, dial).await
+    }
+
+    /// Closes `connection` with [`PEER_LOST`](crate::PEER_LOST) when its peer is lost, so that
+    /// pending reads and writes fail. Otherwise a connection outlasts an outage of up to 30 s.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside a tokio runtime.
+    pub fn close_when_lost(&self, connection: &Connection) {
+        loss::close_when_lost(self.watch(), connection);
     }
 
     /// Returns the peers that are gone; see [`Peer::state`] and [`Peer::gone_since`].

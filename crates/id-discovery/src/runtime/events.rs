@@ -30,15 +30,18 @@ pub(crate) struct Subscription {
 
 /// A [`Stream`] of [`PeerEvent`]s, returned by [`Discovery::events`](crate::Discovery::events).
 ///
-/// The subscription starts at the first poll, with one [`PeerEvent::Up`] for each current peer. The
+/// The subscription starts with that call, with one [`PeerEvent::Up`] for each current peer. The
 /// stream ends when discovery does.
 pub struct PeerEvents(Pin<Box<dyn Stream<Item = PeerEvent> + Send + Sync>>);
 
 impl PeerEvents {
     pub(crate) fn new(requests: mpsc::Sender<Subscribe>) -> Self {
+        let (request, response) = oneshot::channel();
+        let unsent = requests.try_send(request).err().map(|error| error.into_inner());
         let subscribe = async move {
-            let (request, response) = oneshot::channel();
-            requests.send(request).await.ok()?;
+            if let Some(request) = unsent {
+                requests.send(request).await.ok()?;
+            }
             let Subscription { peers, events } = response.await.ok()?;
             let current = stream::iter(peers).map(PeerEvent::Up);
             Some(current.chain(stream::unfold(

@@ -48,6 +48,9 @@ pub enum ConnectMemberError {
     /// The peer is not a member, or this node has left. The connection is closed.
     #[error("the peer is not a member of the network")]
     NotMember,
+    /// The peer was lost during the dial, or was gone already and has not responded within 3 s.
+    #[error("the peer is lost")]
+    Lost,
 }
 
 /// A protocol handler that serves only members, returned by

@@ -40,6 +40,9 @@ use crate::{
 
 /// Capacity of the task's request queues. Origin: a guess; an operator makes one request at a time.
 const MAX_REQUESTS: usize = 16;
+/// Maximum number of subscriptions that wait to start; further ones start when they are first read.
+/// Origin: a guess; each takes a pointer.
+const MAX_SUBSCRIBING: usize = 4096;
 /// Capacity of the queue of keyring hints. Origin: a guess; one hint is enough.
 const MAX_HINTS: usize = 64;
 
@@ -195,7 +198,7 @@ impl Prepared {
         };
         let task = RotationTask::new(parts, networks_sender, storage, keys, settings, kept_trust);
         let (requests, request_queue) = mpsc::channel(MAX_REQUESTS);
-        let (subscriptions, subscription_queue) = mpsc::channel(MAX_REQUESTS);
+        let (subscriptions, subscription_queue) = mpsc::channel(MAX_SUBSCRIBING);
         let (flushes, flush_queue) = mpsc::channel(MAX_REQUESTS);
         let merger = merger.run(subscription_queue, flush_queue).boxed();
         let merger = tokio::spawn(until_failure(merger, host.supervisor.clone(), networks.clone()));
