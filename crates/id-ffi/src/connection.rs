@@ -12,7 +12,7 @@ use crate::{
 
 /// A QUIC connection to a peer.
 #[derive(Debug, uniffi::Object)]
-pub struct Connection(endpoint::Connection);
+pub struct Connection(pub(crate) endpoint::Connection);
 
 impl From<endpoint::Connection> for Connection {
     fn from(connection: endpoint::Connection) -> Self {

@@ -7,7 +7,7 @@ use tokio::sync::Mutex;
 
 use crate::{
     connection::Connection,
-    error::{DiscoveryError, Result, failed, invalid},
+    error::{DiscoveryError, Result, invalid},
     node::{Audience, Node},
     parse,
     peer::listed,
@@ -70,6 +70,7 @@ impl Discovery {
     }
 
     /// Waits for a peer that has all of `tags`, and prefers a healthy peer to a suspected one.
+    /// The key `name` stands for the name of a peer without such a tag.
     #[uniffi::method(default(timeout = None))]
     pub async fn find(
         &self,
@@ -77,7 +78,8 @@ impl Discovery {
         timeout: Option<Duration>,
     ) -> Result<Peer> {
         let is_match = move |peer: &id_discovery::Peer| {
-            tags.iter().all(|(key, value)| peer.tag(key) == Some(value))
+            let name = |key| peer.announcement().name.as_deref().filter(|_| key == "name");
+            tags.iter().all(|(key, value)| peer.tag(key).or(name(key)) == Some(value))
         };
         let found = self.node.call(|node| async move {
             let found = node.find_within(timeout.unwrap_or(Duration::MAX), is_match).await;
@@ -144,10 +146,20 @@ impl Discovery {
         let connection = self.node.call(|node| async move {
             match audience {
                 Audience::Members => Ok(node.connect_member(id, protocol.as_bytes()).await?),
-                Audience::Anybody => node.connect(id, protocol.as_bytes()).await.map_err(failed),
+                Audience::Anybody => {
+                    let connected = node.connect_unless_lost(id.into(), protocol.as_bytes()).await;
+                    Ok(connected.ok_or(DiscoveryError::PeerLost)??)
+                }
             }
         });
         Ok(Arc::new(connection.await?.into()))
+    }
+
+    /// Closes `connection` when its peer is lost, so that pending reads and writes fail.
+    pub fn close_when_lost(&self, connection: &Connection) -> Result<()> {
+        let _entered = runtime().enter();
+        self.node.discovery()?.close_when_lost(&connection.0);
+        Ok(())
     }
 
     /// Returns the next incoming connection, or `None` once the node leaves. See

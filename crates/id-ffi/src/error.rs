@@ -3,7 +3,10 @@
 use std::fmt::Display;
 
 use id_discovery::{ConnectMemberError, EnrolError, NodeError};
-use iroh::endpoint::{ConnectionError, ReadError, StoppedError, WriteError};
+use iroh::endpoint::{
+    ConnectError, ConnectingError, ConnectionError, ReadError, StoppedError, TransportErrorCode,
+    WriteError,
+};
 
 /// An error of a node, connection, stream or topic.
 #[derive(Debug, thiserror::Error, uniffi::Error)]
@@ -58,6 +61,9 @@ pub enum DiscoveryError {
     /// The peer is not a member of the network.
     #[error("peer is not a member of the network")]
     NotMember,
+    /// The peer was lost before it accepted the connection.
+    #[error("peer is lost")]
+    PeerLost,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, DiscoveryError>;
@@ -97,8 +103,27 @@ impl From<ConnectMemberError> for DiscoveryError {
     fn from(error: ConnectMemberError) -> Self {
         match error {
             ConnectMemberError::NotMember => Self::NotMember,
+            ConnectMemberError::Lost => Self::PeerLost,
+            ConnectMemberError::Connect(error) => error.into(),
             error => failed(error),
         }
+    }
+}
+
+impl From<ConnectError> for DiscoveryError {
+    fn from(error: ConnectError) -> Self {
+        /// The TLS alert `no_application_protocol` (RFC 7301).
+        const NO_APPLICATION_PROTOCOL: u8 = 120;
+        if let ConnectError::Connecting { source, .. } = &error
+            && let ConnectingError::ConnectionError { source, .. } = source
+            && let ConnectionError::ConnectionClosed(close) = source
+            && close.error_code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL)
+        {
+            return Self::Failed {
+                why: "peer does not serve this protocol: see its `protocols`".into(),
+            };
+        }
+        failed(error)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Validates the settings, binds an endpoint and starts discovery on it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use id_discovery::{
     AccessList, BootstrapList, Builder, DataDir, DataDirError, DhtBootstrap, Discovery, HostPort,
@@ -27,6 +27,7 @@ pub(crate) async fn start(settings: Settings, stop: CancellationToken) -> Result
     if let (Entry::Invited { .. }, Some(dir)) = (&plan.entry, &data_dir) {
         begin_enrolment(dir.path()).map_err(failed)?;
     }
+    plan.warn_of_defaults();
     let bind = plan.settings.bind.as_deref();
     let endpoint = endpoint::bind(&plan.relay, bind, data_dir.as_deref()).await?;
     let started = stop.run_until_cancelled(plan.start(endpoint.clone())).await;
@@ -92,6 +93,31 @@ impl Plan {
             entry,
             bootstrap,
         })
+    }
+
+    /// Warns of the defaults that a program with a secret would not expect.
+    fn warn_of_defaults(&self) {
+        if !matches!(&self.entry, Entry::Named(network) if network.is_private()) {
+            return;
+        }
+        let bind = self.settings.bind.as_ref().and_then(|it| it.parse::<SocketAddr>().ok());
+        let is_local =
+            self.relay == Relay::Disabled && bind.is_some_and(|it| it.ip().is_loopback());
+        if self.settings.members_only.is_none() && !is_local && !self.settings.protocols.is_empty()
+        {
+            warn!(
+                event = "serves_outsiders",
+                "this node serves callers without the secret: set `members_only` to true, or to \
+                 false if that is intended"
+            );
+        }
+        if self.settings.relay.is_none() {
+            warn!(
+                event = "uses_third_party",
+                "this node contacts the relays and DNS servers of n0: set `relay` to false or to \
+                 your own, or to true if that is intended"
+            );
+        }
     }
 
     async fn start(self, endpoint: Endpoint) -> Result<Started> {

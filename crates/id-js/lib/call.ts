@@ -93,6 +93,8 @@ function toError(failure: Failure): errors.DiscoveryError {
       return new errors.LeftError(failure.message);
     case "not_member":
       return new errors.NotMemberError(failure.message);
+    case "peer_lost":
+      return new errors.PeerLostError(failure.message);
     case "closed":
       return new errors.ConnectionClosedError(failure.code ?? undefined, failure.reason);
     case "reset":

@@ -1,5 +1,5 @@
 import type { AbortOptions } from "./abort.js";
-import { run } from "./call.js";
+import { run, unwrap } from "./call.js";
 import * as check from "./check.js";
 import { ConnectionClosedError } from "./errors.js";
 import { iterate } from "./iterator.js";
@@ -13,9 +13,11 @@ export class Connection implements Disposable, AsyncDisposable {
   /** The negotiated ALPN protocol. */
   readonly protocol: string;
   readonly #inner: native.Connection;
+  readonly #node: native.Discovery;
 
   /** @internal */
-  constructor(inner: native.Connection) {
+  constructor(inner: native.Connection, node: native.Discovery) {
+    this.#node = node;
     this.#inner = inner;
     this.peer = inner.peer();
     this.protocol = inner.protocol();
@@ -65,6 +67,14 @@ export class Connection implements Disposable, AsyncDisposable {
   /** Closes the connection immediately with a code and reason. Undelivered data is lost. */
   close(code = 0, reason = ""): void {
     this.#inner.close(check.uint32(code, "code"), check.string(reason, "reason"));
+  }
+
+  /**
+   * Closes the connection when its peer is lost, so that its streams fail. Otherwise a connection
+   * outlasts an outage of up to 30 s.
+   */
+  closeWhenLost(): void {
+    unwrap(this.#node.closeWhenLost(this.#inner));
   }
 
   [Symbol.dispose](): void {

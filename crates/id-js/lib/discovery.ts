@@ -72,7 +72,10 @@ export class Discovery implements AsyncDisposable {
     await run(this.#inner.joined(timeout), signal);
   }
 
-  /** Waits for a peer that has all of `tags`. Prefers a healthy peer to a suspected one. */
+  /**
+   * Waits for a peer that has all of `tags`. Prefers a healthy peer to a suspected one. `name` also
+   * matches the name of a peer without such a tag.
+   */
   async find(tags: Tags, options?: WaitOptions): Promise<Peer> {
     const { timeout, signal } = check.options(options, WAIT_OPTIONS);
     const wanted = check.entries(check.string)(tags, "tags");
@@ -109,14 +112,14 @@ export class Discovery implements AsyncDisposable {
     await run(this.#inner.setAccess(allow, deny ?? []), check.signalOption(options));
   }
 
-  /** Connects to a peer, given as a `Peer` or a node id. */
+  /** Connects to a peer, given as a `Peer` or a node id. Fails once the peer is lost. */
   async connect(
     peer: Peer | string,
     protocol: string,
     options?: AbortOptions,
   ): Promise<Connection> {
     const connecting = this.#inner.connect(idOf(peer), check.string(protocol, "protocol"));
-    return new Connection(await run(connecting, check.signalOption(options)));
+    return new Connection(await run(connecting, check.signalOption(options)), this.#inner);
   }
 
   /**
@@ -127,7 +130,7 @@ export class Discovery implements AsyncDisposable {
     const signal = check.signalOption(options);
     return iterate(async (ended) => {
       const connection = await run(this.#inner.accept(), ended, signal);
-      return connection && new Connection(connection);
+      return connection && new Connection(connection, this.#inner);
     });
   }
 

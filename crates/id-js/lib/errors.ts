@@ -5,6 +5,7 @@ export type ErrorCode =
   | "ERR_ID_TIMEOUT"
   | "ERR_ID_LEFT"
   | "ERR_ID_NOT_MEMBER"
+  | "ERR_ID_PEER_LOST"
   | "ERR_ID_CONNECTION_CLOSED"
   | "ERR_ID_STREAM_RESET"
   | "ERR_ID_UNSUPPORTED_PLATFORM";
@@ -36,6 +37,11 @@ export class LeftError extends DiscoveryError {
 /** The peer is not a member of the network. */
 export class NotMemberError extends DiscoveryError {
   override readonly code = "ERR_ID_NOT_MEMBER";
+}
+
+/** The peer was lost before it accepted the connection. */
+export class PeerLostError extends DiscoveryError {
+  override readonly code = "ERR_ID_PEER_LOST";
 }
 
 /** The connection was closed, by the peer or locally. */

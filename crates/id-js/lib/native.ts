@@ -7,6 +7,7 @@ import { addonName } from "./platform.js";
 
 export type Failure =
   | { kind: "invalid" | "failed" | "timeout" | "left" | "not_member"; message: string }
+  | { kind: "peer_lost"; message: string }
   | { kind: "closed"; code: number | null; reason: string }
   | { kind: "reset"; code: number };
 
@@ -79,6 +80,7 @@ export interface Discovery {
   setName(name: string | null): Call<void>;
   setAccess(allow: string[] | undefined, deny: string[]): Call<void>;
   connect(id: string, protocol: string): Call<Connection>;
+  closeWhenLost(connection: Connection): Outcome<void>;
   accept(): Call<Connection | null>;
   joinTopic(topic: Uint8Array, tag: string): Outcome<Topic>;
   leave(): Call<void>;

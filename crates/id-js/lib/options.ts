@@ -1,3 +1,5 @@
+import { existsSync } from "node:fs";
+import { homedir } from "node:os";
 import type { AbortOptions } from "./abort.js";
 import * as check from "./check.js";
 import type * as native from "./native.js";
@@ -91,7 +93,7 @@ export function startOptions(options: unknown): native.Settings & AbortOptions {
     relayToken: check.string,
     bind: check.string,
     advertise: check.strings,
-    dataDir: check.string,
+    dataDir: (value, name) => expandHome(check.string(value, name)),
     observer: check.boolean,
     allow: check.strings,
     deny: check.strings,
@@ -108,4 +110,9 @@ export function startOptions(options: unknown): native.Settings & AbortOptions {
     }
   }
   return checked;
+}
+
+/** Expands a leading `~`, unless the path exists as it is: it may hold an identity. */
+function expandHome(path: string): string {
+  return existsSync(path) ? path : path.replace(/^~(?=$|[/\\])/, () => homedir());
 }

@@ -3,6 +3,7 @@
 import { Duplex, Readable, Writable } from "node:stream";
 import { run } from "./call.js";
 import * as check from "./check.js";
+import { ConnectionClosedError } from "./errors.js";
 import type * as native from "./native.js";
 
 /** The size of a stream's buffers, and of the largest chunk read. Origin: Python's read size. */
@@ -104,7 +105,16 @@ class Halves {
         complete(send.writeAll(chunk), callback),
       writev: (chunks: { chunk: Buffer }[], callback: Callback) =>
         complete(send.writeAll(Buffer.concat(chunks.map(({ chunk }) => chunk))), callback),
-      final: (callback: Callback) => complete(send.finish(), callback),
+      final(this: Writable, callback: Callback) {
+        const isRequest = this instanceof Duplex && !this.readableEnded;
+        complete(send.finish(), (error) => {
+          // The response can arrive before the acknowledgement of the request's end.
+          const isAnswered = isRequest && this instanceof Duplex && this.readableEnded;
+          const isLocal = error instanceof ConnectionClosedError && error.closeCode === undefined;
+          if (isAnswered && isLocal) this.destroy();
+          else callback(error);
+        });
+      },
       destroy: this.#destroy,
     };
   }

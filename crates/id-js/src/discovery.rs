@@ -111,6 +111,11 @@ impl Discovery {
     }
 
     #[napi]
+    pub fn close_when_lost(&self, env: &Env, connection: &Connection) -> Result<Object<'static>> {
+        outcome(env, self.0.close_when_lost(&connection.0))
+    }
+
+    #[napi]
     pub fn accept(&self) -> Call {
         let node = self.0.clone();
         Call::new(async move { Ok(node.accept().await.map(Connection)) })

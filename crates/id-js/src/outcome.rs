@@ -38,6 +38,7 @@ fn failure(env: &Env, error: DiscoveryError) -> Result<Object<'static>> {
         DiscoveryError::NobodyMet { .. } | DiscoveryError::NoMatch { .. } => "timeout",
         DiscoveryError::Left => "left",
         DiscoveryError::NotMember => "not_member",
+        DiscoveryError::PeerLost => "peer_lost",
     };
     failure.set("kind", kind)?;
     Ok(failure)

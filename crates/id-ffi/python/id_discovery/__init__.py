@@ -1,6 +1,6 @@
 """Peer discovery and connections on iroh.
 
-    async with await Discovery.start("my program", secret="…", members_only=True) as id:
+    async with await Discovery.start("my program", secret="…", members_only=True, relay=False) as id:
         worker = await id.find(role="worker")
 
 `id_discovery.sync` has the same API without asyncio. Logs go to the logger `id_discovery`.
@@ -18,6 +18,7 @@ from ._errors import (
     NobodyMet,
     NoMatch,
     NotMember,
+    PeerLost,
     StreamEnded,
     StreamReset,
 )
@@ -41,6 +42,7 @@ __all__ = [
     "NobodyMet",
     "NotMember",
     "Peer",
+    "PeerLost",
     "PeerState",
     "RecvStream",
     "SendStream",

@@ -72,6 +72,8 @@ def path(name: str, value: object) -> str:
     if not isinstance(value, str | os.PathLike):
         raise _wrong_type(name, "a str or a path", value)
     given = os.fsdecode(value)
+    if not Path(given).exists():  # a directory named `~` may hold an identity
+        given = given and str(Path(given).expanduser())
     return given and str(Path(given).absolute())
 
 

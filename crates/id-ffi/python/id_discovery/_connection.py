@@ -72,6 +72,13 @@ class Connection:
         """Closes the connection immediately with a code and reason. Undelivered data is lost."""
         self._inner.close(code, reason)
 
+    def close_when_lost(self) -> None:
+        """Closes the connection when its peer is lost, so that pending calls raise `ConnectionClosed`.
+
+        Otherwise a connection outlasts an outage of up to 30 s.
+        """
+        self._node._inner.close_when_lost(self._inner)
+
     async def __aenter__(self) -> Self:
         return self
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import logging
 import os
 from collections.abc import Iterable, Mapping
 from types import TracebackType
@@ -166,9 +167,14 @@ class Discovery:
         """Waits for a peer that has all of `tags`, and prefers a healthy peer to a suspected one.
 
         `mapping` holds further tags, whose keys need not be identifiers. Raises `NoMatch` after
-        `timeout` seconds; a `timeout` that is a string is a tag like any other.
+        `timeout` seconds; a `timeout` that is a string is a tag like any other. `name` also matches
+        the name of a peer without such a tag.
         """
         if isinstance(timeout, str):
+            logging.getLogger("id_discovery").warning(
+                "find() waits for a tag named `timeout`, because that argument is a string: pass a number of seconds",
+                extra={"event": "timeout_is_tag", "target": __name__},
+            )
             tags, timeout = {**tags, "timeout": timeout}, None
         wanted = check.tags(mapping or {}, check.text) | check.tags(tags, check.text)
         return Peer(**vars(await self._inner.find(wanted, check.optional(check.duration, "timeout", timeout))))
@@ -211,7 +217,7 @@ class Discovery:
     async def connect(self, peer: Peer | str, protocol: str) -> Connection:
         """Connects to a peer, given as a `Peer` or a node id.
 
-        With `members_only`, raises `NotMember` if the peer is not a member of the network.
+        Raises `PeerLost` once the peer is lost, and with `members_only`, `NotMember` for an outsider.
         """
         inner = await self._inner.connect(_id("peer", peer), check.text("protocol", protocol))
         return Connection(inner, self)

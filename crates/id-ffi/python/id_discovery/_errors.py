@@ -31,6 +31,13 @@ class NotMember(DiscoveryError):
         return "peer is not a member of the network"
 
 
+class PeerLost(DiscoveryError):
+    """The peer was lost before it accepted the connection."""
+
+    def __str__(self) -> str:
+        return "peer is lost"
+
+
 class ConnectionClosed(DiscoveryError):
     """The connection was closed: by the peer with `code` and `reason`, or locally if `code` is
     `None`.

@@ -21,6 +21,7 @@ _ERRORS = {
     "Left": _errors.Left,
     "NoMatch": _errors.NoMatch,
     "NotMember": _errors.NotMember,
+    "PeerLost": _errors.PeerLost,
 }
 """The exception for each variant of the Rust error."""
 

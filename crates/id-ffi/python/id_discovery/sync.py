@@ -1,6 +1,6 @@
 """The API of `id_discovery` with blocking calls, for Flask, Django and scripts.
 
-    with Discovery.start("my program", secret="…", members_only=True) as id:
+    with Discovery.start("my program", secret="…", members_only=True, relay=False) as id:
         worker = id.find(role="worker", timeout=10)
 
 All objects are thread-safe. Calls need no event loop, and also work inside a running one, as in
@@ -105,6 +105,7 @@ class Connection(_Wrapper[_connection.Connection]):
     accept_uni = _then(_blocking(_connection.Connection.accept_uni), RecvStream)
     closed = _blocking(_connection.Connection.closed)
     close = _forwarded(_connection.Connection.close)
+    close_when_lost = _forwarded(_connection.Connection.close_when_lost)
 
     @property
     def peer(self) -> str:
