@@ -20,13 +20,14 @@ mod tags;
 
 use std::{
     future::{pending, ready},
+    net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 #[cfg(feature = "blobs")]
 pub(crate) use blob_provider::Provider;
-use callers::{Callers, Host, Limits, host_of};
+use callers::{Callers, Host, Limits, ip_of};
 use dispatch::respond;
 pub use handlers::{Responder, n_tasks};
 use id_proto::{iroh_base::PublicKey, limits::MAX_REQUEST_LEN};
@@ -107,8 +108,8 @@ impl ProtocolHandler for Service {
     }
 
     async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
-        let (caller, host) = (connection.remote_id(), host_of(&connection));
-        self.receive(&connection, caller, host, None, JoinSet::new()).await;
+        let (caller, ip) = (connection.remote_id(), ip_of(&connection));
+        self.receive(&connection, caller, ip, None, JoinSet::new()).await;
         Ok(())
     }
 }
@@ -137,7 +138,7 @@ impl Service {
             pending().await
         };
         tokio::select! {
-            () = self.receive(&connection, caller, addr.ip().into(), first, JoinSet::new()) => {}
+            () = self.receive(&connection, caller, Some(addr.ip()), first, JoinSet::new()) => {}
             () = register_later => {}
         }
         Ok(())
@@ -162,12 +163,12 @@ impl Service {
             let early = early.clone();
             let is_fresh = async move { early.handshake_completed().await.is_ok() };
             let (networks, callers) = (self.networks.clone(), self.callers.clone());
-            requests.spawn(respond(caller, networks, callers, stream, is_fresh, slots()));
+            requests.spawn(respond((caller, None), networks, callers, stream, is_fresh, slots()));
         }
         let completed = early.handshake_completed();
         let connection = self.callers.finish(completed).await?;
-        let (caller, host) = (connection.remote_id(), host_of(&connection));
-        self.receive(&connection, caller, host, first, requests).await;
+        let (caller, ip) = (connection.remote_id(), ip_of(&connection));
+        self.receive(&connection, caller, ip, first, requests).await;
         Ok(())
     }
 
@@ -176,7 +177,7 @@ impl Service {
         &self,
         connection: &Connection<S>,
         caller: PublicKey,
-        host: Host,
+        ip: Option<IpAddr>,
         first: Option<Stream>,
         requests: JoinSet<()>,
     ) {
@@ -185,8 +186,9 @@ impl Service {
         let slots = slots();
         let serve = |stream| {
             let (networks, callers) = (self.networks.clone(), self.callers.clone());
-            respond(caller, networks, callers, stream, ready(true), slots.clone())
+            respond((caller, ip), networks, callers, stream, ready(true), slots.clone())
         };
+        let host = ip.map_or(Host::Relay, Host::from);
         self.callers.serve(connection, (caller, host), first, requests, serve).await;
     }
 }

@@ -27,6 +27,8 @@ mod mode;
 #[cfg(feature = "service")]
 mod names;
 mod network;
+#[cfg(feature = "service")]
+mod paths;
 mod peer;
 mod query;
 #[cfg(feature = "service")]
@@ -72,6 +74,8 @@ pub use names::{
     CopyRequest, DeleteRequest, FindRequest, GetRequest, ListRequest, PutRequest, RenameRequest,
 };
 pub use network::{DEFAULT_SECRET, DEFAULT_TOPIC, MembershipProof, Network, NetworkTag};
+#[cfg(feature = "service")]
+pub use paths::{PathsRequest, PeerPath};
 pub use peer::{INVISIBLE, Invitation, PeerRef, Ticket};
 pub use query::{
     About, ErrorCode, ErrorResponse, PeerEntry, PeersPage, RpcResponse, SealedEntry, Source,

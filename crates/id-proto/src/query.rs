@@ -28,7 +28,7 @@ pub enum RpcResponse {
     /// The response to `Whoami`.
     Whoami(WhoamiResponse),
     /// One page of the response to `ListPeers`, `States`, `Forget`, `Keyring`, `ChangeSecrets`,
-    /// `Authenticate`, `Sync`, `Join`, `ChangeRoster`, `Tags` or `Reconcile`. The request
+    /// `Authenticate`, `Sync`, `Join`, `ChangeRoster`, `Tags`, `Reconcile` or `Paths`. The request
     /// determines the type of the items.
     Peers(PeersPage),
     /// The response to `Status`: an encoded [`StatusReport`].

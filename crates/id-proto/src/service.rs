@@ -18,6 +18,7 @@ use crate::{
         CopyRequest, DeleteRequest, FindRequest, GetRequest, ListRequest, PutRequest, RenameRequest,
     },
     network::MembershipProof,
+    paths::PathsRequest,
     query::RpcResponse,
     reconcile::ReconcileRequest,
     roster::{BucketDigests, Summary},
@@ -129,6 +130,9 @@ service! {
         Tags(TagsRequest) => mpsc,
         /// Requests summaries and entries of parts of the peer table, in pages.
         Reconcile(ReconcileRequest) => mpsc,
+        /// Requests the addresses at which the server has reached its peers, in pages of
+        /// [`PeerPath`](crate::PeerPath)s. Only for callers on the server's machine.
+        Paths(PathsRequest) => mpsc,
     }
 }
 

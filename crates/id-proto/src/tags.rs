@@ -166,9 +166,20 @@ pub struct TagFilter {
     /// `None` matches any value.
     value: Option<String>,
     is_wanted: bool,
+    /// The conditions of a text such as `role=db,zone=eu`, if it can be read as several.
+    list: Vec<Self>,
 }
 
 impl TagFilter {
+    /// Like [`Self::matches`], but `role=db,zone=eu` also stands for two conditions, as in the text
+    /// form of [`Tags`].
+    pub fn matches_all<'a>(&self, get: impl Fn(&str) -> Option<&'a str>) -> bool {
+        match self.list.is_empty() || get(&self.key) == self.value.as_deref() {
+            true => self.matches(get),
+            false => self.list.iter().all(|it| it.matches(&get)),
+        }
+    }
+
     /// Returns whether a peer matches. `get` looks up the peer's value for a key.
     pub fn matches<'a>(&self, get: impl FnOnce(&str) -> Option<&'a str>) -> bool {
         let is_there = match (&self.value, get(&self.key)) {
@@ -184,6 +195,23 @@ impl FromStr for TagFilter {
     type Err = TagError;
 
     fn from_str(s: &str) -> Result<Self, TagError> {
+        let mut items: Vec<String> = Vec::new();
+        for item in s.split(',') {
+            match items.last_mut().filter(|_| !item.contains('=') && !item.starts_with('!')) {
+                Some(last) => last.extend([",", item]),
+                None => items.push(item.to_owned()),
+            }
+        }
+        let list: Result<Vec<_>, _> = items.iter().map(|item| Self::parse_one(item)).collect();
+        Ok(Self {
+            list: list.ok().filter(|it| it.len() > 1).unwrap_or_default(),
+            ..Self::parse_one(s)?
+        })
+    }
+}
+
+impl TagFilter {
+    fn parse_one(s: &str) -> Result<Self, TagError> {
         let (key, value, is_wanted) = match (s.split_once('='), s.strip_prefix('!')) {
             (Some((key, value)), _) => match key.strip_suffix('!') {
                 Some(key) => (key, Some(value.trim()), false),
@@ -194,7 +222,12 @@ impl FromStr for TagFilter {
         };
         let key = key.trim();
         match is_key(key) {
-            true => Ok(Self { key: key.to_owned(), value: value.map(str::to_owned), is_wanted }),
+            true => Ok(Self {
+                key: key.to_owned(),
+                value: value.map(str::to_owned),
+                is_wanted,
+                list: Vec::new(),
+            }),
             false => Err(TagError::Key(key.to_owned())),
         }
     }
@@ -202,7 +235,7 @@ impl FromStr for TagFilter {
 
 impl fmt::Display for TagFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, value, is_wanted } = self;
+        let Self { key, value, is_wanted, .. } = self;
         match (value, is_wanted) {
             (Some(value), true) => write!(f, "{key}={value}"),
             (Some(value), false) => write!(f, "{key}!={value}"),
@@ -218,6 +251,15 @@ mod tests {
 
     fn tags(text: &str) -> Result<String, TagError> {
         text.parse::<Tags>().map(|tags| tags.to_string())
+    }
+
+    #[test]
+    fn filter_with_commas_is_a_list_or_one_value() {
+        let tags = Tags::new([("role", "db"), ("alpn", "a,b"), ("dn", "cn=x,o=y")]).unwrap();
+        let matches =
+            |text: &str| text.parse::<TagFilter>().unwrap().matches_all(|key| tags.get(key));
+        assert_eq!(["alpn=a,b,role=db", "role!=web,!old", "dn=cn=x,o=y"].map(matches), [true; 3]);
+        assert_eq!(["role=db,alpn=a", "role!=web,alpn=c", "dn!=cn=x,o=y"].map(matches), [false; 3]);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 //! values.
 #![cfg(feature = "service")]
 
+#[path = "golden/paths.rs"]
+mod paths;
 #[path = "golden/reconcile.rs"]
 mod reconcile;
 #[path = "golden/roster.rs"]
@@ -552,7 +554,7 @@ const CASES: &[Case] = &[
 ];
 
 fn cases() -> impl Iterator<Item = &'static Case> {
-    CASES.iter().chain(roster::CASES).chain(tags::CASES).chain(reconcile::CASES)
+    CASES.iter().chain(roster::CASES).chain(tags::CASES).chain(reconcile::CASES).chain(paths::CASES)
 }
 
 #[test]
@@ -623,7 +625,7 @@ fn rpc_request_has_same_bytes_as_released_enums() {
         assert_eq!((meta, later), expected);
         numbers.insert(number);
     }
-    assert!(numbers.into_iter().eq(0..23));
+    assert!(numbers.into_iter().eq(0..24));
 }
 
 #[test]

@@ -121,6 +121,7 @@ const DECODERS: &[Decoder] = &[
             &vectors::REQUEST_CHANGE_ROSTER,
             &vectors::REQUEST_TAGS,
             &vectors::REQUEST_RECONCILE,
+            &vectors::REQUEST_PATHS,
         ],
     },
     Decoder {

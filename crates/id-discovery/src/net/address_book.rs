@@ -273,6 +273,14 @@ impl Routes {
         places
     }
 
+    /// Returns the address of the current or last direct connection with each peer.
+    pub(crate) fn direct(&self) -> BTreeMap<PublicKey, SocketAddr> {
+        let known = self.lock();
+        let open =
+            known.open.iter().filter_map(|(peer, it)| Some((*peer, remote_addr(&it.upgrade()?)?)));
+        known.worked.clone().into_iter().chain(open).collect()
+    }
+
     /// Returns the route to each peer, preferring an open connection to an earlier dial.
     pub fn all(&self) -> BTreeMap<PublicKey, Route> {
         let known = self.lock();

@@ -35,7 +35,7 @@ use crate::{
     core::Counts,
     net::refuse,
     rpc::{
-        callers::{Busy, Callers, DONE, Limits, Stream, host_of},
+        callers::{Busy, Callers, DONE, Host, Limits, Stream, ip_of},
         networks::Networks,
     },
     store::blobs::{Blobs, Passes, StoreError},
@@ -107,7 +107,7 @@ impl ProtocolHandler for Provider {
             let (provider, slots) = (self.clone(), slots.clone());
             async move { provider.respond(caller, id, stream, &slots).await }
         };
-        let host = host_of(&connection);
+        let host = ip_of(&connection).map_or(Host::Relay, Host::from);
         tokio::select! {
             () = self.callers.serve(&connection, (caller, host), None, JoinSet::new(), respond) => {}
             _ = withdrawals.changed() => connection.close(DONE.into(), NOT_A_MEMBER),

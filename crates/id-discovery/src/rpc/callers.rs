@@ -100,13 +100,13 @@ impl From<IpAddr> for Host {
     }
 }
 
-/// Returns the origin of a connection.
-pub(crate) fn host_of(connection: &Connection) -> Host {
+/// Returns the caller's IP address, unless it is behind a relay.
+pub(super) fn ip_of(connection: &Connection) -> Option<IpAddr> {
     let paths = connection.paths();
     let path = paths.iter().find(|path| path.is_selected()).or_else(|| paths.iter().next());
     match path.map(|path| path.remote_addr().clone()) {
-        Some(TransportAddr::Ip(addr)) => addr.ip().into(),
-        _ => Host::Relay,
+        Some(TransportAddr::Ip(addr)) => Some(addr.ip()),
+        _ => None,
     }
 }
 

@@ -4,7 +4,7 @@
 //! unknown request. This one reads a bounded frame, and responds to undecodable input with an
 //! error. The decoded request then goes through the irpc service.
 
-use std::{io, mem, sync::Arc, time::Duration};
+use std::{io, mem, net::IpAddr, sync::Arc, time::Duration};
 
 use id_client::frame::{FrameError, read_frame};
 use id_proto::{
@@ -39,8 +39,9 @@ pub(super) type Message = <RpcRequest as irpc::Service>::Message;
 /// Serves the request on one stream.
 ///
 /// `is_fresh` resolves to whether the handshake has completed, which rules out a 0-RTT replay.
+/// The caller's `ip` is `None` for such a request, and behind a relay.
 pub(super) async fn respond(
-    caller: PublicKey,
+    (caller, ip): (PublicKey, Option<IpAddr>),
     networks: Networks,
     callers: Callers,
     (send, mut recv): Stream,
@@ -61,7 +62,7 @@ pub(super) async fn respond(
         if !is_replay_safe(&request) && !is_fresh.await {
             return Ok(());
         }
-        dispatch(caller, &networks, &callers, request, (send, recv)).await
+        dispatch((caller, ip), &networks, &callers, request, (send, recv)).await
     };
     match timeout(RESPONSE_TIMEOUT, served).await {
         Ok(Ok(())) => {}
@@ -107,7 +108,7 @@ fn is_replay_safe(request: &RpcRequest) -> bool {
 }
 
 async fn dispatch(
-    caller: PublicKey,
+    (caller, ip): (PublicKey, Option<IpAddr>),
     networks: &Networks,
     callers: &Callers,
     request: RpcRequest,
@@ -145,6 +146,9 @@ async fn dispatch(
         }
         (Message::States(call), Some(node)) => {
             send_items(&call.tx, node.states(caller, callers, &call.inner)).await
+        }
+        (Message::Paths(call), Some(node)) => {
+            send_items(&call.tx, node.paths((caller, ip), callers, call.inner.proof)).await
         }
         (Message::Tags(call), Some(node)) => {
             node.tags(caller, callers, &call.inner, &call.tx).await

@@ -1,10 +1,14 @@
 //! Handlers for requests about a node and its peer table.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use id_proto::{
     About, DiscoverRequest, ErrorCode, ExplainRequest, ForgetRequest, IdRange, ListPeersRequest,
-    MembershipProof, Network, PeersPage, ReconcileRequest, RpcResponse, StatesRequest,
+    MembershipProof, Network, PeerPath, PeersPage, ReconcileRequest, RpcResponse, StatesRequest,
     StatusReport, WhoamiResponse, iroh_base::PublicKey, version::ProtocolVersion,
 };
 use irpc::channel::{SendError, mpsc};
@@ -18,13 +22,18 @@ use super::{
 use crate::store::blobs::{Blobs, Passes};
 use crate::{
     core::{Counts, Role, View, counters::Named},
-    net::{Access, Clock, Evidence, GossipCount, Routes, status::Reports},
+    net::{Access, Clock, Evidence, GossipCount, Routes, interfaces::Interfaces, status::Reports},
     rpc::operator::{self, OperatorQueue, Reloads},
 };
 
 /// A `Reconcile` request for more entries counts as a listing. Origin: a full request for small
 /// ranges has fewer.
 const FEW_ENTRIES: usize = 1024;
+/// How long after its start a node without peers counts as joining. Origin: a lookup in the DHT and
+/// a dial through a relay usually end by then.
+const SEARCH_TIME: Duration = Duration::from_secs(15);
+/// The same if only mDNS can find a peer. Origin: the first query is repeated after a second.
+const LOCAL_SEARCH_TIME: Duration = Duration::from_secs(2);
 
 /// The state of one network that requests are served from.
 #[derive(Debug, Clone)]
@@ -128,6 +137,47 @@ impl Responder {
         RpcResponse::Status(report.encode())
     }
 
+    /// Returns whether the node has just started, and its table may still lack most of the network.
+    pub fn is_joining(&self, view: &View) -> bool {
+        let [gossip, dht, mdns, dns] = self.channels.in_use().map(|(_, is_used)| is_used);
+        let uptime = self.clock.now().mono;
+        let has_bootstrap = view.bootstrap_peers(uptime).unheard > view.elsewhere().len() as u64;
+        let has_lead =
+            dht || dns || has_bootstrap || !view.isolated || view.awaited().next().is_some();
+        let is_searching = has_lead && uptime < SEARCH_TIME || mdns && uptime < LOCAL_SEARCH_TIME;
+        gossip && is_searching && view.awaits_first_table()
+    }
+
+    /// Returns the encoded paths to the listed peers. These may not announce their local addresses.
+    pub(super) fn paths(
+        &self,
+        (caller, ip): (PublicKey, Option<IpAddr>),
+        callers: &Callers,
+        proof: Option<MembershipProof>,
+    ) -> Result<Vec<Vec<u8>>, RpcResponse> {
+        if !self.admits(caller, proof) {
+            return Err(not_a_member());
+        }
+        if !callers.charge_reconcile(caller, Instant::now()) {
+            return Err(self.too_many_listings());
+        }
+        // iroh may move a local caller from loopback to any other interface.
+        let is_own = |ip: IpAddr| {
+            [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].contains(&ip)
+                || Interfaces::now().iter().any(|it| it.addrs.contains(&ip))
+        };
+        if !ip.map(|ip| ip.to_canonical()).is_some_and(is_own) {
+            return Err(RpcResponse::error(
+                ErrorCode::NotOperator,
+                "only local callers may read paths",
+            ));
+        }
+        let view = self.view.borrow().clone();
+        let listed =
+            self.routes.direct().into_iter().filter(|(peer, _)| view.entry(peer).is_some());
+        Ok(listed.map(|(peer, addr)| PeerPath { peer, addr }.encode()).collect())
+    }
+
     /// Returns the counters and the table's gauges.
     fn counters(&self, view: &View) -> Vec<(String, u64)> {
         let n_unverified = view.n_unverified as u64;
@@ -137,6 +187,7 @@ impl Responder {
             ("table_verified", view.entries.len() as u64 - n_unverified),
             ("table_unverified", n_unverified),
             ("reachable", view.n_reachable() as u64),
+            ("joining", self.is_joining(view).into()),
             ("gone", view.gone().len() as u64),
             ("tags_missing", view.n_missing_tags() as u64),
             ("suspicions", raised),

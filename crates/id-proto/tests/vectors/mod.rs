@@ -3,6 +3,7 @@
 //! They were computed by a program in another language, without this crate. Never edit them: a new
 //! encoding is a new version, with its own vector.
 
+mod paths;
 mod reconcile;
 mod roster;
 mod tags;
@@ -10,7 +11,7 @@ mod tags;
 use Part::{Field, Variant, Whole};
 use data_encoding::HEXLOWER;
 
-pub(crate) use self::{reconcile::*, roster::*, tags::*};
+pub(crate) use self::{paths::*, reconcile::*, roster::*, tags::*};
 
 /// One example of a wire type.
 #[derive(Debug)]
@@ -175,6 +176,8 @@ pub(crate) static ALL: &[&Vector] = &[
     &RESPONSE_TAGS,
     &REQUEST_RECONCILE,
     &RANGE_SUMMARY,
+    &REQUEST_PATHS,
+    &PEER_PATH,
 ];
 
 /// The example networks.

@@ -422,6 +422,7 @@ impl Presence {
             gone: self.gone.clone(),
             earlier: self.earlier.clone(),
             has_synced: self.has_joined(),
+            has_ever_synced: self.has_ever_synced,
             neighbour_limit: self.neighbour_limit(),
         }
     }

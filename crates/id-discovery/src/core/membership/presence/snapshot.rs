@@ -19,6 +19,7 @@ pub(crate) struct PresenceSnapshot {
     pub(super) gone: Arc<GonePeers>,
     pub(super) earlier: Arc<GonePeers>,
     pub(super) has_synced: bool,
+    pub(super) has_ever_synced: bool,
     pub(super) neighbour_limit: Option<PublicKey>,
 }
 
@@ -49,6 +50,7 @@ impl PresenceSnapshot {
             gone: Arc::new(gone),
             earlier: Arc::new(earlier),
             has_synced: all.iter().any(|it| it.has_synced),
+            has_ever_synced: all.iter().any(|it| it.has_ever_synced),
             neighbour_limit: all.iter().find_map(|it| it.neighbour_limit),
         }
     }
@@ -105,6 +107,11 @@ impl View {
     /// including the tags.
     pub(crate) fn has_joined(&self) -> bool {
         self.knowledge.presence.has_synced && !self.isolated && !self.knowledge.tags.delays_join
+    }
+
+    /// Returns whether the node has yet to complete a join, as opposed to having lost its peers.
+    pub(crate) fn awaits_first_table(&self) -> bool {
+        !(self.has_joined() || self.isolated && self.knowledge.presence.has_ever_synced)
     }
 
     /// Describes a recent refusal at a neighbour limit, for operators.

@@ -1,0 +1,26 @@
+//! Vectors of `Paths`.
+
+use super::{
+    Part::{Field, Variant},
+    Vector,
+};
+
+pub(crate) static REQUEST_PATHS: Vector = Vector {
+    name: "request-paths",
+    title: "`Paths`, without a proof",
+    parts: &[Variant("17", "MetaRequest", "Paths"), Field("00", "proof: none")],
+};
+
+pub(crate) static PEER_PATH: Vector = Vector {
+    name: "peer-path",
+    title: "An item of the response to `Paths`",
+    parts: &[
+        Field(
+            "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c",
+            "peer: public key 1",
+        ),
+        Field("00", "addr: IPv4"),
+        Field("c0a80102", "192.168.1.2"),
+        Field("d122", "port 4433"),
+    ],
+};
