@@ -1,28 +1,17 @@
 //! Lists the peers of one node.
 //!
-//! `cargo run -p id-client --example list_peers -- NODE_ID@IP:PORT`
+//! `cargo run -p id-client --example list_peers -- TICKET`
 
-use std::{env, error::Error};
-
-use futures::TryStreamExt;
-use id_client::{
-    Client,
-    id_proto::PeerRef,
-    iroh::{Endpoint, endpoint::presets},
-};
-
-async fn list_peers(node: &str) -> Result<(), Box<dyn Error>> {
-    let node: PeerRef = node.parse()?; // a node id, id@ip:port, or a ticket
-    let endpoint = Endpoint::bind(presets::Minimal).await?;
-    let peers = Client::new(endpoint.clone()).list_peers(node.addrs()[0].clone());
-    let peers: Result<Vec<_>, _> = peers.try_collect().await;
-    endpoint.close().await;
-    peers?.iter().for_each(|peer| println!("{}", peer.announcement.node_id));
-    Ok(())
-}
+use id_client::{Target, iroh::Endpoint};
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let node = env::args().nth(1).ok_or("which node? NODE_ID@IP:PORT")?;
-    list_peers(&node).await
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let target: Target = std::env::args().nth(1).ok_or("expected a ticket or an id")?.parse()?;
+    let endpoint = Endpoint::bind(&target).await?;
+    let peers = target.peers(&endpoint).await;
+    endpoint.close().await;
+    for peer in peers? {
+        println!("{} {:?}", peer.node_id, peer.name);
+    }
+    Ok(())
 }

@@ -7,6 +7,7 @@ mod irpc_connection;
 mod keyring;
 mod merged_tables;
 pub(crate) mod names;
+mod paths;
 pub(crate) mod response;
 mod session;
 mod states;
@@ -144,7 +145,8 @@ impl Client {
     ///
     /// Invalid entries (see [`RejectReason`]) are skipped and logged at debug level. Pages are
     /// verified on the runtime's blocking threads, one for each core at a time. The stream ends
-    /// after the last entry or the first error; entries before an error are valid.
+    /// after the last entry or the first error; entries before an error are valid. It is an error if
+    /// all entries are invalid, as those of a node in another network are.
     ///
     /// The entries have all their tags, unless `peer` [lacks them](SignedAnnouncement::missing_tags).
     pub fn list_peers(
@@ -158,11 +160,12 @@ impl Client {
         let n_threads = checker.n_threads();
         let check = move |page| {
             let tags = network_tags.clone();
-            checker.clone().run(move || valid_entries(&page, tags)).map(Ok)
+            checker.clone().run(move || check_entries(&page, tags)).map(Ok)
         };
         let pages = session.map_ok(move |session| {
-            let valid = session.list_peers(MAX_ENTRIES).map_ok(check).try_buffered(n_threads);
-            valid.and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok))
+            let pages = session.list_peers(MAX_ENTRIES).map_ok(check).try_buffered(n_threads);
+            require_valid_entry(pages)
+                .and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok))
         });
         pages.try_flatten_stream().map_ok(|entries| stream::iter(entries).map(Ok)).try_flatten()
     }
@@ -213,10 +216,34 @@ fn whoami_request(proof: MembershipProof) -> RpcRequest {
     RpcRequest::Whoami(WhoamiRequest { proof: Some(proof) })
 }
 
-/// Returns the valid entries of `page`.
-fn valid_entries(page: &PeersPage, network_tags: Arc<[NetworkTag]>) -> Vec<VerifiedEntry> {
+type Verdicts = Vec<Result<VerifiedEntry, RejectReason>>;
+
+fn check_entries(page: &PeersPage, network_tags: Arc<[NetworkTag]>) -> Verdicts {
     let validator = Validator { network_tags, now_unix_secs: clock::unix_secs() };
-    validator.check_all(page.items()).filter_map(|entry| entry.map_err(log_rejected).ok()).collect()
+    validator.check_all(page.items()).collect()
+}
+
+/// Keeps the valid entries of each page, and ends in an error if there were only invalid ones.
+fn require_valid_entry(
+    pages: impl Stream<Item = Result<Verdicts, AskError>> + Send + 'static,
+) -> impl Stream<Item = Result<Vec<VerifiedEntry>, AskError>> + Send {
+    stream::try_unfold(
+        (pages.boxed(), false, None),
+        |(mut pages, has_valid, rejected)| async move {
+            let Some(page) = pages.try_next().await? else {
+                return rejected
+                    .filter(|_| !has_valid)
+                    .map(AskError::all_rejected)
+                    .map_or(Ok(None), Err);
+            };
+            let rejected =
+                rejected.or_else(|| page.iter().find_map(|it| it.as_ref().err().copied()));
+            let valid: Vec<_> =
+                page.into_iter().filter_map(|it| it.map_err(log_rejected).ok()).collect();
+            let state = (pages, has_valid || !valid.is_empty(), rejected);
+            Ok(Some((valid, state)))
+        },
+    )
 }
 
 fn log_rejected(reason: RejectReason) {

@@ -31,9 +31,26 @@ pub struct CrawlReport {
 }
 
 impl CrawlReport {
-    /// Returns whether the crawl ran to completion.
+    /// Returns whether the crawl ran to completion, and [got a response](Self::failure).
     pub fn is_complete(&self) -> bool {
-        self.stopped_by.is_none()
+        self.stopped_by.is_none() && self.failure().is_none()
+    }
+
+    /// Returns a peer's error if none has responded, or if each response had only invalid entries.
+    pub fn failure(&self) -> Option<AskError> {
+        let mut first = None;
+        for peer in &self.peers {
+            let has_valid =
+                peer.announcement.is_some() || peer.told.is_some_and(|it| it.n_peers > 0);
+            let error = match &peer.status {
+                PeerStatus::NotAsked => continue,
+                PeerStatus::Failed { kind, message } => AskError::new(*kind, message),
+                PeerStatus::Answered if has_valid => return None,
+                PeerStatus::Answered => AskError::all_rejected(*peer.rejected.keys().next()?),
+            };
+            first.get_or_insert(error);
+        }
+        first
     }
 
     /// Counts [`CrawlReport::peers`] by status.
@@ -228,6 +245,22 @@ pub enum RejectReason {
     Expired,
     /// The signature is invalid.
     BadSignature,
+}
+
+impl AskError {
+    /// Returns the error for a response without a valid entry.
+    pub(crate) fn all_rejected(reason: RejectReason) -> Self {
+        let (kind, cause) = match reason {
+            RejectReason::OtherNetwork => {
+                (FailKind::NotMember, "the node has another topic or secret")
+            }
+            RejectReason::FutureDated | RejectReason::Expired => {
+                (FailKind::Protocol, "the clocks differ")
+            }
+            other => (FailKind::Protocol, other.as_str()),
+        };
+        Self::new(kind, format_args!("no entry of the response is valid: {cause}"))
+    }
 }
 
 impl RejectReason {

@@ -8,6 +8,7 @@ mod tags;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    net::SocketAddr,
     num::NonZeroUsize,
     sync::Arc,
     time::Duration,
@@ -72,6 +73,8 @@ pub struct CrawlState {
     has_overflowed: bool,
     stopped_by: Option<StopReason>,
     address_policy: AddressPolicy,
+    /// Further addresses of peers, which the caller vouches for.
+    pub(super) paths: BTreeMap<PublicKey, SocketAddr>,
     /// Failure events of peers that `poll` skipped.
     undialled: Vec<CrawlEvent>,
     /// The recorded edges of each responder: the listed peer, and the entry's age in seconds.
@@ -124,6 +127,7 @@ impl CrawlState {
             has_overflowed: false,
             stopped_by: None,
             address_policy: AddressPolicy::anything(),
+            paths: BTreeMap::new(),
             undialled: Vec::new(),
             named: BTreeMap::new(),
             n_edges: 0,
@@ -164,6 +168,7 @@ impl CrawlState {
             };
             let peer = self.peers.get_mut(&id).expect("the peer is known");
             peer.report.attempts += 1;
+            peer.seed_addrs.extend(self.paths.get(&id).copied().map(TransportAddr::Ip));
             peer.dial(|addr| self.address_policy.allows(addr));
             self.n_in_flight += 1;
             match peer.endpoint_addr(&self.address_policy) {

@@ -672,3 +672,21 @@ async fn crawl_reports_verified_age() {
     assert_eq!(ages(&servers[1]), None);
     close_all(servers).await;
 }
+
+#[tokio::test]
+async fn node_of_another_network_is_an_error_until_that_is_named() {
+    let network = Network::open("lab").unwrap();
+    let server = Server::honest(network.clone()).await;
+    let text = format!("{}@{}", server.id(), server.addr().ip_addrs().next().unwrap());
+    let target: id_client::Target = text.parse().unwrap();
+    let endpoint = iroh::Endpoint::bind(&target).await.unwrap();
+    assert_eq!(target.peers(&endpoint).await.unwrap_err().kind, FailKind::NotMember);
+    let crawled = target.crawl(&endpoint, Limits::default()).await;
+    assert_eq!(crawled.unwrap_err().kind, FailKind::NotMember);
+
+    let target = target.with_network(network);
+    assert_eq!(target.peers(&endpoint).await.unwrap()[0].node_id, server.id());
+    assert!(target.crawl(&endpoint, Limits::default()).await.unwrap().is_complete());
+    endpoint.close().await;
+    server.close().await;
+}

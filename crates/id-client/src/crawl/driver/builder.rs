@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     num::NonZeroUsize,
     sync::Arc,
 };
@@ -43,6 +44,7 @@ pub struct Crawler {
     own_id: Option<PublicKey>,
     trusted: Option<PublicKey>,
     address_policy: Option<AddressPolicy>,
+    paths: BTreeMap<PublicKey, SocketAddr>,
     past: Past,
     max_named: usize,
     max_concurrency: Option<NonZeroUsize>,
@@ -77,6 +79,7 @@ impl Crawler {
             own_id: None,
             trusted: None,
             address_policy: None,
+            paths: BTreeMap::new(),
             past: Past::default(),
             max_named: 0,
             max_concurrency: None,
@@ -127,6 +130,12 @@ impl Crawler {
         Self { address_policy: Some(policy), ..self }
     }
 
+    /// Also dials these peers at these addresses, if the crawl finds them. The address policy does
+    /// not apply, so they must come from a trusted source.
+    pub fn paths(self, paths: BTreeMap<PublicKey, SocketAddr>) -> Self {
+        Self { paths, ..self }
+    }
+
     /// Sets the cached responses of an earlier crawl, each applied according to its
     /// [`Use`](crate::Use).
     ///
@@ -154,7 +163,8 @@ impl Crawler {
         let tag = self.network.tag();
         let state = CrawlState::new(self.seeds, self.limits, tag, self.own_id);
         let state = state.network_tags(self.network.tags());
-        let state = state.address_policy(policy).keep_answers(self.max_named);
+        let mut state = state.address_policy(policy).keep_answers(self.max_named);
+        state.paths = self.paths;
         Crawl {
             transport,
             events: state.stopped_by().map(CrawlEvent::LimitHit).into_iter().collect(),
