@@ -81,6 +81,12 @@ const BANS: &[Ban] = &[
         words: &["Endpoint::builder", "Endpoint::bind"],
     },
     Ban {
+        rule: "ACK frequency is off: noq-proto 1.6 panics with it when a connection has no path",
+        paths: &["crates"],
+        except: &[],
+        words: &["ack_frequency_config"],
+    },
+    Ban {
         rule: "no channel is unbounded",
         paths: &["crates"],
         except: &[],
@@ -181,8 +187,10 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     for ban in BANS {
         verdict(ban.rule, uses_of_banned_words(project, ban));
     }
-    let layers = layers::violations(&project.root.join("crates/id-discovery/src"));
-    verdict("id-discovery's layers import only downwards", layers);
+    for (name, layers) in [("id-discovery", layers::DISCOVERY), ("id-cli", layers::CLI)] {
+        let found = layers::violations(&project.root.join(format!("crates/{name}/src")), layers);
+        verdict(&format!("{name}'s layers import only downwards"), found);
+    }
     for wall in WALLS {
         verdict(wall.rule, banned_dependencies(project, wall));
     }

@@ -34,7 +34,12 @@ pub(crate) fn lines_with(text: &str, word: &str) -> Vec<usize> {
 
 /// The lines without comments, up to the test module, which by our style is the end.
 pub(crate) fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let end = text.find("\n#[cfg(test)]\nmod tests {").unwrap_or(text.len());
+    let starts = [
+        "\n#[cfg(test)]\nmod tests {",
+        "\n#[cfg(test)]\npub(crate) mod tests {",
+        "\n#[cfg(all(test, unix))]\nmod tests {",
+    ];
+    let end = starts.iter().find_map(|start| text.find(start)).unwrap_or(text.len());
     text[..end].lines().enumerate().map(|(index, line)| (index + 1, without_comment(line)))
 }
 

@@ -1,19 +1,20 @@
 //! An index of node names and ids, from the last `peers` of a session or from the local node.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use id_client::{
     AddressPolicy,
     id_proto::{
         Network, NetworkTag, PeerRef, SignedAnnouncement, Ticket,
         iroh_base::{EndpointAddr, PublicKey, TransportAddr},
+        limits::MAX_ADDRS,
     },
 };
 
 use id_node::roster::Roster;
 use id_render::{Document, Peer, sanitize};
 
-use crate::{commands::unix_now, exit::CliError, output::short_id, stderr};
+use crate::{clock::unix_now, exit::CliError, output::short_id, stderr};
 
 /// The prefix of a node reference in the REPL.
 pub(crate) const MARK: char = '@';
@@ -90,19 +91,42 @@ impl Known {
         let (network_tag, policy) = (network.tag(), AddressPolicy::new(network).open(node));
         let own = known.iter().find(|peer| peer.node_id == node.id);
         let policy = own.into_iter().fold(policy, |policy, it| policy.open(&it.endpoint_addr()));
+        // A new member uses the network's relay seconds before it can announce it.
+        let relay = own
+            .filter(|_| network.is_private())
+            .and_then(|it| it.addrs.iter().find(|addr| addr.is_relay()))
+            .cloned();
         let live = known.into_iter().take(MAX_KNOWN).map(|peer| (peer, Presence::Live));
         let gone = gone.into_iter().map(|peer| (peer, Presence::Gone));
         let nodes = gone.chain(live).map(|(peer, presence)| {
-            let addr = match peer.node_id == node.id {
+            let mut addr = match peer.node_id == node.id {
                 true => node.clone(),
                 false => policy.select(peer.endpoint_addr()),
             };
+            if peer.node_id != node.id
+                && addr.relay_urls().next().is_none()
+                && addr.addrs.len() < MAX_ADDRS
+            {
+                addr.addrs.extend(relay.clone());
+            }
             (
                 peer.node_id.to_string(),
                 Node { name: peer.name.clone(), addr, network_tag, presence },
             )
         });
         Self { nodes: nodes.collect() }
+    }
+
+    /// Adds the addresses at which the local node has reached its peers.
+    pub(crate) fn add_paths(&mut self, paths: &BTreeMap<PublicKey, SocketAddr>) {
+        for (id, path) in paths {
+            let Some(Node { addr, .. }) = self.nodes.get_mut(&id.to_string()) else { continue };
+            // A ticket holds no more. Relays sort first.
+            if addr.addrs.len() >= MAX_ADDRS && addr.ip_addrs().all(|it| it != path) {
+                addr.addrs.pop_last();
+            }
+            addr.addrs.insert(TransportAddr::Ip(*path));
+        }
     }
 
     /// Adds the nodes that only the roster or the keyring still lists. The roster's names override
@@ -375,5 +399,19 @@ mod tests {
         let PeerRef::Ticket(ticket) = named(near).parse().unwrap() else { panic!("no address") };
         assert!(ticket.peers[0].ip_addrs().any(|addr| addr.ip().to_string() == "10.0.0.2"));
         assert!(!named(far).contains("ticket"), "other private networks are not dialled");
+    }
+
+    #[test]
+    fn member_without_a_relay_is_dialled_at_that_of_the_local_node() {
+        let relay = TransportAddr::Relay("https://relay.example.org".parse().unwrap());
+        let [own, new] = [(1, vec![relay.clone()]), (2, Vec::new())].map(|(seed, addrs)| {
+            let mut statement = id_render::samples::announcement(seed, None).statement().clone();
+            statement.addrs = addrs;
+            SignedAnnouncement::sign(statement, &[seed; 32].into()).unwrap()
+        });
+        let (network, id) =
+            (Network::derive("office", "a secret").unwrap(), new.node_id.to_string());
+        let known = Known::of_node(&network, &own.node_id.into(), vec![own, new], Vec::new());
+        assert_eq!(known.nodes[&id].addr.addrs, [relay].into());
     }
 }

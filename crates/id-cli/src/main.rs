@@ -6,10 +6,12 @@
 
 mod changes;
 mod cli;
+mod clock;
 mod commands;
 mod context;
 mod doctor;
 mod exit;
+mod filter;
 mod interrupt;
 mod known;
 mod named;
@@ -20,15 +22,16 @@ mod source;
 mod stderr;
 #[cfg(feature = "blobs")]
 mod transfer;
+mod usage;
 
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result};
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::{
     cli::Cli,
-    exit::{CliError, Exit},
+    exit::Exit,
+    usage::{ParseError, explain},
 };
 
 /// How long shutdown waits for tasks that can't be cancelled, such as system DNS lookups.
@@ -57,14 +60,6 @@ fn parse_and_run() -> ExitCode {
     exit.into()
 }
 
-/// An error in the command line or in a REPL line.
-enum ParseError {
-    /// A word can't be resolved.
-    Words(CliError),
-    /// The syntax is invalid, or help was requested.
-    Clap(clap::Error),
-}
-
 fn run(cli: Cli) -> Exit {
     stderr::init_logs(cli.verbose);
     stderr::outcome(perform(cli))
@@ -75,23 +70,4 @@ fn perform(cli: Cli) -> Result<Exit> {
     let outcome = runtime.block_on(commands::run(cli.invocation, cli.verbose > 0));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     outcome
-}
-
-/// Prints a usage error, or the requested help or version.
-fn explain(usage: &clap::Error) -> Exit {
-    stderr::usage(usage);
-    if names_a_node(usage) {
-        stderr::hint(
-            "`id-node` prints its id and a ticket when it starts, `id-cli ticket` prints one later",
-        );
-    }
-    if usage.use_stderr() { Exit::Usage } else { Exit::Ok }
-}
-
-/// Returns whether the error is about an invalid NODE or PEER argument.
-fn names_a_node(usage: &clap::Error) -> bool {
-    let Some(ContextValue::String(arg)) = usage.get(ContextKind::InvalidArg) else {
-        return false;
-    };
-    usage.kind() == ErrorKind::ValueValidation && ["NODE", "PEER"].iter().any(|it| arg.contains(it))
 }

@@ -25,13 +25,12 @@ use id_node::{
 };
 
 use crate::{
-    ParseError,
     cli::{self, Cli, NetworkArgs, help, leading},
     exit::CliError,
     known::{Known, Purpose},
-    names_a_node,
     settings::{hosts, variable},
     source::LocalNode,
+    usage::{ParseError, names_a_node},
 };
 
 /// Timeout of the query to the local node.
@@ -225,11 +224,13 @@ fn ask(data_dir: Option<&Path>) -> Result<Known, CliError> {
             .await
             .map_err(|error| CliError::no_source(error.message));
         let gone = gone(&client, &node).await;
+        let paths = async { client.connect(node.clone()).await?.peer_paths().await }.await;
         let _ = tokio::time::timeout(crate::context::CLOSE_TIMEOUT, endpoint.close()).await;
-        Ok::<_, CliError>((entries?, gone))
+        Ok::<_, CliError>((entries?, gone, paths.unwrap_or_default()))
     });
-    let (live, gone) = asked?;
+    let (live, gone, paths) = asked?;
     let mut known = Known::of_node(&network, &node, live, gone);
+    known.add_paths(&paths);
     known.add_listed(&network, local.roster().as_ref(), &local.keyring_ids());
     Ok(known)
 }

@@ -25,7 +25,7 @@ use anyhow::{Context, Result};
 use id_client::{
     Depth, Limits,
     id_proto::{
-        Invitation, Network, PeerRef, TagFilter, Ticket,
+        Invitation, Network, PeerRef, Ticket,
         iroh_base::{EndpointAddr, PublicKey, SecretKey},
     },
 };
@@ -41,7 +41,8 @@ use crate::{
         TicketArgs,
     },
     exit::CliError,
-    output::{EdgeUse, Format, Only, PeerFilter},
+    filter::PeerFilter,
+    output::{EdgeUse, Format},
     progress::ProgressMode,
     source::{LocalNode, Source, Wanted, other_network},
 };
@@ -76,6 +77,8 @@ pub(crate) struct PeersSettings {
     /// DNS names through which the gossip listener bootstraps.
     pub(crate) bootstrap_dns: Vec<String>,
     pub(crate) limits: Limits,
+    /// Whether the first seed is this machine's node.
+    pub(crate) is_local: bool,
     /// Whether the only seed is this machine's node, and its table is taken as verified.
     pub(crate) trusts_seed: bool,
     pub(crate) max_concurrency: NonZeroUsize,
@@ -120,10 +123,10 @@ impl PeersSettings {
         let node = args.node.as_ref().map(|node| named(node, &relay));
         let more = bootstrap.iter().flat_map(|peers| named(peers, &relay)).collect();
         let format = if args.json { Format::Json } else { args.format };
-        let mut key = None;
+        let (mut key, mut is_local) = (None, false);
         let local = || {
             let local = LocalNode::find(args.network.data_dir.as_deref())?;
-            key = local.key();
+            (key, is_local) = (local.key(), local.runs());
             Ok(local)
         };
         let handover = handover::handover(&args, &network)?;
@@ -143,6 +146,7 @@ impl PeersSettings {
                 max_edges: if shows_edges || args.check { MAX_EDGES } else { 0 },
                 ..limits(&args.crawl)
             },
+            is_local,
             trusts_seed: false,
             min_peers: args.min_peers,
             expected: args.expect,
@@ -150,7 +154,7 @@ impl PeersSettings {
             shows_edges,
             resume: args.resume,
             handover,
-            only: only(args.status, args.tag, format)?,
+            only: PeerFilter { status: args.status, tags: args.tag },
             format,
             progress: args.progress,
         })
@@ -336,19 +340,6 @@ impl AskSettings {
 /// Maximum number of edges kept and printed. Origin: a full mesh of 1,000 peers, the default of
 /// `--max-peers`; 160 MB as JSON.
 const MAX_EDGES: usize = 1_000_000;
-
-fn only(status: Vec<Only>, tags: Vec<TagFilter>, format: Format) -> Result<PeerFilter, CliError> {
-    let flag = match (status.is_empty(), tags.is_empty()) {
-        (true, true) => return Ok(PeerFilter::default()),
-        (false, _) => "--status",
-        (true, false) => "--tag",
-    };
-    match format.edges() {
-        EdgeUse::Always => Err(CliError::usage(format!("{flag}: graph formats can't be filtered"))
-            .with_hint("give --format table, tsv, json or jsonl")),
-        _ => Ok(PeerFilter { status, tags }),
-    }
-}
 
 fn shows_edges(format: Format, is_asked_for: bool) -> Result<bool, CliError> {
     match (format.edges(), is_asked_for) {

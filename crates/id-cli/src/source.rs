@@ -25,7 +25,7 @@ use id_node::{
     settings::{running, running_accepted_secret},
 };
 
-use crate::{commands::unix_now, exit::CliError};
+use crate::{clock::unix_now, exit::CliError};
 
 /// The source of peers.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,10 @@
 //! Data that accompanies a document. Its structs are exhaustive and public, so they cannot gain
 //! fields.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use id_client::{
     CrawlReport,
@@ -11,10 +14,10 @@ use serde::Serialize;
 
 use crate::{
     gone::Absence,
-    model::{Peer, Reach},
+    model::{Counts, Document, Peer, Reach},
 };
 
-/// Optional data that is rendered along with a [`Document`](crate::Document).
+/// Optional data that is rendered along with a [`Document`].
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Extras {
@@ -24,6 +27,8 @@ pub struct Extras {
     pub tags: Option<TagTable>,
     /// Suspected and gone peers, if a node was queried for them.
     pub absence: Option<Absence>,
+    /// The addresses that replace [`Peer::shown_address`], by node id.
+    pub(crate) ips: BTreeMap<String, IpAddr>,
 }
 
 impl Extras {
@@ -73,7 +78,8 @@ impl Extras {
     pub fn matches(&self, peer: &Peer, filters: &[TagFilter]) -> bool {
         let tags = self.tags_of(peer);
         let value = |key: &str| tags.and_then(|tags| tags.get(key)).map(String::as_str);
-        filters.is_empty() || peer.verified && filters.iter().all(|filter| filter.matches(value))
+        filters.is_empty()
+            || peer.verified && filters.iter().all(|filter| filter.matches_all(value))
     }
 
     /// Returns whether any peer has a tag other than [`PORT_TAG`].
@@ -84,6 +90,10 @@ impl Extras {
         })
     }
 
+    pub(crate) fn counts<'a>(&self, document: &'a Document) -> Counts<'a> {
+        Counts { summary: &document.summary, reach: self.reach.unwrap_or_else(|| document.reach()) }
+    }
+
     /// Attaches the peer's tags for serialization.
     pub(crate) fn with<'a>(&'a self, peer: &'a Peer) -> Tagged<'a> {
         let tags =
@@ -92,7 +102,13 @@ impl Extras {
                 (None, true) => Some(&NONE),
                 (None, false) => None,
             });
-        Tagged { peer, tags, tags_incomplete: self.lacks_tags(peer), state: None }
+        Tagged {
+            peer,
+            ip: self.ip_of(peer),
+            tags,
+            tags_incomplete: self.lacks_tags(peer),
+            state: None,
+        }
     }
 
     /// Attaches the peer's tags and its state, which is only known at the end of a crawl.
@@ -173,6 +189,7 @@ impl TagTable {
 pub(crate) struct Tagged<'a> {
     #[serde(flatten)]
     peer: &'a Peer,
+    ip: Option<IpAddr>,
     /// `null` without a verified announcement.
     #[serde(skip_serializing_if = "Option::is_none")]
     tags: Option<Option<&'a BTreeMap<String, String>>>,

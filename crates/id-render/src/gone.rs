@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use id_client::id_proto::{PeerState, SignedAnnouncement};
+use id_client::id_proto::{PeerState, SignedAnnouncement, TagFilter};
 use serde::Serialize;
 
 use crate::model::{Document, Peer, Status, addr_text, generated_at, thousandths};
@@ -21,6 +21,8 @@ pub struct Absence {
     suspected: BTreeSet<String>,
     /// The states of gone peers that the document lists anyway.
     listed: BTreeMap<String, &'static str>,
+    /// The last announcement of each gone peer.
+    last: BTreeMap<String, Peer>,
 }
 
 /// A peer that left, was lost or is out of reach.
@@ -44,7 +46,21 @@ pub struct GonePeer {
     pub tags: BTreeMap<String, String>,
 }
 
+impl GonePeer {
+    /// Returns whether the last tags match all `filters`.
+    pub fn matches(&self, filters: &[TagFilter]) -> bool {
+        filters
+            .iter()
+            .all(|filter| filter.matches_all(|key| self.tags.get(key).map(String::as_str)))
+    }
+}
+
 impl Absence {
+    /// Returns the gone peers as unqueried ones, for formats that have only one kind of row.
+    pub fn as_peers(&self) -> impl Iterator<Item = &Peer> {
+        self.gone.iter().filter_map(|peer| self.last.get(&peer.node_id))
+    }
+
     /// Records a suspected peer, or one that went `gone_for` before `now`.
     pub fn add(
         &mut self,
@@ -57,6 +73,7 @@ impl Absence {
             self.suspected.insert(announcement.node_id.to_string());
             return;
         }
+        self.last.insert(announcement.node_id.to_string(), Peer::announced(announcement));
         let tags = announcement.tags().into_iter();
         let list = if state == PeerState::Replaced { &mut self.replaced } else { &mut self.gone };
         list.push(GonePeer {

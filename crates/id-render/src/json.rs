@@ -22,11 +22,11 @@ pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
 pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
     let edges = document.edges_json();
     let is_wanted = edges.is_some();
-    let Document { header, crawl, summary, peers, .. } = document;
+    let Document { header, crawl, peers, .. } = document;
     let whole = Whole {
         header,
         crawl,
-        summary: Counts { summary, reach: extras.reach.unwrap_or_else(|| document.reach()) },
+        summary: extras.counts(document),
         peers: Peers { peers, extras },
         gone: extras.absence.as_ref().map(|absence| &*absence.gone),
         edges,

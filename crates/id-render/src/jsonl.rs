@@ -88,7 +88,7 @@ impl<W: Write> Lines<W> {
             json::line(&Line::Edge { from, to, age_secs }, &mut self.out)?;
         }
         let crawl = &document.crawl;
-        let summary = document.counts();
+        let summary = extras.counts(document);
         let edges_left_out = document.graph.as_ref().map(Graph::n_left_out);
         let (agreement, discover) = (json::agreement(document), json::discover(document));
         self.write(&Line::Summary { crawl, summary, edges_left_out, agreement, discover })
@@ -181,7 +181,7 @@ mod tests {
         let lines = lines(&samples::rendered(jsonl::render, &samples::partial()));
         let types: Vec<_> = lines.iter().map(|line| line["type"].as_str().unwrap()).collect();
         assert_eq!(types, ["version", "peer", "peer", "peer", "peer", "summary"]);
-        assert_eq!(lines[0]["format_version"], "1.4");
+        assert_eq!(lines[0]["format_version"], "1.5");
     }
 
     #[test]

@@ -27,6 +27,7 @@ mod extras;
 mod gone;
 mod handed;
 mod presence;
+mod selection;
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod samples;

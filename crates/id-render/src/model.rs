@@ -21,7 +21,7 @@ pub use crate::agreement::thousandths;
 use crate::{agreement::Check, handed::HandedOver};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
-pub const FORMAT_VERSION: &str = "1.4";
+pub const FORMAT_VERSION: &str = "1.5";
 
 /// The depth of an unlimited crawl, as on the command line.
 const UNLIMITED_DEPTH: i64 = -1;
@@ -285,7 +285,7 @@ impl Document {
         let crawl = Crawl {
             source: SourceKind::Rpc,
             depth: Some(depth_number(report.limits.max_depth)),
-            complete: report.is_complete(),
+            complete: report.stopped_by.is_none(),
             stopped_by: report.stopped_by.map(StopReason::as_str),
             duration_ms: millis(report.duration),
             limits: LimitsInfo::new(&report.limits),

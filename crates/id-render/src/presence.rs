@@ -1,8 +1,13 @@
 //! A peer's status, address and version, as tables display them.
 
-use std::{borrow::Cow, fmt, net::SocketAddr};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashMap},
+    fmt,
+    net::{IpAddr, SocketAddr},
+};
 
-use id_client::id_proto::PeerState;
+use id_client::id_proto::{PeerState, iroh_base::PublicKey};
 
 use crate::{
     extras::{Extras, tags_summary, tags_text},
@@ -46,6 +51,34 @@ impl Document {
     }
 }
 
+impl Extras {
+    /// Chooses each peer's IP address: that of the crawl's connection, else that in `paths`, else the
+    /// announced one that the fewest peers share. Many have docker0's, for example.
+    pub fn choose_ips(&mut self, document: &Document, paths: &BTreeMap<PublicKey, SocketAddr>) {
+        let ip = |addr: &String| addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
+        let paths: HashMap<_, _> =
+            paths.iter().map(|(id, addr)| (id.to_string(), addr.ip())).collect();
+        let mut counts = HashMap::<_, usize>::new();
+        for addr in
+            document.peers.iter().flat_map(|peer| peer.addrs.iter().flatten()).filter_map(ip)
+        {
+            *counts.entry(addr).or_default() += 1;
+        }
+        for peer in &document.peers {
+            let mut announced: Vec<_> = peer.addrs.iter().flatten().filter_map(ip).collect();
+            announced.sort_by_key(|addr| counts[addr]);
+            let carried = peer.carried().filter_map(ip);
+            let mut all = carried.chain(paths.get(&peer.node_id).copied()).chain(announced);
+            self.ips.extend(all.find(|ip| !ip.is_loopback()).map(|ip| (peer.node_id.clone(), ip)));
+        }
+    }
+
+    /// Returns the IP address that tables and JSON show for a peer.
+    pub fn ip_of(&self, peer: &Peer) -> Option<IpAddr> {
+        self.ips.get(&peer.node_id).copied().or_else(|| peer.shown_address()?.parse().ok())
+    }
+}
+
 impl Peer {
     /// Returns whether the peer responded or is a live member. A peer behind a firewall may be
     /// undialable, yet still announce itself through its neighbours.
@@ -71,8 +104,17 @@ impl Peer {
     /// Returns the address to display, without the port: the one that carried the connection, else
     /// the first announced non-loopback IP, else `by relay`, else a loopback IP.
     pub fn shown_address(&self) -> Option<String> {
-        let carried = self.dialled.iter().filter(|it| it.outcome == "carried");
-        address(carried.map(|it| &it.addr).chain(self.addrs.iter().flatten()))
+        address(self.carried().chain(self.addrs.iter().flatten()))
+    }
+
+    /// Returns the addresses that carried the connection. A node on this machine responds on every
+    /// interface, so only its loopback address counts.
+    fn carried(&self) -> impl Iterator<Item = &String> + Clone {
+        let is_loopback =
+            |addr: &String| addr.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
+        let is_local = self.depth == Some(0) && self.dialled.iter().any(|it| is_loopback(&it.addr));
+        let carried = self.dialled.iter().filter(|it| it.outcome == "carried").map(|it| &it.addr);
+        carried.filter(move |addr| !is_local || is_loopback(addr))
     }
 
     /// Returns the agent string to display, without an `id-node/` prefix.

@@ -1,4 +1,4 @@
-//! Checks the direction of imports between the top-level modules of `id-discovery`.
+//! Checks the direction of imports between the top-level modules of a crate.
 
 use std::{fs, path::Path};
 
@@ -6,14 +6,27 @@ use anyhow::Result;
 
 use crate::source;
 
-/// The modules of each layer, lowest first. `docs/architecture.md` has the same table.
-const LAYERS: &[&[&str]] =
+/// The modules of each layer, lowest first.
+type Layers = &'static [&'static [&'static str]];
+
+pub(super) const CLI: Layers = &[
+    &["clock", "doctor", "exit", "filter"],
+    &["changes", "interrupt", "source", "stderr"],
+    &["context", "output", "progress", "usage"],
+    &["cli", "known"],
+    &["settings"],
+    &["named", "transfer"],
+    &["commands"],
+    &["main"],
+];
+/// `docs/architecture.md` has the same table.
+pub(super) const DISCOVERY: Layers =
     &[&["core"], &["net", "store"], &["bootstrap", "gossip", "rpc"], &["runtime"], &["api"]];
 /// Modules that are compiled only for tests, and may import every layer.
 const TEST_MODULES: &[&str] = &["simulation", "testing"];
 
 /// Returns each import that points upwards or sideways, and each module that is in no layer.
-pub(super) fn violations(src: &Path) -> Result<Vec<String>> {
+pub(super) fn violations(src: &Path, layers: Layers) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for path in source::rust_files(src)? {
         let name = path.strip_prefix(src)?.with_extension("");
@@ -21,12 +34,13 @@ pub(super) fn violations(src: &Path) -> Result<Vec<String>> {
         if module == ["lib"] || TEST_MODULES.contains(&module[0]) || module.contains(&"tests") {
             continue;
         }
-        found.extend(check_file(&module, &fs::read_to_string(&path)?));
+        found.extend(check_file(layers, &module, &fs::read_to_string(&path)?));
     }
     Ok(found)
 }
 
-fn check_file(module: &[&str], text: &str) -> Vec<String> {
+fn check_file(layers: Layers, module: &[&str], text: &str) -> Vec<String> {
+    let layer = |name: &str| layers.iter().position(|modules| modules.contains(&name));
     let (name, own) = (module.join("/"), module[0]);
     let Some(own_layer) = layer(own) else { return vec![format!("{name}.rs is in no layer")] };
     let code = source::code(text).map(|(_, line)| line).collect::<Vec<_>>().join("\n");
@@ -36,10 +50,6 @@ fn check_file(module: &[&str], text: &str) -> Vec<String> {
     let paths = roots.iter().flat_map(|root| code.split(root.as_str()).skip(1));
     let imports = paths.flat_map(first_segments).filter(|to| !is_allowed(to));
     imports.map(|to| format!("{name}.rs imports `{to}`")).collect()
-}
-
-fn layer(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|modules| modules.contains(&module))
 }
 
 /// Returns the first segment of the path, or of each path in the `{…}` group, that starts `text`.
@@ -69,7 +79,7 @@ mod tests {
     fn downward_and_own_imports_pass() {
         let text =
             "use crate::{\n    core::{api, event::Peer},\n    rpc::a,\n};\nuse super::gossip;";
-        assert_eq!(check_file(&["rpc", "callers"], text), [""; 0]);
+        assert_eq!(check_file(DISCOVERY, &["rpc", "callers"], text), [""; 0]);
     }
 
     #[test]
@@ -80,29 +90,39 @@ mod tests {
             "fn f() { crate::runtime::start(); }",
             "use super::super::runtime;",
         ] {
-            assert_eq!(check_file(&["net", "a"], text), ["net/a.rs imports `runtime`"], "{text}");
+            assert_eq!(
+                check_file(DISCOVERY, &["net", "a"], text),
+                ["net/a.rs imports `runtime`"],
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn sideways_import_fails() {
-        assert_eq!(check_file(&["net"], "use super::store;"), ["net.rs imports `store`"]);
+        assert_eq!(
+            check_file(DISCOVERY, &["net"], "use super::store;"),
+            ["net.rs imports `store`"]
+        );
     }
 
     #[test]
     fn import_through_the_crate_root_fails() {
-        assert_eq!(check_file(&["core"], "use crate::Peer;"), ["core.rs imports `Peer`"]);
-        assert_eq!(check_file(&["core"], "use crate::*;"), ["core.rs imports `*`"]);
+        assert_eq!(
+            check_file(DISCOVERY, &["core"], "use crate::Peer;"),
+            ["core.rs imports `Peer`"]
+        );
+        assert_eq!(check_file(DISCOVERY, &["core"], "use crate::*;"), ["core.rs imports `*`"]);
     }
 
     #[test]
     fn module_outside_the_layers_fails() {
-        assert_eq!(check_file(&["util"], ""), ["util.rs is in no layer"]);
+        assert_eq!(check_file(DISCOVERY, &["util"], ""), ["util.rs is in no layer"]);
     }
 
     #[test]
     fn comments_and_test_modules_are_ignored() {
         let text = "/// See [`crate::Discovery`].\n#[cfg(test)]\nmod tests {\n use crate::api;\n}";
-        assert_eq!(check_file(&["core"], text), [""; 0]);
+        assert_eq!(check_file(DISCOVERY, &["core"], text), [""; 0]);
     }
 }

@@ -6,10 +6,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
 use id_client::id_proto::{PeerRef, TagFilter};
 
 use super::{CrawlArgs, DnsNames, NetworkArgs};
-use crate::{
-    output::{Format, Only},
-    progress::ProgressMode,
-};
+use crate::{filter::Only, output::Format, progress::ProgressMode};
 
 const PEERS_EXAMPLES: &str = "\
 Examples:
@@ -70,7 +67,7 @@ pub(crate) struct PeersArgs {
     )]
     pub(crate) bootstrap_dns: Option<DnsNames>,
 
-    /// Exit with 3 if fewer peers are known, not counting failed ones
+    /// Exit with 3 if fewer peers are known, not counting failed ones or those without --tag
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub(crate) min_peers: usize,
 
@@ -118,7 +115,7 @@ pub(crate) struct PeersArgs {
 
     /// Print only peers with this tag: role=db, role, role!=db or !role
     ///
-    /// Repeat the flag to require several.
+    /// To require several, repeat the flag or write role=db,zone=eu.
     #[arg(long, value_name = "TAG")]
     pub(crate) tag: Vec<TagFilter>,
 

@@ -8,6 +8,7 @@ mod doctor;
 mod explain;
 mod forget;
 mod man;
+mod node_state;
 mod peers;
 mod ping;
 mod repl;
@@ -17,19 +18,14 @@ mod status;
 mod ticket;
 pub(crate) mod watch;
 
-use std::{
-    future::Future,
-    time::{Duration, SystemTime},
-};
+use std::{future::Future, time::Duration};
 
 use anyhow::Result;
 use id_client::{
     AskError, Client, FailKind,
     id_proto::{DEFAULT_TOPIC, Network, PeerRef, iroh_base::EndpointAddr},
 };
-use id_render::Absence;
 
-pub(crate) use self::secret::unix_now;
 use crate::{
     cli::{Command, Invocation, NetworkArgs},
     context::CommandContext,
@@ -90,16 +86,6 @@ async fn find_network(
         args.topic = Some(DEFAULT_TOPIC.to_owned());
     }
     Ok(())
-}
-
-/// Queries a node for its suspected and gone peers.
-async fn absence(client: Client, node: EndpointAddr) -> Result<Absence, AskError> {
-    let (states, now) = (client.connect(node).await?.states().await?, SystemTime::now());
-    let mut absence = Absence::default();
-    for peer in &states {
-        absence.add(&peer.entry.announcement, peer.state, peer.gone_for, now);
-    }
-    Ok(absence)
 }
 
 /// Queries the nodes in order until one responds.

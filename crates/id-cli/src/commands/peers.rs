@@ -1,4 +1,7 @@
 //! `peers`: lists peers by crawling nodes or by listening to gossip.
+//!
+//! [`rpc`] or [`gossip`] collects one [`Outcome`]. The [`Printer`] filters and renders it, and
+//! [`verdict`] derives the exit code, which therefore depends on no format.
 
 mod gossip;
 mod handover;
@@ -6,7 +9,7 @@ mod resume;
 pub(super) mod rpc;
 mod verdict;
 
-use std::{num::NonZeroUsize, time::SystemTime};
+use std::{io::stdout, num::NonZeroUsize, time::SystemTime};
 
 use anyhow::Result;
 use id_client::{Depth, Past, StopReason, id_proto::SignedAnnouncement, iroh::Endpoint};
@@ -36,11 +39,10 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     // The node knows which peers are up. Dialling would only add the wait for peers behind
     // firewalls.
     let is_listing = args.is_plain_table() && !ctx.is_verbose;
-    let is_local = args.node.is_none();
     let mut settings = PeersSettings::new(args)?;
     if is_listing && matches!(settings.source, Source::Rpc(_)) {
         (settings.limits.max_depth, settings.limits.max_peers) = (Depth::Hops(0), MAX_LISTED);
-        if is_local {
+        if settings.is_local {
             (settings.relay, settings.trusts_seed) = (Relay::Disabled, true);
         }
     }
@@ -53,7 +55,7 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     let detail = if ctx.is_verbose { Detail::All } else { Detail::Usual };
     let mut search = Search {
         endpoint: endpoint(&settings, ctx).await?,
-        printer: Printer::start(settings.format, settings.only.clone(), detail, &header)?,
+        printer: Printer::start(stdout(), settings.format, settings.only.clone(), detail, &header)?,
         progress: Progress::start(settings.progress),
         settings: &settings,
         interrupt,

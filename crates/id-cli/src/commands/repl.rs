@@ -18,7 +18,6 @@ use self::{
 };
 use super::perform;
 use crate::{
-    ParseError,
     cli::{Command, Line, LineCommand, PeersArgs, ReplArgs},
     context::CommandContext,
     exit::{CliError, Exit},
@@ -26,6 +25,7 @@ use crate::{
     named::{self, LocalKnown},
     source::LocalNode,
     stderr,
+    usage::{ParseError, explain},
 };
 
 const UNAVAILABLE: &str = "no node running, peers unavailable";
@@ -112,7 +112,7 @@ impl Session {
             Ok(Some(LineCommand::Quit)) => Done::Quit,
             Ok(Some(LineCommand::Command(command))) => self.run_command(command).await,
             Err(ParseError::Clap(usage)) => {
-                let exit = crate::explain(&usage);
+                let exit = explain(&usage);
                 if exit == Exit::Ok { Done::Nothing } else { Done::Command(exit) }
             }
             Err(ParseError::Words(stop)) => Done::Command(stderr::outcome(Err(stop.into()))),

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use self::{
     members::Secrets,
-    operator::{Operator, confirm, ids, unix_now},
+    operator::{Operator, confirm, ids},
 };
 use self::{
     members::only,

@@ -2,6 +2,7 @@
 //!
 //! [`rounds`] decides, without I/O, which peers to query and which changes to report.
 
+mod departures;
 mod exec;
 mod rounds;
 mod schedule;
@@ -19,11 +20,14 @@ use id_client::{
 use tokio::time::{Instant, sleep};
 
 use self::{
+    departures::Departures,
     rounds::{Rounds, Tally},
     schedule::MAX_NAMED,
 };
 use super::{
-    absence, find_network, not_reached,
+    find_network,
+    node_state::absence,
+    not_reached,
     peers::{Reached, rpc::reached},
 };
 use crate::{
@@ -63,6 +67,7 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
         endpoint,
         interrupt,
         started: Instant::now(),
+        departures: Departures::default(),
         doubts: None,
     };
     watch.run(&header).await
@@ -77,6 +82,7 @@ struct Watch<'a> {
     interrupt: Interrupt,
     printer: Printer,
     rounds: Rounds,
+    departures: Departures,
     started: Instant,
     /// The last warning, to avoid repeating it in each round.
     doubts: Option<String>,
@@ -95,14 +101,32 @@ impl Watch<'_> {
             if self.settings.times.is_some_and(|times| times.get() <= number) {
                 return Ok(ended(&report, reached));
             }
-            // A `Duration` can't overflow here, as an `Instant` could.
-            let pause = self.rounds.next().saturating_sub(self.started.elapsed());
-            tokio::select! {
-                () = sleep(pause) => {}
-                () = self.interrupt.asked() => return Ok(Exit::Interrupted),
+            if !self.await_round().await? {
+                return Ok(Exit::Interrupted);
             }
         }
         unreachable!("the round counter can't overflow")
+    }
+
+    /// Reports departures until the next round is due. Returns `false` if interrupted.
+    async fn await_round(&mut self) -> Result<bool> {
+        loop {
+            // A `Duration` can't overflow here, as an `Instant` could.
+            let pause = self.rounds.next().saturating_sub(self.started.elapsed());
+            let (client, node) = (self.client(), &self.settings.seeds[0]);
+            let absence = tokio::select! {
+                () = sleep(pause) => return Ok(true),
+                () = self.interrupt.asked() => return Ok(false),
+                absence = self.departures.changed(client, node), if self.settings.is_local => absence,
+            };
+            self.printer.news(&self.rounds.on_gone(&absence), &absence, SystemTime::now())?;
+        }
+    }
+
+    fn client(&self) -> Client {
+        Client::new(self.endpoint.clone())
+            .with_network(self.network.clone())
+            .with_timeout(GONE_TIMEOUT)
     }
 
     /// Follows a change of the network's secret.
@@ -115,7 +139,13 @@ impl Watch<'_> {
 
     /// Runs one crawl. Returns `None` if interrupted.
     async fn crawl(&mut self) -> Option<CrawlReport> {
+        let paths = async {
+            let node = self.settings.seeds.first().filter(|_| self.settings.is_local)?;
+            self.client().connect(node.clone()).await.ok()?.peer_paths().await.ok()
+        };
+        let paths = paths.await.unwrap_or_default();
         let mut crawl = Crawler::builder(self.endpoint.clone())
+            .paths(paths)
             .seeds(self.settings.seeds.iter().cloned())
             .limits(self.settings.limits.clone())
             .max_concurrency(self.settings.max_concurrency)
@@ -165,10 +195,8 @@ impl Watch<'_> {
 
     /// Queries the first seed for gone peers. Earlier releases report none.
     async fn gone_peers(&self) -> Absence {
-        let client = Client::new(self.endpoint.clone());
-        let client = client.with_network(self.network.clone()).with_timeout(GONE_TIMEOUT);
         match self.settings.seeds.first() {
-            Some(seed) => absence(client, seed.clone()).await.unwrap_or_default(),
+            Some(seed) => absence(self.client(), seed.clone()).await.unwrap_or_default(),
             None => Absence::default(),
         }
     }

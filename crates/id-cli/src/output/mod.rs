@@ -13,18 +13,19 @@ pub(crate) mod watch;
 
 #[cfg(test)]
 pub(crate) mod samples;
+#[cfg(test)]
+mod tests;
 
-use std::io::{self, BufWriter, Stdout, Write, stdout};
+use std::io::{self, BufWriter, Stdout, Write};
 
 use clap::ValueEnum;
 
-use id_client::{CrawledPeer, id_proto::TagFilter};
+use id_client::CrawledPeer;
 pub(crate) use id_render::text::{short_duration, short_id};
-use id_render::{
-    Document, Extras, Header, Peer, Tool, dot, graphml, json, jsonl, model::Status, svg, tsv,
-};
+use id_render::{Document, Extras, Header, Peer, Tool, dot, graphml, json, jsonl, svg, tsv};
 
 pub(crate) use self::table::Detail;
+use crate::filter::PeerFilter;
 
 /// The `tool` field of JSON documents.
 pub(crate) const TOOL: Tool =
@@ -60,88 +61,6 @@ impl Format {
     }
 }
 
-/// A status to filter by: the outcome of a query, or a word of the table's STATUS column.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-#[value(rename_all = "snake_case")]
-pub(crate) enum Only {
-    /// Responded, or is heard by its neighbours
-    Up,
-    /// Suspected of having failed
-    Suspected,
-    /// Went silent without leaving
-    Lost,
-    /// Left the network
-    Left,
-    /// Unknown, because the queried node is isolated
-    #[value(aliases = ["out-of-reach", "out of reach"])]
-    OutOfReach,
-    /// Responded to this crawl
-    Answered,
-    /// Didn't respond to this crawl, even if it is up
-    Failed,
-    /// Wasn't queried by this crawl
-    #[value(aliases = ["not-asked", "not asked"])]
-    NotAsked,
-}
-
-impl Only {
-    /// Returns the word in the STATUS column, unless this is the outcome of a query.
-    fn presence(self) -> Option<&'static str> {
-        match self {
-            Self::Up => Some("up"),
-            Self::Suspected => Some("suspected"),
-            Self::Lost => Some("lost"),
-            Self::Left => Some("left"),
-            Self::OutOfReach => Some("out of reach"),
-            Self::Answered | Self::Failed | Self::NotAsked => None,
-        }
-    }
-
-    fn is_of(self, peer: &Peer, extras: &Extras) -> bool {
-        match self {
-            Self::Answered => peer.status == Status::Answered,
-            Self::Failed => peer.status == Status::Failed,
-            Self::NotAsked => peer.status == Status::NotAsked,
-            _ => self.presence() == Some(&*peer.presence(extras)),
-        }
-    }
-}
-
-/// The conditions that a peer must meet to be printed.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct PeerFilter {
-    /// Any of these, unless empty.
-    pub(crate) status: Vec<Only>,
-    /// All of these.
-    pub(crate) tags: Vec<TagFilter>,
-}
-
-impl PeerFilter {
-    fn is_any(&self) -> bool {
-        self.status.is_empty() && self.tags.is_empty()
-    }
-
-    fn is_of(&self, peer: &Peer, extras: &Extras) -> bool {
-        let has_status =
-            self.status.is_empty() || self.status.iter().any(|only| only.is_of(peer, extras));
-        has_status && extras.matches(peer, &self.tags)
-    }
-
-    /// Returns the matching peers. Query outcomes and tags don't filter the peers that are gone.
-    fn apply(&self, document: &Document, extras: &Extras) -> (Document, Extras) {
-        let (mut document, mut some) = (document.clone(), extras.clone());
-        document.peers.retain(|peer| self.is_of(peer, extras));
-        if let Some(absence) = some.absence.as_mut().filter(|_| !self.status.is_empty()) {
-            absence.replaced.clear();
-            let words = self.status.iter().map(|only| only.presence());
-            absence
-                .gone
-                .retain(|peer| words.clone().any(|it| it.is_none_or(|it| it == peer.presence())));
-        }
-        (document, some)
-    }
-}
-
 /// When a format includes edges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EdgeUse {
@@ -152,31 +71,32 @@ pub(crate) enum EdgeUse {
 
 /// Prints peers to stdout, streaming if the format allows it.
 #[derive(Debug)]
-pub(crate) struct Printer {
-    how: How,
+pub(crate) struct Printer<W = Stdout> {
+    how: How<W>,
     only: PeerFilter,
     detail: Detail,
 }
 
 #[derive(Debug)]
-enum How {
+enum How<W> {
     /// Everything at the end.
-    AtEnd(Format),
+    AtEnd(Format, W),
     /// Line by line.
-    Lines(jsonl::Lines<Stdout>),
+    Lines(jsonl::Lines<W>),
 }
 
-impl Printer {
+impl<W: Write> Printer<W> {
     /// Prints the header, if the format streams.
     pub(crate) fn start(
+        out: W,
         format: Format,
         only: PeerFilter,
         detail: Detail,
         header: &Header,
     ) -> io::Result<Self> {
         let how = match format {
-            Format::Jsonl => How::Lines(jsonl::Lines::start(stdout(), header)?),
-            other => How::AtEnd(other),
+            Format::Jsonl => How::Lines(jsonl::Lines::start(out, header)?),
+            other => How::AtEnd(other, out),
         };
         Ok(Self { how, only, detail })
     }
@@ -193,14 +113,26 @@ impl Printer {
 
     /// Prints the rest.
     pub(crate) fn finish(self, document: &Document, extras: &Extras) -> io::Result<()> {
-        let some = (!self.only.is_any()).then(|| self.only.apply(document, extras));
+        let some = (self.only != PeerFilter::default()).then(|| self.select(document, extras));
         let (document, extras) = some.as_ref().map_or((document, extras), |it| (&it.0, &it.1));
         match self.how {
-            How::AtEnd(format) => {
-                render(format, document, extras, self.detail, &mut BufWriter::new(stdout().lock()))
+            How::AtEnd(format, out) => {
+                render(format, document, extras, self.detail, &mut BufWriter::new(out))
             }
             How::Lines(lines) => lines.finish_with(document, extras),
         }
+    }
+
+    fn select(&self, document: &Document, extras: &Extras) -> (Document, Extras) {
+        let (mut document, mut extras) = (document.clone(), extras.clone());
+        self.only.apply(&mut document, &mut extras);
+        // These formats cannot mark a peer as gone, so it must have been requested by its status.
+        let is_flat =
+            matches!(self.how, How::AtEnd(Format::Tsv | Format::Dot | Format::Graphml, _));
+        if is_flat && !self.only.status.is_empty() {
+            document.peers.extend(extras.absence.iter().flat_map(|it| it.as_peers()).cloned());
+        }
+        (document, extras)
     }
 }
 
@@ -219,24 +151,7 @@ fn render(
         Format::Jsonl => jsonl::render_with(document, extras, out),
         Format::Dot => dot::render_with(document, extras, out),
         Format::Graphml => graphml::render_with(document, extras, out),
-        Format::Svg => svg::render(document, out),
+        Format::Svg => svg::render_with(document, extras, out),
     }?;
     out.flush()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn status_filter_takes_table_words_and_query_outcomes() {
-        let counts = |word| {
-            let status = vec![Only::from_str(word, false).unwrap()];
-            let filter = PeerFilter { status, tags: Vec::new() };
-            let (document, extras) = filter.apply(&samples::partial(), &samples::extras());
-            (document.peers.len(), extras.absence.unwrap().gone.len())
-        };
-        assert_eq!(["up", "lost", "left"].map(counts), [(3, 0), (0, 1), (0, 0)]);
-        assert_eq!(["answered", "failed", "not asked"].map(counts), [(2, 1), (1, 1), (1, 1)]);
-    }
 }

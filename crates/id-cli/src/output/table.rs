@@ -1,10 +1,6 @@
 //! The `peers` table: plain text that is never wrapped or coloured. Only large tags are abridged.
 
-use std::{
-    collections::HashMap,
-    io::{self, Write},
-    net::SocketAddr,
-};
+use std::io::{self, Write};
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
@@ -40,7 +36,6 @@ pub(crate) fn render(
     out: &mut impl Write,
 ) -> io::Result<()> {
     let mut peers = document.peers.clone();
-    prefer_distinct_addresses(&mut peers);
     peers.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
     let mut table = lines(&peers, extras, detail, &columns(extras, detail, true));
     if detail == Detail::Usual && table.iter().any(|line| line.chars().count() > WIDTH) {
@@ -75,16 +70,10 @@ fn lines(peers: &[Peer], extras: &Extras, detail: Detail, columns: &[Column<'_>]
     table.lines().map(|line| line.trim_end().to_owned()).collect()
 }
 
-/// Moves addresses that many peers announce, such as docker0's, to the end of each list.
-fn prefer_distinct_addresses(peers: &mut [Peer]) {
-    let ip = |addr: &String| addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
-    let mut counts = HashMap::<_, usize>::new();
-    for addr in peers.iter().flat_map(|peer| peer.addrs.iter().flatten()) {
-        *counts.entry(ip(addr)).or_default() += 1;
-    }
-    for addrs in peers.iter_mut().filter_map(|peer| peer.addrs.as_mut()) {
-        addrs.sort_by_cached_key(|addr| counts[&ip(addr)]);
-    }
+fn address(peer: &Peer, extras: &Extras) -> String {
+    extras
+        .ip_of(peer)
+        .map_or_else(|| text::string(peer.shown_address().as_deref()), |ip| ip.to_string())
 }
 
 fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'_>> {
@@ -103,7 +92,7 @@ fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'
         ));
     }
     columns.extend([
-        column("ADDRESS", Box::new(|peer| text::string(peer.shown_address().as_deref())), |peer| {
+        column("ADDRESS", Box::new(|peer| address(peer, extras)), |peer| {
             text::string(peer.shown_address().as_deref())
         }),
         column("STATUS", Box::new(|peer| peer.presence(extras).into_owned()), |peer| {
@@ -250,7 +239,11 @@ cellar�     fd1724385a  192.0.2.9  lost             1h00m  0.1.0    -         
         for addrs in document.peers.iter_mut().filter_map(|peer| peer.addrs.as_mut()) {
             addrs.insert(0, "172.17.0.1:4433".to_owned());
         }
-        assert_eq!(shown(&document, Detail::Usual), shown(&samples::partial(), Detail::Usual));
+        let mut extras = Extras::default();
+        extras.choose_ips(&document, &Default::default());
+        for (peer, plain) in document.peers.iter().zip(&samples::partial().peers) {
+            assert_eq!(address(peer, &extras), address(plain, &Extras::default()));
+        }
     }
 
     #[test]

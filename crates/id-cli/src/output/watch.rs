@@ -100,6 +100,19 @@ impl<W: Write> Printer<W> {
         round: &Round<'_>,
         now: SystemTime,
     ) -> io::Result<()> {
+        self.news(news, absence, now)?;
+        let Self::Json(out) = self else { return Ok(()) };
+        json::line(&Line::Round { at: &generated_at(now), round }, out)?;
+        out.flush()
+    }
+
+    /// Prints changes.
+    pub(crate) fn news(
+        &mut self,
+        news: &[News],
+        absence: &Absence,
+        now: SystemTime,
+    ) -> io::Result<()> {
         let at = generated_at(now);
         match self {
             Self::Text(out) => {
@@ -108,7 +121,6 @@ impl<W: Write> Printer<W> {
             }
             Self::Json(out) => {
                 news.iter().try_for_each(|news| json::line(&line(news, absence, &at), out))?;
-                json::line(&Line::Round { at: &at, round }, out)?;
                 out.flush()
             }
         }
@@ -232,7 +244,7 @@ mod tests {
             printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let types: Vec<_> = lines.iter().map(|line| line["type"].as_str().unwrap()).collect();
         assert_eq!(types, ["version", "peer", "went", "went", "came", "changed", "round"]);
-        assert_eq!(lines[0]["format_version"], "1.4");
+        assert_eq!(lines[0]["format_version"], "1.5");
         let id = lines[1]["node_id"].clone();
         let at = "2025-11-20T10:00:00Z";
         let went = json!({

@@ -26,6 +26,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct WatchSettings {
     pub(crate) seeds: Vec<EndpointAddr>,
+    /// Whether the first seed is this machine's node.
+    pub(crate) is_local: bool,
     /// The network at the start.
     pub(crate) network: Network,
     /// The source of later secrets, if any.
@@ -47,16 +49,17 @@ impl WatchSettings {
         let (bootstrap, network) = bootstrap(&args.crawl, args.node.as_ref(), &args.network)?;
         let node = args.node.as_ref().map(PeerRef::addrs);
         let more = bootstrap.iter().flat_map(PeerRef::addrs).cloned().collect();
-        let mut key = None;
+        let (mut key, mut is_local) = (None, false);
         let local = || {
             let local = LocalNode::find(args.network.data_dir.as_deref())?;
-            key = local.key();
+            (key, is_local) = (local.key(), local.runs());
             Ok(local)
         };
         let (Source::Rpc(seeds) | Source::Gossip(seeds)) =
             Source::choose(Wanted::Rpc, node, more, local, &network)?;
         Ok(Self {
             seeds,
+            is_local,
             key,
             relay: relay(&args.network, &network)?,
             secrets: SecretSource::of(&args.network, &network),

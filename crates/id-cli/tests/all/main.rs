@@ -13,6 +13,7 @@ mod folders;
 mod homebrew;
 mod import;
 mod large_tags;
+mod listing;
 mod nodes;
 mod put_secrets;
 mod real_nodes;

@@ -161,3 +161,17 @@ async fn long_pause_is_interruptible() {
     assert_eq!(watch.interrupt(), (Some(130), String::new()));
     nodes.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn departure_is_reported_before_the_next_round() {
+    let mut nodes = Nodes::start(2, &Network::public()).await;
+    let peer = nodes.nodes.pop().unwrap();
+    let mut watch = Watch::start(&nodes, &["--json", "--times", "2"]);
+    while watch.next(true)["type"] != "round" {}
+    peer.endpoint().close().await;
+    let went = watch.next(true);
+    assert!(went["type"] == "went" && went["node_id"] == peer.id().to_string(), "{went}");
+    #[cfg(unix)]
+    assert_eq!(watch.interrupt().0, Some(130), "the second round has not ended the watch");
+    nodes.stop().await;
+}

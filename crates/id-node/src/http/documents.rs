@@ -20,7 +20,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use data_encoding::BASE64;
-use id_client::Graph;
+use id_client::{Graph, StopReason};
 use id_discovery::daemon::{PROBE_TIMEOUT, stated};
 use id_proto::{TagError, TagFilter, iroh_base::PublicKey};
 use id_render::{
@@ -58,8 +58,12 @@ pub(super) async fn json(
     };
     respond(&node, "application/json", move |node| {
         let mut document = document(node);
-        let extras = extras(node, &document);
-        document.peers.retain(|peer| extras.matches(peer, &filters));
+        let mut extras = extras(node, &document);
+        document.retain(
+            &mut extras,
+            |peer, extras| extras.matches(peer, &filters),
+            |gone| gone.matches(&filters),
+        );
         written(|out| id_render::json::render_with(&document, &extras, out))
     })
     .await
@@ -74,7 +78,8 @@ fn tag_filters(query: &str) -> Result<Vec<TagFilter>, TagError> {
 /// Serves the graph of introductions as SVG.
 pub(super) async fn svg(State(node): State<Arc<ServerState>>) -> Response {
     let mut response = respond(&node, "image/svg+xml", |node| {
-        written(|out| id_render::svg::render(&svg_document(node), out))
+        let (document, extras) = svg_document(node);
+        written(|out| id_render::svg::render_with(&document, &extras, out))
     })
     .await;
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, SVG_POLICY.clone());
@@ -83,12 +88,12 @@ pub(super) async fn svg(State(node): State<Arc<ServerState>>) -> Response {
 
 /// Returns the document to draw. The SVG colours peers by status, so every peer that is up gets
 /// `Answered`, even if this node could not dial it.
-fn svg_document(node: &ServerState) -> Document {
+fn svg_document(node: &ServerState) -> (Document, Extras) {
     let mut document = document_with_edges(node);
     let extras = extras(node, &document);
     let up = document.peers.iter_mut().filter(|peer| peer.is_up(&extras));
     up.for_each(|peer| peer.status = Status::Answered);
-    document
+    (document, extras)
 }
 
 /// Runs `render` on a blocking thread, so that it delays no other request, and responds with the
@@ -136,7 +141,7 @@ pub(in crate::http) fn document(node: &ServerState) -> Document {
     let own = own(&view);
     let at = peers.partition_point(|peer| peer.node_id < own.node_id);
     peers.insert(at, own);
-    Document::new(header, crawl(node, now), peers, None)
+    Document::new(header, crawl(node, &view, now), peers, None)
 }
 
 /// Returns the reachability, tags and gone peers that accompany `document`.
@@ -165,13 +170,14 @@ fn document_with_edges(node: &ServerState) -> Document {
     Document { graph: Some(graph), ..document }
 }
 
-fn crawl(node: &ServerState, now: Duration) -> Crawl {
+fn crawl(node: &ServerState, view: &View, now: Duration) -> Crawl {
+    let is_joining = node.responder().is_joining(view);
     Crawl {
         // Peers come from gossip; the node's own dials show in their status.
         source: SourceKind::Gossip,
         depth: None,
-        complete: true,
-        stopped_by: None,
+        complete: !is_joining,
+        stopped_by: is_joining.then_some(StopReason::Timeout.as_str()),
         duration_ms: millis(now),
         limits: LimitsInfo {
             max_peers: node.responder().max_entries,

@@ -3,6 +3,7 @@
 //! It contains no script and loads no resources. Colours follow the viewer's light or dark scheme,
 //! and shapes show the status too.
 
+mod gone;
 mod layout;
 
 use std::{
@@ -15,6 +16,8 @@ use id_client::Graph;
 use layout::{Centre, Layout, Polar, Spot};
 
 use crate::{
+    extras::Extras,
+    gone::GonePeer,
     model::{Document, Peer, SourceKind, Status},
     text,
     xml::{Append, escape},
@@ -68,9 +71,15 @@ pub fn style() -> String {
 
 /// Writes `document` as SVG.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
+    render_with(document, &Extras::default(), out)
+}
+
+/// Writes `document` as SVG, and lists the gone peers of `extras` below the picture.
+pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
+    let gone = extras.absence.as_ref().map_or(&[][..], |absence| &absence.gone);
     let links = Links::of(document);
     let layout = Layout::of(document, &links.all);
-    out.write_all(Picture::new(document, &layout, &links).drawn().as_bytes())
+    out.write_all(Picture::new(document, &layout, &links).drawn(gone).as_bytes())
 }
 
 /// The edges to draw.
@@ -125,8 +134,9 @@ impl<'a> Picture<'a> {
         Self { document, layout, links, width, height, n_hidden, text: String::new() }
     }
 
-    fn drawn(mut self) -> String {
-        let (width, height) = (self.width, self.height);
+    fn drawn(mut self, gone: &[GonePeer]) -> String {
+        let (list, list_height) = gone::draw(gone, self.height);
+        let (width, height) = (self.width, self.height + list_height);
         let style = style();
         let title = escape(&format!("Peers of {}", self.document.header.network.topic));
         self.text.append(format_args!(
@@ -142,6 +152,7 @@ impl<'a> Picture<'a> {
         self.labels();
         self.header(&title);
         self.footer();
+        self.text.push_str(&list);
         self.text.push_str("</svg>\n");
         self.text
     }
@@ -299,7 +310,8 @@ impl<'a> Picture<'a> {
                 0.0 => ("middle", y - 6.0),
                 _ => (anchor(angle), y + 4.0),
             };
-            let label = escape(&label(&self.document.peers[spot.peers[0]]));
+            let peer = &self.document.peers[spot.peers[0]];
+            let label = escape(&label(peer.name.as_deref(), &peer.node_id));
             self.text.append(format_args!(
                 "  <text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{label}</text>\n"
             ));
@@ -416,7 +428,7 @@ fn anchor(angle: f64) -> &'static str {
     }
 }
 
-/// Returns the majority_status common status; ties go to the worse one.
+/// Returns the most common status; ties go to the worse one.
 fn majority_status(peers: &[&Peer]) -> Status {
     let count = |status| peers.iter().filter(|peer| peer.status == status).count();
     let statuses = [Status::NotAsked, Status::Answered, Status::Failed];
@@ -431,13 +443,13 @@ fn answered(source: SourceKind) -> &'static str {
     }
 }
 
-fn label(peer: &Peer) -> String {
-    match peer.name.as_deref() {
+fn label(name: Option<&str>, node_id: &str) -> String {
+    match name {
         Some(name) if name.chars().count() > MAX_LABEL => {
             name.chars().take(MAX_LABEL - 1).chain(['…']).collect()
         }
         Some(name) if !name.is_empty() => name.to_owned(),
-        _ => text::short_id(&peer.node_id).to_owned(),
+        _ => text::short_id(node_id).to_owned(),
     }
 }
 

@@ -1,19 +1,24 @@
 //! Listening in the topic, without announcing anything.
 
-use std::{pin::pin, time::Duration};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use anyhow::{Context, Result};
-use id_client::{StopReason, id_proto::iroh_base::EndpointAddr};
+use id_client::{
+    StopReason,
+    id_proto::{PeerEntry, SignedAnnouncement, Source, iroh_base::EndpointAddr},
+};
 use id_node::{DhtBootstrap, HostConfig, NodeConfig, Observer, endpoint::Relay};
-use tokio::time::{Instant, interval, sleep_until};
+use tokio::time::{Instant, interval, sleep_until, timeout};
 
 use super::{Outcome, Reached, Search};
-use id_render::{Document, Extras, Header, model::Heard};
+use id_render::{Absence, Document, Extras, Header, model::Heard};
 
-use crate::exit::CliError;
+use crate::{commands::node_state::absence, exit::CliError};
 
 /// Interval for checking `--max-peers` and updating the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout of the query for gone peers. Origin: a guess; the node has just sent its table.
+const GONE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Search<'_> {
     /// Listens until no new peers appear and `--min-peers` is met, or until a limit or an
@@ -44,10 +49,34 @@ impl Search<'_> {
             Heard { entries, stopped_by, duration: started.elapsed(), limits: &settings.limits };
         let reached = if heard.entries.is_empty() { Reached::NoNode } else { Reached::SomeNode };
         let document = Document::of_gossip(header, &heard);
-        let extras =
+        let mut extras =
             Extras::of_announcements(heard.entries.iter().map(|entry| &entry.announcement));
+        let absence = match stopped_by {
+            Some(StopReason::Interrupted | StopReason::Timeout) => None,
+            _ => self.gone_peers(&heard.entries).await,
+        };
+        extras.absence = Some(absence.unwrap_or_default().beside(&document));
+        extras.choose_ips(&document, &BTreeMap::new());
         let found = heard.entries.into_iter().map(|entry| entry.announcement).collect();
         Ok(Outcome { document, extras, stopped_by, reached, found, not_handed: None })
+    }
+
+    /// Queries the node that has sent its table. A listener has missed the departures.
+    async fn gone_peers(&self, entries: &[PeerEntry<SignedAnnouncement>]) -> Option<Absence> {
+        let teller = entries.iter().find_map(|entry| match entry.source {
+            Source::Told(by) => Some(by),
+            Source::Own | Source::Gossip => None,
+        });
+        let node = teller.unwrap_or(entries.first()?.announcement.node_id);
+        timeout(GONE_TIMEOUT, absence(self.client(), node.into())).await.ok()?.ok()
+    }
+
+    fn has_enough(&self, observer: &Observer) -> bool {
+        let has_tags = |peer: &SignedAnnouncement| {
+            self.settings.only.tags.iter().all(|it| it.matches_all(|key| peer.tag(key)))
+        };
+        observer.entries().iter().filter(|it| has_tags(&it.announcement)).count()
+            >= self.settings.min_peers
     }
 
     /// Waits for the table to settle. Returns the reason if it stops early.
@@ -59,7 +88,7 @@ impl Search<'_> {
             tokio::select! {
                 () = &mut settled => match observer.entries().len() {
                     n if n > max_peers => return Some(StopReason::MaxPeers),
-                    n if n >= self.settings.min_peers => return None,
+                    _ if self.has_enough(observer) => return None,
                     _ => settled.set(observer.settled()),
                 },
                 _ = polls.tick() => match observer.entries().len() {

@@ -1,22 +1,62 @@
 //! The breadth-first crawl over RPC.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Result;
 use id_client::{
-    AskError, Client, Crawl, CrawlEvent, CrawlReport, CrawledPeer, Crawler, Endpoints, PeerStatus,
-    id_proto::{SignedAnnouncement, iroh_base::EndpointAddr},
+    AskError, Client, Crawl, CrawlEvent, CrawlReport, CrawledPeer, Crawler, Endpoints, Limits,
+    PeerStatus, StopReason,
+    id_proto::{
+        SignedAnnouncement,
+        iroh_base::{EndpointAddr, PublicKey},
+    },
 };
 use id_node::endpoint::{self, EndpointOptions};
 use id_render::{Absence, Check, Document, Extras, Header};
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout},
+};
 
-use super::{Outcome, Reached, Search, resume::MAX_NAMED};
-use crate::{commands::absence, context::CLOSE_TIMEOUT, settings::PeersSettings};
+use super::{
+    Outcome, Reached, Search,
+    resume::{Journal, MAX_NAMED},
+};
+use crate::{
+    commands::node_state::{absence, await_join},
+    context::CLOSE_TIMEOUT,
+    settings::PeersSettings,
+    stderr,
+};
 
 /// How long a finished crawl waits for the list of gone peers. Origin: a guess; it was requested at
 /// the start.
 const GONE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of each query before the crawl, which an absent node delays by as much. Origin: a first
+/// connection through a relay.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the first seed has reported before the crawl.
+#[derive(Default)]
+struct SeedState {
+    is_joining: bool,
+    paths: BTreeMap<PublicKey, SocketAddr>,
+}
+
+/// Waits for a seed that is joining, for at most half of the timeout.
+async fn prepare(
+    client: Client,
+    seeds: &[EndpointAddr],
+    settings: &PeersSettings,
+) -> Option<SeedState> {
+    let deadline = Instant::now().checked_add(settings.limits.timeout / 2)?;
+    let client = client.with_timeout(PREPARE_TIMEOUT.min(settings.limits.timeout / 4));
+    let seed = client.connect(seeds.first()?.clone()).await.ok()?;
+    let is_joining = !await_join(&seed, deadline, settings.progress.prints_notes()).await;
+    // Another machine's node could direct the crawl at any local address.
+    let paths = if settings.is_local { seed.peer_paths().await.ok() } else { None };
+    Some(SeedState { is_joining, paths: paths.unwrap_or_default() })
+}
 
 impl Search<'_> {
     /// Crawls from `seeds` until it finishes, reaches a limit or is interrupted.
@@ -25,35 +65,38 @@ impl Search<'_> {
         header: Header,
         seeds: &[EndpointAddr],
     ) -> Result<Outcome> {
+        let started = Instant::now();
+        let (seed, is_interrupted) = tokio::select! {
+            seed = prepare(self.client(), seeds, self.settings) => (seed.unwrap_or_default(), false),
+            () = self.interrupt.asked() => (SeedState::default(), true),
+        };
+        let (limits, waited) = (&self.settings.limits, started.elapsed());
         let endpoints = self.endpoints();
         let mut crawler = Crawler::in_turns(endpoints.clone())
             .seeds(seeds.iter().cloned())
-            .limits(self.settings.limits.clone())
+            .limits(Limits { timeout: limits.timeout.saturating_sub(waited), ..limits.clone() })
+            .paths(seed.paths.clone())
             .max_concurrency(self.settings.max_concurrency)
             .network(self.settings.network.clone());
         if let ([seed], true) = (seeds, self.settings.trusts_seed) {
             crawler = crawler.trust(seed.id);
         }
-        let (mut journal, past) = self.resumed.take().unzip();
+        // A resumed crawl would never ask again for the short table.
+        let (mut journal, past) = self.resumed.take().filter(|_| !seed.is_joining).unzip();
         if let Some(past) = past {
             crawler = crawler.past(past).keep_answers(MAX_NAMED);
         }
         let mut asked = self.query_gone_peers(seeds);
         let mut crawl = crawler.start();
-        loop {
-            tokio::select! {
-                event = crawl.next() => match event {
-                    Some(event) => {
-                        self.on_event(&crawl, &event)?;
-                        journal.iter_mut().try_for_each(|it| it.on_event(&mut crawl, &event))?;
-                    }
-                    None => break,
-                },
-                () = self.interrupt.asked() => break,
-                () = self.progress.tick() => {}
-            }
+        if !is_interrupted {
+            self.follow(&mut crawl, &mut journal).await?;
         }
-        let report = crawl.finish().await;
+        let mut report = crawl.finish().await;
+        (report.limits.timeout, report.duration) = (limits.timeout, report.duration + waited);
+        if seed.is_joining {
+            stderr::warning("the node is still joining its network");
+            report.stopped_by.get_or_insert(StopReason::Timeout);
+        }
         // The node may since have detected the failure of a peer that didn't respond.
         if report.peers.iter().any(is_missed) {
             asked = self.query_gone_peers(seeds);
@@ -65,6 +108,7 @@ impl Search<'_> {
         let mut document = Document::of_crawl(header, &report);
         let mut extras = Extras::of_crawl(&report);
         extras.absence = absence.map(|absence| absence.beside(&document));
+        extras.choose_ips(&document, &seed.paths);
         journal.map(|journal| journal.finish(&document)).transpose()?;
         if self.settings.check {
             document.check = Check::of(&report);
@@ -78,12 +122,33 @@ impl Search<'_> {
         Ok(Outcome { document, extras, stopped_by, reached, found, not_handed: None })
     }
 
+    /// Runs the crawl until it ends or is interrupted.
+    async fn follow(&mut self, crawl: &mut Crawl, journal: &mut Option<Journal>) -> Result<()> {
+        loop {
+            tokio::select! {
+                event = crawl.next() => {
+                    let Some(event) = event else { return Ok(()) };
+                    self.on_event(crawl, &event)?;
+                    journal.iter_mut().try_for_each(|it| it.on_event(crawl, &event))?;
+                }
+                () = self.interrupt.asked() => return Ok(()),
+                () = self.progress.tick() => {}
+            }
+        }
+    }
+
+    pub(super) fn client(&self) -> Client {
+        Client::new(self.endpoint.clone()).with_network(self.settings.network.clone())
+    }
+
     /// Queries the first seed for gone peers, in the background.
     fn query_gone_peers(&self, seeds: &[EndpointAddr]) -> JoinSet<Result<Absence, AskError>> {
         let mut asked = JoinSet::new();
-        let client = Client::new(self.endpoint.clone()).with_network(self.settings.network.clone());
         if let Some(seed) = seeds.first() {
-            asked.spawn(absence(client.with_timeout(self.settings.limits.timeout), seed.clone()));
+            asked.spawn(absence(
+                self.client().with_timeout(self.settings.limits.timeout),
+                seed.clone(),
+            ));
         }
         asked
     }

@@ -1,6 +1,6 @@
 //! The exit code of a search, and its messages on stderr.
 
-use id_client::StopReason;
+use id_client::{StopReason, id_proto::TagFilter};
 
 use super::{Outcome, Reached};
 use crate::{
@@ -23,7 +23,11 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
         stderr::note(&counts(document, &outcome.extras));
         views(document).iter().for_each(|said| stderr::note(said));
     }
-    let wanted = Wanted { min_peers: settings.min_peers, expected: &settings.expected };
+    let wanted = Wanted {
+        min_peers: settings.min_peers,
+        expected: &settings.expected,
+        tags: &settings.only.tags,
+    };
     let exit = decide(outcome, wanted);
     if let Some(stop) = &outcome.not_handed {
         stderr::failure(&stop.message);
@@ -49,6 +53,8 @@ pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exi
 #[derive(Debug, Clone, Copy, Default)]
 struct Wanted<'a> {
     min_peers: usize,
+    /// The tags that a peer needs to count towards that minimum.
+    tags: &'a [TagFilter],
     /// Names and id prefixes.
     expected: &'a [String],
 }
@@ -67,14 +73,15 @@ fn decide(outcome: &Outcome, wanted: Wanted<'_>) -> Exit {
 }
 
 /// Describes each unmet condition.
-fn unmet(outcome: &Outcome, Wanted { min_peers, expected }: Wanted<'_>) -> Vec<String> {
+fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) -> Vec<String> {
     let Outcome { document, extras, .. } = outcome;
-    let known = document.summary.known;
+    let peers = || document.peers.iter().filter(|peer| extras.matches(peer, tags));
+    let (known, kind) = (peers().count(), if tags.is_empty() { "peers" } else { "matching peers" });
     let counts = |peer: &&Peer| peer.status != Status::Failed || peer.is_up(extras);
-    let reachable = document.peers.iter().filter(counts).count();
+    let reachable = peers().filter(counts).count();
     let found = match known == reachable {
-        true => format!("{known} peers known"),
-        false => format!("{known} peers known, {reachable} reachable"),
+        true => format!("{known} {kind} known"),
+        false => format!("{known} {kind} known, {reachable} reachable"),
     };
     let too_few = (reachable < min_peers).then(|| format!("{found}, --min-peers {min_peers}"));
     let missing = expected.iter().filter_map(|name| missing(name, outcome));
@@ -104,9 +111,7 @@ fn missing(called: &str, Outcome { document, extras, .. }: &Outcome) -> Option<S
     let mut listed =
         document.peers.iter().filter(|peer| is_it(&peer.name, &peer.node_id)).peekable();
     let first = listed.peek().copied();
-    // A listener queries no peers, and hears only live ones.
-    let is_heard = document.crawl.source == SourceKind::Gossip;
-    if listed.any(|peer| is_heard || peer.is_up(extras)) {
+    if listed.any(|peer| peer.is_up(extras)) {
         return None;
     }
     let gone = extras.absence.iter().flat_map(|absence| &absence.gone);

@@ -11,7 +11,8 @@ use id_client::id_proto::{
 
 use crate::{
     cli::InviteArgs,
-    commands::secret::{Operator, Secrets, unix_now},
+    clock::unix_now,
+    commands::secret::{Operator, Secrets},
     exit::Exit,
     stderr,
 };

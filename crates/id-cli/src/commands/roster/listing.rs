@@ -13,7 +13,8 @@ use id_render::{
 use serde::Serialize;
 
 use crate::{
-    commands::secret::{Secrets, unix_now},
+    clock::unix_now,
+    commands::secret::Secrets,
     exit::Exit,
     output::{TOOL, short_duration, short_id},
     stderr,

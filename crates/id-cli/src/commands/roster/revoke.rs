@@ -12,7 +12,8 @@ use id_node::roster::{InviteState, Roster};
 use super::{ambiguous, listing::invitation_label};
 use crate::{
     cli::RevokeArgs,
-    commands::secret::{Operator, Secrets, confirm, ids, unix_now},
+    clock::unix_now,
+    commands::secret::{Operator, Secrets, confirm, ids},
     exit::{CliError, Exit},
     known::is_called,
     stderr,

@@ -16,8 +16,7 @@ use id_client::{
 use id_node::{data_dir::SecretHistory, roster::Roster};
 use id_render::sanitize;
 
-use super::unix_now;
-use crate::{exit::Exit, output::short_id, stderr};
+use crate::{clock::unix_now, exit::Exit, output::short_id, stderr};
 
 /// Maximum number of nodes queried for their keyring. Origin: readability of the reasons.
 const MAX_ASKED: usize = 16;

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     io::{BufRead, IsTerminal, Write, stderr, stdin},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use anyhow::Result;
@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::Secrets;
 use crate::{
     cli::SecretStepArgs,
+    clock::unix_now,
     commands::{hint, not_reached},
     context::CommandContext,
     exit::{CliError, Exit},
@@ -200,11 +201,6 @@ impl Operator {
 /// Returns the node ids among the arguments.
 pub(crate) fn ids(nodes: &[PeerRef]) -> BTreeSet<PublicKey> {
     nodes.iter().flat_map(PeerRef::addrs).map(|peer| peer.id).collect()
-}
-
-/// Returns the Unix time in seconds.
-pub(crate) fn unix_now() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
 /// Prompts for confirmation. Fails without a terminal.

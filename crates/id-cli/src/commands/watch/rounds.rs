@@ -6,7 +6,7 @@ use id_client::{
     Answer, CrawlEvent, CrawlReport, Past, StopReason, id_proto::iroh_base::PublicKey,
 };
 
-use id_render::{Document, Extras};
+use id_render::{Absence, Document, Extras};
 
 use super::{
     schedule::{Failures, Schedule},
@@ -83,6 +83,16 @@ impl Rounds {
         self.schedule.on_round(report, failed, failures, *began);
         let tags = Extras::of_crawl(report);
         extent.map(|extent| self.view.on_round(document, &tags, extent)).unwrap_or_default()
+    }
+
+    /// Takes the gone peers of the first seed between two rounds, and returns the changes.
+    pub(super) fn on_gone(&mut self, absence: &Absence) -> Vec<News> {
+        let ids = absence.gone.iter().chain(&absence.replaced).map(|peer| peer.node_id.clone());
+        let went = self.view.on_absent(ids.collect());
+        for id in went.iter().filter_map(|peer| peer.node_id.parse().ok()) {
+            self.schedule.on_gone(&id);
+        }
+        went.into_iter().map(|peer| News::Went { peer, error: None }).collect()
     }
 
     pub(super) fn tally(&self) -> &Tally {

@@ -108,6 +108,11 @@ impl Schedule {
         }
     }
 
+    /// Drops the cached response of a peer that is gone.
+    pub(super) fn on_gone(&mut self, peer: &PublicKey) {
+        self.forget(peer);
+    }
+
     /// Ends the round that started at `now`.
     pub(super) fn on_round(
         &mut self,

@@ -12,6 +12,8 @@ pub(super) struct View {
     peers: Option<BTreeMap<String, Peer>>,
     /// Peers that stopped responding but are still listed. Disjoint from `peers`.
     gone: BTreeSet<String>,
+    /// The gone peers of the first seed. Cached responses may still list them.
+    absent: BTreeSet<String>,
 }
 
 /// The completeness of a round.
@@ -24,6 +26,12 @@ pub(super) enum Extent {
 }
 
 impl View {
+    /// Replaces the absent peers, and removes and returns the new ones.
+    pub(super) fn on_absent(&mut self, absent: BTreeSet<String>) -> Vec<Peer> {
+        let before = std::mem::replace(&mut self.absent, absent);
+        self.absent.difference(&before).filter_map(|id| self.peers.as_mut()?.remove(id)).collect()
+    }
+
     /// Merges a round, and returns its changes. A previously responsive peer that is `failed` is
     /// gone; the crawl has already absorbed a single failure.
     pub(super) fn on_round(
@@ -43,6 +51,7 @@ impl View {
             let answered = |before: &Peer| before.status == Status::Answered.as_str();
             let was_up = before.get(&id).is_some_and(answered) || self.gone.contains(&id);
             match peer.status {
+                Status::Failed | Status::NotAsked if self.absent.contains(&id) => continue,
                 Status::Failed if was_up => gone.insert(id),
                 _ => {
                     // Tags that could not be fetched in this round have not been removed.

@@ -1,0 +1,49 @@
+//! Queries for what a node knows beyond its table.
+
+use std::time::{Duration, SystemTime};
+
+use id_client::{
+    AskError, Client, Session,
+    id_proto::{StatusReport, iroh_base::EndpointAddr},
+};
+use id_render::Absence;
+use tokio::time::{Instant, sleep};
+
+use crate::stderr;
+
+/// Origin: a join takes a few round trips, and a node serves many more requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a wait lasts before it is mentioned. Origin: people start to wonder.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+
+/// Queries a node for its suspected and gone peers.
+pub(super) async fn absence(client: Client, node: EndpointAddr) -> Result<Absence, AskError> {
+    let (states, now) = (client.connect(node).await?.states().await?, SystemTime::now());
+    let mut absence = Absence::default();
+    for peer in &states {
+        absence.add(&peer.entry.announcement, peer.state, peer.gone_for, now);
+    }
+    Ok(absence)
+}
+
+/// Returns a counter, or 0 if the node's release lacks it.
+pub(super) fn counter(status: &StatusReport, name: &str) -> u64 {
+    status.counters.iter().find(|it| it.0 == name).map_or(0, |it| it.1)
+}
+
+/// Waits until the node has joined, or has found that it is alone. Returns `false` if it was last
+/// known to be joining.
+pub(super) async fn await_join(node: &Session, deadline: Instant, prints_notes: bool) -> bool {
+    let (mut is_joining, mut note_at) = (false, prints_notes.then(|| Instant::now() + QUIET_TIME));
+    while let Ok(status) = node.status().await {
+        is_joining = counter(&status, "joining") > 0;
+        if !is_joining || Instant::now() >= deadline {
+            break;
+        }
+        if note_at.take_if(|at| Instant::now() >= *at).is_some() {
+            stderr::note("the node has just started; waiting for it to find its peers");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    !is_joining
+}

@@ -1,0 +1,79 @@
+//! The selection of peers by `--status` and `--tag`, for every source and format.
+
+use clap::ValueEnum;
+use id_client::id_proto::TagFilter;
+use id_render::{Document, Extras, GonePeer, Peer, Status};
+
+/// A status to filter by: the outcome of a query, or a word of the table's STATUS column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "snake_case")]
+pub(crate) enum Only {
+    /// Responded, or is heard by its neighbours
+    Up,
+    /// Suspected of having failed
+    Suspected,
+    /// Went silent without leaving
+    Lost,
+    /// Left the network
+    Left,
+    /// Unknown, because the queried node is isolated
+    #[value(aliases = ["out-of-reach", "out of reach"])]
+    OutOfReach,
+    /// Responded to this crawl
+    Answered,
+    /// Didn't respond to this crawl, even if it is up
+    Failed,
+    /// Wasn't queried by this crawl
+    #[value(aliases = ["not-asked", "not asked"])]
+    NotAsked,
+}
+
+impl Only {
+    /// Returns the word in the STATUS column, unless this is the outcome of a query.
+    fn presence(self) -> Option<&'static str> {
+        match self {
+            Self::Up => Some("up"),
+            Self::Suspected => Some("suspected"),
+            Self::Lost => Some("lost"),
+            Self::Left => Some("left"),
+            Self::OutOfReach => Some("out of reach"),
+            Self::Answered | Self::Failed | Self::NotAsked => None,
+        }
+    }
+
+    fn is_of(self, peer: &Peer, extras: &Extras) -> bool {
+        match self {
+            Self::Answered => peer.status == Status::Answered,
+            Self::Failed => peer.status == Status::Failed,
+            Self::NotAsked => peer.status == Status::NotAsked,
+            _ => self.presence() == Some(&*peer.presence(extras)),
+        }
+    }
+}
+
+/// The conditions that a peer must meet to be printed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PeerFilter {
+    /// Any of these, unless empty.
+    pub(crate) status: Vec<Only>,
+    /// All of these.
+    pub(crate) tags: Vec<TagFilter>,
+}
+
+impl PeerFilter {
+    pub(crate) fn is_of(&self, peer: &Peer, extras: &Extras) -> bool {
+        let has_status =
+            self.status.is_empty() || self.status.iter().any(|only| only.is_of(peer, extras));
+        has_status && extras.matches(peer, &self.tags)
+    }
+
+    fn is_of_gone(&self, peer: &GonePeer) -> bool {
+        let is_its = |only: &Only| only.presence() == Some(&peer.presence());
+        (self.status.is_empty() || self.status.iter().any(is_its)) && peer.matches(&self.tags)
+    }
+
+    /// Removes the peers that do not match.
+    pub(crate) fn apply(&self, document: &mut Document, extras: &mut Extras) {
+        document.retain(extras, |peer, extras| self.is_of(peer, extras), |it| self.is_of_gone(it));
+    }
+}

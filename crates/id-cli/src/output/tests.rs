@@ -1,0 +1,135 @@
+//! Every format and source selects the same peers.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use id_client::{
+    Graph, Limits,
+    id_proto::{PeerEntry, PeerState, SignedAnnouncement, Source, Tags, iroh_base::SecretKey},
+};
+use id_render::{
+    Absence, Status,
+    model::{Heard, SourceKind},
+};
+use proptest::{
+    collection::vec,
+    prelude::*,
+    sample::{select, subsequence},
+    test_runner::RngSeed,
+};
+
+use super::*;
+use crate::filter::Only;
+
+const STATES: [(PeerState, Only); 5] = [
+    (PeerState::Here, Only::Up),
+    (PeerState::Suspected, Only::Suspected),
+    (PeerState::Lost, Only::Lost),
+    (PeerState::Left, Only::Left),
+    (PeerState::OutOfReach, Only::OutOfReach),
+];
+const TAGS: [&str; 4] = ["", "role=db", "role=db,zone=eu", "role=web,zone=eu"];
+/// Filters, each with the positions of the [`TAGS`] that it matches.
+const FILTERS: [(&str, &[usize]); 5] = [
+    ("role", &[1, 2, 3]),
+    ("role=db", &[1, 2]),
+    ("role=db,zone=eu", &[2]),
+    ("role!=db", &[0, 3]),
+    ("!zone", &[0, 1]),
+];
+
+fn announcement(seed: u8, tags: &str) -> SignedAnnouncement {
+    let statement = samples::announcement(seed, Some(&format!("host-{seed}"))).statement().clone();
+    let tags: Tags = tags.parse().unwrap();
+    SignedAnnouncement::sign_tagged(statement, &tags, &SecretKey::from_bytes(&[seed; 32])).unwrap()
+}
+
+/// Returns what a source collects. A crawl cannot dial every second peer.
+fn collect(table: &[(SignedAnnouncement, PeerState)], source: SourceKind) -> (Document, Extras) {
+    let (mut absence, mut entries) = (Absence::default(), Vec::new());
+    for (announcement, state) in table.iter().cloned() {
+        if state != PeerState::Here {
+            absence.add(&announcement, state, Duration::ZERO, UNIX_EPOCH);
+        }
+        if state.is_present() {
+            entries.push(PeerEntry {
+                announcement,
+                age: Duration::ZERO,
+                verified_age: None,
+                source: Source::Gossip,
+            });
+        }
+    }
+    let mut extras = Extras::of_announcements(entries.iter().map(|it| &it.announcement));
+    let heard =
+        Heard { entries, stopped_by: None, duration: Duration::ZERO, limits: &Limits::default() };
+    let mut document = Document::of_gossip(samples::empty().header, &heard);
+    extras.absence = Some(absence.beside(&document));
+    if source == SourceKind::Rpc {
+        for (n, peer) in (0..).zip(&mut document.peers) {
+            peer.status =
+                if n % 2 == 0 && peer.is_up(&extras) { Status::Answered } else { Status::Failed };
+            peer.depth = Some(n);
+        }
+        document.crawl.source = source;
+        document.graph =
+            Some(Graph::with_ages(document.peers.len(), (0..8).map(|n| ((n, n + 1), n))));
+    }
+    (document, extras)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn all_formats_and_sources_select_the_same_peers(
+        peers in vec((select(&STATES[..]), 0..TAGS.len()), 0..9),
+        status in subsequence(STATES.map(|it| it.1).to_vec(), 0..3),
+        tags in subsequence(FILTERS.to_vec(), 0..3),
+    ) {
+        let table: Vec<_> = (1..).zip(&peers).map(|(n, it)| (announcement(n, TAGS[it.1]), it.0.0)).collect();
+        let only = PeerFilter { status, tags: tags.iter().map(|it| it.0.parse().unwrap()).collect() };
+        for source in [SourceKind::Rpc, SourceKind::Gossip] {
+            let (document, extras) = collect(&table, source);
+            for format in Format::value_variants() {
+                let text = printed(*format, &only, &document, &extras);
+                let marks_gone = !matches!(format, Format::Tsv | Format::Dot | Format::Graphml);
+                for (n, ((state, word), its_tags)) in (1..).zip(&peers) {
+                    let by_default = only.status.is_empty() && (state.is_present() || marks_gone);
+                    let is_wanted = (by_default || only.status.contains(word))
+                        && tags.iter().all(|it| it.1.contains(its_tags));
+                    prop_assert_eq!(text.contains(&format!("host-{n}")), is_wanted, "{}: {}", n, text);
+                }
+            }
+            assert_edges_are_kept(&only, &document, extras);
+        }
+    }
+}
+
+fn printed(format: Format, only: &PeerFilter, document: &Document, extras: &Extras) -> String {
+    let mut out = Vec::new();
+    let printer = Printer::start(&mut out, format, only.clone(), Detail::Usual, &document.header);
+    printer.unwrap().finish(document, extras).unwrap();
+    String::from_utf8(out).unwrap()
+}
+
+fn assert_edges_are_kept(only: &PeerFilter, all: &Document, mut extras: Extras) {
+    let mut some = all.clone();
+    only.apply(&mut some, &mut extras);
+    let ids: BTreeSet<_> = some.peers.iter().map(|peer| peer.node_id.as_str()).collect();
+    let expected = all.aged_edges().filter(|(from, to, _)| ids.contains(from) && ids.contains(to));
+    assert_eq!(some.aged_edges().collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+}
+
+#[test]
+fn outcomes_of_queries_select_no_gone_peer() {
+    let counts = |word| {
+        let status = vec![Only::from_str(word, false).unwrap()];
+        let (mut document, mut extras) = (samples::partial(), samples::extras());
+        PeerFilter { status, tags: Vec::new() }.apply(&mut document, &mut extras);
+        (document.peers.len(), extras.absence.unwrap().gone.len())
+    };
+    assert_eq!(["answered", "failed", "not asked"].map(counts), [(2, 0), (1, 0), (1, 0)]);
+}

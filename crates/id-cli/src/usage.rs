@@ -1,0 +1,35 @@
+//! Errors in the command line.
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use crate::{
+    exit::{CliError, Exit},
+    stderr,
+};
+
+/// An error in the command line or in a REPL line.
+pub(crate) enum ParseError {
+    /// A word can't be resolved.
+    Words(CliError),
+    /// The syntax is invalid, or help was requested.
+    Clap(clap::Error),
+}
+
+/// Prints a usage error, or the requested help or version.
+pub(crate) fn explain(usage: &clap::Error) -> Exit {
+    stderr::usage(usage);
+    if names_a_node(usage) {
+        stderr::hint(
+            "`id-node` prints its id and a ticket when it starts, `id-cli ticket` prints one later",
+        );
+    }
+    if usage.use_stderr() { Exit::Usage } else { Exit::Ok }
+}
+
+/// Returns whether the error is about an invalid NODE or PEER argument.
+pub(crate) fn names_a_node(usage: &clap::Error) -> bool {
+    let Some(ContextValue::String(arg)) = usage.get(ContextKind::InvalidArg) else {
+        return false;
+    };
+    usage.kind() == ErrorKind::ValueValidation && ["NODE", "PEER"].iter().any(|it| arg.contains(it))
+}

@@ -1,0 +1,50 @@
+//! Filters a document, in the same way for every format.
+
+use id_client::Graph;
+
+use crate::{
+    extras::Extras,
+    gone::GonePeer,
+    model::{Document, Peer},
+};
+
+impl Document {
+    /// Keeps only the matching peers, and the edges between them. The counts still include all.
+    pub fn retain(
+        &mut self,
+        extras: &mut Extras,
+        keeps: impl Fn(&Peer, &Extras) -> bool,
+        keeps_gone: impl Fn(&GonePeer) -> bool,
+    ) {
+        extras.reach = Some(extras.counts(self).reach);
+        let (mut next, mut positions) = (0.., Vec::new());
+        self.peers.retain(|peer| {
+            let position = if keeps(peer, extras) { next.next() } else { None };
+            positions.push(position);
+            position.is_some()
+        });
+        if self.peers.len() < positions.len() {
+            self.graph = self.graph.as_ref().map(|graph| subgraph(graph, &positions));
+        }
+        if let Some(absence) = &mut extras.absence {
+            absence.gone.retain(&keeps_gone);
+            absence.replaced.retain(&keeps_gone);
+        }
+    }
+}
+
+/// Moves each vertex to its new position, or drops it.
+fn subgraph(graph: &Graph, positions: &[Option<u32>]) -> Graph {
+    let n_peers = positions.iter().flatten().count();
+    let edges = graph
+        .edges()
+        .iter()
+        .map(|(from, to)| positions[*from as usize].zip(positions[*to as usize]));
+    let kept = match graph.ages_secs() {
+        Some(ages) => {
+            Graph::with_ages(n_peers, edges.zip(ages).filter_map(|(edge, age)| Some((edge?, *age))))
+        }
+        None => Graph::new(n_peers, edges.flatten()),
+    };
+    kept.with_left_out(graph.n_left_out())
+}
