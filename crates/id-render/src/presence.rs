@@ -54,6 +54,9 @@ impl Document {
 impl Extras {
     /// Chooses each peer's IP address: that of the crawl's connection, else that in `paths`, else the
     /// announced one that the fewest peers share. Many have docker0's, for example.
+    ///
+    /// A race decides whether a connection uses IPv6, so that address yields to an IPv4 address that
+    /// only this peer announces.
     pub fn choose_ips(&mut self, document: &Document, paths: &BTreeMap<PublicKey, SocketAddr>) {
         let ip = |addr: &String| addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
         let paths: HashMap<_, _> =
@@ -68,7 +71,10 @@ impl Extras {
             let mut announced: Vec<_> = peer.addrs.iter().flatten().filter_map(ip).collect();
             announced.sort_by_key(|addr| counts[addr]);
             let carried = peer.carried().filter_map(ip);
-            let mut all = carried.chain(paths.get(&peer.node_id).copied()).chain(announced);
+            let has_ipv4 =
+                announced.iter().any(|ip| ip.is_ipv4() && !ip.is_loopback() && counts[ip] == 1);
+            let all = carried.chain(paths.get(&peer.node_id).copied()).chain(announced);
+            let mut all = all.filter(|ip| ip.is_ipv4() || !has_ipv4);
             self.ips.extend(all.find(|ip| !ip.is_loopback()).map(|ip| (peer.node_id.clone(), ip)));
         }
     }
@@ -194,6 +200,25 @@ mod tests {
         assert_eq!(of(&["127.0.0.1:1", "https://relay.example/"]).unwrap(), "by relay");
         assert_eq!(of(&["127.0.0.1:1"]).unwrap(), "127.0.0.1");
         assert_eq!(of(&[]), None);
+    }
+
+    #[test]
+    fn chosen_ip_does_not_depend_on_the_family_of_the_path() {
+        let of = |addrs: &[&str], path: &str| {
+            let (mut document, mut extras) = (samples::complete(), Extras::default());
+            document.peers.truncate(1);
+            document.peers[0].addrs = Some(addrs.iter().map(|it| (*it).to_owned()).collect());
+            document.peers[0].dialled.clear();
+            let id = id_client::id_proto::iroh_base::SecretKey::from_bytes(&[1; 32]).public();
+            document.peers[0].node_id = id.to_string();
+            extras.choose_ips(&document, &[(id, path.parse().unwrap())].into());
+            extras.ip_of(&document.peers[0]).unwrap().to_string()
+        };
+        for path in ["10.0.0.2:1", "[fd00::2]:1"] {
+            assert_eq!(of(&["10.0.0.2:1", "[fd00::2]:1"], path), "10.0.0.2");
+        }
+        assert_eq!(of(&["192.0.2.1:1"], "10.0.0.2:1"), "10.0.0.2");
+        assert_eq!(of(&["127.0.0.1:1"], "[fd00::2]:1"), "fd00::2");
     }
 
     #[test]
