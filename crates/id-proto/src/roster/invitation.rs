@@ -7,11 +7,15 @@ use iroh_tickets::{ParseError, Ticket as _};
 
 use super::RosterId;
 use crate::{
+    HostPort,
     error::{DecodeError, ParsePeerError},
-    limits::MAX_TICKET_LEN,
+    limits::{MAX_ADDR_LEN, MAX_TICKET_LEN},
     peer::{self, Ticket},
     wire,
 };
+
+/// The kind of the address-list item that holds a host. Earlier releases skip it.
+const HOST_ITEM: u32 = 64;
 
 /// The right to join a roster. It contains no network secret, but its key must stay secret.
 ///
@@ -28,15 +32,61 @@ pub struct RosterInvitation {
 }
 
 impl RosterInvitation {
+    /// Formats the invitation with hosts at which members are reached, which outlast a change of
+    /// address. Returns `None` if they do not fit, or there is no peer.
+    pub fn to_string_with_hosts(&self, hosts: &[HostPort]) -> Option<String> {
+        let text = WithHosts(self.clone(), hosts.to_vec()).encode_string();
+        Self::parse_with_hosts(&text).is_ok_and(|it| it.1 == hosts).then_some(text)
+    }
+
+    /// Parses an invitation and its hosts.
+    pub fn parse_with_hosts(s: &str) -> Result<(Self, Vec<HostPort>), ParsePeerError> {
+        peer::parse_ticket(&peer::pasted(s)).map(|WithHosts(invitation, hosts)| (invitation, hosts))
+    }
+}
+
+struct WithHosts(RosterInvitation, Vec<HostPort>);
+
+impl WithHosts {
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        match wire::decode(bytes, MAX_TICKET_LEN, 2)? {
-            wire::Ticket::V1(_) => Err(DecodeError::OutOfBounds { field: "not an invitation" }),
-            wire::Ticket::V2(v2) => Ok(Self {
-                roster: RosterId(v2.roster),
-                key: SecretKey::from_bytes(&v2.key),
-                peers: peer::decode_peers(&v2.peers)?,
-            }),
+        let wire::Ticket::V2(v2) = wire::decode(bytes, MAX_TICKET_LEN, 2)? else {
+            return Err(DecodeError::OutOfBounds { field: "not an invitation" });
+        };
+        let (roster, key) = (RosterId(v2.roster), SecretKey::from_bytes(&v2.key));
+        let items = v2.peers.iter().flat_map(|peer| &peer.addrs);
+        let hosts = items.filter_map(|item| {
+            match wire::decode_exactly::<(u32, &str)>(item, MAX_ADDR_LEN) {
+                Ok((HOST_ITEM, host)) => host.parse().ok(),
+                _ => None,
+            }
+        });
+        Ok(Self(
+            RosterInvitation { roster, key, peers: peer::decode_peers(&v2.peers)? },
+            hosts.collect(),
+        ))
+    }
+}
+
+impl iroh_tickets::Ticket for WithHosts {
+    const KIND: &'static str = Ticket::KIND;
+
+    fn encode_bytes(&self) -> Vec<u8> {
+        let Self(RosterInvitation { roster, key, peers }, hosts) = self;
+        let mut peers: Vec<_> = peers.iter().map(peer::encode_peer).collect();
+        if let Some(first) = peers.first_mut() {
+            first
+                .addrs
+                .extend(hosts.iter().map(|it| wire::encode(&(HOST_ITEM, it.to_string())).into()));
         }
+        wire::encode(&wire::Ticket::V2(wire::TicketV2 {
+            roster: roster.0,
+            key: key.to_bytes(),
+            peers,
+        }))
+    }
+
+    fn decode_bytes(bytes: &[u8]) -> Result<Self, ParseError> {
+        Self::decode(bytes).map_err(peer::parse_error)
     }
 }
 
@@ -44,15 +94,11 @@ impl iroh_tickets::Ticket for RosterInvitation {
     const KIND: &'static str = Ticket::KIND;
 
     fn encode_bytes(&self) -> Vec<u8> {
-        wire::encode(&wire::Ticket::V2(wire::TicketV2 {
-            roster: self.roster.0,
-            key: self.key.to_bytes(),
-            peers: self.peers.iter().map(peer::encode_peer).collect(),
-        }))
+        WithHosts(self.clone(), Vec::new()).encode_bytes()
     }
 
     fn decode_bytes(bytes: &[u8]) -> Result<Self, ParseError> {
-        Self::decode(bytes).map_err(peer::parse_error)
+        WithHosts::decode_bytes(bytes).map(|it| it.0)
     }
 }
 
