@@ -19,6 +19,7 @@ pub(crate) mod reconnect;
 pub(crate) mod roster;
 pub(crate) mod rotation;
 pub(crate) mod scale;
+pub(crate) mod standing;
 pub(crate) mod sync_queue;
 
 pub(crate) use self::{

@@ -46,6 +46,7 @@ pub use crate::{
         access::AccessList,
         event::{Peer, PeerEvent, RegisterError},
         membership::MembershipConfig,
+        standing::{Standing, StandingState},
     },
     gossip::{GossipError, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN},
     net::{

@@ -13,6 +13,7 @@ mod keyrings;
 mod names;
 pub(crate) mod networks;
 pub(crate) mod operator;
+mod revoked;
 mod secrets;
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) mod synthetic;
@@ -178,7 +179,7 @@ impl Service {
         connection: &Connection<S>,
         caller: PublicKey,
         ip: Option<IpAddr>,
-        first: Option<Stream>,
+        mut first: Option<Stream>,
         requests: JoinSet<()>,
     ) {
         connection.set_max_concurrent_bi_streams(MAX_STREAMS.into());
@@ -189,6 +190,9 @@ impl Service {
             respond((caller, ip), networks, callers, stream, ready(true), slots.clone())
         };
         let host = ip.map_or(Host::Relay, Host::from);
+        if !self.callers.access.admits(&caller) {
+            Box::pin(self.notify_revoked(connection, (caller, host), first.take())).await;
+        }
         self.callers.serve(connection, (caller, host), first, requests, serve).await;
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod enrolment;
 pub(crate) mod heap;
 pub(crate) mod logging;
 pub(crate) mod reload;
+pub(crate) mod runtime_files;
 #[cfg(unix)]
 pub(crate) mod service_manager;
 pub(crate) mod show;
@@ -26,7 +27,7 @@ use clap_complete::Shell;
 use id_node::BlobStore;
 pub(crate) use id_node::settings::{Args, Command, Config, Given, Settings};
 use id_node::{
-    data_dir::{DataDir, DataDirError, RuntimeFile},
+    data_dir::{DataDir, DataDirError},
     http::Listen,
     settings::{named_like_settings, with_listener},
 };
@@ -144,6 +145,27 @@ pub(crate) fn warn_of_misplaced(tags: &Tags) {
     }
 }
 
+/// Returns a warning if the roster gives the node another name than the settings do.
+pub(crate) fn ignored_name(settings: &Settings, actual: Option<&str>) -> Option<String> {
+    let (wanted, actual) =
+        settings.layers.options.name.as_ref().and(settings.live.name.as_deref()).zip(actual)?;
+    (wanted != actual).then(|| {
+        format!(
+            "the name {wanted} has no effect, because the roster calls this machine {actual}: an operator \
+             renames it with `id-cli members admit {actual} --name {wanted}`"
+        )
+    })
+}
+
+/// Logs [`ignored_name`].
+pub(crate) fn warn_of_ignored_name(settings: &Settings, node: &id_node::Node) {
+    let roster = node.roster();
+    let name = roster.as_ref().and_then(|it| it.member(&node.id(), 0)?.name.as_deref());
+    if let Some(warning) = ignored_name(settings, name) {
+        warn!(event = "name_ignored", "{warning}");
+    }
+}
+
 /// Warns that the network differs from that of the previous run.
 pub(crate) fn warn_of_change(last: &Invitation, network: &Network) {
     let was_private = last.network().is_ok_and(|last| last.is_private());
@@ -177,17 +199,6 @@ pub(crate) fn tags(settings: &Settings, http: Option<SocketAddr>) -> Tags {
         warn!(%error, "no room for the http-port tag: /targets will not list this node");
         tags
     })
-}
-
-/// Publishes the node's address to other local users, in the service manager's runtime directory.
-pub(crate) fn publish_runtime_file(runtime: &RuntimeFile) {
-    let Some(dirs) = std::env::var_os("RUNTIME_DIRECTORY").filter(|dirs| !dirs.is_empty()) else {
-        return;
-    };
-    let published = std::env::split_paths(&dirs).next().map(|dir| runtime.publish(&dir));
-    if let Some(Err(error)) = published {
-        warn!(%error, "can't publish the node's address to other local users");
-    }
 }
 
 /// Prints the completion script of `program` for `shell`.

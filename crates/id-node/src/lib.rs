@@ -31,8 +31,8 @@ pub use id_discovery::checkup;
 pub use id_discovery::{
     AccessList, AnnounceAddrs, Builder, Connections, DhtBootstrap, Discovery, GossipError,
     GossipEvent, GossipReceiver, GossipSender, GossipTopic, MAX_MESSAGE_LEN, NobodyMet, NodeConfig,
-    NodeError, Peer, PeerEvent, PeerEvents, RegisterError, ReloadEnd, Role, access, config,
-    data_dir, id_client, iroh, membership, text,
+    NodeError, Peer, PeerEvent, PeerEvents, RegisterError, ReloadEnd, Role, Standing,
+    StandingState, access, config, data_dir, id_client, iroh, membership, text,
 };
 pub use node::Node;
 

@@ -5,11 +5,12 @@ mod cli;
 use std::{io::Write, panic::resume_unwind, process::ExitCode, sync::Arc, thread, time::Duration};
 
 use anyhow::{Context, Result};
-use id_discovery::daemon::SecretSettings;
+use futures::future::OptionFuture;
+use id_discovery::daemon::{SecretSettings, enrolment};
 use id_node::{
     Node, NodeConfig,
     config_file::LogFormat,
-    data_dir::{DataDir, RuntimeFile},
+    data_dir::DataDir,
     endpoint::{self, EndpointOptions},
     http::HttpServer,
     settings::Enrolment,
@@ -22,6 +23,7 @@ use crate::cli::{
     enrolment::Plan,
     logging::{self, Logger},
     reload::Reloader,
+    runtime_files::RuntimeFiles,
     service_manager,
     show::Report,
     signals::{Request, Signals},
@@ -57,8 +59,9 @@ fn main() -> ExitCode {
 
 /// Prepares the data directory for a private network, and then runs the node.
 fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
-    let log_format = given.args.options.log_format.unwrap_or_default();
-    let pending = cli::enrolment::mark_pending(&given);
+    let log_format = cli::enrolment::log_format(&given);
+    logging::set_note_format(log_format);
+    let pending = cli::enrolment::mark_pending(command, &given);
     let plan = match Plan::new(command, &mut given) {
         Ok(plan) => plan,
         Err(error) => {
@@ -141,6 +144,7 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     if let Some(dir) = &data_dir {
         dir.save_relay_token(relay_token.as_deref())?;
         let (network, is_replaced) = secrets.in_use(dir);
+        enrolment::prepare(dir, enrolment::Request::Start(&network))?;
         let last = dir.save_network(&network)?;
         last.iter().for_each(|last| cli::warn_of_change(last, &network));
         if is_replaced {
@@ -205,6 +209,7 @@ async fn serve(
     let node = Node::spawn_with_hosts(endpoint, config, tags, secrets, settings.hosts()).await?;
     node.set_failure_timeout(settings.failure_timeout()).await?;
     cli::warn_if_weak(node.network());
+    cli::warn_of_ignored_name(settings, &node);
     node.set_relays(settings.relay.urls()).await;
     node.remember_gone(settings.layers.remember_gone()).await;
     let http = listener.map(|listener| node.serve_http(listener, settings.http_host.clone()));
@@ -212,15 +217,6 @@ async fn serve(
     let Some(dir) = data_dir else {
         return serve_until_stopped(node, http, settings, logger, None, signals).await;
     };
-    let runtime = runtime_file(&node, http.as_ref());
-    let noted = dir
-        .write_settings(&Report::with_whole_paths(settings).to_json())
-        .and_then(|()| dir.write_runtime_file(&runtime));
-    if let Err(error) = noted {
-        node.shutdown().await;
-        return Err(error.into());
-    }
-    cli::publish_runtime_file(&runtime);
     save_port(&node, &dir);
     let stopped = serve_until_stopped(node, http, settings, logger, Some(&dir), signals).await;
     dir.remove_runtime_file()?;
@@ -235,14 +231,23 @@ async fn serve_until_stopped(
     dir: Option<&DataDir>,
     mut signals: Signals,
 ) -> Result<Stopped> {
-    if let Err(error) = print_startup(&node, http.as_ref(), settings) {
-        node.shutdown().await;
-        return Err(error);
-    }
+    let http_addr = http.as_ref().map(HttpServer::addr);
+    let announce = || {
+        let files =
+            dir.map(|dir| RuntimeFiles::create(dir, &node, http_addr, settings)).transpose()?;
+        print_startup(&node, http.as_ref(), settings).map(|()| files)
+    };
+    let mut files = match announce() {
+        Ok(files) => files,
+        Err(error) => {
+            node.shutdown().await;
+            return Err(error);
+        }
+    };
     tracing::info!(event = "started", version = id_node::VERSION, "node started");
     service_manager::ready();
     let memory = node.supervisor().spawn_restarting("heap", cli::heap::trim_periodically);
-    let http_addr = http.as_ref().map(HttpServer::addr);
+    let update_files = OptionFuture::from(files.as_mut().map(|it| it.keep_current(&node)));
     let follow_networks = async {
         let mut changes = node.watch_networks();
         let replaced_by =
@@ -253,14 +258,12 @@ async fn serve_until_stopped(
             if new.is_some() && new != std::mem::replace(&mut last, new) {
                 cli::warn_of_replaced_secret(settings);
             }
-            if let Some(dir) = dir {
-                update_runtime_file(&node, http.as_ref(), dir);
-            }
         }
     };
     tokio::select! {
         _ = node.failed() => {}
         () = follow_networks => {}
+        Some(()) = update_files => {}
         () = handle_signals(&mut signals, Reloader::new(&node, dir, logger, http_addr, settings.clone())) => {}
         never = service_manager::watch(&node) => match never {},
     }
@@ -295,18 +298,13 @@ async fn handle_signals(signals: &mut Signals, mut reloader: Reloader<'_>) {
     }
 }
 
-/// Updates the runtime file after a secret rotation.
-fn update_runtime_file(node: &Node, http: Option<&HttpServer>, dir: &DataDir) {
-    let runtime = runtime_file(node, http);
-    if let Err(error) = dir.write_runtime_file(&runtime) {
-        tracing::warn!(%error, "can't update node.json: local clients still see the previous network");
-    }
-    cli::publish_runtime_file(&runtime);
-}
-
 fn save_port(node: &Node, dir: &DataDir) {
     let bound = node.endpoint().bound_sockets();
-    let saved = bound.first().map(|addr| dir.save_port(addr.port()));
+    let saved = bound
+        .first()
+        .map(|addr| addr.port())
+        .filter(|it| Some(*it) != dir.last_port())
+        .map(|it| dir.save_port(it));
     if let Some(Err(error)) = saved {
         tracing::warn!(%error, "can't save the UDP port: it will change at the next start");
     }
@@ -330,16 +328,4 @@ fn print_startup(node: &Node, http: Option<&HttpServer>, settings: &Settings) ->
     let mut out = std::io::stdout().lock();
     let printed = out.write_all(lines.as_bytes()).and_then(|()| out.flush());
     printed.context("can't print the startup lines")
-}
-
-fn runtime_file(node: &Node, http: Option<&HttpServer>) -> RuntimeFile {
-    let network = &node.networks()[0];
-    RuntimeFile {
-        node_id: node.id(),
-        addrs: cli::local_addrs(&node.endpoint().bound_sockets()),
-        pid: std::process::id(),
-        topic: network.topic().to_owned(),
-        network_tag: network.tag().to_string(),
-        http: http.map(|http| cli::local_addr(http.addr())),
-    }
 }

@@ -17,7 +17,7 @@ use tracing::debug;
 #[cfg(feature = "http")]
 use crate::http::{HostNames, HttpServer, ServerState};
 use crate::{
-    AccessList, NobodyMet, NodeConfig, NodeError, Peer, PeerEvents, ReloadEnd, Role,
+    AccessList, NobodyMet, NodeConfig, NodeError, Peer, PeerEvents, ReloadEnd, Role, Standing,
     membership::View,
 };
 
@@ -172,6 +172,17 @@ impl Node {
     #[doc(hidden)]
     pub fn is_secret_replaced(&self) -> bool {
         self.discovery.is_secret_replaced()
+    }
+
+    /// Returns the node's standing in its network.
+    pub fn standing(&self) -> Standing {
+        self.discovery.standing()
+    }
+
+    /// Returns the network's roster, if it has one.
+    #[doc(hidden)]
+    pub fn roster(&self) -> Option<crate::roster::Roster> {
+        self.discovery.answerer().roster()
     }
 
     /// Returns a snapshot of the membership state.

@@ -118,9 +118,14 @@ pub fn running(data_dir: &Path) -> Option<Options> {
 
 /// Returns the `accept-secret-file` of the node running in `data_dir`.
 pub fn running_accepted_secret(data_dir: &Path) -> Option<PathBuf> {
+    running_text(data_dir, added::ACCEPT_SECRET_FILE).map(Into::into)
+}
+
+/// Returns a textual setting of the node running in `data_dir`.
+#[doc(hidden)]
+pub fn running_text(data_dir: &Path, key: &str) -> Option<String> {
     let recorded: Value = serde_json::from_str(&running_settings(data_dir)?).ok()?;
-    let file = recorded.get("settings")?.get(added::ACCEPT_SECRET_FILE)?.get("value")?;
-    Some(file.as_str()?.into())
+    Some(recorded.get("settings")?.get(key)?.get("value")?.as_str()?.to_owned())
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::{
     net::{HostConfig, hosts::MAX_SEEDS},
     runtime::{
         Change, ClaimedHost, NodeConfig, NodeError,
-        rotation::{Launch, Prepared, SecretSettings},
+        rotation::{Launch, Prepared, SecretSettings, enrolment::Search},
     },
     store::data_dir::DataDir,
 };
@@ -43,7 +43,7 @@ pub struct Builder {
     /// Its network is ignored in favour of that of `config`.
     secrets: SecretSettings,
     /// If set, it replaces the network of `config`.
-    roster: Option<RosterInvitation>,
+    roster: Option<(RosterInvitation, Vec<Seed>)>,
     join_timeout: Duration,
     expected_topic: Option<String>,
     tags: Result<Tags, TagError>,
@@ -91,7 +91,7 @@ impl Builder {
         let peers = invitation.peers().iter().filter(|peer| peer.id != me).cloned();
         let mut builder = Self::new(endpoint, host, network).dht(None).bootstrap(peers);
         match invitation.0 {
-            Kind::Roster(invitation) => builder.roster = Some(invitation),
+            Kind::Roster(invitation, hosts) => builder.roster = Some((invitation, hosts)),
             Kind::Secret { inviters, .. } => {
                 builder.secrets.inviters.extend(inviters.iter().map(|peer| peer.id));
             }
@@ -320,12 +320,22 @@ impl Builder {
             return Err(NodeError::AdvertiseOnJoin);
         }
         // Bootstrap peers may stand in for members that have moved since the invitation was made.
-        let roster = roster.map(|it| RosterInvitation { peers: config.bootstrap.clone(), ..it });
+        let mut search = Search {
+            peers: config.bootstrap.clone(),
+            hosts: hosts.clone(),
+            dns_names: config.bootstrap_dns.clone(),
+            mdns: config.mdns,
+            timeout: self.join_timeout,
+            progress: |line| tracing::info!("{line}"),
+        };
+        search.hosts.seeds.extend(roster.iter().flat_map(|(_, hosts)| hosts.clone()));
         let secrets = SecretSettings { network: config.network.clone(), ..secrets };
         let launch = Launch { endpoint, host, config, tags: tags?, hosts, secrets };
         let prepared = match roster {
             // Boxed, since unoptimised callers copy this large future on their stack.
-            Some(invitation) => Box::pin(launch.redeem(&invitation, self.join_timeout)).await?,
+            Some((invitation, hosts)) => {
+                Box::pin(launch.redeem(&invitation, &hosts, &search)).await?
+            }
             None => launch.configured(),
         };
         match prepared.network().topic() {

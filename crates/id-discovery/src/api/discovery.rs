@@ -21,7 +21,7 @@ use super::{
     loss::{self, unless_lost},
 };
 use crate::{
-    core::{AccessList, Peer, RegisterError},
+    core::{AccessList, Peer, RegisterError, standing::Standing},
     gossip::{Audience, GossipError, GossipTopic},
     net::supervisor::TaskFailure,
     runtime::{
@@ -360,6 +360,11 @@ impl Discovery {
         is_member: impl Fn(&Peer) -> bool + Send + Sync + 'static,
     ) -> Result<GossipTopic, GossipError> {
         self.0.topics.join(topic.into(), Audience::Open, is_member)
+    }
+
+    /// Returns this node's standing, such as joining, member, isolated or revoked, with its cause.
+    pub fn standing(&self) -> Standing {
+        self.0.reader().responder().standing()
     }
 
     /// Returns this node's id.

@@ -3,8 +3,11 @@
 use std::str::FromStr;
 
 use id_proto::{
-    Network, ParsePeerError, PeerRef, Ticket, iroh_base::EndpointAddr, roster::RosterInvitation,
+    Network, ParsePeerError, PeerRef, Seed, Ticket, iroh_base::EndpointAddr,
+    roster::RosterInvitation,
 };
+
+use crate::store::text::invitation_in;
 
 /// An invitation from `id-cli invite` or `id-cli ticket --with-secret`: all that
 /// [`Discovery::invited`](crate::Discovery::invited) needs to join a network.
@@ -15,7 +18,7 @@ pub struct Invitation(pub(super) Kind);
 
 #[derive(Debug, Clone)]
 pub(super) enum Kind {
-    Roster(RosterInvitation),
+    Roster(RosterInvitation, Vec<Seed>),
     Secret { network: Network, inviters: Vec<EndpointAddr> },
 }
 
@@ -28,7 +31,7 @@ impl Invitation {
     /// Returns the network, if the invitation contains its secret.
     pub fn network(&self) -> Option<&Network> {
         match &self.0 {
-            Kind::Roster(_) => None,
+            Kind::Roster(..) => None,
             Kind::Secret { network, .. } => Some(network),
         }
     }
@@ -36,7 +39,7 @@ impl Invitation {
     /// Returns the members to contact.
     pub fn peers(&self) -> &[EndpointAddr] {
         match &self.0 {
-            Kind::Roster(invitation) => &invitation.peers,
+            Kind::Roster(invitation, _) => &invitation.peers,
             Kind::Secret { inviters, .. } => inviters,
         }
     }
@@ -44,7 +47,7 @@ impl Invitation {
 
 impl From<RosterInvitation> for Invitation {
     fn from(invitation: RosterInvitation) -> Self {
-        Self(Kind::Roster(invitation))
+        Self(Kind::Roster(invitation, Vec::new()))
     }
 }
 
@@ -54,8 +57,12 @@ impl FromStr for Invitation {
     /// Parses an invitation, ignoring the quotes and line breaks that mail, chat and shells add.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         let invalid = |why: String| ParsePeerError::BadTicket(why);
-        match (s.parse::<RosterInvitation>(), s.parse()) {
-            (Ok(invitation), _) => Ok(invitation.into()),
+        let found = invitation_in(s);
+        let s = found.as_deref().unwrap_or(s);
+        match (RosterInvitation::parse_with_hosts(s), s.parse()) {
+            (Ok((invitation, hosts)), _) => {
+                Ok(Self(Kind::Roster(invitation, hosts.into_iter().map(Seed::from).collect())))
+            }
             (_, Ok(PeerRef::Ticket(Ticket { invitation: Some(names), peers, .. }))) => {
                 let network = names.network().map_err(|error| invalid(error.to_string()))?;
                 Ok(Self(Kind::Secret { network, inviters: peers }))

@@ -3,6 +3,7 @@
 //! Each interface is queried separately, over IPv4 and IPv6, and responses list the node's
 //! addresses on that interface. [`packet`] has the wire format and the timers, [`sockets`] the I/O.
 
+pub(crate) mod browse;
 mod packet;
 mod sockets;
 

@@ -5,11 +5,13 @@
 //!
 //! - [`adoption`]: which received keyrings and records are accepted.
 //! - [`sharing`]: which callers are served, and what they may fetch.
+//! - [`revocation`]: what a revoked node is told.
 //! - [`changes`]: the keyrings that an operator's node signs, on request or by itself.
 
 mod adoption;
 mod changes;
 pub(crate) mod history;
+mod revocation;
 mod sharing;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -92,6 +94,10 @@ pub(crate) struct Secrets {
     /// The operator key of the data directory, which other nodes may not trust.
     own_key: Option<PublicKey>,
     roster: Option<Roster>,
+    /// The roster with the notice of this node's revocation. A restarted node requests it again.
+    revoking: Option<Roster>,
+    /// Whether the last peer had a roster that this node did not accept.
+    lacks_roster: bool,
     keyring: Option<SignedKeyring>,
     /// The networks of the keyring's secrets.
     networks: Vec<(Network, SecretState)>,
@@ -137,6 +143,8 @@ impl Secrets {
             history,
             trusted,
             own_key: None,
+            revoking: None,
+            lacks_roster: false,
             roster,
             keyring,
             networks,
@@ -261,6 +269,10 @@ impl Secrets {
 
     pub(crate) fn roster(&self) -> Option<&Roster> {
         self.roster.as_ref()
+    }
+
+    pub(crate) fn lacks_roster(&self) -> bool {
+        self.lacks_roster
     }
 
     /// Returns the digest of the state that nodes exchange.

@@ -8,6 +8,7 @@ mod authority;
 mod changes;
 mod names;
 mod retention;
+mod revocation;
 mod state;
 
 use std::{
@@ -168,6 +169,15 @@ impl Roster {
     /// Returns the members whose leases have not expired.
     pub fn members(&self, now: u64) -> impl Iterator<Item = (&PublicKey, &Member)> {
         self.0.state.members.iter().filter(move |(_, it)| it.is_current(now))
+    }
+
+    /// Returns a member's role as tables show it: `operator`, `member` or `ephemeral`.
+    pub fn role(&self, node: &PublicKey, now: u64) -> Option<&'static str> {
+        Some(match self.member(node, now)?.expires {
+            _ if self.operators().contains(node) => "operator",
+            Some(_) => "ephemeral",
+            None => "member",
+        })
     }
 
     /// Returns the nodes that were admitted or revoked, and are not members.

@@ -72,7 +72,10 @@ pub(super) async fn respond(
 }
 
 /// Reads a request of at most `max_len` bytes, or returns the error response to send.
-async fn read_request(recv: &mut RecvStream, max_len: usize) -> Result<RpcRequest, RpcResponse> {
+pub(super) async fn read_request(
+    recv: &mut RecvStream,
+    max_len: usize,
+) -> Result<RpcRequest, RpcResponse> {
     let bytes = match timeout(REQUEST_TIMEOUT, read_frame(recv, max_len)).await {
         Ok(Ok(Some(bytes))) => bytes,
         Ok(Ok(None)) => return Err(malformed("the stream has no request")),

@@ -2,7 +2,7 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -15,13 +15,14 @@ use irpc::channel::{SendError, mpsc};
 use tokio::{runtime::Handle, sync::watch};
 
 use super::{
+    SecretsHandle,
     callers::{Busy, Callers},
     dispatch::{malformed, send_items},
 };
 #[cfg(feature = "blobs")]
 use crate::store::blobs::{Blobs, Passes};
 use crate::{
-    core::{Counts, Role, View, counters::Named},
+    core::{Counts, Role, View, counters::Named, roster::Roster, standing::Standing},
     net::{Access, Clock, Evidence, GossipCount, Routes, interfaces::Interfaces, status::Reports},
     rpc::operator::{self, OperatorQueue, Reloads},
 };
@@ -55,6 +56,8 @@ pub struct Responder {
     pub(crate) evidence: Evidence,
     pub busy: Counts<Busy>,
     pub(crate) reloads: Reloads,
+    /// Set once the node has started.
+    pub(crate) secrets: Arc<OnceLock<SecretsHandle>>,
     pub(crate) operator_queue: OperatorQueue,
     /// The known route to each peer.
     pub routes: Routes,
@@ -148,6 +151,19 @@ impl Responder {
         gossip && is_searching && view.awaits_first_table()
     }
 
+    /// Returns the node's standing, under all its accepted secrets.
+    pub fn standing(&self) -> Standing {
+        let handle = self.secrets.get();
+        let view = handle.map_or(&self.view, |it| &it.view).borrow().clone();
+        let (is_joining, now) = (self.is_joining(&view), self.clock.now().unix.as_secs());
+        Standing::of(&view, handle.map(SecretsHandle::lock).as_deref(), is_joining, now)
+    }
+
+    /// Returns the network's roster, if it has one.
+    pub fn roster(&self) -> Option<Roster> {
+        self.secrets.get()?.lock().roster().cloned()
+    }
+
     /// Returns the encoded paths to the listed peers. These may not announce their local addresses.
     pub(super) fn paths(
         &self,
@@ -227,6 +243,7 @@ impl Responder {
         channels.extend(duplicate.map(|what| ("identity".to_owned(), what)));
         channels.extend(foreign_bootstrap_peers(view).map(|what| ("network".to_owned(), what)));
         channels.push(("access".to_owned(), format!("{}{reloaded}", self.access.list())));
+        channels.extend(self.standing().into_channels());
         channels
     }
 

@@ -55,6 +55,7 @@ pub(crate) fn responder_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) ->
         evidence: Evidence::default(),
         busy: Counts::default(),
         reloads: Reloads::default(),
+        secrets: Arc::default(),
         operator_queue: operator::channel().0,
         routes: Routes::default(),
         max_entries: 65_536,

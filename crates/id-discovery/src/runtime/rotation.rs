@@ -18,6 +18,7 @@ pub mod enrolment;
 mod merged_view;
 mod reader;
 mod settings;
+mod standing_log;
 mod start;
 mod storage;
 mod switch;

@@ -11,6 +11,8 @@
 //! keyring         that network's old and new secrets, after a rotation; mode 0600
 //! keyring.behind-*  empty; the keyring of that version lacks a revocation that could not be saved
 //! roster          that network's signed members, operators and invitations, if it has a roster
+//! hosts           the hosts through which the node joined that roster
+//! previous-N/     the keys and files of a private network that was left or replaced
 //! peers           the last live peers, dialled first after a restart
 //! known           live and departed peers, each with its state and the time of that state
 //! targets         the addresses at which peers last served metrics, once `/targets` was requested
@@ -24,10 +26,12 @@
 //! ```
 
 pub(crate) mod files;
+mod hosts;
 pub(crate) mod keyring;
 pub(crate) mod known;
 pub(crate) mod lock;
 mod peer_cache;
+pub(crate) mod previous;
 pub(crate) mod roster;
 #[cfg(feature = "daemon")]
 mod runtime_file;
@@ -50,6 +54,7 @@ use id_proto::{
 
 #[cfg(feature = "blobs")]
 pub(crate) use self::files::sync_dir;
+pub use self::hosts::hosts;
 pub use self::keyring::{KeptKeyring, keyring, secret_history};
 use self::peer_cache::PeerCache;
 pub use self::roster::roster;
@@ -178,7 +183,7 @@ impl DataDir {
         let path = path.into();
         files::create_private_dir(&path).map_err(DataDirError::io(&path))?;
         let lock_path = path.join("lock");
-        let open = File::options().create(true).truncate(false).write(true).open(&lock_path);
+        let open = files::open_or_create(&lock_path);
         let lock = open.map_err(DataDirError::io(&lock_path))?;
         match lock::try_lock(&lock) {
             Ok(()) => {}
@@ -209,6 +214,7 @@ impl DataDir {
     pub fn save_relay_token(&self, token: Option<&str>) -> Result<(), DataDirError> {
         let path = self.path.join(RELAY_TOKEN);
         let saved = match token {
+            Some(token) if fs::read(&path).is_ok_and(|it| it == token.as_bytes()) => Ok(()),
             Some(token) => files::write_atomic(&path, token.as_bytes()),
             None if path.exists() => fs::remove_file(&path),
             None => Ok(()),

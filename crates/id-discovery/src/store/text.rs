@@ -1,5 +1,7 @@
 //! Decoding and normalisation of text that users type, paste or save.
 
+mod invitation;
+
 use std::{
     ffi::OsString,
     fs::File,
@@ -9,6 +11,8 @@ use std::{
 
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use id_proto::INVISIBLE;
+
+pub use self::invitation::invitation_in;
 
 /// No-break spaces, which word processors and web pages insert and which look like plain spaces.
 const NO_BREAK: [char; 3] = ['\u{a0}', '\u{2007}', '\u{202f}'];

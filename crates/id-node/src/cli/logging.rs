@@ -3,6 +3,7 @@
 use std::{
     io::{Write, stderr},
     panic::PanicHookInfo,
+    sync::OnceLock,
     time::SystemTime,
 };
 
@@ -82,25 +83,42 @@ fn directives(level: LogLevel) -> &'static str {
 pub(crate) fn print_error(format: LogFormat, error: &anyhow::Error) {
     let error = without_tickets(&format!("{error:#}"));
     let line = match format {
-        LogFormat::Json => object("failed", &error),
+        LogFormat::Json => object("ERROR", "failed", &error),
         LogFormat::Auto | LogFormat::Text => format!("error: {error}"),
     };
     // If stderr is closed, the exit code still reports the failure.
     let _ = writeln!(stderr().lock(), "{line}");
 }
 
+/// The format of [`note`], for the rest of the process.
+static NOTE_FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
+pub(crate) fn set_note_format(format: LogFormat) {
+    NOTE_FORMAT.get_or_init(|| format);
+}
+
+/// Prints the progress or the result of a subcommand, regardless of the log filter.
+pub(crate) fn note(message: &str) {
+    let line = match NOTE_FORMAT.get() {
+        Some(LogFormat::Json) => object("INFO", "enrolment", message),
+        _ => message.replace(char::is_control, " "),
+    };
+    let _ = writeln!(stderr().lock(), "{line}");
+}
+
 fn print_panic(panic: &PanicHookInfo<'_>) {
     let place = panic.location().map(|at| format!(" at {}:{}", at.file(), at.line()));
     let message = panic.payload_as_str().unwrap_or("no message");
-    let line = object("panic", &format!("panicked{}: {message}", place.unwrap_or_default()));
+    let line =
+        object("ERROR", "panic", &format!("panicked{}: {message}", place.unwrap_or_default()));
     let _ = writeln!(stderr().lock(), "{line}");
 }
 
 /// Formats a line like the JSON logger's, independently of the logger's filter and state.
-fn object(event: &str, message: &str) -> String {
+fn object(level: &str, event: &str, message: &str) -> String {
     let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
     let fields = json!({ "event": event, "message": message });
-    json!({ "timestamp": timestamp, "level": "ERROR", "fields": fields, "target": "id_node" })
+    json!({ "timestamp": timestamp, "level": level, "fields": fields, "target": "id_node" })
         .to_string()
 }
 

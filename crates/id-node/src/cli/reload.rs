@@ -152,6 +152,9 @@ impl<'a> Reloader<'a> {
         {
             warn!(%error, "SIGHUP: the name can't be changed");
         }
+        if changed.contains(&"name") {
+            cli::warn_of_ignored_name(new, self.node);
+        }
         if changed.contains(&TAG) {
             self.node.set_tags(cli::tags(new, self.http)).await;
         }

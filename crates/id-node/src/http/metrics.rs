@@ -15,7 +15,10 @@ use id_proto::PeerState;
 use iroh_metrics::{Counter, EncodeLabelSet, Family, Gauge, MetricsGroup, MetricsSource, Registry};
 
 use super::ServerState;
-use crate::membership::{Refusal, RemovalReason, Stats, View};
+use crate::{
+    StandingState,
+    membership::{Refusal, RemovalReason, Stats, View},
+};
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -68,6 +71,8 @@ struct IdMetrics {
     tasks: Gauge,
     /// 1 if the node has joined a topic and has no live neighbour in it, else 0
     isolated: Gauge,
+    /// 1 for the node's standing in its network, and 0 for the other states
+    standing: Family<ByState, Gauge>,
     /// 1 if another node used this node's identity within the last hour, else 0
     duplicate_identity: Gauge,
     /// Configured bootstrap peers, by whether the node receives their announcements
@@ -145,6 +150,11 @@ impl IdMetrics {
             let n = gone.iter().filter(|it| **it == state).count();
             let state = ByState { state: state.as_str() };
             metrics.gone_peers.get_or_create(&state).set(signed(n as u64));
+        }
+        let current = node.responder().standing().state;
+        for state in StandingState::ALL {
+            let gauge = metrics.standing.get_or_create(&ByState { state: state.as_str() });
+            gauge.set((*state == current).into());
         }
         metrics.tasks.set(signed(n_tasks()));
         metrics.record_stats(&view.stats);

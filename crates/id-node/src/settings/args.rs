@@ -56,7 +56,7 @@ Windows:
 const AFTER_SHORT_HELP: &str = "`id-node --help` lists all options, with defaults and examples.";
 
 /// The options that `-h` lists.
-const COMMON_OPTIONS: &str = "config data-dir name verbose topic topic-secret-file bootstrap no-dht \
+const COMMON_OPTIONS: &str = "config data-dir name topic topic-secret-file bootstrap no-dht \
     relay bind http";
 
 /// clap's rendering of a switch's optional value, which the help omits.

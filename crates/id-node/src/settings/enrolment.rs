@@ -1,4 +1,4 @@
-//! The subcommands `init` and `join`. [`Command`](super::Command) is exhaustive and public, so it
+//! The subcommands `init`, `join` and `leave`. [`Command`](super::Command) is exhaustive and public, so it
 //! cannot gain variants.
 
 use std::{fmt, path::PathBuf};
@@ -20,7 +20,14 @@ Examples:
 Without an invitation, it fails instead of joining the public network. Later starts need no
 subcommand, but may repeat it.";
 
-/// A subcommand that sets up a private network before the node starts.
+const LEAVE_EXAMPLES: &str = "\
+Examples:
+  id-node leave
+
+Stop the node first. Its keys, roster and blobs move into a subdirectory of the data directory. The
+machine stays on the roster until an operator revokes it.";
+
+/// A subcommand that enters or leaves a private network.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Enrolment {
     /// Start a new private network, and run its first node
@@ -35,6 +42,16 @@ pub enum Enrolment {
     /// Join a private network with an invitation, and run a node
     #[command(after_long_help = JOIN_EXAMPLES)]
     Join(Join),
+    /// Take this machine out of its private network
+    #[command(after_long_help = LEAVE_EXAMPLES)]
+    Leave(Leave),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct Leave {
+    /// Leave even if this machine is the only operator
+    #[arg(short, long)]
+    pub yes: bool,
 }
 
 #[derive(Clone, Args)]
@@ -44,7 +61,7 @@ pub struct Join {
     /// [env: ID_NODE_INVITATION]
     #[arg(conflicts_with = "file")]
     pub invitation: Option<String>,
-    /// Read the invitation from this file
+    /// Read the invitation from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
     /// Seconds to wait for a member
@@ -68,14 +85,16 @@ impl Enrolment {
 
     /// Returns whether the node runs afterwards.
     pub fn starts(&self) -> bool {
-        let (Self::Init { start, .. } | Self::Join(Join { start, .. })) = self;
-        !start.no_start
+        match self {
+            Self::Init { start, .. } | Self::Join(Join { start, .. }) => !start.no_start,
+            Self::Leave(_) => false,
+        }
     }
 
     /// Returns the flags of all variants, for a parser that skips subcommands.
     pub(super) fn flags() -> Vec<clap::Arg> {
-        let join = Join::augment_args(clap::Command::new(""));
-        join.get_arguments().filter(|arg| !arg.is_positional()).cloned().collect()
+        let all = Leave::augment_args(Join::augment_args(clap::Command::new("")));
+        all.get_arguments().filter(|arg| !arg.is_positional()).cloned().collect()
     }
 }
 

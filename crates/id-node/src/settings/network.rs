@@ -75,8 +75,8 @@ fn check_open_on_purpose(
     );
     if let Some(file) = data_dir.and_then(data_dir::pending_enrolment) {
         bail!(
-            "`id-node join` or `init` has failed on this data directory, and this start would enter a public \
-             network: repeat that command, or delete {} to run a public node",
+            "this data directory has left its network, or `id-node join` or `init` has failed on it, and this \
+             start would enter a public network: run one of these commands, or delete {} to run a public node",
             file.display()
         );
     }

@@ -45,6 +45,39 @@ pub async fn resolve_seed(
     first.map(|(peer, _)| peer).map_err(|error| error.to_string())
 }
 
+/// A name or an address at which nodes of an unknown network may run.
+#[derive(Debug)]
+pub(crate) struct Location(Query);
+
+impl Location {
+    pub(crate) fn all(names: &[String], seeds: &[Seed]) -> impl Iterator<Item = Self> + use<> {
+        Query::all(names, seeds).into_iter().map(Self)
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.0.to_string()
+    }
+
+    /// Returns the nodes there, which have proved nothing, or the reason why there are none.
+    pub(crate) async fn nodes(
+        &self,
+        endpoint: &Endpoint,
+        hosts: &HostConfig,
+    ) -> Result<Vec<EndpointAddr>, String> {
+        let lookup = Lookup::new(endpoint, &Network::public(), hosts);
+        let Records { mut peers, addrs, .. } = non_empty(&lookup, &self.0).await?;
+        let keys = join_all(addrs.iter().map(|addr| probe::server_key(endpoint, *addr))).await;
+        let mut failure = String::new();
+        for (addr, key) in addrs.into_iter().zip(keys) {
+            match key {
+                Ok(id) => peers.push(EndpointAddr::new(id).with_ip_addr(addr)),
+                Err(error) => failure = format!("{error} ({addr})"),
+            }
+        }
+        if peers.is_empty() { Err(failure) } else { Ok(peers) }
+    }
+}
+
 /// Resolves `names` and the named seeds as a node does. Returns each name with the reason why it
 /// yields nothing, if so.
 pub async fn check_names(

@@ -30,10 +30,13 @@ impl Secrets {
     /// With a roster, keyrings are accepted only together with the sender's records. Every holder of
     /// a secret then knows the revocations that its signer knew.
     pub(crate) fn merge(&mut self, response: SyncResponse, now: u64) -> bool {
-        let before = self.summary();
+        let before = (self.summary(), self.revoking.is_some());
         let SyncResponse { summary, operators, records, keyrings, .. } = response;
         match (&mut self.roster, summary.roster) {
             (Some(roster), theirs) if theirs != Some(roster.id()) => return false,
+            (Some(_), _) if operators.is_empty() && keyrings.is_empty() => {
+                self.review_revocation(records, now);
+            }
             (Some(roster), _) => self.is_unsaved |= roster.merge(records, now),
             (None, Some(id)) => self.offer_roster(id, records, keyrings.first(), now),
             (None, None) => {}
@@ -43,7 +46,9 @@ impl Secrets {
         }
         keyrings.into_iter().for_each(|keyring| self.consider(keyring));
         self.review_rivals();
-        self.summary() != before
+        self.review_revocation(Vec::new(), now);
+        self.lacks_roster = self.roster.is_none() && summary.roster.is_some();
+        (self.summary(), self.revoking.is_some()) != before
     }
 
     /// Accepts a roster that a trusted operator has founded in this network.

@@ -99,6 +99,7 @@ impl Secrets {
             (_, Some(roster)) => roster.apply(change, &keys.identity, now.as_secs())?,
         }
         self.is_unsaved = true;
+        self.review_revocation(Vec::new(), now.as_secs());
         self.review_rivals();
         self.settle(keys, || fresh, now);
         Ok(())

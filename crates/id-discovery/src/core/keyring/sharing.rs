@@ -71,8 +71,11 @@ impl Secrets {
             (None, keyring) => keyring.iter().flat_map(|it| &it.members).copied().collect(),
         };
         let roster = self.roster.as_ref();
+        // Dials by a revoked node would only be refused.
+        let mut denied = self.denied();
+        denied.extend(self.revoking_roster().iter().flat_map(|it| it.members(0)).map(|it| *it.0));
         Restrictions {
-            denied: self.denied(),
+            denied,
             confined,
             members,
             names: roster.map(Roster::reserved_names).unwrap_or_default(),

@@ -396,3 +396,34 @@ fn untrusted_machine_gives_up_its_own_change() {
     assert!(!operator.pull(&stray) && stray.pull(&operator));
     assert_eq!(stray.summary(), operator.summary());
 }
+
+#[test]
+fn revoked_node_stops_dialling_until_its_revocation_becomes_void() {
+    use id_proto::roster::RosterChange::{AddOperator, Adopt, Revoke};
+    let now = UNIX.as_secs();
+    let [mut senior, mut junior, mut laptop] = [1, 2, 3].map(|seed| node(seed, "old"));
+    let change = |by: &mut Secrets, seed, change| {
+        by.change_roster(&change, &keys(seed, 100), format!("new-{seed}"), UNIX).unwrap();
+    };
+    let pull = |to: &mut Secrets, from: &Secrets| {
+        to.merge(from.difference(&to.request(&from.me, true)), now)
+    };
+    change(&mut senior, 1, Adopt([1, 2, 3].map(|seed| (id(seed), None)).into()));
+    change(&mut senior, 1, AddOperator(id(2)));
+    assert!(pull(&mut junior, &senior) && pull(&mut laptop, &senior));
+
+    change(&mut junior, 2, Revoke { keys: vec![id(3)], with_members: false });
+    let before = laptop.summary();
+    assert_eq!(junior.revocation_notice(&id(1), before), None);
+    let notice = junior.revocation_notice(&id(3), before).unwrap();
+    assert_eq!((notice.summary, notice.records.len(), notice.keyrings.len()), (before, 2, 0));
+    let mut unsigned = notice.clone();
+    unsigned.records.clear();
+    assert!(!laptop.merge(unsigned, now) && laptop.merge(notice, now));
+    assert_eq!(laptop.restrictions(&[], now).denied, [id(1), id(2)].into());
+    assert_eq!(laptop.summary(), before, "the notice is not part of the roster");
+
+    change(&mut senior, 1, Revoke { keys: vec![id(2)], with_members: false });
+    assert!(pull(&mut laptop, &senior));
+    assert_eq!(laptop.restrictions(&[], now).denied, [id(2)].into());
+}

@@ -240,8 +240,10 @@ impl Membership {
 
     /// Records whether a known or configured peer answered from another network.
     fn note_network(&mut self, peer: PublicKey, error: Option<DialEnd>) {
-        let is_elsewhere = error.is_some_and(|end| end.result() == Err(FailKind::NotMember));
-        if is_elsewhere {
+        let kind = error.and_then(|end| end.result().err());
+        let is_elsewhere = kind == Some(FailKind::NotMember);
+        // The request tells a revoked node why it is refused.
+        if is_elsewhere || kind == Some(FailKind::Refused) && self.is_isolated() {
             let known = self.healer.entry(&peer).or_else(|| self.entry(&peer));
             let addr = known.map(|known| self.dialable(&known.announcement));
             let configured = || self.is_configured(&peer).then(|| EndpointAddr::new(peer));

@@ -27,9 +27,11 @@ pub(crate) enum RosterRefusal {
     NotOperator,
     #[error("a node can't remove itself: use another operator's machine")]
     SelfRemoval,
-    #[error("that node is revoked: delete its data directory, and invite it again")]
+    #[error("that node is revoked: invite the machine again")]
     Revoked,
-    #[error("that name belongs to a member or an open invitation: revoke it, or choose another")]
+    #[error(
+        "that name belongs to a member or an open invitation: choose another, or use `id-cli invite --replace`"
+    )]
     NameTaken,
     #[error("invalid name: expected 1 to 64 bytes without control characters")]
     InvalidName,
@@ -125,6 +127,11 @@ impl Roster {
         let members = self.members(now).map(|(node, it)| (node, &it.name));
         let all = open.map(|(key, it)| (key, &it.name)).chain(members);
         all.filter_map(|(key, name)| Some((name_key(name.as_deref()?), *key))).collect()
+    }
+
+    /// Returns the member or the open single-use invitation that has `name`.
+    pub fn holder_of(&self, name: &str, now: u64) -> Option<PublicKey> {
+        self.names_in_use(now).remove(&name_key(name))
     }
 
     fn admissions(
@@ -228,8 +235,9 @@ impl Roster {
             InviteState::Revoked if now > invite.expires => return Err(JoinRefusal::Expired),
             InviteState::Revoked => return Err(JoinRefusal::Revoked),
         }
-        let skew = invite.lease_secs.map(|lease| MAX_CLOCK_SKEW.as_secs().min(lease.into()));
-        if skew.is_some_and(|skew| record.time.abs_diff(now) >= skew) {
+        // No member would accept the node's announcements.
+        let skew = MAX_CLOCK_SKEW.as_secs().min(invite.lease_secs.map_or(u64::MAX, u64::from));
+        if record.time.abs_diff(now) >= skew {
             return Err(JoinRefusal::Clock);
         }
         if self.revoked().contains(&node) {
@@ -242,27 +250,31 @@ impl Roster {
         Ok(())
     }
 
-    /// Returns when an ephemeral member should renew its lease: after half of it.
+    /// Returns when an ephemeral member should renew its lease: after half of it. A lapsed lease is
+    /// renewed only while its invitation is open.
     pub(crate) fn renewal_due(&self, node: &PublicKey, now: u64) -> Option<u64> {
-        let member = self.member(node, now)?;
-        let lease = self.invitations().get(&member.invitation?)?.lease_secs?;
-        Some(member.expires?.saturating_sub(u64::from(lease / 2)))
+        let member = self.0.state.members.get(node)?;
+        let invite = self.invitations().get(&member.invitation?)?;
+        let due = member.expires?.saturating_sub(u64::from(invite.lease_secs? / 2));
+        (member.is_current(now) || invite.state(now) == InviteState::Open).then_some(due)
+    }
+
+    /// Signs a record that renews the lease of `key`'s node, if it has a renewable one.
+    pub(crate) fn renewal(&self, key: &SecretKey, now: u64) -> Option<SignedRecord> {
+        let me = key.public();
+        self.renewal_due(&me, now)?;
+        let used = self.0.state.members.get(&me)?.invitation?;
+        let own = self.records().find(|it| {
+            matches!(&it.action, RecordAction::Join { voucher, .. }
+                if it.author == me && voucher.invitation() == used)
+        })?;
+        SignedRecord::sign(self.id(), own.action.clone(), now, key).ok()
     }
 
     /// Renews the lease of `key`'s node if that is due. Returns whether it did.
     pub(crate) fn renew(&mut self, key: &SecretKey, now: u64) -> bool {
-        let me = key.public();
-        if self.renewal_due(&me, now).is_none_or(|at| now < at) {
-            return false;
-        }
-        let used = self.member(&me, now).and_then(|it| it.invitation);
-        let is_own = |it: &&SignedRecord| {
-            matches!(&it.action, RecordAction::Join { voucher, .. }
-                if it.author == me && Some(voucher.invitation()) == used)
-        };
-        let action = self.records().find(is_own).map(|it| it.action.clone());
-        let renewed = action.and_then(|it| SignedRecord::sign(self.id(), it, now, key).ok());
-        self.merge(renewed.into_iter().collect(), now)
+        self.renewal_due(&key.public(), now).is_some_and(|at| now >= at)
+            && self.merge(self.renewal(key, now).into_iter().collect(), now)
     }
 }
 

@@ -290,3 +290,35 @@ fn founder_key_can_be_revoked_alone() {
     let roster = after(&office(), 1, &revoke(101));
     assert!(!roster.may_sign(&id(101)) && roster.may_sign(&id(1)));
 }
+
+#[test]
+fn revocation_is_proven_by_its_record_and_the_missed_appointments() {
+    let old = after(&office(), 1, &admit(5, "desk"));
+    let appointed = after(&old, 2, &RosterChange::AddOperator(id(5)));
+    let new = after(&after(&appointed, 1, &admit(6, "unrelated")), 5, &revoke(4));
+    let proof = new.proof_of_revocation(&id(4)).unwrap();
+    assert!(old.revoking(&id(4), proof[..1].to_vec(), NOW).is_none(), "signed by a plain member");
+    let told = old.revoking(&id(4), proof, NOW).unwrap();
+    assert_eq!(told.records().len(), old.records().len() + 2);
+    assert_eq!(new.proof_of_revocation(&id(6)), None);
+}
+
+#[test]
+fn proof_of_revocation_lapses_when_its_author_is_removed_concurrently() {
+    let proof = after(&office(), 2, &revoke(1)).proof_of_revocation(&id(1)).unwrap();
+    assert!(office().revoking(&id(1), proof.clone(), NOW).is_some());
+    assert!(after(&office(), 1, &revoke(2)).revoking(&id(1), proof, NOW).is_none());
+}
+
+#[test]
+fn lapsed_lease_is_renewed_only_while_its_invitation_is_open() {
+    let member = joined(&after(&office(), 1, &invite(50, None, Some(20))), 50, 9, NOW).unwrap();
+    for (mut roster, now, is_renewed) in [
+        (member.clone(), NOW + 100, true),
+        (member.clone(), NOW + HOUR + 1, false),
+        (after(&member, 1, &revoke(50)), NOW + 100, false),
+    ] {
+        assert_eq!(roster.renew(&key(9), now), is_renewed);
+        assert_eq!(roster.member(&id(9), now).is_some(), is_renewed);
+    }
+}

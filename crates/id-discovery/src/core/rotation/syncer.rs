@@ -51,6 +51,7 @@ impl Syncer {
             KeyringHint::Notice(peer, theirs) => {
                 self.queue.on_notice(peer, [theirs, secrets.summary()], now);
             }
+            KeyringHint::Elsewhere(_) if secrets.revoking_roster().is_some() => {}
             // No backoff is needed: the dial that produced this hint was rate limited.
             KeyringHint::Elsewhere(peer) => self.unqueued.push(peer),
         }
@@ -76,6 +77,11 @@ impl Syncer {
         secrets: &Secrets,
         now: Duration,
     ) {
+        // A revoked node's table is empty, and the revocation may yet become void.
+        if has_changed && secrets.revoking_roster().is_some() {
+            self.remembered.retain(|it| it.id != job.peer.id);
+            self.remembered.push(job.peer.clone());
+        }
         if !has_changed {
             self.on_no_change(&job, now);
         }
@@ -112,6 +118,7 @@ impl Syncer {
         let neighbour = || view.neighbours.iter().copied().choose(&mut self.rng);
         self.unqueued.extend(self.schedule.take_peer(now, random, neighbour).map(Into::into));
         if let Some(n) = self.schedule.take_due_poll(now) {
+            let n = if secrets.revoking_roster().is_some() { 1 } else { n };
             self.poll_known(n, secrets, view, bootstrap);
         }
         let has_roster = secrets.roster().is_some();

@@ -1,6 +1,10 @@
 //! Starts an [`Instance`], in the first or an additional network of an endpoint.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use id_client::{AddressPolicy, Client};
 use id_proto::{Network, NetworkTag, PeerState, SignedAnnouncement, Tags, iroh_base::EndpointAddr};
@@ -24,7 +28,7 @@ use crate::{
     gossip::Topic,
     net::{AddressBook, Clock, Context, Evidence, HostConfig, KeyringHints, Routes, relays},
     rpc::{
-        Responder,
+        Responder, SecretsHandle,
         operator::{self, Reloads},
     },
     runtime::{
@@ -44,6 +48,7 @@ const MAX_PAGES: usize = 4;
 #[derive(Debug, Default)]
 pub(crate) struct StartOptions {
     pub(crate) hosts: HostConfig,
+    pub(crate) secrets: Arc<OnceLock<SecretsHandle>>,
     /// The blob store to serve to this network.
     #[cfg(feature = "blobs")]
     pub(crate) blobs: Option<Blobs>,
@@ -154,6 +159,7 @@ impl Instance {
             evidence: context.evidence.clone(),
             busy: host.busy.clone(),
             reloads: Reloads::default(),
+            secrets: options.secrets.clone(),
             operator_queue,
             routes: context.routes.clone(),
             max_entries: config.membership.max_entries,

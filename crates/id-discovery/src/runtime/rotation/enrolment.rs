@@ -1,23 +1,32 @@
 //! Founds or joins a roster, before the node starts.
 
+mod search;
+mod transition;
+
 use std::{
     collections::BTreeSet,
     panic::{RefUnwindSafe, UnwindSafe},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
 
-use futures::{StreamExt, TryStreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, TryStreamExt};
 use id_client::{AskError, Client, FailKind};
 use id_proto::{
-    Network, NetworkError, SignedAnnouncement,
+    Network, NetworkError, Seed, SignedAnnouncement, SyncRequest,
     iroh_base::{EndpointAddr, PublicKey},
-    roster::{RecordAction, RosterChange, RosterInvitation, SignedRecord, SyncResponse, Voucher},
+    roster::{
+        RecordAction, RosterChange, RosterInvitation, SignedRecord, Summary, SyncResponse, Voucher,
+    },
 };
 use iroh::Endpoint;
-use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+pub use self::{
+    search::Search,
+    transition::{Request, Stored, Transition},
+};
 use super::{
     fresh_secret,
     storage::{self, Snapshot, Storage},
@@ -25,7 +34,7 @@ use super::{
 use crate::{
     core::{
         keyring::{ActiveNetworks, PersistedSecrets, Secrets, SigningKeys},
-        roster::Roster,
+        roster::{JoinRefusal, Roster},
     },
     net::Clock,
     store::data_dir::{DataDir, DataDirError, KeptKeyring},
@@ -33,10 +42,6 @@ use crate::{
 
 /// Timeout of each step of a join request. Origin: a few satellite round trips.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Head start of each member before the next is tried. Origin: a handshake between continents.
-const STAGGER: Duration = Duration::from_millis(500);
-/// Delay before all members are tried again. Origin: the rate limit of join requests.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Number of peers that are saved for the first start. Origin: HyParView's passive view.
 const MAX_SAVED: usize = 30;
 
@@ -55,15 +60,20 @@ pub enum EnrolError {
     Name,
     /// The data directory belongs to another private network.
     #[error(
-        "this node is in the private network `{0}`: use another --data-dir, or give that network a roster with `id-cli members adopt`"
+        "this node is in the private network `{0}`: run `id-node leave` first, or use another --data-dir; `id-cli members adopt` gives a network a roster"
     )]
     OtherNetwork(String),
     /// A member has refused the invitation.
     #[error("{0}: ask an operator for a new one")]
     Refused(String),
     /// The members refuse this node's id.
-    #[error("the members refuse this node's id: if it was revoked, use a new data directory")]
+    #[error(
+        "the members refuse this node's id: if it was revoked, run `id-node leave` or use a new data directory, and join again"
+    )]
     Denied,
+    /// The node's clock is so wrong that members would refuse its announcements.
+    #[error("this machine's clock differs too much from a member's: set the time, and join again")]
+    Clock,
     /// No member has accepted the invitation in time.
     #[error("no member accepted the invitation: {0}")]
     Unreachable(String),
@@ -80,22 +90,56 @@ pub(super) struct Enrolled {
     /// The secrets and some members, if there is no data directory to load them from.
     pub(super) unsaved: Option<Snapshot>,
     pub(super) peers: Vec<SignedAnnouncement>,
+    pub(super) hosts: Vec<Seed>,
 }
 
-/// Founds a network with a generated secret and a roster, with this node as its operator. Does
-/// nothing if the node already has a roster for `topic`.
+/// Performs the part of a transition that concerns existing files. Returns whether the requested
+/// state holds.
+///
+/// # Errors
+///
+/// Fails if the request is refused, or the data directory cannot be written.
+pub fn prepare(dir: &DataDir, request: Request<'_>) -> Result<bool, EnrolError> {
+    let stored = Stored::read(dir.path())?;
+    match stored.transition(request) {
+        Transition::Stay => Ok(true),
+        Transition::Enter => Ok(false),
+        Transition::Refuse(topic) => Err(EnrolError::OtherNetwork(topic)),
+        Transition::Replace => keep(dir, &stored).map(|()| false),
+        Transition::Resume(path) => resume(dir, &stored, &path).map(|()| true),
+    }
+}
+
+fn keep(dir: &DataDir, stored: &Stored) -> Result<(), EnrolError> {
+    let path = dir.keep_network()?;
+    warn!(
+        event = "network_kept",
+        topic = stored.topic(),
+        dir = %path.display(),
+        "kept the files of the previous private network"
+    );
+    Ok(())
+}
+
+fn resume(dir: &DataDir, stored: &Stored, from: &Path) -> Result<(), EnrolError> {
+    if stored.network.is_some() || (from != dir.path() && stored.roster.is_some()) {
+        keep(dir, stored)?;
+    }
+    let Some(home) = Stored::read(from)?.home else { return Ok(()) };
+    Ok(dir.restore_network(from, &home)?)
+}
+
+/// Founds a network with a generated secret and a roster, with this node as its operator. If the node
+/// has or had a roster for `topic`, it stays in that network or returns to it.
 ///
 /// # Errors
 ///
 /// Fails if the node is in another private network, or its data directory cannot be written.
 pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<(), EnrolError> {
-    let now = Clock::start().now().unix;
-    let last = dir.network()?;
-    if let Some(last) = last.filter(Network::is_private) {
-        let roster = dir.load_roster(now.as_secs());
-        let is_done = last.topic() == topic && roster.is_some_and(|it| it.topic() == topic);
-        return is_done.then_some(()).ok_or(EnrolError::OtherNetwork(last.topic().to_owned()));
+    if prepare(dir, Request::Init(topic))? {
+        return Ok(());
     }
+    let now = Clock::start().now().unix;
     let (identity, operator) = (dir.identity()?, dir.make_operator_key()?);
     let (me, trusted) = (identity.public(), [operator.public()].into());
     let configured = only(Network::derive(topic, &fresh_secret())?);
@@ -103,19 +147,56 @@ pub fn found(dir: &Arc<DataDir>, topic: &str, name: Option<String>) -> Result<()
     let keys = SigningKeys { identity, operator: Some(operator) };
     let adopt = RosterChange::Adopt(vec![(me, name)]);
     secrets.change_roster(&adopt, &keys, fresh_secret(), now).map_err(|_| EnrolError::Name)?;
+    dir.save_hosts(&[])?;
     save(dir, &snapshot(&secrets))
 }
 
-/// Returns whether the node is a member of the invitation's roster, according to its own copy.
-pub fn has_joined(dir: &DataDir, me: &PublicKey, invitation: &RosterInvitation) -> bool {
-    let now = Clock::start().now().unix;
-    let (persisted, _) = storage::load(dir, now);
-    let is_member = |roster: &Roster| {
-        roster.id() == invitation.roster
-            && persisted.used.as_ref().is_some_and(|it| it.topic() == roster.topic())
-            && roster.member(me, now.as_secs()).is_some()
+/// Asks a member whether the node was revoked from `roster`. Only the signed record counts.
+///
+/// # Errors
+///
+/// Fails if no member responds, or if members of earlier releases refuse the node.
+pub async fn is_revoked(
+    endpoint: &Endpoint,
+    roster: &Roster,
+    search: &Search,
+) -> Result<bool, EnrolError> {
+    let client = &Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
+    let summary = Summary { roster: Some(roster.id()), ..Summary::default() };
+    let ask = |member: EndpointAddr| async move {
+        let (now, id) = (Clock::start().now().unix.as_secs(), member.id);
+        let buckets = Some(roster.buckets());
+        let request = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets };
+        match client.connect(member).await.map_err(failure)?.sync_roster(request).await {
+            Ok(response) if response.summary.roster == summary.roster => {
+                Ok(roster.revoking(&endpoint.id(), response.records, now).is_some())
+            }
+            Ok(_) => Err(EnrolError::Unreachable("another network".to_owned())),
+            // The node's lease has ended.
+            Err(error)
+                if error.kind == FailKind::NotMember && roster.member(&id, now).is_some() =>
+            {
+                Ok(false)
+            }
+            Err(error) => Err(failure(error)),
+        }
     };
-    persisted.keyring.is_some() && persisted.roster.as_ref().is_some_and(is_member)
+    search.run(endpoint, ask).await
+}
+
+/// Joins the invitation's roster, and saves it and the hosts in `dir`.
+///
+/// # Errors
+///
+/// Fails if no member accepts the invitation, or the data directory cannot be written.
+pub async fn join(
+    endpoint: &Endpoint,
+    dir: &Arc<DataDir>,
+    invitation: (&RosterInvitation, &[Seed]),
+    name: Option<String>,
+    search: &Search,
+) -> Result<(), EnrolError> {
+    redeem(endpoint, Some(dir), invitation, name, search).await.map(drop)
 }
 
 /// Joins the invitation's roster, unless `dir` shows that the node is a member already. Returns the
@@ -123,45 +204,64 @@ pub fn has_joined(dir: &DataDir, me: &PublicKey, invitation: &RosterInvitation) 
 pub(super) async fn redeem(
     endpoint: &Endpoint,
     dir: Option<&Arc<DataDir>>,
-    invitation: &RosterInvitation,
+    (invitation, hosts): (&RosterInvitation, &[Seed]),
     name: Option<String>,
-    timeout: Duration,
+    search: &Search,
 ) -> Result<Enrolled, EnrolError> {
-    if let Some(dir) = dir.filter(|dir| has_joined(dir, &endpoint.id(), invitation))
+    // A program may keep its key outside the directory.
+    let stored = dir.map(|dir| Stored::read(dir.path())).transpose()?;
+    let stored = dir.zip(stored.map(|it| it.with_id(endpoint.id())));
+    let transition = stored.as_ref().map(|(_, it)| it.transition(Request::Join(invitation)));
+    if let (Some((dir, stored)), Some(Transition::Resume(from))) = (&stored, &transition) {
+        resume(dir, stored, from)?;
+    }
+    if let (Some(dir), Some(Transition::Stay | Transition::Resume(_))) = (dir, &transition)
         && let Some(network) = dir.network()?
     {
-        return Ok(Enrolled { network, unsaved: None, peers: Vec::new() });
+        dir.save_hosts(&[hosts, &dir.load_hosts()].concat())?;
+        return Ok(Enrolled { network, unsaved: None, peers: Vec::new(), hosts: Vec::new() });
     }
-    let (clock, deadline) = (Clock::start(), Instant::now() + timeout);
-    let client = Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT.min(timeout));
+    let client = &Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
     let voucher = Voucher::sign(&invitation.key, invitation.roster, &endpoint.id());
-    let (action, now) = (RecordAction::Join { voucher, name }, clock.now().unix.as_secs());
-    let record = SignedRecord::sign(invitation.roster, action, now, endpoint.secret_key());
-    let record = record.map_err(|_| EnrolError::Name)?;
-    let (sponsor, secrets) = loop {
-        let accept = |response| {
-            accept(endpoint, dir.map(Arc::as_ref), invitation, response, clock.now().unix)
-        };
-        match request(&client, &invitation.peers, &record, accept).await {
-            Err(EnrolError::Unreachable(_)) if Instant::now() + RETRY_DELAY < deadline => {
-                sleep(RETRY_DELAY).await;
-            }
-            result => break result?,
-        }
+    let action = RecordAction::Join { voucher, name };
+    // Each request has a new timestamp, since the clock may be set meanwhile.
+    let now = || Clock::start().now().unix;
+    let sign = &|| {
+        SignedRecord::sign(
+            invitation.roster,
+            action.clone(),
+            now().as_secs(),
+            endpoint.secret_key(),
+        )
+        .map_err(|_| EnrolError::Name)
     };
+    sign()?;
+    let ask = |member: EndpointAddr| async move {
+        let session = client.connect(member.clone()).await.map_err(failure)?;
+        let response = session.join_roster(&sign()?).await.map_err(failure)?;
+        let secrets = accept(endpoint, dir.map(Arc::as_ref), invitation, response, now());
+        Ok((member, secrets.ok_or_else(|| EnrolError::Unreachable("invalid roster".to_owned()))?))
+    };
+    let (sponsor, secrets) = search.run(endpoint, ask).await?;
     let state = snapshot(&secrets);
-    dir.map_or(Ok(()), |dir| save(dir, &state))?;
+    if let Some((dir, stored)) = &stored {
+        if transition == Some(Transition::Replace) {
+            keep(dir, stored)?;
+        }
+        dir.save_hosts(hosts)?;
+        save(dir, &state)?;
+    }
     let network = state.network().clone();
     // The invitation's members may be gone by the next start.
-    let listed = client.with_network(network.clone()).list_peers(sponsor);
+    let listed = client.clone().with_network(network.clone()).list_peers(sponsor);
     let listed = listed.take(MAX_SAVED).map_ok(|entry| entry.announcement);
     let peers = listed.try_collect::<Vec<_>>().await.unwrap_or_default();
     let Some(dir) = dir else {
-        warn_if_used_up(&secrets, &endpoint.id(), now);
-        return Ok(Enrolled { network, unsaved: Some(state), peers });
+        warn_if_used_up(&secrets, &endpoint.id(), now().as_secs());
+        return Ok(Enrolled { network, unsaved: Some(state), peers, hosts: hosts.to_vec() });
     };
     dir.save_peers_of(network.tag(), peers)?;
-    Ok(Enrolled { network, unsaved: None, peers: Vec::new() })
+    Ok(Enrolled { network, unsaved: None, peers: Vec::new(), hosts: Vec::new() })
 }
 
 fn warn_if_used_up(secrets: &Secrets, me: &PublicKey, now: u64) {
@@ -188,34 +288,17 @@ pub fn import(
     dir.save_roster(&roster)
 }
 
-/// Tries each member once, and returns the first valid admission.
-async fn request(
-    client: &Client,
-    members: &[EndpointAddr],
-    record: &SignedRecord,
-    accept: impl Fn(SyncResponse) -> Option<Secrets>,
-) -> Result<(EndpointAddr, Secrets), EnrolError> {
-    let request = async |(member, n): (&EndpointAddr, u32)| {
-        sleep(STAGGER * n).await;
-        let session = client.connect(member.clone()).await?;
-        Ok::<_, AskError>((member.clone(), session.join_roster(record).await?))
-    };
-    let mut requests: FuturesUnordered<_> = members.iter().zip(0..).map(request).collect();
-    let mut failure = EnrolError::Unreachable("it names no member".to_owned());
-    while let Some(result) = requests.next().await {
-        failure = match result.map(|(member, response)| Some((member, accept(response)?))) {
-            Ok(Some(admission)) => return Ok(admission),
-            Ok(None) => EnrolError::Unreachable("a member sent an invalid roster".to_owned()),
-            // Another member may not know yet that the invitation is used or revoked.
-            Err(error) if error.kind == FailKind::NotMember => {
-                return Err(EnrolError::Refused(error.message));
-            }
-            Err(error) if error.kind == FailKind::Refused => EnrolError::Denied,
-            Err(_) if matches!(failure, EnrolError::Denied) => continue,
-            Err(error) => EnrolError::Unreachable(error.to_string()),
-        };
+fn failure(error: AskError) -> EnrolError {
+    match error.kind {
+        // Released nodes give this reason no code of its own.
+        FailKind::NotMember if error.message.contains(&JoinRefusal::Clock.to_string()) => {
+            EnrolError::Clock
+        }
+        FailKind::NotMember => EnrolError::Refused(error.message),
+        FailKind::Refused => EnrolError::Denied,
+        FailKind::Timeout => EnrolError::Unreachable(search::NO_RESPONSE.to_owned()),
+        _ => EnrolError::Unreachable(error.message),
     }
-    Err(failure)
 }
 
 /// Validates a response against the invitation, and returns the node's new state.

@@ -1,6 +1,9 @@
 //! The current settings of a node, for its networks and for those it joins later.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures::FutureExt;
 use id_proto::{
@@ -25,6 +28,7 @@ use crate::{
         overlay::Input,
     },
     net::{Access, HostConfig, KeyringHints},
+    rpc::SecretsHandle,
     runtime::{Change, Host, Instance, NodeConfig, NodeError, StartOptions},
     store::data_dir::DataDir,
 };
@@ -35,6 +39,9 @@ pub(super) struct Settings {
     state: Mutex<State>,
     /// Not locked with the rest, so that the seeds can be set without waiting.
     hosts: watch::Sender<HostConfig>,
+    /// The hosts through which the node joined its roster. They outlast a change of the seeds.
+    invited_hosts: Vec<Seed>,
+    pub(super) secrets: Arc<OnceLock<SecretsHandle>>,
     /// The access list of the network in use, for the topics that outlive it.
     pub(super) access: Access,
     /// The blob store, which only the endpoint's first network serves.
@@ -96,7 +103,8 @@ impl Settings {
     /// Joins the first network. `is_first` is whether it is also the endpoint's first.
     pub(super) fn start(
         (host, is_first): (&Arc<Host>, bool),
-        (config, tags, hosts): (NodeConfig, Tags, HostConfig),
+        (config, tags, mut hosts): (NodeConfig, Tags, HostConfig),
+        invited_hosts: Vec<Seed>,
         secrets: &Secrets,
         options: StartOptions,
     ) -> Result<(Self, Instance), NodeError> {
@@ -114,7 +122,10 @@ impl Settings {
         let names = Input::ReservedNames(state.restrictions.names.clone());
         #[cfg(not(feature = "blobs"))]
         let _ = is_first;
+        hosts.seeds.extend(invited_hosts.iter().cloned());
         let settings = Self {
+            invited_hosts,
+            secrets: Arc::default(),
             state: Mutex::new(state),
             hosts: watch::Sender::new(hosts),
             access: host.networks.access().beside(config.membership.access.clone()),
@@ -129,6 +140,7 @@ impl Settings {
     fn complete(&self, options: StartOptions) -> StartOptions {
         StartOptions {
             hosts: self.hosts.borrow().clone(),
+            secrets: self.secrets.clone(),
             #[cfg(feature = "blobs")]
             blobs: self.blobs.clone(),
             ..options
@@ -172,7 +184,8 @@ impl Settings {
     }
 
     /// Replaces the seeds of all networks.
-    pub(super) fn set_seeds(&self, seeds: Vec<Seed>, networks: &watch::Receiver<Networks>) {
+    pub(super) fn set_seeds(&self, mut seeds: Vec<Seed>, networks: &watch::Receiver<Networks>) {
+        seeds.extend(self.invited_hosts.iter().cloned());
         self.hosts.send_modify(|hosts| hosts.seeds.clone_from(&seeds));
         networks.borrow().iter().for_each(|network| network.set_seeds(seeds.clone()));
     }

@@ -3,13 +3,12 @@
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use futures::{FutureExt, future::BoxFuture};
 use id_client::AddressPolicy;
 use id_proto::{
-    Network, Tags,
+    Network, Seed, Tags,
     iroh_base::{PublicKey, SecretKey},
     roster::RosterInvitation,
 };
@@ -20,7 +19,7 @@ use tracing::warn;
 
 use super::{
     Rotation, Served,
-    enrolment::{self, Enrolled},
+    enrolment::{self, Enrolled, Search},
     merged_view::{MergerTask, Networks},
     settings::{Settings, start_options},
     storage::{self, Snapshot, Storage},
@@ -123,12 +122,14 @@ impl Launch {
     pub(crate) async fn redeem(
         mut self,
         invitation: &RosterInvitation,
-        timeout: Duration,
+        hosts: &[Seed],
+        search: &Search,
     ) -> Result<Prepared, NodeError> {
         let (dir, name) = (self.config.data_dir.as_ref(), self.config.name.clone());
         let claim = dir.map(|dir| dir.claim_secrets().ok_or(NodeError::DataDirShared));
         let claim = claim.transpose()?;
-        let enrolled = enrolment::redeem(&self.endpoint, dir, invitation, name, timeout).await?;
+        let enrolled =
+            enrolment::redeem(&self.endpoint, dir, (invitation, hosts), name, search).await?;
         self.secrets.network = enrolled.network.clone();
         Ok(Prepared { launch: self, claim, enrolled: Some(enrolled) })
     }
@@ -164,10 +165,15 @@ impl Prepared {
         let claimed = host.map_or_else(claim_host, Ok)?;
         let host = claimed.host.clone();
 
-        let (unsaved, members) = enrolled.map(|it| (it.unsaved, it.peers)).unwrap_or_default();
+        let (unsaved, members, mut invited_hosts) =
+            enrolled.map(|it| (it.unsaved, it.peers, it.hosts)).unwrap_or_default();
         let dir = claim.as_ref().map(|claim| claim.0.clone());
         let own_key = config.data_dir.as_ref().and_then(|dir| dir.make_operator_key().ok());
-        let (mut secrets, storage, kept_trust) = resume(&settings, endpoint.id(), dir, unsaved);
+        let (mut secrets, storage, kept_trust) =
+            resume(&settings, endpoint.id(), dir.clone(), unsaved);
+        if let Some(dir) = dir.filter(|_| secrets.roster().is_some()) {
+            invited_hosts.extend(dir.load_hosts());
+        }
         secrets.trust(&settings.operators | &kept_trust, own_key.as_ref().map(SecretKey::public));
         let keys = SigningKeys { identity: endpoint.secret_key().clone(), operator: own_key };
 
@@ -176,8 +182,13 @@ impl Prepared {
         let through = members.iter().map(|it| policy.select(it.endpoint_addr())).collect();
         let options = start_options(&secrets, through, hints.clone());
         let has_gossip = config.gossip && host.has_gossip;
-        let (live, first) =
-            Settings::start((&host, is_first), (config, tags, hosts), &secrets, options)?;
+        let (live, first) = Settings::start(
+            (&host, is_first),
+            (config, tags, hosts),
+            invited_hosts,
+            &secrets,
+            options,
+        )?;
         let (live, context) = (Arc::new(live), first.context.clone());
 
         let (networks_sender, networks) = watch::channel(vec![Arc::new(first)]);
@@ -187,6 +198,7 @@ impl Prepared {
         let secrets = Arc::new(Mutex::new(secrets));
         let handle =
             SecretsHandle { secrets, view: view.clone(), clock: host.clock, changes, hints };
+        live.secrets.get_or_init(|| handle.clone());
         if context.role == Role::Member {
             host.networks.add_secrets(handle.clone());
         }

@@ -6,7 +6,7 @@ use id_client::{AskError, Client, FailKind};
 use id_proto::{
     Network, SyncRequest,
     iroh_base::{EndpointAddr, PublicKey},
-    roster::SyncResponse,
+    roster::{SignedRecord, SyncResponse},
 };
 use rand::random;
 use tokio::{task::JoinSet, time::timeout};
@@ -107,14 +107,17 @@ impl SyncDriver {
         let wanted = secrets.wanted();
         let may_fall_back = job.kind == SyncKind::Pull && secrets.roster().is_none();
         let fallback = may_fall_back.then(|| (wanted.all().cloned().collect(), secrets.version()));
+        let roster = secrets.roster().filter(|_| job.kind == SyncKind::Pull).cloned();
         drop(secrets);
+        let (key, now) = (self.parts.host.endpoint.secret_key().clone(), self.parts.unix());
+        let renewal = move || roster?.renewal(&key, now);
         let view = self.parts.handle.view.borrow().clone();
         if let Some(entry) = view.entry(&job.peer.id).or_else(|| view.gone_entry(&job.peer.id)) {
             let announced = entry.announcement.endpoint_addr();
             job.peer.addrs.extend(self.parts.policy(&wanted.used).select(announced).addrs);
         }
         let client = Client::new(self.parts.host.endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
-        self.in_flight.spawn(perform(client, job, request, fallback));
+        self.in_flight.spawn(perform(client, job, request, renewal, fallback));
     }
 }
 
@@ -124,9 +127,19 @@ async fn perform(
     client: Client,
     job: SyncJob,
     request: SyncRequest,
+    renewal: impl FnOnce() -> Option<SignedRecord>,
     fallback: Option<(Vec<Network>, u64)>,
 ) -> Outcome {
-    let result = async { client.connect(job.peer.clone()).await?.sync_roster(request).await };
+    let result = async {
+        let session = client.connect(job.peer.clone()).await?;
+        match session.sync_roster(request).await {
+            // The lease has lapsed in the peer's roster, and the secret has changed since.
+            Err(error) if error.kind == FailKind::NotMember => {
+                session.join_roster(&renewal().ok_or(error)?).await
+            }
+            result => result,
+        }
+    };
     let too_slow = |_| Err(AskError::new(FailKind::Timeout, "the response is too slow"));
     let result = timeout(TOTAL_TIMEOUT, result).await.unwrap_or_else(too_slow);
     match (result, fallback) {

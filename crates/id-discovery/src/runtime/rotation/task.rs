@@ -18,6 +18,7 @@ use super::{
     SecretSettings, fresh_secret,
     merged_view::Networks,
     settings::Settings,
+    standing_log::StandingLog,
     storage::{Snapshot, Storage},
     switch::SwitchDriver,
     sync::{Outcome, SyncDriver},
@@ -82,6 +83,7 @@ pub(super) struct RotationTask {
     kept_trust: BTreeSet<PublicKey>,
     /// The state that was last applied.
     applied: Applied,
+    standing: StandingLog,
     /// The untrusted signers, foreign rosters and unlisted nodes that were logged.
     warned_of: BTreeSet<[u8; 32]>,
 }
@@ -134,6 +136,7 @@ impl RotationTask {
             keys,
             settings,
             kept_trust,
+            standing: StandingLog::default(),
             warned_of: BTreeSet::new(),
         }
     }
@@ -150,6 +153,7 @@ impl RotationTask {
         self.switch.follow(None, false).await;
         self.commit(None).await;
         loop {
+            self.log_standing();
             let due = self.due();
             let at = self.parts.host.clock.instant(due.unwrap_or_default());
             tokio::select! {
@@ -185,22 +189,36 @@ impl RotationTask {
         self.switch.leaving.shutdown().await;
     }
 
+    fn log_standing(&mut self) {
+        if self.parts.role == Role::Member {
+            let responder = self.switch.networks.borrow()[0].responder.clone();
+            self.standing.observe(&responder.standing(), self.parts.now().mono);
+        }
+    }
+
     fn due(&self) -> Option<Duration> {
         let now = self.parts.now();
         let own = self.parts.handle.lock().next_due(now.unix);
         let own = own.map(|at| now.mono + at.saturating_sub(now.unix).clamp(MIN_WAIT, MAX_WAIT));
-        [own, self.syncer.due(), self.switch.due(), self.storage.retry_at]
+        [own, self.standing.due, self.syncer.due(), self.switch.due(), self.storage.retry_at]
             .into_iter()
             .flatten()
             .min()
     }
 
-    async fn run_due(&mut self) {
-        let now = self.parts.now();
-        let own = self.parts.handle.lock().next_due(now.unix);
-        if own.is_some_and(|at| now.unix >= at) {
+    /// Does the work that is due at a Unix time. After a suspension, this has to precede any change
+    /// of the roster, which would drop this node's lapsed lease.
+    async fn settle_due(&mut self) {
+        let now = self.parts.now().unix;
+        let own = self.parts.handle.lock().next_due(now);
+        if own.is_some_and(|at| now >= at) {
             self.commit(None).await;
         }
+    }
+
+    async fn run_due(&mut self) {
+        self.settle_due().await;
+        let now = self.parts.now();
         if self.storage.retry_at.is_some_and(|at| now.mono >= at) {
             self.save();
         }
@@ -209,6 +227,7 @@ impl RotationTask {
     }
 
     async fn on_outcome(&mut self, mut outcome: Outcome) {
+        self.settle_due().await;
         let mut has_changed = false;
         if let (SyncKind::Pull, Ok(response)) = (outcome.job.kind, &mut outcome.result) {
             let header = SyncResponse { summary: response.summary, ..SyncResponse::default() };
@@ -282,6 +301,7 @@ impl RotationTask {
     }
 
     async fn on_change(&mut self, change: SecretsChange) -> Result<(), Refusal> {
+        self.settle_due().await;
         let (keys, now) = (&self.keys, self.parts.now().unix);
         let is_join = matches!(change, SecretsChange::Join(..));
         let networks = self.switch.networks.borrow().clone();

@@ -19,6 +19,49 @@ pub(super) fn create_private_dir(path: &Path) -> io::Result<()> {
     builder.create(path)
 }
 
+/// Creates a new directory with mode 0700.
+pub(super) fn create_subdir(path: &Path) -> io::Result<()> {
+    let builder = &mut DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
+    builder.create(path)?;
+    #[cfg(unix)]
+    if let Some((user, group)) = rightful_owner(&fs::symlink_metadata(path)?, path) {
+        let _ = std::os::unix::fs::lchown(path, Some(user), Some(group));
+    }
+    Ok(())
+}
+
+/// Opens a file for writing, without changing it.
+pub(super) fn open_or_create(path: &Path) -> io::Result<File> {
+    match File::create_new(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            File::options().write(true).open(path)
+        }
+        created => created.inspect(|file| give_to_owner(file, path)),
+    }
+}
+
+/// Returns the owner of the directory, if root has created `new` in another user's. A service could
+/// otherwise not read what `sudo id-node join` has written.
+#[cfg(unix)]
+fn rightful_owner(new: &fs::Metadata, path: &Path) -> Option<(u32, u32)> {
+    use std::os::unix::fs::MetadataExt;
+    let dir = fs::metadata(parent(path)).ok()?;
+    (new.uid() == 0 && dir.uid() != 0).then(|| (dir.uid(), dir.gid()))
+}
+
+#[cfg(unix)]
+fn give_to_owner(new: &File, path: &Path) {
+    if let Some((user, group)) = new.metadata().ok().and_then(|it| rightful_owner(&it, path)) {
+        // Root in a container may lack the capability, and is then the node's user itself.
+        let _ = std::os::unix::fs::fchown(new, Some(user), Some(group));
+    }
+}
+
+#[cfg(not(unix))]
+fn give_to_owner(_: &File, _: &Path) {}
+
 /// Reads a file, and fails if it exceeds `max` bytes. Returns `None` if it is missing.
 pub(super) fn read_bounded(path: &Path, max: u64) -> io::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
@@ -79,6 +122,7 @@ pub(super) fn remove_unfinished(dir: &Path) -> io::Result<()> {
 // `tempfile` creates files with mode 0600.
 fn write_temp(path: &Path, bytes: &[u8]) -> io::Result<tempfile::NamedTempFile> {
     let mut file = tempfile::Builder::new().suffix(UNFINISHED).tempfile_in(parent(path))?;
+    give_to_owner(file.as_file(), path);
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
     Ok(file)

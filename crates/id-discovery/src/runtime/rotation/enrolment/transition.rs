@@ -1,0 +1,148 @@
+//! The effect of each command on each state of a data directory.
+
+use std::path::{Path, PathBuf};
+
+use id_proto::{Network, iroh_base::PublicKey, roster::RosterInvitation};
+
+use crate::{
+    core::roster::{Member, Roster},
+    net::Clock,
+    store::data_dir::{self, DataDirError, previous},
+};
+
+/// What a command asks for.
+#[derive(Debug, Clone, Copy)]
+pub enum Request<'a> {
+    /// A network with this topic and a roster.
+    Init(&'a str),
+    /// Membership of the invitation's roster.
+    Join(&'a RosterInvitation),
+    /// A start in this network.
+    Start(&'a Network),
+    /// No private network.
+    Leave,
+}
+
+/// The work that a [`Request`] needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Transition {
+    /// None: the directory is in the requested state.
+    Stay,
+    /// Return to the network whose files are in this directory.
+    Resume(PathBuf),
+    /// Enter the requested state, which replaces no private network.
+    Enter,
+    /// Keep the files of the current private network, and then enter the requested state.
+    Replace,
+    /// None: the directory has the private network with this topic, which must be left first.
+    Refuse(String),
+}
+
+/// The files of a data directory that decide its network.
+#[derive(Debug)]
+pub struct Stored {
+    path: PathBuf,
+    now: u64,
+    /// The node's id, if it has one.
+    pub me: Option<PublicKey>,
+    /// The last network, if it is private.
+    pub network: Option<Network>,
+    /// The roster. After a visit to another network, it is not that of `network`.
+    pub roster: Option<Roster>,
+    /// The newest known secret of the roster's network.
+    pub(super) home: Option<Network>,
+}
+
+impl Stored {
+    /// Reads the directory, in which a node may be running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the identity or the network is unreadable.
+    pub fn read(path: &Path) -> Result<Self, DataDirError> {
+        let now = Clock::start().now().unix.as_secs();
+        let network = data_dir::last_network(path)?.and_then(|it| it.network().ok());
+        let roster = data_dir::roster(path, now);
+        let keyring = data_dir::keyring(path).ok().flatten();
+        let keyring = keyring.filter(|it| roster.as_ref().map(Roster::topic) == Some(&it.topic));
+        Ok(Self {
+            path: path.to_owned(),
+            now,
+            me: data_dir::read_key(&path.join("identity"))?.map(|key| key.public()),
+            network: network.filter(Network::is_private),
+            roster,
+            home: keyring.and_then(|it| Network::of_keyring(&it).ok()),
+        })
+    }
+
+    pub(super) fn with_id(self, me: PublicKey) -> Self {
+        Self { me: Some(me), ..self }
+    }
+
+    /// Returns the node's entry in its own copy of the roster.
+    pub fn member(&self) -> Option<&Member> {
+        self.roster.as_ref()?.member(self.me.as_ref()?, self.now)
+    }
+
+    /// Returns whether other members depend on this node as their only operator.
+    pub fn is_only_operator(&self) -> bool {
+        self.roster.as_ref().is_some_and(|it| {
+            it.operators() == self.me.as_slice() && it.members(self.now).nth(1).is_some()
+        })
+    }
+
+    /// Returns the topic of the private network, if there is one.
+    pub fn topic(&self) -> Option<&str> {
+        self.network.as_ref().map(Network::topic).or(self.roster.as_ref().map(Roster::topic))
+    }
+
+    /// Decides what `request` does.
+    pub fn transition(&self, request: Request<'_>) -> Transition {
+        use Request::{Init, Join, Leave, Start};
+        let current = self.network.as_ref().map(Network::topic);
+        let roster = self.roster.as_ref();
+        let is_home = roster.is_some_and(|it| Some(it.topic()) == current);
+        if matches!(request, Init(_) | Join(_))
+            && !(is_home && self.satisfies(request))
+            && let Some(path) = self.resumable(request)
+        {
+            return Transition::Resume(path);
+        }
+        match (request, current) {
+            (Start(new), Some(topic)) if new.is_private() && new.topic() == topic => {
+                Transition::Stay
+            }
+            // A public network changes only the file `network`.
+            (Start(new), None) if !new.is_private() => Transition::Stay,
+            (Init(_) | Join(_), _) if is_home && self.satisfies(request) => Transition::Stay,
+            (Init(_), Some(topic)) => Transition::Refuse(topic.to_owned()),
+            (Join(new), _) if is_home && roster.map(Roster::id) == Some(new.roster) => {
+                Transition::Enter
+            }
+            (Leave, None) if roster.is_none() => Transition::Stay,
+            (_, None) if roster.is_none() => Transition::Enter,
+            _ => Transition::Replace,
+        }
+    }
+
+    /// Returns whether the roster is the requested one.
+    fn satisfies(&self, request: Request<'_>) -> bool {
+        self.roster.as_ref().is_some_and(|roster| match request {
+            Request::Init(topic) => roster.topic() == topic,
+            Request::Join(invitation) => {
+                roster.id() == invitation.roster && self.home.is_some() && self.member().is_some()
+            }
+            Request::Start(_) | Request::Leave => false,
+        })
+    }
+
+    /// Returns the newest files in which this identity has the requested roster.
+    fn resumable(&self, request: Request<'_>) -> Option<PathBuf> {
+        // An older copy of the current roster would undo revocations.
+        let current = self.roster.as_ref().filter(|_| self.home.is_some()).map(Roster::id);
+        let fits = |it: &Self| it.me == self.me && it.home.is_some() && it.satisfies(request);
+        let kept = previous::all(&self.path).into_iter().rev().flat_map(|it| Self::read(&it));
+        let mut kept = kept.filter(|it| it.roster.as_ref().map(Roster::id) != current);
+        fits(self).then(|| self.path.clone()).or_else(|| Some(kept.find(fits)?.path))
+    }
+}

@@ -1,0 +1,210 @@
+//! `join`: redeems an invitation, unless the node is a member and was not revoked.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use id_discovery::{
+    EnrolError, Standing, StandingState,
+    daemon::enrolment::{self, Request, Search, Stored, Transition},
+    id_client::Client,
+};
+use id_node::{
+    data_dir::{self, DataDir, RuntimeFile},
+    endpoint::{self, EndpointOptions, Relay},
+    settings::{self, Given},
+};
+use id_proto::{
+    BootstrapList, PeerRef, Seed, Ticket, iroh_base::EndpointAddr, roster::RosterInvitation,
+};
+use iroh::Endpoint;
+use tokio::time::timeout;
+
+use super::{Target, invitation};
+use crate::cli::logging::note;
+
+/// Timeout for closing an endpoint. Origin: a round trip between continents.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of a check for a revocation that may be skipped. Origin: mDNS takes up to 4 s.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A validated `join` with an invitation to a roster.
+pub(crate) struct Join {
+    invitation: RosterInvitation,
+    /// The hosts of the invitation and of `--bootstrap`, which the node keeps.
+    hosts: Vec<Seed>,
+    search: Search,
+    target: Target,
+}
+
+impl Join {
+    /// Returns `None` for an invitation with a secret, which is added to the bootstrap peers.
+    pub(super) fn new(args: &settings::Join, given: &mut Given) -> Result<Option<Self>> {
+        let (text, starts) = (invitation::read(args)?, !args.start.no_start);
+        let bootstrap = given.with_file()?.options.bootstrap;
+        let (invitation, hosts) = match (RosterInvitation::parse_with_hosts(&text), text.parse()) {
+            (Ok(parsed), _) => parsed,
+            (_, Ok(PeerRef::Ticket(ticket @ Ticket { invitation: Some(_), .. }))) => {
+                ensure!(starts, "--no-start needs an invitation from `id-cli invite`");
+                let others = bootstrap.map(|it| format!(",{it}")).unwrap_or_default();
+                given.args.options.bootstrap = Some(format!("{ticket}{others}"));
+                return Ok(None);
+            }
+            (_, Ok(_)) => bail!("that is not an invitation: make one with `id-cli invite`"),
+            (Err(error), Err(_)) => return Err(error.into()),
+        };
+        let named: BootstrapList = bootstrap.unwrap_or_default().parse().context("--bootstrap")?;
+        let peers: Vec<_> = named.peers.iter().flat_map(PeerRef::addrs).cloned().collect();
+        let target = Target::new(given, starts)?;
+        let mut search = Search {
+            peers: [&peers[..], &invitation.peers].concat(),
+            hosts: target.settings.hosts(),
+            dns_names: target.settings.bootstrap_dns.clone(),
+            mdns: target.settings.mdns,
+            timeout: Duration::from_secs(args.timeout.into()),
+            progress: note,
+        };
+        search.hosts.seeds =
+            named.seeds.into_iter().chain(hosts.into_iter().map(Seed::from)).collect();
+        let addrs =
+            peers.iter().flat_map(|it| it.ip_addrs().map(|addr| format!("{}@{addr}", it.id)));
+        let hosts =
+            search.hosts.seeds.iter().cloned().chain(addrs.flat_map(|it| it.parse())).collect();
+        Ok(Some(Self { invitation, hosts, search, target }))
+    }
+
+    /// Prepares the data directory. Returns peers to join through.
+    pub(super) fn perform(mut self) -> Result<Vec<EndpointAddr>> {
+        let before = Stored::read(&self.target.path)?;
+        let mut transition = before.transition(Request::Join(&self.invitation));
+        self.search.peers.retain(|peer| Some(peer.id) != before.me);
+        let is_running = transition == Transition::Stay && data_dir::is_locked(&self.target.path);
+        if is_running && !self.target.starts {
+            self.check_running(&before)?;
+        } else {
+            let dir = self.target.open(&before, &transition)?;
+            if self.is_revoked(&dir, &before)? {
+                // A service would otherwise undo its revocation at each restart.
+                ensure!(
+                    !self.may_have_used(&before),
+                    "this machine was revoked: get a new invitation from an operator's `id-cli invite`"
+                );
+                let kept = dir.set_aside(false)?;
+                note(&format!(
+                    "this machine was revoked, and gets a new identity; the old one is kept in {}",
+                    kept.display()
+                ));
+                transition = Transition::Enter;
+            }
+            self.redeem(&dir)?;
+        }
+        if transition == Transition::Stay && !self.may_have_used(&before) {
+            note("the invitation was not needed, and is not used");
+        }
+        self.target.report(
+            "joined",
+            &before,
+            &transition,
+            if is_running { &[] } else { &["bootstrap"] },
+        )?;
+        Ok(self.search.peers)
+    }
+
+    /// Returns whether the node may have joined with this invitation. A lapsed lease leaves no record.
+    fn may_have_used(&self, stored: &Stored) -> bool {
+        let roster = stored.roster.as_ref();
+        roster.and_then(|it| it.invitations().get(&self.invitation.key.public())).is_some_and(
+            |it| {
+                stored.me.is_some_and(|me| it.users.contains(&me))
+                    || (it.lease_secs.is_some() && stored.member().is_none())
+            },
+        )
+    }
+
+    /// Asks the members whether the node was revoked. A restart must not depend on them.
+    fn is_revoked(&self, dir: &DataDir, stored: &Stored) -> Result<bool> {
+        let roster = stored.roster.as_ref().filter(|it| it.id() == self.invitation.roster);
+        let (is_repeated, starts) = (self.may_have_used(stored), self.target.starts);
+        // A node that starts finds out by itself.
+        let Some(roster) = roster.filter(|_| !(is_repeated && starts)) else { return Ok(false) };
+        let is_optional = is_repeated || starts || stored.member().is_none();
+        let mut search = self.search.clone();
+        if is_optional {
+            search.timeout = search.timeout.min(CHECK_TIMEOUT);
+        }
+        let ask = async |it: &Endpoint| enrolment::is_revoked(it, roster, &search).await;
+        match with_endpoint(self.endpoint_options(dir)?, ask)? {
+            Err(EnrolError::Unreachable(_) | EnrolError::Refused(_)) if is_optional => {
+                note("no member has confirmed that this machine is still on the roster");
+                Ok(false)
+            }
+            result => result.map_err(with_advice),
+        }
+    }
+
+    fn redeem(&self, dir: &Arc<DataDir>) -> Result<()> {
+        let name = self.target.settings.live.name.clone();
+        with_endpoint(self.endpoint_options(dir)?, async |endpoint| {
+            let invitation = (&self.invitation, &self.hosts[..]);
+            enrolment::join(endpoint, dir, invitation, name, &self.search)
+                .await
+                .map_err(with_advice)?;
+            // The member that was contacted will dial this port first.
+            let port = endpoint.bound_sockets().first().map(|addr| addr.port());
+            Ok(port.filter(|_| port != dir.last_port()).map_or(Ok(()), |it| dir.save_port(it))?)
+        })?
+    }
+
+    fn endpoint_options(&self, dir: &DataDir) -> Result<EndpointOptions> {
+        Ok(EndpointOptions {
+            secret_key: Some(dir.identity()?),
+            bind: self.target.settings.bind,
+            preferred_port: dir.last_port(),
+            relay: self.target.settings.relay.clone(),
+        })
+    }
+
+    /// Fails if the running node knows that it was revoked.
+    fn check_running(&self, stored: &Stored) -> Result<()> {
+        let path = &self.target.path;
+        let Some((runtime, network)) = RuntimeFile::read(path)?.zip(stored.network.clone()) else {
+            return Ok(());
+        };
+        let secret_key = data_dir::operator_key(path)?;
+        let options = EndpointOptions { secret_key, relay: Relay::Disabled, ..Default::default() };
+        let status = with_endpoint(options, async |endpoint| {
+            let client = Client::new(endpoint.clone()).with_network(network);
+            client.connect(runtime.endpoint_addr()).await?.status().await
+        })?;
+        let standing =
+            Standing::take_from(&mut status.context("the running node does not respond")?.channels);
+        match standing.filter(|it| it.state == StandingState::Revoked) {
+            Some(standing) => bail!("{standing}"),
+            None => Ok(()),
+        }
+    }
+}
+
+fn with_advice(error: EnrolError) -> anyhow::Error {
+    match error {
+        EnrolError::Unreachable(_) => anyhow!(
+            "{error}. Check that a member runs and that its UDP port is open in the firewall, or give its \
+             address with --bootstrap HOST:PORT"
+        ),
+        EnrolError::DataDir(error) => error.into(),
+        error => error.into(),
+    }
+}
+
+/// Runs `work` on an endpoint whose port is free again afterwards.
+fn with_endpoint<T>(options: EndpointOptions, work: impl AsyncFnOnce(&Endpoint) -> T) -> Result<T> {
+    let runtime = tokio::runtime::Runtime::new().context("can't start the runtime")?;
+    let result = runtime.block_on(Box::pin(async {
+        let endpoint = endpoint::bind(options).await.context("can't bind the endpoint")?;
+        let value = work(&endpoint).await;
+        let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
+        Ok(value)
+    }));
+    // A system DNS lookup cannot be cancelled.
+    runtime.shutdown_timeout(CLOSE_TIMEOUT);
+    result
+}
