@@ -155,6 +155,7 @@ fn router(node: Arc<ServerState>, names: HostNames) -> Router {
         .route("/metrics", get(metrics::metrics))
         .route(page::PATH, get(page::handlers::whole))
         .route(page::PART_PATH, get(page::handlers::part))
+        .route(page::DETAILS_ROUTE, get(page::handlers::details))
         .route(page::ASSETS_ROUTE, get(page::handlers::asset))
         .route("/peers.json", get(documents::json))
         .route("/peers.svg", get(documents::svg))

@@ -28,7 +28,7 @@ use id_render::{
     model::{addr_text, generated_at},
     sanitize,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -95,6 +95,14 @@ struct About<'a> {
     tags_incomplete: bool,
 }
 
+/// An event of one peer, for its page.
+#[derive(Debug, Deserialize)]
+pub(super) struct PastEvent {
+    pub(super) at: String,
+    pub(super) event: String,
+    node_id: String,
+}
+
 impl Default for Journal {
     fn default() -> Self {
         Self {
@@ -112,6 +120,14 @@ impl Journal {
         while let Some(event) = events.next().await {
             self.record(&event);
         }
+    }
+
+    /// Returns the last `n` kept events of a peer, the newest first.
+    pub(super) fn events_of(&self, node_id: &str, n: usize) -> Vec<PastEvent> {
+        let lines = self.lock().lines.clone();
+        let mentions = lines.iter().rev().filter(|line| line.contains(node_id));
+        let events = mentions.flat_map(|line| serde_json::from_str::<PastEvent>(line));
+        events.filter(|it| it.node_id == node_id).take(n).collect()
     }
 
     fn record(&self, event: &PeerEvent) {

@@ -5,10 +5,12 @@
 pub(super) mod handlers;
 mod query;
 
+mod details;
 mod duplicates;
 mod machine;
 mod matches;
 mod order;
+mod roles;
 mod rows;
 mod search;
 
@@ -21,11 +23,17 @@ use maud::{DOCTYPE, Markup, html};
 use self::handlers::{HTMX, ICON, SCRIPT, STYLE};
 use matches::Matches;
 use query::Query;
+use roles::Roles;
+
+use crate::{Standing, StandingState};
 
 /// Path of the page.
 pub(super) const PATH: &str = "/peers";
 /// Path of the polled fragment.
 pub(super) const PART_PATH: &str = "/peers/part";
+/// Path of the machines' pages, and their route pattern.
+const DETAILS_PATH: &str = "/peers/node";
+pub(super) const DETAILS_ROUTE: &str = "/peers/node/{id}";
 /// Path of the static assets.
 const ASSETS_PATH: &str = "/assets";
 /// Route pattern of the static assets.
@@ -52,6 +60,9 @@ struct Context<'a> {
     extras: &'a Extras,
     /// The number of reachable peers.
     reach: Reach,
+    roles: &'a Roles,
+    /// This node's standing.
+    standing: Option<&'a Standing>,
     /// The id of this node.
     own: &'a str,
     /// The search, sort order and page number.
@@ -60,6 +71,19 @@ struct Context<'a> {
 
 /// Renders the whole page.
 fn full(cx: &Context<'_>) -> Markup {
+    let skips = html! {
+        a.skip href="#peers" { "skip to the peers" }
+        a.skip href="#topology" { "skip to the picture" }
+    };
+    frame(
+        cx,
+        &skips,
+        &html! { main { (search::form(&cx.query.search)) (peers(cx)) (picture(cx)) } },
+    )
+}
+
+/// Renders a document with the heading between `skips` and `main`.
+fn frame(cx: &Context<'_>, skips: &Markup, main: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -75,14 +99,9 @@ fn full(cx: &Context<'_>) -> Markup {
                 script src=(asset(&SCRIPT)) defer {}
             }
             body {
-                a.skip href="#peers" { "skip to the peers" }
-                a.skip href="#topology" { "skip to the picture" }
+                (skips)
                 (header(cx))
-                main {
-                    (search::form(&cx.query.search))
-                    (peers(cx))
-                    (picture(cx))
-                }
+                (main)
                 p #news role="status" {}
             }
         }
@@ -98,7 +117,7 @@ fn peers(cx: &Context<'_>) -> Markup {
     let found = Matches::of(cx);
     html! {
         // Every request from this section includes the current text of the search box.
-        section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url()) hx-include="#q"
+        section #peers .roles[cx.roles.are_known()] tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url()) hx-include="#q"
             hx-trigger=(format_args!("every {POLL}, refresh")) hx-target="this" hx-swap="outerHTML" hx-sync="this:drop"
             data-url=(found.query.url()) data-picture=(picture_url(cx)) {
             (summary(cx, &found))
@@ -106,12 +125,25 @@ fn peers(cx: &Context<'_>) -> Markup {
                 "as of " (cx.document.header.generated_at)
                 button #pause type="button" aria-pressed="false" { "pause" }
             }
-            (rows::gone(&found))
+            (standing(cx))
+            (rows::gone(cx, &found))
             (rows::present(cx, &found))
             (hint(cx, &found))
             (rows::pages(&found))
             // Preserves the sort order in a search.
             input type="hidden" form="search" name="sort" value=(found.query.sort);
+        }
+    }
+}
+
+/// Renders the standing, unless the node is a member and has nothing to do.
+fn standing(cx: &Context<'_>) -> Markup {
+    let shown = cx.standing.filter(|it| it.state != StandingState::Member || it.advice.is_some());
+    html! {
+        @if let Some(standing) = shown {
+            p #standing .(if standing.state.is_fault() { "gone" } else { "hint" }) {
+                bdi { (sanitize::text(&standing.to_string())) }
+            }
         }
     }
 }
@@ -125,7 +157,8 @@ fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
             p.hint { "No peers match “" bdi { (search.as_str()) } "”. " a href=(unfiltered.url()) { "Show all" } }
         } @else if !search.is_on() && cx.document.peers.len() <= 1 && found.n_gone() == 0 {
             p.hint {
-                "No other peers yet. " code { "id-cli ticket" } " prints a ticket for another machine to join with; "
+                "No other peers yet. " code { @if cx.roles.are_known() { "id-cli invite" } @else { "id-cli ticket" } }
+                " prints a ticket for another machine to join with; "
                 code { "id-cli doctor" } " diagnoses connection problems."
             }
         }

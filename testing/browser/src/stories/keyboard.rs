@@ -19,6 +19,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     sorts(browser).await?;
     copies(browser, &crowd.url).await?;
     stays(browser).await?;
+    details(browser).await?;
     browser.expect_peace().await?;
     crowd.close().await;
     Ok(format!("{n_stops} stops in order; sorted, copied and stayed where it was"))
@@ -26,7 +27,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
 
 /// From the top: first what leads past the rest, then what is seen from left to right.
 async fn order(browser: &Browser) -> Result<usize> {
-    const ORDER: [&str; 22] = [
+    const ORDER: [&str; 20] = [
         "skip to the peers",
         "skip to the picture",
         "peers",
@@ -45,10 +46,8 @@ async fn order(browser: &Browser) -> Result<usize> {
         "version",
         "tags",
         "node",
-        "blobs",
         "path",
         "rtt",
-        "from",
     ];
     for expected in ORDER {
         browser.press(Key::Tab).await?;
@@ -59,22 +58,22 @@ async fn order(browser: &Browser) -> Result<usize> {
 }
 
 async fn sorts(browser: &Browser) -> Result<()> {
-    browser.ask::<bool>("(document.querySelector('#to-blobs').focus(), true)").await?;
-    for (direction, url) in [("ascending", "?sort=blobs"), ("descending", "?sort=-blobs")] {
+    browser.ask::<bool>("(document.querySelector('#to-node').focus(), true)").await?;
+    for (direction, url) in [("ascending", "?sort=node"), ("descending", "?sort=-node")] {
         browser.press(Key::Enter).await?;
         let sorted = format!(
-            "document.querySelector('th.blobs').getAttribute('aria-sort') === '{direction}' && \
+            "document.querySelector('th.node').getAttribute('aria-sort') === '{direction}' && \
              location.search === '{url}'"
         );
         browser.until("it is sorted", &sorted).await?;
-        browser.until("the focus stayed", "document.activeElement.id === 'to-blobs'").await?;
+        browser.until("the focus stayed", "document.activeElement.id === 'to-node'").await?;
     }
-    let counts: Vec<u64> = browser
-        .ask("[...document.querySelectorAll('tbody td:nth-child(8)')].map((cell) => Number(cell.textContent))")
+    let ids: Vec<String> = browser
+        .ask("[...document.querySelectorAll('tbody code')].map((cell) => cell.textContent)")
         .await?;
-    ensure!(counts.len() == 6 && counts.is_sorted_by(|a, b| a >= b), "{counts:?}");
+    ensure!(ids.len() == 6 && ids.is_sorted_by(|a, b| a >= b), "{ids:?}");
     browser.reload().await?;
-    let kept = "document.querySelector('th.blobs')?.getAttribute('aria-sort') === 'descending'";
+    let kept = "document.querySelector('th.node')?.getAttribute('aria-sort') === 'descending'";
     browser.expect("the same after a reload", kept).await
 }
 
@@ -103,5 +102,21 @@ async fn stays(browser: &Browser) -> Result<()> {
     browser.until("the table is another", "!window.old.isConnected").await?;
     let after: String = browser.ask(FOCUSED).await?;
     ensure!(before.starts_with("copy node id ") && before == after, "{before:?}, then {after:?}");
+    Ok(())
+}
+
+/// A name leads to the machine's page, where an address can be copied.
+async fn details(browser: &Browser) -> Result<()> {
+    browser.ask::<bool>("(document.querySelector('tr.own a').focus(), true)").await?;
+    browser.press(Key::Enter).await?;
+    let is_loaded = "document.readyState === 'complete' && !!document.querySelector('#details')";
+    browser.until("the machine's page is shown", is_loaded).await?;
+    browser.ask::<bool>("([...document.querySelectorAll('.copy')].pop().focus(), true)").await?;
+    browser.press(Key::Enter).await?;
+    browser.until("it is copied", "!!document.querySelector('#news').textContent").await?;
+    let copied: String = browser.ask("await navigator.clipboard.readText()").await?;
+    let shown: String =
+        browser.ask("[...document.querySelectorAll('code')].pop().textContent").await?;
+    ensure!(copied == shown, "copied {copied:?} of {shown:?}");
     Ok(())
 }

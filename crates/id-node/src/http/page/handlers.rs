@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use super::{Context, full, query::Query};
+use super::{Context, full, query::Query, roles::Roles};
 use crate::http::{
     ServerState,
     documents::{document, extras, respond},
@@ -33,7 +33,7 @@ pub(in crate::http) async fn whole(
     State(node): State<Arc<ServerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    render_page(&node, query, full).await
+    render_page(&node, query, |_, cx| full(cx)).await
 }
 
 /// Serves the polled fragment.
@@ -41,7 +41,23 @@ pub(in crate::http) async fn part(
     State(node): State<Arc<ServerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    render_page(&node, query, super::part).await
+    render_page(&node, query, |_, cx| super::part(cx)).await
+}
+
+/// Serves the page of one machine.
+pub(in crate::http) async fn details(
+    State(node): State<Arc<ServerState>>,
+    Path(id): Path<String>,
+) -> Response {
+    /// Origin: a guess; half a screen.
+    const N_EVENTS: usize = 20;
+    let Ok(id) = id.parse::<id_proto::iroh_base::PublicKey>().map(|id| id.to_string()) else {
+        return (StatusCode::NOT_FOUND, "invalid node id\n").into_response();
+    };
+    render_page(&node, None, move |node, cx| {
+        super::details::page(cx, &id, &node.journal.events_of(&id, N_EVENTS))
+    })
+    .await
 }
 
 /// Serves a static asset.
@@ -56,16 +72,26 @@ pub(in crate::http) async fn asset(Path(name): Path<String>) -> Response {
 async fn render_page(
     node: &Arc<ServerState>,
     query: Option<String>,
-    render: fn(&Context<'_>) -> Markup,
+    render: impl FnOnce(&ServerState, &Context<'_>) -> Markup + Send + 'static,
 ) -> Response {
     let started = Instant::now();
     let query = Query::read(query.as_deref().unwrap_or_default());
     let mut response = respond(node, "text/html; charset=utf-8", move |node| {
         let (document, own) = (document(node), node.responder().me.to_string());
-        let extras = extras(node, &document);
+        let (mut extras, responder) = (extras(node, &document), node.responder());
+        let (standing, now) = (responder.standing(), responder.clock.now().unix.as_secs());
+        let roles = responder.roster().map(|it| Roles::add(&it, now, &document, &mut extras));
         let reach = extras.reach.unwrap_or_else(|| document.reach());
-        let cx = Context { document: &document, extras: &extras, reach, own: &own, query: &query };
-        render(&cx).into_string().into_bytes()
+        let cx = Context {
+            document: &document,
+            extras: &extras,
+            reach,
+            roles: &roles.unwrap_or_default(),
+            standing: Some(&standing),
+            own: &own,
+            query: &query,
+        };
+        render(node, &cx).into_string().into_bytes()
     })
     .await;
     let headers = response.headers_mut();

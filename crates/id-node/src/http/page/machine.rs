@@ -13,6 +13,7 @@ pub(super) struct Machine<'a> {
     pub(super) address: Option<String>,
     pub(super) status: Cow<'static, str>,
     pub(super) kind: Kind,
+    pub(super) role: Option<&'static str>,
     pub(super) version: Option<Cow<'a, str>>,
     /// All tags, for the search.
     pub(super) tags: Option<String>,
@@ -37,6 +38,7 @@ impl<'a> Machine<'a> {
             name: name(peer.name.as_deref()),
             address: peer.shown_address(),
             status: peer.presence(extras),
+            role: None,
             kind: if peer.is_up(extras) { Kind::Up } else { Kind::NotReached },
             version: peer.shown_version().map(sanitize::text),
             tags: extras.tags_text(peer).as_deref().map(sanitized),
@@ -45,12 +47,17 @@ impl<'a> Machine<'a> {
         }
     }
 
+    pub(super) fn with_role(self, roles: &super::Roles) -> Self {
+        Self { role: roles.of(self.node_id), ..self }
+    }
+
     pub(super) fn gone(peer: &'a GonePeer) -> Self {
         Self {
             node_id: &peer.node_id,
             name: name(peer.name.as_deref()),
             address: peer.shown_address(),
             status: peer.presence().into(),
+            role: None,
             kind: Kind::Gone,
             version: peer.shown_version().map(sanitize::text),
             tags: peer.tags_text().as_deref().map(sanitized),

@@ -4,7 +4,7 @@ use id_render::{GonePeer, Peer};
 
 use super::{Context, MAX_ROWS, duplicates::NameCounts, machine::Machine, query::Query};
 
-/// Number of gone peers cx by default. Origin: a guess; half a screen.
+/// Number of gone peers shown by default. Origin: a guess; half a screen.
 const N_GONE: usize = 10;
 
 /// The matching peers, in display order.
@@ -23,12 +23,14 @@ impl<'a> Matches<'a> {
     pub(super) fn of(cx: &Context<'a>) -> Self {
         let Context { document, extras, query, .. } = cx;
         let is_found = |peer: &&Peer| {
-            !query.search.is_on() || query.search.finds(&Machine::present(peer, extras))
+            !query.search.is_on()
+                || query.search.finds(&Machine::present(peer, extras).with_role(cx.roles))
         };
         let present = query.sort.sorted(document.peers.iter().filter(is_found), extras);
         let gone = extras.absence.iter().flat_map(|absence| &absence.gone);
-        let mut gone: Vec<_> =
-            gone.filter(|peer| query.search.finds(&Machine::gone(peer))).collect();
+        let mut gone: Vec<_> = gone
+            .filter(|peer| query.search.finds(&Machine::gone(peer).with_role(cx.roles)))
+            .collect();
         // Graceful departures are least interesting, and come last.
         gone.sort_by(|a, b| {
             (a.state == "left").cmp(&(b.state == "left")).then(a.gone_secs.total_cmp(&b.gone_secs))

@@ -64,6 +64,11 @@ impl Column {
         Self::From,
     ];
 
+    /// Returns whether the table has this column. Bookmarks may still sort by the others.
+    pub(super) fn is_shown(&self) -> bool {
+        !matches!(self, Self::Blobs | Self::From)
+    }
+
     /// Returns the stable lower-case name.
     pub(super) fn as_str(self) -> &'static str {
         match self {

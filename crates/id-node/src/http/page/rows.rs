@@ -2,11 +2,14 @@
 
 use id_render::{
     GonePeer, Peer,
-    text::{age, millis, number, short_id},
+    text::{age, millis, short_id},
 };
 use maud::{Markup, html};
 
-use super::{Context, MAX_ROWS, machine::Machine, matches::Matches, order::Column, query::Query};
+use super::{
+    Context, DETAILS_PATH, MAX_ROWS, machine::Machine, matches::Matches, order::Column,
+    query::Query, roles::ABSENT,
+};
 
 /// Rows per `tbody`; a browser lays out a group only when it nears the viewport. Origin: measured;
 /// half or twice as many make no difference.
@@ -22,7 +25,10 @@ pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
             table #present role="table" {
                 caption { "Peers that this node knows, itself included" }
                 thead role="rowgroup" {
-                    tr role="row" { @for column in Column::ALL { (heading(&found.query, column)) } }
+                    tr role="row" {
+                        @for column in Column::ALL.into_iter().filter(Column::is_shown) { (heading(&found.query, column)) }
+                        (role_heading(cx))
+                    }
                 }
                 @for group in found.present().chunks(GROUP) {
                     tbody role="rowgroup" { @for peer in group { (row(peer, cx, found)) } }
@@ -33,7 +39,7 @@ pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
 }
 
 /// Renders the table of gone peers, unless none matches.
-pub(super) fn gone(found: &Matches<'_>) -> Markup {
+pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
     html! {
         @if found.n_gone() > 0 {
             table #gone role="table" {
@@ -43,9 +49,10 @@ pub(super) fn gone(found: &Matches<'_>) -> Markup {
                         @for heading in ["gone", "address", "status", "since", "version", "tags", "node"] {
                             th scope="col" role="columnheader" { (heading) }
                         }
+                        (role_heading(cx))
                     }
                 }
-                tbody role="rowgroup" { @for peer in found.gone() { (gone_row(peer, found)) } }
+                tbody role="rowgroup" { @for peer in found.gone() { (gone_row(peer, cx, found)) } }
             }
             @if found.has_more_gone() { (more_gone(found)) }
         }
@@ -102,26 +109,35 @@ fn heading(query: &Query, column: Column) -> Markup {
     }
 }
 
+fn role_heading(cx: &Context<'_>) -> Markup {
+    html! { @if cx.roles.are_known() { th.role scope="col" role="columnheader" { "role" } } }
+}
+
+fn role(node_id: &str, cx: &Context<'_>) -> Markup {
+    html! { @if let Some(role) = cx.roles.of(node_id) { td.role role="cell" { (role) } } }
+}
+
 fn row(peer: &Peer, cx: &Context<'_>, found: &Matches<'_>) -> Markup {
     let machine = Machine::present(peer, cx.extras);
     let mark = (found.names.get(machine.name.as_deref()) > 1).then_some("duplicate");
     html! {
         tr class=[(peer.node_id == cx.own).then_some("own")] role="row" {
             (common_cells(&machine, mark, &html! { (age(peer.age_secs)) }))
-            td role="cell" { (number(peer.blob_count)) }
             td role="cell" { (peer.path.unwrap_or(UNKNOWN)) }
             td role="cell" { (millis(peer.rtt_ms)) }
-            td role="cell" { (from(peer, cx.own)) }
+            (role(&peer.node_id, cx))
         }
     }
 }
 
-fn gone_row(peer: &GonePeer, found: &Matches<'_>) -> Markup {
+fn gone_row(peer: &GonePeer, cx: &Context<'_>, found: &Matches<'_>) -> Markup {
     let machine = Machine::gone(peer);
     let mark = (found.names.get(machine.name.as_deref()) > 0).then_some("name reused");
-    let since =
-        html! { time datetime=(peer.since) { (age(Some(peer.gone_secs))) span { " ago" } } };
-    html! { tr role="row" { (common_cells(&machine, mark, &since)) } }
+    let since = html! {
+        @if peer.state == ABSENT { (UNKNOWN) }
+        @else { time datetime=(peer.since) { (age(Some(peer.gone_secs))) span { " ago" } } }
+    };
+    html! { tr role="row" { (common_cells(&machine, mark, &since)) (role(&peer.node_id, cx)) } }
 }
 
 /// Renders the cells that both tables share. `mark` follows an ambiguous name.
@@ -129,24 +145,20 @@ fn common_cells(machine: &Machine<'_>, mark: Option<&str>, seen: &Markup) -> Mar
     let (id, rest) = machine.node_id.split_at(short_id(machine.node_id).len());
     html! {
         th scope="row" role="rowheader" {
-            bdi { (machine.name.as_deref().unwrap_or(id)) }
+            a href={ (DETAILS_PATH) "/" (machine.node_id) } { bdi { (machine.name.as_deref().unwrap_or(id)) } }
             @if let Some(mark) = mark { " " mark { (mark) } }
         }
         td role="cell" { (machine.address.as_deref().unwrap_or(UNKNOWN)) }
         td.(machine.kind.as_str()) role="cell" { (machine.status) }
         td role="cell" { (seen) }
         td role="cell" { bdi { (machine.version.as_deref().unwrap_or(UNKNOWN)) } }
-        td role="cell" { bdi { (machine.tags_summary.as_deref().unwrap_or(UNKNOWN)) } }
+        td role="cell" {
+            bdi {
+                @for tag in machine.tags_summary.as_deref().unwrap_or(UNKNOWN).split_inclusive(',') {
+                    (tag) @if tag.ends_with(',') { wbr; }
+                }
+            }
+        }
         td role="cell" { code { (id) span { (rest) } } (copy(machine.node_id)) }
-    }
-}
-
-/// Returns the label of the peer's introducer.
-fn from<'a>(peer: &'a Peer, own: &str) -> &'a str {
-    match peer.via.first() {
-        _ if peer.node_id == own => "this node",
-        None => UNKNOWN,
-        Some(by) if by == own => "itself",
-        Some(by) => short_id(by),
     }
 }

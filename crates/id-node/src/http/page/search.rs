@@ -56,6 +56,7 @@ fn text(machine: &Machine<'_>) -> String {
         machine.address.as_deref(),
         Some(&*machine.status),
         Some(summed_up),
+        machine.role,
         machine.version.as_deref(),
         machine.tags.as_deref(),
     ];

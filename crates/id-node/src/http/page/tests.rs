@@ -11,6 +11,8 @@ fn context(document: &Document) -> Context<'_> {
         document,
         extras: Box::leak(Box::new(extras)),
         reach: document.reach_of_node(false),
+        roles: Box::leak(Box::default()),
+        standing: None,
         own: OWN_ID,
         query: parse(""),
     }
@@ -156,7 +158,7 @@ fn unnamed_peer_shows_short_id() {
         .iter()
         .filter(|peer| peer.name.as_deref().is_none_or(|name| name.trim().is_empty()))
     {
-        assert!(html.contains(&format!("<bdi>{}</bdi></th>", &peer.node_id[..10])), "{html}");
+        assert!(html.contains(&format!("<bdi>{}</bdi></a></th>", &peer.node_id[..10])), "{html}");
     }
 }
 
@@ -170,7 +172,7 @@ fn duplicate_names_are_marked() {
     let html = page("");
     assert_eq!(count(&html, "<mark>"), 2, "{html}");
     for name in ["db", "DB "] {
-        assert!(html.contains(&format!("<bdi>{name}</bdi> <mark>duplicate</mark>")), "{html}");
+        assert!(html.contains(&format!("<bdi>{name}</bdi></a> <mark>duplicate</mark>")), "{html}");
     }
     let one = page(&format!("q={}", document.peers[0].node_id));
     assert_eq!((count(&one, "<th scope=\"row\""), count(&one, "<mark>")), (1, 1), "{one}");
@@ -199,13 +201,13 @@ fn fragment_matches_full_page() {
 #[test]
 fn headings_show_and_reverse_sort_order() {
     let document = samples::complete();
-    let html = part(&Context { query: parse("sort=blobs"), ..context(&document) }).into_string();
+    let html = part(&Context { query: parse("sort=seen"), ..context(&document) }).into_string();
     assert_eq!(count(&html, "aria-sort"), 1);
     assert!(html.contains("aria-sort=\"ascending\""), "{html}");
     assert!(
-        html.contains("href=\"/peers?sort=-blobs\"") && html.contains("href=\"/peers?sort=rtt\"")
+        html.contains("href=\"/peers?sort=-seen\"") && html.contains("href=\"/peers?sort=rtt\"")
     );
-    assert!(html.contains("hx-get=\"/peers/part?sort=blobs\""), "it stays sorted: {html}");
+    assert!(html.contains("hx-get=\"/peers/part?sort=seen\""), "it stays sorted: {html}");
 }
 
 #[test]
@@ -258,4 +260,18 @@ fn own_node_is_marked_and_in_the_title() {
         html.contains("this node") && html.contains("<title>2 up, 1 not reached · oak</title>"),
         "{html}"
     );
+}
+
+#[test]
+fn details_show_all_addresses_and_tags_as_text() {
+    let (document, mut extras) = (samples::complete(), samples::extras());
+    let gone = &mut extras.absence.as_mut().unwrap().gone[0];
+    gone.tags.insert("note".to_owned(), format!("<script>{}", "x".repeat(500)));
+    let gone = gone.clone();
+    let cx = Context { extras: &extras, ..context(&document) };
+    assert!(full(&cx).into_string().contains(&format!("href=\"/peers/node/{}\"", gone.node_id)));
+    let html = details::page(&cx, &gone.node_id, &[]).into_string();
+    assert!(html.contains(&format!("&lt;script&gt;{}", "x".repeat(500))), "{html}");
+    assert!(gone.addrs.iter().all(|it| html.contains(&format!("<code>{it}</code>"))), "{html}");
+    assert!(details::page(&cx, "00", &[]).into_string().contains("no such machine"));
 }

@@ -30,7 +30,7 @@
       await (navigator.clipboard ? navigator.clipboard.writeText(id) : copyBySelection(id));
       button.classList.add("done");
       setTimeout(() => button.classList.remove("done"), 1500);
-      say(`copied ${id.slice(0, 10)}`);
+      say(button.getAttribute("aria-label").replace("copy", "copied"));
     } catch {
       say("the browser denied clipboard access");
     }
@@ -57,6 +57,9 @@
     if (button?.matches(".copy")) copy(button);
     if (button?.id === "pause") pause();
   });
+
+  // A machine's page has nothing to poll.
+  if (!byId("peers")) return;
 
   // A hidden page does not poll.
   document.addEventListener("visibilitychange", () => {
@@ -100,8 +103,8 @@
 
   const keepFocus = () => {
     const codes = focused ? [...document.querySelectorAll("tbody code")] : [];
-    const row = codes.find((code) => code.textContent === focused);
-    row?.parentElement.querySelector(".copy").focus({ preventScroll: true });
+    const row = codes.find((code) => code.textContent === focused.id);
+    row?.closest("tr").querySelector(focused.tag).focus({ preventScroll: true });
   };
 
   const updatePicture = () => {
@@ -113,7 +116,8 @@
   document.addEventListener("htmx:beforeSwap", ({ detail }) => {
     if (!detail.shouldSwap) return;
     const active = document.activeElement;
-    focused = active?.matches("tbody .copy") ? idOf(active) : null;
+    const code = active?.closest("tbody tr")?.querySelector("code");
+    focused = code ? { id: code.textContent, tag: active.localName } : null;
     top = scrollY;
     takeRowsOut(detail);
   });

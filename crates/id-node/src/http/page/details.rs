@@ -1,0 +1,70 @@
+//! The page of one machine: all its tags and addresses, and its recent events.
+
+use id_render::{
+    Peer, sanitize,
+    text::{age, millis, number, short_id},
+};
+use maud::{Markup, html};
+
+use super::{Context, PATH, frame, machine::Machine, roles::ABSENT, rows};
+use crate::http::events::PastEvent;
+
+/// Renders the page, or a hint if the machine is unknown.
+pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Markup {
+    let peer = cx.document.peers.iter().find(|it| it.node_id == node_id);
+    let gone = cx.extras.absence.iter().flat_map(|it| &it.gone).find(|it| it.node_id == node_id);
+    let machine = peer.map(|it| Machine::present(it, cx.extras)).or(gone.map(Machine::gone));
+    let back = html! { p { a href=(PATH) { "all peers" } } };
+    let Some(machine) = machine else {
+        return frame(
+            cx,
+            &html! {},
+            &html! { main #details { p { "This node knows no such machine." } (back) } },
+        );
+    };
+    let tags = peer.map_or(gone.map(|it| &it.tags), |it| cx.extras.tags_of(it));
+    let content = html! {
+        main #details {
+            h2 { bdi { (machine.name.as_deref().unwrap_or(short_id(node_id))) } }
+            dl {
+                dt { "status" } dd.(machine.kind.as_str()) { (machine.status) }
+                @if let Some(gone) = gone.filter(|it| it.state != ABSENT) { dt { "since" } dd { (gone.since) } }
+                @if let Some(role) = cx.roles.of(node_id) { dt { "role" } dd { (role) } }
+                dt { "node" } dd { code { (node_id) } (rows::copy(node_id)) }
+                dt { "version" } dd { bdi { (machine.version.as_deref().unwrap_or("-")) } }
+                @if let Some(peer) = peer { (connection(peer, cx.own)) }
+                @if !machine.addrs.is_empty() { dt { "addresses" } }
+                @for addr in machine.addrs.iter().map(|it| sanitize::text(it)) {
+                    dd { code { (addr) } button.copy type="button" aria-label={ "copy " (addr) } {} }
+                }
+            }
+            h3 { "tags" }
+            @if let Some(tags) = tags.filter(|it| !it.is_empty()) {
+                dl { @for (key, value) in tags { dt { bdi { (sanitize::text(key)) } } dd { bdi { (sanitize::text(value)) } } } }
+            } @else { p.hint { "none" } }
+            @if peer.is_some_and(|it| cx.extras.lacks_tags(it)) { p.hint { "Some tags have not been fetched." } }
+            h3 { "recent events" }
+            @if events.is_empty() { p.hint { "none" } } @else {
+                dl { @for event in events { dt { time { (event.at) } } dd { (event.event) } } }
+            }
+            (back)
+        }
+    };
+    frame(cx, &html! {}, &content)
+}
+
+fn connection(peer: &Peer, own: &str) -> Markup {
+    let introducer = match peer.via.first() {
+        _ if peer.node_id == own => "this node",
+        None => "-",
+        Some(by) if by == own => "itself",
+        Some(by) => short_id(by),
+    };
+    html! {
+        dt { "seen" } dd { (age(peer.age_secs)) }
+        dt { "path" } dd { (peer.path.unwrap_or("-")) }
+        dt { "rtt" } dd { (millis(peer.rtt_ms)) }
+        dt { "reported by" } dd { (introducer) }
+        dt { "blobs" } dd { (number(peer.blob_count)) }
+    }
+}
