@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use id_client::id_proto::PeerRef;
+use id_client::id_proto::{HostPort, PeerRef};
 
 use super::{NetworkArgs, secret::SecretStepArgs};
 
 const INVITE_EXAMPLES: &str = "\
 Examples:
   id-cli invite --name attic --expires 1h      for one machine: `id-node join INVITATION`
+  id-cli invite --name attic --replace         for a reinstalled machine; revokes the old one
   id-cli invite --name web --reusable --expires 90d
                                                for autoscaling; members are named web-1a2b3c4d
 
@@ -69,7 +70,7 @@ impl RosterCommand {
             },
             Self::Operators(args) => match &mut args.change {
                 None => &mut args.common,
-                Some(OperatorsChange::Add(args) | OperatorsChange::Remove(args)) => {
+                Some(OperatorsChange::Add(args) | OperatorsChange::Remove { args, .. }) => {
                     &mut args.common
                 }
             },
@@ -99,6 +100,18 @@ pub(crate) struct InviteArgs {
     /// How long a stopped ephemeral member stays at most [default: 1d]
     #[arg(long, value_name = "TIME", requires = "reusable", value_parser = parse_lease)]
     pub(crate) lease: Option<u32>,
+
+    /// First revoke the member or open invitation that has this name
+    #[arg(long, requires = "name", conflicts_with = "reusable")]
+    pub(crate) replace: bool,
+
+    /// Host at which the machine reaches a member, such as a forwarded port; repeatable
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(crate) via: Vec<HostPort>,
+
+    /// Don't prompt for --replace in a terminal
+    #[arg(short, long)]
+    pub(crate) yes: bool,
 
     #[command(flatten)]
     pub(crate) common: SecretStepArgs,
@@ -200,7 +213,13 @@ pub(crate) enum OperatorsChange {
     Add(OperatorArgs),
     /// End an operator's authority, and replace the secret
     #[command(after_long_help = OPERATORS_EXAMPLES)]
-    Remove(OperatorArgs),
+    Remove {
+        #[command(flatten)]
+        args: OperatorArgs,
+        /// Don't prompt in a terminal
+        #[arg(short, long)]
+        yes: bool,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -27,7 +27,7 @@ use id_client::{
 };
 use id_node::{
     checkup,
-    data_dir::{RuntimeFile, cli_key, read_key},
+    data_dir::{RuntimeFile, cli_key, is_used, read_key},
     endpoint::{self, EndpointOptions, Relay},
     settings::{Options, Settings, running},
 };
@@ -85,7 +85,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
         settings.data_dir.as_deref().filter(has_same_relays).and_then(endpoint::saved_token);
     settings.relay = settings.relay.with_token(token.as_deref());
     let doctor = DoctorRun::new(settings, named).await?;
-    let facts = doctor.examine().await;
+    let facts = doctor.examine(has_settings(&args) || !args.nodes.is_empty()).await;
     let as_node = doctor.as_node.get().map(|it| it.endpoint.clone());
     let endpoints = [Some(doctor.endpoint.clone()), as_node].into_iter().flatten();
     let closed = join_all(endpoints.map(|endpoint| async move { endpoint.close().await }));
@@ -104,16 +104,23 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     Ok(diagnosis.fault().map_or(Exit::Ok, |_| Exit::Unmet))
 }
 
+fn has_settings(args: &DoctorArgs) -> bool {
+    let is_given = |(key, value): (&String, &Value)| key != "data-dir" && !value.is_null();
+    args.config.is_some() || args.node.values().iter().any(is_given)
+}
+
 /// Returns the given settings, else those of the running or crashed node.
 fn options(args: &DoctorArgs) -> Result<Options> {
-    let is_given = |(key, value): (&String, &Value)| key != "data-dir" && !value.is_null();
-    if args.config.is_some() || args.node.values().iter().any(is_given) {
+    if has_settings(args) {
         return Ok(args.node.clone());
     }
     let named = args.node.data_dir.clone().or_else(|| variable("ID_CLI_DATA_DIR").map(Into::into));
     let local = LocalNode::find(named.as_deref())?;
     let has_noted = |dir: &&Path| RuntimeFile::read(dir).is_ok_and(|runtime| runtime.is_some());
     let Some(dir) = local.data_dir().filter(has_noted) else {
+        let mut dirs =
+            local.data_dir().map(Into::into).into_iter().chain(id_node::service::data_dirs());
+        let named = named.or_else(|| dirs.find(|dir| is_used(dir)));
         // Diagnosing the public network instead would mislead.
         return match local.hidden_network() {
             Some(stop) => Err(stop.into()),
@@ -161,7 +168,7 @@ impl DoctorRun {
     }
 
     /// Runs all probes at once.
-    async fn examine(&self) -> Facts {
+    async fn examine(&self, is_trial: bool) -> Facts {
         let (instance, runtime) = local::instance(&self.settings).await;
         let own = peers::own(self, &instance, runtime.as_ref());
         let own = within("node", own).await.unwrap_or(Own::NotRunning);
@@ -212,7 +219,7 @@ impl DoctorRun {
             has_public: it.has_public,
         });
         Facts {
-            config: local::config(&self.settings),
+            config: local::config(&self.settings, is_trial),
             data_dir: local::data_dir(&self.settings),
             key: local::key(&self.settings),
             instance,

@@ -6,7 +6,8 @@ use id_client::{
     AskError, Client, Session,
     id_proto::{StatusReport, iroh_base::EndpointAddr},
 };
-use id_render::Absence;
+use id_node::{Standing, StandingState};
+use id_render::{Absence, sanitize};
 use tokio::time::{Instant, sleep};
 
 use crate::stderr;
@@ -31,12 +32,23 @@ pub(super) fn counter(status: &StatusReport, name: &str) -> u64 {
     status.counters.iter().find(|it| it.0 == name).map_or(0, |it| it.1)
 }
 
+/// Returns the node's standing as text, if it has lost its membership.
+pub(super) fn lost_membership(mut status: StatusReport) -> Option<String> {
+    let standing = Standing::take_from(&mut status.channels)?;
+    matches!(standing.state, StandingState::Revoked | StandingState::Expired)
+        .then(|| format!("the node is {}", sanitize::text(&standing.to_string())))
+}
+
 /// Waits until the node has joined, or has found that it is alone. Returns `false` if it was last
 /// known to be joining.
 pub(super) async fn await_join(node: &Session, deadline: Instant, prints_notes: bool) -> bool {
     let (mut is_joining, mut note_at) = (false, prints_notes.then(|| Instant::now() + QUIET_TIME));
     while let Ok(status) = node.status().await {
         is_joining = counter(&status, "joining") > 0;
+        if let Some(warning) = lost_membership(status) {
+            prints_notes.then(|| stderr::warning(&warning));
+            return true;
+        }
         if !is_joining || Instant::now() >= deadline {
             break;
         }

@@ -24,21 +24,34 @@ pub(crate) use self::revoke::revoke_all_but;
 
 pub(crate) async fn run(mut command: RosterCommand, ctx: &CommandContext) -> Result<Exit> {
     let mut operator = Operator::connect(command.common_mut(), ctx).await?;
+    let exit = perform(command, &mut operator).await;
+    // Such a node's roster is outdated, and no member takes its records.
+    match operator.lost_membership().await {
+        Some(standing) => {
+            stderr::failure(&standing);
+            exit.map(|_| Exit::Unmet)
+        }
+        None => exit,
+    }
+}
+
+async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit> {
     match command {
-        RosterCommand::Invite(args) => invite::run(&mut operator, &args).await,
-        RosterCommand::Revoke(args) => revoke::run(&mut operator, &args).await,
+        RosterCommand::Invite(args) => invite::run(operator, &args).await,
+        RosterCommand::Revoke(args) => revoke::run(operator, &args).await,
         RosterCommand::Members(args) => match args.change {
             None => {
                 let secrets = operator.ask().await?;
                 let listing = Listing::new(operator.roster()?, &secrets);
                 let text = if args.json { listing.members_json()? } else { listing.members() };
                 stdout().write_all(text.as_bytes())?;
+                listing.warn_of_only_operator();
                 Ok(listing.report_unfinished())
             }
             Some(MembersChange::Adopt(args)) => {
-                adopt::run(&mut operator, &ids(&args.except), args.yes).await
+                adopt::run(operator, &ids(&args.except), args.yes).await
             }
-            Some(MembersChange::Admit(args)) => admit(&mut operator, args).await,
+            Some(MembersChange::Admit(args)) => admit(operator, args).await,
         },
         RosterCommand::Operators(args) => match args.change {
             None => {
@@ -46,6 +59,7 @@ pub(crate) async fn run(mut command: RosterCommand, ctx: &CommandContext) -> Res
                 let listing = Listing::new(operator.roster()?, &secrets);
                 let text = if args.json { listing.operators_json()? } else { listing.operators() };
                 stdout().write_all(text.as_bytes())?;
+                listing.warn_of_only_operator();
                 Ok(Exit::Ok)
             }
             Some(OperatorsChange::Add(args)) => {
@@ -55,8 +69,8 @@ pub(crate) async fn run(mut command: RosterCommand, ctx: &CommandContext) -> Res
                 stderr::note(&format!("{} is an operator", secrets.label(&node)));
                 Ok(secrets.report_unfinished())
             }
-            Some(OperatorsChange::Remove(args)) => {
-                revoke::demote(&mut operator, only_one(&args.member)?).await
+            Some(OperatorsChange::Remove { args, yes }) => {
+                revoke::demote(operator, only_one(&args.member)?, yes).await
             }
         },
     }

@@ -9,6 +9,7 @@ const ORDER: &[Step] = &[
     Step::Key,
     Step::Instance,
     Step::Rpc,
+    Step::Standing,
     Step::Ip,
     Step::Dns,
     Step::Udp,
@@ -39,7 +40,10 @@ pub(super) fn sentence(findings: &[Finding], facts: &Facts) -> String {
     let (n_peers, config) = (facts.n_peers(), &facts.config);
     let but = first(findings, Verdict::Warning)
         .filter(|warning| n_peers > 0 || warning.step != Step::Gossip)
-        .map(|warning| format!("; but {}: {}", warning.step.as_str(), warning.seen))
+        .map(|warning| match (warning.step, &warning.advice) {
+            (Step::Standing, Some(advice)) => format!("; but {advice}"),
+            (step, _) => format!("; but {}: {}", step.as_str(), warning.seen),
+        })
         .unwrap_or_default();
     match n_peers {
         0 => format!(

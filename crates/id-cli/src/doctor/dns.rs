@@ -1,7 +1,7 @@
 //! Step `dns`: whether the configured names resolve.
 
 use super::{
-    Finding, Step,
+    Finding, Step, Verdict,
     facts::{Facts, Name},
 };
 
@@ -23,6 +23,17 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             format!("{} of {} names don't resolve: {}", bad.len(), facts.names.len(), listed(bad)),
             "check the spelling of the names, and their DNS records",
         ),
+    }
+}
+
+/// Turns the fault into a warning if the node is connected anyway, as on a LAN without internet.
+pub(super) fn excuse_offline_network(findings: &mut [Finding], facts: &Facts) {
+    let is_connected = facts.standing() == Some(id_node::StandingState::Member);
+    let fault = findings.iter_mut().find(|it| it.step == STEP && it.verdict == Verdict::Fault);
+    if let Some(finding) = fault.filter(|_| is_connected) {
+        let advice =
+            "no action is needed on a network without internet; otherwise check /etc/resolv.conf";
+        *finding = Finding::warning(STEP, finding.seen.clone(), advice);
     }
 }
 

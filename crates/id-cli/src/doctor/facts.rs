@@ -10,7 +10,10 @@ use id_client::{
     FailKind, PathKind,
     id_proto::iroh_base::{EndpointAddr, PublicKey},
 };
-use id_node::checkup::{DhtCheck, MdnsCheck};
+use id_node::{
+    Standing, StandingState,
+    checkup::{DhtCheck, MdnsCheck},
+};
 
 /// The results of all probes.
 #[derive(Debug)]
@@ -60,6 +63,8 @@ pub(crate) struct Config {
     pub(crate) is_private: bool,
     pub(crate) has_weak_secret: bool,
     pub(crate) gossip: bool,
+    /// Whether the subject is an existing node, and not settings that are being tried.
+    pub(crate) expects_node: bool,
     /// Whether the node is bound to loopback.
     pub(crate) is_local: bool,
     /// The third parties that this configuration contacts.
@@ -136,6 +141,8 @@ pub(crate) enum Own {
 /// The local node's status.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnStatus {
+    /// `None` for earlier releases.
+    pub(crate) standing: Option<Standing>,
     pub(crate) node_id: PublicKey,
     pub(crate) versions: Vec<u16>,
     /// Program and release, such as `id-node/0.1.1+05d117e`.
@@ -298,6 +305,10 @@ impl Facts {
             (_, Some(heard)) => heard.n_peers as u64,
             _ => 0,
         }
+    }
+
+    pub(super) fn standing(&self) -> Option<StandingState> {
+        Some(self.own_status()?.standing.as_ref()?.state)
     }
 
     pub(super) fn own_status(&self) -> Option<&OwnStatus> {

@@ -23,6 +23,13 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         );
     }
     match (&facts.own, facts.heard) {
+        (Own::Answers(own), _) if facts.standing() == Some(id_node::StandingState::Isolated) => {
+            Finding::fault(
+                STEP,
+                format!("the node is isolated from its known peers ({})", channels(own)),
+                "check this machine's cable, Wi-Fi and firewall, and that another node of this network runs",
+            )
+        }
         (Own::Answers(own), _) if own.neighbours.is_empty() => {
             Finding::warning(STEP, format!("the node has no neighbour ({})", channels(own)), ADVICE)
         }

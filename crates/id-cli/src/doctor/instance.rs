@@ -10,6 +10,11 @@ const STEP: Step = Step::Instance;
 pub(super) fn judge(facts: &Facts) -> Finding {
     let own = &facts.config;
     match &facts.instance {
+        Instance::None if own.expects_node => Finding::fault(
+            STEP,
+            "the node of this data directory is not running",
+            "start it: `id-node`, or `systemctl start id-node` for the service",
+        ),
         Instance::None => Finding::ok(STEP, "no node runs on the data directory"),
         Instance::Crashed { pid } => Finding::fault(
             STEP,

@@ -23,6 +23,7 @@ mod reachability;
 mod relay;
 mod rpc;
 mod secret;
+mod standing;
 mod step;
 mod third_parties;
 mod udp;
@@ -50,7 +51,8 @@ impl Diagnosis {
     /// Judges the facts.
     pub(crate) fn of(facts: &Facts) -> Self {
         let judged: Vec<Finding> = Step::ALL.iter().map(|step| judge(*step, facts)).collect();
-        let findings = without_consequences(judged);
+        let mut findings = without_consequences(judged);
+        dns::excuse_offline_network(&mut findings, facts);
         let cause = cause::sentence(&findings, facts);
         Self { findings, cause }
     }
@@ -68,6 +70,7 @@ fn judge(step: Step, facts: &Facts) -> Finding {
         Step::Secret => secret::judge(facts),
         Step::Instance => instance::judge(facts),
         Step::Rpc => rpc::judge(facts),
+        Step::Standing => standing::judge(facts),
         Step::Ip => ip::judge(facts),
         Step::Dns => dns::judge(facts),
         Step::Udp => udp::judge(facts),

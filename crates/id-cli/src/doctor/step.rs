@@ -8,6 +8,7 @@ pub(crate) enum Step {
     Secret,
     Instance,
     Rpc,
+    Standing,
     Ip,
     Dns,
     Udp,
@@ -32,6 +33,7 @@ impl Step {
         Self::Secret,
         Self::Instance,
         Self::Rpc,
+        Self::Standing,
         Self::Ip,
         Self::Dns,
         Self::Udp,
@@ -56,6 +58,7 @@ impl Step {
             Self::Secret => "secret",
             Self::Instance => "instance",
             Self::Rpc => "rpc",
+            Self::Standing => "standing",
             Self::Ip => "ip",
             Self::Dns => "dns",
             Self::Udp => "udp",
@@ -80,6 +83,7 @@ impl Step {
             | Self::Key
             | Self::Secret
             | Self::Instance
+            | Self::Standing
             | Self::Ip
             | Self::Clock
             | Self::Versions
@@ -90,9 +94,16 @@ impl Step {
             Self::Relay => &[Self::Ip, Self::Dns],
             Self::Nat => &[Self::Ip, Self::Udp, Self::Relay],
             Self::Dht => &[Self::Ip, Self::Dns, Self::Udp],
-            Self::Membership => &[Self::Versions],
-            Self::Access => &[Self::Ip, Self::Udp, Self::Versions],
-            Self::Peers => &[Self::Ip, Self::Udp, Self::Versions, Self::Membership, Self::Access],
+            Self::Membership => &[Self::Standing, Self::Versions],
+            Self::Access => &[Self::Standing, Self::Ip, Self::Udp, Self::Versions],
+            Self::Peers => &[
+                Self::Standing,
+                Self::Ip,
+                Self::Udp,
+                Self::Versions,
+                Self::Membership,
+                Self::Access,
+            ],
             Self::Gossip => Self::ALL,
         }
     }

@@ -59,6 +59,7 @@ fn silent(seed: u8) -> Peer {
 
 fn own() -> OwnStatus {
     OwnStatus {
+        standing: None,
         node_id: id(1),
         versions: versions(),
         agent: Some(format!("id-node/{}", id_node::VERSION)),
@@ -79,6 +80,7 @@ fn well() -> Facts {
             is_private: true,
             has_weak_secret: false,
             gossip: true,
+            expects_node: false,
             is_local: false,
             third_parties: Vec::new(),
         },

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The document's version. Additions raise the minor number, breaking changes the major one.
-const FORMAT_VERSION: &str = "1.2";
+const FORMAT_VERSION: &str = "1.3";
 
 /// The JSON document, described by `docs/doctor.schema.json`.
 #[derive(Debug, Serialize)]

@@ -14,7 +14,7 @@ use id_client::{
 };
 use serde::Serialize;
 
-use id_node::settings::named_like_settings;
+use id_node::{Standing, settings::named_like_settings};
 use id_render::{
     Tool, json,
     model::{FORMAT_VERSION, addr_text, generated_at, thousandths},
@@ -73,6 +73,9 @@ struct About {
 
 #[derive(Debug, Serialize)]
 struct Status {
+    /// `None` for earlier releases.
+    #[serde(serialize_with = "standing_json")]
+    standing: Option<Standing>,
     uptime_secs: u64,
     /// The number of peers in the table, excluding the node itself.
     table_size: u64,
@@ -84,6 +87,14 @@ struct Status {
     channels: BTreeMap<String, String>,
     /// The counters since the start.
     counters: BTreeMap<String, u64>,
+}
+
+fn standing_json<S: serde::Serializer>(
+    standing: &Option<Standing>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    let fields = |it: &Standing| serde_json::json!({ "state": it.state.as_str(), "cause": it.cause, "advice": it.advice });
+    standing.as_ref().map(fields).serialize(to)
 }
 
 impl StatusDocument {
@@ -228,13 +239,15 @@ fn tags(announcement: &SignedAnnouncement) -> BTreeMap<String, String> {
 
 impl Status {
     fn new(report: &StatusReport, introducers: Option<&IntroducersReport>) -> Self {
+        let mut channels = report.channels.clone();
         Self {
+            standing: Standing::take_from(&mut channels),
             uptime_secs: report.uptime_secs,
             table_size: report.table_size,
             isolated: report.isolated,
             neighbours: report.neighbours.iter().map(PublicKey::to_string).collect(),
             introducers: introducers.map(Introducers::new),
-            channels: report.channels.iter().cloned().collect(),
+            channels: channels.into_iter().collect(),
             counters: report.counters.iter().cloned().collect(),
         }
     }
@@ -259,6 +272,10 @@ impl Status {
         listed(&named.collect::<Vec<_>>())
     }
 
+    fn standing_line(&self) -> Option<(&'static str, String)> {
+        Some(("standing", self.standing.as_ref()?.to_string()))
+    }
+
     /// Returns the problems that need the operator's attention.
     fn problems(&self) -> Vec<(&'static str, String)> {
         let isolated = match self.neighbours.len() {
@@ -278,7 +295,15 @@ impl Status {
         let network = self.channels.get("network").map(|what| ("network", what.clone()));
         let reload = self.channels.get("access").filter(|what| what.contains("a reload failed"));
         let reload = reload.map(|what| ("settings", what.clone()));
-        isolated.into_iter().chain(clock).chain(identity).chain(network).chain(reload).collect()
+        // Earlier releases report no standing.
+        let guessed = isolated.into_iter().chain(clock).filter(|_| self.standing.is_none());
+        self.standing_line()
+            .into_iter()
+            .chain(guessed)
+            .chain(identity)
+            .chain(network)
+            .chain(reload)
+            .collect()
     }
 
     fn lines(&self) -> Vec<(&'static str, String)> {
@@ -289,6 +314,7 @@ impl Status {
             ("peers", format!("{}{isolated}", self.table_size)),
             ("neighbours", listed(&neighbours.collect::<Vec<_>>())),
         ];
+        lines.extend(self.standing_line());
         lines.extend(
             self.introducers
                 .as_ref()

@@ -24,7 +24,7 @@ const NEEDED_ROOM: usize = 64 * 1024;
 const START_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the relevant settings, without secrets.
-pub(super) fn config(settings: &Settings) -> Config {
+pub(super) fn config(settings: &Settings, is_trial: bool) -> Config {
     let network = &settings.network;
     Config {
         topic: network.topic().to_owned(),
@@ -32,6 +32,8 @@ pub(super) fn config(settings: &Settings) -> Config {
         is_private: network.is_private(),
         has_weak_secret: id_node::config::is_weak_secret(&secret_in_use(settings)),
         gossip: settings.gossip,
+        expects_node: !is_trial
+            && settings.data_dir.as_deref().is_some_and(id_node::data_dir::is_used),
         is_local: settings.bind.is_some_and(|addr| addr.ip().is_loopback()),
         third_parties: third_parties(settings),
     }

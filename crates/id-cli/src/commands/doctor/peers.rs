@@ -50,8 +50,9 @@ pub(super) async fn own(
 async fn status(doctor: &DoctorRun, runtime: &RuntimeFile) -> Result<OwnStatus, AskError> {
     let session = doctor.client.connect(runtime.endpoint_addr()).await?;
     let whoami = session.whoami().await?;
-    let report = session.status().await?;
+    let mut report = session.status().await?;
     Ok(OwnStatus {
+        standing: id_node::Standing::take_from(&mut report.channels),
         node_id: runtime.node_id,
         versions: whoami.protocol_versions,
         agent: whoami.about.map(|about| about.agent),

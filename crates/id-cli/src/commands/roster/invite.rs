@@ -2,8 +2,9 @@
 
 use std::io::{Write, stdout};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use id_client::id_proto::{
+    HostPort,
     iroh_base::{EndpointAddr, SecretKey},
     limits::MAX_ADDRS,
     roster::{RosterChange, RosterInvitation},
@@ -23,9 +24,15 @@ const LEASE_SECS: u32 = 24 * 3600;
 /// reusable one outlives some of them.
 const SINGLE_USE_PEERS: usize = 3;
 const REUSABLE_PEERS: usize = 8;
+/// Number of hosts that it takes from the node's settings. Origin: a guess; a network has few hubs.
+const MAX_HOSTS: usize = 4;
 
 pub(super) async fn run(operator: &mut Operator, args: &InviteArgs) -> Result<Exit> {
     let (key, roster) = (SecretKey::generate(), operator.roster()?.id());
+    let replaced = match args.name.as_deref().filter(|_| args.replace) {
+        Some(name) => super::revoke::free_name(operator, name, args.yes).await?,
+        None => Exit::Ok,
+    };
     let change = RosterChange::Invite {
         key: key.public(),
         name: args.name.clone(),
@@ -36,13 +43,13 @@ pub(super) async fn run(operator: &mut Operator, args: &InviteArgs) -> Result<Ex
     let secrets = operator.ask().await?;
     let mut peers = sponsors(operator, &secrets)?;
     peers.truncate(if args.reusable { REUSABLE_PEERS } else { SINGLE_USE_PEERS });
-    let mut invitation = RosterInvitation { roster, key, peers };
-    // Long relay URLs may not all fit.
-    while invitation.peers.len() > 1 && invitation.to_string().parse::<RosterInvitation>().is_err()
-    {
-        invitation.peers.pop();
-    }
-    writeln!(stdout(), "{invitation}")?;
+    let mut hosts = args.via.clone();
+    hosts.extend(operator.hosts().into_iter().filter(|it| !args.via.contains(it)).take(MAX_HOSTS));
+    writeln!(
+        stdout(),
+        "{}",
+        fitted(RosterInvitation { roster, key, peers }, hosts, args.via.len())?
+    )?;
     let (admits, time) = (
         if args.reusable { "any number of machines" } else { "one machine" },
         humantime::format_duration(args.expires),
@@ -50,7 +57,22 @@ pub(super) async fn run(operator: &mut Operator, args: &InviteArgs) -> Result<Ex
     stderr::note(&format!(
         "admits {admits} within {time}; keep it secret, and pass it to `id-node join`"
     ));
-    Ok(secrets.report_unfinished())
+    Ok(if replaced == Exit::Ok { secrets.report_unfinished() } else { replaced })
+}
+
+/// Formats the invitation with as many peers and hosts as fit, and at least `n_required` hosts.
+fn fitted(
+    mut invitation: RosterInvitation,
+    mut hosts: Vec<HostPort>,
+    n_required: usize,
+) -> Result<String> {
+    loop {
+        match invitation.to_string_with_hosts(&hosts) {
+            None if invitation.peers.len() > 1 => drop(invitation.peers.pop()),
+            None if hosts.len() > n_required => drop(hosts.pop()),
+            text => return text.context("--via: too long for an invitation"),
+        }
+    }
 }
 
 /// Returns this machine's node, and then the live members that are likely to stay.

@@ -136,6 +136,18 @@ impl<'a> Listing<'a> {
         self.json(Operators { operators: operators.collect() })
     }
 
+    pub(super) fn warn_of_only_operator(&self) {
+        if let [only] = self.roster.operators()
+            && self.roster.members(self.now).nth(1).is_some()
+        {
+            let only = self.secrets.label(only);
+            stderr::warning(&format!(
+                "{only} is the only operator: without it, no machine can invite or revoke"
+            ));
+            stderr::hint("add another there: `id-cli operators add NAME`");
+        }
+    }
+
     /// Reports the work that is left to the node or to an operator.
     pub(super) fn report_unfinished(&self) -> Exit {
         for (id, record) in self.roster.disputed() {
@@ -189,11 +201,7 @@ impl<'a> Listing<'a> {
         let Some((info, member)) = self.member(id).zip(self.roster.member(id, self.now)) else {
             return Vec::new();
         };
-        let role = match (info.is_operator, member.expires) {
-            (true, _) => "operator",
-            (false, Some(_)) => "ephemeral",
-            (false, None) => "member",
-        };
+        let role = self.roster.role(id, self.now).unwrap_or("-");
         let by = self.secrets.name(&member.by).map(|name| sanitize::text(name).into_owned());
         let by = by.unwrap_or_else(|| member.by.fmt_short().to_string());
         let age = short_duration(self.now.saturating_sub(member.since));

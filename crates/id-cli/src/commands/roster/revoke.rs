@@ -19,13 +19,49 @@ use crate::{
     stderr,
 };
 
+/// The consequence of every removal. An invitation may have been used behind a partition.
+const NEW_SECRET: &str = "this replaces the network's secret, and cuts off programs that have only that and no invitation";
+
 pub(super) async fn run(operator: &mut Operator, args: &RevokeArgs) -> Result<Exit> {
     let roster = operator.roster().map_err(|error| {
         error.with_hint("start one with `id-cli members adopt`, or use `id-cli secret exclude`")
     })?;
     let invitations = args.invitation.iter().map(|called| find_invitation(roster, called));
     let keys = &ids(&args.nodes) | &invitations.collect::<Result<_, _>>()?;
-    revoke(operator, keys, args.with_members, !args.yes && stdin().is_terminal()).await
+    let left_open: Vec<_> = keys
+        .iter()
+        .filter_map(|key| successor(roster, key))
+        .filter(|it| !keys.contains(it))
+        .collect();
+    let exit =
+        revoke(operator, keys, args.with_members, !args.yes && stdin().is_terminal()).await?;
+    for key in left_open.iter().map(PublicKey::fmt_short) {
+        stderr::failure(
+            "that machine was already revoked, and a newer invitation for its name is still open",
+        );
+        stderr::hint(&format!("revoke it with `id-cli revoke --invitation {key}`"));
+    }
+    Ok(if left_open.is_empty() { exit } else { Exit::Unmet })
+}
+
+/// Returns the open invitation for the name of a node that is already revoked.
+fn successor(roster: &Roster, node: &PublicKey) -> Option<PublicKey> {
+    let name = roster.former().get(roster.revoked().get(node)?)?.name.as_deref()?;
+    roster.holder_of(name, unix_now()).filter(|key| roster.invitations().contains_key(key))
+}
+
+/// Revokes the member or the open invitation that has `name`, if there is one.
+pub(super) async fn free_name(
+    operator: &mut Operator,
+    name: &str,
+    is_confirmed: bool,
+) -> Result<Exit> {
+    match operator.roster()?.holder_of(name, unix_now()) {
+        Some(key) => {
+            revoke(operator, [key].into(), false, !is_confirmed && stdin().is_terminal()).await
+        }
+        None => Ok(Exit::Ok),
+    }
 }
 
 /// Revokes `nodes`, and all members other than `kept` unless that is empty.
@@ -60,12 +96,16 @@ async fn revoke(
         None => before.label(key),
     };
     let labels = keys.iter().map(label).collect::<Vec<_>>().join(", ");
-    if must_confirm {
+    let is_repeated = !with_members && keys.is_subset(roster.revoked());
+    if !is_repeated {
+        stderr::note(NEW_SECRET);
+    }
+    if must_confirm && !is_repeated {
         confirm(&format!("Revoke {labels} permanently?"))?;
     }
     let change = RosterChange::Revoke { keys: keys.iter().copied().collect(), with_members };
     operator.change_roster(&change).await?;
-    stderr::note(&format!("revoked: {labels}"));
+    stderr::note(&format!("{}revoked: {labels}", if is_repeated { "already " } else { "" }));
     for key in &keys {
         warn_of_reusable(&roster, operator.roster()?, key, &before);
         warn_of_seniority(&roster, operator.node.id, key, &before);
@@ -82,8 +122,21 @@ async fn revoke(
     finish(operator, &before).await
 }
 
-pub(super) async fn demote(operator: &mut Operator, node: PublicKey) -> Result<Exit> {
+pub(super) async fn demote(
+    operator: &mut Operator,
+    node: PublicKey,
+    is_confirmed: bool,
+) -> Result<Exit> {
     let (before, roster) = (operator.ask().await?, operator.roster()?.clone());
+    if roster.operators().contains(&node) && node != operator.node.id {
+        stderr::note(NEW_SECRET);
+        if !is_confirmed && stdin().is_terminal() {
+            confirm(&format!(
+                "{} can never be an operator again. Remove it?",
+                before.label(&node)
+            ))?;
+        }
+    }
     operator.change_roster(&RosterChange::RemoveOperator(node)).await?;
     stderr::note(&format!("{} is no longer an operator, and stays a member", before.label(&node)));
     warn_of_seniority(&roster, operator.node.id, &node, &before);
@@ -126,7 +179,9 @@ fn warn_of_seniority(before: &Roster, me: PublicKey, removed: &PublicKey, secret
              that has not heard of it",
             secrets.label(removed)
         ));
-        stderr::hint("if that machine was stolen, move to a new network with `id-node init`");
+        stderr::hint(
+            "if that machine was stolen, move to a new network with `id-node leave` and `init`",
+        );
     }
 }
 

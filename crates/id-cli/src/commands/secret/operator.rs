@@ -10,19 +10,19 @@ use anyhow::Result;
 use id_client::{
     AskError, Client, FailKind,
     id_proto::{
-        Network, PeerRef, SecretChange, SyncRequest,
+        BootstrapList, HostPort, Network, PeerRef, SecretChange, SyncRequest,
         iroh_base::{EndpointAddr, PublicKey, RelayUrl},
         roster::{BucketDigests, RosterChange, Summary},
     },
 };
-use id_node::roster::Roster;
+use id_node::{data_dir, roster::Roster, settings::running_text};
 use tokio::time::{Instant, sleep};
 
 use super::Secrets;
 use crate::{
     cli::SecretStepArgs,
     clock::unix_now,
-    commands::{hint, not_reached},
+    commands::{hint, node_state, not_reached},
     context::CommandContext,
     exit::{CliError, Exit},
     settings::SecretSettings,
@@ -75,6 +75,28 @@ impl Operator {
     /// Returns the relays of the local node.
     pub(crate) fn relays(&self) -> Vec<RelayUrl> {
         self.local.relay(&self.network).map(|relay| relay.urls()).unwrap_or_default()
+    }
+
+    /// Returns the names under which the local node is reached, and the hosts at which it reaches others.
+    pub(crate) fn hosts(&self) -> Vec<HostPort> {
+        let Some(dir) = self.local.data_dir() else { return Vec::new() };
+        let setting = |key| running_text(dir, key).unwrap_or_default();
+        let own = HostPort::parse_list(&setting("advertise")).unwrap_or_default().into_iter();
+        let own = own.filter(|it| it.ip().is_none()).filter_map(|it| {
+            let port = it.port().or(self.node.ip_addrs().next().map(|addr| addr.port()))?;
+            format!("{}:{port}", it.host()).parse().ok()
+        });
+        let seeds = setting("bootstrap").parse::<BootstrapList>().unwrap_or_default().seeds;
+        let seeds = seeds.into_iter().chain(data_dir::hosts(dir)).map(|it| it.host);
+        let others: BTreeSet<_> =
+            seeds.filter(|it| !it.ip().is_some_and(|ip| ip.is_loopback())).collect();
+        own.chain(others).collect()
+    }
+
+    /// Returns the local node's standing as text, if it has lost its membership.
+    pub(crate) async fn lost_membership(&self) -> Option<String> {
+        let session = self.patient().connect(self.node.clone()).await.ok()?;
+        node_state::lost_membership(session.status().await.ok()?)
     }
 
     /// Fetches the records that the copy of the roster lacks.
