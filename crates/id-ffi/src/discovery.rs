@@ -16,7 +16,7 @@ use crate::{
 };
 pub use crate::{
     events::{Event, EventKind, Events},
-    peer::{Peer, PeerState},
+    peer::{Peer, PeerState, Standing},
     settings::Settings,
 };
 
@@ -51,6 +51,16 @@ impl Discovery {
     /// Returns a ticket for joining through this node.
     pub fn ticket(&self) -> Result<String> {
         Ok(self.node.discovery()?.ticket().to_string())
+    }
+
+    /// Returns this node's standing in its network.
+    pub fn standing(&self) -> Result<Standing> {
+        let id_discovery::Standing { state, cause, advice, .. } = self.node.discovery()?.standing();
+        Ok(Standing {
+            state: state.as_str().into(),
+            cause: cause.into(),
+            advice: advice.map(Into::into),
+        })
     }
 
     /// Returns the currently listed peers.

@@ -21,6 +21,17 @@ pub struct Peer {
     pub gone_since: Option<SystemTime>,
 }
 
+/// A snapshot of this node's standing.
+#[derive(Debug, Clone, PartialEq, Eq, uniffi::Record)]
+pub struct Standing {
+    /// The stable name of the state.
+    pub state: String,
+    /// The reason, for people.
+    pub cause: String,
+    /// The next step, if one is needed.
+    pub advice: Option<String>,
+}
+
 /// The state of a peer, as seen by this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, uniffi::Enum)]
 pub enum PeerState {

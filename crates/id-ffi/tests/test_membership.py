@@ -139,6 +139,8 @@ class Tests(Case):
         accepted = next(server.accept())
         office.cli("revoke", "laptop", "--yes")
         self.assertIn("403", connection.closed())
+        self.log.expect_message("has revoked this machine")
+        self.assertEqual(laptop.standing().state, "revoked")
         with self.assertRaises(ConnectionClosed):
             accepted.accept_uni()
 

@@ -8,7 +8,7 @@ import { configureLogging } from "./log.js";
 import type * as native from "./native.js";
 import { addon } from "./native.js";
 import { type AccessList, type StartOptions, startOptions, type WaitOptions } from "./options.js";
-import { type Peer, type PeerEvent, type Tags, toPeer } from "./peer.js";
+import { type Peer, type PeerEvent, type Standing, type Tags, toPeer } from "./peer.js";
 import { Topic } from "./topic.js";
 
 const WAIT_OPTIONS = { timeout: check.milliseconds, signal: check.signal };
@@ -49,6 +49,11 @@ export class Discovery implements AsyncDisposable {
   /** Returns a ticket for joining through this node. It does not contain the secret. */
   ticket(): string {
     return unwrap(this.#inner.ticket());
+  }
+
+  /** Returns this node's standing, such as joining, member, isolated or revoked. */
+  standing(): Standing {
+    return unwrap(this.#inner.standing());
   }
 
   /** Returns the listed peers, including suspected ones. */

@@ -9,7 +9,7 @@ export { Discovery } from "./discovery.js";
 export * from "./errors.js";
 export { configureLogging, type LoggingOptions, type LogLevel, type LogRecord } from "./log.js";
 export type { AccessList, StartOptions, Strings, WaitOptions } from "./options.js";
-export type { Peer, PeerEvent, PeerState, Tags } from "./peer.js";
+export type { Peer, PeerEvent, PeerState, Standing, Tags } from "./peer.js";
 export { BiStream, RecvStream, SendStream } from "./stream.js";
 export { Topic } from "./topic.js";
 

@@ -70,6 +70,7 @@ export interface LogRecord {
 export interface Discovery {
   id(): string;
   ticket(): Outcome<string>;
+  standing(): Outcome<import("./peer.js").Standing>;
   peers(): Outcome<Peer[]>;
   gone(): Outcome<Peer[]>;
   forget(id: string): Call<boolean>;

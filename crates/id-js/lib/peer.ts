@@ -56,3 +56,12 @@ export function toPeer({ id, name, tags, agent, state, ip, goneSince }: native.P
     goneSince: goneSince === undefined ? undefined : new Date(goneSince),
   };
 }
+
+/** A snapshot of this node's standing in its network. */
+export interface Standing {
+  readonly state: "joining" | "member" | "alone" | "isolated" | "unlisted" | "expired" | "revoked";
+  /** The reason, for people. */
+  readonly cause: string;
+  /** The next step, if one is needed. */
+  readonly advice?: string;
+}

@@ -11,7 +11,7 @@ use crate::{
     call::Call,
     connection::Connection,
     outcome::outcome,
-    peer::{Events, Peer},
+    peer::{Events, Peer, Standing},
     settings::Settings,
     topic::Topic,
 };
@@ -51,6 +51,18 @@ impl Discovery {
     #[napi]
     pub fn ticket(&self, env: &Env) -> Result<Object<'static>> {
         outcome(env, self.0.ticket())
+    }
+
+    #[napi]
+    pub fn standing(&self, env: &Env) -> Result<Object<'static>> {
+        outcome(
+            env,
+            self.0.standing().map(|it| Standing {
+                state: it.state,
+                cause: it.cause,
+                advice: it.advice,
+            }),
+        )
     }
 
     #[napi]

@@ -24,6 +24,15 @@ pub struct Peer {
     pub gone_since: Option<f64>,
 }
 
+/// This node's standing. See [`ffi::Standing`] for the fields.
+#[napi(object, object_from_js = false)]
+#[allow(missing_docs, reason = "documented in id-ffi")]
+pub struct Standing {
+    pub state: String,
+    pub cause: String,
+    pub advice: Option<String>,
+}
+
 impl From<ffi::Peer> for Peer {
     fn from(peer: ffi::Peer) -> Self {
         let ffi::Peer { id, name, tags, agent, state, ip, gone_since } = peer;

@@ -62,6 +62,7 @@ test("invited nodes join a daemon, and a revoked one is disconnected", async (t)
   await using restarted = await Discovery.start(app.options);
   await restarted.joined();
   assert.ok(restarted.peers().some((peer) => peer.name === "cellar"));
+  assert.equal(restarted.standing().state, "member");
 });
 
 test("waiting for an offline operator times out or is aborted", async (t) => {

@@ -23,7 +23,7 @@ from ._errors import (
     StreamReset,
 )
 from ._incoming import Incoming
-from ._peer import Event, Peer
+from ._peer import Event, Peer, Standing
 from ._topic import Topic
 from .id_ffi import id_ffi
 from .id_ffi.id_ffi import EventKind, PeerState
@@ -46,6 +46,7 @@ __all__ = [
     "PeerState",
     "RecvStream",
     "SendStream",
+    "Standing",
     "StreamEnded",
     "StreamReset",
     "Topic",

@@ -14,7 +14,7 @@ from . import _lifecycle
 from ._arguments import Buffer
 from ._connection import Connection
 from ._incoming import Incoming
-from ._peer import Event, Peer
+from ._peer import Event, Peer, Standing
 from ._topic import Topic
 from .id_ffi import id_ffi
 
@@ -140,6 +140,10 @@ class Discovery:
     def ticket(self) -> str:
         """A ticket for joining through this node."""
         return self._inner.ticket()
+
+    def standing(self) -> Standing:
+        """Returns this node's standing, such as joining, member, isolated or revoked."""
+        return Standing(**vars(self._inner.standing()))
 
     def peers(self) -> list[Peer]:
         """Returns the currently listed peers."""

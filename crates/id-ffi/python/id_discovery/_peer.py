@@ -35,3 +35,15 @@ class Event:
 
     kind: EventKind
     peer: Peer
+
+
+@dataclass(frozen=True)
+class Standing:
+    """A snapshot of this node's standing in its network."""
+
+    state: str
+    """`joining`, `member`, `alone`, `isolated`, `unlisted`, `expired` or `revoked`."""
+    cause: str
+    """The reason, for people."""
+    advice: str | None
+    """The next step, if one is needed."""

@@ -17,7 +17,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from . import _connection, _discovery, _topic
 from ._calls import block_on, timeout
-from ._peer import Event
+from ._peer import Event, Standing
 
 __all__ = ["Connection", "Discovery", "Incoming", "RecvStream", "SendStream", "Topic", "timeout"]
 
@@ -176,6 +176,10 @@ class Discovery(_Wrapper[_discovery.Discovery]):
     def ticket(self) -> str:
         """A ticket for joining through this node."""
         return self._wrapped.ticket
+
+    def standing(self) -> Standing:
+        """Returns this node's standing, such as joining, member, isolated or revoked."""
+        return self._wrapped.standing()
 
     def events(self) -> Incoming[Event]:
         """Subscribes to peer events, starting with `UP` for each listed peer."""
