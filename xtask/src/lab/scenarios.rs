@@ -28,8 +28,10 @@ mod secrets;
 mod services;
 mod setups;
 mod squatter;
+mod standing;
 mod told;
 mod topologies;
+mod transitions;
 mod wires;
 
 use std::{
@@ -180,6 +182,11 @@ const SINGLE: &[Scenario] = &[
     s(Bench,   "roster-speed-30",              31, within(2),     &roster::revocation_speed,          "the same with 30 live members; use release builds"),
     s(Bench,   "roster-10000",                 9,  OPEN,          &roster::ten_thousand,              "a roster of 10,000 members: time to join, with size and traffic at rest"),
     s(Ci,      "roster-invitations",           5,  NONE,          &roster::invitations,               "empty, used, expired, reusable and revoked invitations: nodes that start in a network by mistake"),
+    s(Ci,      "roster-transitions",           3,  NONE,          &transitions::every_command,        "init, join, leave and a start, in 11 states of the data directory"),
+    s(Ci,      "roster-revoked",               3,  within(10),    &standing::revoked,                 "a revoked machine says so, and returns with one invitation"),
+    s(Ci,      "roster-obstacles",             4,  NONE,          &standing::obstacles,               "join with a wrong clock and a stale address, and a start on a full disk"),
+    s(Ci,      "roster-moving-hub",            3,  within(60),    &standing::moving_hub,              "members follow a hub's name to its new address"),
+    s(Ci,      "roster-lapsed-lease",          3,  NONE,          &standing::lapsed_lease,            "a member is cut off beyond its lease, while the secret changes"),
     s(Ci,      "roster-names",                 4,  NONE,          &roster::names,                     "a holder of the secret takes the name of a forgotten member: commands that accept it"),
     s(Ci,      "roster-adoption",              5,  NONE,          &roster::adoption,                  "a network with a shared secret adopts a roster while a member is off: members that are lost"),
     s(Ci,      "exclude-namesake",             3,  NONE,          &revocation::namesake,              "a stolen machine and its replacement share a name: wrong revocations"),
