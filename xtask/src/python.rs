@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use id_harness::{Program, Watchdog};
 
 use crate::{
@@ -207,7 +207,9 @@ impl Stage {
     fn stream(&self) -> Result<()> {
         let receiver = self.python("stream.py", &["receive"])?;
         let _sender = self.python("stream.py", &["send", &receiver.value("ticket")?])?;
-        println!("{}", receiver.hear(&["received: 1073741824 bytes"])?);
+        // The limit only ends a hang. Unoptimised and beside other tests, the transfer takes minutes.
+        let line = receiver.hear_within(Duration::from_secs(300), &["received: 1073741824 bytes"]);
+        println!("{}", line.with_context(|| format!("the transfer hangs:\n{}", receiver.log()))?);
         Ok(())
     }
 
