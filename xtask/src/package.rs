@@ -160,6 +160,8 @@ impl Package {
         self.build(project, native()?.context("no Debian package for this system")?)?;
         for program in PROGRAMS {
             let mut deb = project.cargo(["deb", "--locked", "--no-build", "--package", program]);
+            // cargo-deb 3.8 can deadlock with one thread per core on two cores.
+            deb.env("RAYON_NUM_THREADS", "8");
             pass(deb.args(["--profile", self.program_profile(), "--output"]).arg(dir))?;
         }
         Ok(())
