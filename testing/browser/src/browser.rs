@@ -228,8 +228,10 @@ impl Browser {
     /// Fails if there is anything in the console, or the policy stopped anything, since this was asked last.
     pub(crate) async fn expect_peace(&self) -> Result<()> {
         let logged = self.driver.session.browser_log().await?;
+        // Chromium's own start page complains of a slow network.
+        let logged = logged.iter().filter(|entry| !entry.message.starts_with("chrome://"));
         let logged: Vec<_> =
-            logged.iter().map(|entry| format!("{}: {}", entry.level, entry.message)).collect();
+            logged.map(|entry| format!("{}: {}", entry.level, entry.message)).collect();
         ensure!(logged.is_empty(), "in the console: {logged:#?}");
         let stopped: Vec<String> = self.ask("window.stopped ?? ['nobody watched']").await?;
         ensure!(stopped.is_empty(), "stopped by the policy: {stopped:#?}");

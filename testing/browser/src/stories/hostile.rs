@@ -71,7 +71,8 @@ async fn looks_harmless(stage: &Stage) -> Result<()> {
         .await?;
     browser.expect("one picture is here", "document.images.length === 1").await?;
     let attributes = "[...document.querySelectorAll('tbody *')].every((one) => [...one.attributes]\
-        .every(({ name }) => ['class', 'role', 'scope', 'type', 'aria-label'].includes(name)))";
+        .every(({ name, value }) => ['class', 'role', 'scope', 'type', 'aria-label'].includes(name) \
+        || name === 'href' && /^[/]peers[/]node[/][0-9a-f]{64}$/.test(value)))";
     browser.expect("nobody brought an attribute", attributes).await?;
     let inside = "[...document.querySelectorAll('tbody tr')].every((row) => [...row.children].every((cell) => \
         cell.getBoundingClientRect().bottom <= row.getBoundingClientRect().bottom + 1))";
