@@ -51,7 +51,12 @@ pub(super) fn private(world: &mut World) -> Result<Finding> {
 
 pub(super) fn no_dns(world: &mut World) -> Result<Finding> {
     world.set_dns(SICK, Dns::BlackHole)?;
-    examine_running(world, "dns")
+    let flags = start_both(world)?;
+    super::standing::await_standing(world, SICK, "member")?;
+    let connected = world.doctor(SICK, &strs(&flags))?.json;
+    ensure!(connected["fault"].is_null(), "a connected node needs no names: {connected}");
+    world.stop(&[WELL])?;
+    judge(&world.doctor(SICK, &strs(&flags))?, Some("dns"))
 }
 
 pub(super) fn no_udp(world: &mut World) -> Result<Finding> {
@@ -122,12 +127,6 @@ fn start_through(world: &mut World, relay: &str) -> Result<Vec<String>> {
         ["--relay".to_owned(), relay.to_owned(), "--bootstrap".to_owned(), world.reference(WELL)?];
     world.start(SICK, &strs(&flags))?;
     Ok(flags.to_vec())
-}
-
-/// The usual, but for what was done to the host before.
-fn examine_running(world: &mut World, fault: &str) -> Result<Finding> {
-    let flags = start_both(world)?;
-    judge(&world.doctor(SICK, &strs(&flags))?, Some(fault))
 }
 
 fn strs(flags: &[String]) -> Vec<&str> {

@@ -240,10 +240,11 @@ pub(super) fn restored(world: &mut World, kind: Kind) -> Result<Finding> {
     world.start(2, &[])?;
     await_agreement(world, &[1, 2, 3, 4])?;
     kind.revoke(world, 1, "n04")?;
-    world.stop(&[2])?;
+    // The thief restarts, and so forgets the notice of its revocation.
+    world.stop(&[2, 4])?;
     world.copy_data_dir(BACKUP, 2)?;
     world.cut(&[2, 4])?;
-    world.start(2, &[])?;
+    world.start_together(&[2, 4], &[])?;
     await_agreement(world, &[2, 4])?;
     world.heal(&[2, 4])?;
     await_one_network(world, &[1, 2, 3], &[4])?;
