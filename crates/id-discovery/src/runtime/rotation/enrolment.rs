@@ -167,19 +167,22 @@ pub async fn is_revoked(
         let (now, id) = (Clock::start().now().unix.as_secs(), member.id);
         let buckets = Some(roster.buckets());
         let request = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets };
-        match client.connect(member).await.map_err(failure)?.sync_roster(request).await {
-            Ok(response) if response.summary.roster == summary.roster => {
-                Ok(roster.revoking(&endpoint.id(), response.records, now).is_some())
-            }
-            Ok(_) => Err(EnrolError::Unreachable("another network".to_owned())),
-            // The node's lease has ended.
-            Err(error)
-                if error.kind == FailKind::NotMember && roster.member(&id, now).is_some() =>
-            {
-                Ok(false)
-            }
-            Err(error) => Err(failure(error)),
-        }
+        let is_revoked =
+            match client.connect(member).await.map_err(failure)?.sync_roster(request).await {
+                Ok(response) if response.summary.roster == summary.roster => {
+                    roster.revoking(&endpoint.id(), response.records, now).is_some()
+                }
+                Ok(_) => return Err(EnrolError::Unreachable("another network".to_owned())),
+                // The node's lease has ended.
+                Err(error) if error.kind == FailKind::NotMember => false,
+                Err(error) => return Err(failure(error)),
+            };
+        // Any node can deliver a revocation, but only a member can say that there is none.
+        let is_member =
+            roster.member(&id, now).is_some() || search.peers.iter().any(|it| it.id == id);
+        (is_revoked || is_member)
+            .then_some(is_revoked)
+            .ok_or_else(|| EnrolError::Unreachable("not a known member".to_owned()))
     };
     search.run(endpoint, ask).await
 }
