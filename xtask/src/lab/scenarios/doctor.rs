@@ -56,7 +56,8 @@ pub(super) fn no_dns(world: &mut World) -> Result<Finding> {
     let connected = world.doctor(SICK, &strs(&flags))?.json;
     ensure!(connected["fault"].is_null(), "a connected node needs no names: {connected}");
     world.stop(&[WELL])?;
-    judge(&world.doctor(SICK, &strs(&flags))?, Some("dns"))
+    // The stopped bootstrap peer is a second fault.
+    judge_all(&world.doctor(SICK, &strs(&flags))?, &["dns", "peers"])
 }
 
 pub(super) fn no_udp(world: &mut World) -> Result<Finding> {
@@ -135,6 +136,11 @@ fn strs(flags: &[String]) -> Vec<&str> {
 
 /// That fault, and no other.
 fn judge(report: &Report, fault: Option<&str>) -> Result<Finding> {
+    judge_all(report, fault.as_slice())
+}
+
+/// Expects exactly these faults, with the first as the cause.
+fn judge_all(report: &Report, expected: &[&str]) -> Result<Finding> {
     let Report { json, exit_code, took } = report;
     let steps = json["steps"].as_array().map_or(&[][..], Vec::as_slice);
     let of_verdict = |verdict: &str| -> Vec<&Value> {
@@ -142,13 +148,13 @@ fn judge(report: &Report, fault: Option<&str>) -> Result<Finding> {
     };
     let faults: Vec<&str> =
         of_verdict("fault").iter().filter_map(|step| step["step"].as_str()).collect();
-    let expected: Vec<&str> = fault.into_iter().collect();
+    let fault = expected.first().copied();
     let expected_code = if fault.is_some() { 3 } else { 0 };
     let is_right = faults == expected && json["fault"] == Value::from(fault);
     if !is_right || *exit_code != Some(expected_code) || steps.is_empty() {
         let (faults, warnings) = (of_verdict("fault"), of_verdict("warning"));
         return Ok(Finding::failed(format!(
-            "{fault:?} was expected; exit code {exit_code:?}, faults {faults:#?}, warnings {warnings:#?}"
+            "{expected:?} was expected; exit code {exit_code:?}, faults {faults:#?}, warnings {warnings:#?}"
         )));
     }
     let cause = json["cause"].as_str().unwrap_or_default();
