@@ -183,7 +183,7 @@ impl Target {
             || matches!(transition, Transition::Resume(from) if *from != self.path)
     }
 
-    /// Reports the new state, and the options that had no effect. Those in `saved` had one.
+    /// Reports the new state, and the options that had no effect, except the `saved` options.
     fn report(
         &self,
         verb: &str,
