@@ -196,7 +196,7 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     }
     verdict("one version of each crate whose types or rules we share", twice_locked(project));
     verdict("all builds share their dependencies (testing/features/Cargo.toml)", features(project));
-    verdict("docs/protocol.md exists", missing(project, "docs/protocol.md"));
+    verdict("docs/spec/protocol.md exists", missing(project, "docs/spec/protocol.md"));
     verdict("README names the Rust that Cargo.toml promises", documents::rust_version(project));
     verdict("README shows a library example that compiles", documents::example(project));
     verdict("README leads to every document", documents::unlisted(project));

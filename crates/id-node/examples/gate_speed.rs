@@ -164,7 +164,7 @@ impl Bare {
 
 /// Computes ed25519-dalek's `verify_batch` (a random linear combination of the verification
 /// equations) without enabling its feature, which would rebuild all dependents. Only for
-/// comparison; docs/protocol.md explains why nodes don't use it.
+/// comparison; docs/spec/protocol.md explains why nodes don't use it.
 fn verify_batch(batch: &[Bare]) {
     let seed = batch.iter().fold(Sha512::new(), |hash, bare| hash.chain_update(bare.signature));
     let seed = seed.finalize();
