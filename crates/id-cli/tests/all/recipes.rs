@@ -13,8 +13,8 @@ use crate::{
 
 const HOSTS: &str = include_str!("../../../../examples/script/hosts.sh");
 const SSH_CONFIG: &str = include_str!("../../../../examples/script/ssh-config.sh");
-const RECIPES: &str = include_str!("../../../../docs/recipes.md");
-const SCRIPTING: &str = include_str!("../../../../docs/scripting.md");
+const MONITORING: &str = include_str!("../../../../docs/monitoring.md");
+const CLI: &str = include_str!("../../../../docs/cli.md");
 
 /// A directory with the scripts, and a mock `id-cli` on the `PATH`.
 struct Shell(TempDir);
@@ -168,7 +168,7 @@ fn event_handler_recovers_missed_crashes() {
         {"node_id": "cd".repeat(32), "name": null, "state": "lost"},
         {"node_id": "ef".repeat(32), "name": "web", "state": "left"},
     ]});
-    let handler = excerpt(RECIPES, "#!/bin/sh", "esac");
+    let handler = excerpt(MONITORING, "#!/bin/sh", "esac");
     for (variables, exit_code, logged) in [
         ("ID_EVENT=lost ID_STATE=lost ID_PEER=db", 0, "db is down\n"),
         ("ID_EVENT=lost ID_STATE=out_of_reach ID_PEER=db", 0, ""),
@@ -184,7 +184,7 @@ fn event_handler_recovers_missed_crashes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn resume_loop_ends_beyond_max_peers() {
     let nodes = Nodes::start(4, &Network::public()).await;
-    let recipe = excerpt(SCRIPTING, "for run in", "\ndone");
+    let recipe = excerpt(CLI, "for run in", "\ndone");
     for (max_peers, codes) in [(3, "4\n4\n4\n4\n4\n"), (5000, "0\n")] {
         // The tenth run ends a loop that has no bound.
         let shell = Shell::new(
