@@ -65,7 +65,7 @@ const SUSPICIONS: Rate = Rate { burst: 32, gap: Duration::from_secs(10) };
 /// empty budget refills within about an hour.
 pub(super) const MAX_BUDGETED_PEERS: usize = 1024;
 
-/// The average gap at which one author's announcements are accepted. Origin: security.md.
+/// The average gap at which one author's announcements are accepted. Origin: rate-limits.md.
 pub(super) const AUTHOR_GAP: Duration = Duration::from_secs(5);
 /// The burst that is accepted from one author. Origin: a node may refute a suspicion, leave and
 /// restart within seconds.
