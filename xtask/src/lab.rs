@@ -2,7 +2,7 @@
 //!
 //! Each scenario runs in a new instance of this program, inside user, network, mount and PID
 //! namespaces. No packet leaves them, and the kernel cleans them up however the scenario ends. The
-//! result is returned as a line of JSON. See docs/testing.md.
+//! result is returned as a line of JSON. See CONTRIBUTING.md.
 
 mod network;
 mod report;

@@ -1,4 +1,4 @@
-//! Compatibility with earlier releases: the promises of docs/upgrading.md.
+//! Compatibility with earlier releases: the promises of docs/deployment.md.
 
 mod examples;
 mod features;

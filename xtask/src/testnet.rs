@@ -56,7 +56,7 @@ pub(crate) struct Testnet {
     /// Then measure as many agents of Serf, and print both figures and their ratios
     #[arg(long)]
     beside_serf: bool,
-    /// Only compare the traffic at rest without tags and with 4 KiB each; --rest should span whole announce intervals (docs/limits.md)
+    /// Only compare the traffic at rest without tags and with 4 KiB each; --rest should span whole announce intervals (docs/settings.md)
     #[arg(long, conflicts_with_all = ["kills", "change_secret", "check", "beside_serf"])]
     compare_tags: bool,
     /// Run the id-node and id-cli of this directory, instead of building them
