@@ -11,6 +11,7 @@
 
 pub mod limits;
 pub mod roster;
+pub mod services;
 pub mod version;
 
 mod announcement;

@@ -1,0 +1,170 @@
+//! Services: named TCP ports that members of a private network offer to each other.
+//!
+//! A node announces each [`Offer`] as two tags, such as `svc.web=up` and `svc.web.port=8080`.
+
+pub mod wire;
+
+use std::{fmt, str::FromStr};
+
+use iroh_base::PublicKey;
+use serde::{Deserialize, Serialize};
+
+const TAG_PREFIX: &str = "svc.";
+/// Maximum length of a service's name. Origin: a DNS label, less the underscore of an SRV name.
+const MAX_NAME_LEN: usize = 62;
+
+/// An invalid [`ServiceName`] or [`Principal`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NameError {
+    /// The name is not a DNS label.
+    #[error("a service name has 1 to {MAX_NAME_LEN} ASCII letters, digits or inner hyphens")]
+    Service,
+    /// The name is empty.
+    #[error("expected a member's name, a node id, or @ and an invitation's name")]
+    Principal,
+}
+
+/// The name of a service: a DNS label, converted to lower case.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct ServiceName(String);
+
+impl TryFrom<String> for ServiceName {
+    type Error = NameError;
+
+    fn try_from(name: String) -> Result<Self, NameError> {
+        name.parse()
+    }
+}
+
+impl FromStr for ServiceName {
+    type Err = NameError;
+
+    fn from_str(name: &str) -> Result<Self, NameError> {
+        let is_valid = (1..=MAX_NAME_LEN).contains(&name.len())
+            && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
+            && name.trim_matches('-') == name;
+        is_valid.then(|| Self(name.to_ascii_lowercase())).ok_or(NameError::Service)
+    }
+}
+
+impl fmt::Display for ServiceName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The state of a service on one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Health {
+    /// It passes its check, and takes new connections.
+    Up,
+    /// It fails its check, or has not passed it yet.
+    Failing,
+    /// It takes no new connections, and keeps the open ones.
+    Draining,
+}
+
+impl Health {
+    /// Returns the value of the tag.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Failing => "failing",
+            Self::Draining => "draining",
+        }
+    }
+}
+
+/// A service as a node announces it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// The name, which any member can claim.
+    pub name: ServiceName,
+    /// The TCP port on the node's machine.
+    pub port: u16,
+    /// The state, by the node's own check.
+    pub health: Health,
+}
+
+impl Offer {
+    /// Returns the tags that announce this offer.
+    pub fn tags(&self) -> [(String, String); 2] {
+        let [health, port] = keys(&self.name);
+        [(health, self.health.as_str().to_owned()), (port, self.port.to_string())]
+    }
+
+    /// Returns the offer of `name`, where `tag` looks up a node's tags. An unknown state counts as
+    /// failing.
+    pub fn find<'a>(name: &ServiceName, tag: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
+        let [health, port] = keys(name);
+        let state = tag(&health)?;
+        let health = [Health::Up, Health::Draining].into_iter().find(|it| it.as_str() == state);
+        let port = tag(&port)?.parse().ok().filter(|port| *port != 0)?;
+        Some(Self { name: name.clone(), port, health: health.unwrap_or(Health::Failing) })
+    }
+
+    /// Returns all offers among a node's tags.
+    pub fn all(tags: &[(&str, &str)]) -> Vec<Self> {
+        let tag = |key: &str| tags.iter().find(|it| it.0 == key).map(|it| it.1);
+        let offer = |key: &str| {
+            let label = key.strip_prefix(TAG_PREFIX)?;
+            Self::find(&label.parse().ok().filter(|it: &ServiceName| it.0 == label)?, tag)
+        };
+        tags.iter().filter_map(|(key, _)| offer(key)).collect()
+    }
+}
+
+fn keys(name: &ServiceName) -> [String; 2] {
+    [format!("{TAG_PREFIX}{name}"), format!("{TAG_PREFIX}{name}.port")]
+}
+
+/// A member or a group of members, identified by a key or by a name that the roster vouches for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Principal {
+    /// The node with this id.
+    Node(PublicKey),
+    /// The member with this name.
+    Member(String),
+    /// The members that joined by an invitation with this name. Written as `@NAME`.
+    Invitation(String),
+}
+
+impl FromStr for Principal {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        match (text, text.strip_prefix('@')) {
+            ("" | "@", _) => Err(NameError::Principal),
+            (_, Some(name)) => Ok(Self::Invitation(name.to_owned())),
+            _ => Ok(text.parse().map_or_else(|_| Self::Member(text.to_owned()), Self::Node)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_complete_pairs_of_tags_are_offers() {
+        let tags: crate::Tags = "svc.web=up,svc.web.port=80,svc.WEB=up,svc.db=warm,svc.db.port=1,\
+                                 svc.a=up,svc.b.port=1,svc.c=up,svc.c.port=0,svc.d=up,svc.d.port=65536"
+            .parse()
+            .unwrap();
+        let offers = Offer::all(&tags.iter().collect::<Vec<_>>());
+        let again = crate::Tags::new(offers.iter().flat_map(Offer::tags)).unwrap();
+        assert_eq!(again.to_string(), "svc.db=failing,svc.db.port=1,svc.web=up,svc.web.port=80");
+    }
+
+    #[test]
+    fn names_are_dns_labels() {
+        assert_eq!("Web-1".parse::<ServiceName>().unwrap().to_string(), "web-1");
+        for name in ["", "-a", "a-", "a.b", "a_b", "ä", "a\n", &"a".repeat(63)] {
+            assert_eq!(name.parse::<ServiceName>(), Err(NameError::Service), "{name}");
+        }
+    }
+}
