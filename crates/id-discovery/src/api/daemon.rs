@@ -13,7 +13,8 @@ use crate::{
     rpc::{Responder, operator::ReloadEnd},
     runtime::{
         NodeConfig, NodeError,
-        acceptor::Acceptor,
+        acceptor::{Acceptor, Protocol},
+        gate::Gate,
         rotation::{Launch, Reader, SecretSettings},
     },
 };
@@ -63,7 +64,23 @@ impl Discovery {
     /// Serves only the discovery protocols. `has_hooks` is whether the endpoint has hooks.
     #[doc(hidden)]
     pub fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
-        self.0.host().serve_alone(has_hooks)
+        self.serve_with(Vec::new(), has_hooks)
+    }
+
+    /// Like [`Self::serve_alone`], with further protocols.
+    #[doc(hidden)]
+    pub fn serve_with(
+        &self,
+        protocols: Vec<Protocol>,
+        has_hooks: bool,
+    ) -> Result<Acceptor, RegisterError> {
+        self.0.host().serve_alone(protocols, has_hooks)
+    }
+
+    /// Returns the membership check, for outgoing connections.
+    #[doc(hidden)]
+    pub fn gate(&self) -> Gate {
+        self.0.gate.clone()
     }
 
     /// Returns the state from which requests are served.

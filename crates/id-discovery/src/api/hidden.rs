@@ -28,12 +28,14 @@ pub mod daemon {
             advertise::MAX_ADVERTISED,
             hosts::{HostConfig, MAX_SEEDS},
             interfaces::interface_index,
+            plain_quic::responds_at,
             supervisor::Supervisor,
         },
         rpc::{Responder, n_tasks},
         runtime::{
-            acceptor::Acceptor,
+            acceptor::{Acceptor, Protocol},
             actor::PROBE_TIMEOUT,
+            gate::Gate,
             rotation::{NetworkChanges, Reader, SecretSettings, enrolment},
         },
     };

@@ -1,5 +1,5 @@
-//! QUIC connections to a node from a temporary socket, for the two things that an iroh endpoint
-//! cannot do: dial an unknown key, and call under another key than its own.
+//! QUIC connections to a node from a temporary socket, for the things that an iroh endpoint
+//! cannot do: dial an unknown key or a single address, and call under another key than its own.
 
 use std::{
     net::SocketAddr,
@@ -32,6 +32,16 @@ const RECEIVE_WINDOW: u32 = 64 * 1024;
 pub(crate) const KEY_ALPN: &[u8] = b"id/key";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// Returns whether `peer` completes a handshake at exactly this address, without hole punching. The
+/// caller sets the timeout.
+pub async fn responds_at(endpoint: &Endpoint, peer: PublicKey, addr: SocketAddr) -> bool {
+    let start = |it: PlainQuic| it.connect(&SecretKey::generate(), peer);
+    match PlainQuic::bind(endpoint, addr).and_then(start) {
+        Ok(connecting) => connecting.await.is_ok(),
+        Err(_) => false,
+    }
+}
 
 /// A socket for connections to one address. It closes with the last of them.
 pub(crate) struct PlainQuic {

@@ -6,14 +6,14 @@
 
 mod joins;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use id_client::limited_transport;
 use id_proto::version::META_ALPN;
 use iroh::{
     Endpoint,
     endpoint::{Accepting, Connection, Incoming, QuicTransportConfigBuilder, ServerConfig, VarInt},
-    protocol::{AcceptError, IncomingFilterOutcome, ProtocolHandler},
+    protocol::{AcceptError, DynProtocolHandler, IncomingFilterOutcome, ProtocolHandler},
 };
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -36,7 +36,18 @@ const BUSY: &[u8] = b"busy";
 #[derive(Clone)]
 struct Configs {
     rpc: Option<Arc<ServerConfig>>,
-    gossip: Arc<ServerConfig>,
+    others: Arc<BTreeMap<&'static [u8], Arc<ServerConfig>>>,
+}
+
+/// A further protocol of a daemon.
+#[derive(Debug)]
+pub struct Protocol {
+    /// Its name.
+    pub alpn: &'static [u8],
+    /// The settings of its incoming connections.
+    pub transport: QuicTransportConfigBuilder,
+    /// Its handler.
+    pub handler: Box<dyn DynProtocolHandler>,
 }
 
 /// A handle to the accept loop, which stops when the handle is dropped.
@@ -52,9 +63,15 @@ impl Acceptor {
     pub(crate) fn spawn(
         endpoint: Endpoint,
         supervisor: &Supervisor,
-        handlers: Handlers,
+        mut handlers: Handlers,
+        protocols: Vec<Protocol>,
         has_hooks: bool,
     ) -> Self {
+        let mut transports = vec![(iroh_gossip::ALPN, congestion::transport())];
+        for Protocol { alpn, transport, handler } in protocols {
+            handlers.add(alpn, handler);
+            transports.push((alpn, transport));
+        }
         let alpns = handlers.alpns();
         endpoint.set_alpns(alpns.clone());
         let config = |transport: QuicTransportConfigBuilder| {
@@ -63,7 +80,7 @@ impl Acceptor {
         };
         let configs = Configs {
             rpc: (!has_hooks).then(|| config(id_client::for_questions(limited_transport()))),
-            gossip: config(congestion::transport()),
+            others: Arc::new(transports.into_iter().map(|(alpn, it)| (alpn, config(it))).collect()),
         };
         let stop = CancellationToken::new();
         let accepting = run(endpoint, Arc::new(handlers), configs, stop.clone());
@@ -159,8 +176,10 @@ async fn accept(
         (Some(META_ALPN), Some(config)) => {
             return handlers.answer(incoming.accept_with(config)?).await;
         }
-        (Some(iroh_gossip::ALPN), _) => incoming.accept_with(configs.gossip)?,
-        _ => incoming.accept()?,
+        (alpn, _) => match alpn.and_then(|alpn| configs.others.get(alpn)) {
+            Some(config) => incoming.accept_with(config.clone())?,
+            None => incoming.accept()?,
+        },
     };
     let alpn = accepting.alpn().await.map_err(AcceptError::from_err)?;
     handlers.accept(&alpn, accepting).await
@@ -200,7 +219,10 @@ impl Connections {
             }
         }
         // The application's endpoint may have hooks.
-        Self { waiting, _acceptor: Acceptor::spawn(endpoint, supervisor, handlers, true) }
+        Self {
+            waiting,
+            _acceptor: Acceptor::spawn(endpoint, supervisor, handlers, Vec::new(), true),
+        }
     }
 
     /// Returns the next connection, or `None` once the endpoint is closed. Cancel safe.

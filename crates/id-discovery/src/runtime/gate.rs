@@ -77,7 +77,7 @@ impl<H: ProtocolHandler> ProtocolHandler for MembersOnly<H> {
 
 /// The membership check of a node's network, under all its accepted secrets. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Gate {
+pub struct Gate {
     /// The sender is dropped when the node stops.
     networks: watch::Receiver<Vec<Context>>,
     /// The merged view, which changes with any network's.
@@ -109,7 +109,7 @@ impl Gate {
 
     /// Closes the connection unless the peer is a member, now or once it ceases to be one. Returns
     /// whether it is.
-    pub(crate) async fn admit(&self, connection: &Connection) -> bool {
+    pub async fn admit(&self, connection: &Connection) -> bool {
         let network = self.verify(connection.remote_id()).await;
         self.decide(connection, network)
     }

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use super::{
-    acceptor::{Acceptor, Connections},
+    acceptor::{Acceptor, Connections, Protocol},
     config::NodeConfig,
     error::NodeError,
     events::EventSender,
@@ -159,12 +159,17 @@ impl Host {
         Ok(self.take_handlers()?.register(router))
     }
 
-    pub(crate) fn serve_alone(&self, has_hooks: bool) -> Result<Acceptor, RegisterError> {
+    pub(crate) fn serve_alone(
+        &self,
+        protocols: Vec<Protocol>,
+        has_hooks: bool,
+    ) -> Result<Acceptor, RegisterError> {
         self.registration.begin_alone()?;
         Ok(Acceptor::spawn(
             self.endpoint.clone(),
             &self.supervisor,
             self.take_handlers()?,
+            protocols,
             has_hooks,
         ))
     }

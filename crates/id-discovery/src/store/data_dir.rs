@@ -16,6 +16,7 @@
 //! peers           the last live peers, dialled first after a restart
 //! known           live and departed peers, each with its state and the time of that state
 //! targets         the addresses at which peers last served metrics, once `/targets` was requested
+//! drained         the names of the services that are drained
 //! cli-key         the key with which id-cli queries a node that restricts callers; mode 0600
 //! operator-key    the key with which id-cli submits peers and blobs; mode 0600
 //! relay-token     the relay access token, for local programs; mode 0600
@@ -25,6 +26,8 @@
 //! node.json       the running instance's addresses, for local programs
 //! ```
 
+#[cfg(feature = "daemon")]
+mod drained;
 pub(crate) mod files;
 mod hosts;
 pub(crate) mod keyring;

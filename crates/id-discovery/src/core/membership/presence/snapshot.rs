@@ -98,7 +98,8 @@ impl View {
     }
 
     /// Returns a present peer as applications see it.
-    pub(crate) fn peer(&self, entry: &Arc<Entry>) -> Peer {
+    #[doc(hidden)]
+    pub fn peer(&self, entry: &Arc<Entry>) -> Peer {
         let peer = Peer::new(entry.clone());
         if self.is_suspected(&peer.id) { peer.in_state(PeerState::Suspected, None) } else { peer }
     }
