@@ -52,7 +52,7 @@ pub(super) async fn run(operator: &mut Operator, args: &InviteArgs) -> Result<Ex
     )?;
     let (admits, time) = (
         if args.reusable { "any number of machines" } else { "one machine" },
-        humantime::format_duration(args.expires),
+        in_days(args.expires),
     );
     stderr::note(&format!(
         "admits {admits} within {time}; keep it secret, and pass it to `id-node join`"
@@ -91,4 +91,12 @@ fn sponsors(operator: &Operator, secrets: &Secrets) -> Result<Vec<EndpointAddr>>
         .collect();
     others.sort_by_key(|(member, _)| member.since);
     Ok([own].into_iter().chain(others.into_iter().map(|(_, it)| it.addr.clone())).collect())
+}
+
+/// Formats a time without months and years, whose average lengths leave odd remainders.
+fn in_days(time: std::time::Duration) -> String {
+    match time.as_secs() / 86_400 {
+        days @ 30.. => format!("{days} days"),
+        _ => humantime::format_duration(time).to_string(),
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read},
+    io::{self, IsTerminal, Read},
     path::Path,
 };
 
@@ -32,7 +32,13 @@ pub(super) fn read(join: &Join) -> Result<String> {
 
 fn read_file(file: &Path) -> Result<String> {
     let source: Box<dyn Read> = match file == Path::new("-") {
-        true => Box::new(io::stdin()),
+        true => {
+            if io::stdin().is_terminal() {
+                let end = if cfg!(windows) { "Ctrl-Z and Enter" } else { "Ctrl-D" };
+                eprintln!("Paste the invitation, and press Enter, then {end}:");
+            }
+            Box::new(io::stdin())
+        }
         false => Box::new(File::open(file)?),
     };
     let mut bytes = Vec::new();
