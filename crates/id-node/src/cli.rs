@@ -29,6 +29,7 @@ pub(crate) use id_node::settings::{Args, Command, Config, Given, Settings};
 use id_node::{
     data_dir::{DataDir, DataDirError},
     http::Listen,
+    services,
     settings::{named_like_settings, with_listener},
 };
 use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
@@ -189,16 +190,30 @@ pub(crate) fn warn_of_replaced_secret(settings: &Settings) {
     );
 }
 
-/// Returns the configured tags, plus the HTTP address for `/targets` if the network is private and
-/// the server is not on loopback.
-pub(crate) fn tags(settings: &Settings, http: Option<SocketAddr>) -> Tags {
-    let tags = settings.tags();
+/// Returns the services and tags. These include the HTTP address for `/targets` if the network is
+/// private and the server is not on loopback.
+pub(crate) fn announced(settings: &Settings, http: Option<SocketAddr>) -> services::Config {
+    let mut config = settings.services();
     let served = http.filter(|addr| settings.network.is_private() && !addr.ip().is_loopback());
-    let Some(addr) = served else { return tags };
-    with_listener(&tags, addr).unwrap_or_else(|error| {
-        warn!(%error, "no room for the http-port tag: /targets will not list this node");
-        tags
-    })
+    let Some(addr) = served else { return config };
+    let tags = with_listener(&config.tags, addr).map_err(Error::from);
+    match tags.and_then(|tags| services::check_room(&config.specs, &tags).map(|()| tags)) {
+        Ok(tags) => config.tags = tags,
+        Err(error) => {
+            warn!(%error, "no room for the http-port tag: /targets will not list this node")
+        }
+    }
+    config
+}
+
+/// Binds the sockets of the DNS server, if one is configured.
+pub(crate) async fn listen_dns(settings: &Settings) -> Result<Option<services::dns::Sockets>> {
+    let Some(addr) = settings.layers.dns() else { return Ok(None) };
+    if !addr.ip().is_loopback() {
+        warn!(%addr, "DNS isn't on loopback: any client can look up the addresses of members and services");
+    }
+    let sockets = services::dns::Sockets::bind(addr).await;
+    sockets.map(Some).map_err(|error| anyhow!("--dns: can't listen on {addr}: {error}"))
 }
 
 /// Prints the completion script of `program` for `shell`.

@@ -30,6 +30,8 @@ use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 pub use self::guard::{HostNames, ParseHostError};
+#[cfg(feature = "program")]
+pub(crate) use self::targets::may_probe;
 use self::{events::Journal, guard::guard, targets::Targets};
 use crate::data_dir::DataDir;
 

@@ -18,6 +18,9 @@ pub mod http;
 #[doc(hidden)]
 pub mod service;
 #[cfg(feature = "program")]
+#[doc(hidden)]
+pub mod services;
+#[cfg(feature = "program")]
 pub mod settings;
 #[cfg(feature = "test-util")]
 pub mod untrusted;

@@ -13,6 +13,7 @@ use id_node::{
     data_dir::DataDir,
     endpoint::{self, EndpointOptions},
     http::HttpServer,
+    services::Services,
     settings::Enrolment,
 };
 use iroh::Endpoint;
@@ -205,8 +206,10 @@ async fn serve(
         ..NodeConfig::new(settings.network.clone())
     };
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-    let tags = cli::tags(settings, http);
-    let node = Node::spawn_with_hosts(endpoint, config, tags, secrets, settings.hosts()).await?;
+    let (announced, dns) = (cli::announced(settings, http), cli::listen_dns(settings).await?);
+    let (node, services) =
+        Node::spawn_with_services(endpoint, config, announced, secrets, settings.hosts()).await?;
+    let _dns = dns.map(|sockets| services.serve_dns(sockets));
     node.set_failure_timeout(settings.failure_timeout()).await?;
     cli::warn_if_weak(node.network());
     cli::warn_of_ignored_name(settings, &node);
@@ -215,16 +218,18 @@ async fn serve(
     let http = listener.map(|listener| node.serve_http(listener, settings.http_host.clone()));
     let http = http.transpose().context("--http")?;
     let Some(dir) = data_dir else {
-        return serve_until_stopped(node, http, settings, logger, None, signals).await;
+        return serve_until_stopped(node, services, http, settings, logger, None, signals).await;
     };
     save_port(&node, &dir);
-    let stopped = serve_until_stopped(node, http, settings, logger, Some(&dir), signals).await;
+    let stopped =
+        serve_until_stopped(node, services, http, settings, logger, Some(&dir), signals).await;
     dir.remove_runtime_file()?;
     stopped
 }
 
 async fn serve_until_stopped(
     node: Node,
+    services: Services,
     http: Option<HttpServer>,
     settings: &Settings,
     logger: &Logger,
@@ -263,8 +268,9 @@ async fn serve_until_stopped(
     tokio::select! {
         _ = node.failed() => {}
         () = follow_networks => {}
+        () = services.follow_tags(async |tags| node.set_tags(tags).await) => {}
         Some(()) = update_files => {}
-        () = handle_signals(&mut signals, Reloader::new(&node, dir, logger, http_addr, settings.clone())) => {}
+        () = handle_signals(&mut signals, Reloader::new(&node, &services, dir, logger, http_addr, settings.clone())) => {}
         never = service_manager::watch(&node) => match never {},
     }
     let supervisor = node.supervisor().clone();

@@ -16,9 +16,11 @@ use tracing::debug;
 
 #[cfg(feature = "http")]
 use crate::http::{HostNames, HttpServer, ServerState};
+#[cfg(feature = "program")]
+use crate::services::{self, Services};
 use crate::{
-    AccessList, NobodyMet, NodeConfig, NodeError, Peer, PeerEvents, ReloadEnd, Role, Standing,
-    membership::View,
+    AccessList, NobodyMet, NodeConfig, NodeError, Peer, PeerEvents, RegisterError, ReloadEnd, Role,
+    Standing, membership::View,
 };
 
 /// Timeout for closing the endpoint. Origin: live peers acknowledge within a round trip; iroh would
@@ -48,7 +50,8 @@ impl Node {
     /// Fails if the configuration is invalid. Unreachable peers are not an error.
     pub async fn spawn(endpoint: Endpoint, config: NodeConfig) -> Result<Self, NodeError> {
         let secrets = SecretSettings::of(config.network.clone());
-        Self::start(endpoint, config, Tags::default(), secrets, HostConfig::default(), true).await
+        Self::start(endpoint, config, Tags::default(), secrets, HostConfig::default(), alone(true))
+            .await
     }
 
     /// Starts a node like [`Node::spawn`], with `tags` in its first announcement.
@@ -65,7 +68,7 @@ impl Node {
         tags: Tags,
     ) -> Result<Self, NodeError> {
         let secrets = SecretSettings::of(config.network.clone());
-        Self::start(endpoint, config, tags, secrets, HostConfig::default(), false).await
+        Self::start(endpoint, config, tags, secrets, HostConfig::default(), alone(false)).await
     }
 
     /// Starts a node like [`Node::spawn_without_hooks`], in the networks of `secrets` instead of
@@ -81,7 +84,7 @@ impl Node {
         tags: Tags,
         secrets: SecretSettings,
     ) -> Result<Self, NodeError> {
-        Self::start(endpoint, config, tags, secrets, HostConfig::default(), false).await
+        Self::start(endpoint, config, tags, secrets, HostConfig::default(), alone(false)).await
     }
 
     /// Starts a node like [`Node::spawn_in`], with the settings that contain host names.
@@ -97,7 +100,31 @@ impl Node {
         secrets: SecretSettings,
         hosts: HostConfig,
     ) -> Result<Self, NodeError> {
-        Self::start(endpoint, config, tags, secrets, hosts, false).await
+        Self::start(endpoint, config, tags, secrets, hosts, alone(false)).await
+    }
+
+    /// Starts a node like [`Node::spawn_with_hosts`], with services if its network is private.
+    ///
+    /// # Errors
+    ///
+    /// See [`Node::spawn`].
+    #[cfg(feature = "program")]
+    #[doc(hidden)]
+    pub async fn spawn_with_services(
+        endpoint: Endpoint,
+        config: NodeConfig,
+        declared: services::Config,
+        secrets: SecretSettings,
+        hosts: HostConfig,
+    ) -> Result<(Self, Services), NodeError> {
+        let (data_dir, tags, mut started) = (config.data_dir.clone(), declared.tags.clone(), None);
+        let serve = |discovery: &Discovery| {
+            let (services, protocols) = Services::new(discovery, data_dir);
+            started.insert(services).configure(declared);
+            discovery.serve_with(protocols, false)
+        };
+        let node = Self::start(endpoint, config, tags, secrets, hosts, serve).await?;
+        Ok((node, started.expect("a running node serves")))
     }
 
     async fn start(
@@ -106,7 +133,7 @@ impl Node {
         tags: Tags,
         secrets: SecretSettings,
         hosts: HostConfig,
-        has_hooks: bool,
+        serve: impl FnOnce(&Discovery) -> Result<Acceptor, RegisterError>,
     ) -> Result<Self, NodeError> {
         #[cfg(feature = "http")]
         let data_dir = config.data_dir.clone();
@@ -119,7 +146,7 @@ impl Node {
         let builder = hosts.default_port.into_iter().fold(builder, Builder::default_port);
         let builder = if hosts.uses_system_dns { builder.uses_system_dns() } else { builder };
         let discovery = builder.spawn().await?;
-        let acceptor = discovery.serve_alone(has_hooks).expect("nothing serves it yet");
+        let acceptor = serve(&discovery).expect("nothing serves it yet");
         Ok(Self {
             #[cfg(feature = "http")]
             served: Arc::new(ServerState::of(&discovery, data_dir)),
@@ -347,6 +374,11 @@ impl Node {
     }
 }
 
+/// Serves only the discovery protocols.
+fn alone(has_hooks: bool) -> impl FnOnce(&Discovery) -> Result<Acceptor, RegisterError> {
+    move |discovery| discovery.serve_alone(has_hooks)
+}
+
 /// Time without a new peer after which the table counts as settled. Origin: longer than a sync, and
 /// than a broadcast through 1,000 nodes.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -384,7 +416,8 @@ impl Observer {
         let hosts = HostConfig { advertise: Vec::new(), ..hosts };
         let secrets = SecretSettings::of(config.network.clone());
         Ok(Self {
-            node: Node::start(endpoint, config, Tags::default(), secrets, hosts, true).await?,
+            node: Node::start(endpoint, config, Tags::default(), secrets, hosts, alone(true))
+                .await?,
         })
     }
 

@@ -26,7 +26,10 @@ pub(crate) use self::added::Added;
 #[doc(hidden)]
 pub use self::enrolment::{Enrolment, Join};
 pub use self::{
-    added::{ACCEPT_SECRET_FILE, FAILURE_TIMEOUT, REMEMBER_GONE, SECRET_OPERATOR, TAG},
+    added::{
+        ACCEPT_SECRET_FILE, FAILURE_TIMEOUT, REMEMBER_GONE, SECRET_OPERATOR, SERVICE, SERVICE_USER,
+        TAG,
+    },
     args::{Args, Command, Config, Options, Show, heed_no_empty_variable},
     layers::{Given, Layers, Origin, Values},
     resolved::Settings,

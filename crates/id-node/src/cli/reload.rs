@@ -6,9 +6,10 @@ use anyhow::Result;
 use id_node::{
     AccessList, Node, ReloadEnd,
     data_dir::DataDir,
+    services::Services,
     settings::{
-        ACCEPT_SECRET_FILE, Args, FAILURE_TIMEOUT, REMEMBER_GONE, SECRET_OPERATOR, Settings, TAG,
-        Values, live,
+        ACCEPT_SECRET_FILE, Args, FAILURE_TIMEOUT, REMEMBER_GONE, SECRET_OPERATOR, SERVICE,
+        SERVICE_USER, Settings, TAG, Values, live,
     },
 };
 use id_proto::Network;
@@ -25,6 +26,7 @@ use crate::cli;
 #[derive(Debug)]
 pub(crate) struct Reloader<'a> {
     node: &'a Node,
+    services: &'a Services,
     dir: Option<&'a DataDir>,
     logger: &'a Logger,
     /// The address of the HTTP server.
@@ -38,13 +40,14 @@ pub(crate) struct Reloader<'a> {
 impl<'a> Reloader<'a> {
     pub(crate) fn new(
         node: &'a Node,
+        services: &'a Services,
         dir: Option<&'a DataDir>,
         logger: &'a Logger,
         http: Option<SocketAddr>,
         settings: Settings,
     ) -> Self {
         let started = values(&settings);
-        Self { node, dir, logger, http, started, last: settings }
+        Self { node, services, dir, logger, http, started, last: settings }
     }
 
     /// Reloads and applies the settings; invalid ones change nothing. If cancelled, they may be
@@ -155,8 +158,8 @@ impl<'a> Reloader<'a> {
         if changed.contains(&"name") {
             cli::warn_of_ignored_name(new, self.node);
         }
-        if changed.contains(&TAG) {
-            self.node.set_tags(cli::tags(new, self.http)).await;
+        if [TAG, SERVICE, SERVICE_USER].iter().any(|key| changed.contains(key)) {
+            self.services.configure(cli::announced(new, self.http));
         }
         if changed.contains(&REMEMBER_GONE) {
             self.node.remember_gone(new.layers.remember_gone()).await;
@@ -203,7 +206,15 @@ fn values(settings: &Settings) -> Values {
 
 /// Returns whether a reload applies this key.
 fn is_live(key: &str) -> bool {
-    let added = [TAG, FAILURE_TIMEOUT, REMEMBER_GONE, ACCEPT_SECRET_FILE, SECRET_OPERATOR];
+    let added = [
+        TAG,
+        FAILURE_TIMEOUT,
+        REMEMBER_GONE,
+        ACCEPT_SECRET_FILE,
+        SECRET_OPERATOR,
+        SERVICE,
+        SERVICE_USER,
+    ];
     live::KEYS.contains(&key) || added.contains(&key)
 }
 

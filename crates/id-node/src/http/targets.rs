@@ -32,6 +32,8 @@ use tokio::{
 use tracing::warn;
 
 pub(super) use self::probe::ID_HEADER;
+#[cfg(feature = "program")]
+pub(crate) use self::probe::may_probe;
 use self::{
     book::{Book, Check},
     listener::Listener,

@@ -1,7 +1,7 @@
 //! Newer options. [`Options`](super::Options) is exhaustive and public, so it cannot gain fields.
 
 use std::{
-    net::SocketAddrV4,
+    net::{SocketAddr, SocketAddrV4},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -28,6 +28,11 @@ pub const SECRET_OPERATOR: &str = "secret-operator";
 /// The key of `--failure-timeout`.
 pub const FAILURE_TIMEOUT: &str = "failure-timeout";
 const ADVERTISE: &str = "advertise";
+/// The key of `--service`.
+pub const SERVICE: &str = "service";
+/// The key of `--service-user`.
+pub const SERVICE_USER: &str = "service-user";
+const DNS: &str = "dns";
 
 // No doc comment: clap would use it as the program's description.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -68,6 +73,18 @@ pub(crate) struct Added {
     /// For a published container port or a cloud's public IP. The port defaults to the bound one.
     #[arg(help_heading = "Connections", long, value_name = "HOST[:PORT],…", env = "ID_NODE_ADVERTISE", action = ArgAction::Append)]
     advertise: Vec<String>,
+    /// Offer a local TCP port to members, such as web=8080,check=/healthz; repeatable
+    ///
+    /// Options: check=tcp|none|/PATH (default tcp), interval=TIME (5s), allow=MEMBER|@INVITATION
+    /// (repeatable; all members), forward=false (only list it). Needs a private network.
+    #[arg(help_heading = "Services", long, value_name = "NAME=PORT", env = "ID_NODE_SERVICE", hide_env_values = true, action = ArgAction::Append)]
+    pub(super) service: Vec<String>,
+    /// Let local users with these keys connect to services as this member (id-cli --key)
+    #[arg(help_heading = "Services", long, value_name = "ID,…", env = "ID_NODE_SERVICE_USER")]
+    pub(super) service_user: Option<String>,
+    /// Serve DNS for members and services at this address, such as 127.0.0.1:8600 [default: off]
+    #[arg(help_heading = "Services", long, value_name = "IP:PORT", env = "ID_NODE_DNS")]
+    pub(super) dns: Option<SocketAddr>,
 }
 
 impl Added {
@@ -89,6 +106,9 @@ impl Added {
             accept_secret_file: self.accept_secret_file.or(other.accept_secret_file),
             secret_operator: self.secret_operator.or(other.secret_operator),
             advertise: if self.advertise.is_empty() { other.advertise } else { self.advertise },
+            service: if self.service.is_empty() { other.service } else { self.service },
+            service_user: self.service_user.or(other.service_user),
+            dns: self.dns.or(other.dns),
         }
     }
 
@@ -109,6 +129,9 @@ impl Added {
             (ACCEPT_SECRET_FILE, file.into()),
             (SECRET_OPERATOR, self.secret_operator.clone().into()),
             (ADVERTISE, self.advertise().into()),
+            (SERVICE, (!self.service.is_empty()).then(|| self.service.join("; ")).into()),
+            (SERVICE_USER, self.service_user.clone().into()),
+            (DNS, self.dns.map(|addr| addr.to_string()).into()),
         ];
         all.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }
@@ -177,6 +200,12 @@ impl Added {
             accept_secret_file: accept_secret_file.map(PathBuf::from),
             secret_operator,
             advertise: advertise.into_iter().collect(),
+            service: table.remove(SERVICE).map(items_of).transpose()?.unwrap_or_default(),
+            service_user: table.remove(SERVICE_USER).map(list_of).transpose()?,
+            dns: table
+                .remove(DNS)
+                .map(|it| SocketAddr::deserialize(it.into_deserializer()))
+                .transpose()?,
         })
     }
 }
@@ -202,11 +231,13 @@ fn tags_of(value: Spanned<DeValue<'_>>) -> Result<(Vec<String>, Vec<String>), to
 
 /// Returns a string or an array of strings as comma-separated text.
 fn list_of(value: Spanned<DeValue<'_>>) -> Result<String, toml::de::Error> {
+    items_of(value).map(|items| items.join(","))
+}
+
+fn items_of(value: Spanned<DeValue<'_>>) -> Result<Vec<String>, toml::de::Error> {
     match value.get_ref() {
-        DeValue::Array(_) => {
-            Vec::<String>::deserialize(value.into_deserializer()).map(|items| items.join(","))
-        }
-        _ => text_of(value),
+        DeValue::Array(_) => Vec::deserialize(value.into_deserializer()),
+        _ => text_of(value).map(|item| vec![item]),
     }
 }
 

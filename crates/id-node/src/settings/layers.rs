@@ -25,6 +25,7 @@ use super::{
 use crate::{
     access::parse_ids,
     config_file::{ConfigFile, KeyLines},
+    services,
     text::without_line_end,
 };
 
@@ -192,6 +193,33 @@ impl Layers {
         let tags = self.added.tags().context("--tag")?;
         tags::check_secrets(&tags, network)?;
         Ok(tags)
+    }
+
+    /// Returns the validated services, with the configured tags.
+    pub(super) fn services(&self, network: &Network) -> Result<services::Config> {
+        let (Added { service, service_user, dns, .. }, tags) = (&self.added, self.tags(network)?);
+        let specs = services::parse_all(service).context("--service")?;
+        services::check_room(&specs, &tags).context("--service")?;
+        let users =
+            parse_ids(service_user.as_deref().unwrap_or_default()).context("--service-user")?;
+        ensure!(dns.is_none_or(|it| it.port() != 0), "--dns: expected a fixed port, such as 8600");
+        let unset = [
+            ("service", specs.is_empty()),
+            ("service-user", users.is_empty()),
+            ("dns", dns.is_none()),
+        ];
+        for (key, is_unset) in unset {
+            ensure!(
+                is_unset || network.is_private(),
+                "--{key} requires a private network: `id-node init NAME` starts one"
+            );
+        }
+        Ok(services::Config { specs, users, tags })
+    }
+
+    /// Returns the address of the DNS server, if one is configured.
+    pub fn dns(&self) -> Option<std::net::SocketAddr> {
+        self.added.dns
     }
 
     pub(super) fn failure_timeout(&self) -> Result<Duration> {

@@ -135,7 +135,7 @@ impl Settings {
 
     fn of(layers: Layers, network: Network) -> Result<Self> {
         let options = &layers.options;
-        layers.tags(&network)?;
+        layers.services(&network)?;
         layers.advertise()?;
         layers.failure_timeout()?;
         let data_dir = data_dir(options)?;
@@ -194,6 +194,12 @@ impl Settings {
     /// Returns the configured tags.
     pub fn tags(&self) -> Tags {
         self.layers.tags(&self.network).expect("validated on construction")
+    }
+
+    /// Returns the services, with the configured tags.
+    #[doc(hidden)]
+    pub fn services(&self) -> crate::services::Config {
+        self.layers.services(&self.network).expect("validated on construction")
     }
 
     /// Returns the failure timeout.

@@ -47,7 +47,10 @@ pub(super) fn check_secrets(tags: &Tags, network: &Network) -> Result<()> {
 pub fn named_like_settings<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let (options, added) = (Options::default().values(), Added::default().values());
     let settings: Vec<_> = options.keys().chain(added.keys()).collect();
-    let is_alike = |key: &&str| settings.iter().any(|setting| is_setting(key, setting));
+    // These are common tags, and a misplaced one exposes nothing.
+    let is_alike = |key: &&str| {
+        !["service", "dns"].contains(key) && settings.iter().any(|setting| is_setting(key, setting))
+    };
     keys.into_iter().filter(is_alike).collect()
 }
 
@@ -102,7 +105,7 @@ mod tests {
 
     #[test]
     fn tags_named_like_settings_are_detected() {
-        let keys = ["role", "deny-file", "Deny_File", "remember-gone", "denyfile"];
+        let keys = ["role", "deny-file", "Deny_File", "remember-gone", "denyfile", "service"];
         assert_eq!(named_like_settings(keys), ["deny-file", "Deny_File", "remember-gone"]);
     }
 }

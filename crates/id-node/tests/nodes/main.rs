@@ -22,6 +22,8 @@ mod routerless;
 mod rpc;
 mod secret_rotation;
 mod seeds;
+#[cfg(feature = "program")]
+mod services;
 mod stock_gossip;
 mod stream_flood;
 #[cfg(all(feature = "test-util", feature = "blobs"))]

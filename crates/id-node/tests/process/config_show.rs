@@ -196,6 +196,8 @@ async fn example_config_lists_every_key_and_sets_none() {
                     "tag",
                     "failure-timeout",
                     "remember-gone",
+                    "service",
+                    "service-user",
                     "bootstrap",
                     "deny",
                     "deny-file",

@@ -95,7 +95,7 @@ impl Prober {
 
 /// Returns whether an announced address may be probed. Clouds serve credentials at a link-local
 /// one.
-fn may_probe(policy: &AddressPolicy, addr: SocketAddr) -> bool {
+pub(crate) fn may_probe(policy: &AddressPolicy, addr: SocketAddr) -> bool {
     let is_link_local = matches!(addr.ip().to_canonical(), IpAddr::V4(ip) if ip.is_link_local());
     !is_link_local && policy.allows(&TransportAddr::Ip(addr))
 }

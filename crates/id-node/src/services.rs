@@ -1,0 +1,183 @@
+//! Services: named TCP ports that the members of a private network reach through their nodes.
+//!
+//! ```text
+//! id-cli connect ─QUIC─▶ local ─▶ dial ─QUIC─▶ provide ─TCP─▶ backend ◀─ check
+//! an application ─TCP──▶   ┘       │              │                        │
+//!                       dns ─▶ directory       registry ◀──────────────────┘
+//!                                  ▲──── tags ────┘
+//! ```
+//!
+//! `registry`, `directory` and `dns::zone` decide, without I/O. The other modules move bytes.
+
+mod check;
+mod dial;
+mod directory;
+pub mod dns;
+mod local;
+mod provide;
+mod registry;
+mod spec;
+mod stream;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use id_discovery::{
+    Discovery,
+    daemon::{Gate, Protocol, Reader, Supervisor},
+};
+use id_proto::{
+    Tags,
+    iroh_base::PublicKey,
+    services::{
+        ServiceName,
+        wire::{LOCAL_ALPN, MEMBER_ALPN},
+    },
+};
+use iroh::Endpoint;
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use self::{dial::Dialler, directory::Directory, registry::Registry};
+pub use self::{
+    local::request,
+    spec::{Spec, check_room, parse_all},
+    stream::Stream,
+};
+use crate::data_dir::DataDir;
+
+/// Maximum number of connections to backends, and of those from local programs. Origin: twice
+/// nginx's default.
+const MAX_CONNECTIONS: usize = 2048;
+/// The file descriptors that connections leave to the rest of the node. Origin: a guess.
+const RESERVED_FILES: usize = 768;
+
+/// The reloadable settings.
+#[derive(Debug, Clone, Default)]
+pub struct Config {
+    /// The declared services.
+    pub specs: Vec<Spec>,
+    /// The keys that may use the node's identity, besides the data directory's `operator-key`.
+    pub users: BTreeSet<PublicKey>,
+    /// The node's other tags.
+    pub tags: Tags,
+}
+
+/// The services of a node. Dropping this stops their tasks.
+#[derive(Debug)]
+pub struct Services {
+    shared: Arc<Shared>,
+    supervisor: Supervisor,
+    checks: Mutex<BTreeMap<ServiceName, (Spec, AbortOnDropHandle<()>)>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    endpoint: Endpoint,
+    reader: Reader,
+    gate: Gate,
+    registry: watch::Sender<Registry>,
+    open: watch::Sender<registry::Usage>,
+    dialler: Dialler,
+    /// The id of the data directory's `operator-key`.
+    owner: Option<PublicKey>,
+    /// Locked during a change, so that the file and the registry agree.
+    data_dir: Mutex<Option<Arc<DataDir>>>,
+    stop: CancellationToken,
+}
+
+impl Services {
+    /// Returns a node's services, none of them declared yet, and the protocols that they need.
+    pub(crate) fn new(node: &Discovery, data_dir: Option<Arc<DataDir>>) -> (Self, Vec<Protocol>) {
+        let wanted = 2 * MAX_CONNECTIONS + RESERVED_FILES;
+        let files = rlimit::increase_nofile_limit(wanted as u64).unwrap_or(1024).min(wanted as u64);
+        let max_connections = ((files as usize).saturating_sub(RESERVED_FILES) / 2).max(16);
+        let owner =
+            data_dir.as_ref().and_then(|it| crate::data_dir::operator_key(it.path()).ok()?);
+        let drained = data_dir.as_deref().map(DataDir::load_drained).unwrap_or_default();
+        let shared = Arc::new(Shared {
+            endpoint: node.endpoint().clone(),
+            reader: node.reader(),
+            gate: node.gate(),
+            registry: watch::Sender::new(Registry::new(drained)),
+            open: watch::Sender::new(registry::Usage::new(max_connections)),
+            dialler: Dialler::default(),
+            owner: owner.map(|key| key.public()),
+            data_dir: Mutex::new(data_dir),
+            stop: CancellationToken::new(),
+        });
+        let protocol = |alpn, handler| Protocol { alpn, transport: stream::unadmitted(), handler };
+        let protocols = match node.network().is_private() {
+            true => vec![
+                protocol(MEMBER_ALPN, node.members_only(provide::Handler::new(&shared)).into()),
+                protocol(LOCAL_ALPN, local::Handler::new(&shared, max_connections).into()),
+            ],
+            false => Vec::new(),
+        };
+        let supervisor = node.supervisor().clone();
+        (Self { shared, supervisor, checks: Mutex::default() }, protocols)
+    }
+
+    /// Applies new settings. A service keeps its health unless its port or check has changed.
+    pub fn configure(&self, config: Config) {
+        let mut checks = lock(&self.checks);
+        checks.retain(|_, (old, _)| config.specs.contains(old));
+        self.shared.registry.send_modify(|it| it.configure(config.clone()));
+        for spec in config.specs {
+            checks.entry(spec.name.clone()).or_insert_with(|| {
+                let (registry, checked) = (self.shared.registry.clone(), spec.clone());
+                let start = move || check::run(checked.clone(), registry.clone());
+                (spec, self.supervisor.spawn_restarting("service check", start))
+            });
+        }
+    }
+
+    /// Calls `announce` with all of the node's tags, now and after each change. Never returns.
+    pub async fn follow_tags(&self, announce: impl AsyncFn(Tags)) {
+        let (mut registry, mut last) = (self.shared.registry.subscribe(), None);
+        loop {
+            let tags = registry.borrow_and_update().tags();
+            if last.replace(tags.clone()).as_ref() != Some(&tags) {
+                announce(tags).await;
+            }
+            // This cannot fail: `self` holds the sender.
+            let _ = registry.changed().await;
+        }
+    }
+
+    /// Serves DNS until the handle is dropped.
+    pub fn serve_dns(&self, sockets: dns::Sockets) -> AbortOnDropHandle<()> {
+        let server = Arc::new(dns::Server::new(self.shared.clone(), sockets));
+        self.supervisor.spawn_restarting("dns server", move || server.clone().run())
+    }
+}
+
+impl Drop for Services {
+    fn drop(&mut self) {
+        self.shared.stop.cancel();
+    }
+}
+
+impl Shared {
+    fn directory(&self) -> Directory {
+        Directory::of(&self.reader.responder())
+    }
+
+    /// Returns whether the table is still incomplete after the start.
+    fn is_joining(&self) -> bool {
+        let responder = self.reader.responder();
+        let view = responder.view.borrow().clone();
+        responder.is_joining(&view)
+    }
+
+    /// Spawns a task that ends with the node at the latest.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,172 @@
+//! The members of the network and their services, from a snapshot of the table and roster. Sans-IO.
+
+use std::{sync::Arc, time::Duration};
+
+use id_discovery::daemon::{Responder, Roster, name_key, stated};
+use id_proto::{
+    PeerState, SignedAnnouncement,
+    iroh_base::PublicKey,
+    services::{
+        Health, Offer, Principal, ServiceName,
+        wire::{Instance, Refusal},
+    },
+};
+
+use crate::membership::View;
+
+/// The names of a member.
+#[derive(Debug, Clone)]
+pub(super) struct Identity {
+    pub(super) id: PublicKey,
+    pub(super) name: Option<String>,
+    /// Whether `name` is from the roster, rather than the member's own claim.
+    pub(super) is_vouched: bool,
+    pub(super) invitation: Option<String>,
+}
+
+impl Identity {
+    /// Returns whether one of `list` denotes this member. An empty list denotes all.
+    pub(super) fn is_among(&self, list: &[Principal]) -> bool {
+        let is = |principal: &Principal| match principal {
+            Principal::Node(id) => *id == self.id,
+            Principal::Member(name) => self.is_vouched && is_same(self.name.as_deref(), name),
+            Principal::Invitation(name) => is_same(self.invitation.as_deref(), name),
+            _ => false,
+        };
+        list.is_empty() || list.iter().any(is)
+    }
+}
+
+fn is_same(name: Option<&str>, other: &str) -> bool {
+    name.is_some_and(|name| name_key(name) == name_key(other))
+}
+
+#[derive(Debug)]
+pub(super) struct Directory {
+    view: Arc<View>,
+    roster: Option<Roster>,
+    mono: Duration,
+    unix: u64,
+}
+
+impl Directory {
+    pub(super) fn of(responder: &Responder) -> Self {
+        let (view, now) = (responder.view.borrow().clone(), responder.clock.now());
+        Self { view, roster: responder.roster(), mono: now.mono, unix: now.unix.as_secs() }
+    }
+
+    /// Returns this node and the live peers.
+    pub(super) fn live(&self) -> impl Iterator<Item = &SignedAnnouncement> {
+        [&self.view.own].into_iter().chain(self.view.visible().map(|it| &it.announcement))
+    }
+
+    fn gone(&self) -> impl Iterator<Item = SignedAnnouncement> {
+        let gone = stated(&self.view, self.mono).filter(|it| !it.state.is_present());
+        gone.map(|it| it.entry.announcement)
+    }
+
+    pub(super) fn get(&self, id: PublicKey) -> Option<&SignedAnnouncement> {
+        let own = Some(&self.view.own).filter(|it| it.node_id == id);
+        own.or_else(|| self.view.entry(&id).map(|it| &it.announcement))
+    }
+
+    pub(super) fn is_suspected(&self, id: PublicKey) -> bool {
+        self.view.entry(&id).is_some_and(|it| self.view.peer(it).state() == PeerState::Suspected)
+    }
+
+    pub(super) fn identity(&self, id: PublicKey) -> Identity {
+        let Some(roster) = &self.roster else {
+            let name = self.get(id).and_then(|it| it.name.clone());
+            return Identity { id, name, is_vouched: false, invitation: None };
+        };
+        let member = roster.member(&id, self.unix);
+        let invitation = member.and_then(|it| roster.invitations().get(&it.invitation?));
+        Identity {
+            id,
+            name: member.and_then(|it| it.name.clone()),
+            is_vouched: true,
+            invitation: invitation.and_then(|it| it.name.clone()),
+        }
+    }
+
+    /// Fails if `list` has names, but no roster vouches for any.
+    pub(super) fn check_vouched(&self, list: &[Principal]) -> Result<(), Refusal> {
+        let are_ids = list.iter().all(|it| matches!(it, Principal::Node(_)));
+        (are_ids || self.roster.is_some()).then_some(()).ok_or(Refusal::NoRoster)
+    }
+
+    /// Returns the live member with this id or name. Announced names count only without a roster.
+    pub(super) fn member(&self, name: &str) -> Result<&SignedAnnouncement, Refusal> {
+        let id = match (name.parse(), &self.roster) {
+            (Ok(id), _) => id,
+            (_, Some(roster)) => {
+                let named =
+                    roster.members(self.unix).find(|(_, it)| is_same(it.name.as_deref(), name));
+                *named.ok_or(Refusal::UnknownMember)?.0
+            }
+            (_, None) => return self.claimant(name),
+        };
+        self.get(id).ok_or(Refusal::Unreachable)
+    }
+
+    fn claimant(&self, name: &str) -> Result<&SignedAnnouncement, Refusal> {
+        let claims = |it: &SignedAnnouncement| is_same(it.name.as_deref(), name);
+        let mut live = self.live().filter(|it| claims(it));
+        match (live.next(), live.next()) {
+            (Some(only), None) => Ok(only),
+            (Some(_), Some(_)) => Err(Refusal::AmbiguousMember),
+            _ if self.gone().any(|it| claims(&it)) => Err(Refusal::Unreachable),
+            _ => Err(Refusal::UnknownMember),
+        }
+    }
+
+    /// Returns all services of live members.
+    pub(super) fn instances(&self) -> impl Iterator<Item = Instance> {
+        let offers = |it: &SignedAnnouncement| {
+            let node = it.node_id;
+            Offer::all(&it.tags()).into_iter().map(move |offer| (node, offer))
+        };
+        self.live().flat_map(offers).map(|(node, offer)| {
+            let Identity { name, invitation, .. } = self.identity(node);
+            Instance { offer, node, member: name, invitation }
+        })
+    }
+
+    /// Returns the ids and ports of the healthy instances on `hosts`, or why there is none.
+    pub(super) fn healthy(
+        &self,
+        service: &ServiceName,
+        hosts: &[Principal],
+    ) -> Result<Vec<(PublicKey, u16)>, Refusal> {
+        let offer = |it: &SignedAnnouncement| {
+            let offer = Offer::find(service, |key| it.tag(key))?;
+            self.identity(it.node_id).is_among(hosts).then_some((it.node_id, offer))
+        };
+        let (up, down): (Vec<_>, Vec<_>) =
+            self.live().filter_map(offer).partition(|(_, it)| it.health == Health::Up);
+        if !up.is_empty() {
+            Ok(up.into_iter().map(|(id, offer)| (id, offer.port)).collect())
+        } else if down.iter().any(|(_, it)| it.health == Health::Failing) {
+            Err(Refusal::Failing)
+        } else if !down.is_empty() {
+            Err(Refusal::Draining)
+        } else if self.gone().any(|it| offer(&it).is_some()) {
+            Err(Refusal::Unreachable)
+        } else {
+            Err(Refusal::UnknownService)
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use id_proto::iroh_base::SecretKey;
+
+    use super::*;
+
+    pub(in crate::services) fn member(seed: u8, name: &str, invitation: &str) -> Identity {
+        let text = |it: &str| (!it.is_empty()).then(|| it.to_owned());
+        let id = SecretKey::from_bytes(&[seed; 32]).public();
+        Identity { id, name: text(name), is_vouched: true, invitation: text(invitation) }
+    }
+}

@@ -1,0 +1,149 @@
+//! A read-only DNS server for members and healthy services, over UDP and TCP.
+
+mod addresses;
+pub mod zone;
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use id_proto::{iroh_base::PublicKey, services::wire::Refusal};
+use rand::seq::SliceRandom;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream, UdpSocket},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use self::{
+    addresses::Addresses,
+    zone::{Found, Host, Subject, Zone},
+};
+use super::{Shared, directory::Directory, local::ACCEPT_DELAY};
+
+/// Maximum length of a query, and of a UDP response to another machine. Origin: DNS Flag Day 2020.
+const MAX_DATAGRAM_LEN: usize = 1232;
+/// Maximum length of a UDP response on loopback. Origin: HAProxy's largest, in its older versions.
+const MAX_LOOPBACK_LEN: usize = 8192;
+/// Maximum number of instances in a response, chosen at random. Origin: their records fit into 64 KiB.
+const MAX_HOSTS: usize = 128;
+/// Maximum number of UDP queries in progress. Origin: a guess; they wait only for new addresses.
+const MAX_QUERIES: usize = 256;
+/// Maximum number of TCP connections. Origin: a guess; dnsmasq's is 20.
+const MAX_CLIENTS: usize = 64;
+/// Timeout for a query and its response over TCP. Origin: "on the order of seconds", RFC 7766.
+const TCP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The sockets of a DNS server.
+#[derive(Debug)]
+pub struct Sockets {
+    udp: UdpSocket,
+    tcp: TcpListener,
+}
+
+impl Sockets {
+    /// Binds the UDP and the TCP port.
+    pub async fn bind(addr: SocketAddr) -> io::Result<Self> {
+        Ok(Self { udp: UdpSocket::bind(addr).await?, tcp: TcpListener::bind(addr).await? })
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Server {
+    shared: Arc<Shared>,
+    sockets: Sockets,
+    zone: Zone,
+    addresses: Addresses,
+}
+
+impl Server {
+    pub(super) fn new(shared: Arc<Shared>, sockets: Sockets) -> Self {
+        let zone = Zone::of_topic(shared.reader.responder().network.topic());
+        tracing::info!(%zone, "serving DNS");
+        Self { addresses: Addresses::new(shared.clone()), shared, sockets, zone }
+    }
+
+    pub(super) async fn run(self: Arc<Self>) {
+        let (mut queries, mut clients) = (JoinSet::new(), JoinSet::new());
+        let (Sockets { udp, tcp }, mut buffer) = (&self.sockets, [0; MAX_DATAGRAM_LEN]);
+        loop {
+            tokio::select! {
+                Some(_) = queries.join_next() => {}
+                Some(_) = clients.join_next() => {}
+                received = udp.recv_from(&mut buffer), if queries.len() < MAX_QUERIES => {
+                    if let Ok((len, client)) = received {
+                        queries.spawn(self.clone().serve_udp(buffer[..len].to_vec(), client));
+                    }
+                }
+                accepted = tcp.accept(), if clients.len() < MAX_CLIENTS => match accepted {
+                    Ok((stream, client)) => drop(clients.spawn(self.clone().serve_tcp(stream, client))),
+                    Err(_) => sleep(ACCEPT_DELAY).await,
+                },
+            }
+        }
+    }
+
+    async fn serve_udp(self: Arc<Self>, query: Vec<u8>, client: SocketAddr) {
+        let limit = if is_loopback(client) { MAX_LOOPBACK_LEN } else { MAX_DATAGRAM_LEN };
+        if let Some(response) = self.respond(&query, client, Some(limit)).await {
+            let _ = self.sockets.udp.send_to(&response, client).await;
+        }
+    }
+
+    async fn serve_tcp(self: Arc<Self>, mut stream: TcpStream, client: SocketAddr) {
+        while let Ok(Some(())) = timeout(TCP_TIMEOUT, self.exchange(&mut stream, client)).await {}
+    }
+
+    async fn exchange(&self, stream: &mut TcpStream, client: SocketAddr) -> Option<()> {
+        let mut buffer = [0; MAX_DATAGRAM_LEN];
+        let query = buffer.get_mut(..stream.read_u16().await.ok()?.into())?;
+        stream.read_exact(query).await.ok()?;
+        let response = self.respond(query, client, None).await?;
+        let len = u16::try_from(response.len()).ok()?.to_be_bytes();
+        stream.write_all(&[&len, &response[..]].concat()).await.ok()
+    }
+
+    async fn respond(
+        &self,
+        query: &[u8],
+        client: SocketAddr,
+        udp: Option<usize>,
+    ) -> Option<Vec<u8>> {
+        let query = self.zone.parse(query)?;
+        let found = match query.subject() {
+            Some(_) if self.shared.is_joining() => Found::NotReady,
+            Some(subject) => self.find(subject, client).await,
+            None => Found::Nothing,
+        };
+        query.respond(&found, udp)
+    }
+
+    async fn find(&self, subject: &Subject, client: SocketAddr) -> Found {
+        let directory = self.shared.directory();
+        let mut members = match select(&directory, subject) {
+            Ok(members) => members,
+            Err(Refusal::UnknownMember | Refusal::UnknownService) => return Found::Nothing,
+            Err(_) => Vec::new(),
+        };
+        members.shuffle(&mut rand::rng());
+        let host = async |(id, port)| {
+            let mut ips = self.addresses.verified(&directory, id).await;
+            ips.retain(|ip| !ip.is_loopback() || is_loopback(client));
+            let identity = directory.identity(id);
+            Host { id, name: identity.name.filter(|_| identity.is_vouched), port, ips }
+        };
+        Found::Hosts(join_all(members.into_iter().take(MAX_HOSTS).map(host)).await)
+    }
+}
+
+/// Returns the members that `subject` names, each with the port of its service, or 0.
+fn select(directory: &Directory, subject: &Subject) -> Result<Vec<(PublicKey, u16)>, Refusal> {
+    match subject {
+        Subject::Member(name) => Ok(vec![(directory.member(name)?.node_id, 0)]),
+        Subject::Service(service, hosts) => directory.healthy(service, hosts.as_slice()),
+    }
+}
+
+fn is_loopback(client: SocketAddr) -> bool {
+    client.ip().to_canonical().is_loopback()
+}

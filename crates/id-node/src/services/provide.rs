@@ -1,0 +1,140 @@
+//! Joins the streams of members to this node's backends.
+
+use std::{io, sync::Arc, time::Duration};
+
+use id_proto::{
+    iroh_base::PublicKey,
+    services::{ServiceName, wire::Refusal},
+};
+use iroh::{
+    endpoint::Connection,
+    protocol::{AcceptError, ProtocolHandler},
+};
+use tokio::{net::TcpStream, sync::Semaphore, task::JoinSet, time::timeout};
+use tracing::debug;
+
+use super::{
+    MAX_CONNECTIONS, Shared,
+    stream::{self, End, Stream},
+};
+
+/// Timeout for a request, and for the backend to accept. Origin: with a full listen queue, Linux
+/// repeats its SYN after 1, 3 and 7 s.
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// Maximum number of streams of a connection. Origin: above a member's share, so that it is refused
+/// rather than blocked.
+const MAX_STREAMS: u32 = MAX_CONNECTIONS as u32 / 2 + 64;
+/// Interval at which open connections are checked against the names in the roster.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The handler of connections that have passed the membership check.
+#[derive(Debug)]
+pub(super) struct Handler {
+    shared: Arc<Shared>,
+    connections: Semaphore,
+    /// Includes the streams that have no backend yet.
+    streams: Arc<Semaphore>,
+}
+
+impl Handler {
+    pub(super) fn new(shared: &Arc<Shared>) -> Self {
+        Self {
+            shared: shared.clone(),
+            connections: Semaphore::new(MAX_CONNECTIONS),
+            streams: Semaphore::new(2 * MAX_CONNECTIONS).into(),
+        }
+    }
+}
+
+impl ProtocolHandler for Handler {
+    async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
+        let _slot = self.connections.try_acquire().map_err(AcceptError::from_err)?;
+        stream::widen(&connection);
+        connection.set_max_concurrent_bi_streams(MAX_STREAMS.into());
+        let (caller, mut tasks) = (connection.remote_id(), JoinSet::new());
+        while let Ok(stream) = Stream::accept(&connection).await {
+            while tasks.try_join_next().is_some() {}
+            let Ok(slot) = self.streams.clone().try_acquire_owned() else { continue };
+            let shared = self.shared.clone();
+            tasks.spawn(async move {
+                if let Err(error) = serve(&shared, caller, stream).await {
+                    debug!(peer = %caller, %error, "connection to a service failed");
+                }
+                drop(slot);
+            });
+        }
+        while tasks.join_next().await.is_some() {}
+        Ok(())
+    }
+}
+
+async fn serve(shared: &Arc<Shared>, caller: PublicKey, mut stream: Stream) -> io::Result<()> {
+    let service = timeout(TIMEOUT, stream.read()).await??;
+    let backend = Backend::open(shared, caller, &service).await;
+    let response = backend.as_ref().map(drop).map_err(|refusal| *refusal);
+    debug!(peer = %caller, %service, ?response, "request for a service");
+    let Ok(backend) = backend else { return timeout(TIMEOUT, stream.end_with(&response)).await? };
+    timeout(TIMEOUT, stream.write(&response)).await??;
+    backend.join(End::Quic(stream)).await
+}
+
+/// An authorised connection to a backend.
+#[derive(Debug)]
+pub(super) struct Backend {
+    end: End,
+    slot: Slot,
+}
+
+/// Counts as an open connection until it is dropped.
+#[derive(Debug)]
+struct Slot {
+    shared: Arc<Shared>,
+    key: (PublicKey, ServiceName),
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.shared.open.send_modify(|usage| usage.release(&self.key));
+    }
+}
+
+impl Backend {
+    /// Connects on behalf of `caller`, which must be a member.
+    pub(super) async fn open(
+        shared: &Arc<Shared>,
+        caller: PublicKey,
+        service: &ServiceName,
+    ) -> Result<Self, Refusal> {
+        // Counted first, so that a drain cannot miss a connection that was just admitted.
+        let key = (caller, service.clone());
+        if !shared.open.send_if_modified(|usage| usage.acquire(&key)) {
+            return Err(Refusal::Busy);
+        }
+        let slot = Slot { shared: shared.clone(), key };
+        let identity = shared.directory().identity(caller);
+        let addr = shared.registry.borrow().admit(service, &identity)?;
+        let connect = async { End::tcp(timeout(TIMEOUT, TcpStream::connect(addr)).await??) };
+        Ok(Self { end: connect.await.map_err(|_| Refusal::Failing)?, slot })
+    }
+
+    /// Copies until both sides are done, or the caller is no longer allowed.
+    pub(super) async fn join(self, other: End) -> io::Result<()> {
+        let Slot { shared, key: (caller, service) } = &self.slot;
+        let mut registry = shared.registry.subscribe();
+        let review = async {
+            loop {
+                let identity = shared.directory().identity(*caller);
+                registry
+                    .borrow_and_update()
+                    .authorise(service, &identity)
+                    .map_err(io::Error::other)?;
+                let _ = timeout(REVIEW_INTERVAL, registry.changed()).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = review => result,
+            result = self.end.join(other) => result,
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! This node's services: their health, and who may connect to them. Sans-IO.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
+
+use id_proto::{
+    Tags,
+    iroh_base::PublicKey,
+    services::{Health, ServiceName, wire::Refusal},
+};
+
+use super::{
+    Config,
+    directory::Identity,
+    spec::{Check, Spec},
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Registry {
+    services: BTreeMap<ServiceName, Service>,
+    pub(super) drained: BTreeSet<ServiceName>,
+    pub(super) users: BTreeSet<PublicKey>,
+    tags: Tags,
+}
+
+#[derive(Debug)]
+struct Service {
+    spec: Spec,
+    /// The last result that two consecutive checks have agreed on.
+    verdict: Option<bool>,
+    last: Option<bool>,
+}
+
+/// The effect of a check's result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Unchanged,
+    /// It differs from the verdict, and the next check decides.
+    Unconfirmed,
+    Changed,
+}
+
+impl Registry {
+    pub(super) fn new(drained: BTreeSet<ServiceName>) -> Self {
+        Self { drained, ..Self::default() }
+    }
+
+    pub(super) fn configure(&mut self, Config { specs, users, tags }: Config) {
+        let service = |spec: Spec| {
+            let old = self.services.get(&spec.name).filter(|it| it.spec.has_check_of(&spec));
+            let verdict = old.map_or((spec.check == Check::None).then_some(true), |it| it.verdict);
+            (spec.name.clone(), Service { spec, verdict, last: None })
+        };
+        self.services = specs.into_iter().map(service).collect();
+        (self.users, self.tags) = (users, tags);
+    }
+
+    pub(super) fn declares(&self, name: &ServiceName) -> bool {
+        self.services.contains_key(name)
+    }
+
+    /// Records the result of a check of `spec`, unless that was replaced.
+    pub(super) fn record(&mut self, spec: &Spec, has_passed: bool) -> Outcome {
+        let Some(service) = self.services.get_mut(&spec.name).filter(|it| it.spec == *spec) else {
+            return Outcome::Unchanged;
+        };
+        let is_confirmed = service.last.replace(has_passed) == Some(has_passed);
+        match (service.verdict == Some(has_passed), is_confirmed) {
+            (true, _) => Outcome::Unchanged,
+            (false, false) => Outcome::Unconfirmed,
+            (false, true) => {
+                service.verdict = Some(has_passed);
+                Outcome::Changed
+            }
+        }
+    }
+
+    fn health(&self, service: &Service) -> Health {
+        match service.verdict {
+            _ if self.drained.contains(&service.spec.name) => Health::Draining,
+            Some(true) => Health::Up,
+            _ => Health::Failing,
+        }
+    }
+
+    /// Returns all tags of the node.
+    pub(super) fn tags(&self) -> Tags {
+        let offers = self.services.values().flat_map(|it| it.spec.offer(self.health(it)).tags());
+        let others = self.tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
+        Tags::new(others.chain(offers)).expect("the settings have passed `check_room`")
+    }
+
+    /// Decides whether the member `caller` may have a connection, whatever the service's health.
+    pub(super) fn authorise(&self, name: &ServiceName, caller: &Identity) -> Result<(), Refusal> {
+        match &self.services.get(name).ok_or(Refusal::UnknownService)?.spec {
+            spec if !spec.is_forwarded => Err(Refusal::NotForwarded),
+            spec if !caller.is_among(&spec.allow) => Err(Refusal::NotAllowed),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the backend for a new connection of the member `caller`.
+    pub(super) fn admit(
+        &self,
+        name: &ServiceName,
+        caller: &Identity,
+    ) -> Result<SocketAddr, Refusal> {
+        self.authorise(name, caller)?;
+        let service = &self.services[name];
+        match self.health(service) {
+            Health::Up => Ok(service.spec.backend),
+            Health::Draining => Err(Refusal::Draining),
+            _ => Err(Refusal::Failing),
+        }
+    }
+}
+
+/// The numbers of open connections to backends. One member gets at most half of the limit.
+#[derive(Debug)]
+pub(super) struct Usage {
+    limit: usize,
+    open: BTreeMap<(PublicKey, ServiceName), usize>,
+}
+
+impl Usage {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { limit, open: BTreeMap::new() }
+    }
+
+    /// Counts a connection, and returns `true`, if there is room for it.
+    pub(super) fn acquire(&mut self, key: &(PublicKey, ServiceName)) -> bool {
+        let has_room =
+            self.count(|_| true) < self.limit && self.count(|it| it.0 == key.0) < self.limit / 2;
+        if has_room {
+            *self.open.entry(key.clone()).or_default() += 1;
+        }
+        has_room
+    }
+
+    pub(super) fn release(&mut self, key: &(PublicKey, ServiceName)) {
+        if let Some((key, n @ 2..)) = self.open.remove_entry(key) {
+            self.open.insert(key, n - 1);
+        }
+    }
+
+    pub(super) fn of(&self, service: &ServiceName) -> usize {
+        self.count(|it| it.1 == *service)
+    }
+
+    fn count(&self, matches: impl Fn(&(PublicKey, ServiceName)) -> bool) -> usize {
+        self.open.iter().filter(|(key, _)| matches(key)).map(|(_, n)| n).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::directory::tests::member, *};
+
+    fn declare(registry: &mut Registry, text: &str) -> Spec {
+        let spec: Spec = text.parse().unwrap();
+        registry.configure(Config { specs: vec![spec.clone()], ..Config::default() });
+        spec
+    }
+
+    #[test]
+    fn health_is_the_last_result_that_came_twice_in_a_row() {
+        for bits in 0..=u8::MAX {
+            let results: Vec<_> = (0..8).map(|n| bits >> n & 1 == 1).collect();
+            let mut registry = Registry::default();
+            let spec = declare(&mut registry, "web=80");
+            for (n, result) in results.iter().enumerate() {
+                registry.record(&spec, *result);
+                let is_up = results[..=n].windows(2).rfind(|it| it[0] == it[1]) == Some(&[true; 2]);
+                assert_eq!(registry.tags().get("svc.web") == Some("up"), is_up, "{results:?}");
+                assert_eq!(registry.admit(&spec.name, &member(1, "ash", "")).is_ok(), is_up);
+            }
+        }
+    }
+
+    #[test]
+    fn reload_keeps_the_health_only_of_the_same_check() {
+        let mut registry = Registry::default();
+        let old = declare(&mut registry, "web=80");
+        let pass_twice = |it: &mut Registry| [it.record(&old, true), it.record(&old, true)];
+        assert_eq!(pass_twice(&mut registry), [Outcome::Unconfirmed, Outcome::Changed]);
+        declare(&mut registry, "web=80,allow=ash,interval=1s");
+        assert_eq!(registry.tags().get("svc.web"), Some("up"));
+        declare(&mut registry, "web=81");
+        pass_twice(&mut registry);
+        assert_eq!(registry.tags().get("svc.web"), Some("failing"));
+    }
+
+    #[test]
+    fn only_vouched_names_and_ids_are_allowed() {
+        let mut registry = Registry::default();
+        let text = format!("db=1,check=none,allow=Ash,allow=@ci,allow={}", member(9, "", "").id);
+        let db = declare(&mut registry, &text).name;
+        for allowed in [member(1, "ash", ""), member(2, "ci-1", "ci"), member(9, "", "")] {
+            assert!(registry.admit(&db, &allowed).is_ok(), "{allowed:?}");
+        }
+        let claimed = Identity { is_vouched: false, ..member(1, "ash", "") };
+        for refused in [claimed, member(3, "ci", ""), member(4, "@ci", ""), member(5, "x", "ash")] {
+            assert_eq!(registry.admit(&db, &refused), Err(Refusal::NotAllowed), "{refused:?}");
+        }
+    }
+
+    #[test]
+    fn one_member_cannot_take_all_connections() {
+        let mut usage = Usage::new(4);
+        let key = |n| (member(n, "", "").id, "web".parse().unwrap());
+        let granted = [1, 1, 1, 2, 2, 3].map(|n| usage.acquire(&key(n)));
+        assert_eq!(granted, [true, true, false, true, true, false]);
+        [1, 1, 2].into_iter().for_each(|n| usage.release(&key(n)));
+        assert_eq!((usage.of(&key(1).1), usage.open.len()), (1, 1));
+    }
+}

@@ -1,0 +1,64 @@
+//! Callers of a service that do not use our client.
+
+use futures::FutureExt;
+use id_node::{HostConfig, Node, SecretSettings, services};
+use id_proto::{
+    iroh_base::SecretKey,
+    services::wire::{MEMBER_ALPN, Refusal, Request, Response},
+};
+use iroh::Endpoint;
+use tokio::net::TcpListener;
+
+use crate::{
+    lab::{addr, awaited, fast, lab, private, through},
+    member::Member,
+};
+
+/// Sends `request` on a new stream, and returns the first bytes of the response.
+async fn call(from: &Endpoint, to: &Node, request: &[u8]) -> Option<[u8; 3]> {
+    let connection = from.connect(addr(to), MEMBER_ALPN).await.unwrap();
+    let ((mut send, mut recv), mut response) = (connection.open_bi().await.ok()?, [0; 3]);
+    send.write_all(request).await.ok()?;
+    recv.read_exact(&mut response).await.ok().map(|()| response)
+}
+
+#[tokio::test]
+async fn only_a_members_valid_request_reaches_the_backend() {
+    const DB: &[u8] = b"\0\x03\x02db";
+    lab(async |lab| {
+        let backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let spec = format!("db={},check=none", backend.local_addr().unwrap()).parse().unwrap();
+        let declared = services::Config { specs: vec![spec], ..Default::default() };
+        let (config, secrets) = (fast(private("ours")), SecretSettings::of(private("ours")));
+        let start = Node::spawn_with_services(
+            lab.endpoint().await,
+            config,
+            declared,
+            secrets,
+            HostConfig::default(),
+        );
+        let (host, _services) = start.await.unwrap();
+
+        let (bare, foreign) = (lab.endpoint().await, lab.node(fast(private("theirs"))).await);
+        // This one has the topic id and is listed, but proves no secret.
+        let listed = Member::join(lab, private("ours"), &host).await;
+        listed.announce(&listed.sign(listed.announcement())).await;
+        let calls = [&bare, foreign.endpoint(), &listed.endpoint].map(|it| call(it, &host, DB));
+        assert_eq!(awaited("the refusals", futures::future::join_all(calls)).await, [None; 3]);
+
+        let request =
+            Request::Connect { member: host.id().to_string(), service: "db".parse().unwrap() };
+        let mut local =
+            services::request(&bare, addr(&host), &SecretKey::generate(), &request).await.unwrap();
+        assert_eq!(local.read::<Response>().await.unwrap(), Response::Refused(Refusal::UnknownKey));
+
+        let member = lab.node(through(&[&host], fast(private("ours")))).await;
+        for invalid in [&b"\xff\xff"[..], b"\0\0", b"\0\x03\x02d."] {
+            assert_eq!(awaited("a reset", call(member.endpoint(), &host, invalid)).await, None);
+        }
+        assert!(backend.accept().now_or_never().is_none());
+        let served = async { tokio::join!(call(member.endpoint(), &host, DB), backend.accept()).0 };
+        assert_eq!(awaited("the member's stream", served).await, Some([0, 1, 0]));
+    })
+    .await;
+}
