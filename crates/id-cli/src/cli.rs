@@ -10,6 +10,7 @@ mod peers;
 mod repl;
 mod roster;
 mod secret;
+mod services;
 mod watch;
 
 use std::{num::NonZeroUsize, path::PathBuf, str::FromStr, time::Duration};
@@ -31,6 +32,7 @@ pub(crate) use self::{
     repl::{Line, LineCommand, ReplArgs},
     roster::{AdmitArgs, InviteArgs, MembersChange, OperatorsChange, RevokeArgs, RosterCommand},
     secret::{SecretArgs, SecretExcludeArgs, SecretStep, SecretStepArgs},
+    services::{LocalArgs, ServiceCommand},
     watch::WatchArgs,
 };
 
@@ -126,6 +128,8 @@ pub(crate) fn command() -> clap::Command {
 pub(crate) enum Invocation {
     #[command(flatten)]
     Command(Command),
+    #[command(flatten)]
+    Service(ServiceCommand),
     /// Run commands interactively, or from a script on stdin
     Repl(ReplArgs),
     /// Print a completion script for a shell

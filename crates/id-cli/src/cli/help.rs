@@ -29,14 +29,33 @@ pub(crate) fn with_plain_switches(command: Command) -> Command {
     command.mut_args(plain).mut_subcommands(with_plain_switches)
 }
 
-/// Lists the root's file commands on one line, so that its `-h` fits.
+/// The root's commands by task.
+const GROUPS: [(&str, &[&str]); 4] = [
+    ("Peers", &["peers", "watch"]),
+    ("Private network", &["invite", "members", "revoke"]),
+    ("Services", &["services", "connect", "forward", "drain"]),
+    ("Diagnosis", &["status", "doctor", "ping", "explain"]),
+];
+const FILES: [&str; 8] = ["put", "get", "cat", "ls", "rm", "mv", "cp", "find"];
+
+/// Groups the root's commands by task. The rarer ones are only named, so that its `-h` fits.
 fn summary(root: Command) -> Command {
-    const FILES: [&str; 8] = ["put", "get", "cat", "ls", "rm", "mv", "cp", "find"];
-    if root.find_subcommand(FILES[0]).is_none() {
-        return root;
+    let style = *root.get_styles().get_header();
+    let mut text = "{about}\n{usage-heading} {usage}\n\n".to_owned();
+    for (heading, names) in GROUPS {
+        text += &format!("{style}{heading}:{style:#}\n");
+        for it in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            text += &format!("  {:<10}{}\n", it.get_name(), it.get_about().unwrap_or_default());
+        }
     }
-    let root = FILES.iter().fold(root, |root, name| root.mut_subcommand(name, |it| it.hide(true)));
-    root.after_help(format!("Commands for files: {}", FILES.join(", ")))
+    let names = root.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name);
+    let rest = names.filter(|name| GROUPS.iter().all(|(_, names)| !names.contains(name)));
+    let (files, more): (Vec<_>, Vec<_>) = rest.partition(|name| FILES.contains(name));
+    for (heading, names) in [("Files", files), ("More", more)].iter().filter(|it| !it.1.is_empty())
+    {
+        text += &format!("{style}{heading}:{style:#} {}\n", names.join(", "));
+    }
+    root.help_template(format!("{text}\n{style}Options:{style:#}\n{{options}}"))
 }
 
 /// Parses `words`. If they request help, that help shows plain switches.

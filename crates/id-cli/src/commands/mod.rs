@@ -14,6 +14,7 @@ mod ping;
 mod repl;
 mod roster;
 mod secret;
+mod services;
 mod status;
 mod ticket;
 pub(crate) mod watch;
@@ -37,6 +38,7 @@ use crate::{
 pub(crate) async fn run(invocation: Invocation, is_verbose: bool) -> Result<Exit> {
     match invocation {
         Invocation::Command(command) => once(command, is_verbose).await,
+        Invocation::Service(command) => services::run(command, is_verbose).await,
         Invocation::Repl(args) => repl::run(args, is_verbose).await,
         Invocation::Completions(args) => completions::run(&args),
         Invocation::Man(args) => man::run(&args),

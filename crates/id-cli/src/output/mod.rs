@@ -2,11 +2,13 @@
 
 #[cfg(feature = "blobs")]
 pub(crate) mod blobs;
+pub(crate) mod columns;
 pub(crate) mod diff;
 pub(crate) mod doctor;
 pub(crate) mod explain;
 pub(crate) mod fit;
 mod introducers;
+pub(crate) mod services;
 pub(crate) mod status;
 mod table;
 pub(crate) mod watch;

@@ -3,7 +3,6 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
-use comfy_table::{ContentArrangement, Table, presets};
 use id_client::id_proto::iroh_base::PublicKey;
 use id_node::roster::{Invite, InviteState, Removal, Roster};
 use id_render::{
@@ -16,7 +15,7 @@ use crate::{
     clock::unix_now,
     commands::secret::Secrets,
     exit::Exit,
-    output::{TOOL, short_duration, short_id},
+    output::{TOOL, columns::table, short_duration, short_id},
     stderr,
 };
 
@@ -273,17 +272,6 @@ fn row(node: &NodeInfo<'_>, role: &str, time: String) -> Vec<String> {
     let name = sanitize::text(node.name.unwrap_or("-")).into_owned();
     let state = node.state.replace('_', " ");
     vec![name, short_id(&node.node_id).to_owned(), state, role.to_owned(), time]
-}
-
-fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_content_arrangement(ContentArrangement::Disabled)
-        .set_header(header)
-        .add_rows(rows);
-    table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
-    table.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
 }
 
 /// Formats a Unix time that a record claims.

@@ -1,0 +1,115 @@
+//! Arguments of the commands for services.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use id_client::id_proto::services::{Principal, ServiceName};
+
+use super::parse_secs;
+
+const SERVICES_EXAMPLES: &str = "\
+Examples:
+  id-cli services                              all services of live members
+  id-cli services web --json                   exits with 3 unless one instance is up";
+
+const CONNECT_EXAMPLES: &str = "\
+Examples:
+  ssh -o ProxyCommand='id-cli connect %h ssh' cellar
+  id-cli connect cellar redis
+
+Exit codes: 1 refused or interrupted by a failure, 2 unknown member or service, 3 failing or
+draining, 5 unreachable.";
+
+const FORWARD_EXAMPLES: &str = "\
+Examples:
+  id-cli forward 8000 web                      any member that offers web
+  id-cli forward 5432 db --on cellar           only that member
+  id-cli forward 0 web --on @workers           members of that invitation, on a free port
+
+Prints the address, and runs until it is interrupted or the node stops. Every user of this machine
+can connect to the port.";
+
+const DRAIN_EXAMPLES: &str = "\
+Examples:
+  id-cli drain web --wait 60                   then restart the backend
+  id-cli drain web --undo
+
+The service stays drained when the node restarts.";
+
+/// A command for services.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ServiceCommand {
+    /// List the services of a private network
+    #[command(after_long_help = SERVICES_EXAMPLES)]
+    Services {
+        /// List only this service
+        service: Option<ServiceName>,
+        /// Print a JSON document
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        local: LocalArgs,
+    },
+    /// Join stdin and stdout to a member's service
+    #[command(after_long_help = CONNECT_EXAMPLES)]
+    Connect {
+        /// Name or node id of the member
+        #[arg(value_name = "MEMBER")]
+        host: String,
+        /// Name of the service
+        service: ServiceName,
+        #[command(flatten)]
+        local: LocalArgs,
+    },
+    /// Forward a local port to the healthy instances of a service
+    #[command(after_long_help = FORWARD_EXAMPLES)]
+    Forward {
+        /// Port or loopback address to listen on; 0 for a free port
+        #[arg(value_name = "PORT", value_parser = parse_listen)]
+        listen: SocketAddr,
+        /// Name of the service
+        service: ServiceName,
+        /// Use only these members: names, node ids, or @INVITATION
+        #[arg(long, value_name = "MEMBER,…", value_delimiter = ',')]
+        on: Vec<Principal>,
+        #[command(flatten)]
+        local: LocalArgs,
+    },
+    /// Stop new connections to a service of this machine
+    #[command(after_long_help = DRAIN_EXAMPLES)]
+    Drain {
+        /// Name of the service
+        service: ServiceName,
+        /// Wait this long for forwarded connections to end; exit with 4 if some remain
+        #[arg(long, value_name = "SECS", value_parser = parse_secs)]
+        wait: Option<Duration>,
+        /// Take new connections again
+        #[arg(long, conflicts_with = "wait")]
+        undo: bool,
+        #[command(flatten)]
+        local: LocalArgs,
+    },
+}
+
+/// The way to this machine's node.
+#[derive(Debug, Args)]
+pub(crate) struct LocalArgs {
+    /// Data directory of this machine's node
+    #[arg(long, value_name = "DIR", env = "ID_CLI_DATA_DIR", hide_env_values = true)]
+    pub(crate) data_dir: Option<PathBuf>,
+
+    /// Key that the node's --service-user names [default: the one in its data directory]
+    #[arg(long, value_name = "FILE", env = "ID_CLI_KEY", hide_env_values = true)]
+    pub(crate) key: Option<PathBuf>,
+}
+
+fn parse_listen(text: &str) -> Result<SocketAddr, &'static str> {
+    let on_loopback = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let addr = text.parse().map(on_loopback).or_else(|_| text.parse()).ok();
+    addr.filter(|it| it.ip().is_loopback())
+        .ok_or("expected a port, or a loopback address such as [::1]:8000")
+}

@@ -1,0 +1,237 @@
+//! `services`, `connect`, `forward` and `drain`, which this machine's node performs.
+
+mod stdio;
+
+use std::{
+    io::{Write, stdout},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Error, Result, anyhow};
+use id_client::id_proto::{
+    iroh_base::{PublicKey, SecretKey},
+    services::{
+        Health, ServiceName,
+        wire::{Refusal, Request, Response},
+    },
+};
+use id_node::{
+    data_dir::read_key,
+    endpoint::Relay,
+    services::{self, Stream},
+};
+use id_render::sanitize;
+use tokio::time::timeout;
+
+use crate::{
+    cli::{LocalArgs, ServiceCommand},
+    context::CommandContext,
+    exit::{CliError, Exit},
+    output,
+    source::LocalNode,
+    stderr,
+};
+
+/// How long `forward` does not repeat a warning. Origin: a guess.
+const REPEAT_AFTER: Duration = Duration::from_secs(10);
+
+pub(crate) async fn run(command: ServiceCommand, is_verbose: bool) -> Result<Exit> {
+    let ctx = CommandContext::once(is_verbose);
+    let mut interrupt = ctx.interrupts.listen()?;
+    let is_connect = matches!(command, ServiceCommand::Connect { .. });
+    let outcome = tokio::select! {
+        outcome = perform(command, &ctx) => outcome,
+        () = interrupt.asked() => Ok(Exit::Interrupted),
+        Some(()) = stdio::hangup(), if is_connect => Ok(Exit::Interrupted),
+    };
+    ctx.close().await;
+    outcome
+}
+
+async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> {
+    match command {
+        ServiceCommand::Services { service, json, local } => {
+            list(Call::start(ctx, &local, "services", Request::List).await?, service, json).await
+        }
+        ServiceCommand::Connect { host, service, local } => {
+            let subject = format!("{service} on {}", sanitize::text(&host));
+            let request = Request::Connect { member: host, service };
+            let mut call = Call::start(ctx, &local, &subject, request).await?;
+            call.done().await?;
+            match stdio::join(&mut call.stream).await {
+                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+                    Err(anyhow!("{subject}: the connection was interrupted ({error})"))
+                }
+                _ => Ok(Exit::Ok),
+            }
+        }
+        ServiceCommand::Forward { listen, service, on, local } => {
+            let subject = service.to_string();
+            let request = Request::Forward { listen, service, hosts: on };
+            forward(Call::start(ctx, &local, &subject, request).await?).await
+        }
+        ServiceCommand::Drain { service, undo: true, local, .. } => {
+            let subject = service.to_string();
+            Call::start(ctx, &local, &subject, Request::Resume(service)).await?.done().await?;
+            stderr::note(&format!("{subject} takes new connections while it passes its check"));
+            Ok(Exit::Ok)
+        }
+        ServiceCommand::Drain { service, wait, local, .. } => {
+            drain(
+                Call::start(ctx, &local, &service.to_string(), Request::Drain(service)).await?,
+                wait,
+            )
+            .await
+        }
+    }
+}
+
+async fn list(mut call: Call, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
+    let mut instances = Vec::new();
+    let last = loop {
+        match call.next().await? {
+            Response::Instance(it) => instances.push(it),
+            Response::Refused(refusal) => return Err(call.refused(refusal).into()),
+            last => break last,
+        }
+    };
+    instances.retain(|it| only.as_ref().is_none_or(|name| *name == it.offer.name));
+    instances.sort_by_cached_key(|it| (it.offer.name.clone(), it.member.clone(), it.node));
+    let render = if is_json { output::services::json } else { output::services::table };
+    stdout().write_all(render(&instances).as_bytes())?;
+    let unmet = match only {
+        _ if last != Response::Done => format!("{}; the list is incomplete", call.unexpected(last)),
+        Some(name) if instances.iter().all(|it| it.offer.health != Health::Up) => {
+            format!("no instance of {name} is up")
+        }
+        _ => return Ok(Exit::Ok),
+    };
+    stderr::failure(&unmet);
+    Ok(Exit::Unmet)
+}
+
+async fn forward(mut call: Call) -> Result<Exit> {
+    match call.next().await? {
+        Response::Listening(addr) => writeln!(stdout(), "listening: {addr}")?,
+        other => return Err(call.unexpected(other)),
+    }
+    let mut last: Option<(Refusal, Instant)> = None;
+    loop {
+        let response = call.next().await?;
+        let Response::Refused(refusal) = response else { return Err(call.unexpected(response)) };
+        if last.is_none_or(|(it, at)| it != refusal || at.elapsed() >= REPEAT_AFTER) {
+            stderr::warning(&call.refused(refusal).message);
+            last = Some((refusal, Instant::now()));
+        }
+    }
+}
+
+async fn drain(mut call: Call, wait: Option<Duration>) -> Result<Exit> {
+    let response = call.next().await?;
+    let Response::Open(n) = response else { return Err(call.unexpected(response)) };
+    stderr::note(&format!("{} is draining; forwarded connections: {n}", call.subject));
+    let Some(wait) = wait else { return Ok(Exit::Ok) };
+    match timeout(wait, call.done()).await {
+        Ok(result) => result.map(|()| Exit::Ok),
+        Err(_) => {
+            stderr::failure(&format!("{} still has open connections", call.subject));
+            Ok(Exit::StoppedEarly)
+        }
+    }
+}
+
+/// A request to this machine's node.
+struct Call {
+    stream: Stream,
+    /// The start of error messages.
+    subject: String,
+    key: PublicKey,
+}
+
+impl Call {
+    async fn start(
+        ctx: &CommandContext,
+        args: &LocalArgs,
+        subject: &str,
+        request: Request,
+    ) -> Result<Self> {
+        let local = LocalNode::find(args.data_dir.as_deref())?;
+        let missing = || local.missing().with_hint("start `id-node`, or give its --data-dir");
+        let node = local.addr().ok_or_else(missing)?;
+        if local.network().and_then(|it| it.network().ok()).is_some_and(|it| !it.is_private()) {
+            let error = CliError::usage("services require a private network");
+            return Err(error.with_hint("`id-node init NAME` starts one").into());
+        }
+        let (key, endpoint) = (key(args, &local)?, ctx.endpoint(Relay::Disabled, None).await?);
+        let stream = services::request(&endpoint, node, &key, &request).await.map_err(|error| {
+            CliError::no_source(format!("cannot query this machine's node: {error:#}"))
+                .with_hint("it must be in a private network, and run this release")
+        })?;
+        Ok(Self { stream, subject: subject.to_owned(), key: key.public() })
+    }
+
+    async fn next(&mut self) -> Result<Response> {
+        let closed =
+            |_| CliError::no_source("this machine's node has stopped, or closed the connection");
+        Ok(self.stream.read().await.map_err(closed)?)
+    }
+
+    async fn done(&mut self) -> Result<()> {
+        match self.next().await? {
+            Response::Done => Ok(()),
+            other => Err(self.unexpected(other)),
+        }
+    }
+
+    fn unexpected(&self, response: Response) -> Error {
+        match response {
+            Response::Refused(refusal) => self.refused(refusal).into(),
+            Response::Error(text) => anyhow!("{}", sanitize::text(&text)),
+            _ => anyhow!("unexpected response from this machine's node"),
+        }
+    }
+
+    fn refused(&self, refusal: Refusal) -> CliError {
+        let add_key = format!(
+            "add {} to the node's --service-user; `drain` needs its data directory",
+            self.key
+        );
+        let (exit, hint) = match refusal {
+            Refusal::UnknownService | Refusal::UnknownMember => {
+                (Exit::Usage, "`id-cli services` lists them")
+            }
+            Refusal::AmbiguousMember | Refusal::NoRoster => (Exit::Usage, "use a node id"),
+            Refusal::Failing => (Exit::Unmet, "the log of its node has the check's result"),
+            Refusal::Draining => (Exit::Unmet, "`id-cli drain --undo` on its machine ends that"),
+            Refusal::Unreachable => {
+                (Exit::NoSource, "check `id-cli peers`; two machines behind NAT need a relay")
+            }
+            Refusal::NotAllowed => {
+                (Exit::Failure, "its allow= needs this member's name in the roster, or its node id")
+            }
+            Refusal::NotForwarded => (Exit::Failure, "connect to its port directly"),
+            Refusal::UnknownKey => (Exit::Failure, add_key.as_str()),
+            Refusal::NotMember => (Exit::Failure, "check `id-cli members`"),
+            _ => (Exit::Failure, "try again later"),
+        };
+        CliError {
+            exit,
+            message: format!("{}: {refusal}", self.subject),
+            hint: Some(hint.to_owned()),
+        }
+    }
+}
+
+fn key(args: &LocalArgs, local: &LocalNode) -> Result<SecretKey, CliError> {
+    let Some(file) = &args.key else {
+        return local.operator_key().ok().flatten().ok_or_else(|| {
+            CliError::failure("can't read the key in the node's data directory")
+                .with_hint("use --key with a key that the node's --service-user names, or `sudo`")
+        });
+    };
+    let read = read_key(file).map_err(|error| CliError::usage(format!("--key: {error}")))?;
+    read.ok_or_else(|| {
+        CliError::usage(format!("--key: {} doesn't exist", file.display()))
+            .with_hint("create it with `(umask 077; openssl rand -hex 32 >FILE)`")
+    })
+}
