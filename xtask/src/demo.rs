@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: five nodes, one crawl, nothing left behind.
+//! `cargo xtask demo`: five nodes, one crawl, one crash, nothing left behind.
 
 use std::{
     env,
@@ -21,8 +21,10 @@ const NAMES: [&str; 5] = ["ash", "birch", "cedar", "elm", "oak"];
 
 /// How long the nodes may take to know each other. Two seconds is what they should take.
 const LIMIT: Duration = Duration::from_secs(10);
+/// Origin: the guarantee for a dead peer. It usually takes five seconds.
+const CRASH_LIMIT: Duration = Duration::from_secs(30);
 
-/// Starts five nodes on this machine, crawls them, prints what was found and stops them.
+/// Starts five nodes on this machine, crawls them, kills one, and stops the rest.
 #[derive(Debug, Args)]
 pub(crate) struct Demo {}
 
@@ -38,8 +40,9 @@ impl Demo {
 pub(crate) fn show(binaries: &Binaries) -> Result<()> {
     let mut swarm = Swarm::new(&binaries.node)?;
     crawl(&mut swarm, &binaries.cli)?;
+    crash(&mut swarm, &binaries.cli)?;
     swarm.stop()?;
-    println!("\nFive nodes stopped, and everything they wrote is deleted.");
+    println!("\nThe other four stopped, and everything they wrote is deleted.");
     Ok(())
 }
 
@@ -55,6 +58,18 @@ fn crawl(swarm: &mut Swarm, cli: &Path) -> Result<()> {
 
     println!("\nEach knows the other four. What the last of them leads to:\n");
     let mut command = crawl_from(swarm, cli);
+    println!("$ {}", line(&command));
+    pass(&mut command)
+}
+
+fn crash(swarm: &mut Swarm, cli: &Path) -> Result<()> {
+    let (killed, start) = (swarm.kill_one(0), Instant::now());
+    println!("\nNow {} crashes, without a goodbye:\n\n$ kill -9 {}", NAMES[0], killed.pid());
+    tables::await_logs(swarm, start + CRASH_LIMIT)?.context("the crash is not detected")?;
+    println!("\nAfter {:.1} s, all others know:\n", start.elapsed().as_secs_f64());
+    let mut command = Command::new(cli);
+    command.arg("peers").arg(swarm.nodes()[0].reference()).args(["--depth", "0", "--no-relay"]);
+    forget_settings(&mut command);
     println!("$ {}", line(&command));
     pass(&mut command)
 }
