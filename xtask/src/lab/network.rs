@@ -174,6 +174,21 @@ exec env "$@"
         command
     }
 
+    /// Starts a thread in the network namespace of `host`. Its sockets and threads stay there.
+    pub(crate) fn thread<T: Send + 'static>(
+        &self,
+        host: usize,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> std::thread::JoinHandle<Result<T>> {
+        let namespace = self.namespace(host);
+        std::thread::spawn(move || {
+            let _namespace = fs::File::open(namespace)?;
+            #[cfg(target_os = "linux")]
+            nix::sched::setns(_namespace, nix::sched::CloneFlags::CLONE_NEWNET)?;
+            work()
+        })
+    }
+
     /// Sets an environment variable of the programs that start from now on.
     pub(crate) fn set_variable(&mut self, name: &'static str, value: &str) {
         self.variables.insert(name, value.to_owned());

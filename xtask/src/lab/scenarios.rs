@@ -15,6 +15,7 @@ mod hostile;
 mod join;
 mod links;
 mod names;
+mod outages;
 mod outsiders;
 mod partition;
 mod presence;
@@ -44,6 +45,7 @@ use anyhow::{Result, bail};
 use self::{
     Tier::{Bench, Ci, Release},
     revocation::Kind::{Roster, SharedSecret},
+    services::ssh::{self, Path},
 };
 use super::{
     report::{Bound, Finding},
@@ -221,14 +223,26 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "outsider-srv",         4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Srv), "an SRV record names a host without the secret: topic ids and table entries that it gets"),
     s(Ci,      "outsider-address",     4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Address), "--bootstrap HOST:PORT names a host without the secret: topic ids and table entries that it gets"),
     s(Ci,      "outsider-id",          4, NONE,          &|it| outsiders::named_by(it, outsiders::Source::Id), "--bootstrap ID@HOST:PORT names a host without the secret: topic ids and table entries that it gets"),
-    s(Ci,      "dht-malformed-put",    3, within(30),    &services::malformed_put, "3 sites behind NAT get a malformed DHT packet: all agree, and each crawl is complete"),
-    s(Release, "dht-slow",             2, within(60),    &services::slow_dht, "each host sends 750 ms late, only the DHT: 2 nodes agree"),
-    s(Release, "dht-backoff",          2, NONE,          &services::silent_dht, "the DHT is silent, and then returns: requests beyond ten a minute"),
-    s(Ci,      "dns-second-server",    3, within(10),    &services::second_name_server, "a faster second name server denies the names of the first: all agree"),
-    s(Ci,      "dns-hosts-file",       2, within(3),     &services::hosts_file, "the seed is in a Latin-1 hosts file, and the name server is silent: both agree"),
-    s(Ci,      "dns-servfail",         1, NONE,          &services::server_failure, "SERVFAIL, with a search domain: advertised addresses that are withdrawn"),
-    s(Ci,      "one-open-port",        2, within(10),    &services::one_open_port, "stateless firewalls pass only UDP 4433, and a node joins by address: both agree"),
+    s(Ci,      "dht-malformed-put",    3, within(30),    &outages::malformed_put,  "3 sites behind NAT get a malformed DHT packet: all agree, and each crawl is complete"),
+    s(Release, "dht-slow",             2, within(60),    &outages::slow_dht,  "each host sends 750 ms late, only the DHT: 2 nodes agree"),
+    s(Release, "dht-backoff",          2, NONE,          &outages::silent_dht,  "the DHT is silent, and then returns: requests beyond ten a minute"),
+    s(Ci,      "dns-second-server",    3, within(10),    &outages::second_name_server,  "a faster second name server denies the names of the first: all agree"),
+    s(Ci,      "dns-hosts-file",       2, within(3),     &outages::hosts_file,  "the seed is in a Latin-1 hosts file, and the name server is silent: both agree"),
+    s(Ci,      "dns-servfail",         1, NONE,          &outages::server_failure,  "SERVFAIL, with a search domain: advertised addresses that are withdrawn"),
+    s(Ci,      "one-open-port",        2, within(10),    &outages::one_open_port,  "stateless firewalls pass only UDP 4433, and a node joins by address: both agree"),
     s(Release, "relay-rate-limit",     2, within(30),    &relay_access::rate_limit,      "the relay throttles: a node logs it"),
+    s(Ci,      "service-errors",               3,  NONE,          &services::errors,                  "each refusal has its own error; allow lists, keys, reloads and draining"),
+    s(Ci,      "service-streams",              2,  NONE,          &services::streams,                 "half-close in both orders, resets, stalled streams, and 500 connections at once"),
+    s(Ci,      "service-failover",             3,  NONE,          &services::failover,                "instances fail, crash and restart: connections that `forward` loses"),
+    s(Ci,      "service-revoked",              3,  within(2),     &services::revoked,                 "a member is revoked: its open connections end"),
+    s(Ci,      "service-dns",                  4,  NONE,          &services::dns::records,            "dig, dnsmasq and HAProxy with the manual's recipes; false addresses are omitted"),
+    s(Ci,      "service-ssh-relay",            2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 5), "OpenSSH and rsync copy 5 MB through a relay"),
+    s(Bench,   "service-gigabyte-lan",         2,  OPEN,          &|it| ssh::copy(it, Path::Lan, 1000), "they copy 1 GB on a LAN without internet"),
+    s(Bench,   "service-gigabyte-nat",         2,  OPEN,          &|it| ssh::copy(it, Path::Nats, 1000), "the same between two NATs"),
+    s(Bench,   "service-gigabyte-relay",       2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 1000), "the same with UDP blocked"),
+    s(Bench,   "service-fleet",                21, OPEN,          &services::fleet::beside_consul,    "20 backends under steady requests, beside Consul: a crashed host is withdrawn"),
+    s(Bench,   "service-throughput",           3,  NONE,          &services::costs::throughput,       "`forward` beside dumbpipe: peers that are lost meanwhile"),
+    s(Bench,   "service-rest",                 20, OPEN,          &services::costs::rest,             "traffic of 10 nodes with two services each, in percent of 10 without"),
 ];
 
 /// Leaks a closure for [`ALL`], which is built once.

@@ -15,7 +15,7 @@ use super::{STOP_LIMIT, World};
 use crate::{logs, project::pass, swarm::REST};
 
 impl World {
-    fn cli_command(&self, host: usize, args: &[&str]) -> Command {
+    pub(crate) fn cli_command(&self, host: usize, args: &[&str]) -> Command {
         let mut cli = self.network.command(host, &self.tools.cli);
         cli.args(args).arg("--data-dir").arg(self.data_dir(host));
         forget_settings(&mut cli);
@@ -44,6 +44,26 @@ impl World {
     /// Starts `id-cli` on `host`. It is killed when the result is dropped.
     pub(crate) fn start_cli(&self, host: usize, args: &[&str]) -> Result<Program> {
         Program::start(&self.watchdog, &mut self.cli_command(host, args))
+    }
+
+    /// Returns a shell script for `host`, in whose environment `id-cli` finds that host's node.
+    pub(crate) fn shell(&self, host: usize, script: &str) -> Command {
+        let mut shell = self.network.command(host, "sh".as_ref());
+        let script =
+            format!("export PATH=\"${{1%/*}}:$PATH:/usr/sbin\" ID_CLI_DATA_DIR=\"$2\"\n{script}");
+        shell.args(["-ec", &script, "sh"]).arg(&self.tools.cli).arg(self.data_dir(host));
+        forget_settings(shell.current_dir(&self.files));
+        shell
+    }
+
+    /// Starts such a script. It is killed when the result is dropped.
+    pub(crate) fn start_shell(&self, host: usize, script: &str) -> Result<Program> {
+        Program::start(&self.watchdog, &mut self.shell(host, script))
+    }
+
+    /// Returns the path of a file in the working directory of scripts.
+    pub(crate) fn file(&self, name: &str) -> std::path::PathBuf {
+        self.files.join(name)
     }
 
     /// Runs `id-node` on `host` until it exits, and returns its exit code and stderr.
