@@ -15,7 +15,7 @@ use super::{
     until,
 };
 use crate::{
-    lab::{report::Finding, world::World},
+    lab::{report::Finding, scenarios::PRIVATE, world::World},
     project::capture,
 };
 
@@ -23,6 +23,9 @@ const N_RUNS: usize = 5;
 const SEND_TIME: Duration = Duration::from_secs(3);
 /// Origin: six failure timeouts.
 const SATURATE_TIME: Duration = Duration::from_secs(30);
+
+/// Origin: five announce intervals.
+const REST_WINDOW: Duration = Duration::from_secs(150);
 
 pub(super) fn n_removed(world: &World) -> Result<usize> {
     world.running().into_iter().map(|host| Ok(world.logged(host, "peer_removed")?.len())).sum()
@@ -77,31 +80,41 @@ fn send(mut stream: TcpStream, time: Duration) -> Result<f64> {
     Ok(total as f64 / 1e6 / start.elapsed().as_secs_f64())
 }
 
-/// Two networks of ten run side by side, and are measured from their third to their seventh minute.
+/// Two networks of ten run side by side, and take turns at having services. Their numbers of links
+/// differ, which would otherwise outweigh the effect.
 pub(in crate::lab) fn rest(world: &mut World) -> Result<Finding> {
-    let services = "--service ssh=8080 --service web=8080,check=/healthz --dns 127.0.0.1:8600";
-    for (first, flags) in [(1, services), (11, "")] {
-        let mut flags = format!(
-            "--no-mdns --topic t{first} --topic-secret correct-horse-battery-staple {flags}"
-        );
-        for host in first..first + 10 {
+    const SERVICES: &str = "service = ['ssh=8080', 'web=8080,check=/healthz']";
+    let networks = [1..11, 11..21].map(Vec::from_iter);
+    for hosts in &networks {
+        let mut flags = format!("--no-mdns --topic t{} --topic-secret {}", hosts[0], PRIVATE[3]);
+        for &host in hosts {
             Web::start(world, host)?;
-            world.start(host, &flags.split_whitespace().collect::<Vec<_>>())?;
-            if host == first {
-                flags += &format!(" --bootstrap {}", world.reference(first)?);
+            let config = world.configure(host, "")?.display().to_string();
+            world
+                .start(host, &flags.split(' ').chain(["--config", &config]).collect::<Vec<_>>())?;
+            if host == hosts[0] {
+                flags += &format!(" --bootstrap {}", world.reference(host)?);
             }
         }
-        await_agreement(world, &(first..first + 10).collect::<Vec<_>>())?;
+        await_agreement(world, hosts)?;
     }
-    await_up(world, 1, 20)?;
-    let bytes = |first| {
-        (first..first + 10).map(|it| world.network().bytes_carried(it)).sum::<Result<u64>>()
+    let bytes = |hosts: &[usize]| {
+        hosts.iter().map(|it| world.network().bytes_carried(*it)).sum::<Result<u64>>()
     };
-    sleep(Duration::from_secs(120));
-    let before = [bytes(1)?, bytes(11)?];
-    sleep(Duration::from_secs(300));
-    let [with, without] =
-        [bytes(1)? - before[0], bytes(11)? - before[1]].map(|it| it / 10 / 300 / 2);
-    Ok(Finding::count((100 * with).div_ceil(without) as usize)
-        .noting(format!("{with} and {without} B/s per node")))
+    let mut totals = [0; 2];
+    for (turn, settle_secs) in [(0, 240), (1, 30)] {
+        let [with, without] = [&networks[turn], &networks[1 - turn]];
+        for host in networks.concat() {
+            world.configure(host, if with.contains(&host) { SERVICES } else { "" })?;
+            world.reload(host)?;
+        }
+        await_up(world, with[0], 20)?;
+        sleep(Duration::from_secs(settle_secs));
+        let before = [bytes(with)?, bytes(without)?];
+        sleep(REST_WINDOW);
+        totals = [totals[0] + bytes(with)? - before[0], totals[1] + bytes(without)? - before[1]];
+    }
+    let [with, without] = totals.map(|it| it / 20 / REST_WINDOW.as_secs());
+    let note = format!("{with} and {without} B/s per node, in and out");
+    Ok(Finding::count(usize::from(10 * with > 11 * without)).noting(note))
 }
