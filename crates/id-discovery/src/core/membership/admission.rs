@@ -13,13 +13,13 @@ use id_proto::{
 use super::decode_cache::{decode, verify};
 use super::{
     Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
-    budgets::{Budget, MEMBER_RATE, Space, author_rate},
+    budgets::{Budget, MEMBER_RATE, author_rate},
     challenges::Stage,
     event::{Provenance, valid_for},
     record::State,
     refusals::Refused,
     syncs::BATCH,
-    table::{EvictionPriority, TableFull},
+    table::EvictionPriority,
     verifier::VERIFY_AFTER,
 };
 
@@ -358,23 +358,27 @@ impl Membership {
     ) -> Result<TableSlot, Refusal> {
         let is_protected = self.table.is_protected(&author);
         let Some(by) = via.introducer().filter(|_| !is_protected) else {
-            let evicts = self.table.eviction_for(&author, heard, EvictionPriority::Certain);
-            let evicts = evicts.map_err(|TableFull| Refusal::TableFull)?;
+            let evicts = self.table.eviction_for(&author, heard, EvictionPriority::Certain)?;
             return Ok(TableSlot { introducer: author, budget: None, evicts });
         };
-        let evicts = self.table.eviction_for(&by, heard, EvictionPriority::Claimed);
-        let evicts = evicts.map_err(|TableFull| Refusal::TableFull)?;
-        let space = self.table.space();
+        let evicts = self.table.eviction_for(&by, heard, EvictionPriority::Claimed)?;
+        let has_room = !self.table.is_full();
         let is_synced = matches!(via, Provenance::Synced(_));
         let n_claimed = if is_synced { self.n_unproven(&by) } else { self.table.n_claimed(&by) };
         // A joining node has no other tables to compare with, and free slots cost only memory.
         let is_joining = is_synced
             && self.neighbours.is_joining(now.mono)
             && n_claimed < self.config.max_joining;
-        let budget = match self.budgets.pays_for_peer(&by, n_claimed, space, now.mono) {
-            _ if is_joining && space == Space::Free => None,
-            None => return Err(Refusal::IntroducerBudget),
-            budget => budget,
+        let can_pay = |budget| self.budgets.has(&by, budget, now.mono);
+        let is_within_quota = n_claimed < self.budgets.quota() as usize;
+        let budget = if has_room && is_joining {
+            None
+        } else if has_room && is_within_quota && can_pay(Budget::Insert) {
+            Some(Budget::Insert)
+        } else if can_pay(Budget::Evict) {
+            Some(Budget::Evict)
+        } else {
+            return Err(Refusal::IntroducerBudget);
         };
         Ok(TableSlot { introducer: by, budget, evicts })
     }

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{Budget, DialReason, Membership, Now, budgets::Space};
+use super::{Budget, DialReason, Membership, Now};
 use crate::core::make_room;
 
 /// The size of a sample. Origin: its dials add 4 % to the 8,192 entries that it stands for.
@@ -159,6 +159,6 @@ impl Membership {
         let usual = (self.budgets.quota() as usize).saturating_sub(n_unproven).min(n_tokens);
         let joining = self.neighbours.is_joining(now).then_some(self.config.max_joining);
         let room = usual.max(joining.unwrap_or(0).saturating_sub(n_unproven));
-        room < MARGIN && self.table.space() == Space::Free
+        room < MARGIN && !self.table.is_full()
     }
 }

@@ -95,13 +95,6 @@ pub(super) enum Budget {
     Suspicion,
 }
 
-/// Whether the table has room.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Space {
-    Free,
-    Full,
-}
-
 #[derive(Debug, Clone)]
 pub(super) struct Budgets {
     insert: Rate,
@@ -149,22 +142,6 @@ impl Budgets {
     pub(super) fn give_back(&mut self, peer: &PublicKey, budget: Budget) {
         let rate = self.rate(budget);
         self.buckets.give_back(peer, budget as usize, rate);
-    }
-
-    /// Returns the budget that pays for one more peer from `by`, which already has `n_claimed`
-    /// unverified entries, or `None` if both are exhausted.
-    pub(super) fn pays_for_peer(
-        &self,
-        by: &PublicKey,
-        n_claimed: usize,
-        space: Space,
-        now: Duration,
-    ) -> Option<Budget> {
-        let is_within = n_claimed < self.insert.burst as usize;
-        if space == Space::Free && is_within && self.has(by, Budget::Insert, now) {
-            return Some(Budget::Insert);
-        }
-        self.has(by, Budget::Evict, now).then_some(Budget::Evict)
     }
 
     /// Returns the quota of unverified peers per introducer.

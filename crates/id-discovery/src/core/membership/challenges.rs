@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 use id_proto::{IdPrefix, iroh_base::PublicKey};
 
 use super::{
-    DialReason, Entry, Membership, Moment, Now, budgets::Space, jitter, tombstones::MAX_DEPARTED,
+    DialReason, Entry, Membership, Moment, Now, jitter, tombstones::MAX_DEPARTED,
     watch_graph::WatchGraph,
 };
 use crate::core::{Bucket, Rate};
@@ -208,7 +208,7 @@ impl Membership {
         let can_judge = self.config.verify_gap.is_some()
             && self.presence.has_synced()
             && !self.syncs.is_partial()
-            && self.table.space() == Space::Free;
+            && !self.table.is_full();
         for entry in &alive {
             let is_exempt = entry.watchers.is_none()
                 && (Some(entry.heard) >= self.challenges.mass_failure

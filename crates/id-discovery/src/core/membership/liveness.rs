@@ -202,7 +202,7 @@ impl Membership {
             Err(end) => {
                 self.out.changed = true;
                 let dialled = Dialled { at: Moment::at(now.mono), end };
-                self.table.note_dial(&peer, dialled);
+                self.table.update(&peer, |it| it.last_dial = Some(dialled));
                 self.healer.note_dial(peer, dialled);
                 self.out.stats.probes_failed += u64::from(dial.is_probe());
                 // An isolated node removes no peer, since the fault is probably its own.
@@ -252,15 +252,18 @@ impl Membership {
         self.out.changed |= self.configured.on_dial(peer, is_elsewhere, error.is_none());
     }
 
+    /// Records that the peer answered a dial.
     pub(super) fn mark_verified(&mut self, peer: PublicKey, now: Now) {
         self.verifier.on_answered(&peer, &mut self.table);
-        if let Some(before) = self.table.mark_verified(&peer, now.mono) {
-            self.out.changed = true;
-            self.on_sign_of_life(&peer);
-            if before.verified.is_none() {
-                self.budgets.give_back(&before.introducer, Budget::Insert);
+        self.table.update(&peer, |entry| {
+            if entry.verified.replace(now.mono).is_none() {
+                self.budgets.give_back(&entry.introducer, Budget::Insert);
             }
-        }
+            entry.heard = Moment::at(now.mono);
+            entry.last_dial = Some(Dialled { at: entry.heard, end: DialEnd::Answered });
+            self.out.changed = true;
+        });
+        self.on_sign_of_life(&peer);
     }
 
     /// Expires old state, and queues stale peers for a probe.

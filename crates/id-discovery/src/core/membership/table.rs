@@ -12,24 +12,17 @@ use std::{
     time::Duration,
 };
 
-use id_proto::{IdRange, Source, iroh_base::PublicKey, limits};
+use id_proto::{IdRange, iroh_base::PublicKey, limits};
 
 pub use self::entry::Entry;
 pub(super) use self::entry::{DialEnd, Dialled};
 pub(crate) use self::index::ById;
 use self::index::{ByAge, ByTurn};
-use super::{
-    budgets::{self, Space},
-    event::Moment,
-};
+use super::{Moment, Refusal, budgets};
 
 /// How many peers count toward the network's size without evidence. Origin: this many give an
 /// announcement interval of half an hour.
 pub(super) const TRUSTED_CLAIMS: usize = 128;
-
-/// The table is full, and no entry may be evicted for the new one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TableFull;
 
 /// A new peer's claim to a slot in a full table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,8 +78,8 @@ impl Table {
         self.entries.len()
     }
 
-    pub(super) fn space(&self) -> Space {
-        if self.len() >= self.max_entries { Space::Full } else { Space::Free }
+    pub(super) fn is_full(&self) -> bool {
+        self.len() >= self.max_entries
     }
 
     /// Returns how many of the introducer's entries are evictable.
@@ -163,24 +156,24 @@ impl Table {
         introducer: &PublicKey,
         heard: Moment,
         priority: EvictionPriority,
-    ) -> Result<Option<PublicKey>, TableFull> {
-        if self.space() == Space::Free {
+    ) -> Result<Option<PublicKey>, Refusal> {
+        if !self.is_full() {
             return Ok(None);
         }
-        let (most, largest) = *self.by_size.last().ok_or(TableFull)?;
+        let (most, largest) = *self.by_size.last().ok_or(Refusal::TableFull)?;
         let own = self.n_claimed(introducer);
         let quota = budgets::quota(self.max_entries) as usize;
         if priority == EvictionPriority::Certain || (own < most && own < quota) {
             return Ok(self.oldest_of(&largest).map(|(_, peer)| peer));
         }
         let oldest = self.oldest_of(introducer).filter(|(oldest, _)| *oldest < heard);
-        oldest.map(|(_, peer)| Some(peer)).ok_or(TableFull)
+        oldest.map(|(_, peer)| Some(peer)).ok_or(Refusal::TableFull)
     }
 
     /// Inserts or replaces an entry. The caller must have made room; see [`Table::eviction_for`].
     pub(super) fn insert(&mut self, entry: Arc<Entry>) {
         self.remove(&entry.node_id());
-        debug_assert_eq!(self.space(), Space::Free);
+        debug_assert!(!self.is_full());
         self.put(entry);
     }
 
@@ -195,34 +188,11 @@ impl Table {
         Some(entry)
     }
 
-    /// Records that the peer answered a dial. Returns its previous entry, if it is in the table.
-    pub(super) fn mark_verified(&mut self, peer: &PublicKey, now: Duration) -> Option<Arc<Entry>> {
-        let old = self.remove(peer)?;
-        let heard = Moment::at(now);
-        let last_dial = Some(Dialled { at: heard, end: DialEnd::Answered });
-        self.put(Arc::new(Entry { heard, verified: Some(now), last_dial, ..(*old).clone() }));
-        Some(old)
-    }
-
-    /// Makes the peer its own introducer, and forgets which table listed it.
-    pub(super) fn clear_introducer(&mut self, peer: &PublicKey) {
-        if let Some(old) = self.remove(peer) {
-            let (introducer, source) = (*peer, Source::Gossip);
-            self.put(Arc::new(Entry { introducer, source, ..(*old).clone() }));
-        }
-    }
-
-    /// Records the result of a dial, if the peer is in the table.
-    pub(super) fn note_dial(&mut self, peer: &PublicKey, dialled: Dialled) {
-        if let Some(old) = self.remove(peer) {
-            self.put(Arc::new(Entry { last_dial: Some(dialled), ..(*old).clone() }));
-        }
-    }
-
-    /// Postpones the peer's verification until `at`.
-    pub(super) fn verify_later(&mut self, peer: &PublicKey, at: Duration) {
-        if let Some(old) = self.remove(peer) {
-            self.put(Arc::new(Entry { verify_at: Moment::at(at), ..(*old).clone() }));
+    /// Replaces the peer's entry, if it has one, by a changed copy.
+    pub(super) fn update(&mut self, peer: &PublicKey, change: impl FnOnce(&mut Entry)) {
+        if let Some(mut entry) = self.remove(peer) {
+            change(Arc::make_mut(&mut entry));
+            self.put(entry);
         }
     }
 

@@ -267,11 +267,9 @@ impl Membership {
 
     /// Replaces an entry's announcement by the same one with other tags, and reports the change.
     fn show_tags(&mut self, announcement: SignedAnnouncement) {
-        let peer = announcement.node_id;
-        let Some(old) = self.table.get(&peer).cloned() else { return };
-        let tags = TagState::of(&announcement);
-        let entry = Arc::new(Entry { announcement, tags, ..(*old).clone() });
-        self.transition(&peer, |this| this.table.insert(entry));
+        let (peer, tags) = (announcement.node_id, TagState::of(&announcement));
+        let change = |it: &mut Entry| (it.announcement, it.tags) = (announcement, tags);
+        self.transition(&peer, |this| this.table.update(&peer, change));
     }
 
     /// Asserts that the state of each entry agrees with the components.

@@ -150,15 +150,13 @@ impl Membership {
             Source::Told(by) => self.access.admits(&by),
             _ => true,
         };
-        let is_certain = entry.verified.is_some()
-            || self.table.is_protected(&peer)
-            || self.access.vouches_for(&peer);
+        let is_certain = self.is_certain(entry) || self.access.vouches_for(&peer);
         match self.access.admits(&entry.introducer) && is_responder_admitted {
             _ if !self.access.admits(&peer) => self.remove(peer, Removal::Denied, now),
             true => {}
             false if is_certain => {
                 self.out.changed = true;
-                self.table.clear_introducer(&peer);
+                self.table.update(&peer, |it| (it.introducer, it.source) = (peer, Source::Gossip));
             }
             false => self.remove(peer, Removal::Denied, now),
         }

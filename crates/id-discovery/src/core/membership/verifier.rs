@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use id_proto::iroh_base::PublicKey;
 
 use self::sample::Sample;
-use super::{Entry, Table};
+use super::{Entry, Moment, Table};
 
 /// Delay before a new peer may be verified. Origin: a guess; peers arrive in batches, and some
 /// leave at once.
@@ -79,7 +79,7 @@ impl Verifier {
         table.set_estimate(self.sample.estimate());
         let entry = next?;
         self.last_introducer = Some(entry.introducer);
-        table.verify_later(&entry.node_id(), now + VERIFY_AGAIN);
+        table.update(&entry.node_id(), |it| it.verify_at = Moment::at(now + VERIFY_AGAIN));
         Some(entry)
     }
 

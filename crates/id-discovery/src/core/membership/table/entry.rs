@@ -114,10 +114,6 @@ impl Entry {
     /// Returns the entry with the local state of `old`, which it replaces.
     pub(in crate::core::membership) fn after(self, old: &Self) -> Self {
         Self {
-            announcement: self.announcement,
-            timeout_millis: self.timeout_millis,
-            watchers: self.watchers,
-            tags: self.tags,
             heard: self.heard.max(old.heard),
             relayed: self.relayed.max(old.relayed),
             // Listed singly, because `..old.clone()` would copy the old announcement.
@@ -127,6 +123,7 @@ impl Entry {
             verify_at: old.verify_at,
             last_dial: old.last_dial,
             author: old.author,
+            ..self
         }
     }
 

@@ -11,7 +11,7 @@ use crate::core::{
     Bucket, Rate,
     membership::{
         Effect, Event, MembershipConfig, OwnFacts, Refusal, SyncEnd,
-        budgets::{AUTHOR_BURST, Budget, Budgets, MAX_BUDGETED_PEERS, Space},
+        budgets::{AUTHOR_BURST, Budget, Budgets, MAX_BUDGETED_PEERS},
     },
 };
 
@@ -410,7 +410,7 @@ fn full() -> (World, PublicKey) {
         };
         world.handle(Event::Told { item: &entry.encode(), by: other });
     }
-    assert!(world.node.table.space() == Space::Full);
+    assert!(world.node.table.is_full());
     world.run_for(secs(61));
     (world, other)
 }

@@ -7,7 +7,7 @@ use id_proto::{Source, iroh_base::PublicKey};
 use super::fixture::{Peer, World, forgotten, millis, secret, secs, unverified};
 use crate::core::membership::{
     Effect, Entry, Event, Moment, News, Refusal, RemovalReason,
-    table::{EvictionPriority, Table, TableFull},
+    table::{EvictionPriority, Table},
 };
 
 /// Returns a settled node whose table is full with three peers, heard a second apart.
@@ -152,7 +152,7 @@ fn largest_introducer_loses_its_oldest() {
     assert_eq!(place(b, 9), Ok(Some(peers[0])));
     assert_eq!(place(nobody, 9), Ok(Some(peers[0])));
     assert_eq!(place(a, 9), Ok(Some(peers[0])), "its own");
-    assert_eq!(place(a, 1), Err(TableFull), "heard in the same moment as its oldest");
+    assert_eq!(place(a, 1), Err(Refusal::TableFull), "heard in the same moment as its oldest");
     assert_eq!(place(a, 2), Ok(Some(peers[0])));
 }
 
