@@ -21,7 +21,7 @@
 //!
 //! [`Membership`] connects them: `admission` handles statements, `links` silent neighbours,
 //! `liveness` suspicions and dials, `topology` neighbours and syncs, and `facade` the calls of the
-//! overlay and the runtime.
+//! overlay and the runtime. A call that needs the private state of a component is in its module.
 
 mod admission;
 mod announcer;
@@ -339,7 +339,7 @@ impl Membership {
             suspicions: self.out.suspicions,
             presence: self.presence.snapshot(&self.table, self.suspicions.suspects()),
             tags: self.tags.snapshot(),
-            duplicate: self.announcer.duplicate(self.last_event).cloned(),
+            duplicate: self.announcer.duplicates.shown(self.last_event).cloned(),
             configured: self.configured.clone(),
             budgets: self.budgets.clone(),
             n_introducers: self.table.n_introducers(),

@@ -22,7 +22,9 @@ use super::{
 #[cfg(feature = "blobs")]
 use crate::store::blobs::{Blobs, Passes};
 use crate::{
-    core::{Counts, Role, View, counters::Named, roster::Roster, standing::Standing},
+    core::{
+        Counts, Role, View, counters::Named, membership::stated, roster::Roster, standing::Standing,
+    },
     net::{Access, Clock, Evidence, GossipCount, Routes, interfaces::Interfaces, status::Reports},
     rpc::operator::{self, OperatorQueue, Reloads},
 };
@@ -363,7 +365,7 @@ impl Responder {
             return Err(self.too_many_listings());
         }
         let view = self.view.borrow().clone();
-        let peers = view.stated(self.clock.now().mono).take(request.max_entries as usize);
+        let peers = stated(&view, self.clock.now().mono).take(request.max_entries as usize);
         Ok(peers.map(|peer| peer.encode()).collect())
     }
 
@@ -382,7 +384,7 @@ impl Responder {
         let peer = request.node_id().map_err(malformed)?;
         let view = self.view.borrow().clone();
         let known =
-            view.stated(self.clock.now().mono).find(|it| it.entry.announcement.node_id == peer);
+            stated(&view, self.clock.now().mono).find(|it| it.entry.announcement.node_id == peer);
         let was_known = self.operator_queue.forget(peer).await.ok_or_else(shutting_down)?;
         Ok(known.filter(|_| was_known).map(|peer| peer.encode()))
     }

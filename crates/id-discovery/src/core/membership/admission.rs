@@ -456,7 +456,7 @@ impl Membership {
         } else if self.announcer.is_duplicate_beacon(claimed, age)
             && let Ok(theirs) = self.check_signature(announcement, via, now)
         {
-            self.announcer.on_duplicate_beacon(&theirs, now.mono);
+            self.announcer.duplicates.show_until(now.mono + theirs.lifetime());
             self.out.changed = true;
         }
         refusal

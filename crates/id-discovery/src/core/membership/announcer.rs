@@ -10,8 +10,8 @@ use id_proto::{
 };
 
 use super::{
-    Effect, MembershipConfig, Now, Outbox, Table,
-    duplicate::{Duplicate, Duplicates, Response},
+    Effect, Event, Membership, MembershipConfig, Now, Outbox, Table,
+    duplicate::{Duplicates, Response},
     jitter,
     schedule::AnnounceSchedule,
 };
@@ -60,7 +60,7 @@ pub(super) struct Announcer {
     last_broadcast: SignedAnnouncement,
     seq: Seq,
     schedule: AnnounceSchedule,
-    duplicates: Duplicates,
+    pub(super) duplicates: Duplicates,
     /// Whether an announcement was withheld from silent neighbours.
     has_withheld: bool,
     /// While the first announcement waits for lasting neighbours: the peer that forwarded the join.
@@ -120,14 +120,6 @@ impl Announcer {
         self.signer.watchers = self.signer.watchers.and(Some(watchers));
     }
 
-    /// Holds the first announcement back while the join brings other neighbours.
-    pub(super) fn await_watchers(&mut self, forwarder: PublicKey, now: Duration) {
-        if self.schedule.last_sent().is_none() && self.forwarder.is_none() {
-            self.forwarder = Some(forwarder);
-            self.schedule.defer(now + 2 * JOIN_TIME);
-        }
-    }
-
     pub(super) fn forwarder(&self) -> Option<PublicKey> {
         self.forwarder
     }
@@ -151,27 +143,8 @@ impl Announcer {
         self.is_leaving
     }
 
-    pub(super) fn announces_relay(&self) -> bool {
-        self.signer.facts.addrs.iter().any(TransportAddr::is_relay)
-    }
-
     pub(super) fn set_facts(&mut self, facts: OwnFacts, now: Now) {
         if std::mem::replace(&mut self.signer.facts, facts) != self.signer.facts {
-            self.schedule.on_change(now);
-        }
-    }
-
-    pub(super) fn set_tags(&mut self, tags: Tags, is_private: bool, now: Now) {
-        if std::mem::replace(&mut self.signer.tags, tags) != self.signer.tags {
-            self.schedule.on_change(now);
-            if is_private {
-                self.schedule.expedite(now);
-            }
-        }
-    }
-
-    pub(super) fn set_failure_timeout(&mut self, timeout: FailureTimeout, now: Now) {
-        if std::mem::replace(&mut self.signer.timeout, timeout) != timeout {
             self.schedule.on_change(now);
         }
     }
@@ -188,21 +161,6 @@ impl Announcer {
     pub(super) fn on_connected(&mut self, now: Now) {
         if std::mem::take(&mut self.has_withheld) {
             self.refute(now);
-        }
-    }
-
-    /// Sets the tags before the first broadcast, without scheduling another one.
-    pub(super) fn init_tags(&mut self, tags: Tags, table: &Table, now: Now, out: &mut Outbox) {
-        if !tags.is_empty() {
-            self.signer.tags = tags;
-            self.renew(table, now, out);
-        }
-    }
-
-    /// Sets the keyring version. Unless `is_news`, it waits for the next announcement.
-    pub(super) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
-        if std::mem::replace(&mut self.signer.keyring, version) != version && is_news {
-            self.schedule.on_change(now);
         }
     }
 
@@ -310,7 +268,7 @@ impl Announcer {
     pub(super) fn leave(&mut self, now: Now, out: &mut Outbox) {
         self.is_leaving = true;
         // Peers would remove the duplicate, which is still running.
-        if self.yields_to_duplicate(now.mono) {
+        if self.duplicates.yields_to_duplicate(now.mono) {
             return;
         }
         let leave = Leave {
@@ -326,21 +284,6 @@ impl Announcer {
     /// Returns whether `seq` is at most the last sequence number that this node used.
     pub(super) fn has_used(&self, seq: u64) -> bool {
         seq <= self.seq.last
-    }
-
-    /// Returns whether this node stays silent in favour of another node with the same key.
-    pub(super) fn yields_to_duplicate(&self, now: Duration) -> bool {
-        self.duplicates.yields_to_duplicate(now)
-    }
-
-    /// Returns the other node with this key, if it was heard recently.
-    pub(super) fn duplicate(&self, now: Duration) -> Option<&Duplicate> {
-        self.duplicates.shown(now)
-    }
-
-    /// Returns whether the duplicate has expired since the last call.
-    pub(super) fn expire_duplicate(&mut self, now: Duration) -> bool {
-        self.duplicates.expire(now)
     }
 
     /// Handles a newer, verified announcement with this node's key that was received `age` ago.
@@ -378,17 +321,66 @@ impl Announcer {
             && age < theirs.lifetime()
     }
 
-    /// Handles a verified beacon, which shows that the duplicate is still running.
-    pub(super) fn on_duplicate_beacon(&mut self, theirs: &PeerAnnouncement, now: Duration) {
-        self.duplicates.show_until(now + theirs.lifetime());
-    }
-
     /// Stops yielding, and refutes the duplicate's leave.
     pub(super) fn on_duplicate_leave(&mut self, seq: u64, now: Now) {
         self.seq.last = self.seq.last.max(seq);
         self.duplicates.stop_yielding();
         self.schedule.hold(Duration::ZERO);
         self.refute(now);
+    }
+}
+
+impl Membership {
+    /// Delays a newcomer's announcement until it has other neighbours than `by`. A node that has
+    /// restarted may be a suspect, and cannot wait.
+    pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
+        let is_new = self.lost().next().is_none() && self.announcer.schedule.last_sent().is_none();
+        if is_new && self.announcer.forwarder.is_none() {
+            self.announcer.forwarder = Some(by);
+            self.announcer.schedule.defer(now + 2 * JOIN_TIME);
+        }
+    }
+
+    pub(crate) fn announces_relay(&self) -> bool {
+        self.announcer.signer.facts.addrs.iter().any(TransportAddr::is_relay)
+    }
+
+    /// Replaces the announced tags.
+    pub(crate) fn set_tags(&mut self, tags: Tags, now: Now) {
+        self.tags.retire(&self.announcer.own);
+        if std::mem::replace(&mut self.announcer.signer.tags, tags) != self.announcer.signer.tags {
+            self.announcer.schedule.on_change(now);
+            if self.is_private() {
+                self.announcer.schedule.expedite(now);
+            }
+        }
+        self.take_in(Event::Tick, now);
+    }
+
+    /// Sets the tags before the first broadcast, without scheduling another one.
+    pub(crate) fn begin_with_tags(&mut self, tags: Tags, now: Now) -> Vec<Effect> {
+        if !tags.is_empty() {
+            self.announcer.signer.tags = tags;
+            self.announcer.renew(&self.table, now, &mut self.out);
+        }
+        self.take_effects()
+    }
+
+    /// Sets the announced keyring version. It is broadcast at once only if `is_news`, because peers
+    /// rate-limit each author.
+    pub(crate) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
+        if std::mem::replace(&mut self.announcer.signer.keyring, version) != version && is_news {
+            self.announcer.schedule.on_change(now);
+        }
+        self.take_in(Event::Tick, now);
+    }
+
+    /// Sets and announces this node's failure timeout.
+    pub(crate) fn set_failure_timeout(&mut self, timeout: FailureTimeout, now: Now) {
+        self.detector.set_timeout(timeout);
+        if std::mem::replace(&mut self.announcer.signer.timeout, timeout) != timeout {
+            self.announcer.schedule.on_change(now);
+        }
     }
 }
 

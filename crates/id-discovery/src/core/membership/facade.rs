@@ -7,15 +7,11 @@ use std::{
 };
 
 use id_proto::{
-    GossipMessage, IdPrefix, PeerAnnouncement, PeerState, SignedAnnouncement, Source, Statement,
-    Tags,
+    GossipMessage, IdPrefix, PeerAnnouncement, SignedAnnouncement, Source, Statement,
     iroh_base::{EndpointAddr, PublicKey, RelayUrl},
 };
 
-use super::{
-    Effect, Entry, Event, Membership, Moment, Now, Removal, RetryPriority, Stats,
-    neighbours::FEW_NEIGHBOURS, presence::KnownPeer,
-};
+use super::{Entry, Membership, Moment, Now, Removal, RetryPriority, neighbours::FEW_NEIGHBOURS};
 use crate::core::{
     at_relays,
     reconcile::Reconciler,
@@ -94,14 +90,6 @@ impl Membership {
         MeshPolicy { is_large, is_surging: now < self.syncs.surge.until(), pinned }
     }
 
-    /// Delays a newcomer's announcement until it has other neighbours than `by`. A node that has
-    /// restarted may be a suspect, and cannot wait.
-    pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
-        if self.lost().next().is_none() {
-            self.announcer.await_watchers(by, now);
-        }
-    }
-
     /// Returns whether gossip is on and the node is not leaving.
     pub(crate) fn is_in_topic(&self) -> bool {
         self.config.gossip && !self.announcer.is_leaving()
@@ -154,7 +142,7 @@ impl Membership {
         self.syncs.is_wanted(by)
     }
 
-    /// Returns the state with which to perform an [`Effect::SyncFrom`].
+    /// Returns the state with which to perform an [`super::Effect::SyncFrom`].
     pub(crate) fn reconciler(&self, salt: [u8; 16]) -> Reconciler {
         let all = self.table.iter().map(|entry| &entry.announcement).chain([self.announcer.own()]);
         Reconciler::new(all.map(|it| (it.node_id, it.seq)), salt)
@@ -194,32 +182,8 @@ impl Membership {
         }
     }
 
-    pub(crate) fn announces_relay(&self) -> bool {
-        self.announcer.announces_relay()
-    }
-
     pub(crate) fn announce(&mut self, now: Now) {
         self.announcer.refute(now);
-    }
-
-    /// Replaces the announced tags.
-    pub(crate) fn set_tags(&mut self, tags: Tags, now: Now) {
-        self.tags.retire(self.announcer.own());
-        self.announcer.set_tags(tags, self.is_private(), now);
-        self.take_in(Event::Tick, now);
-    }
-
-    /// Sets the tags before the first announcement.
-    pub(crate) fn begin_with_tags(&mut self, tags: Tags, now: Now) -> Vec<Effect> {
-        self.announcer.init_tags(tags, &self.table, now, &mut self.out);
-        self.take_effects()
-    }
-
-    /// Sets the announced keyring version. It is broadcast at once only if `is_news`, because peers
-    /// rate-limit each author.
-    pub(crate) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
-        self.announcer.set_keyring(version, is_news, now);
-        self.take_in(Event::Tick, now);
     }
 
     /// Returns whether the node is isolated from peers that it knows.
@@ -230,32 +194,6 @@ impl Membership {
     /// Returns whether a neighbour is responsive and a table has arrived.
     pub(crate) fn has_synced(&self) -> bool {
         self.presence.has_synced() && !self.is_isolated()
-    }
-
-    /// Records whether the join still waits for candidates that a source has named.
-    pub(crate) fn set_join_pending(&mut self, is_pending: bool) {
-        self.out.changed |= self.presence.set_join_pending(is_pending);
-        if is_pending {
-            self.syncs.hurry();
-        }
-    }
-
-    /// Returns whether the network has a secret.
-    pub(crate) fn is_private(&self) -> bool {
-        self.presence.trusts_claims()
-    }
-
-    /// Records that this node has refused a neighbour at its limit, or is isolated and was refused
-    /// by `node`.
-    pub(crate) fn note_neighbour_limit(&mut self, node: PublicKey, now: Duration) {
-        if node == self.me || self.is_isolated() {
-            self.out.changed |= self.presence.note_neighbour_limit(node, now);
-        }
-    }
-
-    /// Returns whether `peer` has recently refused this node at its neighbour limit.
-    pub(crate) fn was_refused_by(&self, peer: &PublicKey) -> bool {
-        self.presence.neighbour_limit() == Some(*peer)
     }
 
     /// Returns whether the peer is gone and still remembered.
@@ -271,40 +209,6 @@ impl Membership {
             self.out.changed = true;
         }
         self.presence.forget(peer);
-    }
-
-    /// Sets how long gone peers are remembered.
-    pub(crate) fn remember_gone(&mut self, time: Duration, now: Now) {
-        self.presence.set_retention(time, now.mono);
-        self.out.changed = true;
-    }
-
-    /// Restores the peers of an earlier run. None expires yet, because the retention may still be
-    /// changed.
-    pub(crate) fn begin_with_known(&mut self, known: Vec<KnownPeer>, is_private: bool, now: Now) {
-        self.presence.restore(self.admitted(known), is_private, now.mono);
-    }
-
-    /// Takes over the peers and counters of the network whose secret was replaced. Peers that have
-    /// not followed count as gone.
-    pub(crate) fn inherit(&mut self, known: Vec<KnownPeer>, counted: &Stats, now: Now) {
-        self.out.stats = std::mem::take(&mut self.out.stats).plus(counted);
-        known.iter().for_each(|(announcement, ..)| self.inherit_tags(announcement, now));
-        self.out.changed |= self.presence.inherit(self.admitted(known), &self.table, now.mono);
-    }
-
-    fn admitted(&self, mut known: Vec<KnownPeer>) -> Vec<KnownPeer> {
-        known.retain(|(it, ..)| it.node_id != self.me && self.access.admits(&it.node_id));
-        known
-    }
-
-    /// Returns the peers to persist for the next run, with their states and the time since each
-    /// went.
-    pub(crate) fn known(
-        &self,
-        now: Duration,
-    ) -> impl Iterator<Item = (&SignedAnnouncement, PeerState, Duration)> {
-        self.presence.known(&self.table, now)
     }
 }
 

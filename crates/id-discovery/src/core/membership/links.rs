@@ -23,12 +23,6 @@ impl Membership {
         self.timeout_of(peer).step().mul_f64(self.detector.health().slowdown())
     }
 
-    /// Sets and announces this node's failure timeout.
-    pub(crate) fn set_failure_timeout(&mut self, timeout: FailureTimeout, now: Now) {
-        self.detector.set_timeout(timeout);
-        self.announcer.set_failure_timeout(timeout, now);
-    }
-
     /// Returns the interval at which [`Self::on_links`] is due, unless no peer can be lost. A lone
     /// node does not wake up for it.
     pub(crate) fn poll_interval(&self) -> Option<Duration> {
@@ -147,7 +141,7 @@ impl Membership {
         // A node that yields to a duplicate would sign in the other's name.
         self.neighbours.hears_any()
             && self.detector.health().is_healthy(now.mono)
-            && !self.announcer.yields_to_duplicate(now.mono)
+            && !self.announcer.duplicates.yields_to_duplicate(now.mono)
     }
 
     /// Marks peers as out of reach while the node is isolated, and resyncs when that ends.

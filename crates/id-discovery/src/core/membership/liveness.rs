@@ -276,7 +276,7 @@ impl Membership {
         self.syncs.expire(now.mono);
         self.suspicions.expire(now.mono);
         self.out.changed |=
-            self.presence.expire(now.mono) | self.announcer.expire_duplicate(now.mono);
+            self.presence.expire(now.mono) | self.announcer.duplicates.expire(now.mono);
         let stale = self.table.iter().filter(|entry| entry.is_stale(now.mono));
         for entry in stale.cloned().collect::<Vec<_>>() {
             self.queue_probe(&entry, DialReason::Stale, now.mono);

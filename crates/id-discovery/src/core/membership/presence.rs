@@ -16,7 +16,7 @@ use id_proto::{PeerState, SignedAnnouncement, Source, iroh_base::PublicKey};
 use self::newcomers::Newcomers;
 pub(crate) use self::snapshot::PresenceSnapshot;
 pub use self::snapshot::stated;
-use super::{Entry, Moment, Now, Outbox, Removal, Table};
+use super::{Entry, Membership, Moment, Now, Outbox, Removal, Stats, Table};
 use crate::core::{
     Peer, PeerEvent,
     failure_detector::{FailureDetector, FailureTimeout},
@@ -37,7 +37,7 @@ pub(crate) const REMEMBER_GONE: Duration = Duration::from_secs(72 * 3600);
 const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// A peer of an earlier run or network: its announcement, its state, and the time since it went.
-pub(super) type KnownPeer = (SignedAnnouncement, PeerState, Duration);
+type KnownPeer = (SignedAnnouncement, PeerState, Duration);
 
 /// A peer that has left, was lost or replaced, or is out of reach.
 #[derive(Debug, Clone)]
@@ -130,31 +130,6 @@ impl Presence {
     /// Returns the last entry of a removed peer, or of a peer of an earlier run.
     pub(super) fn last_entry(&self, peer: &PublicKey) -> Option<&Entry> {
         self.gone.get(peer).or_else(|| self.earlier.get(peer)).map(|it| &*it.entry)
-    }
-
-    pub(super) fn trusts_claims(&self) -> bool {
-        self.trusts_claims
-    }
-
-    /// Returns the node that recently refused a request at its neighbour limit.
-    pub(super) fn neighbour_limit(&self) -> Option<PublicKey> {
-        self.neighbour_limit.map(|(node, _)| node)
-    }
-
-    /// Records a refusal at `node`'s neighbour limit. Returns whether none was shown before.
-    pub(super) fn note_neighbour_limit(&mut self, node: PublicKey, now: Duration) -> bool {
-        self.neighbour_limit.replace((node, now)).is_none()
-    }
-
-    /// Records whether the join is pending. Returns whether that is a change.
-    pub(super) fn set_join_pending(&mut self, is_pending: bool) -> bool {
-        std::mem::replace(&mut self.is_join_pending, is_pending) != is_pending
-    }
-
-    /// Sets how long gone peers are remembered.
-    pub(super) fn set_retention(&mut self, time: Duration, now: Duration) {
-        self.remember_for = time;
-        self.expire(now);
     }
 
     /// Returns the entries that are not out of reach.
@@ -277,7 +252,7 @@ impl Presence {
     ) {
         self.newcomers.remove(entry);
         let out_of_reach = self.out_of_reach.remove(&entry.node_id());
-        let since = out_of_reach.unwrap_or(Moment::before(now.mono, Duration::ZERO));
+        let since = out_of_reach.unwrap_or(Moment::at(now.mono));
         let has_left = matches!(why, Removal::Left { .. });
         let state = if has_left { PeerState::Left } else { PeerState::Lost };
         let gone = GonePeer { entry: entry.clone(), state, since };
@@ -328,12 +303,13 @@ impl Presence {
         is_any_old | self.neighbour_limit.take_if(|(_, at)| now >= *at + LIMIT_SHOWN_FOR).is_some()
     }
 
-    /// Forgets a gone peer. Returns whether it was remembered.
-    pub(super) fn forget(&mut self, peer: &PublicKey) -> bool {
-        if self.earlier.contains_key(peer) {
-            Arc::make_mut(&mut self.earlier).remove(peer);
+    /// Forgets a gone peer.
+    pub(super) fn forget(&mut self, peer: &PublicKey) {
+        for peers in [&mut self.earlier, &mut self.gone] {
+            if peers.contains_key(peer) {
+                Arc::make_mut(peers).remove(peer);
+            }
         }
-        self.gone.contains_key(peer) && Arc::make_mut(&mut self.gone).remove(peer).is_some()
     }
 
     /// Marks the peers of an earlier run that have not appeared: out of reach during isolation,
@@ -357,55 +333,6 @@ impl Presence {
         }
     }
 
-    /// Restores the peers of an earlier run.
-    pub(super) fn restore(&mut self, known: Vec<KnownPeer>, trusts_claims: bool, now: Duration) {
-        self.trusts_claims = trusts_claims;
-        for peer in known.into_iter().map(|it| GonePeer::from_known(it, now)) {
-            match peer.state {
-                PeerState::Lost | PeerState::Left | PeerState::Replaced => self.remember(peer),
-                _ => drop(Arc::make_mut(&mut self.earlier).insert(peer.entry.node_id(), peer)),
-            }
-        }
-    }
-
-    /// Remembers as gone the peers of a replaced network that are unknown here. Returns whether
-    /// anything has changed.
-    ///
-    /// Every identity is new to a new network, so the old one decides which peers were replaced.
-    pub(super) fn inherit(&mut self, known: Vec<KnownPeer>, table: &Table, now: Duration) -> bool {
-        let mut has_changed = false;
-        for peer in known.into_iter().map(|it| GonePeer::from_known(it, now)) {
-            let id = peer.entry.node_id();
-            let is_news = self.gone.get(&id).is_none_or(|here| {
-                (here.state == PeerState::Replaced) != (peer.state == PeerState::Replaced)
-            });
-            if !table.contains(&id) && is_news {
-                let state = if peer.state.is_present() { PeerState::Lost } else { peer.state };
-                self.remember(GonePeer { state, ..peer });
-                has_changed = true;
-            }
-        }
-        has_changed
-    }
-
-    /// Returns the peers to persist for the next run, with their states and the time since each
-    /// went.
-    pub(super) fn known<'a>(
-        &'a self,
-        table: &'a Table,
-        now: Duration,
-    ) -> impl Iterator<Item = (&'a SignedAnnouncement, PeerState, Duration)> {
-        let gone = self.gone.values().chain(self.earlier.values());
-        let gone = gone.map(move |it| (&it.entry.announcement, it.state, it.since.age(now)));
-        let is_known = |entry: &&Arc<Entry>| self.trusts_claims || entry.verified.is_some();
-        let here = table.iter().filter(is_known).map(move |entry| {
-            let out_of_reach = self.out_of_reach.get(&entry.node_id());
-            let state = out_of_reach.map_or(PeerState::Here, |_| PeerState::OutOfReach);
-            (&entry.announcement, state, out_of_reach.map_or(Duration::ZERO, |at| at.age(now)))
-        });
-        gone.chain(here)
-    }
-
     /// Returns the state that views show.
     pub(super) fn snapshot<'a>(
         &'a self,
@@ -423,8 +350,99 @@ impl Presence {
             earlier: self.earlier.clone(),
             has_synced: self.has_joined(),
             has_ever_synced: self.has_ever_synced,
-            neighbour_limit: self.neighbour_limit(),
+            neighbour_limit: self.neighbour_limit.map(|(node, _)| node),
         }
+    }
+}
+
+impl Membership {
+    /// Returns whether the network has a secret.
+    pub(crate) fn is_private(&self) -> bool {
+        self.presence.trusts_claims
+    }
+
+    /// Records whether the join still waits for candidates that a source has named.
+    pub(crate) fn set_join_pending(&mut self, is_pending: bool) {
+        self.out.changed |= self.presence.is_join_pending != is_pending;
+        self.presence.is_join_pending = is_pending;
+        if is_pending {
+            self.syncs.hurry();
+        }
+    }
+
+    /// Records that this node has refused a neighbour at its limit, or is isolated and was refused
+    /// by `node`.
+    pub(crate) fn note_neighbour_limit(&mut self, node: PublicKey, now: Duration) {
+        if node == self.me || self.is_isolated() {
+            self.out.changed |= self.presence.neighbour_limit.replace((node, now)).is_none();
+        }
+    }
+
+    /// Returns whether `peer` has recently refused this node at its neighbour limit.
+    pub(crate) fn was_refused_by(&self, peer: &PublicKey) -> bool {
+        self.presence.neighbour_limit.is_some_and(|(node, _)| node == *peer)
+    }
+
+    /// Sets how long gone peers are remembered.
+    pub(crate) fn remember_gone(&mut self, time: Duration, now: Now) {
+        self.presence.remember_for = time;
+        self.presence.expire(now.mono);
+        self.out.changed = true;
+    }
+
+    /// Restores the peers of an earlier run. None expires yet, because the retention may still be
+    /// changed.
+    pub(crate) fn begin_with_known(&mut self, known: Vec<KnownPeer>, is_private: bool, now: Now) {
+        self.presence.trusts_claims = is_private;
+        for peer in self.admitted(known, now.mono) {
+            if matches!(peer.state, PeerState::Lost | PeerState::Left | PeerState::Replaced) {
+                self.presence.remember(peer);
+            } else {
+                Arc::make_mut(&mut self.presence.earlier).insert(peer.entry.node_id(), peer);
+            }
+        }
+    }
+
+    /// Takes over the peers and counters of the network whose secret was replaced. Peers that have
+    /// not followed count as gone.
+    ///
+    /// Every identity is new to a new network, so the old one decides which peers were replaced.
+    pub(crate) fn inherit(&mut self, known: Vec<KnownPeer>, counted: &Stats, now: Now) {
+        self.out.stats = std::mem::take(&mut self.out.stats).plus(counted);
+        known.iter().for_each(|(announcement, ..)| self.inherit_tags(announcement, now));
+        for peer in self.admitted(known, now.mono) {
+            let id = peer.entry.node_id();
+            let is_news = self.presence.gone.get(&id).is_none_or(|here| {
+                (here.state == PeerState::Replaced) != (peer.state == PeerState::Replaced)
+            });
+            if !self.table.contains(&id) && is_news {
+                let state = if peer.state.is_present() { PeerState::Lost } else { peer.state };
+                self.presence.remember(GonePeer { state, ..peer });
+                self.out.changed = true;
+            }
+        }
+    }
+
+    fn admitted(&self, mut known: Vec<KnownPeer>, now: Duration) -> Vec<GonePeer> {
+        known.retain(|(it, ..)| it.node_id != self.me && self.access.admits(&it.node_id));
+        known.into_iter().map(|it| GonePeer::from_known(it, now)).collect()
+    }
+
+    /// Returns the peers to persist for the next run, with their states and the time since each
+    /// went.
+    pub(crate) fn known(
+        &self,
+        now: Duration,
+    ) -> impl Iterator<Item = (&SignedAnnouncement, PeerState, Duration)> {
+        let gone = self.presence.gone.values().chain(self.presence.earlier.values());
+        let gone = gone.map(move |it| (&it.entry.announcement, it.state, it.since.age(now)));
+        let is_known = |entry: &&Arc<Entry>| self.is_private() || entry.verified.is_some();
+        let here = self.table.iter().filter(is_known).map(move |entry| {
+            let out_of_reach = self.presence.out_of_reach.get(&entry.node_id());
+            let state = out_of_reach.map_or(PeerState::Here, |_| PeerState::OutOfReach);
+            (&entry.announcement, state, out_of_reach.map_or(Duration::ZERO, |at| at.age(now)))
+        });
+        gone.chain(here)
     }
 }
 

@@ -59,7 +59,18 @@ impl PresenceSnapshot {
 /// Returns the suspected and gone peers of a view in wire form, with their ages at `now`.
 #[doc(hidden)]
 pub fn stated(view: &View, now: Duration) -> impl Iterator<Item = StatedPeer<SignedAnnouncement>> {
-    view.stated(now)
+    let suspects = view.knowledge.presence.suspects.iter().filter_map(|peer| view.entry(peer));
+    let suspects = suspects.map(move |entry| StatedPeer {
+        entry: entry.to_wire(now),
+        state: PeerState::Suspected,
+        gone_for: Duration::ZERO,
+    });
+    let gone = view.gone().into_iter().map(move |it| StatedPeer {
+        entry: it.entry.to_wire(now),
+        state: it.state,
+        gone_for: it.since.age(now),
+    });
+    suspects.chain(gone)
 }
 
 impl View {
@@ -76,25 +87,6 @@ impl View {
     #[doc(hidden)]
     pub fn awaited(&self) -> impl Iterator<Item = &SignedAnnouncement> {
         self.knowledge.presence.earlier.values().map(|it| &it.entry.announcement)
-    }
-
-    /// Returns the suspected and gone peers in wire form, with their ages at `now`.
-    pub(crate) fn stated(
-        &self,
-        now: Duration,
-    ) -> impl Iterator<Item = StatedPeer<SignedAnnouncement>> {
-        let suspects = self.knowledge.presence.suspects.iter().filter_map(|peer| self.entry(peer));
-        let suspects = suspects.map(move |entry| StatedPeer {
-            entry: entry.to_wire(now),
-            state: PeerState::Suspected,
-            gone_for: Duration::ZERO,
-        });
-        let gone = self.gone().into_iter().map(move |it| StatedPeer {
-            entry: it.entry.to_wire(now),
-            state: it.state,
-            gone_for: it.since.age(now),
-        });
-        suspects.chain(gone)
     }
 
     /// Returns a present peer as applications see it.
