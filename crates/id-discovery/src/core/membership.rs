@@ -179,7 +179,7 @@ impl Membership {
             detector: FailureDetector::default(),
             suspicions: Suspicions::default(),
             challenges: Challenges::default(),
-            dials: Dials::new(),
+            dials: Dials::default(),
             next_sweep: now.mono + config.sweep_interval(),
             verifier: Verifier::new(config.verify_gap, seed, now.mono),
             syncs: Syncs::new(config.sync_gap, config.verify_gap.is_some(), jitter::of_node(&me)),
@@ -242,18 +242,13 @@ impl Membership {
         if self.announcer.is_leaving() {
             return sweep;
         }
+        let health = self.detector.health();
         let sync = self.next_sync().map(|(due, _)| due);
         let verification = self.verifier.due(&self.table).filter(|_| !self.is_isolated());
-        let verification =
-            verification.map(|due| due.max(self.detector.health().optional_dial_at()));
-        let suspect = self.suspicions.due();
-        let doubt = suspect
-            .into_iter()
-            .chain(
-                self.challenges.due().map(|due| due.max(self.detector.health().overloaded_until())),
-            )
-            .min()
-            .filter(|_| self.neighbours.hears_any());
+        let verification = verification.map(|due| due.max(health.optional_dial_at()));
+        let challenge = self.challenges.due().map(|due| due.max(health.overloaded_until()));
+        let doubt = self.suspicions.due().into_iter().chain(challenge).min();
+        let doubt = doubt.filter(|_| self.neighbours.hears_any());
         let dial = self.next_dial(self.last_event).map(|(due, _)| due);
         let others =
             [sync, dial, verification, doubt, self.presence.due(), self.tags.next_expiry()];
@@ -268,14 +263,14 @@ impl Membership {
         }
         self.expire_tags(now);
         self.observe_presence(now);
-        // An isolated node judges no peer.
-        if self.neighbours.hears_any() && !self.announcer.is_leaving() {
-            self.resolve_suspicions(now);
-            self.run_challenges(now);
-        }
         // Another announcement would undo the leave.
         if self.announcer.is_leaving() {
             return;
+        }
+        // An isolated node judges no peer.
+        if self.neighbours.hears_any() {
+            self.resolve_suspicions(now);
+            self.run_challenges(now);
         }
         self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
         let own_seq =

@@ -28,26 +28,22 @@ impl Membership {
         if !self.access.admits(&from) {
             return self.out.stats.count_refusal(Refusal::Denied);
         }
-        match decode(message) {
+        let admitted = match decode(message) {
             Ok(GossipMessage::Announce(it)) => {
                 // The message may have waited in a buffer while this node was paused.
                 let sent_at =
                     if self.stall.contains(&now.mono) { self.stall.start } else { now.mono };
                 self.admit_announcement(it, Provenance::Gossip(from), now.mono - sent_at, now);
+                return;
             }
-            Ok(GossipMessage::Leave(leave)) => self.on_leave(leave, from, now),
-            Ok(GossipMessage::Suspect(suspicion)) => {
-                if let Err(refusal) = self.admit_suspicion(suspicion, from, now) {
-                    self.out.stats.count_refusal(refusal);
-                }
-            }
-            Ok(GossipMessage::Retract(retraction)) => {
-                if let Err(refusal) = self.admit_retraction(retraction, from, now) {
-                    self.out.stats.count_refusal(refusal);
-                }
-            }
-            Ok(_) => self.out.stats.count_refusal(Refusal::UnknownVersion),
-            Err(error) => self.out.stats.count_refusal(Refusal::from(&error)),
+            Ok(GossipMessage::Leave(it)) => return self.on_leave(it, from, now),
+            Ok(GossipMessage::Suspect(it)) => self.admit_suspicion(it, from, now),
+            Ok(GossipMessage::Retract(it)) => self.admit_retraction(it, from, now),
+            Ok(_) => Err(Refusal::UnknownVersion),
+            Err(error) => Err(Refusal::from(&error)),
+        };
+        if let Err(refusal) = admitted {
+            self.out.stats.count_refusal(refusal);
         }
     }
 

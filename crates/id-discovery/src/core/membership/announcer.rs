@@ -77,17 +77,14 @@ impl Announcer {
         now: Now,
         out: &mut Outbox,
     ) -> Self {
-        let (network_tag, agent, tags) =
-            (config.network_tag, config.agent.clone(), Tags::default());
-        let timeout = FailureTimeout::default();
         let signer = Signer {
             key,
-            network_tag,
-            agent,
+            network_tag: config.network_tag,
+            agent: config.agent.clone(),
             facts,
-            tags,
+            tags: Tags::default(),
             keyring: None,
-            timeout,
+            timeout: FailureTimeout::default(),
             watchers: config.gossip.then(Watchers::default),
         };
         let mut seq = Seq::new(seq_floor);
@@ -409,16 +406,10 @@ impl Signer {
     /// Signs an announcement. Omits addresses that do not fit or that the protocol cannot encode.
     fn sign(&self, interval: Duration, seq: u64, now: Now) -> SignedAnnouncement {
         let interval = clamp_interval(interval);
-        let Self { tags, keyring, timeout, key, .. } = self;
+        let Self { tags, keyring, watchers, key, .. } = self;
+        let timeout = self.timeout.get();
         let sign = |it| {
-            SignedAnnouncement::sign_with_watchers(
-                it,
-                tags,
-                *keyring,
-                timeout.get(),
-                self.watchers,
-                key,
-            )
+            SignedAnnouncement::sign_with_watchers(it, tags, *keyring, timeout, *watchers, key)
         };
         let mut announcement = PeerAnnouncement {
             node_id: self.key.public(),

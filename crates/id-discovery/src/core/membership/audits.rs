@@ -106,12 +106,8 @@ impl Membership {
 
     /// Samples the table that is being read, and queues the dials that are due.
     pub(super) fn audit(&mut self, now: Now) {
-        let Some(by) = self.syncs.source().filter(|_| self.config.verify_gap.is_some()) else {
-            return;
-        };
-        if !self.is_near_quota(&by, now.mono) {
-            return;
-        }
+        let source = self.syncs.source().filter(|_| self.config.verify_gap.is_some());
+        let Some(by) = source.filter(|by| self.is_near_quota(by, now.mono)) else { return };
         let Some(audit) = self.audits.of.get_mut(&by) else { return };
         if audit.n_added >= MIN_ENTRIES {
             let worth = std::mem::take(&mut audit.n_added) / SIZE;

@@ -5,7 +5,7 @@
 //! and then suspects it. A newer announcement ends that at any stage. A peer that answers only the
 //! dial is alive outside the overlay, and becomes a neighbour.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use id_proto::{IdPrefix, iroh_base::PublicKey};
 
@@ -116,6 +116,13 @@ impl Challenges {
         }
     }
 
+    /// Disputes the announcements of `entries`, starting with a recall.
+    pub(super) fn recall<'a>(&mut self, entries: impl Iterator<Item = &'a Arc<Entry>>, now: Now) {
+        for entry in entries {
+            self.dispute(entry.node_id(), entry.announcement.seq, Stage::Recall, now.mono);
+        }
+    }
+
     /// Records another node's recall, whose response may take `until` this time.
     pub(super) fn on_recall(&mut self, peer: PublicKey, disputed: Option<u64>, until: Duration) {
         if let Some(it) = self.open.get_mut(&peer) {
@@ -131,18 +138,9 @@ impl Challenges {
     /// Records a sign of life. The next scan decides whether the peer stays in doubt.
     pub(super) fn on_response(&mut self, peer: &PublicKey, now: Duration) {
         if let Some(old) = self.open.remove(peer).filter(|it| it.disputed.is_none()) {
-            let (stage, n_responses) = (Stage::Turn, old.n_responses + 1);
-            self.open.insert(
-                *peer,
-                Challenge {
-                    stage,
-                    due: Duration::MAX,
-                    since: now,
-                    n_responses,
-                    recalled: None,
-                    ..old
-                },
-            );
+            let (n_responses, recalled_until) = (old.n_responses + 1, old.recalled_until);
+            let new = Challenge::new(Stage::Turn, Duration::MAX, now, None);
+            self.open.insert(*peer, Challenge { n_responses, recalled_until, ..new });
         }
     }
 

@@ -58,7 +58,7 @@ impl Dial {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Dials {
     pub(super) in_flight: BTreeMap<PublicKey, Dial>,
     queue: Lanes<Limit, (DialReason, PublicKey)>,
@@ -66,10 +66,6 @@ pub(super) struct Dials {
 }
 
 impl Dials {
-    pub(super) fn new() -> Self {
-        Self { in_flight: BTreeMap::new(), queue: Lanes::new(), next_redial: Duration::ZERO }
-    }
-
     /// Sets the time of a lost peer's next dial.
     pub(super) fn queue_redial(&mut self, peer: PublicKey, priority: RetryPriority, due: Duration) {
         self.queue.insert((DialReason::Lost, peer), Limit::Redial(Reverse(priority)), due);

@@ -14,11 +14,13 @@ pub(super) struct Lanes<L, K = PublicKey> {
     lanes: BTreeMap<L, BTreeSet<(Duration, K)>>,
 }
 
-impl<L: Ord + Copy, K: Ord + Copy> Lanes<L, K> {
-    pub(super) fn new() -> Self {
+impl<L, K> Default for Lanes<L, K> {
+    fn default() -> Self {
         Self { places: BTreeMap::new(), lanes: BTreeMap::new() }
     }
+}
 
+impl<L: Ord + Copy, K: Ord + Copy> Lanes<L, K> {
     /// Adds or moves a key.
     pub(super) fn insert(&mut self, key: K, lane: L, due: Duration) {
         self.remove(&key);

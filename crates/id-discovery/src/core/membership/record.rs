@@ -31,10 +31,8 @@ impl Membership {
         let Some(entry) = self.table.get(peer) else {
             let gone = self.tombstones.get(peer)?;
             let has_left = matches!(gone.reason, Removal::Left { .. });
-            return Some(Record {
-                seq: gone.seq,
-                state: if has_left { State::Left } else { State::Dead },
-            });
+            let state = if has_left { State::Left } else { State::Dead };
+            return Some(Record { seq: gone.seq, state });
         };
         let state = if self.suspicions.is_suspect(peer) { State::Suspect } else { State::Alive };
         Some(Record { seq: entry.announcement.seq, state })

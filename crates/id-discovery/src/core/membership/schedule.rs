@@ -127,12 +127,8 @@ impl AnnounceSchedule {
     fn announcement_at(&self) -> Duration {
         let caused = self.wanted_at.map(|at| at.max(self.within_budget()));
         let others = [caused, self.expedited_at, self.refutation_at, self.confirmation_at];
-        others
-            .into_iter()
-            .flatten()
-            .fold(self.regular_at, Duration::min)
-            .max(self.held_until)
-            .max(self.deferred_until)
+        let first = others.into_iter().flatten().fold(self.regular_at, Duration::min);
+        first.max(self.held_until).max(self.deferred_until)
     }
 
     /// Returns whether an announcement is due.

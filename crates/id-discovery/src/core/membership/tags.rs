@@ -75,8 +75,8 @@ pub(crate) struct TagSnapshot {
 
 impl TagSets {
     pub(super) fn new(me: PublicKey) -> Self {
-        let (slots, former) = Default::default();
-        Self { slots, fetches: TagFetches::new(me), deadlines: Lanes::new(), former }
+        let (slots, deadlines, former) = Default::default();
+        Self { slots, fetches: TagFetches::new(me), deadlines, former }
     }
 
     /// Returns when [`Membership::expire_tags`] next has work to do.
@@ -299,12 +299,8 @@ impl View {
     pub(crate) fn tag_set(&self, author: &PublicKey, digest: TagDigest) -> Option<&TagSet> {
         let is_wanted = |set: &&TagSet| set.digest() == digest;
         if *author == self.own.node_id {
-            return self
-                .own
-                .tag_set()
-                .into_iter()
-                .chain(&*self.knowledge.tags.former)
-                .find(is_wanted);
+            let former = self.knowledge.tags.former.iter();
+            return self.own.tag_set().into_iter().chain(former).find(is_wanted);
         }
         let entry = self.entry(author).or_else(|| self.gone_entry(author))?;
         entry.announcement.tag_set().filter(is_wanted)

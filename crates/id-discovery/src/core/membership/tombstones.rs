@@ -45,12 +45,6 @@ pub(super) enum TombstoneRank {
     Verified,
 }
 
-impl From<&Entry> for TombstoneRank {
-    fn from(entry: &Entry) -> Self {
-        if entry.verified.is_some() { Self::Verified } else { Self::Claimed }
-    }
-}
-
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Tombstone {
     pub(super) seq: u64,
@@ -122,10 +116,11 @@ impl Tombstones {
         } else {
             entry.announcement.lifetime() + SKEW
         };
+        let rank = entry.verified.map_or(TombstoneRank::Claimed, |_| TombstoneRank::Verified);
         let gone = Tombstone {
             seq,
             author: entry.author,
-            rank: entry.into(),
+            rank,
             reason,
             last_dial: entry.last_dial,
             at: now.mono,

@@ -6,8 +6,7 @@ use id_client::AddressPolicy;
 use id_proto::{Source, iroh_base::PublicKey};
 
 use super::{
-    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
-    challenges::{STAGE_STEPS, Stage},
+    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd, challenges::STAGE_STEPS,
     syncs::BATCH,
 };
 use crate::core::{AccessList, roster::ReservedNames, scale::JOIN_TIME};
@@ -33,14 +32,8 @@ impl Membership {
         });
         if self.challenges.since(&peer).is_some() || self.syncs.is_pending(&peer) {
             // The link may lead to suspects that have not heard their suspicions.
-            for entry in self.suspicions.suspects().filter_map(|it| self.table.get(it)) {
-                self.challenges.dispute(
-                    entry.node_id(),
-                    entry.announcement.seq,
-                    Stage::Recall,
-                    now.mono,
-                );
-            }
+            let suspects = self.suspicions.suspects().filter_map(|it| self.table.get(it));
+            self.challenges.recall(suspects, now);
         }
         let is_unknown = self.record(&peer).is_none() && !self.healer.is_missing(&peer);
         if (is_new || is_unknown) && self.is_large() && self.neighbours.hears_any() {
@@ -78,14 +71,8 @@ impl Membership {
         let recent = self.detector.timeout().step() * 5 * STAGE_STEPS;
         let unlisted = self.syncs.ended(peer, end, now.mono);
         let unlisted = unlisted.iter().filter_map(|peer| self.table.get(peer));
-        for entry in unlisted.filter(|it| it.heard.age(now.mono) >= recent).take(BATCH / 2) {
-            self.challenges.dispute(
-                entry.node_id(),
-                entry.announcement.seq,
-                Stage::Recall,
-                now.mono,
-            );
-        }
+        let doubtful = unlisted.filter(|it| it.heard.age(now.mono) >= recent);
+        self.challenges.recall(doubtful.take(BATCH / 2), now);
         self.challenges.on_change();
         self.announcer.stop_waiting(now.mono + JOIN_TIME);
         if end != SyncEnd::Failed {

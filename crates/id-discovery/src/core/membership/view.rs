@@ -70,7 +70,7 @@ impl View {
     /// Returns this node's entry and then the peers' in wire form, with their ages at `now`.
     pub fn to_wire(&self, now: Duration) -> impl Iterator<Item = PeerEntry<SignedAnnouncement>> {
         let entries = self.entries.iter().map(move |entry| entry.to_wire(now));
-        std::iter::once(self.own_entry()).chain(entries)
+        std::iter::once(own_entry(self.own.clone())).chain(entries)
     }
 
     /// Returns the peers in `range`.
@@ -86,19 +86,9 @@ impl View {
         now: Duration,
     ) -> impl Iterator<Item = Vec<u8>> + '_ {
         let own = range.select(std::slice::from_ref(&self.own), |own| &own.node_id);
-        let own = own.iter().map(|announcement| PeerEntry {
-            announcement,
-            age: Duration::ZERO,
-            source: Source::Own,
-            verified_age: None,
-        });
-        let peers = self.entries_in(range).iter().map(move |entry| PeerEntry {
-            announcement: &entry.announcement,
-            age: entry.heard.age(now),
-            source: entry.source,
-            verified_age: entry.verified.map(|at| now.saturating_sub(at)),
-        });
-        own.chain(peers).map(|entry| entry.encode())
+        let peers =
+            self.entries_in(range).iter().map(move |it| it.to_wire_with(&it.announcement, now));
+        own.iter().map(own_entry).chain(peers).map(|entry| entry.encode())
     }
 
     /// Returns how many suspicions this node has raised, and how many of itself it has refuted.
@@ -141,15 +131,6 @@ impl View {
     #[doc(hidden)]
     pub fn duplicate(&self) -> Option<&Duplicate> {
         self.knowledge.duplicate.as_ref()
-    }
-
-    pub(super) fn own_entry(&self) -> PeerEntry<SignedAnnouncement> {
-        PeerEntry {
-            announcement: self.own.clone(),
-            age: Duration::ZERO,
-            source: Source::Own,
-            verified_age: None,
-        }
     }
 }
 
@@ -205,7 +186,7 @@ impl View {
         });
         let gone = known.tombstones.get(peer).filter(|gone| now < gone.until);
         let refused = known.refusals.last(peer);
-        let is_me = *peer == self.own.node_id;
+        let own = (*peer == self.own.node_id).then(|| own_entry(self.own.clone()));
         let held = entry.or(missing.map(|it| &it.entry)).or_else(|| self.gone_entry(peer));
         // Without an entry, the sender of the last refused statement stands in for the introducer.
         let by = entry.map(|it| it.introducer).or_else(|| refused?.by).filter(|by| by != peer);
@@ -214,8 +195,8 @@ impl View {
         let last_dial = dials.into_iter().flatten().max_by_key(|it| it.at);
         Explanation {
             node_id: *peer,
-            is_listed: entry.is_some() || is_me,
-            entry: if is_me { Some(self.own_entry()) } else { held.map(|it| it.to_wire(now)) },
+            is_listed: entry.is_some() || own.is_some(),
+            entry: own.or_else(|| held.map(|it| it.to_wire(now))),
             is_neighbour: self.neighbours.contains(peer),
             is_configured: known.configured.contains(peer),
             introducer: by.map(|by| self.introducer(self.share_of(&by), now)),
@@ -313,6 +294,10 @@ impl DialTimes {
         let can_be_dialled = entry.announcement.addrs.iter().any(|addr| policy.allows(addr));
         can_be_dialled.then(|| entry.verify_at.mono().max(next))
     }
+}
+
+fn own_entry<A>(announcement: A) -> PeerEntry<A> {
+    PeerEntry { announcement, age: Duration::ZERO, source: Source::Own, verified_age: None }
 }
 
 fn author_budget(

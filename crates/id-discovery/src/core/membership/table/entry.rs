@@ -199,12 +199,13 @@ impl Entry {
 
     /// Returns the entry in wire form, with its ages at `now`.
     pub fn to_wire(&self, now: Duration) -> PeerEntry<SignedAnnouncement> {
-        PeerEntry {
-            announcement: self.announcement.clone(),
-            age: self.heard.age(now),
-            source: self.source,
-            verified_age: self.verified.map(|at| now.saturating_sub(at)),
-        }
+        self.to_wire_with(self.announcement.clone(), now)
+    }
+
+    /// Like [`Self::to_wire`], with an announcement that may be borrowed.
+    pub(crate) fn to_wire_with<A>(&self, announcement: A, now: Duration) -> PeerEntry<A> {
+        let verified_age = self.verified.map(|at| now.saturating_sub(at));
+        PeerEntry { announcement, age: self.heard.age(now), source: self.source, verified_age }
     }
 }
 

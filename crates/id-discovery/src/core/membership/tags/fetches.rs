@@ -137,7 +137,7 @@ impl TagFetches {
         Self {
             me,
             fetches: BTreeMap::new(),
-            lanes: Lanes::new(),
+            lanes: Lanes::default(),
             in_flight: BTreeMap::new(),
             next_id: 0,
             no_sources: BTreeMap::new(),
@@ -269,10 +269,8 @@ impl TagFetches {
         let due = self.lanes.lane(Lane::Retries).take_while(|it| it.0 <= now + BATCH_DELAY);
         let shares_source =
             |it: &PublicKey| self.next_source(it, neighbours, table, now) == Some(source);
-        Some((
-            source,
-            due.take(MAX_EXAMINED).map(|it| it.1).filter(shares_source).take(max).collect(),
-        ))
+        let authors = due.take(MAX_EXAMINED).map(|it| it.1).filter(shares_source);
+        Some((source, authors.take(max).collect()))
     }
 
     fn next_source(
@@ -309,11 +307,8 @@ impl TagFetches {
         fetch.tried.clear();
         fetch.n_rounds = fetch.n_rounds.saturating_add(1);
         // The jitter is the node's, so that sets that failed together stay in one batch.
-        self.lanes.insert(
-            author,
-            Lane::Retries,
-            now + with_jitter(pause, jitter::of_node(&self.me)),
-        );
+        let due = now + with_jitter(pause, jitter::of_node(&self.me));
+        self.lanes.insert(author, Lane::Retries, due);
     }
 
     fn request(
