@@ -9,11 +9,11 @@ mod vectors;
 use std::io;
 
 use id_fuzz::{
-    ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, Corpus, DHT_RECORD, DNS_RECORD, EXPLANATION, GATE,
-    GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET, PEER_ARGUMENT,
-    PEER_ENTRY, RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE, ROSTER_FILE,
-    ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE, STATUS_REPORT, SYNC_RESPONSE,
-    TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
+    ABOUT, ANNOUNCEMENT, ANSWER, CONFIG, Corpus, DHT_RECORD, DNS_QUERY, DNS_RECORD, EXPLANATION,
+    GATE, GOSSIP_FRAME, GOSSIP_MESSAGE, INTRODUCERS_REPORT, KEYRING, LEAVE, MDNS_PACKET,
+    PEER_ARGUMENT, PEER_ENTRY, RANGE_SUMMARY, REMEMBERED_PEERS, REQUEST, RESPONSE, ROSTER_CHANGE,
+    ROSTER_FILE, ROSTER_INVITATION, ROSTER_MERGE, ROSTER_RECORD, RUNTIME_FILE, SERVICE_DECLARATION,
+    SERVICE_MESSAGE, STATUS_REPORT, SYNC_RESPONSE, TAG_SET, TARGETS, TARGETS_FILE, TICKET, Target,
 };
 use id_node::untrusted::{mdns_answer, targets_file};
 use id_proto::{Network, iroh_base::SecretKey};
@@ -42,6 +42,7 @@ fn seeds() -> Vec<Seed> {
     seeds.extend(roster());
     seeds.extend(histories());
     seeds.extend(frames());
+    seeds.extend(services());
     seeds.extend(of(TAG_SET, &[&vectors::TAG_SET]));
     seeds.extend(of(ANNOUNCEMENT, &[&vectors::DIGEST_ANNOUNCEMENT]));
     seeds.extend(of(REQUEST, &[&vectors::REQUEST_TAGS, &vectors::REQUEST_RECONCILE]));
@@ -183,6 +184,22 @@ fn framed(bytes: &[u8]) -> Vec<u8> {
         len => vec![len as u8 | 0x80, (len >> 7) as u8],
     };
     [prefix, bytes.to_vec()].concat()
+}
+
+fn services() -> [Seed; 6] {
+    let query = |name: &[u8]| {
+        let (header, opt) = (b"\0\x07\x01\0\0\x01\0\0\0\0\0\x01", b"\0\0\x29\x04\xd0\0\0\0\0\0\0");
+        (DNS_QUERY.name, [header, name, b"\x06office\x08internal\0\0\x21\0\x01", opt].concat())
+    };
+    let declaration = "ssh=22;web=[::1]:80,check=/up,interval=1s,allow=a,allow=@b,forward=false";
+    [
+        query(b"\x04_web\x04_tcp\x07service"),
+        query(b"\x03ash\x04node"),
+        (SERVICE_DECLARATION.name, declaration.into()),
+        (SERVICE_MESSAGE.name, b"\x03web".into()),
+        (SERVICE_MESSAGE.name, b"\x01\x01a\x03web".into()),
+        (SERVICE_MESSAGE.name, b"\x02\0\x7f\0\0\x01\x50\x03web\x02\x01\x01a\x02\x01b".into()),
+    ]
 }
 
 fn names() -> Vec<Seed> {

@@ -19,6 +19,7 @@ mod mdns;
 mod merge;
 mod names;
 mod roster;
+mod services;
 mod target;
 mod wire;
 
@@ -62,6 +63,14 @@ pub const TICKET: Target = Target::new("ticket", id_proto::limits::MAX_TICKET_LE
 pub const PEER_ARGUMENT: Target = Target::new("peer_argument", 8 * 1024, names::peer_argument);
 /// The TXT record of a name in the DNS.
 pub const DNS_RECORD: Target = Target::new("dns_record", 8 * 1024, names::dns_record);
+/// A message that opens a stream to a service.
+pub const SERVICE_MESSAGE: Target =
+    Target::new("service_message", id_proto::services::wire::MAX_MESSAGE_LEN, services::message);
+/// The value of `--service`.
+pub const SERVICE_DECLARATION: Target =
+    Target::new("service_declaration", 4096, services::declaration);
+/// A query to the node's DNS server.
+pub const DNS_QUERY: Target = Target::new("dns_query", 1232, services::dns_query);
 /// A packet of multicast DNS.
 pub const MDNS_PACKET: Target =
     Target::new("mdns_packet", id_node::untrusted::MAX_MDNS_LEN, mdns::packet);
@@ -125,6 +134,9 @@ pub const TARGETS: &[Target] = &[
     PEER_ARGUMENT,
     DNS_RECORD,
     MDNS_PACKET,
+    SERVICE_MESSAGE,
+    SERVICE_DECLARATION,
+    DNS_QUERY,
     DHT_RECORD,
     ANSWER,
     REMEMBERED_PEERS,

@@ -1,0 +1,42 @@
+//! The messages and declarations of services, and DNS queries for them.
+
+use id_node::services::{
+    dns::zone::{Found, Zone},
+    parse_all,
+};
+use id_proto::services::{
+    ServiceName,
+    wire::{Credential, Request, Response, decode, encode},
+};
+
+use crate::Outcome;
+
+pub(crate) fn message(bytes: &[u8]) -> Outcome {
+    macro_rules! round_trip {
+        ($($kind:ty),*) => {
+            [$(decode::<$kind>(bytes).map(|it| {
+                assert_eq!(decode(&encode(&it).expect("it has not grown")[2..]), Some(it));
+            })),*]
+        };
+    }
+    Outcome::understood_if(
+        round_trip!(ServiceName, Credential, Request, Response).contains(&Some(())),
+    )
+}
+
+pub(crate) fn declaration(bytes: &[u8]) -> Outcome {
+    let parsed = parse_all(&[String::from_utf8_lossy(bytes).into_owned()]);
+    if let Err(error) = &parsed {
+        assert!(!format!("{error:#}").contains(char::is_control));
+    }
+    Outcome::understood_if(parsed.is_ok())
+}
+
+pub(crate) fn dns_query(bytes: &[u8]) -> Outcome {
+    let zone = Zone::of_topic("office");
+    let response = zone.parse(bytes).and_then(|it| it.respond(&Found::Nothing, Some(512)));
+    let Some(response) = response else { return Outcome::Refused };
+    assert!(response.len() <= 512 && response[..2] == bytes[..2]);
+    assert!(zone.parse(&response).is_none(), "two servers would respond to each other for ever");
+    Outcome::Understood
+}
