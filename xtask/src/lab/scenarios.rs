@@ -20,6 +20,7 @@ mod outsiders;
 mod partition;
 mod presence;
 mod private;
+mod readme;
 mod relay_access;
 mod relays;
 mod restart;
@@ -101,6 +102,7 @@ const HALF_SECOND: Bound = Bound::Within(Duration::from_millis(500));
 #[rustfmt::skip]
 const SINGLE: &[Scenario] = &[
     s(Release, "bootstrap",                    2,  speed(2),      &join::bootstrap,                   "a node joins by another's id and address"),
+    s(Ci,      "readme",                       3,  within(60),    &readme::three_machines,            "the README's commands form a private network, and its scripts report a crash"),
     s(Ci,      "ticket",                       2,  speed(2),      &join::ticket,                      "a node joins by another's ticket"),
     s(Ci,      "black-hole-dns",               1,  within(1),     &join::black_hole_dns,              "a node serves though no resolver ever answers"),
     s(Ci,      "private",                      4,  NONE,          &private::private,                  "same topic, two secrets: peers of the other network that are seen"),
