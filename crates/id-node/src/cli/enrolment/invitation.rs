@@ -35,7 +35,9 @@ fn read_file(file: &Path) -> Result<String> {
         true => {
             if io::stdin().is_terminal() {
                 let end = if cfg!(windows) { "Ctrl-Z and Enter" } else { "Ctrl-D" };
-                eprintln!("Paste the invitation, and press Enter, then {end}:");
+                crate::cli::logging::note(&format!(
+                    "paste the invitation, and press Enter, then {end}:"
+                ));
             }
             Box::new(io::stdin())
         }
