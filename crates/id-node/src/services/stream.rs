@@ -244,12 +244,31 @@ async fn copy(mut source: Source<'_>, mut sink: Sink<'_>) -> io::Result<io::Resu
             return Ok(sink.finish().await);
         }
         if let Err(error) = sink.write(&buffer[..len]).await {
-            return Ok(Err(error));
+            // A socket reports its reset only once, so the other direction would read a normal end.
+            let is_reset =
+                matches!(sink, Sink::Io(_)) && error.kind() == io::ErrorKind::ConnectionReset;
+            return if is_reset { Err(error) } else { Ok(Err(error)) };
         }
         if len == buffer.len() {
             buffer.resize((2 * len).min(BUFFER_LENS.1), 0);
         }
         // QUIC streams do not yield by themselves, and failure detection shares this thread.
         tokio::task::consume_budget().await;
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn reset_that_a_write_sees_ends_both_directions() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        drop(End::tcp(listener.accept().await.unwrap().0).unwrap());
+        let copied = copy(Box::new(tokio::io::repeat(0)), Sink::Io(Box::new(socket))).await;
+        assert_eq!(copied.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     }
 }
