@@ -186,6 +186,8 @@ pub(super) fn streams(world: &mut World) -> Result<Finding> {
     ensure!(child.wait()?.code() == Some(1), "a reset counts as success");
 
     serve(backend, echo);
+    // This process holds both ends of each.
+    rlimit::increase_nofile_limit(2048)?;
     let many = (0..500).map(|_| connect(world, 1, 9000)).collect::<Result<Vec<_>>>()?;
     many.iter().try_for_each(ping)?;
     fails(world, 2, "drain raw", 0, "connections: 501")?;
