@@ -65,8 +65,11 @@ fn crawl(swarm: &mut Swarm, cli: &Path) -> Result<()> {
 fn crash(swarm: &mut Swarm, cli: &Path) -> Result<()> {
     let (killed, start) = (swarm.kill_one(0), Instant::now());
     println!("\nNow {} crashes, without a goodbye:\n\n$ kill -9 {}", NAMES[0], killed.pid());
-    tables::await_logs(swarm, start + CRASH_LIMIT)?.context("the crash is not detected")?;
-    println!("\nAfter {:.1} s, all others know:\n", start.elapsed().as_secs_f64());
+    tables::await_forgotten(swarm, &killed.id, start + CRASH_LIMIT)?
+        .context("the crash is not detected")?;
+    let took = start.elapsed();
+    tables::prove(swarm, cli, start + CRASH_LIMIT)?;
+    println!("\nAfter {:.1} s, all others know:\n", took.as_secs_f64());
     let mut command = Command::new(cli);
     command.arg("peers").arg(swarm.nodes()[0].reference()).args(["--depth", "0", "--no-relay"]);
     forget_settings(&mut command);
