@@ -48,7 +48,7 @@ pub use self::{
 };
 use crate::data_dir::DataDir;
 
-/// Maximum number of connections to backends, and of those from local programs. Origin: twice
+/// Maximum number of connections to backends, and separately from local programs. Origin: twice
 /// nginx's default.
 const MAX_CONNECTIONS: usize = 2048;
 /// The file descriptors that connections leave to the rest of the node. Origin: a guess.

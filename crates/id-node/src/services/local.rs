@@ -1,6 +1,6 @@
 //! The protocol by which a program on this machine uses the node's identity.
 //!
-//! The node itself listens for `forward`, so those bytes pass through no other process.
+//! The node itself listens for `forward`, so forwarded bytes pass through no other process.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 

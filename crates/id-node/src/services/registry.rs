@@ -1,4 +1,4 @@
-//! This node's services: their health, and who may connect to them. Sans-IO.
+//! This node's services: their health, access rules and connection counts. Sans-IO.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! Services: who reaches them, and what arrives.
+//! Services: access control, streams and failover.
 
 pub(super) mod costs;
 pub(super) mod dns;

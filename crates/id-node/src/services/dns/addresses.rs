@@ -28,7 +28,7 @@ use crate::{
 const PROBE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long queries wait for the first probe of an address. Origin: below HAProxy's timeout of 1 s.
 const FIRST_WAIT: Duration = Duration::from_millis(800);
-/// The least and the most time between probes of a silent address. Origin: those of `/targets`.
+/// The least and the most time between probes of a silent address. Origin: like `/targets`.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 /// Maximum number of handshakes at once. Origin: a guess; each takes a socket.
 const MAX_PROBES: usize = 64;
@@ -108,7 +108,7 @@ impl Addresses {
     }
 }
 
-/// Returns a member's announced addresses, except those that would need a scope.
+/// Returns a member's announced addresses, except link-local IPv6, which needs a scope.
 fn announced(directory: &Directory, id: PublicKey) -> Vec<SocketAddr> {
     let usable = |addr: &TransportAddr| match addr {
         TransportAddr::Ip(SocketAddr::V6(addr)) if addr.ip().is_unicast_link_local() => None,
