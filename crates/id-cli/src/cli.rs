@@ -92,7 +92,7 @@ const TICKET_EXAMPLES: &str = "\
 Examples:
   id-node --bootstrap \"$(id-cli ticket)\"      join the network of this machine's node
   id-cli ticket --topic office --topic-secret-file secret --with-secret
-                                               an invitation to a private network";
+                                               a ticket with the network's secret";
 
 /// Lists, queries and crawls id nodes.
 #[derive(Debug, Parser)]
@@ -303,7 +303,7 @@ pub(crate) struct CompletionsArgs {
 pub(crate) struct NetworkArgs {
     /// Topic of the network
     ///
-    /// Defaults to the topic of an invitation or of this machine's node, else id-peer-discovery-v1.
+    /// Defaults to the topic in a ticket or of this machine's node, else id-peer-discovery-v1.
     #[arg(long, value_name = "NAME", env = "ID_CLI_TOPIC", hide_env_values = true)]
     pub(crate) topic: Option<String>,
 

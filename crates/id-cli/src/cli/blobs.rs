@@ -305,7 +305,7 @@ pub(crate) struct AtArgs {
 pub(crate) struct StoreArgs {
     /// Authenticate with the secret key in this file
     ///
-    /// The file has 64 hex digits, and only you may read it. Defaults to the operator key of this
+    /// The file has 64 hex digits, and only you may read it. Defaults to the operator-key of this
     /// machine's node.
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,

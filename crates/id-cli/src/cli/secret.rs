@@ -14,9 +14,9 @@ Examples:
   id-cli secret remove                         stop accepting the old one
   id-cli secret exclude 9f86…                  all three steps, revoking a stolen machine
 
-Without a roster, applies to nodes that trust this machine's operator: they were invited from here,
-or list it in --secret-operator. `id-cli secret status` shows the operator's id, and the nodes that
-lack a secret.
+Without a roster, applies to nodes that trust this machine's operator-key: they joined with a
+ticket from here, or list it in --secret-operator. `id-cli secret status` shows the key's id, and
+the nodes that lack a secret.
 Exit codes: 0 all nodes have the newest secret, 3 some lack it, or a change is unfinished.";
 
 /// Arguments of `secret`.
@@ -122,7 +122,7 @@ pub(crate) struct SecretExcludeArgs {
     #[arg(long, value_name = "NODE", num_args = 1..)]
     pub(crate) keep: Vec<PeerRef>,
 
-    /// Also stop trusting this operator key, which a revoked machine holds; repeatable
+    /// Also stop trusting this key, which a revoked machine holds; repeatable
     #[arg(long, value_name = "KEY", value_parser = parse_key)]
     pub(crate) operator: Vec<PublicKey>,
 

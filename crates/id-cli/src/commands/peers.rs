@@ -126,7 +126,7 @@ fn fallback(settings: &PeersSettings) -> Option<String> {
     let (topic, secs) = (settings.network.topic(), settings.limits.timeout.as_secs_f64());
     is_fallback.then(|| {
         format!(
-            "no node runs on this machine; listening in the topic `{topic}` instead, for {secs} s \
+            "no node runs on this machine; listening in the network `{topic}` instead, for {secs} s \
              at most (Ctrl-C stops and prints the peers found)"
         )
     })

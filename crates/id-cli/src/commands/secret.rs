@@ -228,12 +228,12 @@ impl Operator {
     fn warn_of_operator_keys(&self, trusted: &BTreeSet<PublicKey>, node: &str) {
         for key in trusted.iter().filter(|key| **key != self.key) {
             messages::warning(&format!(
-                "the operator key {key} is still trusted; if the revoked machine has it, run \
+                "the key {key} is still trusted; if the revoked machine has it, run \
                  `id-cli secret exclude {node} --operator KEY`"
             ));
         }
         messages::note(
-            "machines that were invited from a revoked one still trust its operator key; a roster \
+            "machines that joined with a revoked one's ticket still trust its key; a roster \
              ends that: `id-cli members adopt`",
         );
     }

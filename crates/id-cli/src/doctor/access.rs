@@ -32,7 +32,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (n, _, 0) => Finding::ok(STEP, format!("none of {n} peers refuses this node")),
         (n, _, n_refusing) => {
             let seen = format!("{n_refusing} of {n} peers refuse this node: {}", listed(&refusing));
-            let advice = "ask their operators to check --deny and --allow";
+            let advice = "ask their administrators to check --deny and --allow";
             match is_alone {
                 true => Finding::fault(STEP, seen, advice),
                 false => Finding::warning(STEP, seen, advice),

@@ -48,7 +48,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             format!("{} neighbours, {} peers in its table", own.neighbours.len(), own.table_size),
         ),
         (_, Some(TopicPeers { n_neighbours: 0, .. })) => {
-            Finding::warning(STEP, "no neighbour was found in the topic", ADVICE)
+            Finding::warning(STEP, "no neighbour was found in the network", ADVICE)
         }
         (_, Some(heard)) => Finding::ok(
             STEP,

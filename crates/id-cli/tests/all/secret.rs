@@ -124,7 +124,11 @@ async fn untrusted_operator_cannot_rotate_or_revoke() {
     }
     let ended = ask(homes[1].path(), &["secret", "exclude", &third.id().to_string(), "--yes"]);
     assert_eq!(ended.code, Some(1), "{}{}", ended.out, ended.err);
-    assert!(ended.err.contains("no other node trusts this machine's operator"), "{}", ended.err);
+    assert!(
+        ended.err.contains("no other node trusts this machine's operator-key"),
+        "{}",
+        ended.err
+    );
     assert!(ended.err.contains("--secret-operator"), "{}", ended.err);
     assert_eq!(second.networks().len(), 1);
 

@@ -149,7 +149,7 @@ pub struct Options {
 
     /// Topic of the network
     ///
-    /// [default: that of an invitation, else id-peer-discovery-v1]
+    /// [default: the one in a ticket, else id-peer-discovery-v1]
     #[arg(help_heading = NETWORK, long, value_name = "NAME", env = "ID_NODE_TOPIC")]
     pub topic: Option<String>,
 
@@ -203,7 +203,7 @@ pub struct Options {
 
     /// Let these node ids store blobs here and change blob names (id-cli put, rm, mv, cp)
     ///
-    /// Operators and users who can read the data directory always can.
+    /// Node ids in --operator and users who can read the data directory always can.
     #[arg(help_heading = ACCESS, long, value_name = "NODE,…", env = "ID_NODE_ALLOW_WRITE")]
     #[serde(deserialize_with = "text_or_list")]
     pub allow_write: Option<String>,
@@ -212,7 +212,7 @@ pub struct Options {
     #[arg(long, env = "ID_NODE_NO_BLOBS", value_name = "BOOL", hide_possible_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_blobs: Option<bool>,
 
-    /// Don't join the gossip topic
+    /// Don't take part in gossip
     #[arg(help_heading = DISCOVERY, long, env = "ID_NODE_NO_GOSSIP", value_name = "BOOL", hide_possible_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub no_gossip: Option<bool>,
 

@@ -252,7 +252,7 @@ impl Settings {
         } else if has_credential() {
             "the topic-secret credential still has the old one: replace it with the output of `id-cli secret show`"
         } else if self.origin_of_network() == Origin::Ticket {
-            "--bootstrap still has an invitation with the old one: remove that ticket"
+            "--bootstrap still has a ticket with the old one: remove that ticket"
         } else {
             return None;
         };

@@ -256,7 +256,7 @@ fn refused(node: &PublicKey, me: Option<&PublicKey>, about: &str, error: &AskErr
     let stop = CliError { exit: Exit::Failure, message, hint: None };
     match error.kind {
         FailKind::NotWriter => stop.with_hint(match me {
-            Some(me) => format!("the node's operator can grant access with --allow-write {me}"),
+            Some(me) => format!("the node's administrator can grant access with --allow-write {me}"),
             None => "create a key with `(umask 077; openssl rand -hex 32 >my.key)`, and pass --key my.key"
                 .to_owned(),
         }),

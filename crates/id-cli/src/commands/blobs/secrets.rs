@@ -123,7 +123,7 @@ impl Secrets {
         let known = self.0.iter().find(|(secret, _)| is_in_text(secret)).map(|(_, kind)| *kind);
         known
             .or_else(|| text.lines().any(sets_secret).then_some("a setting with a secret"))
-            .or_else(|| has_invitation(&text).then_some("an invitation to a private network"))
+            .or_else(|| has_invitation(&text).then_some("an invitation or a ticket with a secret"))
     }
 }
 

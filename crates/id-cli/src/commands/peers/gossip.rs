@@ -41,7 +41,7 @@ impl Search<'_> {
         }
         let hosts = HostConfig { uses_system_dns: true, ..HostConfig::default() };
         let observer = Observer::join_with_hosts(self.endpoint.clone(), config, hosts);
-        let observer = observer.await.context("can't join the topic")?;
+        let observer = observer.await.context("can't join the network")?;
         let stopped_by = self.hear(&observer, started + settings.limits.timeout).await;
         let mut entries = observer.entries();
         entries.truncate(settings.limits.max_peers.get());

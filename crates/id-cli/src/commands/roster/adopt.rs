@@ -57,7 +57,7 @@ pub(super) async fn run(
     if distrusting.is_empty() {
         return Ok(operator.ask().await?.report_unfinished());
     }
-    stderr::failure("the nodes that don't trust this machine's operator ignore the roster");
+    stderr::failure("the nodes that don't trust this machine's operator-key ignore the roster");
     stderr::hint(&format!("start them once with --secret-operator {}", operator.key));
     Ok(Exit::Unmet)
 }

@@ -249,7 +249,9 @@ impl Secrets {
         distrusting: &BTreeSet<PublicKey>,
     ) -> Vec<String> {
         let line = |id: &PublicKey| match distrusting.contains(id) {
-            true => format!("  {}, which doesn't trust this machine's operator", self.label(id)),
+            true => {
+                format!("  {}, which doesn't trust this machine's operator-key", self.label(id))
+            }
             false => format!("  {}", self.label_with_state(id)),
         };
         let mut lines: Vec<_> = nodes.iter().map(line).collect();
@@ -316,13 +318,13 @@ fn explain(work: Unfinished) -> &'static str {
         }
         Unfinished::Behind => {
             "this machine's node lost a revocation that it could not save, and serves no peer until \
-             it reaches a member, or an operator repeats the revocation"
+             it reaches a member, or the revocation is repeated"
         }
         Unfinished::CompromisedSecret => {
-            "a revoked machine knows a secret that is still accepted; an operator's node replaces it"
+            "a revoked machine knows a secret that is still accepted; a node that may change the secret replaces it"
         }
         Unfinished::Conflict => {
-            "two operators changed the secret concurrently; the node of either merges the changes"
+            "two machines changed the secret concurrently; the node of either merges the changes"
         }
         _ => work.as_str(),
     }
@@ -336,7 +338,7 @@ fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> Str
         }
         (Err(error), _) => format!("it doesn't answer ({})", error.kind),
         (Ok(told), Some(operator)) if !told.operators.contains(&operator) => format!(
-            "it doesn't trust this machine's operator: start it with --secret-operator {operator}, or a program with that id in `operators`"
+            "it doesn't trust this machine's operator-key: start it with --secret-operator {operator}, or a program with that id in `operators`"
         ),
         (Ok(_), None) => "add accept-secret-file to its settings, and reload it".to_owned(),
         (Ok(_), Some(_)) => {

@@ -208,11 +208,11 @@ impl Operator {
         let (distrusting, is_trusted) = secrets.distrusting(&self.client, key, &others).await;
         if !distrusting.is_empty() && !is_trusted {
             let error = CliError::failure(
-                "nothing is changed: no other node trusts this machine's operator, so only this \
+                "nothing is changed: no other node trusts this machine's operator-key, so only this \
                  node would change its secret",
             );
             let hint = format!(
-                "run this on the operator's machine, or start the others with --secret-operator {key}"
+                "run this on a machine with a trusted key, or start the others with --secret-operator {key}"
             );
             return Err(error.with_hint(hint).into());
         }
