@@ -3,7 +3,7 @@
 use id_client::FailKind;
 
 use super::{
-    Finding, Step,
+    Finding, Step, counted,
     facts::{Facts, Peer},
 };
 
@@ -29,9 +29,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             "remove them from --deny and --deny-file, or add them to --allow or --allow-file; then \
              send the node SIGHUP",
         ),
+        (1, _, 0) => Finding::ok(STEP, "the only peer does not refuse this node"),
         (n, _, 0) => Finding::ok(STEP, format!("none of {n} peers refuses this node")),
         (n, _, n_refusing) => {
-            let seen = format!("{n_refusing} of {n} peers refuse this node: {}", listed(&refusing));
+            let peers = counted(n, "peer");
+            let verb = if n_refusing == 1 { "refuses" } else { "refuse" };
+            let seen = format!("{n_refusing} of {peers} {verb} this node: {}", listed(&refusing));
             let advice = "ask their administrators to check --deny and --allow";
             match is_alone {
                 true => Finding::fault(STEP, seen, advice),

@@ -1,7 +1,7 @@
 //! Step `clock`: the clock offset from the peers.
 
 use super::{
-    Finding, Step,
+    Finding, Step, counted,
     facts::{Announced, Answer, Facts},
 };
 
@@ -22,7 +22,9 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     };
     let whose = whose(offsets.len());
     match (median.unsigned_abs(), median > 0) {
-        (0, _) => Finding::ok(STEP, format!("agrees with that of {} peers", offsets.len())),
+        (0, _) => {
+            Finding::ok(STEP, format!("agrees with that of {}", counted(offsets.len(), "peer")))
+        }
         (1..=MAX_OFFSET_SECS, _) => Finding::warning(
             STEP,
             format!("differs by about {} s from {whose}", median.unsigned_abs()),

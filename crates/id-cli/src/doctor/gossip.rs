@@ -1,7 +1,7 @@
 //! Step `gossip`: whether the node has neighbours.
 
 use super::{
-    Finding, Step,
+    Finding, Step, counted,
     facts::{Facts, Own, TopicPeers},
 };
 
@@ -36,8 +36,8 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (Own::Answers(own), _) if n_unheard(own) > 0 => Finding::warning(
             STEP,
             format!(
-                "{} neighbours, but {} of the bootstrap peers isn't heard",
-                own.neighbours.len(),
+                "{}, but {} of the bootstrap peers isn't heard",
+                counted(own.neighbours.len(), "neighbour"),
                 n_unheard(own)
             ),
             "check that it runs and is reachable; `id-cli explain NODE` shows the result of the \
@@ -45,7 +45,11 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         ),
         (Own::Answers(own), _) => Finding::ok(
             STEP,
-            format!("{} neighbours, {} peers in its table", own.neighbours.len(), own.table_size),
+            format!(
+                "{}, {} in its table",
+                counted(own.neighbours.len(), "neighbour"),
+                counted(own.table_size, "peer")
+            ),
         ),
         (_, Some(TopicPeers { n_neighbours: 0, .. })) => {
             Finding::warning(STEP, "no neighbour was found in the network", ADVICE)
@@ -53,8 +57,9 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         (_, Some(heard)) => Finding::ok(
             STEP,
             format!(
-                "listened: {} neighbours, {} peers heard of",
-                heard.n_neighbours, heard.n_peers
+                "listened: {}, {} heard of",
+                counted(heard.n_neighbours, "neighbour"),
+                counted(heard.n_peers, "peer")
             ),
         ),
         (_, None) => Finding::skipped(STEP, "no node could be queried"),

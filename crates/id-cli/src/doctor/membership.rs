@@ -14,11 +14,15 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     let outside: Vec<&(&Peer, &NetworkMatch)> =
         answers.iter().filter(|(_, standing)| **standing != NetworkMatch::Member).collect();
     let is_configured = |(peer, _): &&&(&Peer, &NetworkMatch)| peer.why != Why::Found;
+    let inside = |n: usize| match n {
+        1 => Finding::ok(STEP, format!("1 peer is in network {}", own.tag)),
+        _ => Finding::ok(STEP, format!("{n} peers are in network {}", own.tag)),
+    };
     match (answers.len(), outside.first()) {
         (0, _) => alone(facts),
-        (n, None) => Finding::ok(STEP, format!("{n} peers are in network {}", own.tag)),
+        (n, None) => inside(n),
         (n, Some(_)) if outside.len() < n && !outside.iter().any(|it| is_configured(&it)) => {
-            Finding::ok(STEP, format!("{} peers are in network {}", n - outside.len(), own.tag))
+            inside(n - outside.len())
         }
         (_, Some((peer, standing))) => Finding::fault(
             STEP,

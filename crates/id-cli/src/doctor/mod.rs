@@ -63,6 +63,13 @@ impl Diagnosis {
     }
 }
 
+/// Formats a count with its noun: "1 peer", "2 peers".
+fn counted(n: impl std::fmt::Display, noun: &str) -> String {
+    let n = n.to_string();
+    let ending = if n == "1" { "" } else { "s" };
+    format!("{n} {noun}{ending}")
+}
+
 fn judge(step: Step, facts: &Facts) -> Finding {
     match step {
         Step::DataDir => data_dir::judge(facts),

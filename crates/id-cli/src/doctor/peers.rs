@@ -1,7 +1,7 @@
 //! Step `peers`: whether configured and listed peers respond.
 
 use super::{
-    Finding, Step, Verdict,
+    Finding, Step, Verdict, counted,
     facts::{Facts, Failure, Peer, Why},
     reachability,
 };
@@ -38,13 +38,14 @@ fn judge_named(facts: &Facts) -> Finding {
         }
         (0, _) => Finding::ok(
             STEP,
-            format!("{n_answered} of {} discovered peers answer", facts.peers.len()),
+            format!("{n_answered} of {} answered", counted(facts.peers.len(), "discovered peer")),
         ),
         (_, 0) => Finding::ok(STEP, format!("{n_answered} of {} answer", facts.peers.len())),
         (n_configured, n_silent) if n_configured == n_silent || wants_named => Finding::fault(
             STEP,
             format!(
-                "{n_silent} of {n_configured} named peers don't answer: {}",
+                "{n_silent} of {} didn't answer: {}",
+                counted(n_configured, "named peer"),
                 listed(&silent, seeds)
             ),
             "check that they run, that id and address are right, and that no firewall drops UDP",
@@ -52,7 +53,8 @@ fn judge_named(facts: &Facts) -> Finding {
         (n_configured, n_silent) => Finding::warning(
             STEP,
             format!(
-                "{n_silent} of {n_configured} named peers don't answer: {}",
+                "{n_silent} of {} didn't answer: {}",
+                counted(n_configured, "named peer"),
                 listed(&silent, seeds)
             ),
             "remove retired peers from --bootstrap",

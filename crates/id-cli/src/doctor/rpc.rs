@@ -1,7 +1,7 @@
 //! Step `rpc`: whether the local node responds.
 
 use super::{
-    Finding, Step,
+    Finding, Step, counted,
     facts::{Facts, Own},
 };
 
@@ -16,10 +16,10 @@ pub(super) fn judge(facts: &Facts) -> Finding {
         Own::Answers(status) => Finding::ok(
             STEP,
             format!(
-                "node {} answers; it has run for {} s and knows {} peers",
+                "node {} answers; it has run for {} s and knows {}",
                 status.node_id.fmt_short(),
                 status.uptime_secs,
-                status.table_size
+                counted(status.table_size, "peer")
             ),
         ),
         Own::Fails { kind, message } => Finding::fault(
