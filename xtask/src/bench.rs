@@ -31,7 +31,7 @@ use crate::project::{Project, pass};
 pub(crate) struct Bench {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Write what was found into docs/benchmarks.md
+    /// Write what was found into docs/benchmarks/recorded.md
     #[arg(long, global = true)]
     write: bool,
 }

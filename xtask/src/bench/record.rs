@@ -1,4 +1,4 @@
-//! What a bench found: said as it is found, and written into docs/benchmarks.md.
+//! What a bench found: said as it is found, and written into docs/benchmarks/recorded.md.
 
 use std::{fmt::Write as _, fs, path::Path, process::Command, thread};
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 use crate::project::{Project, capture};
 
-const DOCUMENT: &str = "docs/benchmarks.md";
+const DOCUMENT: &str = "docs/benchmarks/recorded.md";
 
 /// Whose versions the figures hang on.
 const CRATES: [&str; 4] = ["iroh", "irpc", "ed25519-dalek", "curve25519-dalek"];

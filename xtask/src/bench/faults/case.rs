@@ -64,7 +64,7 @@ impl Case {
         self.to_possible_value().expect("no case is skipped").get_name().to_owned()
     }
 
-    /// Returns the name of the marks in docs/benchmarks.md that enclose the case's figures.
+    /// Returns the name of the marks in docs/benchmarks/recorded.md around the case's figures.
     pub(super) fn section(self) -> &'static str {
         match self {
             Self::Fastest => "faults-fastest",
