@@ -10,10 +10,12 @@ mod dht;
 mod doctor;
 mod events;
 mod far;
+mod guides;
 mod heal;
 mod hostile;
 mod join;
 mod links;
+mod manual;
 mod names;
 mod outages;
 mod outsiders;
@@ -103,6 +105,16 @@ const HALF_SECOND: Bound = Bound::Within(Duration::from_millis(500));
 const SINGLE: &[Scenario] = &[
     s(Release, "bootstrap",                    2,  speed(2),      &join::bootstrap,                   "a node joins by another's id and address"),
     s(Ci,      "readme",                       3,  within(60),    &readme::three_machines,            "the README's commands form a private network, and its scripts report a crash"),
+    s(Ci,      "guide-roster",                 3,  NONE,          &guides::private::roster,          "the guides' commands found a network, revoke a member and change the secret"),
+    s(Ci,      "guide-shared-secret",          3,  NONE,          &guides::private::shared_secret,   "the guides' commands form a network without a roster, and import peers"),
+    s(Ci,      "guide-scripts",                7,  NONE,          &guides::cli::scripts,             "the guides' commands count, filter and compare peers"),
+    s(Ci,      "guide-files",                  2,  NONE,          &guides::cli::files,               "the guides' commands store, fetch and remove files"),
+    s(Ci,      "guide-hub",                    2,  NONE,          &guides::networking::hub,          "the guides' commands run a node on loopback, and join through a forwarded port"),
+    s(Ci,      "guide-relay",                  3,  NONE,          &guides::networking::relay,        "the guides' commands certify a relay, and reach it with and without a proxy"),
+    s(Ci,      "guide-services",               2,  NONE,          &guides::services::services,       "the guides' commands offer, use and drain services"),
+    s(Ci,      "guide-monitoring",             3,  NONE,          &guides::operations::monitoring,   "the guides' commands report a crash by cron, a handler and HTTP"),
+    s(Ci,      "guide-backup",                 4,  NONE,          &guides::operations::backup,       "the guides' commands back up a node, and restore it on other machines"),
+    s(Ci,      "guide-diagnosis",              3,  NONE,          &guides::operations::diagnosis,    "the guides' commands show settings, and run doctor"),
     s(Ci,      "ticket",                       2,  speed(2),      &join::ticket,                      "a node joins by another's ticket"),
     s(Ci,      "black-hole-dns",               1,  within(1),     &join::black_hole_dns,              "a node serves though no resolver ever answers"),
     s(Ci,      "private",                      4,  NONE,          &private::private,                  "same topic, two secrets: peers of the other network that are seen"),

@@ -25,7 +25,7 @@ use id_harness::{Program, Watchdog, forget_settings, node_addrs, poll, terminate
 pub(crate) use self::{
     dht::{DhtServers, Hostility},
     patient::Report,
-    relays::CREDENTIALS,
+    relays::{CERTIFY, CREDENTIALS},
     surroundings::Told,
 };
 use super::network::{NODE_PORT, Network, Side};

@@ -2,30 +2,26 @@
 
 use std::{fs, time::Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
-use super::roster::until;
+use super::{manual::Section, roster::until};
 use crate::{
     lab::{report::Finding, world::World},
     project::capture,
 };
 
-/// Returns the shell commands under a heading. Fails unless there are `N`, so that none goes untested.
-fn commands<const N: usize>(heading: &str) -> Result<[&'static str; N]> {
-    let mut sections = include_str!("../../../../README.md").split("\n## ");
-    let section = sections.find(|it| it.starts_with(heading)).unwrap_or_default();
-    let blocks = section.split("```").filter_map(|it| it.strip_prefix("sh\n"));
-    let lines: Vec<_> = blocks.flat_map(str::lines).collect();
-    lines.try_into().ok().with_context(|| format!("expected {N} commands under {heading:?}"))
+fn commands<const N: usize>(heading: &'static str) -> Result<[String; N]> {
+    Section { page: "README", text: include_str!("../../../../README.md"), heading }.commands()
 }
 
 pub(super) fn three_machines(world: &mut World) -> Result<Finding> {
-    let [init, invite_attic, invite_garage, join] = commands("Three machines")?;
-    let [addresses, expect, watch] = commands("In a script")?;
+    let [init, invite_attic, invite_garage, join] =
+        &commands("Three machines in a private network")?;
+    let [addresses, expect, watch] = &commands("In a script")?;
     let as_user = |host: usize, line: &str| {
         format!("unset ID_CLI_DATA_DIR XDG_DATA_HOME; export HOME=\"$PWD/home{host}\"; {line}")
     };
-    let run = |host, line| capture(&mut world.shell(host, &as_user(host, line)));
+    let run = |host, line: &str| capture(&mut world.shell(host, &as_user(host, line)));
     let start =
         |host, line: &str| world.start_shell(host, &as_user(host, &format!("exec 2>&1 {line}")));
 

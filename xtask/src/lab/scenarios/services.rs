@@ -3,7 +3,7 @@
 pub(super) mod costs;
 pub(super) mod dns;
 pub(super) mod fleet;
-mod sockets;
+pub(super) mod sockets;
 pub(super) mod ssh;
 
 use std::{
@@ -264,8 +264,5 @@ pub(super) fn revoked(world: &mut World) -> Result<Finding> {
 
 /// Writes the block of docs/services.md that starts with `first` to the file `name`.
 fn write_recipe(world: &World, name: &str, first: &str) -> Result<()> {
-    let blocks = include_str!("../../../../docs/services.md").split("```");
-    let block =
-        blocks.filter_map(|it| Some(it.split_once('\n')?.1)).find(|it| it.starts_with(first));
-    Ok(fs::write(world.file(name), block.context("the manual lacks the recipe")?)?)
+    Ok(fs::write(world.file(name), super::manual::SERVICES.recipe(first)?)?)
 }

@@ -1,6 +1,7 @@
 //! Relays as an operator runs them, and how nodes fare with them.
 
 use std::{
+    path::Path,
     process::Command,
     time::{Duration, Instant, SystemTime},
 };
@@ -17,7 +18,7 @@ use crate::{
 };
 
 /// What makes certificates, as an operator is told to run it.
-const CERTIFY: &str = include_str!("../../../../packaging/relay/certify");
+pub(crate) const CERTIFY: &str = include_str!("../../../../packaging/relay/certify");
 
 const RELAY_TOKEN: &str = "token-of-the-relay";
 const PROXY_PORT: u16 = 3128;
@@ -64,11 +65,16 @@ impl World {
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "no certificate: {said}");
         self.set_variable("SSL_CERT_FILE", &dir.join("ca.crt").to_string_lossy());
-        self.set_variable("ID_RELAY_TOKEN", RELAY_TOKEN);
+        self.start_certified_relay(&dir, RELAY_TOKEN)
+    }
+
+    /// Starts such a relay with the certificate in `dir`. Programs get the token, but no trust in the certificate.
+    pub(crate) fn start_certified_relay(&mut self, dir: &Path, token: &str) -> Result<String> {
+        self.set_variable("ID_RELAY_TOKEN", token);
         self.start_dns_with_relay()?;
         (1..=self.n_hosts()).try_for_each(|host| self.set_dns(host, Dns::Served))?;
         let (bind, dir) = (format!("{}:443", addr(DHT_HOST)), dir.display().to_string());
-        let args = ["relay", "--bind", &bind, "--cert-dir", &dir, "--token", RELAY_TOKEN];
+        let args = ["relay", "--bind", &bind, "--cert-dir", &dir, "--token", token];
         self.help(DHT_HOST, "relay", &args)?;
         Ok(format!("https://{RELAY_NAME}"))
     }

@@ -66,10 +66,10 @@ pub(super) fn ping(mut stream: &TcpStream) -> io::Result<()> {
 
 /// An HTTP server on port 8080 that responds with the number of its host.
 #[derive(Debug, Clone)]
-pub(super) struct Web(Arc<AtomicBool>);
+pub(in crate::lab) struct Web(Arc<AtomicBool>);
 
 impl Web {
-    pub(super) fn start(world: &World, host: usize) -> Result<Self> {
+    pub(in crate::lab) fn start(world: &World, host: usize) -> Result<Self> {
         let web = Self(Arc::new(true.into()));
         let is_healthy = web.0.clone();
         serve(listen(world, host, 8080)?, move |mut stream| {

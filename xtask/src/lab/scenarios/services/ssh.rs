@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// As root, sshd would switch to a user that the sandbox lacks.
-const SSHD: &str = r#"
+pub(in crate::lab) const SSHD: &str = r#"
 echo "lab:*:1000:1000::$PWD:/bin/sh" >passwd
 mount --bind passwd /etc/passwd
 exec unshare --map-user=1000 --map-group=1000 "$(command -v sshd)" -D -E sshd.log -f /dev/null \
@@ -23,7 +23,7 @@ exec unshare --map-user=1000 --map-group=1000 "$(command -v sshd)" -D -E sshd.lo
     -o AuthorizedKeysFile="$PWD/key.pub"
 "#;
 const SSH_CONFIG: &str = include_str!("../../../../../examples/script/ssh-config.sh");
-const SSH: &str = "ssh -F ssh_config -l lab -i key -o BatchMode=yes -o UserKnownHostsFile=known \
+pub(in crate::lab) const SSH: &str = "ssh -F ssh_config -l lab -i key -o BatchMode=yes -o UserKnownHostsFile=known \
                    -o StrictHostKeyChecking=accept-new";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
