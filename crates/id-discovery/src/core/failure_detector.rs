@@ -69,6 +69,8 @@ pub(crate) struct LinkCounters {
     pub(crate) sent: u64,
     /// Sent packets that were found lost.
     pub(crate) lost: u64,
+    /// The longest smoothed round trip.
+    pub(crate) rtt: Duration,
     /// Whether both ends are watched at the full rate on other links.
     pub(crate) is_slow: bool,
 }
@@ -174,7 +176,8 @@ impl FailureDetector {
         slowdowns.sort_by(f64::total_cmp);
         let median = slowdowns.get(slowdowns.len().saturating_sub(1) / 2);
         self.health.set_slowdown(median.copied().unwrap_or(1.0), now);
-        let mut delays: Vec<_> = self.links.values().map(|link| link.delay.timeout(now)).collect();
+        let mut delays: Vec<_> =
+            self.links.values().map(|link| link.request_timeout(now)).collect();
         delays.sort();
         self.health.delay =
             delays.get(delays.len().saturating_sub(1) / 2).copied().unwrap_or_default();
@@ -296,6 +299,14 @@ impl Link {
     fn silence(&self, slowdown: f64, now: Duration) -> Duration {
         let lossy = self.timeout.silence().mul_f64(slowdown.max(self.slowdown));
         lossy.max(self.delay.timeout(now))
+    }
+
+    /// Returns how long a request over this link may take. Pings miss a delay that builds up
+    /// gradually, because acknowledgements of earlier packets keep arriving.
+    fn request_timeout(&self, now: Duration) -> Duration {
+        // As in QUIC's first probe timeout.
+        let for_rtt = (self.counters.rtt * 3).min(self.timeout.step() * MAX_DELAY_STEPS);
+        for_rtt.max(self.delay.timeout(now))
     }
 
     /// Returns the agreed pace, unless keep-alives would be more frequent than slow pings.

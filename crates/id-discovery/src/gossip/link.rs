@@ -158,6 +158,7 @@ impl Link {
         total.acks += stats.frame_rx.acks + stats.frame_rx.path_acks;
         total.sent += stats.udp_tx.datagrams;
         total.lost += stats.lost_packets;
+        total.rtt = total.rtt.max(self.round_trip().unwrap_or_default());
     }
 
     pub(super) fn round_trip(&self) -> Option<Duration> {

@@ -206,7 +206,8 @@ fn deaf_nodes(mut network: Network) {
 
 #[test]
 fn bufferbloat_loses_no_peer() {
-    for_seeds(1..2, bufferbloat);
+    // In the later seeds, a delayed node must request a refutation.
+    [1..2, 78..79, 84..85].into_iter().for_each(|seeds| for_seeds(seeds, bufferbloat));
 }
 
 /// A queue fills to 3 s within 5 s, stays full for 5 s, and is empty for 10 s.

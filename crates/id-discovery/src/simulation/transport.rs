@@ -131,6 +131,9 @@ impl World<'_> {
             end.counters.received += new.received;
             end.counters.acks += new.acks;
             end.counters.lost += new.lost;
+            if new.acks > 0 {
+                end.counters.rtt = (end.counters.rtt * 7 + new.rtt) / 8;
+            }
         }
         end.counters
     }
@@ -203,7 +206,13 @@ impl World<'_> {
         let lost = std::mem::take(&mut end.n_dropped);
         end.receive(
             acknowledged,
-            LinkCounters { received: 1, acks: 1, lost, ..Default::default() },
+            LinkCounters {
+                received: 1,
+                acks: 1,
+                lost,
+                rtt: acknowledged - now,
+                ..Default::default()
+            },
         );
         (end.unacknowledged, end.n_timeouts) = (0, 0);
         (end.retransmit_at, end.sent_at) = (None, Some(now));

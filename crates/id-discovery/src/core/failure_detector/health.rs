@@ -31,7 +31,7 @@ pub(crate) struct LocalHealth {
     slowdown: f64,
     /// The moving average of how late polls are, in steps.
     lag: f64,
-    /// Twice the recent delay that most links share, which this node's own uplink probably causes.
+    /// The time that a request may take on most links, probably because of this node's uplink.
     pub(crate) delay: Duration,
     /// Under heavy loss, when the next optional dial may start.
     optional_dial_at: Option<Duration>,
