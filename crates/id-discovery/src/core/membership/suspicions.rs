@@ -18,9 +18,6 @@ const CERTAIN: usize = 3;
 const STEPS_PER_DECADE: f64 = 0.5;
 /// The extra time to refute two accusers, in steps. Origin: a third may need that long to notice.
 const TWO_ACCUSERS_STEPS: f64 = 1.75;
-/// The time to refute after the first retraction, in steps. Origin: a response came that much later
-/// than the suspicion's two steps allowed, so the refutation is as late; the rest is for gossip.
-const RETRACTED_STEPS: f64 = 2.5;
 /// Maximum number of concurrent suspects; further failures are found by staleness. Origin: half of
 /// a network of thousands may be cut off at once.
 const MAX_SUSPECTS: usize = 4096;
@@ -318,7 +315,8 @@ impl Suspect {
             self.doubted_at + wait + self.shared_wait,
             // Each further suspicion gets its own time to be refuted.
             self.confirmed_at + steps(1.0),
-            self.retracted_at.map_or(Duration::ZERO, |at| at + steps(RETRACTED_STEPS)),
+            // The peer was alive then, and gets as long as after any other response.
+            self.retracted_at.map_or(Duration::ZERO, |at| at + self.timeout.silence() + wait),
             // This node may have to request the refutation over its own slow uplink.
             self.since + health.delay,
             self.not_before,

@@ -173,7 +173,7 @@ fn only_the_first_retraction_extends_the_time_to_refute() {
         world.gossip(&GossipMessage::retract(&retraction));
         world.gossip(&suspicions[3 + n]);
     }
-    world.run_for(secs(14) / 10);
+    world.run_for(secs(32) / 10);
     assert!(world.has(&suspect));
     world.run_for(secs(2) / 10);
     assert!(!world.has(&suspect));
