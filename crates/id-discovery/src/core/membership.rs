@@ -331,6 +331,7 @@ impl Membership {
 
     fn knowledge(&mut self) -> Knowledge {
         Knowledge {
+            is_private: self.is_private(),
             suspicions: self.out.suspicions,
             presence: self.presence.snapshot(&self.table, self.suspicions.suspects()),
             tags: self.tags.snapshot(),

@@ -13,7 +13,7 @@ use id_proto::{
 use super::decode_cache::{decode, verify};
 use super::{
     Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
-    budgets::{Budget, MEMBER_RATE, author_rate},
+    budgets::{Budget, author_rate},
     challenges::Stage,
     event::{Provenance, valid_for},
     record::State,
@@ -273,7 +273,7 @@ impl Membership {
             return Err(Refusal::Denied);
         }
         let author = claimed.node_id;
-        let rate = if self.is_private() { MEMBER_RATE } else { author_rate(claimed.interval_secs) };
+        let rate = author_rate(self.is_private(), claimed.interval_secs);
         let old = self.table.get(&author).cloned();
         let mut budget =
             old.as_ref().map_or_else(|| self.tombstones.author(&author), |it| it.author);

@@ -75,9 +75,12 @@ pub(super) const AUTHOR_BURST: u32 = 5;
 /// second at most; the rest is margin for announcements that overtake each other.
 pub(super) const MEMBER_RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(400) };
 
-/// Returns the public network's rate limit for an author with this announcement interval. An
+/// Returns the rate limit for an author with this announcement interval. In the public network, an
 /// interval below five seconds, as in tests, is honoured, less the eighth by which nodes jitter.
-pub(super) fn author_rate(interval_secs: u32) -> Rate {
+pub(super) fn author_rate(is_private: bool, interval_secs: u32) -> Rate {
+    if is_private {
+        return MEMBER_RATE;
+    }
     let interval = Duration::from_secs(interval_secs.into());
     Rate { burst: AUTHOR_BURST, gap: AUTHOR_GAP.min(interval * 7 / 8) }
 }

@@ -137,6 +137,7 @@ impl View {
 /// The internal state in a view. Its parts are small, or shared with other views.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Knowledge {
+    pub(super) is_private: bool,
     pub(super) configured: ConfiguredPeers,
     pub(super) budgets: Budgets,
     pub(super) n_introducers: usize,
@@ -200,7 +201,7 @@ impl View {
             is_neighbour: self.neighbours.contains(peer),
             is_configured: known.configured.contains(peer),
             introducer: by.map(|by| self.introducer(self.share_of(&by), now)),
-            author_budget: author_budget(entry, gone, now),
+            author_budget: author_budget(known.is_private, entry, gone, now),
             last_dial: last_dial.map(|dialled| dial_to_wire(dialled, now)),
             next_dial: self.next_dial(peer, entry, missing, now),
             last_refusal: refused.map(|refused| refusal_to_wire(refused, now)),
@@ -301,6 +302,7 @@ fn own_entry<A>(announcement: A) -> PeerEntry<A> {
 }
 
 fn author_budget(
+    is_private: bool,
     entry: Option<&Arc<Entry>>,
     gone: Option<&Tombstone>,
     now: Duration,
@@ -308,7 +310,7 @@ fn author_budget(
     let of_entry = entry.map(|entry| (entry.author, entry.announcement.interval_secs));
     let of_gone = gone.map(|gone| (gone.author, USUAL_INTERVAL_SECS));
     let (bucket, interval_secs) = of_entry.or(of_gone)?;
-    let rate = author_rate(interval_secs);
+    let rate = author_rate(is_private, interval_secs);
     Some(AuthorBudget { left: bucket.left(rate, now), next_in: bucket.next_in(rate, now) })
 }
 

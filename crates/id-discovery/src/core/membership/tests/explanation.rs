@@ -72,6 +72,14 @@ fn listed_peer_shows_introducer_and_budgets() {
 }
 
 #[test]
+fn private_network_shows_the_budget_of_a_member() {
+    let (mut world, mut peer) = (World::settled(), Peer::new(1));
+    world.node.begin_with_known(Vec::new(), true, world.now);
+    world.meet(&mut peer);
+    assert_eq!(explained(&mut world, peer.id()).author_budget.unwrap().left, 15);
+}
+
+#[test]
 fn self_introduced_peer_has_no_introducer() {
     let mut world = World::settled();
     let mut peer = Peer::new(1);
