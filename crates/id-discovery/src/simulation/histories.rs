@@ -8,13 +8,17 @@ mod cluster;
 mod history;
 mod host;
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
+
+use id_harness::topology::Topology;
 
 use self::{
     checker::{Broken, check},
+    cluster::Cluster,
     history::{Fault, History, Layout, Rules, Step},
 };
 use super::tests::report;
+use crate::core::PeerEvent;
 
 /// Returns the smallest variant of a history that still breaks the same guarantee.
 fn shrink(mut history: History, broken: Broken) -> History {
@@ -69,6 +73,13 @@ fn rare_paths_through_nat_are_found() {
     for seed in [4512, 6971, 7377, 9707] {
         check_seeds(seed..seed + 1, History::generate);
     }
+}
+
+/// Restarted neighbours challenge peers beyond a blocked bridge, whom they have not met yet.
+#[test]
+#[ignore = "long"]
+fn challenger_is_not_taken_for_a_witness() {
+    check_seeds(9689..9690, History::generate);
 }
 
 /// These have races between mass failures, pauses and changes of the secret.
@@ -139,6 +150,26 @@ fn branch_office_loses_power() {
         &Layout::branch(73, 2),
         &[Step::new(100.0, Fault::Crash, 70..73, 0.0)],
     );
+}
+
+/// The hub remembers no unverified spoke, and their connections lead to its old process.
+#[test]
+fn spokes_return_to_a_hub_that_restarts() {
+    for (seed, n_spokes) in [(0, 2), (1, 3), (2, 6)] {
+        let layout = Layout::of(&Topology::hubs(1, n_spokes));
+        let steps = vec![Step::new(10.0, Fault::Crash, [0], 1.0)];
+        let history = History { seed, rules: Rules::Public, layout, steps };
+        let mut cluster = Cluster::new(&history);
+        for until in [17, 50].map(Duration::from_secs) {
+            while cluster.networks.now < until {
+                cluster.tick();
+            }
+            for host in &mut cluster.hosts {
+                assert_eq!(host.view().unwrap().entries.len(), n_spokes, "at {until:?}");
+                assert!(!host.running().events.iter().any(|it| matches!(it, PeerEvent::Lost(_))));
+            }
+        }
+    }
 }
 
 #[test]

@@ -116,6 +116,13 @@ impl Challenges {
         }
     }
 
+    /// Joins the challenge that a neighbour has begun `now`, with a dial at `due`. The doubt counts
+    /// from its recall, or its suspicion would look like that of a witness.
+    pub(super) fn follow(&mut self, peer: PublicKey, seq: u64, due: Duration, now: Duration) {
+        self.dispute(peer, seq, Stage::Dial, due);
+        self.open.entry(peer).and_modify(|it| it.since = now);
+    }
+
     /// Disputes the announcements of `entries`, starting with a recall.
     pub(super) fn recall<'a>(&mut self, entries: impl Iterator<Item = &'a Arc<Entry>>, now: Now) {
         for entry in entries {

@@ -101,6 +101,17 @@ impl Membership {
                 self.out.outputs.push(Output::Disconnect(*peer));
             }
         }
+        // A neighbour that answers only on a new connection has restarted. An isolated node gets no
+        // refutation to tell it so.
+        for peer in self.neighbours.silent() {
+            if self
+                .neighbours
+                .answered_at(peer)
+                .is_some_and(|at| now.mono >= at + self.step_of(peer))
+            {
+                self.out.outputs.push(Output::Disconnect(*peer));
+            }
+        }
         if !findings.recovered.is_empty() || !findings.silent.is_empty() {
             self.challenges.on_change();
         }

@@ -74,7 +74,8 @@ impl Membership {
         if seq == 0 && (disputed.is_some() || is_challenged && self.is_large()) {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;
             if !is_challenged {
-                self.await_response(suspect, suspect_seq, Stage::Dial, now);
+                let due = now.mono + self.step_of(&suspect) * STAGE_STEPS;
+                self.challenges.follow(suspect, suspect_seq, due, now.mono);
             } else if self.is_large() {
                 self.challenges.on_recall(suspect, disputed, now.mono + self.step_of(&suspect));
             }
@@ -229,6 +230,9 @@ impl Membership {
         if (is_back || is_outside || self.is_isolated()) && !self.neighbours.contains(&peer) {
             self.syncs.want_from(peer, now.mono);
             self.out.push(Effect::Join(peer));
+        }
+        if self.is_isolated() {
+            self.neighbours.on_answered(&peer, now.mono);
         }
         self.out.stats.probes_answered += 1;
         dial.payer.iter().for_each(|it| self.budgets.give_back(it, Budget::Dial));

@@ -45,6 +45,8 @@ struct Accusations {
     /// The time of the last one, and the neighbour's sequence number then.
     last: Option<(Duration, u64)>,
     n_refuted: u32,
+    /// When the neighbour first answered a dial of this node, which was isolated.
+    answered_at: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -136,6 +138,15 @@ impl Neighbours {
         }
         accusations.last = Some((now, seq));
         Some(if accusations.n_refuted < REFUTATIONS { Silence::Suspect } else { Silence::DeadLink })
+    }
+
+    /// Records that a peer has answered a dial, if it is a silent neighbour.
+    pub(super) fn on_answered(&mut self, peer: &PublicKey, now: Duration) {
+        self.silent.get_mut(peer).map(|it| it.answered_at.get_or_insert(now));
+    }
+
+    pub(super) fn answered_at(&self, peer: &PublicKey) -> Option<Duration> {
+        self.silent.get(peer)?.answered_at
     }
 
     /// Records that a connection is no longer silent.

@@ -49,6 +49,9 @@ impl Membership {
     }
 
     pub(super) fn on_neighbour_down(&mut self, peer: PublicKey, now: Now) {
+        if self.neighbours.answered_at(&peer).is_some() {
+            self.out.push(Effect::Join(peer));
+        }
         self.remove_neighbour(&peer);
         // The peer may just have other neighbours now, and then announces itself on schedule.
         if let Some(entry) = self.table.get(&peer).cloned() {
@@ -110,7 +113,7 @@ impl Membership {
         if self.access == access {
             return;
         }
-        self.access = access;
+        (self.access, self.out.changed) = (access, true);
         let denied = self.neighbours().iter().filter(|peer| !self.access.admits(peer)).copied();
         denied.collect::<Vec<_>>().iter().for_each(|peer| self.remove_neighbour(peer));
         self.healer.keep(|peer| self.access.admits(peer), now.mono);
@@ -142,7 +145,6 @@ impl Membership {
             _ if !self.access.admits(&peer) => self.remove(peer, Removal::Denied, now),
             true => {}
             false if is_certain => {
-                self.out.changed = true;
                 self.table.update(&peer, |it| (it.introducer, it.source) = (peer, Source::Gossip));
             }
             false => self.remove(peer, Removal::Denied, now),

@@ -233,3 +233,15 @@ fn readmitted_peer_is_accepted_at_once() {
     assert!(world.has(&peer));
     world.handle(Event::Synced { peer: world.neighbour(), end: SyncEnd::Complete });
 }
+
+#[test]
+fn denying_a_gone_peer_changes_the_view() {
+    let (mut world, mut peer) = (World::settled(), Peer::new(1));
+    world.node.begin_with_known(Vec::new(), true, world.now);
+    world.meet(&mut peer);
+    world.hear_leave(&peer.leave(world.now));
+    assert_eq!(world.node.view().gone().len(), 1);
+    world.node.out.changed = false;
+    world.node.on_access_changed(Arc::new(deny([&peer.id()])), world.now);
+    assert!(world.node.out.changed && world.node.view().gone().is_empty());
+}
