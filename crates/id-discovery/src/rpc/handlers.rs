@@ -415,7 +415,10 @@ fn named<'a, K: Named>(
 }
 
 fn not_an_operator(action: &str) -> RpcResponse {
-    RpcResponse::error(ErrorCode::NotOperator, format_args!("only operators may {action} peers"))
+    RpcResponse::error(
+        ErrorCode::NotOperator,
+        format_args!("only the node's administrators may {action} peers"),
+    )
 }
 
 fn shutting_down() -> RpcResponse {

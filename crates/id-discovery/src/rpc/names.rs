@@ -233,7 +233,7 @@ fn not_found(key: &BlobKey) -> RpcResponse {
 }
 
 fn not_a_writer() -> RpcResponse {
-    let why = "only the node's operators and writers may change names";
+    let why = "only the node's administrators and writers may change names";
     RpcResponse::error(ErrorCode::NotWriter, why)
 }
 
