@@ -3,7 +3,7 @@
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { UnsupportedPlatformError } from "./errors.js";
-import { addonName } from "./platform.js";
+import { addonName, addonPackage } from "./platform.js";
 
 export type Failure =
   | { kind: "invalid" | "failed" | "timeout" | "left" | "not_member"; message: string }
@@ -128,14 +128,25 @@ interface Addon {
 
 export const addon = load();
 
+/** Returns the addon that a build from source includes, or else that of the platform's package. */
+function locate(): string | undefined {
+  const included = join(__dirname, addonName());
+  try {
+    return existsSync(included) ? included : require.resolve(addonPackage());
+  } catch {
+    return undefined;
+  }
+}
+
 function load(): Addon {
-  const path = join(__dirname, addonName());
+  const path = locate();
   const platform = `${process.platform}-${process.arch}`;
   const advice = "build the package there, with `npm ci && npm pack` in the source's crates/id-js";
-  if (!existsSync(path)) {
+  if (!path) {
     const found = readdirSync(__dirname).filter((name) => name.endsWith(".node"));
     const problem = `has no addon for ${platform} (found: ${found.join(", ") || "none"})`;
-    throw new UnsupportedPlatformError(`id-discovery ${problem}: ${advice}`);
+    const install = "reinstall it with its optional dependencies";
+    throw new UnsupportedPlatformError(`id-discovery ${problem}: ${install}, or ${advice}`);
   }
   try {
     return require(path);

@@ -1,5 +1,6 @@
 // Builds dist/: the addon for this platform, the compiled TypeScript, and the licence texts.
 // ID_JS_LIBRARY names a library that is already built; otherwise cargo builds a release.
+// With --without-addon, the package relies on a platform's package, as in a release.
 
 import { execFileSync } from "node:child_process";
 import { copyFileSync, rmSync } from "node:fs";
@@ -27,12 +28,13 @@ function buildLibrary() {
   return library;
 }
 
-const library = resolve(process.env.ID_JS_LIBRARY ?? buildLibrary());
 rmSync(dist, { recursive: true, force: true });
 const tsc = join(root, "node_modules/typescript/bin/tsc");
 execFileSync(process.execPath, [tsc], { cwd: root, stdio: "inherit" });
-const { addonName } = createRequire(import.meta.url)("../dist/platform.js");
-copyFileSync(library, join(dist, addonName()));
+if (!process.argv.includes("--without-addon")) {
+  const { addonName } = createRequire(import.meta.url)("../dist/platform.js");
+  copyFileSync(resolve(process.env.ID_JS_LIBRARY ?? buildLibrary()), join(dist, addonName()));
+}
 for (const licence of ["LICENSE-APACHE", "LICENSE-MIT"]) {
   copyFileSync(join(root, "../..", licence), join(dist, licence));
 }

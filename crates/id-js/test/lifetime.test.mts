@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { cp, readdir, rename, writeFile } from "node:fs/promises";
+import { cp, rename, writeFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { type TestContext, test } from "node:test";
@@ -52,7 +52,7 @@ test("a blocked event loop does not get the node reported as lost", async (t) =>
 test("the loader explains a missing or unloadable addon", async (t) => {
   const require = createRequire(import.meta.url);
   const [installed, dir] = [dirname(require.resolve("id-discovery")), await temporaryDir(t)];
-  const addon = (await readdir(installed)).find((name) => name.endsWith(".node")) ?? "";
+  const addon = `id-discovery.${process.platform}-${process.arch}.node`;
   await cp(installed, dir, { recursive: true, filter: (file) => !file.endsWith(addon) });
   const code = "ERR_ID_UNSUPPORTED_PLATFORM";
 
