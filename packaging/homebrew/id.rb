@@ -1,4 +1,4 @@
-# `cargo xtask package` replaces the @placeholders@.
+# `packaging/build source` replaces the @placeholders@.
 class Id < Formula
   desc "Peer discovery on iroh: nodes find each other without configuration"
   homepage "@homepage@"

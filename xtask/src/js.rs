@@ -72,29 +72,27 @@ pub(crate) fn install(project: &Project) -> Result<()> {
     let dir = installed(project);
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir_all(&dir)?;
-    install_into(project, &dir, &pack(project, "debug", &dir)?)
+    install_into(project, &dir, &[pack(project, &dir)?])
 }
 
-fn install_into(project: &Project, dir: &Path, tarball: &Path) -> Result<()> {
+fn install_into(project: &Project, dir: &Path, tarballs: &[PathBuf]) -> Result<()> {
     // Without a manifest, npm would install into an ancestor that has one.
     fs::write(dir.join("package.json"), "{}\n")?;
-    capture(npm(project).current_dir(dir).args(["install", "--offline"]).arg(tarball))?;
+    capture(npm(project).current_dir(dir).args(["install", "--offline"]).args(tarballs))?;
     Ok(())
 }
 
-/// Builds the package with a cargo profile, writes its tarball into `dir`, and tests it.
-pub(crate) fn package(project: &Project, profile: &str, dir: &Path) -> Result<()> {
-    pass(&mut project.cargo(["build", "--locked", "--package", "id-js", "--profile", profile]))?;
-    let tarball = pack(project, if profile == "dev" { "debug" } else { profile }, dir)?;
+/// Installs the tarballs of a release in an empty folder, and runs the tests there.
+pub(crate) fn check_tarballs(project: &Project, tarballs: &[PathBuf]) -> Result<()> {
     let empty = tempfile::tempdir()?;
-    install_into(project, empty.path(), &tarball)?;
+    install_into(project, empty.path(), tarballs)?;
     run_tests(project, Path::new("test"), empty.path())
 }
 
-/// Runs `npm pack` with the library that a build has left in `build`. Returns the tarball's path.
-fn pack(project: &Project, build: &str, dir: &Path) -> Result<PathBuf> {
+/// Runs `npm pack` with the library of the dev profile. Returns the tarball's path.
+fn pack(project: &Project, dir: &Path) -> Result<PathBuf> {
     capture(npm(project).args(["ci", "--ignore-scripts", "--include=dev", "--prefer-offline"]))?;
-    let library = project.target_dir().join(build).join(format!("{DLL_PREFIX}id_js{DLL_SUFFIX}"));
+    let library = project.target_dir().join(format!("debug/{DLL_PREFIX}id_js{DLL_SUFFIX}"));
     let mut pack = npm(project);
     pack.args(["pack", "--ignore-scripts=false", "--pack-destination"]).arg(dir);
     let output = capture(pack.env("ID_JS_LIBRARY", library))?;

@@ -15,7 +15,6 @@ mod js;
 mod lab;
 mod languages;
 mod logs;
-mod man;
 mod metrics;
 mod namespaces;
 mod numbers;
@@ -74,7 +73,6 @@ enum Command {
     /// Compiles the crates for other systems, and runs the programs for Windows under Wine
     Elsewhere(elsewhere::Elsewhere),
     /// Writes manual pages and completions, for packages
-    Man(man::Man),
     /// Builds everything that a release offers for download
     Package(package::Package),
     /// Checks only the rules of docs/architecture.md that a program can check
@@ -100,7 +98,6 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Lab(lab) => lab.run(&project),
         Command::Adversary(adversary) => adversary.run(&project),
         Command::Bench(bench) => bench.run(&project),
-        Command::Man(man) => man.run(&project),
         Command::Outside(outside) => outside.run(&project),
         Command::Elsewhere(elsewhere) => elsewhere.run(&project),
         Command::Package(package) => package.run(&project),

@@ -8,8 +8,8 @@ const NOT_SHELL: [&str; 8] = ["ini", "json", "python", "rust", "text", "toml", "
 /// Commands that no scenario executes: page, heading, prefix of the command, and reason.
 #[rustfmt::skip]
 const EXEMPT: &[[&str; 4]] = &[
-    ["deployment", "Install",            "",                        "installs on the system"],
-    ["deployment", "Debian package",     "",                        "installs on the system"],
+    ["deployment", "Install",            "",                        "executed by `cargo xtask package`"],
+    ["deployment", "Debian package",     "",                        "executed by `cargo xtask package`"],
     ["deployment", "Container",          "",                        "needs Docker"],
     ["deployment", "Kubernetes",         "",                        "needs Kubernetes"],
     ["deployment", "Windows",            "",                        "needs Windows"],

@@ -58,7 +58,7 @@ pub(in crate::lab) fn backup(world: &mut World) -> Result<Finding> {
     cellar.eventually(&back_up, &[])?;
     cellar.ensure_private("mnt/backup/cellar.tgz")?;
 
-    spare.run("cp -r ../cellar/mnt . && mkdir -p .local/share")?;
+    spare.run("cp -r ../cellar/mnt .")?;
     spare.run(&unpack)?;
     server.write("bin/sudo", SUDO)?;
     server.write("var/lib/private/id-node/identity", "that of an earlier node")?;

@@ -1,0 +1,113 @@
+# A version tag builds and publishes a release. A manual run only builds it, and runs the release
+# tier. See "Making a release" in CONTRIBUTING.md.
+name: Release
+
+on:
+  push:
+    tags: ["v[0-9]*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  version:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag names the version, and that the changelog dates it
+        if: github.event_name == 'push'
+        run: |
+          grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          grep -F "## ${GITHUB_REF_NAME#v} - " CHANGELOG.md
+
+  checks:
+    needs: version
+    uses: ./.github/workflows/ci.yml
+
+  build:
+    needs: version
+    strategy:
+      fail-fast: false
+      matrix:
+        # The container sets the oldest glibc that the Debian packages and libraries accept.
+        include:
+          - { os: ubuntu-24.04, container: "rust:1.95-bookworm", more: debian npm crates source }
+          - { os: ubuntu-24.04-arm, container: "rust:1.95-bookworm", more: debian }
+          - { os: macos-15 }
+          - { os: macos-15-intel }
+          - { os: windows-2025 }
+    runs-on: ${{ matrix.os }}
+    container: ${{ matrix.container }}
+    timeout-minutes: 180
+    steps:
+      # The licence texts in the crates are symbolic links.
+      - run: |
+          git config --global core.symlinks true
+          git config --global core.autocrlf false
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - name: Install the tools on Linux
+        if: runner.os == 'Linux'
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends musl-tools python3-venv
+          cargo install --locked --debug cargo-deb@3.8.0
+          python3 -m venv target/venv
+          echo "$PWD/target/venv/bin" >>"$GITHUB_PATH"
+      - uses: actions/setup-python@v6
+        if: runner.os != 'Linux'
+        with:
+          python-version: "3.11"
+      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+        if: runner.os != 'Linux'
+      - run: cargo install --locked --debug cargo-dist@0.34.0
+      - run: pip install --constraint .ci/requirements.txt maturin uniffi-bindgen
+      - run: packaging/build archive python node ${{ matrix.more }}
+        env:
+          DOWNLOAD_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
+      - name: Load the libraries
+        run: |
+          pip install --no-index target/packages/*.whl
+          python -c 'import id_discovery'
+          node --eval 'require(process.argv[1])' ./crates/id-js/*.node
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.os }}
+          path: target/packages
+          if-no-files-found: error
+
+  # One job for each destination, so that a failed upload can be repeated alone.
+  publish:
+    if: github.event_name == 'push'
+    needs: [checks, build]
+    strategy:
+      fail-fast: false
+      matrix:
+        to: ${{ fromJSON(vars.PUBLISH_TO || '["github"]') }}
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/packages
+          merge-multiple: true
+      - run: packaging/publish "$TO"
+        env:
+          TO: ${{ matrix.to }}
+          TOKEN: ${{ secrets[format('{0}_TOKEN', matrix.to)] }}
