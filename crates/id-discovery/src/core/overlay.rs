@@ -51,6 +51,9 @@ const MAX_DIALLED: usize = 16;
 /// The same while its silent connections are still open. Origin: most outages end before they
 /// close, and every other node may be dialling too.
 const MAX_DIALLED_AT_FIRST: usize = 4;
+/// The last round that a search of the table starts without backoff. Origin: five pass while the
+/// connections time out, and seven seconds then remain until the peers are reported.
+const SEARCH_ROUNDS: u32 = 12;
 /// After this many rounds, a peer that has refused this node is skipped for [`REFUSED_FOR`]. Origin:
 /// they take half a minute, in which a member would have received a new secret.
 const QUICK_ROUNDS: u32 = 6;
@@ -306,6 +309,9 @@ impl Core {
         if self.isolated.due().is_some_and(|due| now >= due) {
             self.isolated.attempted(now, self.rng.random());
             self.dial_known_peers(now);
+        }
+        if self.isolated.n_attempts() < SEARCH_ROUNDS && self.membership.should_search_table(now) {
+            self.isolated.hurry(now + FIRST);
         }
         let requests = self.search.poll(&self.membership, &mut self.rng, now).into_iter();
         self.outputs

@@ -221,6 +221,16 @@ fn check_healing(n: usize, n_seeds: u64, lengths: &[f64]) {
 }
 
 #[test]
+fn two_hosts_that_are_cut_off_find_each_other() {
+    check_seeds(6..7, |seed| History {
+        seed,
+        rules: Rules::Secret,
+        layout: Layout::open(32),
+        steps: vec![Step::new(60.0, Fault::Cut, 30..32, 60.0)],
+    });
+}
+
+#[test]
 fn short_partitions_heal() {
     check_healing(32, 1, &[20.0]);
 }

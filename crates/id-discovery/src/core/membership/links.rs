@@ -9,7 +9,7 @@ use crate::core::failure_detector::{FailureTimeout, Findings, LinkCounters};
 
 /// How long after a pause or isolation a node may list long-dead peers, in steps. Origin: its hold,
 /// and the longest wait for suspects.
-const RECOVERY_STEPS: u32 = 40;
+pub(super) const RECOVERY_STEPS: u32 = 40;
 
 impl Membership {
     /// Returns the failure timeout that applies between this node and `peer`.
@@ -145,6 +145,15 @@ impl Membership {
                 None => {}
             }
         }
+    }
+
+    /// Returns whether this node has lost all links, and should try its whole table before it
+    /// reports its peers: one of many may be cut off with it. Strangers could name any address.
+    pub(crate) fn should_search_table(&self, now: Duration) -> bool {
+        self.neighbours().is_empty()
+            && self.is_large()
+            && self.is_private()
+            && now >= self.detector.health().overloaded_until()
     }
 
     /// Returns whether this node is fit to suspect a peer.
