@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use id_proto::{IdPrefix, iroh_base::PublicKey};
 
 use super::{
-    DialReason, Entry, Membership, Moment, Now, jitter, tombstones::MAX_DEPARTED,
-    watch_graph::WatchGraph,
+    DialReason, Entry, Membership, Moment, Now, jitter, links::RECOVERY_STEPS,
+    tombstones::MAX_DEPARTED, watch_graph::WatchGraph,
 };
 use crate::core::{Bucket, Rate};
 
@@ -116,13 +116,6 @@ impl Challenges {
         }
     }
 
-    /// Joins the challenge that a neighbour has begun `now`, with a dial at `due`. The doubt counts
-    /// from its recall, or its suspicion would look like that of a witness.
-    pub(super) fn follow(&mut self, peer: PublicKey, seq: u64, due: Duration, now: Duration) {
-        self.dispute(peer, seq, Stage::Dial, due);
-        self.open.entry(peer).and_modify(|it| it.since = now);
-    }
-
     /// Disputes the announcements of `entries`, starting with a recall.
     pub(super) fn recall<'a>(&mut self, entries: impl Iterator<Item = &'a Arc<Entry>>, now: Now) {
         for entry in entries {
@@ -167,6 +160,17 @@ impl Challenges {
 }
 
 impl Membership {
+    /// Joins the challenge that a neighbour has just begun. The doubt counts from now, or that
+    /// neighbour's suspicion would look like one of a witness. After a mass failure, however, this
+    /// node has probably missed the witnesses. A small network takes any two crashes for such a failure.
+    pub(super) fn follow_challenge(&mut self, peer: PublicKey, seq: u64, now: Now) {
+        self.await_response(peer, seq, Stage::Dial, now);
+        let is_recent = |at: Moment| at.age(now.mono) < self.step_of(&peer) * RECOVERY_STEPS;
+        if !(self.is_large() && self.challenges.mass_failure.is_some_and(is_recent)) {
+            self.challenges.open.entry(peer).and_modify(|it| it.since = now.mono);
+        }
+    }
+
     /// Scans the table if it has changed, and advances the challenges that are due.
     pub(super) fn run_challenges(&mut self, now: Now) {
         if now.mono < self.detector.health().overloaded_until() {

@@ -74,8 +74,7 @@ impl Membership {
         if seq == 0 && (disputed.is_some() || is_challenged && self.is_large()) {
             self.check_signature(retraction, Provenance::Gossip(from), now)?;
             if !is_challenged {
-                let due = now.mono + self.step_of(&suspect) * STAGE_STEPS;
-                self.challenges.follow(suspect, suspect_seq, due, now.mono);
+                self.follow_challenge(suspect, suspect_seq, now);
             } else if self.is_large() {
                 self.challenges.on_recall(suspect, disputed, now.mono + self.step_of(&suspect));
             }
