@@ -1,4 +1,4 @@
-//! Runs the manual's installation commands in a minimal Debian without Rust or a network.
+//! Runs the manual's installation commands in a minimal Debian without Rust or the internet.
 
 use std::{fs, path::Path, process::Command};
 
@@ -21,6 +21,15 @@ StandardOutput=file:/log
 ExecStart=bash -ex -o pipefail /script
 ExecStart=touch /passed
 ExecStopPost=systemctl --no-block exit 0
+";
+
+/// Adds a LAN that leads nowhere, since `doctor` fails without a route.
+const LAN: &str = "
+echo 10.77.0.1 $HOSTNAME >>/etc/hosts
+ip link add lan up type veth peer name other
+ip link set other up
+ip address add 10.77.0.1/24 dev lan
+ip route add default dev lan
 ";
 
 /// Founds a network, and writes an invitation for the node under test.
@@ -62,10 +71,15 @@ fn boot(packages: &Path, script: &[&str]) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let root = dir.path().join("root");
     let mut bootstrap = Command::new("mmdebstrap");
-    bootstrap.args(["--quiet", "--variant=essential", "--include=dbus,sudo,systemd", "bookworm"]);
+    bootstrap.args([
+        "--quiet",
+        "--variant=essential",
+        "--include=dbus,iproute2,sudo,systemd",
+        "bookworm",
+    ]);
     pass(bootstrap.arg(&root))?;
     pass(Command::new("cp").arg("-RT").arg(packages).arg(root.join("root")))?;
-    fs::write(root.join("script"), script.join("\n"))?;
+    fs::write(root.join("script"), LAN.to_owned() + &script.join("\n"))?;
     fs::write(root.join("etc/systemd/system/check.service"), UNIT)?;
 
     let mut nspawn = Command::new("systemd-nspawn");
