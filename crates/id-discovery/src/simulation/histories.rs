@@ -75,7 +75,7 @@ fn rare_paths_through_nat_are_found() {
     }
 }
 
-/// Restarted neighbours challenge peers beyond a blocked bridge, whom they have not met yet.
+/// Restarted neighbours lack the peers beyond a blocked bridge, and challenge these peers.
 #[test]
 #[ignore = "long"]
 fn challenger_is_not_taken_for_a_witness() {

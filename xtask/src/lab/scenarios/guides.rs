@@ -134,7 +134,7 @@ impl Machine<'_> {
         self.world.file(self.name).join(name)
     }
 
-    /// Writes an executable file into the home directory. Those in `bin` come first in `PATH`.
+    /// Writes an executable file into the home directory. Files in `bin` come first in `PATH`.
     fn write(&self, name: &str, text: &str) -> Result<()> {
         let path = self.file(name);
         fs::create_dir_all(path.with_file_name(""))?;
