@@ -129,7 +129,8 @@ fn introductions(
     now: Now,
 ) -> Vec<EndpointAddr> {
     let mut peers = Vec::new();
-    for other in all.iter().filter(|it| !it.isolated) {
+    for other in all.iter().filter(|it| !it.isolated && it.own.network_tag != view.own.network_tag)
+    {
         let is_missing =
             |peer: &&_| view.entry(peer).is_none() && secrets.is_listed(peer, now.unix.as_secs());
         let missing = other.neighbours.iter().filter(is_missing).filter_map(|it| other.entry(it));

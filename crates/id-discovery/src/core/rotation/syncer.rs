@@ -12,6 +12,7 @@ use crate::core::{
     KeyringHint, View,
     keyring::Secrets,
     keyring_sync::{Company, KeyringSync, MAX_POLLED},
+    scale::LARGE,
     sync_queue::{SyncJob, SyncKind, SyncQueue},
 };
 
@@ -154,6 +155,13 @@ impl Syncer {
         // An inviter is asked at the start even if it is heard, because it names its operators.
         let is_first = |peer: &EndpointAddr| n == MAX_POLLED && bootstrap.contains(peer);
         let is_heard = |peer: &EndpointAddr| !view.isolated && view.entry(&peer.id).is_some();
+        // Each request takes a handshake. Neighbours report whatever the announcements do not.
+        let has_news = |peer: &EndpointAddr| {
+            view.entry(&peer.id).and_then(|it| it.announcement.keyring()) > Some(secrets.version())
+        };
+        if view.entries.len() > LARGE {
+            peers.retain(|peer| is_first(peer) || !is_heard(peer) || has_news(peer));
+        }
         peers.sort_by_cached_key(|it| (!is_first(it), is_heard(it), self.rng.random::<u32>()));
         self.unqueued.extend(peers.into_iter().take(n));
     }
@@ -163,4 +171,30 @@ impl Syncer {
 fn known(view: &View) -> impl Iterator<Item = EndpointAddr> {
     let gone = view.gone().into_iter().map(|peer| peer.entry.node_id());
     gone.chain(view.entries.iter().map(|entry| entry.node_id())).map(Into::into)
+}
+
+#[cfg(test)]
+mod tests {
+    use id_proto::{Network, iroh_base::SecretKey};
+
+    use super::*;
+    use crate::{core::keyring::ActiveNetworks, rpc::synthetic::responder, testing::announcement};
+
+    #[test]
+    fn joiner_of_a_large_network_polls_only_bootstrap_peers_and_absent_ones() {
+        let signed = |seed| announcement(&SecretKey::from_bytes(&[seed; 32]));
+        let [me, inviter, absent] = [0, 1, 99].map(|seed| signed(seed).node_id);
+        let mut view =
+            View::clone(&responder(signed(0), (1..30).map(signed).collect()).view.borrow());
+        view.isolated = false;
+        view.entries.sort_by_key(|it| it.node_id());
+        let networks = ActiveNetworks { used: Network::public(), accepted: Default::default() };
+        let secrets = Secrets::new(me, networks, BTreeSet::new(), Default::default());
+        let mut syncer = Syncer::new(vec![absent.into()], 1, Duration::ZERO);
+        let now = syncer.due().unwrap();
+        syncer.poll(&secrets, &view, &[inviter.into()], now);
+        let polled: BTreeSet<_> =
+            syncer.take_jobs(&secrets, now).iter().map(|it| it.peer.id).collect();
+        assert_eq!(polled, [inviter, absent].into());
+    }
 }
