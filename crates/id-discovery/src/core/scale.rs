@@ -18,23 +18,48 @@ pub(crate) const LARGE: usize = 16;
 /// The neighbours that a node of a large network seeks. Origin: one more than broadcasts need. Most
 /// peers are full, so a fifth takes several connections.
 pub(crate) const ENOUGH_NEIGHBOURS: usize = 4;
-/// How long a node collects newcomers' announcements in a surge. Origin: a guess; five hops
-/// take at most two seconds.
-pub(crate) const BATCH_TIME: Duration = Duration::from_millis(400);
-/// How long a join may take to get its links, or its announcement to spread. Origin: five batches,
-/// or the ten round trips between continents of a random walk and a handshake.
+/// The shortest and longest time for which a batch waits for a packet to share. Origin: a poll, and
+/// about the gap between the pings of a slow link.
+const MIN_BATCH_TIME: Duration = Duration::from_millis(400);
+const MAX_BATCH_TIME: Duration = Duration::from_secs(2);
+/// That time grows by its minimum for this many peers. Origin: 150 nodes on two cores.
+const PEERS_PER_BATCH_TIME: u32 = 32;
+/// How long a join may take to get its links, or its announcement to spread. Origin: five short
+/// batches, or the ten round trips between continents of a random walk and a handshake.
 pub(crate) const JOIN_TIME: Duration = Duration::from_secs(2);
 
 /// What the membership needs from the mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MeshPolicy {
     pub(crate) is_large: bool,
-    pub(crate) is_surging: bool,
+    /// How long newcomers' announcements may wait for a packet to share. Zero outside a surge.
+    pub(crate) batch_time: Duration,
     /// The neighbours whose links an announcement names. Closing one costs a broadcast.
     pub(crate) pinned: Vec<PublicKey>,
 }
 
-/// Detects that more than one peer joins per [`BATCH_TIME`].
+impl MeshPolicy {
+    pub(crate) fn is_surging(&self) -> bool {
+        !self.batch_time.is_zero()
+    }
+
+    /// Returns how long a batched broadcast may take to spread.
+    pub(crate) fn spread_time(&self) -> Duration {
+        spread_time(self.batch_time)
+    }
+}
+
+/// Most hops of a long batch time end early, with a ping.
+fn spread_time(batch_time: Duration) -> Duration {
+    JOIN_TIME.max(batch_time * 2)
+}
+
+/// Returns the batch time among `n_peers`. A broadcast costs each of them, so more wait longer.
+fn batch_time(n_peers: usize) -> Duration {
+    (MIN_BATCH_TIME * (n_peers as u32 / PEERS_PER_BATCH_TIME)).clamp(MIN_BATCH_TIME, MAX_BATCH_TIME)
+}
+
+/// Detects that peers join so often that their announcements would share batches.
 #[derive(Debug, Default)]
 pub(crate) struct Surge {
     arrivals: Bucket,
@@ -42,14 +67,25 @@ pub(crate) struct Surge {
 }
 
 impl Surge {
-    pub(crate) fn on_new_peer(&mut self, now: Duration) {
-        if !self.arrivals.take(Rate { burst: 3, gap: BATCH_TIME }, now) {
-            self.until = now + JOIN_TIME;
+    pub(crate) fn on_new_peer(&mut self, n_peers: usize, now: Duration) {
+        let time = batch_time(n_peers);
+        if !self.arrivals.take(Rate { burst: 3, gap: MIN_BATCH_TIME.max(time / 2) }, now) {
+            self.until = now + spread_time(time);
         }
+    }
+
+    /// Assumes a surge while this node joins, since it has not seen the recent arrivals.
+    pub(crate) fn on_own_join(&mut self, now: Duration) {
+        self.until = self.until.max(now + JOIN_TIME);
     }
 
     /// Returns when the last surge ends, unless more peers join.
     pub(crate) fn until(&self) -> Duration {
         self.until
+    }
+
+    /// Returns the value of [`MeshPolicy::batch_time`].
+    pub(crate) fn batch_time(&self, n_peers: usize, now: Duration) -> Duration {
+        if now < self.until { batch_time(n_peers) } else { Duration::ZERO }
     }
 }

@@ -33,7 +33,7 @@ use tracing::warn;
 
 pub(super) use self::neighbours::Neighbours;
 use self::{
-    batch::Batch,
+    batch::Batches,
     grafts::GraftTimeouts,
     redundancy::{Redundancy, TRIAL_TIME},
     refill::Refill,
@@ -45,7 +45,7 @@ use super::{
 };
 use crate::core::{
     overlay::{ACTIVE_VIEW, Priority},
-    scale::{BATCH_TIME, JOIN_TIME, MeshPolicy},
+    scale::MeshPolicy,
 };
 
 /// Number of neighbours that a node needs. Origin: the active view less two; broadcasts reach all
@@ -98,6 +98,7 @@ pub(crate) enum Input {
     /// Makes all neighbours eager peers of Plumtree, until duplicates prune them again.
     GraftAll,
     Join(Vec<PublicKey>),
+    Ping(Vec<PublicKey>),
     RequestNeighbour(PublicKey, Priority),
     /// The link to a peer has ended, or couldn't be opened.
     Disconnected(PublicKey),
@@ -145,7 +146,7 @@ pub(crate) struct Mesh {
     redundancy: Redundancy,
     refill: Refill,
     policy: MeshPolicy,
-    batch: Batch,
+    batches: Batches,
     grafts: GraftTimeouts,
     are_notices_scheduled: bool,
     alert_until: Duration,
@@ -178,7 +179,7 @@ impl Mesh {
             redundancy: Redundancy::default(),
             refill: Refill::default(),
             policy: MeshPolicy::default(),
-            batch: Batch::default(),
+            batches: Batches::default(),
             grafts: GraftTimeouts::default(),
             are_notices_scheduled: false,
             alert_until: Duration::ZERO,
@@ -195,8 +196,12 @@ impl Mesh {
     /// Processes one input. The outputs must be performed in order.
     pub(crate) fn handle(&mut self, input: Input, now: Duration) -> Vec<Output> {
         self.now = now;
+        let sender = match &input {
+            Input::Frame(peer, _) | Input::Newcomer(peer, _) => Some(*peer),
+            _ => None,
+        };
         match input {
-            Input::Newcomer(peer, frame) if self.policy.is_surging => self.flood(peer, frame),
+            Input::Newcomer(peer, frame) if self.policy.is_surging() => self.flood(peer, frame),
             Input::Policy(policy) => {
                 self.neighbours.pin(&policy.pinned);
                 self.policy = policy;
@@ -205,6 +210,10 @@ impl Mesh {
             Input::Broadcast(content) => self.broadcast(content),
             Input::GraftAll => self.graft_all(),
             Input::Join(peers) => self.command(Command::Join(peers)),
+            Input::Ping(peers) => {
+                let peers = peers.into_iter().filter(|peer| self.neighbours.contains(peer));
+                self.outputs.extend(peers.map(|peer| Output::Send(peer, wire::PING.to_vec())));
+            }
             Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
             // The state machine only sends requests to peers of its own choice, so this bypasses
             // it. It handles the response as an incoming request.
@@ -234,7 +243,7 @@ impl Mesh {
             }
             Input::Timer(Timer::Notices) => self.send_notices(),
             Input::Timer(Timer::TrialEnd) => self.finish_trial(),
-            Input::Timer(Timer::Batch) => self.outputs.extend(self.batch.take()),
+            Input::Timer(Timer::Batch) => self.batches.on_timer(),
             Input::Quit => self.quit(),
         }
         for peer in self.redundancy.take_proven() {
@@ -242,6 +251,7 @@ impl Mesh {
                 self.dismiss(peer);
             }
         }
+        self.batches.release(&mut self.outputs, sender, self.policy.batch_time, now);
         std::mem::take(&mut self.outputs)
     }
 
@@ -255,18 +265,27 @@ impl Mesh {
         all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
     }
 
-    /// Receives a broadcast, and passes it to all neighbours with the next [`Batch`].
+    /// Receives a broadcast, and passes it to all neighbours with their next batches.
     fn flood(&mut self, peer: PublicKey, frame: InboundFrame) {
         self.graft_all();
         self.on_frame(peer, frame);
-        // A batched broadcast takes longer around a link under trial.
-        for output in &mut self.outputs {
-            if let Output::Schedule(time, Timer::TrialEnd) = output {
-                *time = JOIN_TIME;
+        for output in std::mem::take(&mut self.outputs) {
+            match output {
+                Output::Send(peer, frame) => self.send_batched(peer, frame),
+                // A batched broadcast takes longer around a link under trial.
+                Output::Schedule(_, timer @ Timer::TrialEnd) => {
+                    self.outputs.push(Output::Schedule(self.policy.spread_time(), timer))
+                }
+                output => self.outputs.push(output),
             }
         }
-        if self.batch.collect(&mut self.outputs) {
-            self.outputs.push(Output::Schedule(BATCH_TIME, Timer::Batch));
+    }
+
+    /// Sends a frame that can wait in a surge.
+    fn send_batched(&mut self, peer: PublicKey, frame: Vec<u8>) {
+        match self.policy.is_surging() && self.neighbours.contains(&peer) {
+            true => self.batches.push(peer, frame, self.now),
+            false => self.outputs.push(Output::Send(peer, frame)),
         }
     }
 
@@ -274,9 +293,9 @@ impl Mesh {
         match frame {
             InboundFrame::Message(message) | InboundFrame::Statement { message, .. } => {
                 let is_retained = self.neighbours.is_retained(&peer);
-                if is_retained || !self.batch.is_empty() {
+                if is_retained || self.batches.contains(&peer) {
                     for content in wire::offered(&message) {
-                        self.batch.on_offer(peer, content);
+                        self.batches.on_offer(&peer, content);
                         if is_retained {
                             self.redundancy.on_offer(peer, content);
                         }
@@ -343,6 +362,7 @@ impl Mesh {
 
     /// Disconnects from a neighbour.
     fn dismiss(&mut self, peer: PublicKey) {
+        self.outputs.extend(self.batches.take(peer));
         self.outputs.push(Output::Send(peer, wire::DISCONNECT.to_vec()));
         if let Ok(disconnect) = wire::read(self.config.topic, &wire::DISCONNECT) {
             self.on_disconnect_message(peer, *disconnect);
@@ -350,7 +370,7 @@ impl Mesh {
     }
 
     fn quit(&mut self) {
-        self.outputs.extend(self.batch.take());
+        self.outputs.extend(self.neighbours.iter().flat_map(|peer| self.batches.take(peer)));
         self.finish_trial();
         for peer in self.neighbours.iter().filter(|peer| self.neighbours.is_retained(peer)) {
             self.outputs.extend([Output::Send(peer, wire::QUIT.to_vec()), Output::Close(peer)]);
@@ -410,7 +430,7 @@ impl Mesh {
                 // The `Disconnect` is dropped. The `ShuffleReply` before it is sent, since it may
                 // give the neighbour other links.
                 Some(frame) if wire::is_last(&frame) && self.neighbours.is_retained(&peer) => {}
-                Some(frame) if frame == wire::PRUNE && self.policy.is_surging => {}
+                Some(frame) if frame == wire::PRUNE && self.policy.is_surging() => {}
                 Some(frame) => {
                     let frame = self.redundancy.filter(&peer, frame);
                     self.outputs.extend(frame.map(|frame| Output::Send(peer, frame)));
@@ -440,6 +460,7 @@ impl Mesh {
 
     fn on_down(&mut self, peer: PublicKey) {
         self.neighbours.remove(&peer);
+        drop(self.batches.take(peer));
         self.outputs.push(Output::Event(Event::NeighborDown(peer)));
         self.refill.restart(self.now);
         self.on_change();
@@ -458,8 +479,7 @@ impl Mesh {
         if self.config.has_statements {
             notices.extend(self.neighbours.take_pace_notices(&self.me));
         }
-        let frames = notices.into_iter().map(|(peer, it)| Output::Send(peer, it.to_frame()));
-        self.outputs.extend(frames);
+        notices.into_iter().for_each(|(peer, it)| self.send_batched(peer, it.to_frame()));
     }
 
     /// Tests the spare links with a new broadcast, if a trial is due. Trials pause after a ban.

@@ -273,7 +273,7 @@ impl Swarm {
                 self.report_counters(at);
                 self.on_timers();
             }
-            TopicCommand::Ping(peers) => self.ping(peers),
+            TopicCommand::Ping(peers) => self.step(Input::Ping(peers)),
             TopicCommand::Notify(peer, notice) => {
                 if self.mesh.neighbours().contains(&peer) {
                     self.send(peer, notice.to_frame());
@@ -416,7 +416,10 @@ impl Swarm {
     fn on_frame(&mut self, peer: PublicKey, link: u64, frame: InboundFrame) {
         match frame {
             InboundFrame::Statement { author, .. } if self.is_unknown(author) => {
-                return match self.rate_limiter.try_unknown_author(peer, self.started.elapsed()) {
+                let is_neighbour = author.is_some_and(|it| self.mesh.neighbours().contains(&it));
+                return match is_neighbour
+                    || self.rate_limiter.try_unknown_author(peer, self.started.elapsed())
+                {
                     true => self.step(Input::Newcomer(peer, frame)),
                     false => self.context.gossip.count(GossipCount::Rationed),
                 };
@@ -440,10 +443,9 @@ impl Swarm {
         }
     }
 
-    /// Returns whether the author of a membership statement is neither listed nor a neighbour.
+    /// Returns whether the author of a membership statement is not listed.
     fn is_unknown(&self, author: Option<[u8; 32]>) -> bool {
-        let is_known =
-            |id| self.context.address_book.has(id) || self.mesh.neighbours().contains(id);
+        let is_known = |id| self.context.address_book.has(id);
         matches!(self.kind, TopicKind::Membership) && !author.as_ref().is_some_and(is_known)
     }
 

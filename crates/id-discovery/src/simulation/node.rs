@@ -320,9 +320,11 @@ impl Node {
             return self.gossip(mesh::Input::Frame(from, frame), world);
         };
         world.counts().copies += 1;
-        if inner.core.membership().has_entry(author) || inner.topic.neighbours().contains(author) {
+        if inner.core.membership().has_entry(author) {
             self.gossip(mesh::Input::Frame(from, frame), world);
-        } else if inner.rate_limiter.try_unknown_author(from, world.now()) {
+        } else if inner.topic.neighbours().contains(author)
+            || inner.rate_limiter.try_unknown_author(from, world.now())
+        {
             self.gossip(mesh::Input::Newcomer(from, frame), world);
         }
     }

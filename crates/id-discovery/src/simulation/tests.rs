@@ -40,9 +40,11 @@ fn joins_cascade_only_in_first_release() {
     report(&format!("new neighbours of each of 100 nodes until they settle: {first}; {current}"));
     assert!(first > 20, "the cascade was not reproduced: {first}");
     assert!(current < 10, "each slot is filled twice at most: {current}");
+    // Nodes that joined with a partial table have promised an early second announcement.
+    network.run_for(10 * MINUTE);
     let rest = network.measure(10 * MINUTE);
     report(&format!("100 nodes at rest: {rest:?}"));
-    assert!(rest.neighbours_up == 0.0 && rest.bytes_per_sec <= 400.0, "{rest:?}");
+    assert!(rest.neighbours_up == 0.0 && rest.bytes_per_sec <= 350.0, "{rest:?}");
 }
 
 #[test]

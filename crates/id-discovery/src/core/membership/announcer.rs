@@ -334,6 +334,7 @@ impl Membership {
         let is_new = self.lost().next().is_none() && self.announcer.schedule.last_sent().is_none();
         if is_new && self.announcer.forwarder.is_none() {
             self.announcer.forwarder = Some(by);
+            self.syncs.surge.on_own_join(now);
             self.announcer.schedule.defer(now + 2 * JOIN_TIME);
         }
     }

@@ -87,7 +87,11 @@ impl Membership {
         };
         let pinned =
             self.neighbours().iter().copied().filter(|it| is_large && is_named(it)).collect();
-        MeshPolicy { is_large, is_surging: now < self.syncs.surge.until(), pinned }
+        MeshPolicy {
+            is_large,
+            batch_time: self.syncs.surge.batch_time(self.table.len(), now),
+            pinned,
+        }
     }
 
     /// Returns whether gossip is on and the node is not leaving.

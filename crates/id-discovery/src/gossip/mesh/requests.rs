@@ -41,14 +41,15 @@ impl Mesh {
     }
 
     /// Accepts a join, and starts only one random walk. The walks would lead mostly to other recent
-    /// joiners, so the joiner chooses its other neighbours from the table.
+    /// joiners, so the joiner chooses its other neighbours from the table. In a surge, later joiners bring it
+    /// further links, and it needs no walk at all.
     pub(super) fn on_large_join(&mut self, peer: PublicKey, join: Message) {
         // This precedes the response, at which the joiner would announce itself.
         self.outputs.push(Output::Send(peer, Notice::Forwarded.to_frame()));
         self.on_request(peer, join);
         let is_walk =
             |it: &Output| matches!(it, Output::Send(_, frame) if wire::is_forward_join(frame));
-        let mut has_walk = false;
+        let mut has_walk = self.policy.is_surging();
         self.outputs.retain(|it| !(is_walk(it) && std::mem::replace(&mut has_walk, true)));
     }
 

@@ -7,6 +7,7 @@ use super::*;
 use crate::gossip::{notice::Degree, wire::FrameRules};
 
 const TOPIC: TopicId = TopicId::from_bytes([7; 32]);
+const BATCH_TIME: Duration = Duration::from_secs(1);
 const JOIN: &[u8] = &[0, 0, 0];
 const CONTENT: &[u8] = b"\0an announcement";
 
@@ -164,7 +165,8 @@ fn idle_node_requests_no_link_after_shuffle() {
 
 fn large(n: u8, is_surging: bool, pinned: Vec<PublicKey>) -> Mesh {
     let mut mesh = hub(n);
-    mesh.input(Input::Policy(MeshPolicy { is_large: true, is_surging, pinned }));
+    let batch_time = if is_surging { BATCH_TIME } else { Duration::ZERO };
+    mesh.input(Input::Policy(MeshPolicy { is_large: true, batch_time, pinned }));
     mesh
 }
 
@@ -182,23 +184,56 @@ fn joiner_of_a_large_network_is_told_before_it_is_accepted() {
     );
 }
 
-#[test]
-fn surge_batches_only_newcomers_and_only_for_neighbours_that_lack_them() {
-    let mut mesh = large(4, true, Vec::new());
-    let gossip = |content: &[u8]| {
-        [&[1, 0][..], blake3::hash(content).as_bytes(), &[content.len() as u8], content, &[0, 1]]
-            .concat()
-    };
+fn gossip(content: &[u8]) -> Vec<u8> {
+    [&[1, 0][..], blake3::hash(content).as_bytes(), &[content.len() as u8], content, &[0, 1]]
+        .concat()
+}
+
+/// Returns a node with five neighbours that holds back an announcement from the first.
+fn batching() -> Mesh {
+    let mut mesh = large(5, true, Vec::new());
     let (frame, _) =
         wire::decode(FrameRules { topic: TOPIC, max_len: 100 }, &gossip(CONTENT)).unwrap();
-    mesh.frame(peer(4), &wire::PRUNE);
+    mesh.frame(peer(5), &wire::PRUNE);
     assert!(receivers(&mesh.input(Input::Newcomer(peer(1), frame)), is_content).is_empty());
-    assert_eq!(receivers(&mesh.frame(peer(1), &gossip(b"\0a refutation")), is_content).len(), 3);
+    mesh
+}
+
+#[test]
+fn batch_goes_with_a_ping_or_an_acknowledgement_or_when_it_is_due() {
+    let (mut mesh, to) = (batching(), |outputs: Vec<Output>| receivers(&outputs, is_content));
+    mesh.now += BATCH_TIME / 2;
     assert!(receivers(&mesh.frame(peer(2), &gossip(CONTENT)), |_| true).is_empty());
-    assert_eq!(
-        receivers(&mesh.input(Input::Timer(Timer::Batch)), is_content),
-        [peer(3), peer(4)].into()
-    );
+    assert_eq!(to(mesh.input(Input::Ping(vec![peer(3)]))), [peer(3)].into());
+    assert_eq!(to(mesh.frame(peer(4), &wire::PING)), [peer(4)].into());
+    mesh.now += BATCH_TIME / 2;
+    assert_eq!(to(mesh.input(Input::Timer(Timer::Batch))), [peer(5)].into());
+}
+
+#[test]
+fn refutation_is_not_batched() {
+    let (outputs, content) =
+        (batching().frame(peer(1), &gossip(b"\0alive")), blake3::hash(b"\0alive"));
+    assert_eq!(receivers(&outputs, |it| wire::message_id(it) == Some(content.into())).len(), 4);
+}
+
+/// Its notices would open a new connection.
+#[test]
+fn batch_ends_with_its_link() {
+    let mut mesh = batching();
+    mesh.input(Input::Timer(Timer::Notices));
+    mesh.input(Input::Disconnected(peer(2)));
+    let outputs = mesh.input(Input::Policy(MeshPolicy::default()));
+    assert_eq!(receivers(&outputs, |_| true), [1, 3, 4, 5].map(peer).into());
+}
+
+#[test]
+fn join_in_a_surge_starts_no_walk() {
+    let n_walks = |is_surging| {
+        receivers(&large(4, is_surging, Vec::new()).frame(peer(6), JOIN), wire::is_forward_join)
+            .len()
+    };
+    assert_eq!([n_walks(false), n_walks(true)], [1, 0]);
 }
 
 /// The notice makes its receiver dial three peers.

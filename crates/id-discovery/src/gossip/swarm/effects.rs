@@ -269,11 +269,6 @@ impl Swarm {
         self.emit_for_node(gossip::Event::Links(at, counters));
     }
 
-    pub(super) fn ping(&mut self, mut peers: Vec<PublicKey>) {
-        peers.retain(|peer| self.mesh.neighbours().contains(peer));
-        peers.into_iter().for_each(|peer| self.send(peer, wire::PING.to_vec()));
-    }
-
     /// Replaces the mesh after a panic, which may have left it inconsistent.
     pub(super) fn rebuild(&mut self) {
         warn!(event = "gossip_rebuilt", "gossip state machine panicked, rebuilding it");

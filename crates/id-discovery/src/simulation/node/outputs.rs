@@ -39,9 +39,7 @@ impl Node {
                 Output::MeshPolicy(policy) => self.gossip(mesh::Input::Policy(policy), world),
                 Output::GraftAll => self.gossip(mesh::Input::GraftAll, world),
                 Output::PollLinks(at) => poll = Some(at),
-                Output::Ping(peers) => {
-                    peers.into_iter().for_each(|peer| self.send(peer, wire::PING.to_vec(), world));
-                }
+                Output::Ping(peers) => self.gossip(mesh::Input::Ping(peers), world),
                 Output::Silence { .. } | Output::Stalled(_) => {}
                 Output::Emit(event) => match self.reports() {
                     Some(reports) => reports.events.push(event),
