@@ -121,7 +121,7 @@ impl Driver {
             let due = clock.instant(deadline.unwrap_or_default());
             tokio::select! {
                 () = sleep_until(due.into()), if deadline.is_some() => {}
-                () = servers.changed(dns), if is_active => self.schedule.restart(clock.now().mono),
+                () = servers.changed(dns), if self.schedule.uses_dns() => self.schedule.restart(clock.now().mono),
                 Some(outcome) = self.tasks.join_next() => match outcome {
                     Ok(Outcome::Lookup(query, result)) => self.on_lookup(&query, result),
                     Ok(Outcome::Probe(addr, result)) => self.on_probe(addr, result),

@@ -22,7 +22,7 @@ use tokio::{
 use crate::core::{Bucket, Rate};
 
 /// The ALPN of a knock. A response appends the id.
-const ALPN: &[u8] = b"id/knock/1";
+pub(crate) const ALPN: &[u8] = b"id/knock/1";
 /// The rate of responses. Origin: a guess; iroh keeps state for each for a minute.
 const RESPONSES: Rate = Rate { burst: 32, gap: Duration::from_millis(250) };
 /// Lifetime of an attempt. Origin: QUIC retransmits after one second.

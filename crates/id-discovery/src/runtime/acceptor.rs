@@ -8,12 +8,15 @@ mod joins;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::future::OptionFuture;
 use id_client::limited_transport;
 use id_proto::version::META_ALPN;
 use iroh::{
     Endpoint,
     endpoint::{Accepting, Connection, Incoming, QuicTransportConfigBuilder, ServerConfig, VarInt},
-    protocol::{AcceptError, DynProtocolHandler, IncomingFilterOutcome, ProtocolHandler},
+    protocol::{
+        AcceptError, DynProtocolHandler, IncomingFilter, IncomingFilterOutcome, ProtocolHandler,
+    },
 };
 use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -23,7 +26,7 @@ use self::joins::Joins;
 use super::{gate::Gate, registration::Handlers};
 use crate::{
     gossip::congestion,
-    net::{Supervisor, plain_quic::KEY_ALPN},
+    net::{Supervisor, knock, plain_quic::KEY_ALPN},
 };
 
 /// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
@@ -114,8 +117,13 @@ async fn run(
             incoming = endpoint.accept() => incoming,
         };
         let Some(incoming) = incoming else { break };
+        // Joiners knock if the key is slow to come, and must not bypass the pace that way.
+        if incoming.remote_addr_validated() && offers(&incoming, knock::ALPN) {
+            connections.spawn(answer_knock(incoming, filter.clone(), joins.clone()));
+            continue;
+        }
         match filter(&incoming) {
-            IncomingFilterOutcome::Accept if asks_for_key(&incoming) => {
+            IncomingFilterOutcome::Accept if offers(&incoming, KEY_ALPN) => {
                 connections.spawn(begin_join(
                     incoming,
                     handlers.clone(),
@@ -149,9 +157,21 @@ fn log_result(ended: Result<Result<(), AcceptError>, tokio::task::JoinError>) {
     }
 }
 
-fn asks_for_key(incoming: &Incoming) -> bool {
+fn offers(incoming: &Incoming, wanted: &[u8]) -> bool {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
-    alpns.into_iter().flatten().map_while(Result::ok).any(|alpn| *alpn == *KEY_ALPN)
+    alpns.into_iter().flatten().map_while(Result::ok).any(|alpn| *alpn == *wanted)
+}
+
+/// Passes a knock to the `filter`, which responds to it, once a join may begin.
+async fn answer_knock(
+    incoming: Incoming,
+    filter: IncomingFilter,
+    joins: Arc<Joins>,
+) -> Result<(), AcceptError> {
+    let slot = joins.admit().await.inspect(|_| _ = filter(&incoming));
+    incoming.refuse();
+    OptionFuture::from(slot).await;
+    Ok(())
 }
 
 async fn begin_join(

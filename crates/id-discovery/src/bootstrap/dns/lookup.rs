@@ -46,6 +46,10 @@ impl Query {
         };
         names.iter().map(of_name).chain(seeds.iter().cloned().map(Self::Host)).collect()
     }
+
+    pub(super) fn uses_dns(&self) -> bool {
+        !matches!(self, Self::Host(seed) if seed.host.ip().is_some())
+    }
 }
 
 impl fmt::Display for Query {
@@ -95,7 +99,7 @@ impl Lookup {
     /// an hour.
     pub(super) async fn resolve(&self, query: &Query) -> Result<Records, String> {
         let resolver = self.endpoint.dns_resolver().map_err(|error| error.to_string())?;
-        if !matches!(query, Query::Host(seed) if seed.host.ip().is_some()) {
+        if query.uses_dns() {
             resolver.clear_cache();
         }
         match query {

@@ -110,6 +110,11 @@ impl Schedule {
         self.names.is_empty()
     }
 
+    /// Returns whether a query needs a name server.
+    pub(super) fn uses_dns(&self) -> bool {
+        self.names.keys().any(Query::uses_dns)
+    }
+
     /// Replaces the queries, keeping the results of those that remain.
     pub(super) fn set_queries(&mut self, queries: BTreeSet<Query>) {
         self.names.retain(|query, _| queries.contains(query));
@@ -219,11 +224,9 @@ impl Schedule {
             let is_waiting = self.is_isolated && result == Err(ProbeError::Refused);
             target.has_refused = result.is_err() && (target.has_refused || is_waiting);
             target.result = Some(result);
-            target.timer.finish(
-                now,
-                if is_waiting { PROBE_INTERVAL / 2 } else { PROBE_INTERVAL },
-                &mut self.rng,
-            );
+            let linear = FIRST_DELAY * target.timer.n_attempts.saturating_add(1);
+            let max = if is_waiting { linear.min(PROBE_INTERVAL / 2) } else { PROBE_INTERVAL };
+            target.timer.finish(now, max, &mut self.rng);
         }
     }
 

@@ -17,22 +17,28 @@ use tokio::{
 const MAX_BEGINNING: usize = 4;
 /// How long the load is sampled after a join has begun. Origin: its handshakes on a local network.
 const SAMPLE_TIME: Duration = Duration::from_millis(50);
-/// A join keeps its slot for this multiple of the node's lag. Origin: a guess; a lag of 50 ms then
-/// halves ten joins a second.
-const LAG_FACTOR: u32 = 16;
+/// A join keeps its slot for this multiple of the node's lag. Origin: 500 nodes on two cores.
+const LAG_FACTOR: u32 = 40;
+/// The number of samples in the moving average of the lag. Origin: the load of a join lasts for
+/// seconds, and with a shorter memory the node admits the waiting joiners in bursts.
+const N_SAMPLES: u32 = 24;
+/// The longest that a join keeps its slot. Origin: one join a second, however busy the node is.
+const MAX_HOLD: Duration = Duration::from_secs(MAX_BEGINNING as u64);
 /// How long a join waits for a slot. Origin: its first packet is repeated after a second.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 /// Origin: the limit on pending handshakes.
 const MAX_WAITING: usize = 256;
-/// A node with less lag refuses no join, or a light flood could shut joiners out. Origin: just above
-/// the resolution of Windows' timers.
-const MIN_LAG: Duration = Duration::from_millis(16);
+/// A node with less lag refuses no join, or a light flood could shut joiners out. Origin: twice the
+/// time of a handshake.
+const MIN_LAG: Duration = Duration::from_millis(3);
+/// How late a timer of an idle node may be.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(if cfg!(windows) { 16 } else { 2 });
 
 #[derive(Debug)]
 pub(super) struct Joins {
     slots: Semaphore,
     waiting: Semaphore,
-    /// The recent peak of how late the samples ended.
+    /// The moving average of how late the samples ended.
     lag: Mutex<Duration>,
 }
 
@@ -51,7 +57,7 @@ impl Joins {
 
     fn record(&self, sample: Duration) -> Duration {
         let mut lag = self.lag();
-        *lag = sample.min(MAX_WAIT / 2).max(*lag * 3 / 4);
+        *lag = (*lag * (N_SAMPLES - 1) + sample.min(MAX_WAIT / 2)) / N_SAMPLES;
         *lag
     }
 
@@ -64,11 +70,11 @@ impl Joins {
         if slot.is_none() && *self.lag() >= MIN_LAG {
             return None;
         }
-        let due = Instant::now() + SAMPLE_TIME;
+        let due = Instant::now() + SAMPLE_TIME + TIMER_RESOLUTION;
         Some(async move {
             let Some(_slot) = slot else { return };
             sleep(SAMPLE_TIME).await;
-            sleep(self.record(due.elapsed()) * LAG_FACTOR).await;
+            sleep(MAX_HOLD.min(self.record(due.elapsed()) * LAG_FACTOR)).await;
         })
     }
 }
@@ -88,9 +94,13 @@ mod tests {
         };
         let n_admitted = async |n| join_all((0..n).map(|_| join())).await.iter().flatten().count();
         assert_eq!(n_admitted(1000).await, 1000);
-        joins.record(Duration::from_secs(1));
+        (0..N_SAMPLES).for_each(|_| _ = joins.record(Duration::from_secs(1)));
         assert_eq!(n_admitted(20).await, MAX_BEGINNING);
-        for _ in 0..20 {
+        for _ in 0..N_SAMPLES {
+            assert_eq!(n_admitted(20).await, MAX_BEGINNING, "a short calm admits no burst");
+            joins.record(Duration::from_millis(100));
+        }
+        for _ in 0..4 * N_SAMPLES {
             assert_eq!(n_admitted(1).await, 1);
         }
         assert_eq!(n_admitted(20).await, 20);
