@@ -45,6 +45,8 @@ const UNACKNOWLEDGED_PACKETS: u64 = 4;
 /// Number of polls after which an unanswered ping is repeated at every poll. QUIC retransmits it
 /// too, but backs off.
 const REPEAT_POLLS: u32 = 2;
+/// The largest factor by which load delays pings. Origin: keep-alives then replace those of slow links.
+const MAX_PING_LOAD: f64 = 3.0;
 /// Number of neighbours that are pinged to test this node's own connectivity. Origin: one response
 /// suffices, and one neighbour may have failed too.
 const WITNESSES: usize = 2;
@@ -220,7 +222,9 @@ impl FailureDetector {
     fn choose_pings(&self, needs_witness: bool, now: Duration) -> Vec<PublicKey> {
         // An unanswered ping may be the first sign of loss or of this node's isolation.
         let is_calm = self.links.values().all(|link| link.waiting_since.is_none());
-        let is_due = |link: &Link| now >= link.next_ping(if is_calm { link.pace() } else { FAST });
+        let load = self.health.load();
+        let is_due =
+            |link: &Link| now >= link.next_ping(if is_calm { link.pace() } else { FAST }, load);
         let due = self.links.iter().filter(|(_, link)| is_due(link));
         let mut pings: Vec<_> = due.map(|(peer, _)| *peer).collect();
         if needs_witness {
@@ -316,15 +320,17 @@ impl Link {
     }
 
     /// Returns when to ping. Loss multiplies the cost of a ping, so the gaps grow with the timeout.
-    fn next_ping(&self, pace: Pace) -> Duration {
+    /// Pings are most of an idle node's work, so they also grow with its `load`.
+    fn next_ping(&self, pace: Pace, load: f64) -> Duration {
         let poll = self.timeout.poll_interval();
         if let Some(since) = self.waiting_since {
+            let poll = poll.mul_f64(load);
             return (since + poll * REPEAT_POLLS).max(self.pinged_at + poll);
         }
         let is_retransmitting =
             self.counters.received >= self.received_by_reply + UNACKNOWLEDGED_PACKETS;
         let n_polls = if is_retransmitting { FAST.idle } else { pace.unacknowledged };
-        let gap = poll.mul_f64(self.slowdown);
+        let gap = poll.mul_f64(self.slowdown.max(load.min(MAX_PING_LOAD)));
         (self.heard_at + gap * pace.idle).min(self.replied_at + gap * n_polls)
     }
 }

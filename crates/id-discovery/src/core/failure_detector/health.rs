@@ -68,7 +68,12 @@ impl LocalHealth {
 
     /// Returns the factor by which packet loss on most links, or a busy processor, extends all timeouts.
     pub(crate) fn slowdown(&self) -> f64 {
-        self.slowdown.max((self.lag * WAITS_PER_STEP).min(MAX_SLOWDOWN))
+        self.slowdown.max(self.load())
+    }
+
+    /// Returns the part of [`Self::slowdown`] that is due to a busy processor. Periodic work slows down by it.
+    pub(crate) fn load(&self) -> f64 {
+        (self.lag * WAITS_PER_STEP).clamp(1.0, MAX_SLOWDOWN)
     }
 
     /// Returns from when the node may dial for verification or anti-entropy.

@@ -158,3 +158,11 @@ fn falling_totals_are_no_response() {
     script.links[1].1 = LinkCounters { received: 1, acks: 1, sent: 1, ..LinkCounters::default() };
     assert!(is_within(script.run(10, &[Alive, Dead])[1], 0.4..=1.6));
 }
+
+#[test]
+fn busy_node_pings_less_often() {
+    let mut script = Script::new(1);
+    (0..50).for_each(|_| script.detector.on_poll(true, POLL * 2));
+    assert_eq!(script.run(280, &[Alive]), [None]);
+    assert_eq!(script.n_pings, 40);
+}

@@ -178,7 +178,8 @@ impl Membership {
         }
         if self.challenges.scan_due().is_some_and(|due| now.mono >= due) {
             let gap = SCAN_GAP_PER_ENTRY * self.table.len() as u32;
-            self.challenges.scan_at = now.mono + gap.max(self.detector.timeout().poll_interval());
+            let gap = gap.max(self.detector.timeout().poll_interval());
+            self.challenges.scan_at = now.mono + gap.mul_f64(self.detector.health().load());
             self.scan(now);
             (self.challenges.scan_wanted, self.challenges.next) = (None, Some(now.mono));
         }

@@ -119,6 +119,10 @@ impl Membership {
         if is_outdated && held.heard.age(now.mono) < self.timeout_of(&suspect).step() {
             return Err(Refusal::NotNewer);
         }
+        // All neighbours of a peer may report it at once, and each signature would cost every node.
+        if self.is_large() && self.suspicions.is_redundant(claimed) {
+            return Ok(());
+        }
         // A hub or a few survivors must be able to report any number of peers.
         let is_free = (held.names(&by) || self.challenges.since(&suspect).is_some())
             && !(is_outdated
@@ -165,7 +169,9 @@ impl Membership {
         if let Some(delay) = self.suspicions.refute(&peer, at)
             && self.detector.health().is_healthy(now.mono)
         {
-            self.suspicions.record_delay(peer, delay, self.timeout_of(&peer), now.mono);
+            // The delay counts from the suspicion, and a faster link may notice the next pause sooner.
+            let timeout = self.timeout_of(&peer);
+            self.suspicions.record_delay(peer, delay + timeout.step(), timeout, now.mono);
         }
     }
 

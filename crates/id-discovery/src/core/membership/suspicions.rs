@@ -101,6 +101,13 @@ impl Suspicions {
         self.suspects.get(peer).is_some_and(|suspect| suspect.by.len() >= CERTAIN)
     }
 
+    /// Returns whether [`Self::note`] would ignore this suspicion.
+    pub(super) fn is_redundant(&self, it: &Suspicion) -> bool {
+        self.is_certain(&it.suspect)
+            && self.covers(&it.suspect, it.suspect_seq)
+            && !self.is_by(&it.node_id, &it.suspect)
+    }
+
     /// Returns whether the peer will be removed unless it refutes.
     pub(super) fn is_confirmed(&self, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|it| it.by.len() > 1 || it.is_unreachable)

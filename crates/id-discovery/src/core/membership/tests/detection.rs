@@ -123,6 +123,34 @@ fn late_refutation_extends_the_next_suspicion() {
     assert!(is_removed_after(&mut world, &slow, SOON), "the delay is forgotten");
 }
 
+/// A slow link notices a pause of 6 s after 4 s, and a fast one after 2 s.
+#[test]
+fn pause_that_was_noticed_late_is_tolerated_when_noticed_early() {
+    let (mut world, mut peers) = network(9);
+    let mut slow = peers.pop().unwrap();
+    for delay in [2000, 4500] {
+        peers[..3].iter_mut().for_each(|peer| drop(world.gossip(&peer.suspect(&world, &slow))));
+        world.run_for(millis(delay));
+        assert!(world.has(&slow));
+        world.meet(&mut slow);
+    }
+}
+
+#[test]
+fn large_network_verifies_no_fourth_suspicion() {
+    let (mut world, mut peers) = network(20);
+    let dead = peers.pop().unwrap();
+    for peer in &mut peers[..5] {
+        let mut forged = peer.suspect(&world, &dead);
+        forged[10] ^= 1;
+        world.gossip(&forged);
+        world.gossip(&peer.suspect(&world, &dead));
+    }
+    assert_eq!(world.refused(Refusal::BadSignature), 3);
+    world.run_for(SOON);
+    assert!(!world.has(&dead));
+}
+
 #[test]
 fn stalled_node_neither_suspects_nor_removes_at_once() {
     let (mut world, mut peers) = network(9);
