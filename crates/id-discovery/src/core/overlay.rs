@@ -51,9 +51,9 @@ const MAX_DIALLED: usize = 16;
 /// The same while its silent connections are still open. Origin: most outages end before they
 /// close, and every other node may be dialling too.
 const MAX_DIALLED_AT_FIRST: usize = 4;
-/// The last round that a search of the table starts without backoff. Origin: five pass while the
+/// The last round that a search of the table starts without backoff. Origin: eight pass while the
 /// connections time out, and seven seconds then remain until the peers are reported.
-const SEARCH_ROUNDS: u32 = 12;
+const SEARCH_ROUNDS: u32 = 15;
 /// After this many rounds, a peer that has refused this node is skipped for [`REFUSED_FOR`]. Origin:
 /// they take half a minute, in which a member would have received a new secret.
 const QUICK_ROUNDS: u32 = 6;
@@ -311,7 +311,8 @@ impl Core {
             self.dial_known_peers(now);
         }
         if self.isolated.n_attempts() < SEARCH_ROUNDS && self.membership.should_search_table(now) {
-            self.isolated.hurry(now + FIRST);
+            let has_links = !self.membership.neighbours().is_empty();
+            self.isolated.hurry(now + if has_links { 2 * FIRST } else { FIRST });
         }
         let requests = self.search.poll(&self.membership, &mut self.rng, now).into_iter();
         self.outputs

@@ -147,13 +147,10 @@ impl Membership {
         }
     }
 
-    /// Returns whether this node has lost all links, and should try its whole table before it
-    /// reports its peers: one of many may be cut off with it. Strangers could name any address.
+    /// Returns whether this node, while isolated, should try its whole table: few peers may be within
+    /// its reach. In a public network, strangers could name any address.
     pub(crate) fn should_search_table(&self, now: Duration) -> bool {
-        self.neighbours().is_empty()
-            && self.is_large()
-            && self.is_private()
-            && now >= self.detector.health().overloaded_until()
+        self.is_large() && self.is_private() && now >= self.detector.health().overloaded_until()
     }
 
     /// Returns whether this node is fit to suspect a peer.
