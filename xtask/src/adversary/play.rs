@@ -91,9 +91,13 @@ pub(super) struct Findings {
 }
 
 impl Network {
-    /// Takes the adversary and the prober from `build`, and the node and the client from `tested`.
+    /// Takes the programs from `tested`, and the adversary and the prober from `build` if it lacks
+    /// them. Unoptimised, these two take most of a core from the nodes.
     pub(super) fn of(build: &Binaries, tested: &Binaries, terms: Terms) -> Result<Self> {
-        let beside = |name| build.node.with_file_name(name);
+        let beside = |name| {
+            let path = tested.node.with_file_name(name);
+            if path.exists() { path } else { build.node.with_file_name(name) }
+        };
         let (adversary, prober) = (beside("id-adversary"), beside("id-prober"));
         for path in [&adversary, &prober] {
             ensure!(path.exists(), "the build left no {}", path.display());

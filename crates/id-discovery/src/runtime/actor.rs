@@ -132,7 +132,7 @@ pub(crate) struct Actor {
     /// The sender that sync tasks use.
     pub(crate) page_sender: mpsc::Sender<SyncPage>,
     /// The source of a sync that waits for a sample of its table, and the channel that resumes it.
-    pub(crate) paused_sync: Option<(PublicKey, oneshot::Sender<bool>)>,
+    pub(crate) paused_sync: Option<(PublicKey, sync_pages::WantsMore)>,
     /// The sender that requests for tags use.
     pub(crate) input_sender: mpsc::Sender<Input<'static>>,
     /// The recipient of hints about newer keyrings.

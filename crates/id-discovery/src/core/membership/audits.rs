@@ -104,6 +104,11 @@ impl Membership {
             && self.is_near_quota(by, self.last_event)
     }
 
+    /// Returns whether the table of `by` may be invented, and this node can serve without it.
+    pub(crate) fn throttles_sync(&self, by: &PublicKey) -> bool {
+        !self.is_private() && self.presence.has_synced() && self.audits.credit(by) == 0
+    }
+
     /// Samples the table that is being read, and queues the dials that are due.
     pub(super) fn audit(&mut self, now: Now) {
         let source = self.syncs.source().filter(|_| self.config.verify_gap.is_some());

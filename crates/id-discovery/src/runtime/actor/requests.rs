@@ -16,7 +16,7 @@ use iroh::{
     endpoint::{TransportAddrInfo, TransportAddrUsage},
 };
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
 use super::SyncPage;
@@ -198,10 +198,11 @@ async fn fetch(
             }
             n_left = n_left.saturating_sub(entries.len() as u32);
             let (wants_more, goes_on) = oneshot::channel();
-            let sent = page_sender.send(SyncPage { by: peer, matching, entries, wants_more }).await;
+            let _ = page_sender.send(SyncPage { by: peer, matching, entries, wants_more }).await;
             // Stop if the actor has ended or wants no more pages.
-            if sent.is_err() || goes_on.await != Ok(true) {
-                return Ok(session.route());
+            let Ok(Some(rest)) = goes_on.await else { return Ok(session.route()) };
+            if page.more && !rest.is_zero() {
+                sleep(rest).await;
             }
         }
     }

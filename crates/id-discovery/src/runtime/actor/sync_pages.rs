@@ -1,10 +1,18 @@
 //! Passes the pages of a sync to the core, and pauses the sync while the core samples its table.
 
+use std::time::Duration;
+
 use id_proto::{IdRange, iroh_base::PublicKey};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::Instant};
 
 use super::{Actor, share_thread};
 use crate::core::{membership::Event, overlay::Input};
+
+/// A throttled sync rests for this multiple of the time that its last page took. Origin: ten flooded
+/// nodes then leave most of two cores to queries.
+const REST_FACTOR: u32 = 15;
+/// The longest rest. Origin: a tenth of the time for which a responder waits.
+const MAX_REST: Duration = Duration::from_secs(2);
 
 /// A page of a peer's table, received during a sync.
 #[derive(Debug)]
@@ -13,12 +21,15 @@ pub(crate) struct SyncPage {
     /// The ranges in which both tables are equal.
     pub(super) matching: Vec<IdRange>,
     pub(super) entries: Vec<Vec<u8>>,
-    /// The channel for whether to fetch the next page.
-    pub(super) wants_more: oneshot::Sender<bool>,
+    /// The channel for the delay before the next page, or `None` to stop.
+    pub(super) wants_more: WantsMore,
 }
+
+pub(crate) type WantsMore = oneshot::Sender<Option<Duration>>;
 
 impl Actor {
     pub(super) async fn on_sync_page(&mut self, sync: SyncPage) {
+        let started = Instant::now();
         if !sync.matching.is_empty() {
             self.step(Input::Matching { by: sync.by, ranges: sync.matching });
         }
@@ -26,9 +37,16 @@ impl Actor {
             share_thread(n).await;
             self.step(Event::Told { item, by: sync.by });
         }
+        let rest = match self.members().throttles_sync(&sync.by) {
+            true => MAX_REST.min(started.elapsed() * REST_FACTOR),
+            false => Duration::ZERO,
+        };
         match self.members().pauses_sync(&sync.by) {
             true => self.paused_sync = Some((sync.by, sync.wants_more)),
-            false => drop(sync.wants_more.send(self.members().wants_more_of(&sync.by))),
+            false => {
+                let _ =
+                    sync.wants_more.send(self.members().wants_more_of(&sync.by).then_some(rest));
+            }
         }
     }
 
@@ -37,7 +55,7 @@ impl Actor {
         let members = self.core.membership();
         if let Some((by, wants_more)) = self.paused_sync.take_if(|(by, _)| !members.pauses_sync(by))
         {
-            let _ = wants_more.send(members.wants_more_of(&by));
+            let _ = wants_more.send(members.wants_more_of(&by).then_some(Duration::ZERO));
         }
     }
 }

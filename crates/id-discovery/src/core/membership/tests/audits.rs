@@ -155,3 +155,15 @@ fn credit_does_not_apply_to_gossip_and_expires() {
     world.run_for(secs(661));
     assert_eq!(world.node.audits.credit(&by), 0);
 }
+
+#[test]
+fn only_later_syncs_from_unproven_responders_are_throttled() {
+    for is_real in [false, true] {
+        let mut world = joiner();
+        let peer = world.neighbour();
+        assert!(!world.node.throttles_sync(&peer));
+        read(&mut world, QUOTA, |_| is_real);
+        world.handle(Event::Synced { peer, end: SyncEnd::Complete });
+        assert_eq!(world.node.throttles_sync(&peer), !is_real);
+    }
+}

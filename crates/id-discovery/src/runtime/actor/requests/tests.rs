@@ -40,7 +40,7 @@ async fn sync_from(
         while let Some(page) = pages.recv().await {
             let entries = page.entries.iter().map(|item| PeerEntry::decode(item).unwrap());
             authors.extend(entries.map(|entry| entry.announcement.claimed().node_id));
-            page.wants_more.send(true).unwrap();
+            page.wants_more.send(Some(Duration::ZERO)).unwrap();
         }
         authors
     };
