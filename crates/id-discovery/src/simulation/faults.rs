@@ -70,8 +70,16 @@ fn for_seeds(seeds: Range<u64>, check: fn(Network)) {
     }
 }
 
-const CHECKS: [fn(Network); 7] =
-    [blackout, short_partition, heavy_loss, short_pauses, long_pauses, deaf_nodes, bufferbloat];
+const CHECKS: [fn(Network); 8] = [
+    blackout,
+    short_partition,
+    heavy_loss,
+    short_pauses,
+    long_pauses,
+    shared_pauses,
+    deaf_nodes,
+    bufferbloat,
+];
 
 #[test]
 #[ignore = "long"]
@@ -186,6 +194,20 @@ fn long_pauses(mut network: Network) {
     }
     assert_eq!(network.n_events("suspect", |_, peer| peer != 0), 0, "it accuses no peer");
     assert!(network.is_converged());
+}
+
+/// In these seeds, a challenger gets the response to its dial before the refutation.
+#[test]
+fn long_pauses_of_several_nodes_lose_no_peer() {
+    [14..15, 18..19].into_iter().for_each(|seeds| for_seeds(seeds, shared_pauses));
+}
+
+fn shared_pauses(mut network: Network) {
+    for _ in 0..3 {
+        network.pause(FAULTY, secs(6));
+        network.run_for(secs(4));
+    }
+    assert_eq!(network.n_events("lost", |by, _| !FAULTY.contains(&by)), 0);
 }
 
 #[test]

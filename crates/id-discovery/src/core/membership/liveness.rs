@@ -244,7 +244,7 @@ impl Membership {
         self.admit_announcement(answer, Provenance::Dialled, Duration::ZERO, now);
         // The handshake proves that the peer is alive, even if its announcement is not new.
         self.mark_verified(peer, now);
-        self.acquit(&peer, now);
+        self.transition(&peer, |this| this.on_refutation(peer, now.mono, now));
     }
 
     /// Records whether a known or configured peer answered from another network.
