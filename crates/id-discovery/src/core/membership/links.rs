@@ -148,9 +148,13 @@ impl Membership {
     }
 
     /// Returns whether this node, while isolated, should try its whole table: few peers may be within
-    /// its reach. In a public network, strangers could name any address.
+    /// its reach. In a public network, strangers could name any address. A relay that comes back
+    /// would have to carry the dials of all its clients at once.
     pub(crate) fn should_search_table(&self, now: Duration) -> bool {
-        self.is_large() && self.is_private() && now >= self.detector.health().overloaded_until()
+        self.is_large()
+            && self.is_private()
+            && self.relays.is_empty()
+            && now >= self.detector.health().overloaded_until()
     }
 
     /// Returns whether this node is fit to suspect a peer.

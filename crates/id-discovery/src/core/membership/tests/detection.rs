@@ -453,3 +453,12 @@ fn forgotten_neighbour_that_was_out_of_reach_is_not_redialled() {
     world.node.forget(&peer, world.now);
     assert_eq!(probed(&effects_of(world.run_for(secs(600)))), []);
 }
+
+#[test]
+fn table_is_not_searched_through_a_relay() {
+    let (mut world, _) = network(20);
+    world.node.begin_with_known(Vec::new(), true, world.now);
+    assert!(world.node.should_search_table(world.now.mono));
+    world.node.set_relays(vec!["https://relay.example".parse().unwrap()]);
+    assert!(!world.node.should_search_table(world.now.mono));
+}
