@@ -233,7 +233,7 @@ async fn serve_until_stopped(
     http: Option<HttpServer>,
     settings: &Settings,
     logger: &Logger,
-    dir: Option<&DataDir>,
+    dir: Option<&Arc<DataDir>>,
     mut signals: Signals,
 ) -> Result<Stopped> {
     let http_addr = http.as_ref().map(HttpServer::addr);

@@ -174,7 +174,7 @@ impl Actor {
             tokio::select! {
                 command = sources.commands.recv() => match command {
                     Some(Command::Leave(goodbye)) => return Some(goodbye),
-                    Some(command) => self.on_command(command),
+                    Some(command) => self.on_command(command).await,
                     None => return None,
                 },
                 event = next_event(&mut sources.topic) => {
@@ -184,7 +184,7 @@ impl Actor {
                 Some(page) = sources.pages.recv() => self.on_sync_page(page).await,
                 Some(request) = sources.operator_requests.recv() => match request {
                     Request::Import(import) => self.on_import(import),
-                    Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)),
+                    Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)).await,
                 },
                 Some(request) = sources.subscriptions.recv() => {
                     self.publish_view(self.context.clock.now().mono);
@@ -218,7 +218,7 @@ impl Actor {
         self.perform_all(outputs);
     }
 
-    fn on_command(&mut self, command: Command) {
+    async fn on_command(&mut self, command: Command) {
         match command {
             Command::SetName(name) => self.change(OwnFacts { name, ..self.facts.clone() }),
             Command::SetBlobCount(blob_count) => {
@@ -238,7 +238,7 @@ impl Actor {
                 let _ = done.send(was_known);
             }
             Command::SetAccess(list, done) => {
-                self.set_access(Arc::new(list));
+                self.set_access(Arc::new(list)).await;
                 let _ = done.send(());
             }
             Command::SetBootstrap(peers, done) => {
@@ -259,12 +259,16 @@ impl Actor {
     }
 
     /// Closes connections first, so that no message of a denied peer is processed afterwards.
-    fn set_access(&mut self, list: Arc<AccessList>) {
+    async fn set_access(&mut self, list: Arc<AccessList>) {
+        // Every reload sets the lists, and should not wait for the disk if they are the same.
+        if list != self.context.access.list() {
+            self.save_at = Duration::ZERO;
+        }
         self.context.access.set(list.clone());
         self.networks.update_access();
         self.step(Event::AccessChanged(list));
         self.publish_view(self.context.clock.now().mono);
-        self.saving().into_iter().for_each(|save| save());
+        self.write_due().await;
     }
 
     fn on_addr(&mut self, addr: &EndpointAddr) {

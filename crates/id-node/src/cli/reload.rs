@@ -1,6 +1,6 @@
 //! Reloads the settings on SIGHUP. If any of them is invalid, none is applied.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use anyhow::Result;
 use id_node::{
@@ -27,7 +27,7 @@ use crate::cli;
 pub(crate) struct Reloader<'a> {
     node: &'a Node,
     services: &'a Services,
-    dir: Option<&'a DataDir>,
+    dir: Option<&'a Arc<DataDir>>,
     logger: &'a Logger,
     /// The address of the HTTP server.
     http: Option<SocketAddr>,
@@ -41,7 +41,7 @@ impl<'a> Reloader<'a> {
     pub(crate) fn new(
         node: &'a Node,
         services: &'a Services,
-        dir: Option<&'a DataDir>,
+        dir: Option<&'a Arc<DataDir>>,
         logger: &'a Logger,
         http: Option<SocketAddr>,
         settings: Settings,
@@ -81,7 +81,7 @@ impl<'a> Reloader<'a> {
             anyhow::Ok((settings, next))
         });
         let (settings, next) = read.await??;
-        let access = settings.live.access(self.dir)?;
+        let access = settings.live.access(self.dir.map(Arc::as_ref))?;
         Ok((settings, access, next))
     }
 
@@ -114,8 +114,10 @@ impl<'a> Reloader<'a> {
             event = "reloaded",
             denied, allowed, removed, changed, "SIGHUP: reloaded; allowed: {summary}"
         );
-        if let Some(Err(error)) =
-            self.dir.map(|dir| dir.write_settings(&Report::with_whole_paths(&new).to_json()))
+        let json = Report::with_whole_paths(&new).to_json();
+        if let Some(dir) = self.dir.cloned()
+            && let Ok(Err(error)) =
+                tokio::task::spawn_blocking(move || dir.write_settings(&json)).await
         {
             warn!(%error, "SIGHUP: can't update settings.json: local clients still see the old settings");
         }

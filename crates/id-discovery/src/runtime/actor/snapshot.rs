@@ -91,7 +91,7 @@ impl Actor {
     }
 
     /// Returns the blocking work that saves the peers for the next run.
-    pub(super) fn saving(&self) -> Option<impl FnOnce() + use<>> {
+    fn saving(&self) -> Option<impl FnOnce() + use<>> {
         let dir = self.data_dir.clone().filter(|_| self.context.role == Role::Member)?;
         let (tag, peers) = (self.context.network.tag(), self.members().peers_to_save());
         let now = self.context.clock.now();
