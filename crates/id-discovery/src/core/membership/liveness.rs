@@ -154,6 +154,11 @@ impl Membership {
     fn note_suspicion(&mut self, suspicion: &Suspicion, now: Now) {
         let peer = &suspicion.suspect;
         let (timeout, doubted_at) = (self.timeout_of(peer), self.challenges.since(peer));
+        // Another node's confirmation only moves the deadline, and needs neither a view nor a scan.
+        if self.suspicions.is_suspect(peer) && suspicion.node_id != self.me {
+            self.suspicions.note(suspicion, doubted_at, timeout, now.mono);
+            return;
+        }
         self.transition(peer, |this| {
             if this.suspicions.note(suspicion, doubted_at, timeout, now.mono)
                 && let Some(entry) = this.table.get(peer)
