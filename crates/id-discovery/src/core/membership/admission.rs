@@ -64,14 +64,20 @@ impl Membership {
         };
         let (author, seq) =
             (entry.announcement.claimed().node_id, entry.announcement.claimed().seq);
-        // The entry keeps the age that it has at the responder.
-        let verdict =
-            self.admit_announcement(entry.announcement, Provenance::Synced(by), entry.age, now);
+        // The entry keeps the age that it had at the responder when the response began.
+        let began = self.syncs.in_flight(&by).map(|it| *it.first_entry_at.get_or_insert(now.mono));
+        let age = entry.age.saturating_add(now.mono - began.unwrap_or(now.mono));
+        let verdict = self.admit_announcement(entry.announcement, Provenance::Synced(by), age, now);
         self.count_listed(&by, &author, verdict);
         match verdict {
-            Verdict::Refused(Refusal::Departed | Refusal::Expired)
-                if !self.table.contains(&author) =>
+            Verdict::Refused(_) if self.table.contains(&author) => {}
+            Verdict::Refused(Refusal::Departed) => {
+                self.challenges.dispute(author, seq, Stage::Recall, now.mono)
+            }
+            Verdict::Refused(Refusal::Expired)
+                if self.budgets.has(&by, Budget::Recall, now.mono) =>
             {
+                self.budgets.charge(by, Budget::Recall, now.mono);
                 self.challenges.dispute(author, seq, Stage::Recall, now.mono)
             }
             Verdict::New => self.on_fetched(author, by, now),

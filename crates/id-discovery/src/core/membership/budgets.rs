@@ -96,12 +96,14 @@ pub(super) enum Budget {
     ForgedResponse,
     /// Suspicions that the peer has signed.
     Suspicion,
+    /// Recalls of the expired entries in its table, which a flood leaves by the thousand.
+    Recall,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Budgets {
     insert: Rate,
-    buckets: PeerBuckets<7>,
+    buckets: PeerBuckets<8>,
 }
 
 /// The budgets of an empty table, for an empty view.
@@ -125,7 +127,7 @@ impl Budgets {
             Budget::ForgedStranger => FORGED_STRANGERS,
             Budget::ForgedKnown => FORGED_KNOWN,
             Budget::ForgedResponse => FORGED_RESPONSES,
-            Budget::Suspicion => SUSPICIONS,
+            Budget::Suspicion | Budget::Recall => SUSPICIONS,
         }
     }
 
@@ -165,8 +167,11 @@ impl Budgets {
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
     pub(super) fn check_invariants(&self, now: Duration) {
-        use Budget::{Dial, Evict, ForgedKnown, ForgedResponse, ForgedStranger, Insert, Suspicion};
-        let all = [Insert, Evict, Dial, ForgedStranger, ForgedKnown, ForgedResponse, Suspicion];
+        use Budget::{
+            Dial, Evict, ForgedKnown, ForgedResponse, ForgedStranger, Insert, Recall, Suspicion,
+        };
+        let all =
+            [Insert, Evict, Dial, ForgedStranger, ForgedKnown, ForgedResponse, Suspicion, Recall];
         self.buckets.check_invariants(|number| self.rate(all[number]), now);
     }
 }

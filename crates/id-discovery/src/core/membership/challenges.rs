@@ -27,6 +27,9 @@ const RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(20) };
 const FIRST_RECALLS: Rate = Rate { burst: 8, gap: Duration::from_secs(1) };
 /// The pause between two scans, per entry. Origin: they then take under 1 % of a core.
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
+/// A pass over the challenges waits for one token of [`RATE`] for each this many. Origin: passes
+/// then take about 1 % of a core.
+const READS_PER_TOKEN: u32 = 256;
 
 /// The next action of a challenge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +73,8 @@ pub(super) struct Challenges {
     n_earned: u32,
     /// No challenge is due before this time.
     next: Option<Duration>,
+    /// The earliest time to read all challenges again.
+    pass_at: Duration,
     /// When the changes since the last scan call for another.
     scan_wanted: Option<Duration>,
     scan_at: Duration,
@@ -154,8 +159,12 @@ impl Challenges {
         self.on_change();
     }
 
+    fn next_pass(&self) -> Option<Duration> {
+        self.next.map(|next| next.max(self.pass_at))
+    }
+
     pub(super) fn due(&self) -> Option<Duration> {
-        self.next.into_iter().chain(self.scan_due()).min()
+        self.next_pass().into_iter().chain(self.scan_due()).min()
     }
 }
 
@@ -183,7 +192,7 @@ impl Membership {
             self.scan(now);
             (self.challenges.scan_wanted, self.challenges.next) = (None, Some(now.mono));
         }
-        if self.challenges.next.is_none_or(|next| now.mono < next) {
+        if self.challenges.next_pass().is_none_or(|next| now.mono < next) {
             return;
         }
         let due = self.challenges.open.iter().filter(|(_, it)| now.mono >= it.due);
@@ -196,8 +205,10 @@ impl Membership {
                 self.advance(peer, now);
             }
         }
-        let Challenges { open, budget, next, scan_at, .. } = &mut self.challenges;
-        *next = open.values().map(|it| it.due.max(now.mono + budget.next_in(RATE, now.mono))).min();
+        let Challenges { open, budget, next, pass_at, scan_at, .. } = &mut self.challenges;
+        let token_at = now.mono + budget.next_in(RATE, now.mono);
+        *next = open.values().map(|it| it.due.max(token_at)).min();
+        *pass_at = now.mono + RATE.gap * RATE.burst.min(open.len() as u32 / READS_PER_TOKEN);
         if *scan_at <= now.mono {
             *scan_at = now.mono + RATE.gap;
         }

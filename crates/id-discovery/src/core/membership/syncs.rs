@@ -37,6 +37,7 @@ const ORDINARY: Rate = Rate { burst: 32, gap: Duration::from_millis(333) };
 pub(super) struct Sync {
     source: PublicKey,
     started_at: Duration,
+    pub(super) first_entry_at: Option<Duration>,
     end: Option<SyncEnd>,
     /// Whether the source may come from another partition.
     pub(super) is_merge: bool,
@@ -274,6 +275,7 @@ impl Syncs {
         self.last = Some(Sync {
             source,
             started_at: now,
+            first_entry_at: None,
             end: None,
             is_merge,
             reads_all: self.was_cut_short(),

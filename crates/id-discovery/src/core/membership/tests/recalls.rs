@@ -1,6 +1,6 @@
 //! Recalls of removed peers that another node lists, and the response to one.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::{
     GossipMessage, Retraction, SignedAnnouncement, SignedRetraction, Suspicion,
@@ -64,6 +64,24 @@ fn recalls_are_paced_and_skip_returned_peers() {
     returned.seq = last[99].seq;
     world.meet(&mut returned);
     assert_eq!(recalled(&effects_of(world.run_for(secs(2)))).len(), 100 - 16 - 1);
+}
+
+#[test]
+fn long_backlog_of_recalls_keeps_its_rate_in_fewer_passes() {
+    let (mut world, last) = with_removed(700, Removal::Suspected);
+    last.iter().for_each(|it| drop(world.told(it, Duration::ZERO)));
+    let done = world.run_for(secs(2));
+    let times: BTreeSet<_> = done.iter().map(|(at, _)| *at).collect();
+    assert_eq!((recalled(&effects_of(done)).len(), times.len()), (100, 50));
+}
+
+#[test]
+fn expired_entries_of_one_table_cause_few_recalls() {
+    let mut world = World::settled();
+    let stale: Vec<_> = (1..=100).map(|seed| Peer::new(seed).announce(world.now)).collect();
+    let mut effects: Vec<_> = stale.iter().flat_map(|it| world.told(it, secs(121))).collect();
+    effects.extend(effects_of(world.run_for(secs(5))));
+    assert_eq!((recalled(&effects).len(), world.refused(Refusal::Expired)), (32, 100));
 }
 
 #[test]

@@ -36,6 +36,18 @@ fn first_neighbour_is_synced_at_once() {
     assert_eq!(asked_for_table(&world.handle(Event::NeighbourUp(id(1)))), [id(1)]);
 }
 
+#[test]
+fn entries_age_while_a_response_is_read() {
+    let mut world = World::new();
+    world.handle(Event::NeighbourUp(world.neighbour()));
+    let mut peers = [1, 2].map(Peer::new);
+    for announcement in peers.each_mut().map(|peer| peer.announce(world.now)) {
+        world.told(&announcement, secs(7));
+        world.advance(secs(20));
+    }
+    assert_eq!(peers.map(|it| world.entry(&it).heard.age(world.now.mono)), [secs(47); 2]);
+}
+
 /// Returns a joiner that has synced `n` peers from the first of two neighbours. If `was_heard`, it
 /// knew them before.
 fn joiner_with_table_of(n: u16, was_heard: bool) -> (World, Vec<PublicKey>) {
