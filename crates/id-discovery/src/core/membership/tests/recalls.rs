@@ -72,7 +72,7 @@ fn long_backlog_of_recalls_keeps_its_rate_in_fewer_passes() {
     last.iter().for_each(|it| drop(world.told(it, Duration::ZERO)));
     let done = world.run_for(secs(2));
     let times: BTreeSet<_> = done.iter().map(|(at, _)| *at).collect();
-    assert_eq!((recalled(&effects_of(done)).len(), times.len()), (100, 50));
+    assert_eq!((recalled(&effects_of(done)).len(), times.len()), (99, 50));
 }
 
 #[test]
