@@ -46,7 +46,8 @@ until id-cli peers --expect cellar,attic; do :; done
 pub(super) fn install_archive(packages: &Path) -> Result<()> {
     let install = commands("## Install")?;
     let is_static = "for it in /usr/local/bin/id-*; do ldd $it | grep 'statically linked'; done";
-    let join = "id-node join --file invitation &";
+    let join =
+        "systemd-run --service-type notify --uid root --same-dir id-node join --file invitation";
     boot(packages, &[install, is_static, FOUND, join, LIST])
 }
 
