@@ -64,7 +64,7 @@ impl Membership {
         };
         let (author, seq) =
             (entry.announcement.claimed().node_id, entry.announcement.claimed().seq);
-        // The entry keeps the age that it had at the responder when the response began.
+        // Ages are those at the start of the response, which may be read slowly.
         let began = self.syncs.in_flight(&by).map(|it| *it.first_entry_at.get_or_insert(now.mono));
         let age = entry.age.saturating_add(now.mono - began.unwrap_or(now.mono));
         let verdict = self.admit_announcement(entry.announcement, Provenance::Synced(by), age, now);

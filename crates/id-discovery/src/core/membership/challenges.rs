@@ -27,8 +27,8 @@ const RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(20) };
 const FIRST_RECALLS: Rate = Rate { burst: 8, gap: Duration::from_secs(1) };
 /// The pause between two scans, per entry. Origin: they then take under 1 % of a core.
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
-/// A pass over the challenges waits for one token of [`RATE`] for each this many. Origin: passes
-/// then take about 1 % of a core.
+/// Passes over the challenges are one token of [`RATE`] apart for every this many open ones.
+/// Origin: a guess; a pass over thousands for each token took most of a node's processor time.
 const READS_PER_TOKEN: u32 = 256;
 
 /// The next action of a challenge.
