@@ -108,12 +108,6 @@ impl<'a> Reloader<'a> {
         self.node.set_access(access).await;
         let removed = n_before.saturating_sub(self.node.view().entries.len());
         self.change(&new, &changed).await;
-        self.node.note_reload(ReloadEnd::Applied);
-        let changed = (!changed.is_empty()).then(|| changed.join(", "));
-        info!(
-            event = "reloaded",
-            denied, allowed, removed, changed, "SIGHUP: reloaded; allowed: {summary}"
-        );
         let json = Report::with_whole_paths(&new).to_json();
         if let Some(dir) = self.dir.cloned()
             && let Ok(Err(error)) =
@@ -121,6 +115,12 @@ impl<'a> Reloader<'a> {
         {
             warn!(%error, "SIGHUP: can't update settings.json: local clients still see the old settings");
         }
+        self.node.note_reload(ReloadEnd::Applied);
+        let changed = (!changed.is_empty()).then(|| changed.join(", "));
+        info!(
+            event = "reloaded",
+            denied, allowed, removed, changed, "SIGHUP: reloaded; allowed: {summary}"
+        );
         self.last = new;
     }
 
