@@ -194,6 +194,7 @@ fn corrupt_peers_file_is_quarantined() {
     }
 }
 
+#[cfg(feature = "daemon")]
 #[test]
 fn corrupt_runtime_file_is_reported_then_quarantined() {
     let (_dir, data) = open();
