@@ -100,6 +100,8 @@ fn histories_by_hand() {
 #[ignore = "long"]
 fn overloaded_histories_keep_the_guarantees() {
     check_seeds(110..114, History::overloaded);
+    // A host resumes from a pause while it is starved.
+    check_seeds(226..227, History::overloaded);
 }
 
 #[test]

@@ -53,6 +53,8 @@ struct Checker<'a> {
     checked_views: Vec<Option<Arc<View>>>,
     died_at: Vec<Option<Duration>>,
     awake_since: Vec<Option<Duration>>,
+    /// Since when each host is neither paused nor starved.
+    fit_since: Vec<Option<Duration>>,
 }
 
 /// Runs a history, and returns the first broken guarantee.
@@ -64,6 +66,7 @@ pub(super) fn check(history: &History) -> Verdict {
         checked_views: vec![None; n],
         died_at: vec![None; n],
         awake_since: vec![None; n],
+        fit_since: vec![None; n],
     };
     checker.run().map_err(|(broken, what)| (broken, format!("at {:?}, {what}", checker.now())))
 }
@@ -133,6 +136,8 @@ impl Checker<'_> {
             let is_dead = self.cluster.hosts[id].process.is_none();
             self.died_at[id] = since(self.died_at[id], is_dead);
             self.awake_since[id] = since(self.awake_since[id], self.cluster.is_awake(id));
+            let is_fit = self.cluster.is_awake(id) && network.faults[id].n_sharing == 0;
+            self.fit_since[id] = since(self.fit_since[id], is_fit);
             if is_dead {
                 row.fill(Pair::default());
             }
@@ -237,7 +242,11 @@ impl Checker<'_> {
             return Ok(());
         }
         (0..self.pairs.len()).try_for_each(|id| {
-            let has_run = self.awake_since[id].is_some_and(|since| self.now() >= since + RECOVERY);
+            // A host that resumes into starvation has not begun its recovery.
+            let lasts =
+                |since: Option<Duration>, time| since.is_some_and(|it| self.now() >= it + time);
+            let has_run = lasts(self.fit_since[id], RECOVERY)
+                || lasts(self.awake_since[id], DEAD_DURING_FAULTS);
             let is_wrong = has_run && self.pairs[id][dead].listed.is_some();
             require(!is_wrong, Broken::DeadListed, || format!("n{id} lists n{dead}"))
         })
