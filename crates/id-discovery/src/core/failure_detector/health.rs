@@ -16,6 +16,8 @@ const OPTIONAL_DIAL_GAP: Duration = Duration::from_secs(120);
 /// How often a broadcast waits for a processor, which must fit into one step. Origin: two waits at
 /// each level of Plumtree's tree among hundreds of nodes.
 const WAITS_PER_STEP: f64 = 25.0;
+/// The load from which a node lags. Origin: a single pause raises it to about 1.
+const LAGGING: f64 = 1.25;
 
 #[derive(Debug)]
 pub(crate) struct LocalHealth {
@@ -74,6 +76,11 @@ impl LocalHealth {
     /// Returns the part of [`Self::slowdown`] that is due to a busy processor. Periodic work slows down by it.
     pub(crate) fn load(&self) -> f64 {
         (self.lag * WAITS_PER_STEP).clamp(1.0, MAX_SLOWDOWN)
+    }
+
+    /// Returns whether polls have been late for longer than a single pause explains.
+    pub(crate) fn is_lagging(&self) -> bool {
+        self.load() >= LAGGING
     }
 
     /// Returns from when the node may dial for verification or anti-entropy.

@@ -33,7 +33,11 @@ impl Membership {
     /// Records that this node has not run for `length`.
     pub(crate) fn on_stall(&mut self, length: Duration, now: Now) {
         self.detector.on_stall(length, now.mono);
-        self.announcer.on_stall(length, now);
+        // Nodes that share a processor would stall each other with these announcements. A lagging
+        // node relies on digests to reveal its removal.
+        if !self.detector.health().is_lagging() {
+            self.announcer.on_stall(length, now);
+        }
         if length >= self.detector.timeout().get() {
             self.begin_recovery(now.mono);
         }

@@ -231,6 +231,24 @@ fn only_a_stall_that_may_cause_a_removal_is_followed_by_an_announcement() {
 }
 
 #[test]
+fn node_of_a_large_network_stops_announcing_after_stalls_that_go_on() {
+    let (mut world, _) = network(20);
+    let mut stall = |n_timely_polls| {
+        for _ in 0..n_timely_polls {
+            world.run_for(Duration::from_millis(400));
+            world.node.on_links(&[], world.now);
+        }
+        world.advance(secs(5));
+        world.handle(Event::Tick);
+        let due = world.node.announcer.next_due();
+        world.node.on_stall(secs(5), world.now);
+        world.node.on_links(&[], world.now);
+        world.node.announcer.next_due() < due
+    };
+    assert_eq!([50, 0, 0, 0, 0, 50].map(&mut stall), [true, true, false, false, false, true]);
+}
+
+#[test]
 fn more_accusers_shorten_the_suspicion_timeout() {
     for (n, within) in [(3, SOON), (2, SOON * 2), (1, SOON * 2)] {
         let (mut world, mut peers) = network(9);
