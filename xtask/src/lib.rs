@@ -54,7 +54,7 @@ enum Command {
     Lab(lab::Lab),
     /// Attacks a network of real nodes, role by role, and measures what its users feel of it
     Adversary(adversary::Adversary),
-    /// Runs the named benchmark, or all of them except `faults`, `idle` and `large`
+    /// Runs the named benchmark, or all of them except `faults`, `scale`, `idle` and `large`
     Bench(bench::Bench),
     /// Looks at the peers page of real nodes in Chromium
     Page(page::Page),
@@ -72,8 +72,7 @@ enum Command {
     Outside(outside::Outside),
     /// Compiles the crates for other systems, and runs the programs for Windows under Wine
     Elsewhere(elsewhere::Elsewhere),
-    /// Writes manual pages and completions, for packages
-    /// Builds everything that a release offers for download
+    /// Builds this system's packages, and installs and runs each
     Package(package::Package),
     /// Checks only the rules of docs/architecture.md that a program can check
     Architecture(architecture::Architecture),
