@@ -40,9 +40,9 @@ impl PeerRef {
     /// belongs to the id before it.
     pub fn parse_list(list: &str) -> Result<Vec<Self>, ParsePeerError> {
         let mut peers: Vec<Self> = Vec::new();
-        for item in list.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-            match (item.parse::<SocketAddr>(), peers.last_mut()) {
-                (Ok(addr), Some(Self::Addr(last))) => *last = last.clone().with_ip_addr(addr),
+        for item in list_items(list) {
+            match (pasted_addr(item), peers.last_mut()) {
+                (Some(addr), Some(Self::Addr(last))) => *last = last.clone().with_ip_addr(addr),
                 _ => peers.push(item.parse()?),
             }
         }
@@ -55,10 +55,7 @@ impl FromStr for PeerRef {
 
     /// Parses a reference, ignoring the quotes and line breaks that mail, chat and shells add.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        let pasted = match s.trim_end().strip_suffix("...") {
-            Some(shortened) => pasted(shortened) + "\u{2026}",
-            None => pasted(s),
-        };
+        let pasted = pasted_with_ellipsis(s);
         if pasted.starts_with(Ticket::KIND) {
             return pasted.parse().map(Self::Ticket);
         }
@@ -80,6 +77,26 @@ impl FromStr for PeerRef {
         };
         let addrs = addrs.split(',').map(parse).collect::<Result<Vec<_>, _>>()?;
         Ok(Self::Addr(addrs.into_iter().fold(EndpointAddr::new(id), EndpointAddr::with_ip_addr)))
+    }
+}
+
+/// Splits a list at its commas. Text that is a valid reference on its own stays whole, because the
+/// punctuation around it may include commas.
+pub(crate) fn list_items(list: &str) -> impl Iterator<Item = &str> {
+    let is_single = list.parse::<PeerRef>().is_ok();
+    list.split(move |c| c == ',' && !is_single).map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Parses a list item as a further address of the peer before it.
+pub(crate) fn pasted_addr(item: &str) -> Option<SocketAddr> {
+    pasted_with_ellipsis(item).parse().ok()
+}
+
+/// Like [`pasted`], but keeps a trailing ellipsis, so that truncated text is rejected.
+fn pasted_with_ellipsis(text: &str) -> String {
+    match text.trim_end().strip_suffix("...") {
+        Some(shortened) => pasted(shortened) + "\u{2026}",
+        None => pasted(text),
     }
 }
 
@@ -298,10 +315,12 @@ mod tests {
                 format!("{front}\r\n{back}"),
                 format!("{front} {back}"),
                 format!("\u{201e}{text}\u{201c},"),
+                format!("\"{text},\""),
                 text.to_uppercase(),
                 format!("\u{feff}{text}\u{200b}"),
             ] {
                 assert_eq!(pasted.parse(), Ok(peer.clone()), "{pasted:?}");
+                assert_eq!(PeerRef::parse_list(&pasted), Ok(vec![peer.clone()]), "{pasted:?}");
             }
         }
         for shortened in [format!("{}\u{2026}", &ticket[..20]), format!("{}...", &ticket[..20])] {

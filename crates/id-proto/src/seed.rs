@@ -1,10 +1,13 @@
 //! Bootstrap peers that are named by their host.
 
-use std::{fmt, net::SocketAddr, str::FromStr};
+use std::{fmt, str::FromStr};
 
 use iroh_base::PublicKey;
 
-use crate::{HostPort, ParsePeerError, PeerRef, peer::pasted};
+use crate::{
+    HostPort, ParsePeerError, PeerRef,
+    peer::{list_items, pasted, pasted_addr},
+};
 
 /// A bootstrap peer in the form `[ID@]HOST[:PORT]`. A name may stand for many peers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,9 +74,9 @@ impl FromStr for BootstrapList {
 
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         let (mut list, mut follows_peer) = (Self::default(), false);
-        for item in s.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        for item in list_items(s) {
             if follows_peer
-                && let Ok(addr) = item.parse::<SocketAddr>()
+                && let Some(addr) = pasted_addr(item)
                 && let Some(PeerRef::Addr(last)) = list.peers.last_mut()
             {
                 *last = last.clone().with_ip_addr(addr);
@@ -110,6 +113,17 @@ mod tests {
         assert_eq!(list.peers, PeerRef::parse_list(&peer).unwrap());
         let seeds: Vec<_> = list.seeds.iter().map(Seed::to_string).collect();
         assert_eq!(seeds, ["10.0.0.1:1", "seed:1", "10.0.0.4:1", &pinned, "a.example."]);
+    }
+
+    #[test]
+    fn quoted_list_keeps_its_last_address() {
+        let list = format!("{ID},{ID}@10.0.0.2:1,10.0.0.3:1");
+        let quoted: BootstrapList = format!("\"{list}\"").parse().unwrap();
+        assert_eq!(quoted.peers, PeerRef::parse_list(&list).unwrap());
+        assert!(
+            format!("{list}...").parse::<BootstrapList>().is_err(),
+            "the port may be truncated"
+        );
     }
 
     #[test]
