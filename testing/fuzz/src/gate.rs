@@ -97,6 +97,20 @@ fn step(world: &mut World, script: &mut Script<'_>) {
     }
 }
 
+/// Returns the valid announcement that an event carries, if any.
+fn announcement_in(event: &Event<'_>) -> Option<SignedAnnouncement> {
+    let unverified = match event {
+        Event::Gossip { message, .. } => match GossipMessage::decode(message).ok()? {
+            GossipMessage::Announce(announcement) => announcement,
+            _ => return None,
+        },
+        Event::Told { item, .. } => PeerEntry::decode(item).ok()?.announcement,
+        Event::Handed { signed, .. } => UnverifiedAnnouncement::decode(signed).ok()?,
+        _ => return None,
+    };
+    unverified.verify().ok()
+}
+
 /// What happens, read from bytes. Where there are none left, zeros.
 struct Script<'a>(&'a [u8]);
 
@@ -197,6 +211,8 @@ struct World {
     held: BTreeMap<PublicKey, u64>,
     own_seq: u64,
     reserved: u64,
+    /// The sequence number of the announcement being handled, if it has the node's own key.
+    duplicate_seq: Option<u64>,
     n_learned: usize,
     /// What came of what was handed over last.
     judged: Option<Verdict>,
@@ -220,6 +236,7 @@ impl World {
             held: BTreeMap::new(),
             own_seq: 0,
             reserved: 0,
+            duplicate_seq: None,
             n_learned: 0,
             judged: None,
         };
@@ -265,6 +282,8 @@ impl World {
     /// Lets it happen, and says how many statements were counted, as believed or refused.
     fn handle(&mut self, event: Event<'_>) -> u64 {
         let before = self.n_counted();
+        self.duplicate_seq =
+            announcement_in(&event).filter(|it| it.node_id == self.me).map(|it| it.seq);
         let effects = self.node.handle(event, self.now);
         assert!(effects.len() <= MAX_EFFECTS, "{} effects", effects.len());
         effects.iter().for_each(|effect| self.check_effect(effect));
@@ -325,7 +344,9 @@ impl World {
             panic!("something else than an announcement is said")
         };
         let said = said.verify().expect("its author has signed it");
-        if said.node_id == self.me {
+        // A node that yields to a duplicate answers with an outdated beacon, which replaces no entry.
+        let is_beacon = self.duplicate_seq == Some(said.seq + 1);
+        if said.node_id == self.me && !is_beacon {
             assert!(said.seq > self.own_seq && said.seq <= self.reserved);
             self.own_seq = said.seq;
         }
