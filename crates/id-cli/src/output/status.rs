@@ -261,7 +261,8 @@ impl Status {
             None | Some(0) => String::new(),
             Some(n) => format!(", {n} gone"),
         };
-        format!("{n_up} up{gone}; {n_neighbours} neighbours")
+        let plural = if n_neighbours == 1 { "" } else { "s" };
+        format!("{n_up} up{gone}; {n_neighbours} neighbour{plural}")
     }
 
     fn named_neighbours(&self, names: &BTreeMap<String, String>) -> String {
@@ -462,7 +463,7 @@ node id: 8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c
 name: oak�[31m
 network: id-peer-discovery-v1, public, ea9de46506
 uptime: 1h02m
-peers: 3 up; 1 neighbours
+peers: 3 up; 1 neighbour
 
 "#]]
         );
