@@ -91,7 +91,7 @@ pub(super) fn switch_restarts(world: &mut World) -> Result<Finding> {
     }
     let mut n_lost = 0;
     for host in hosts {
-        n_lost += world.told(&format!("m{host}"))?.iter().filter(|it| it.what == "lost").count();
+        n_lost += count_lost(world, &format!("m{host}"))?;
     }
     Ok(Finding::count(n_lost))
 }
@@ -115,21 +115,34 @@ fn restarts(world: &mut World, meeting: Meeting) -> Result<Finding> {
     start_members(world, meeting)?;
     let restarted = (2..=world.n_hosts()).filter(|host| !is_watcher(world, *host, meeting));
     let restarted: Vec<usize> = restarted.collect();
+    let watchers: &[&str] = if is_watcher(world, 2, meeting) { &["m1", "m2"] } else { &["m1"] };
+    let mut n_lost = 0;
+    let mut notes = Vec::new();
     for (pause, host) in PAUSES.iter().zip(restarted.iter().cycle()) {
+        let killed_at = Instant::now();
         world.end_helper(&format!("m{host}"));
         world.kill(&[*host]);
         thread::sleep(Duration::from_millis(*pause));
         start_member(world, *host, meeting, None)?;
+        let downtime = killed_at.elapsed();
         thread::sleep(RUNS_FOR);
+        let n_before = n_lost;
+        n_lost = watchers.iter().map(|name| count_lost(world, name)).sum::<Result<_>>()?;
+        if n_lost > n_before {
+            notes.push(format!(
+                "host {host} was down for {downtime:.1?}, of which {pause} ms were planned"
+            ));
+        }
     }
-    let mut n_lost = 0;
-    let mut notes = Vec::new();
-    for name in ["m1", "m2"].iter().take(if is_watcher(world, 2, meeting) { 2 } else { 1 }) {
-        let told = world.told(name)?;
-        n_lost += told.iter().filter(|told| told.what == "lost").count();
-        notes.extend(behind(&told));
+    for name in watchers {
+        notes.extend(behind(&world.told(name)?));
     }
     Ok(Finding::count(n_lost).noting(notes.join("\n")))
+}
+
+/// Counts the `lost` events that a program has received.
+fn count_lost(world: &World, name: &str) -> Result<usize> {
+    Ok(world.told(name)?.iter().filter(|told| told.what == "lost").count())
 }
 
 /// Who takes part, and how they find each other.
