@@ -12,7 +12,8 @@ use super::features;
 use crate::project::{Binaries, Project, capture, cargo, pass};
 
 /// Commits of all releases, newest first. Their fixtures are in `crates/*/tests/released`.
-pub(crate) const RELEASES: [&str; 4] = [
+pub(crate) const RELEASES: [&str; 5] = [
+    "a0b5ffeea107e3e1b838934fb579908e2cc3793b",
     "a39e9ff6c7d479ef4e00b0814bad88fcd858ad37",
     "ec6c41ba85f1320223f10c5812e3e37919041570",
     "a7b9fe77aeba994adfe4990f84264125ae4b49e3",

@@ -25,7 +25,7 @@ struct Release {
     addr: &'static str,
 }
 
-const RELEASES: [Release; 4] = [
+const RELEASES: [Release; 5] = [
     Release {
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/9d15a8b"),
         cellar: "c3c9e4b07a52c795fe48b432270a49f90b124ffae2de1d33aa0953ae22c66b6a",
@@ -45,6 +45,11 @@ const RELEASES: [Release; 4] = [
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/a39e9ff"),
         cellar: "cb1c20bc9e7beb575660ac56c677a490b1c1c948e880ab83526384afc2a87b45",
         addr: "127.0.0.1:38770",
+    },
+    Release {
+        dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/a0b5ffe"),
+        cellar: "6d3c4a9c5d4c40228973d684e1a686c221ba035f9f385add8ee37bac825d5468",
+        addr: "127.0.0.1:43734",
     },
 ];
 
@@ -155,6 +160,8 @@ fn released_roster_invitation_keeps_roster_and_inviter() {
     let invitation: RosterInvitation = RELEASES[3].read("roster-invitation").parse().unwrap();
     assert!(invitation.roster.to_string().starts_with("2781ecacc6"));
     assert!(invitation.peers[0].id.to_string().starts_with("44495d7ad3"));
+    let with_hosts: RosterInvitation = RELEASES[4].read("roster-invitation").parse().unwrap();
+    assert!(with_hosts.peers[0].id.to_string().starts_with("da383dd53f"));
 }
 
 /// Each line is a command line that the release accepted. `--help` fails after an invalid argument.
@@ -196,7 +203,7 @@ fn released_variables_are_read() {
 }
 
 /// Returns the fields of `then` that are missing in `now` or changed type. Null matches any type.
-fn lost(then: &Value, now: &Value, at: &str) -> Vec<String> {
+pub(crate) fn lost(then: &Value, now: &Value, at: &str) -> Vec<String> {
     match (then, now) {
         (Value::Null, _) | (_, Value::Null) => Vec::new(),
         // Tag keys are data, not schema.

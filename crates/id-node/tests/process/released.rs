@@ -20,7 +20,7 @@ use iroh_blobs::{Hash, store::mem::MemStore};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::lab::{Running, asking_in, at, ephemeral, id_node};
+use crate::lab::{Running, asking_in, at, ephemeral, eventually, id_node};
 
 /// The fixtures of a release.
 struct Release {
@@ -35,7 +35,7 @@ struct Release {
     peers: &'static [&'static str],
 }
 
-const RELEASES: [Release; 4] = [
+const RELEASES: [Release; 5] = [
     Release {
         dir: "tests/released/9d15a8b",
         network: Network::public,
@@ -58,7 +58,19 @@ const RELEASES: [Release; 4] = [
     },
     EC6C41B,
     A39E9FF,
+    A0B5FFE,
 ];
+
+const A0B5FFE: Release = Release {
+    dir: "tests/released/a0b5ffe",
+    network: || Network::derive("office", "serviced").unwrap(),
+    cellar: "da383dd53fa38d15ffc4fa9b0e6be128809f7a3c15a671b9677c750c0c704d6a",
+    seq: 1798688095272,
+    peers: &[
+        "a244fbed43f0fcb1e5bfa9a1cf37bbf98479aac26fac6917f00bb11f205a13e2",
+        "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c",
+    ],
+};
 
 const A39E9FF: Release = Release {
     dir: "tests/released/a39e9ff",
@@ -179,7 +191,9 @@ async fn check_data_dir(release: &Release) {
     ];
     expected.extend((release.network)().is_private().then_some("keyring"));
     let was_written = |file: &&str| Path::new(release.dir).join("cellar").join(file).exists();
-    expected.extend(["roster", "targets"].into_iter().filter(was_written));
+    expected.extend(
+        ["roster", "targets", "drained", "hosts", "previous-1"].into_iter().filter(was_written),
+    );
     expected.sort_unstable();
     assert_eq!(files(home.path()), expected);
 }
@@ -198,6 +212,43 @@ async fn released_roster_and_targets_survive_a_run() {
     assert!(roster.revoked().contains(&LAPTOP.parse::<PublicKey>().unwrap()));
     let attic = (A39E9FF.peers[0].parse().unwrap(), "127.0.0.1:45965".parse().unwrap());
     assert!(DataDir::open(home.path()).unwrap().load_targets().contains(&attic));
+}
+
+#[tokio::test]
+async fn released_services_roster_and_previous_network_survive_a_run() {
+    const LAPTOP: &str = "ff5f728c8a3a1dde9335f3531941a332f609e598bd9114d712412c8a3232f2ce";
+    let home = A0B5FFE.data_dir();
+    let services = ["--service", "web=8080,check=none", "--service", "db=5432,check=none"];
+    let node = at(home.path()).args(services).start().await;
+    asking_in((A0B5FFE.network)(), async |asking| {
+        eventually("web is still drained", async || {
+            let own = asking.whoami(node.addr()).await.unwrap().about.unwrap().announcement;
+            [own.tag("svc.web"), own.tag("svc.db")] == [Some("draining"), Some("up")]
+        })
+        .await;
+    })
+    .await;
+    node.terminate().await.assert_code(0);
+
+    let roster = data_dir::roster(home.path(), 0).unwrap();
+    let names: Vec<_> = roster.members(0).filter_map(|(_, it)| it.name.as_deref()).collect();
+    assert_eq!(names, ["attic", "cellar", "shed"]);
+    assert!(roster.revoked().contains(&LAPTOP.parse::<PublicKey>().unwrap()));
+    assert_eq!(data_dir::hosts(home.path()), ["localhost:52754".parse().unwrap()]);
+
+    let previous = at(&home.path().join("previous-1")).start().await;
+    assert!(previous.id().to_string().starts_with("6dc7697455"));
+    assert!(previous.said("peers").contains("lab"));
+    previous.terminate().await.assert_code(0);
+}
+
+#[tokio::test]
+async fn drained_services_stay_with_the_network_that_is_left() {
+    let home = A0B5FFE.data_dir();
+    let leave = id_node().args(["leave", "--yes", "--data-dir", home.path().to_str().unwrap()]);
+    leave.run().await.assert_code(0);
+    let drained = |dir: &Path| DataDir::open(dir).unwrap().load_drained().len();
+    assert_eq!([drained(home.path()), drained(&home.path().join("previous-2"))], [0, 1]);
 }
 
 /// The settings still name the secret that the keyring has replaced.
@@ -269,8 +320,10 @@ async fn released_settings_work_as_flag_variable_and_file() {
         let somewhere = || {
             let node = id_node().env("HOME", home.path().to_str().unwrap());
             match *key {
-                // Only a private network accepts a second secret.
-                "accept-secret-file" => node.env("ID_NODE_TOPIC_SECRET", "hunter2"),
+                // Only a private network has a second secret, or services.
+                "accept-secret-file" | "service" | "service-user" | "dns" => {
+                    node.env("ID_NODE_TOPIC_SECRET", "hunter2")
+                }
                 _ => node,
             }
         };

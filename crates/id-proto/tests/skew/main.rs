@@ -8,6 +8,7 @@
 //! sends a new request to an old server gets `Unsupported`, and can continue with older requests.
 #![cfg(feature = "service")]
 
+mod a0b5ffe;
 mod a39e9ff;
 mod next;
 mod released;
