@@ -251,7 +251,7 @@ fn refusal(error: StoreError) -> RpcResponse {
         }
         StoreError::NoBlob => (ErrorCode::NoBlob, "the blob is missing or incomplete"),
         StoreError::TooMany => (ErrorCode::Full, "the limit of unnamed blobs is reached"),
-        StoreError::Failed => (ErrorCode::Internal, "the blob store failed"),
+        StoreError::Failed => (ErrorCode::Internal, "the blob store failed: see the node's log"),
     };
     RpcResponse::error(code, why)
 }

@@ -79,6 +79,22 @@ async fn no_blobs_and_invalid_writer_are_reported() {
 }
 
 #[tokio::test]
+async fn unreadable_store_is_an_error() {
+    asking(async |stranger| {
+        let home = tempfile::tempdir().unwrap();
+        // No user can resolve this link, not even root.
+        std::os::unix::fs::symlink("blobs", home.path().join("blobs")).unwrap();
+        let node = at(home.path()).start().await;
+        let listed =
+            stranger.session(&node).await.list_names(None, 1).try_collect::<Vec<_>>().await;
+        assert_eq!(listed.unwrap_err().kind, FailKind::Internal);
+        node.logged("cannot open the blob store").await;
+        node.terminate().await.assert_code(0);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn acknowledged_puts_survive_kills() {
     kills(3, 40).await;
 }

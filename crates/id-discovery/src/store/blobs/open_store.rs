@@ -82,11 +82,12 @@ impl OpenStore {
             async move { blobs.status(tag.hash).await.map(|status| (tag, status)) }
         };
         let mut statuses = stream::iter(tags).map(get_status).buffered(STATUS_CONCURRENCY);
-        let is_whole = |hash: &Hash, size| files.as_ref().is_none_or(|it| it.are_whole(hash, size));
+        let is_whole =
+            |hash: &Hash, size| files.as_ref().map_or(Ok(true), |it| it.are_whole(hash, size));
         let (mut names, mut dangling) = (Vec::new(), Vec::new());
         while let Some((tag, status)) = statuses.try_next().await? {
             match (name_of(&tag), status) {
-                (Some(name), BlobStatus::Complete { size }) if is_whole(&tag.hash, size) => {
+                (Some(name), BlobStatus::Complete { size }) if is_whole(&tag.hash, size)? => {
                     names.push(NamedBlob { name, hash: BlobHash(tag.hash.into()), size });
                 }
                 _ => dangling.push(tag),
@@ -105,7 +106,7 @@ impl OpenStore {
                 continue;
             }
             match store.blobs().status(hash).await? {
-                BlobStatus::Complete { size } if !is_whole(&hash, size) => n_lost += 1,
+                BlobStatus::Complete { size } if !is_whole(&hash, size)? => n_lost += 1,
                 _ => others.push(hash),
             }
         }
@@ -318,13 +319,17 @@ impl BlobFiles {
     }
 
     /// Returns whether a blob's files have their full length. A power cut can truncate them.
-    pub(super) fn are_whole(&self, hash: &Hash, size: u64) -> bool {
-        let has = |path: PathBuf, len| fs::metadata(path).is_ok_and(|file| file.len() >= len);
+    /// Fails if they cannot be inspected, which is no reason to delete the blob.
+    pub(super) fn are_whole(&self, hash: &Hash, size: u64) -> io::Result<bool> {
+        let has = |path: PathBuf, len| match fs::metadata(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            file => file.map(|it| it.len() >= len),
+        };
         // The outboard has one pair of hashes per chunk group, less one.
         let outboard = size.div_ceil(IROH_BLOCK_SIZE.bytes() as u64).saturating_sub(1) * 64;
-        (self.0.is_inlined_data(size) || has(self.0.path.data_path(hash), size))
+        Ok((self.0.is_inlined_data(size) || has(self.0.path.data_path(hash), size)?)
             && (self.0.is_inlined_outboard(outboard)
-                || has(self.0.path.outboard_path(hash), outboard))
+                || has(self.0.path.outboard_path(hash), outboard)?))
     }
 
     /// Syncs the files of `blobs` to disk.
@@ -356,16 +361,27 @@ mod files_tests {
         let (hash, paths) = (Hash::new(b"a"), &files.0.path);
         fs::create_dir(&paths.data_path).unwrap();
         let write = |path: &Path, len| File::create(path).unwrap().set_len(len).unwrap();
-        assert!(files.are_whole(&hash, 16 * 1024), "in the database");
-        assert!(!files.are_whole(&hash, 16 * 1024 + 1));
+        assert!(files.are_whole(&hash, 16 * 1024).unwrap(), "in the database");
+        assert!(!files.are_whole(&hash, 16 * 1024 + 1).unwrap());
         write(&paths.data_path(&hash), 20_000);
-        assert!(files.are_whole(&hash, 20_000) && !files.are_whole(&hash, 20_001));
+        assert!(
+            files.are_whole(&hash, 20_000).unwrap() && !files.are_whole(&hash, 20_001).unwrap()
+        );
         // 1,000 chunk groups.
         write(&paths.data_path(&hash), 16_384_000);
-        assert!(!files.are_whole(&hash, 16_384_000));
+        assert!(!files.are_whole(&hash, 16_384_000).unwrap());
         write(&paths.outboard_path(&hash), 999 * 64);
-        assert!(files.are_whole(&hash, 16_384_000));
+        assert!(files.are_whole(&hash, 16_384_000).unwrap());
         files.sync(&[hash, Hash::new(b"in the database")]).unwrap();
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn unreadable_files_are_not_reported_as_truncated() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = BlobFiles::new(dir.path());
+        std::os::unix::fs::symlink(&files.0.path.data_path, &files.0.path.data_path).unwrap();
+        assert!(files.are_whole(&Hash::new(b"a"), 20_000).is_err());
     }
 }
 

@@ -130,8 +130,10 @@ impl Writer {
         }
     }
 
+    /// Returns whether the store may exist. One that cannot be inspected must not count as empty.
     fn exists_on_disk(&self) -> bool {
-        matches!(&self.location, BlobStore::Disk(dir) if dir.join(DATABASE).exists())
+        let may_exist = |dir: &Path| dir.join(DATABASE).try_exists().unwrap_or(true);
+        matches!(&self.location, BlobStore::Disk(dir) if may_exist(dir))
     }
 
     async fn ensure_open(&self, opened: &mut Option<Opened>) {

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use id_proto::services::ServiceName;
 
-use super::{DataDir, DataDirError};
-use crate::store::text;
+use super::{DataDir, DataDirError, files};
 
 const DRAINED: &str = "drained";
 /// Origin: more than the names that fit into a node's tags.
@@ -15,7 +14,7 @@ impl DataDir {
     /// Reads the drained services. Invalid lines are skipped.
     #[doc(hidden)]
     pub fn load_drained(&self) -> BTreeSet<ServiceName> {
-        let text = text::read(&self.path.join(DRAINED), MAX_LEN).ok().flatten().unwrap_or_default();
+        let text = files::read_text(&self.path.join(DRAINED), MAX_LEN);
         text.lines().filter_map(|line| line.trim().parse().ok()).collect()
     }
 

@@ -42,8 +42,8 @@ pub(super) fn open_or_create(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Returns the owner of the directory, if root has created `new` in another user's. A service could
-/// otherwise not read what `sudo id-node join` has written.
+/// Returns the owner of the directory, if root has created `new` in another user's. On Linux,
+/// `id-node` acts as that owner instead; this serves other systems and programs.
 #[cfg(unix)]
 fn rightful_owner(new: &fs::Metadata, path: &Path) -> Option<(u32, u32)> {
     use std::os::unix::fs::MetadataExt;
@@ -62,9 +62,38 @@ fn give_to_owner(new: &File, path: &Path) {
 #[cfg(not(unix))]
 fn give_to_owner(_: &File, _: &Path) {}
 
+/// Opens a file for reading. A symbolic link is followed only if it belongs to root, or to the owner
+/// of its target. The directory's owner could otherwise have root read any file.
+pub(super) fn open(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+        // Inspected after the opening, so that a link cannot be swapped in between.
+        let (opened, entry) = (file.metadata()?, fs::symlink_metadata(path)?);
+        let is_trusted = match entry.is_symlink() {
+            true => [0, opened.uid()].contains(&entry.uid()),
+            false => {
+                (entry.dev(), entry.ino()) == (opened.dev(), opened.ino())
+                    || opened.uid() == fs::metadata(parent(path))?.uid()
+            }
+        };
+        if !is_trusted {
+            return Err(io::Error::other("a symbolic link to another user's file"));
+        }
+    }
+    Ok(file)
+}
+
+/// Reads a text file like [`read_bounded`]. Returns an empty text if that fails.
+pub(super) fn read_text(path: &Path, max: u64) -> String {
+    let bytes = read_bounded(path, max).ok().flatten().unwrap_or_default();
+    crate::store::text::decode(&bytes).unwrap_or_default()
+}
+
 /// Reads a file, and fails if it exceeds `max` bytes. Returns `None` if it is missing.
 pub(super) fn read_bounded(path: &Path, max: u64) -> io::Result<Option<Vec<u8>>> {
-    let file = match File::open(path) {
+    let file = match open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use id_proto::Seed;
 
-use super::{DataDir, DataDirError};
-use crate::store::text;
+use super::{DataDir, DataDirError, files};
 
 const HOSTS: &str = "hosts";
 /// Maximum number of hosts. Origin: the number of peers in an invitation.
@@ -16,7 +15,7 @@ const MAX_LEN: u64 = 512 * MAX_HOSTS as u64;
 /// Reads the hosts in `data_dir`. Invalid lines are skipped.
 #[doc(hidden)]
 pub fn hosts(data_dir: &Path) -> Vec<Seed> {
-    let text = text::read(&data_dir.join(HOSTS), MAX_LEN).ok().flatten().unwrap_or_default();
+    let text = files::read_text(&data_dir.join(HOSTS), MAX_LEN);
     text.lines().filter_map(|line| line.trim().parse().ok()).take(MAX_HOSTS).collect()
 }
 

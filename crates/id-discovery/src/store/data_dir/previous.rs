@@ -1,7 +1,7 @@
 //! The directories `previous-N`, which keep the keys and the roster of a replaced private network.
 //!
 //! Each is a data directory itself. Its files are hard links where possible: all files are replaced
-//! atomically, so a link is a snapshot, and root follows no symbolic link that the owner has planted.
+//! atomically, so a link is a snapshot.
 
 use std::{
     fs, io,
@@ -14,8 +14,11 @@ use super::{DataDir, DataDirError, ENROLLING, files, network_of_peers};
 
 const PREFIX: &str = "previous-";
 /// The files of a network, in the order of their removal. Without the first, no node starts in it.
-const NETWORK_FILES: [&str; 6] = ["network", "hosts", "peers", "known", "keyring", "roster"];
+const NETWORK_FILES: [&str; 7] =
+    ["network", "hosts", "drained", "peers", "known", "keyring", "roster"];
 const IDENTITY_FILES: [&str; 3] = ["seq", "operator-key", "identity"];
+/// Origin: more than `known`, the largest of these files, holds for a full table.
+const MAX_COPY_LEN: u64 = 256 << 20;
 
 /// Returns the kept directories by number, the oldest first.
 fn numbered(data_dir: &Path) -> Vec<(u32, PathBuf)> {
@@ -87,7 +90,8 @@ fn link(from: &Path, to: &Path) -> io::Result<()> {
     match fs::hard_link(from, to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            fs::copy(from, to).and_then(|_| fs::File::options().write(true).open(to)?.sync_all())
+            let bytes = files::read_bounded(from, MAX_COPY_LEN)?;
+            bytes.map_or(Ok(()), |bytes| files::write_atomic(to, &bytes))
         }
         result => result,
     }
