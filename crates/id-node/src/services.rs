@@ -7,8 +7,9 @@
 //!                                  ▲──── tags ────┘
 //! ```
 //!
-//! `registry`, `directory` and `dns::zone` decide, without I/O. The other modules move bytes.
+//! `access`, `registry`, `directory` and `dns::zone` decide, without I/O. The other modules move bytes.
 
+mod access;
 mod check;
 mod dial;
 mod directory;
@@ -22,6 +23,7 @@ mod stream;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use id_discovery::{
@@ -37,8 +39,9 @@ use id_proto::{
     },
 };
 use iroh::Endpoint;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tracing::warn;
 
 use self::{dial::Dialler, directory::Directory, registry::Registry};
 pub use self::{
@@ -53,6 +56,8 @@ use crate::data_dir::DataDir;
 const MAX_CONNECTIONS: usize = 2048;
 /// The file descriptors that connections leave to the rest of the node. Origin: a guess.
 const RESERVED_FILES: usize = 768;
+/// Interval at which allow lists and open connections are checked against the names in the roster.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The reloadable settings.
 #[derive(Debug, Clone, Default)]
@@ -117,6 +122,7 @@ impl Services {
             false => Vec::new(),
         };
         let supervisor = node.supervisor().clone();
+        shared.spawn(shared.clone().review_rules());
         (Self { shared, supervisor, checks: Mutex::default() }, protocols)
     }
 
@@ -163,6 +169,26 @@ impl Drop for Services {
 impl Shared {
     fn directory(&self) -> Directory {
         Directory::of(&self.reader.responder())
+    }
+
+    /// Warns once of each entry of an allow list that denotes no machine. Never returns.
+    async fn review_rules(self: Arc<Self>) {
+        let (mut registry, mut reported) = (self.registry.subscribe(), BTreeSet::new());
+        loop {
+            let list = registry.borrow_and_update().principals();
+            let unmatched: BTreeSet<_> =
+                self.directory().unmatched(&list).iter().map(ToString::to_string).collect();
+            for rule in unmatched.difference(&reported) {
+                warn!(
+                    event = "allow_unmatched",
+                    allow = rule,
+                    "an allow list names no member and no open invitation; see `id-cli members`"
+                );
+            }
+            reported = unmatched;
+            let interval = if list.is_empty() { Duration::MAX } else { REVIEW_INTERVAL };
+            let _ = timeout(interval, registry.changed()).await;
+        }
     }
 
     /// Returns whether the table is still incomplete after the start.

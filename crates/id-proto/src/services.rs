@@ -12,6 +12,12 @@ use serde::{Deserialize, Serialize};
 const TAG_PREFIX: &str = "svc.";
 /// Maximum length of a service's name. Origin: a DNS label, less the underscore of an SRV name.
 const MAX_NAME_LEN: usize = 62;
+/// Hex digits of an id in the tables of `id-cli`.
+const SHORT_ID_LEN: usize = 10;
+/// Most hex digits that may be a name. Origin: a container's default host name.
+const MAX_HEX_NAME_LEN: usize = 12;
+/// Hex digits in a row that are no part of a name. Origin: more than a machine id has.
+const MAX_HEX_RUN: usize = 32;
 
 /// An invalid [`ServiceName`] or [`Principal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +29,15 @@ pub enum NameError {
     /// The name is empty.
     #[error("expected a member's name, a node id, or @ and an invitation's name")]
     Principal,
+    /// The text is a part of a node id, or contains one. Any member could take it as its name.
+    #[error(
+        "this looks like an incomplete node id: give the member's name, or its whole id from \
+         `id-cli members --json`"
+    )]
+    PartialId,
+    /// The text has a character that suggests a list or an option.
+    #[error("expected a single name, without quotes, `=`, `;` or `,`")]
+    Punctuation,
 }
 
 /// The name of a service: a DNS label, converted to lower case.
@@ -137,12 +152,40 @@ impl FromStr for Principal {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        match (text, text.strip_prefix('@')) {
-            ("" | "@", _) => Err(NameError::Principal),
-            (_, Some(name)) => Ok(Self::Invitation(name.to_owned())),
-            _ => Ok(text.parse().map_or_else(|_| Self::Member(text.to_owned()), Self::Node)),
+        if let Ok(id) = text.parse().or_else(|_| text.to_ascii_lowercase().parse()) {
+            return Ok(Self::Node(id));
+        }
+        let invitation = text.strip_prefix('@');
+        match invitation.unwrap_or(text) {
+            "" => Err(NameError::Principal),
+            name if name.contains(['=', ';', ',']) || name.starts_with(['"', '\'']) => {
+                Err(NameError::Punctuation)
+            }
+            name if invitation.is_some() => Ok(Self::Invitation(name.to_owned())),
+            name if is_partial_id(name) => Err(NameError::PartialId),
+            name => Ok(Self::Member(name.to_owned())),
         }
     }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node(id) => write!(f, "{id}"),
+            Self::Member(name) => f.write_str(name),
+            Self::Invitation(name) => write!(f, "@{name}"),
+        }
+    }
+}
+
+/// Returns whether `text` is evidently meant as a node id. An id's prefix identifies no node safely,
+/// since a key with that prefix can be searched for.
+fn is_partial_id(text: &str) -> bool {
+    let is_hex = |c: char| c.is_ascii_hexdigit();
+    let bare = text.trim_matches(|c: char| !c.is_alphanumeric());
+    let has_id_length = bare.len() == SHORT_ID_LEN || bare.len() > MAX_HEX_NAME_LEN;
+    has_id_length && bare.chars().all(is_hex)
+        || text.split(|c| !is_hex(c)).any(|run| run.len() > MAX_HEX_RUN)
 }
 
 #[cfg(test)]
@@ -158,6 +201,24 @@ mod tests {
         let offers = Offer::all(&tags.iter().collect::<Vec<_>>());
         let again = crate::Tags::new(offers.iter().flat_map(Offer::tags)).unwrap();
         assert_eq!(again.to_string(), "svc.db=failing,svc.db.port=1,svc.web=up,svc.web.port=80");
+    }
+
+    #[test]
+    fn part_of_an_id_is_not_a_name() {
+        let id = iroh_base::SecretKey::from_bytes(&[1; 32]).public();
+        let (whole, parse) = (id.to_string(), |text: &str| text.parse::<Principal>());
+        for text in [whole.clone(), whole.to_uppercase()] {
+            assert_eq!(parse(&text), Ok(Principal::Node(id)));
+        }
+        let short = id.fmt_short().to_string();
+        let decorated = [format!("{short}…"), format!("({short})"), format!("{whole}@10.0.0.1:1")];
+        let prefixes = (MAX_HEX_NAME_LEN + 1..whole.len()).map(|len| whole[..len].to_owned());
+        for text in prefixes.chain(decorated).chain([short.to_uppercase(), short]) {
+            assert_eq!(parse(&text), Err(NameError::PartialId), "{text}");
+        }
+        for name in ["db1", "cafe", "dc0001", "web-8a88e3dd", "3f4e5d6c7b8a", "Ash's laptop"] {
+            assert_eq!(parse(name), Ok(Principal::Member(name.to_owned())));
+        }
     }
 
     #[test]

@@ -9,11 +9,14 @@ use std::io::{Write, stdout};
 
 use anyhow::Result;
 use id_client::id_proto::roster::RosterChange;
+use id_node::roster::name_key;
+use id_render::sanitize;
 
 use self::listing::Listing;
 use super::secret::{Operator, ids};
 use crate::{
     cli::{AdmitArgs, MembersChange, OperatorsChange, RosterCommand},
+    clock::unix_now,
     context::CommandContext,
     exit::{CliError, Exit},
     settings::only_one,
@@ -78,13 +81,28 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
 
 async fn admit(operator: &mut Operator, args: AdmitArgs) -> Result<Exit> {
     let node = only_one(&args.member)?;
-    let name = match args.name {
-        Some(name) => Some(name),
-        None => operator.ask().await?.name(&node).map(str::to_owned),
+    let (before, now) = (operator.roster()?.clone(), unix_now());
+    let member = before.member(&node, now);
+    let ephemeral = member.filter(|it| it.expires.is_some());
+    let name = match (args.name, ephemeral) {
+        (Some(name), _) => Some(name),
+        (None, Some(member)) => member.name.clone(),
+        (None, None) => operator.ask().await?.name(&node).map(str::to_owned),
     };
-    operator.change_roster(&RosterChange::Admit(vec![(node, name)])).await?;
+    operator.change_roster(&RosterChange::Admit(vec![(node, name.clone())])).await?;
     let secrets = operator.ask().await?;
     stderr::note(&format!("{} is a member", secrets.label(&node)));
+    if let Some(member) = ephemeral {
+        let invite = member.invitation.and_then(|key| before.invitations().get(&key));
+        let group = invite.and_then(|it| it.name.as_deref()).map(sanitize::text);
+        let rules = group.map(|it| format!(", and rules for @{it} no longer apply to it"));
+        stderr::warning(&format!("it is permanent now{}", rules.unwrap_or_default()));
+    }
+    let is_given_up = |old: &&str| name.as_deref().is_none_or(|new| name_key(new) != name_key(old));
+    if let Some(old) = member.and_then(|it| it.name.as_deref()).filter(is_given_up) {
+        let old = sanitize::text(old);
+        stderr::note(&format!("the name {old} is free: update the rules that have allow={old}"));
+    }
     Ok(secrets.report_unfinished())
 }
 

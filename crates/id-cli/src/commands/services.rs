@@ -11,7 +11,7 @@ use anyhow::{Error, Result, anyhow};
 use id_client::id_proto::{
     iroh_base::{PublicKey, SecretKey},
     services::{
-        Health, ServiceName,
+        Health, Principal, ServiceName,
         wire::{Refusal, Request, Response},
     },
 };
@@ -67,8 +67,8 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
         }
         ServiceCommand::Forward { listen, service, on, local } => {
             let subject = service.to_string();
-            let request = Request::Forward { listen, service, hosts: on };
-            forward(Call::start(ctx, &local, &subject, request).await?).await
+            let request = Request::Forward { listen, service, hosts: on.clone() };
+            forward(Call::start(ctx, &local, &subject, request).await?, &on).await
         }
         ServiceCommand::Drain { service, undo: true, local, .. } => {
             let subject = service.to_string();
@@ -110,7 +110,7 @@ async fn list(mut call: Call, only: Option<ServiceName>, is_json: bool) -> Resul
     Ok(Exit::Unmet)
 }
 
-async fn forward(mut call: Call) -> Result<Exit> {
+async fn forward(mut call: Call, hosts: &[Principal]) -> Result<Exit> {
     match call.next().await? {
         Response::Listening(addr) => writeln!(stdout(), "listening: {addr}")?,
         other => return Err(call.unexpected(other)),
@@ -119,7 +119,12 @@ async fn forward(mut call: Call) -> Result<Exit> {
     loop {
         let response = call.next().await?;
         let Response::Refused(refusal) = response else { return Err(call.unexpected(response)) };
-        if last.is_none_or(|(it, at)| it != refusal || at.elapsed() >= REPEAT_AFTER) {
+        if refusal == Refusal::UnknownMember {
+            let names = hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let which = if hosts.len() > 1 { "at least one of " } else { "" };
+            let names = sanitize::text(&names);
+            stderr::warning(&format!("--on: {which}{names} is no member and no open invitation"));
+        } else if last.is_none_or(|(it, at)| it != refusal || at.elapsed() >= REPEAT_AFTER) {
             stderr::warning(&call.refused(refusal).message);
             last = Some((refusal, Instant::now()));
         }

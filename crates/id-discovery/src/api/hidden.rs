@@ -22,7 +22,9 @@ pub mod daemon {
         bootstrap::dns::oneshot::{check_names, resolve_seed},
         core::{
             membership::stated,
-            roster::{Former, Invite, InviteState, Member, Removal, Roster, name_key},
+            roster::{
+                Former, Invite, InviteState, Member, Removal, Roster, RosterRefusal, name_key,
+            },
         },
         net::{
             advertise::MAX_ADVERTISED,

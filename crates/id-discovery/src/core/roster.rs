@@ -23,11 +23,9 @@ use id_proto::{
 };
 
 use self::state::State;
-pub(crate) use self::{
-    changes::{JoinRefusal, RosterRefusal},
-    names::ReservedNames,
-};
+pub(crate) use self::{changes::JoinRefusal, names::ReservedNames};
 pub use self::{
+    changes::RosterRefusal,
     names::name_key,
     state::{Former, Invite, InviteState, Member, Removal},
 };
@@ -169,6 +167,19 @@ impl Roster {
     /// Returns the members whose leases have not expired.
     pub fn members(&self, now: u64) -> impl Iterator<Item = (&PublicKey, &Member)> {
         self.0.state.members.iter().filter(move |(_, it)| it.is_current(now))
+    }
+
+    /// Returns the name by which access rules may denote a member: its name, unless it has chosen
+    /// one that reads as another node's id.
+    pub fn unambiguous_name(&self, node: &PublicKey, now: u64) -> Option<&str> {
+        let member = self.member(node, now).filter(|_| !self.0.state.lookalikes.contains(node));
+        member?.name.as_deref()
+    }
+
+    /// Returns the key of the invitation by which a member joined, also if it was renamed since.
+    pub fn invitation_of(&self, node: &PublicKey, now: u64) -> Option<PublicKey> {
+        let first = || self.0.state.first_invitations.get(node).copied();
+        self.member(node, now)?.invitation.or_else(first)
     }
 
     /// Returns a member's role as tables show it: `operator`, `member` or `ephemeral`.

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_discovery::daemon::{Responder, Roster, name_key, stated};
+use id_discovery::daemon::{Responder, Roster, stated};
 use id_proto::{
     PeerState, SignedAnnouncement,
     iroh_base::PublicKey,
@@ -12,34 +12,8 @@ use id_proto::{
     },
 };
 
+use super::access::{self, Identity, is_same};
 use crate::membership::View;
-
-/// The names of a member.
-#[derive(Debug, Clone)]
-pub(super) struct Identity {
-    pub(super) id: PublicKey,
-    pub(super) name: Option<String>,
-    /// Whether `name` is from the roster, rather than the member's own claim.
-    pub(super) is_vouched: bool,
-    pub(super) invitation: Option<String>,
-}
-
-impl Identity {
-    /// Returns whether one of `list` denotes this member. An empty list denotes all.
-    pub(super) fn is_among(&self, list: &[Principal]) -> bool {
-        let is = |principal: &Principal| match principal {
-            Principal::Node(id) => *id == self.id,
-            Principal::Member(name) => self.is_vouched && is_same(self.name.as_deref(), name),
-            Principal::Invitation(name) => is_same(self.invitation.as_deref(), name),
-            _ => false,
-        };
-        list.is_empty() || list.iter().any(is)
-    }
-}
-
-fn is_same(name: Option<&str>, other: &str) -> bool {
-    name.is_some_and(|name| name_key(name) == name_key(other))
-}
 
 #[derive(Debug)]
 pub(super) struct Directory {
@@ -79,14 +53,12 @@ impl Directory {
             let name = self.get(id).and_then(|it| it.name.clone());
             return Identity { id, name, is_vouched: false, invitation: None };
         };
-        let member = roster.member(&id, self.unix);
-        let invitation = member.and_then(|it| roster.invitations().get(&it.invitation?));
-        Identity {
-            id,
-            name: member.and_then(|it| it.name.clone()),
-            is_vouched: true,
-            invitation: invitation.and_then(|it| it.name.clone()),
-        }
+        Identity::in_roster(roster, id, self.unix)
+    }
+
+    /// Returns the entries of `list` that denote no member and no open invitation.
+    pub(super) fn unmatched<'a>(&self, list: &'a [Principal]) -> Vec<&'a Principal> {
+        access::unmatched(self.roster.as_ref(), list, self.unix)
     }
 
     /// Fails if `list` has names, but no roster vouches for any.
@@ -102,7 +74,9 @@ impl Directory {
             (_, Some(roster)) => {
                 let named =
                     roster.members(self.unix).find(|(_, it)| is_same(it.name.as_deref(), name));
-                *named.ok_or(Refusal::UnknownMember)?.0
+                let id = *named.ok_or(Refusal::UnknownMember)?.0;
+                roster.unambiguous_name(&id, self.unix).ok_or(Refusal::AmbiguousMember)?;
+                id
             }
             (_, None) => return self.claimant(name),
         };
@@ -155,18 +129,5 @@ impl Directory {
         } else {
             Err(Refusal::UnknownService)
         }
-    }
-}
-
-#[cfg(test)]
-pub(super) mod tests {
-    use id_proto::iroh_base::SecretKey;
-
-    use super::*;
-
-    pub(in crate::services) fn member(seed: u8, name: &str, invitation: &str) -> Identity {
-        let text = |it: &str| (!it.is_empty()).then(|| it.to_owned());
-        let id = SecretKey::from_bytes(&[seed; 32]).public();
-        Identity { id, name: text(name), is_vouched: true, invitation: text(invitation) }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The node itself listens for `forward`, so forwarded bytes pass through no other process.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, ops::Range, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use id_proto::{
@@ -39,6 +39,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PENDING: usize = 512;
 /// Origin: a join takes a few round trips.
 const JOIN_POLL: Duration = Duration::from_millis(50);
+/// The ports on which only a privileged process may listen.
+const PRIVILEGED_PORTS: Range<u16> = if cfg!(unix) { 1..1024 } else { 0..0 };
 /// Pause after a failed `accept`, which may be short of file descriptors.
 pub(super) const ACCEPT_DELAY: Duration = Duration::from_millis(50);
 
@@ -59,6 +61,15 @@ pub async fn request(
         Ok(stream)
     };
     timeout(TIMEOUT, send).await.ok().context("timed out")?
+}
+
+/// The holder of a permitted key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    /// It can read the data directory, and so has the rights of the node's user.
+    Owner,
+    /// A `service-user`, which borrows the node's identity and none of its privileges.
+    User,
 }
 
 #[derive(Debug)]
@@ -90,11 +101,12 @@ impl ProtocolHandler for Handler {
         let Some((stream, key, request)) = read else { return Ok(()) };
         drop(pending);
         stream::widen(&connection);
+        let caller = if self.shared.owner == Some(key) { Caller::Owner } else { Caller::User };
         let mut registry = self.shared.registry.subscribe();
         let removed =
             async { while self.permits(&key, &request) && registry.changed().await.is_ok() {} };
         let result = tokio::select! {
-            result = self.serve(&connection, stream, &request) => result,
+            result = self.serve(&connection, stream, caller, &request) => result,
             () = removed => Err(io::Error::other(Refusal::UnknownKey)),
         };
         // Dropping the connection would close it with the code for success.
@@ -128,13 +140,14 @@ impl Handler {
         &self,
         connection: &Connection,
         mut stream: Stream,
+        caller: Caller,
         request: &Request,
     ) -> io::Result<()> {
         let Ok(_slot) = self.open.try_acquire() else {
             return stream.end_with(&Response::Refused(Refusal::Busy)).await;
         };
         let result = tokio::select! {
-            result = self.perform(&mut stream, request) => result,
+            result = self.perform(&mut stream, caller, request) => result,
             _ = connection.closed() => return Ok(()),
         };
         let last = match result.map_err(anyhow::Error::downcast) {
@@ -150,14 +163,19 @@ impl Handler {
     }
 
     /// Sends all responses but the last, and returns the connection to join the stream to, if any.
-    async fn perform(&self, stream: &mut Stream, request: &Request) -> Result<Option<Upstream>> {
+    async fn perform(
+        &self,
+        stream: &mut Stream,
+        caller: Caller,
+        request: &Request,
+    ) -> Result<Option<Upstream>> {
         match request {
             Request::List => self.list(stream).await?,
             Request::Connect { member, service } => {
                 return self.connect(member, service).await.map(Some);
             }
             Request::Forward { listen, service, hosts } => {
-                self.forward(stream, *listen, service, hosts).await?;
+                self.forward(stream, caller, *listen, service, hosts).await?;
             }
             Request::Drain(service) => self.drain(stream, service).await?,
             Request::Resume(service) => self.set_drained(service, false).await?,
@@ -203,15 +221,24 @@ impl Handler {
     async fn forward(
         &self,
         stream: &mut Stream,
+        caller: Caller,
         addr: SocketAddr,
         service: &ServiceName,
         hosts: &[Principal],
     ) -> Result<()> {
         ensure!(addr.ip().is_loopback(), "{addr} is not a loopback address");
+        ensure!(
+            caller == Caller::Owner || !PRIVILEGED_PORTS.contains(&addr.port()),
+            "can't listen on {addr}: a --service-user needs a port of {} or higher",
+            PRIVILEGED_PORTS.end
+        );
         self.await_table().await?;
         self.shared.directory().check_vouched(hosts)?;
-        let listener = listen(addr).with_context(|| format!("can't listen on {addr}"))?;
+        let listener = listen(addr, caller).with_context(|| format!("can't listen on {addr}"))?;
         stream.write(&Response::Listening(listener.local_addr()?)).await?;
+        if !self.shared.directory().unmatched(hosts).is_empty() {
+            stream.write(&Response::Refused(Refusal::UnknownMember)).await?;
+        }
         let mut refusal = self.shared.directory().healthy(service, hosts).err();
         let (target, mut tasks) = (Arc::new((service.clone(), hosts.to_vec())), JoinSet::new());
         loop {
@@ -281,10 +308,11 @@ impl Handler {
 }
 
 /// Listens with a queue that is long enough for a burst of connections.
-fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
+fn listen(addr: SocketAddr, caller: Caller) -> io::Result<TcpListener> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // On Windows, this option would let another process take the port.
-    socket.set_reuseaddr(cfg!(unix))?;
+    // On Windows, this option would let another process take the port. On the BSDs, it takes
+    // loopback from a wildcard listener of the node's user.
+    socket.set_reuseaddr(cfg!(target_os = "linux") || cfg!(unix) && caller == Caller::Owner)?;
     socket.bind(addr)?;
     socket.listen(MAX_CONNECTIONS as u32)
 }

@@ -14,7 +14,7 @@ use tokio::{net::TcpStream, sync::Semaphore, task::JoinSet, time::timeout};
 use tracing::debug;
 
 use super::{
-    MAX_CONNECTIONS, Shared,
+    MAX_CONNECTIONS, REVIEW_INTERVAL, Shared,
     stream::{self, End, Stream},
 };
 
@@ -24,8 +24,6 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum number of streams of a connection. Origin: above a member's share, so that it is refused
 /// rather than blocked.
 const MAX_STREAMS: u32 = MAX_CONNECTIONS as u32 / 2 + 64;
-/// Interval at which open connections are checked against the names in the roster.
-const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The handler of connections that have passed the membership check.
 #[derive(Debug)]

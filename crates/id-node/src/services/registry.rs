@@ -8,12 +8,12 @@ use std::{
 use id_proto::{
     Tags,
     iroh_base::PublicKey,
-    services::{Health, ServiceName, wire::Refusal},
+    services::{Health, Principal, ServiceName, wire::Refusal},
 };
 
 use super::{
     Config,
-    directory::Identity,
+    access::Identity,
     spec::{Check, Spec},
 };
 
@@ -59,6 +59,11 @@ impl Registry {
 
     pub(super) fn declares(&self, name: &ServiceName) -> bool {
         self.services.contains_key(name)
+    }
+
+    /// Returns the entries of all allow lists.
+    pub(super) fn principals(&self) -> Vec<Principal> {
+        self.services.values().flat_map(|it| it.spec.allow.clone()).collect()
     }
 
     /// Records the result of a check of `spec`, unless that was replaced.
@@ -156,7 +161,7 @@ impl Usage {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::directory::tests::member, *};
+    use super::{super::access::tests::member, *};
 
     fn declare(registry: &mut Registry, text: &str) -> Spec {
         let spec: Spec = text.parse().unwrap();

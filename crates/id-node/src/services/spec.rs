@@ -78,6 +78,7 @@ impl Spec {
             ("check", "tcp") => self.check = Check::Tcp,
             ("check", "none") => self.check = Check::None,
             ("check", path) => {
+                ensure!(!hides_option(path), "check: expected a comma before allow= or forward=");
                 let path = path.parse().ok().filter(|_| path.starts_with('/'));
                 let expected = "check: expected tcp, none, or an HTTP path such as /healthz";
                 self.check = Check::Http(path.context(expected)?);
@@ -95,6 +96,14 @@ impl Spec {
         }
         Ok(())
     }
+}
+
+/// Returns whether a check's path has an option that restricts access, other than as a parameter of
+/// its query.
+fn hides_option(path: &str) -> bool {
+    let query_at = path.find('?').unwrap_or(path.len());
+    let mut options = ["allow=", "forward="].into_iter().flat_map(|it| path.match_indices(it));
+    options.any(|(at, _)| at < query_at || path[..at].ends_with(';'))
 }
 
 impl FromStr for Spec {
@@ -155,6 +164,11 @@ mod tests {
             ("a.b=80", "service name"),
             ("web=80,allow=", "member's name"),
             ("web=80,allow=a,b", "allow=ash,allow=birch"),
+            ("web=80,allow=8a88e3dd74", "incomplete node id"),
+            ("web=80,allow=\"ash\"", "without quotes"),
+            ("web=80,allow=ash allow=birch", "single name"),
+            ("web=80,check=/up.allow=ash", "expected a comma"),
+            ("web=80,check=/up&forward=false", "expected a comma"),
             ("web=80,alow=a", "unknown option"),
             ("web=80,forward=no", "true or false"),
             ("web=80,check=/a\r\nb", "HTTP path"),

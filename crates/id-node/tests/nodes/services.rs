@@ -1,4 +1,4 @@
-//! Callers of a service that do not use our client.
+//! Callers of a service that do not use our client, and local users of a node.
 
 use futures::FutureExt;
 use id_node::{HostConfig, Node, SecretSettings, services};
@@ -59,6 +59,33 @@ async fn only_a_members_valid_request_reaches_the_backend() {
         assert!(backend.accept().now_or_never().is_none());
         let served = async { tokio::join!(call(member.endpoint(), &host, DB), backend.accept()).0 };
         assert_eq!(awaited("the member's stream", served).await, Some([0, 1, 0]));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn service_user_cannot_forward_a_privileged_port() {
+    lab(async |lab| {
+        let (user, program) = (SecretKey::generate(), lab.endpoint().await);
+        let declared = services::Config { users: [user.public()].into(), ..Default::default() };
+        let (config, secrets) = (fast(private("ours")), SecretSettings::of(private("ours")));
+        let (endpoint, hosts) = (lab.endpoint().await, HostConfig::default());
+        let start = Node::spawn_with_services(endpoint, config, declared, secrets, hosts);
+        let (node, _services) = start.await.unwrap();
+        let forward = async |port: u16| {
+            let (listen, service) = (([127, 0, 0, 1], port).into(), "web".parse().unwrap());
+            let request = Request::Forward { listen, service, hosts: Vec::new() };
+            services::request(&program, addr(&node), &user, &request).await.unwrap()
+        };
+        for port in [1, 22, 1023] {
+            let response = forward(port).await.read().await.unwrap();
+            assert!(
+                matches!(&response, Response::Error(it) if it.contains("1024")),
+                "{response:?}"
+            );
+        }
+        let mut stream = forward(0).await;
+        assert!(matches!(stream.read().await.unwrap(), Response::Listening(_)));
     })
     .await;
 }

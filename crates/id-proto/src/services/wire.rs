@@ -96,7 +96,8 @@ pub enum Request {
     Connect { member: String, service: ServiceName },
     /// Listens at a loopback address until the connection closes, and passes each TCP connection to
     /// a healthy instance on one of `hosts`, or on any member if that is empty. After
-    /// [`Response::Listening`], each [`Response::Refused`] reports a failed TCP connection.
+    /// [`Response::Listening`], each [`Response::Refused`] reports a failed TCP connection, except
+    /// for [`Refusal::UnknownMember`], which reports that one of `hosts` denotes no machine.
     Forward { listen: SocketAddr, service: ServiceName, hosts: Vec<Principal> },
     /// Drains a service of this node: [`Response::Open`], then [`Response::Done`] once it is idle.
     Drain(ServiceName),

@@ -191,7 +191,7 @@ impl<'a> Listing<'a> {
             is_operator: self.roster.operators().contains(id),
             admitted_by: member.by.to_string(),
             admitted_at: timestamp(member.since),
-            invitation: member.invitation.map(|key| key.to_string()),
+            invitation: self.roster.invitation_of(id, self.now).map(|key| key.to_string()),
             expires_at: member.expires.map(timestamp),
         })
     }

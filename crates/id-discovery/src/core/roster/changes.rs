@@ -18,7 +18,9 @@ const MAX_OPERATORS: usize = 256;
 
 /// The reason why a change of the roster is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RosterRefusal {
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum RosterRefusal {
     #[error("this network has no roster: run `id-cli members adopt`")]
     NoRoster,
     #[error("this network already has a roster")]
@@ -30,11 +32,15 @@ pub(crate) enum RosterRefusal {
     #[error("that node is revoked: invite the machine again")]
     Revoked,
     #[error(
-        "that name belongs to a member or an open invitation: choose another, or use `id-cli invite --replace`"
+        "that name belongs to a member or an open invitation: choose another, or revoke its holder with `id-cli invite --replace`, which replaces the network's secret"
     )]
     NameTaken,
     #[error("invalid name: expected 1 to 64 bytes without control characters")]
     InvalidName,
+    #[error(
+        "an ephemeral member can't be renamed, since it would lose its lease and its invitation: `id-cli members admit NODE` without --name makes it permanent"
+    )]
+    EphemeralName,
     #[error("only a permanent member can be an operator")]
     NotPermanent,
     #[error("that node was removed as an operator, and can't be added again")]
@@ -66,17 +72,50 @@ pub(crate) enum JoinRefusal {
 
 impl Roster {
     /// Signs and adds the records of `change`. `key` is the node's identity.
-    pub(crate) fn apply(
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`Self::check`] does, or if a name is invalid. The roster is then unchanged.
+    pub fn apply(
         &mut self,
         change: &RosterChange,
         key: &SecretKey,
         now: u64,
     ) -> Result<(), RosterRefusal> {
-        let me = key.public();
+        let sign = |action: RecordAction| {
+            let time = self.time_for(&action, now);
+            SignedRecord::sign(self.id(), action, time, key)
+        };
+        let actions = self.actions(change, key.public(), now)?;
+        let records: Result<_, _> = actions.into_iter().map(sign).collect();
+        self.merge(records.map_err(|_| RosterRefusal::InvalidName)?, now);
+        Ok(())
+    }
+
+    /// Checks that the node `me` may make `change`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why it may not.
+    pub fn check(
+        &self,
+        change: &RosterChange,
+        me: PublicKey,
+        now: u64,
+    ) -> Result<(), RosterRefusal> {
+        self.actions(change, me, now).map(drop)
+    }
+
+    fn actions(
+        &self,
+        change: &RosterChange,
+        me: PublicKey,
+        now: u64,
+    ) -> Result<Vec<RecordAction>, RosterRefusal> {
         if !self.operators().contains(&me) {
             return Err(RosterRefusal::NotOperator);
         }
-        let actions = match change {
+        Ok(match change {
             RosterChange::Revoke { keys, with_members } => {
                 self.revocations(keys, *with_members, me, now)?
             }
@@ -94,14 +133,7 @@ impl Roster {
                 vec![RecordAction::Invite { key: *key, name, expires, lease_secs: *lease_secs }]
             }
             _ => return Err(RosterRefusal::Exists),
-        };
-        let sign = |action: RecordAction| {
-            let time = self.time_for(&action, now);
-            SignedRecord::sign(self.id(), action, time, key)
-        };
-        let records: Result<_, _> = actions.into_iter().map(sign).collect();
-        self.merge(records.map_err(|_| RosterRefusal::InvalidName)?, now);
-        Ok(())
+        })
     }
 
     /// Returns whether only removals fit. Void records don't count, since they are dropped first.
@@ -143,6 +175,10 @@ impl Roster {
         let admit = |(node, name): &Admission| {
             if self.revoked().contains(node) {
                 return Err(RosterRefusal::Revoked);
+            }
+            let ephemeral = self.member(node, now).filter(|it| it.expires.is_some());
+            if ephemeral.is_some_and(|it| name.is_some() && it.name != *name) {
+                return Err(RosterRefusal::EphemeralName);
             }
             if name.as_ref().is_some_and(|it| names.entry(name_key(it)).or_insert(*node) != node) {
                 return Err(RosterRefusal::NameTaken);

@@ -1,12 +1,14 @@
 //! Assigns each name to at most one member.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use id_proto::{iroh_base::PublicKey, limits::MAX_NAME_LEN};
 
 /// Hex digits of the node id in a generated name. Origin: no collision among 10,000 members in 99
 /// of 100 networks; the loser of one has no name.
 const SUFFIX_LEN: usize = 8;
+/// Fewest hex digits that stand for an id. Origin: the shortest prefix that `id-cli` accepts.
+const MIN_PREFIX_LEN: usize = 4;
 
 /// Returns the form in which names are compared. Host names ignore case and a final dot.
 pub fn name_key(name: &str) -> String {
@@ -55,4 +57,14 @@ pub(super) fn with_id(name: &str, node: &PublicKey) -> String {
     let name = &name[..name.floor_char_boundary(MAX_NAME_LEN - SUFFIX_LEN - 1)];
     let id = u32::from_be_bytes(*node.as_bytes().first_chunk().expect("an id has 32 bytes"));
     format!("{name}-{id:0SUFFIX_LEN$x}")
+}
+
+/// Returns the ids that start with `name`, if it can be read as the prefix of one.
+pub(super) fn ids_starting_with(name: &str) -> Option<RangeInclusive<[u8; 32]>> {
+    let digits: Vec<_> = name_key(name).chars().map(|it| it.to_digit(16)).collect::<Option<_>>()?;
+    let padded = |pad: u32| {
+        let digit = |at: usize| digits.get(at).copied().unwrap_or(pad) as u8;
+        std::array::from_fn(|at| digit(2 * at) << 4 | digit(2 * at + 1))
+    };
+    (digits.len() >= MIN_PREFIX_LEN).then(|| padded(0)..=padded(0xf))
 }

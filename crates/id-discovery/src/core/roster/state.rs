@@ -133,6 +133,10 @@ pub(super) struct State {
     pub(super) revoked: BTreeSet<PublicKey>,
     pub(super) disputed: BTreeMap<PublicKey, SignedRecord>,
     pub(super) names: ReservedNames,
+    /// The single-use invitations of the members that an operator has renamed or confirmed since.
+    pub(super) first_invitations: BTreeMap<PublicKey, PublicKey>,
+    /// The members that have chosen the start of another node's id as their name.
+    pub(super) lookalikes: BTreeSet<PublicKey>,
     pub(super) exclusions: BTreeSet<PublicKey>,
     pub(super) next_expiry: Option<u64>,
 }
@@ -147,6 +151,8 @@ impl State {
             revoked: BTreeSet::new(),
             disputed: BTreeMap::new(),
             names: ReservedNames::default(),
+            first_invitations: BTreeMap::new(),
+            lookalikes: BTreeSet::new(),
             exclusions: BTreeSet::new(),
             next_expiry: None,
         };
@@ -163,6 +169,7 @@ impl State {
         state.add_operators(records[&origin.id.0].time);
         state.remove_revoked();
         state.assign_names(&self_named);
+        state.lookalikes = self_named.into_iter().filter(|it| state.is_lookalike(it)).collect();
         by_time.iter().for_each(|it| state.add_dispute(it));
         state.exclusions = state.exclusions();
         state.next_expiry = by_time.iter().filter_map(|it| retention::expiry(it, &state)).min();
@@ -240,7 +247,10 @@ impl State {
             return None;
         }
         let (by, since) = (record.author, record.time);
-        self.members.insert(node, Member { name, by, since, invitation: None, expires: None });
+        let member = Member { name, by, since, invitation: None, expires: None };
+        // The join of an ephemeral member expires, and with it the record of its invitation.
+        let before = self.members.insert(node, member).filter(|it| it.expires.is_none());
+        self.first_invitations.extend(before.and_then(|it| Some((node, it.invitation?))));
         Some(node)
     }
 
@@ -272,6 +282,15 @@ impl State {
             self.members.entry(node).and_modify(|it| it.name = Some(name));
         }
         self.names = names;
+    }
+
+    fn is_lookalike(&self, node: &PublicKey) -> bool {
+        let name = self.members.get(node).and_then(|it| it.name.as_deref());
+        name.and_then(names::ids_starting_with).is_some_and(|ids| {
+            let members = self.members.range::<[u8; 32], _>(ids.clone()).map(|(id, _)| id);
+            let former = self.former.range::<[u8; 32], _>(ids).map(|(id, _)| id);
+            members.chain(former).any(|id| id != node)
+        })
     }
 
     /// Records a void revocation of a member, unless an operator has admitted the member since.

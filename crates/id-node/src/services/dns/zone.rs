@@ -250,7 +250,7 @@ mod tests {
     use simple_dns::Question;
 
     use super::*;
-    use crate::services::directory::tests::member;
+    use crate::services::access::tests::member;
 
     fn query(name: &str, kind: TYPE) -> Vec<u8> {
         let mut packet = Packet::new_query(7);

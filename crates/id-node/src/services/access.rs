@@ -1,0 +1,73 @@
+//! Decides which members an access rule denotes, as in `allow=` and `forward --on`. Sans-IO.
+
+use std::collections::BTreeSet;
+
+use id_discovery::daemon::{InviteState, Roster, name_key};
+use id_proto::{iroh_base::PublicKey, services::Principal};
+
+/// The names of a member.
+#[derive(Debug, Clone)]
+pub(super) struct Identity {
+    pub(super) id: PublicKey,
+    pub(super) name: Option<String>,
+    /// Whether the roster vouches that `name` denotes this member and no other.
+    pub(super) is_vouched: bool,
+    pub(super) invitation: Option<String>,
+}
+
+impl Identity {
+    pub(super) fn in_roster(roster: &Roster, id: PublicKey, now: u64) -> Self {
+        let invite = roster.invitation_of(&id, now).and_then(|key| roster.invitations().get(&key));
+        Self {
+            id,
+            name: roster.member(&id, now).and_then(|it| it.name.clone()),
+            is_vouched: roster.unambiguous_name(&id, now).is_some(),
+            invitation: invite.and_then(|it| it.name.clone()),
+        }
+    }
+
+    /// Returns whether one of `list` denotes this member. An empty list denotes all.
+    pub(super) fn is_among(&self, list: &[Principal]) -> bool {
+        let is = |principal: &Principal| match principal {
+            Principal::Node(id) => *id == self.id,
+            Principal::Member(name) => self.is_vouched && is_same(self.name.as_deref(), name),
+            Principal::Invitation(name) => is_same(self.invitation.as_deref(), name),
+            _ => false,
+        };
+        list.is_empty() || list.iter().any(is)
+    }
+}
+
+pub(super) fn is_same(name: Option<&str>, other: &str) -> bool {
+    name.is_some_and(|name| name_key(name) == name_key(other))
+}
+
+/// Returns the entries of `list` that denote no member and no open invitation. Without a roster,
+/// only ids denote a node.
+pub(super) fn unmatched<'a>(
+    roster: Option<&Roster>,
+    list: &'a [Principal],
+    now: u64,
+) -> Vec<&'a Principal> {
+    let (mut members, mut invitations) = (BTreeSet::new(), BTreeSet::new());
+    if let Some(roster) = roster.filter(|_| !list.is_empty()) {
+        for it in roster.members(now).map(|(id, _)| Identity::in_roster(roster, *id, now)) {
+            members.extend(it.name.as_deref().filter(|_| it.is_vouched).map(name_key));
+            invitations.extend(it.invitation.as_deref().map(name_key));
+        }
+        for it in roster.invitations().values().filter(|it| it.state(now) == InviteState::Open) {
+            members.extend(it.name.as_deref().filter(|_| it.lease_secs.is_none()).map(name_key));
+            invitations.extend(it.name.as_deref().map(name_key));
+        }
+    }
+    let matches = |principal: &Principal| match principal {
+        Principal::Node(id) => roster.is_none_or(|it| it.member(id, now).is_some()),
+        Principal::Member(name) => members.contains(&name_key(name)),
+        Principal::Invitation(name) => invitations.contains(&name_key(name)),
+        _ => false,
+    };
+    list.iter().filter(|it| !matches(it)).collect()
+}
+
+#[cfg(test)]
+pub(super) mod tests;
