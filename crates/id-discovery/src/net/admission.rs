@@ -1,10 +1,11 @@
 //! The admission rule of a private network: a peer gets nothing before it has shown that it belongs.
 //!
 //! - Tables and members-only connections need a proof of the secret: [`Context::prove`].
-//! - The topic id, and a table entry by this node's own dial, need that proof too, unless the peer
-//!   has the topic id already: [`Context::admit`].
+//! - The topic id, and a table entry by this node's own dial or by an import, need that proof too,
+//!   unless the peer has the topic id already: [`Context::admit`].
 //!
-//! Being named by mDNS or the DNS is no evidence, and neither is the network's tag, which is public.
+//! Being named by mDNS, the DNS or an administrator's import is no evidence, and neither is the
+//! network's tag, which is public.
 
 mod challenge;
 
@@ -38,6 +39,8 @@ struct Peers {
     /// The ids that the operator has configured.
     bootstrap: BTreeSet<PublicKey>,
     seeds: BTreeSet<PublicKey>,
+    /// Whether the secret was removed. The node stays in its network for a few more seconds.
+    is_retired: bool,
 }
 
 impl Evidence {
@@ -69,6 +72,23 @@ impl Evidence {
         self.0.send_modify(|peers| peers.seeds = seeds.iter().filter_map(|it| it.id).collect());
     }
 
+    pub(crate) fn set_retired(&self, is_retired: bool) {
+        self.0.send_if_modified(|peers| {
+            mem::replace(&mut peers.is_retired, is_retired) != is_retired
+        });
+    }
+
+    /// Returns whether the secret was removed, so that its proofs admit no connection.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.0.borrow().is_retired
+    }
+
+    /// Waits until the secret is removed. Cancel safe.
+    pub(crate) async fn retired(&self) {
+        // This cannot fail: `self` holds the sender.
+        let _ = self.0.subscribe().wait_for(|peers| peers.is_retired).await;
+    }
+
     /// Waits until `peer` has proved the secret. Cancel safe.
     pub(crate) async fn proven(&self, peer: PublicKey) {
         // This cannot fail: `self` holds the sender.
@@ -91,7 +111,13 @@ impl Context {
 
     /// Requests a proof of the secret from a peer that the endpoint has a path to.
     pub(crate) async fn prove(&self, peer: PublicKey) -> Result<(), FailKind> {
-        let result = request_proof(&self.endpoint, &self.network, peer.into(), PROOF_TIMEOUT).await;
+        self.prove_at(peer.into()).await
+    }
+
+    /// Requests a proof of the secret from the peer at `addr`.
+    pub(crate) async fn prove_at(&self, addr: EndpointAddr) -> Result<(), FailKind> {
+        let peer = addr.id;
+        let result = request_proof(&self.endpoint, &self.network, addr, PROOF_TIMEOUT).await;
         match result {
             Ok(()) => self.evidence.note_proof(peer),
             Err(kind) => debug!(%peer, failure = kind.as_str(), "no proof of the secret"),
@@ -99,10 +125,15 @@ impl Context {
         result
     }
 
+    /// Returns whether `peer` has the secret or the topic id, as far as this node knows.
+    pub(crate) fn has_evidence(&self, peer: &PublicKey) -> bool {
+        let is_in_topic = || self.evidence.0.borrow().in_topic.contains(peer);
+        self.is_proven(peer) || is_in_topic() || self.lists(peer)
+    }
+
     /// Decides whether `peer` may get the topic id and be listed. Requests a proof if necessary.
     pub(crate) async fn admit(&self, peer: PublicKey) -> Result<(), FailKind> {
-        let is_in_topic = || self.evidence.0.borrow().in_topic.contains(&peer);
-        if self.is_proven(&peer) || is_in_topic() || self.lists(&peer) {
+        if self.has_evidence(&peer) {
             return Ok(());
         }
         match self.prove(peer).await {

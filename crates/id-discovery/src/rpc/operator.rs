@@ -72,6 +72,7 @@ impl OperatorQueue {
 pub(crate) struct Verdicts {
     report: DiscoverReport,
     refused: BTreeMap<Refusal, u64>,
+    n_unproven: u64,
 }
 
 impl Verdicts {
@@ -84,11 +85,16 @@ impl Verdicts {
         }
     }
 
+    /// Counts a peer that has not proved the secret.
+    pub(crate) fn count_unproven(&mut self) {
+        self.n_unproven += 1;
+    }
+
     pub(crate) fn report(self) -> DiscoverReport {
-        let word =
-            |reason: Refusal| Word::new(reason.as_str()).expect("a counter's name is a word");
-        let refused = self.refused.into_iter().map(|(reason, n)| (word(reason), n));
-        DiscoverReport { refused: refused.collect(), ..self.report }
+        let word = |reason| Word::new(reason).expect("a counter's name is a word");
+        let refused = self.refused.into_iter().map(|(reason, n)| (word(reason.as_str()), n));
+        let unproven = (self.n_unproven > 0).then(|| (word("refused_unproven"), self.n_unproven));
+        DiscoverReport { refused: refused.chain(unproven).collect(), ..self.report }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The task that owns the core: it turns I/O into inputs, and performs the outputs.
 
 mod addresses;
+mod imports;
 mod requests;
 mod snapshot;
 mod sync_pages;
@@ -35,7 +36,7 @@ use crate::{
     net::{Context, KeyringHints},
     rpc::{
         networks::Networks,
-        operator::{Imported, Request, Verdicts},
+        operator::{Imported, Request},
     },
     runtime::{EventSender, events::Subscribe},
     store::data_dir::DataDir,
@@ -129,6 +130,8 @@ pub(crate) struct Actor {
     /// The sequence number to reserve on disk before the next broadcast.
     pub(crate) unreserved: Option<u64>,
     pub(crate) tasks: JoinSet<Outcome>,
+    /// The imports that wait for proofs.
+    pub(crate) imports: JoinSet<Imported>,
     /// The sender that sync tasks use.
     pub(crate) page_sender: mpsc::Sender<SyncPage>,
     /// The source of a sync that waits for a sample of its table, and the channel that resumes it.
@@ -182,7 +185,7 @@ impl Actor {
                     self.on_queued(&mut sources.topic).await;
                 }
                 Some(page) = sources.pages.recv() => self.on_sync_page(page).await,
-                Some(request) = sources.operator_requests.recv() => match request {
+                Some(request) = sources.operator_requests.recv(), if self.has_room_for_import() => match request {
                     Request::Import(import) => self.on_import(import),
                     Request::Forget(peer, done) => self.on_command(Command::Forget(peer, done)).await,
                 },
@@ -193,6 +196,7 @@ impl Actor {
                 }
                 Some(found) = sources.found.recv() => self.step(found),
                 Some(ended) = self.tasks.join_next() => self.on_task_ended(ended),
+                Some(Ok(import)) = self.imports.join_next() => self.finish_import(import),
                 Some(addr) = addrs.next() => self.on_addr(&addr),
                 () = sleep_until(deadline) => self.step(Event::Tick),
             }
@@ -325,24 +329,6 @@ impl Actor {
         }
     }
 
-    fn on_import(&mut self, import: Imported) {
-        let (by, mut verdicts) = (import.by, Verdicts::default());
-        // An item with an invalid length becomes empty, and is refused as malformed.
-        for signed in import.request.items().map(Result::unwrap_or_default) {
-            for effect in self.core.handle(Event::Handed { signed, by }, self.context.clock.now()) {
-                match effect {
-                    Output::Effect(membership::Effect::Judged(verdict)) => verdicts.count(verdict),
-                    other => self.perform(other),
-                }
-            }
-        }
-        // Publish the view before responding, unless the table is large enough for views to be
-        // throttled.
-        self.run_due();
-        // An error means that the caller has disconnected.
-        let _ = import.report.send(verdicts.report());
-    }
-
     fn on_task_ended(&mut self, ended: Result<Outcome, tokio::task::JoinError>) {
         match ended {
             Ok(Outcome::Probed { peer, route, from, answer }) => {
@@ -411,7 +397,7 @@ impl Actor {
                 info!(event = "peer_removed", peer = %peer, reason, table_size, %network, "peer removed");
             }
             Effect::ReserveSeq(seq) => self.unreserved = Some(seq),
-            // `on_import` reports verdicts, and the overlay consumes joins.
+            // `finish_import` reports verdicts, and the overlay consumes joins.
             Effect::Judged(_) | Effect::Join(_) => {}
         }
     }
@@ -446,6 +432,7 @@ impl Actor {
 
     async fn leave(mut self) {
         self.tasks.shutdown().await;
+        self.imports.shutdown().await;
         self.publish_view(self.context.clock.now().mono);
         self.save_at = Duration::ZERO;
         self.write_due().await;

@@ -10,7 +10,7 @@ use id_node::{
     iroh::Endpoint,
 };
 
-use crate::lab::{Lab, addr, awaited, knows, lab, until};
+use crate::lab::{Lab, addr, awaited, knows, lab, private, until};
 
 async fn with_operator(lab: &Lab, operator: &Endpoint) -> Node {
     let mut config = NodeConfig::new(Network::public());
@@ -24,7 +24,8 @@ async fn import(
     to: &Node,
     announcements: Vec<SignedAnnouncement>,
 ) -> Result<DiscoverReport, FailKind> {
-    let session = Client::new(by.clone()).connect(addr(to)).await.unwrap();
+    let session =
+        Client::new(by.clone()).with_network(to.network().clone()).connect(addr(to)).await.unwrap();
     let reports = session.discover(announcements).try_collect::<Vec<_>>().await;
     let reports = reports.map_err(|error| error.kind)?;
     let [report] = <[_; 1]>::try_from(reports).expect("one request");
@@ -67,6 +68,29 @@ async fn imported_entry_names_the_operator_as_source() {
         assert_eq!(listed[1].announcement, said);
         assert_eq!(listed[1].source, Source::Told(operator.id()));
         assert_eq!(listed[1].verified_age, None);
+    })
+    .await;
+}
+
+/// The outsider knows the network's tag, which every ticket contains.
+#[tokio::test]
+async fn private_network_imports_only_peers_that_prove_the_secret() {
+    lab(async |lab| {
+        let (operator, mut config) = (lab.endpoint().await, NodeConfig::new(private("ours")));
+        let member = lab.node(config.clone()).await;
+        config.membership.access.operators.insert(operator.id());
+        let node = lab.node(config).await;
+        let outsider = lab.node(NodeConfig::new(private("theirs"))).await;
+        let mut claim = (*outsider.view().own).clone();
+        claim.network_tag = node.network().tag();
+        let claim = SignedAnnouncement::sign(claim, outsider.endpoint().secret_key()).unwrap();
+
+        let report =
+            import(&operator, &node, vec![claim, member.view().own.clone()]).await.unwrap();
+        let reasons: Vec<_> = report.refused.iter().map(|(word, n)| (word.as_str(), *n)).collect();
+        assert_eq!((report.n_new, reasons), (1, vec![("refused_unproven", 1)]));
+        let view = until(&node, "it has joined", |view| !view.isolated).await;
+        assert!(knows(&view, member.id()) && !knows(&view, outsider.id()));
     })
     .await;
 }

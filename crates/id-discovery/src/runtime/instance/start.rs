@@ -188,6 +188,7 @@ impl Instance {
             unreserved: None,
             save_at: clock.now().mono + FIRST_SAVE,
             tasks: JoinSet::new(),
+            imports: JoinSet::new(),
             page_sender,
             paused_sync: None,
             input_sender,

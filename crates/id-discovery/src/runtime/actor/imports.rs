@@ -1,0 +1,85 @@
+//! An administrator's imports.
+//!
+//! Any host can sign an announcement with a private network's tag, and an entry in the table earns
+//! its peer the topic id. So an imported peer proves the secret before the core sees it.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use id_proto::{SignedAnnouncement, UnverifiedAnnouncement};
+use tokio::time::timeout;
+
+use super::Actor;
+use crate::{
+    core::{
+        membership::{Effect, Event},
+        overlay::Output,
+    },
+    rpc::operator::{Imported, Verdicts},
+};
+
+/// Timeout for the proofs of one request. Origin: half of the caller's default timeout.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of requests that wait for proofs; each names some twenty peers. Origin: what two
+/// clients send at once.
+const MAX_WAITING: usize = 8;
+
+impl Actor {
+    pub(super) fn has_room_for_import(&self) -> bool {
+        self.imports.len() < MAX_WAITING
+    }
+
+    /// Requests the missing proofs, if any, and then imports.
+    pub(super) fn on_import(&mut self, import: Imported) {
+        let unproven = import.request.items().filter_map(|it| self.unproven(it.ok()?));
+        let addrs: Vec<_> = unproven.map(|it| self.members().dialable(&it)).collect();
+        if addrs.is_empty() {
+            return self.finish_import(import);
+        }
+        let context = self.context.clone();
+        self.imports.spawn(async move {
+            let proofs = addrs.into_iter().map(|addr| Box::pin(context.prove_at(addr)));
+            let _ = timeout(PROOF_TIMEOUT, join_all(proofs)).await;
+            import
+        });
+    }
+
+    /// Passes the announcements to the core, except those of unproven peers, and responds.
+    pub(super) fn finish_import(&mut self, import: Imported) {
+        let (by, mut verdicts) = (import.by, Verdicts::default());
+        // An item with an invalid length becomes empty, and is refused as malformed.
+        for signed in import.request.items().map(Result::unwrap_or_default) {
+            if self.unproven(signed).is_some() {
+                verdicts.count_unproven();
+                continue;
+            }
+            for effect in self.core.handle(Event::Handed { signed, by }, self.context.clock.now()) {
+                match effect {
+                    Output::Effect(Effect::Judged(verdict)) => verdicts.count(verdict),
+                    other => self.perform(other),
+                }
+            }
+        }
+        // Publish the view before responding, unless the table is large enough for views to be
+        // throttled.
+        self.run_due();
+        // An error means that the caller has disconnected.
+        let _ = import.report.send(verdicts.report());
+    }
+
+    /// Returns the announcement if its author needs a proof. The core refuses forged, foreign and
+    /// denied ones with their own reasons.
+    fn unproven(&self, signed: &[u8]) -> Option<SignedAnnouncement> {
+        let context = &self.context;
+        if !context.network.is_private() {
+            return None;
+        }
+        let announcement = UnverifiedAnnouncement::decode(signed).ok()?;
+        let (peer, tag) = (announcement.claimed().node_id, announcement.claimed().network_tag);
+        let needs_proof = tag == context.network.tag()
+            && peer != context.endpoint.id()
+            && context.access.admits(&peer)
+            && !context.has_evidence(&peer);
+        needs_proof.then(|| announcement.verify().ok())?
+    }
+}
