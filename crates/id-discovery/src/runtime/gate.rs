@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use id_client::FailKind;
 use id_proto::iroh_base::PublicKey;
 use iroh::{
     endpoint::{ConnectError, Connection, VarInt, WeakConnectionHandle},
@@ -32,6 +33,10 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that a peer without a valid proof has to appear in the table.
 /// It may be one secret ahead. Origin: a broadcast or a new secret reaches all nodes within a second.
 const GRACE: Duration = Duration::from_secs(2);
+/// Time that an open connection has for a new proof. Origin: it is closed within 10 s.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(9);
+/// Delay before a request for a proof is repeated, which then doubles. Origin: a few round trips.
+const FIRST_RETRY: Duration = Duration::from_millis(200);
 /// Maximum number of callers that wait for a verdict. Origin: a guess at the joins during one
 /// timeout.
 const MAX_WAITING: usize = 256;
@@ -91,6 +96,22 @@ pub struct Gate {
 struct Limits {
     waiting: Semaphore,
     dials: Semaphore,
+}
+
+impl Limits {
+    /// Requests a proof until the peer gives a definite response. The caller sets the deadline.
+    async fn prove(&self, network: &Context, peer: PublicKey) -> Result<(), FailKind> {
+        let mut delay = FIRST_RETRY;
+        loop {
+            let slot = self.dials.acquire().await;
+            match network.prove(peer).await {
+                Err(kind) if kind.is_transient() => drop(slot),
+                result => return result,
+            }
+            sleep(delay).await;
+            delay *= 2;
+        }
+    }
 }
 
 impl Gate {
@@ -165,15 +186,37 @@ impl Gate {
             let tag = network.network.tag();
             let is_left = |all: &Vec<Context>| all.iter().all(|it| it.network.tag() != tag);
             let is_revoked = tokio::select! {
+                biased;
                 () = network.access.revoked(peer) => true,
+                () = network.evidence.retired() => false,
                 _ = networks.wait_for(is_left) => false,
             };
-            let is_unlisted = is_revoked && self.listings(&peer).is_empty();
-            match if is_unlisted { None } else { self.verify(peer).await } {
+            if is_revoked && self.listings(&peer).is_empty() {
+                return true;
+            }
+            // While this node lingers in the old network, the peer may still follow it.
+            let renewal = async {
+                loop {
+                    let other = self.verify(peer).await;
+                    if other.is_some() || !network.access.admits(&peer) || self.has_left(&network) {
+                        break other;
+                    }
+                }
+            };
+            let renewed = tokio::select! {
+                renewed = timeout(RENEWAL_TIMEOUT, renewal) => renewed.ok().flatten(),
+                () = network.access.revoked(peer), if !is_revoked => continue,
+            };
+            match renewed {
                 Some(other) => network = other,
                 None => return is_revoked || !self.current().is_empty(),
             }
         }
+    }
+
+    fn has_left(&self, network: &Context) -> bool {
+        let is_other = |it: &Context| it.network.tag() != network.network.tag();
+        self.current().is_empty() || self.networks.borrow().iter().all(is_other)
     }
 
     /// Returns a network of which `peer` is a member.
@@ -232,23 +275,18 @@ impl Gate {
 
     /// Requests a proof from a listed peer, and waits for that or for one in a request of its own.
     async fn await_proof(&self, network: Context, peer: PublicKey) {
-        let request = async {
-            let _slot = self.listed.dials.acquire().await;
-            network.prove(peer).await
-        };
         tokio::select! {
             biased;
             () = network.evidence.proven(peer) => {}
-            Ok(()) = request => {}
+            Ok(()) = self.listed.prove(&network, peer) => {}
         }
     }
 
     /// Requests a proof in each network that does not list `peer`.
     async fn request_proof(&self, peer: PublicKey) -> Option<Context> {
-        let _slot = self.unlisted.dials.acquire().await.ok()?;
         let is_open = |it: &Context| it.access.admits(&peer) && !it.lists(&peer);
         for it in self.current().into_iter().filter(is_open) {
-            let is_proven = it.prove(peer).await.is_ok();
+            let is_proven = self.unlisted.prove(&it, peer).await.is_ok();
             let is_joined = self.current().iter().any(|now| now.network.tag() == it.network.tag());
             if is_proven && is_joined && it.access.admits(&peer) {
                 return Some(it);
@@ -257,10 +295,16 @@ impl Gate {
         None
     }
 
-    /// Returns the networks, or none once the node has stopped.
+    /// Returns the networks of the accepted secrets, or none once the node has stopped.
     fn current(&self) -> Vec<Context> {
         match self.networks.has_changed() {
-            Ok(_) => self.networks.borrow().clone(),
+            Ok(_) => self
+                .networks
+                .borrow()
+                .iter()
+                .filter(|it| !it.evidence.is_retired())
+                .cloned()
+                .collect(),
             Err(_) => Vec::new(),
         }
     }

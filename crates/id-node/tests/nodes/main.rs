@@ -4,6 +4,7 @@ mod access_lists;
 mod bad_neighbours;
 #[cfg(feature = "blobs")]
 mod blobs;
+mod dial_back;
 mod dns_bootstrap;
 mod events;
 mod find;

@@ -79,9 +79,9 @@ impl SwitchDriver {
 
     /// Joins the missing networks.
     async fn join(&mut self, source: Option<&EndpointAddr>, is_news: bool) {
-        let (wanted, version) = {
+        let (wanted, version, is_confined) = {
             let secrets = self.parts.handle.lock();
-            (secrets.wanted(), secrets.keyring().map(|it| it.version))
+            (secrets.wanted(), secrets.keyring().map(|it| it.version), secrets.was_compromised())
         };
         let networks = self.networks.subscribe();
         for network in wanted.all() {
@@ -115,7 +115,10 @@ impl SwitchDriver {
         });
         let all = networks.borrow().clone();
         self.parts.live.use_access_of(all[0].network().tag()).await;
+        // After a revocation, old networks serve only members, which may need longer to follow.
+        let retires = !is_confined && all[0].network().tag() == wanted.used.tag();
         for network in all {
+            network.context.evidence.set_retired(retires && !wanted.has(network.network().tag()));
             network.send(Input::Keyring(version, is_news)).await;
         }
     }
