@@ -71,8 +71,10 @@ impl Membership {
         self.count_listed(&by, &author, verdict);
         match verdict {
             Verdict::Refused(_) if self.table.contains(&author) => {}
-            Verdict::Refused(Refusal::Departed) => {
-                self.challenges.dispute(author, seq, Stage::Recall, now.mono)
+            Verdict::Refused(Refusal::Departed)
+                if self.budgets.has(&by, Budget::Return, now.mono) =>
+            {
+                self.challenges.dispute_removal(author, seq, by, now.mono)
             }
             Verdict::Refused(Refusal::Expired)
                 if self.budgets.has(&by, Budget::Recall, now.mono) =>

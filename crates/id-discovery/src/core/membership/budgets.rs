@@ -61,6 +61,9 @@ const FORGED_KNOWN: Rate = Rate { burst: 512, gap: Duration::from_millis(2) };
 const FORGED_RESPONSES: Rate = Rate { burst: 16, gap: Duration::from_secs(10) };
 /// Origin: a node watches five neighbours and dials a few other peers.
 const SUSPICIONS: Rate = Rate { burst: 32, gap: Duration::from_secs(10) };
+/// The rate of unanswered recalls of removed peers. Origin: a response refunds its token, so the
+/// burst allows 50 recalls a second while responses take 2.5 s.
+const RETURNS: Rate = Rate { burst: 128, gap: Duration::from_secs(1) };
 /// Maximum number of peers with budgets; 150 kB. Origin: a guess at a day's neighbours, and an
 /// empty budget refills within about an hour.
 pub(super) const MAX_BUDGETED_PEERS: usize = 1024;
@@ -98,12 +101,14 @@ pub(super) enum Budget {
     Suspicion,
     /// Recalls of the expired entries in its table, which a flood leaves by the thousand.
     Recall,
+    /// Recalls of the peers that it lists and this node has removed. A response refunds the token.
+    Return,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Budgets {
     insert: Rate,
-    buckets: PeerBuckets<8>,
+    buckets: PeerBuckets<9>,
 }
 
 /// The budgets of an empty table, for an empty view.
@@ -128,6 +133,7 @@ impl Budgets {
             Budget::ForgedKnown => FORGED_KNOWN,
             Budget::ForgedResponse => FORGED_RESPONSES,
             Budget::Suspicion | Budget::Recall => SUSPICIONS,
+            Budget::Return => RETURNS,
         }
     }
 
@@ -168,10 +174,20 @@ impl Budgets {
     #[cfg(test)]
     pub(super) fn check_invariants(&self, now: Duration) {
         use Budget::{
-            Dial, Evict, ForgedKnown, ForgedResponse, ForgedStranger, Insert, Recall, Suspicion,
+            Dial, Evict, ForgedKnown, ForgedResponse, ForgedStranger, Insert, Recall, Return,
+            Suspicion,
         };
-        let all =
-            [Insert, Evict, Dial, ForgedStranger, ForgedKnown, ForgedResponse, Suspicion, Recall];
+        let all = [
+            Insert,
+            Evict,
+            Dial,
+            ForgedStranger,
+            ForgedKnown,
+            ForgedResponse,
+            Suspicion,
+            Recall,
+            Return,
+        ];
         self.buckets.check_invariants(|number| self.rate(all[number]), now);
     }
 }

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use id_proto::{IdPrefix, iroh_base::PublicKey};
 
 use super::{
-    DialReason, Entry, Membership, Moment, Now, jitter, links::RECOVERY_STEPS,
+    Budget, DialReason, Entry, Membership, Moment, Now, jitter, links::RECOVERY_STEPS,
     tombstones::MAX_DEPARTED, watch_graph::WatchGraph,
 };
 use crate::core::{Bucket, Rate};
@@ -55,12 +55,14 @@ struct Challenge {
     /// The announcement that a neighbour has recalled. It is disputed if a watcher appears while
     /// that recall is pending, since the watcher may have removed the peer.
     recalled: Option<u64>,
+    /// The node that lists the peer although this one has removed it, and pays for the recall.
+    payer: Option<PublicKey>,
 }
 
 impl Challenge {
     fn new(stage: Stage, due: Duration, since: Duration, disputed: Option<u64>) -> Self {
-        let recalled_until = Duration::ZERO;
-        Self { stage, due, since, disputed, n_responses: 0, recalled_until, recalled: None }
+        let (recalled_until, recalled, payer) = (Duration::ZERO, None, None);
+        Self { stage, due, since, disputed, n_responses: 0, recalled_until, recalled, payer }
     }
 }
 
@@ -119,6 +121,26 @@ impl Challenges {
             self.open.insert(peer, Challenge::new(stage, due, since, Some(seq)));
             self.next = Some(Duration::ZERO);
         }
+    }
+
+    /// Disputes the removal of a peer that `by` still lists. Half of the slots stay free for listed
+    /// peers.
+    pub(super) fn dispute_removal(
+        &mut self,
+        peer: PublicKey,
+        seq: u64,
+        by: PublicKey,
+        now: Duration,
+    ) {
+        if !self.open.contains_key(&peer) && self.open.len() < MAX_DEPARTED / 2 {
+            self.dispute(peer, seq, Stage::Recall, now);
+            self.open.entry(peer).and_modify(|it| it.payer = Some(by));
+        }
+    }
+
+    /// Returns the node that has paid for the pending recall of a removed peer.
+    pub(super) fn payer(&self, peer: &PublicKey) -> Option<PublicKey> {
+        self.open.get(peer).filter(|it| it.stage != Stage::Recall)?.payer
     }
 
     /// Disputes the announcements of `entries`, starting with a recall.
@@ -317,11 +339,18 @@ impl Membership {
 
     /// Performs the due stage of a challenge, and schedules the next.
     fn advance(&mut self, peer: PublicKey, now: Now) {
-        let Some(&Challenge { stage, disputed, since, recalled_until, .. }) =
+        let Some(&Challenge { stage, disputed, since, recalled_until, payer, .. }) =
             self.challenges.open.get(&peer)
         else {
             return;
         };
+        if let Some(payer) = payer.filter(|_| stage == Stage::Recall) {
+            if !self.budgets.has(&payer, Budget::Return, now.mono) {
+                self.challenges.open.remove(&peer);
+                return;
+            }
+            self.budgets.charge(payer, Budget::Return, now.mono);
+        }
         let entry = self.table.get(&peer).filter(|it| it.announcement.refutes()).cloned();
         let seq = entry.as_ref().map(|it| it.announcement.seq).or(disputed);
         let (is_heard, is_suspect) =

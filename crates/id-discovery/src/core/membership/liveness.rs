@@ -170,6 +170,9 @@ impl Membership {
 
     /// Handles evidence that the peer was alive at `at`.
     pub(super) fn on_refutation(&mut self, peer: PublicKey, at: Duration, now: Now) {
+        if let Some(payer) = self.challenges.payer(&peer) {
+            self.budgets.give_back(&payer, Budget::Return);
+        }
         self.challenges.on_response(&peer, now.mono);
         if let Some(delay) = self.suspicions.refute(&peer, at)
             && self.detector.health().is_healthy(now.mono)

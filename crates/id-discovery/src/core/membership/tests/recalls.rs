@@ -76,6 +76,39 @@ fn long_backlog_of_recalls_keeps_its_rate_in_fewer_passes() {
 }
 
 #[test]
+fn one_neighbour_causes_one_unanswered_recall_a_second() {
+    let (mut world, last) = with_removed(500, Removal::Suspected);
+    let mut n_recalls = |n_secs| {
+        let mut effects = Vec::new();
+        for _ in 0..n_secs {
+            effects.extend(last.iter().flat_map(|it| world.told(it, Duration::ZERO)));
+            effects.extend(effects_of(world.run_for(secs(1))));
+        }
+        recalled(&effects).len()
+    };
+    assert!(n_recalls(5) <= 128 + 5);
+    assert!((19..=21).contains(&n_recalls(20)));
+}
+
+#[test]
+fn answered_recalls_are_free() {
+    let (mut world, last) = with_removed(500, Removal::Suspected);
+    world.run_for(secs(20));
+    let mut effects: Vec<_> = last.iter().flat_map(|it| world.told(it, Duration::ZERO)).collect();
+    for _ in 0..12 {
+        for (id, seq) in recalled(&effects) {
+            let seed = 1 + last.iter().position(|it| it.node_id == id).unwrap();
+            let mut peer = Peer::new(seed as u16);
+            peer.seq = seq;
+            let announcement = peer.announce(world.now);
+            world.hear(&announcement);
+        }
+        effects = effects_of(world.run_for(secs(1)));
+    }
+    assert_eq!(world.node.table_size(), 500);
+}
+
+#[test]
 fn expired_entries_of_one_table_cause_few_recalls() {
     let mut world = World::settled();
     let stale: Vec<_> = (1..=100).map(|seed| Peer::new(seed).announce(world.now)).collect();
