@@ -22,6 +22,8 @@ mod recipes;
 mod released;
 mod repl;
 mod resume;
+#[cfg(target_os = "linux")]
+mod roster;
 mod secret;
 mod support;
 mod watch;

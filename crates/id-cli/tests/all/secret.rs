@@ -38,7 +38,7 @@ async fn member(dir: Arc<DataDir>, operator: PublicKey, through: Option<&Node>) 
 }
 
 /// Writes the runtime file, as `id-node` does.
-fn note(node: &Node, dir: &DataDir) {
+pub(crate) fn note(node: &Node, dir: &DataDir) {
     let runtime = RuntimeFile {
         node_id: node.id(),
         addrs: node.endpoint().bound_sockets(),

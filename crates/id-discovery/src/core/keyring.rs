@@ -109,6 +109,8 @@ pub(crate) struct Secrets {
     finish_at: Option<Duration>,
     /// Whether the roster or the keyring has changed since it was saved.
     is_unsaved: bool,
+    /// Whether the last attempt to save has failed. A save that is merely pending is no fault.
+    has_save_failed: bool,
     /// Whether the previous run failed to save a revocation.
     is_behind: bool,
 }
@@ -152,6 +154,7 @@ impl Secrets {
             rivals: Vec::new(),
             finish_at: None,
             is_unsaved: false,
+            has_save_failed: false,
             is_behind,
         };
         secrets.configure(configured);
@@ -291,13 +294,18 @@ impl Secrets {
 
     /// Records whether the state is on disk.
     pub(crate) fn set_saved(&mut self, is_saved: bool) {
-        self.is_unsaved = !is_saved;
+        (self.is_unsaved, self.has_save_failed) = (!is_saved, !is_saved);
+    }
+
+    /// Has the state saved again.
+    pub(crate) fn require_save(&mut self) {
+        self.is_unsaved = true;
     }
 
     /// Returns the work that this node or an operator's has yet to do.
     pub(crate) fn unfinished(&self) -> BTreeSet<Unfinished> {
         let all = [
-            (self.is_unsaved, Unfinished::Unsaved),
+            (self.has_save_failed, Unfinished::Unsaved),
             (self.is_behind, Unfinished::Behind),
             (self.is_outdated() || self.accepts_compromised(), Unfinished::CompromisedSecret),
             (!self.rivals.is_empty(), Unfinished::Conflict),

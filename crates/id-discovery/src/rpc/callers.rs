@@ -162,15 +162,15 @@ impl Callers {
         Self { limits, access, busy, started: Instant::now(), state, handshakes, tag_waits }
     }
 
-    /// Admits a connection, if the limits allow it.
+    /// Admits a connection, if the limits allow it. All commands of the data directory's owner share
+    /// one key and one host, so only the total limits them.
     pub(crate) fn enter(&self, caller: PublicKey, host: Host) -> Option<ConnectionGuard> {
-        let mut state = self.lock();
+        let (is_owner, mut state) = (self.access.list().is_owner(&caller), self.lock());
         let n_of_caller = state.by_caller.get(&caller).copied().unwrap_or_default();
         let n_of_host = state.by_host.get(&host).copied().unwrap_or_default();
-        let has_room = state.n_open < self.limits.max_connections
-            && n_of_caller < self.limits.max_per_caller
-            && n_of_host < self.limits.max_per_host;
-        if !has_room {
+        let has_share =
+            n_of_caller < self.limits.max_per_caller && n_of_host < self.limits.max_per_host;
+        if state.n_open >= self.limits.max_connections || !(has_share || is_owner) {
             return None;
         }
         state.n_open += 1;

@@ -390,13 +390,9 @@ impl Responder {
     }
 
     /// Charges a listing to `caller`, and returns whether it is within its rate limit. The owner of
-    /// the data directory has the operators' higher limit.
+    /// the data directory has none: each of its commands lists, and playbooks run many at once.
     pub(super) fn charge_list(&self, caller: PublicKey, callers: &Callers) -> bool {
-        let now = Instant::now();
-        match self.access.list().is_owner(&caller) {
-            true => callers.charge_import(caller, now),
-            false => callers.charge_list(caller, now),
-        }
+        self.access.list().is_owner(&caller) || callers.charge_list(caller, Instant::now())
     }
 
     pub(super) fn too_many_listings(&self) -> RpcResponse {

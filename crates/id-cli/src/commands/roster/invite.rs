@@ -14,7 +14,7 @@ use crate::{
     cli::InviteArgs,
     clock::unix_now,
     commands::secret::{Operator, Secrets},
-    exit::Exit,
+    exit::{CliError, Exit},
     stderr,
 };
 
@@ -39,17 +39,21 @@ pub(super) async fn run(operator: &mut Operator, args: &InviteArgs) -> Result<Ex
         valid_secs: args.expires.as_secs(),
         lease_secs: args.reusable.then(|| args.lease.unwrap_or(LEASE_SECS)),
     };
-    operator.change_roster(&change).await?;
-    let secrets = operator.ask().await?;
+    let checked = operator.roster()?.check(&change, operator.node.id, unix_now());
+    checked.map_err(CliError::failure)?;
+    let mut secrets = operator.ask().await?;
     let mut peers = sponsors(operator, &secrets)?;
     peers.truncate(if args.reusable { REUSABLE_PEERS } else { SINGLE_USE_PEERS });
     let mut hosts = args.via.clone();
     hosts.extend(operator.hosts().into_iter().filter(|it| !args.via.contains(it)).take(MAX_HOSTS));
-    writeln!(
-        stdout(),
-        "{}",
-        fitted(RosterInvitation { roster, key, peers }, hosts, args.via.len())?
-    )?;
+    let text = fitted(RosterInvitation { roster, key, peers }, hosts, args.via.len())?;
+    // Only a revocation frees a reserved name, so the reservation is the last step that can fail. The
+    // line ends after it, so that no reader uses the invitation too early.
+    write!(stdout(), "{text}").and_then(|()| stdout().flush())?;
+    let authorized = operator.authorize(&change).await;
+    let _ = writeln!(stdout());
+    secrets.unfinished =
+        authorized.inspect_err(|_| stderr::note("that invitation was not confirmed"))?;
     let (admits, time) = (
         if args.reusable { "any number of machines" } else { "one machine" },
         in_days(args.expires),

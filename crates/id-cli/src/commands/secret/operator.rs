@@ -12,7 +12,7 @@ use id_client::{
     id_proto::{
         BootstrapList, HostPort, Network, PeerRef, SecretChange, SyncRequest,
         iroh_base::{EndpointAddr, PublicKey, RelayUrl},
-        roster::{BucketDigests, RosterChange, Summary},
+        roster::{BucketDigests, RosterChange, Summary, Unfinished},
     },
 };
 use id_node::{data_dir, roster::Roster, settings::running_text};
@@ -152,11 +152,20 @@ impl Operator {
         Ok(())
     }
 
+    /// Changes the roster, and updates the copy.
     pub(crate) async fn change_roster(&mut self, change: &RosterChange) -> Result<(), CliError> {
+        self.authorize(change).await?;
+        self.fetch_roster().await
+    }
+
+    /// Changes the roster by a single request, and returns the node's unfinished work.
+    pub(crate) async fn authorize(
+        &self,
+        change: &RosterChange,
+    ) -> Result<BTreeSet<Unfinished>, CliError> {
         let session = self.patient().connect(self.node.clone());
         let made = async { session.await?.change_roster(change).await };
-        made.await.map_err(|error| self.failed(&error))?;
-        self.fetch_roster().await
+        Ok(made.await.map_err(|error| self.failed(&error))?.unfinished)
     }
 
     /// Waits until all live nodes have the newest secret, and reports any node without it. If the

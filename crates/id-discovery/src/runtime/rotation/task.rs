@@ -334,7 +334,7 @@ impl RotationTask {
         }
         self.trust();
         self.syncer.restart().await;
-        self.parts.handle.lock().set_saved(false);
+        self.parts.handle.lock().require_save();
         self.commit(None).await;
     }
 

@@ -1,0 +1,169 @@
+//! The commands for a roster and its services, with a real node on loopback.
+
+use std::{
+    fs::File,
+    io::{BufRead, BufReader},
+    process::{Command, Stdio},
+    sync::Arc,
+    time::SystemTime,
+};
+
+use id_harness::Process;
+use id_node::{
+    AccessList, HostConfig, Node, NodeConfig, SecretSettings,
+    data_dir::DataDir,
+    endpoint::{self, EndpointOptions},
+    id_client::Client,
+    services::{self, Services},
+};
+use id_proto::{
+    Network,
+    iroh_base::PublicKey,
+    roster::{RecordAction, RosterInvitation, SignedRecord, Voucher},
+};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::{
+    released::lost,
+    secret::note,
+    support::{Ended, ended, id_cli, run},
+};
+
+/// The only operator of a network, with the service `web`.
+struct Cellar {
+    node: Node,
+    services: Services,
+    home: TempDir,
+}
+
+impl Cellar {
+    async fn start() -> Self {
+        let (home, network) =
+            (tempfile::tempdir().unwrap(), Network::derive("office", "s").unwrap());
+        let dir = Arc::new(DataDir::open(home.path().join("share/id-node")).unwrap());
+        dir.save_network(&network).unwrap();
+        let own = [dir.make_operator_key().unwrap().public()];
+        let (name, data_dir) = (Some("cellar".to_owned()), Some(dir.clone()));
+        let mut config = NodeConfig { name, data_dir, ..NodeConfig::new(network.clone()) };
+        config.membership.access =
+            AccessList { own: own.into(), operators: own.into(), ..AccessList::default() };
+        let options =
+            EndpointOptions { secret_key: Some(dir.identity().unwrap()), ..on_loopback() };
+        let specs = vec!["web=9,check=none".parse().unwrap()];
+        let (node, services) = Node::spawn_with_services(
+            endpoint::bind(options).await.unwrap(),
+            config,
+            services::Config { specs, ..Default::default() },
+            SecretSettings::of(network),
+            HostConfig::default(),
+        )
+        .await
+        .unwrap();
+        note(&node, &dir);
+        let cellar = Self { node, services, home };
+        cellar.succeeds("members adopt --yes");
+        cellar
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = id_cli(self.home.path(), line.split(' '));
+        command.env("ID_CLI_RELAY", "disabled").stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    }
+
+    #[track_caller]
+    fn succeeds(&self, line: &str) -> Ended {
+        let ended = run(self.command(line));
+        assert_eq!(ended.code, Some(0), "{line}: {}", ended.err);
+        ended
+    }
+
+    /// Has a new key join by the invitation that `line` prints.
+    async fn invited(&self, line: &str) -> PublicKey {
+        let invitation: RosterInvitation = self.succeeds(line).out.trim().parse().unwrap();
+        let endpoint = endpoint::bind(on_loopback()).await.unwrap();
+        let voucher = Voucher::sign(&invitation.key, invitation.roster, &endpoint.id());
+        let join = RecordAction::Join { voucher, name: None };
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        let join = SignedRecord::sign(invitation.roster, join, now, endpoint.secret_key()).unwrap();
+        let session = Client::new(endpoint.clone()).connect(self.node.endpoint().addr());
+        session.await.unwrap().join_roster(&join).await.unwrap();
+        endpoint.close().await;
+        endpoint.id()
+    }
+}
+
+fn on_loopback() -> EndpointOptions {
+    EndpointOptions { bind: Some(([127, 0, 0, 1], 0).into()), ..EndpointOptions::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fifty_parallel_invitations_and_listings_succeed() {
+    let cellar = Cellar::start().await;
+    let lines = (0..50).flat_map(|n| [format!("invite --name host{n}"), "members".to_owned()]);
+    let children: Vec<_> = lines.map(|line| cellar.command(&line).spawn().unwrap()).collect();
+    let all: Vec<_> =
+        children.into_iter().map(|it| ended(it.wait_with_output().unwrap())).collect();
+    for ended in all {
+        assert_eq!(ended.code, Some(0), "{}", ended.err);
+    }
+    assert_eq!(cellar.node.roster().unwrap().invitations().len(), 50);
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_invitation_reserves_no_name() {
+    let cellar = Cellar::start().await;
+    let mut full_disk = cellar.command("invite --name attic");
+    full_disk.stdout(File::create("/dev/full").unwrap());
+    assert_eq!(run(full_disk).code, Some(1));
+    cellar.succeeds("invite --name attic");
+    let taken = run(cellar.command("invite --name attic"));
+    assert_eq!((taken.code, &*taken.out), (Some(1), ""), "{}", taken.err);
+    assert_eq!(cellar.node.roster().unwrap().invitations().len(), 1);
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ephemeral_member_becomes_permanent_only_on_request() {
+    let cellar = Cellar::start().await;
+    let id = cellar.invited("invite --name admins --reusable").await;
+    let rename = format!("members admit {id} --name ash");
+    let refused = run(cellar.command(&rename));
+    assert!(refused.code == Some(1) && refused.err.contains("ephemeral"), "{}", refused.err);
+    assert_eq!(cellar.node.roster().unwrap().role(&id, 0), Some("ephemeral"));
+
+    let admitted = cellar.succeeds(&format!("members admit {id}"));
+    assert!(admitted.err.contains("permanent now, and rules for @admins"), "{}", admitted.err);
+    assert!(cellar.succeeds(&rename).err.contains("allow=admins-"));
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forward_refuses_a_short_id_and_warns_of_an_unknown_name() {
+    let cellar = Cellar::start().await;
+    let short =
+        run(cellar.command(&format!("forward 0 web --on {}", cellar.node.id().fmt_short())));
+    assert!(short.code == Some(2) && short.err.contains("incomplete node id"), "{}", short.err);
+
+    let mut forward = Process::spawn(&mut cellar.command("forward 0 web --on celar")).unwrap();
+    let warning = BufReader::new(forward.take_stderr().unwrap()).lines().next().unwrap().unwrap();
+    assert_eq!(warning, "warning: --on: celar is no member and no open invitation");
+    cellar.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn released_fields_of_services_are_kept() {
+    let cellar = Cellar::start().await;
+    let mut views = cellar.node.watch();
+    tokio::select! {
+        () = cellar.services.follow_tags(async |tags| cellar.node.set_tags(tags).await) => {}
+        _ = views.wait_for(|view| view.own.tag("svc.web").is_some()) => {}
+    }
+    let then = serde_json::from_str(include_str!("../released/a0b5ffe/services.json")).unwrap();
+    let now: Value = serde_json::from_str(&cellar.succeeds("services --json").out).unwrap();
+    assert_eq!(now["services"][0]["service"], "web");
+    assert_eq!(lost(&then, &now, "services.json"), [""; 0]);
+    cellar.node.shutdown().await;
+}
