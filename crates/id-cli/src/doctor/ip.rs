@@ -2,7 +2,7 @@
 
 use super::{
     Finding, Step,
-    facts::{Facts, Routes},
+    facts::{Dial, Facts, Routes},
     udp,
 };
 
@@ -27,6 +27,11 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             "no default route for IPv4 or IPv6: only the local network is reachable",
             "no action is needed if all members are on the local network",
         ),
+        Routes { v4: None, v6: None } if all_peers_respond(facts) => Finding::warning(
+            STEP,
+            "no route for IPv4 or IPv6: only this machine is reachable",
+            "no action is needed if all members run on this machine",
+        ),
         Routes { v4: None, v6: None } => {
             Finding::fault(STEP, "no route for IPv4 or IPv6", "connect this machine to a network")
         }
@@ -37,4 +42,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
 fn has_local_network(facts: &Facts) -> bool {
     let by_multicast = facts.mdns.as_ref().is_some_and(|mdns| mdns.check.way_out.is_some());
     by_multicast || udp::has_answer(facts)
+}
+
+/// Returns whether the node has peers, and none needs a route.
+fn all_peers_respond(facts: &Facts) -> bool {
+    let queried = facts.peers.iter().map(|peer| peer.outcome.is_ok());
+    let dialled = facts.listed.iter().filter(|peer| peer.dial != Dial::Skipped);
+    let all: Vec<_> = queried.chain(dialled.map(|peer| peer.dial == Dial::Reached)).collect();
+    all.contains(&true) && !all.contains(&false)
 }

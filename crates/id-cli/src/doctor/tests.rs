@@ -406,6 +406,9 @@ fn lan_without_default_route_is_a_warning() {
     assert_eq!(verdict(None, Vec::new()), Verdict::Fault);
     assert_eq!(verdict(None, vec![silent(2)]), Verdict::Fault);
     assert_eq!(verdict(None, vec![peer(2)]), Verdict::Warning);
+    let local = || Peer { is_here: true, ..peer(2) };
+    assert_eq!(verdict(None, vec![local()]), Verdict::Warning);
+    assert_eq!(verdict(None, vec![local(), silent(3)]), Verdict::Fault);
     assert_eq!(verdict(Some(Ipv4Addr::new(10, 0, 0, 1)), Vec::new()), Verdict::Warning);
 }
 

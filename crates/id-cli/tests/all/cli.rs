@@ -331,7 +331,7 @@ fn closed_pipe_is_success() {
 #[cfg(unix)]
 #[test]
 fn interrupt_prints_partial_results() {
-    for signal in ["INT", "TERM"] {
+    for signal in ["SIGINT", "SIGTERM"] {
         let home = home();
         let args = ["peers", &nobody(), "--no-relay", "--format", "jsonl"];
         let mut command = id_cli(home.path(), args);
@@ -340,8 +340,7 @@ fn interrupt_prints_partial_results() {
         let mut out = std::io::BufReader::new(child.stdout.take().unwrap());
         let mut lines = String::new();
         std::io::BufRead::read_line(&mut out, &mut lines).unwrap();
-        let kill = Command::new("kill").args(["-s", signal, &child.id().to_string()]).status();
-        assert!(kill.unwrap().success());
+        id_harness::signal(signal.parse().unwrap(), &[child.id()]).unwrap();
         std::io::Read::read_to_string(&mut out, &mut lines).unwrap();
         let ended = support::ended(child.wait_with_output().unwrap());
 

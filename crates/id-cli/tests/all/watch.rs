@@ -42,9 +42,7 @@ impl Watch {
     /// Interrupts the watch, and returns its exit code and stderr.
     #[cfg(unix)]
     fn interrupt(self) -> (Option<i32>, String) {
-        let id = self.child.id().to_string();
-        let kill = std::process::Command::new("kill").args(["-s", "INT", &id]).status();
-        assert!(kill.unwrap().success());
+        id_harness::signal("SIGINT".parse().unwrap(), &[self.child.id()]).unwrap();
         self.ended()
     }
 
