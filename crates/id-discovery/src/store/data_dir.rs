@@ -17,6 +17,7 @@
 //! known           live and departed peers, each with its state and the time of that state
 //! targets         the addresses at which peers last served metrics, once `/targets` was requested
 //! drained         the names of the services that are drained
+//! saved.*         the daemon's saved settings, their lock, and those of the previous network
 //! cli-key         the key with which id-cli queries a node that restricts callers; mode 0600
 //! operator-key    the key with which id-cli submits peers and blobs; mode 0600
 //! relay-token     the relay access token, for local programs; mode 0600
@@ -38,6 +39,8 @@ pub(crate) mod previous;
 pub(crate) mod roster;
 #[cfg(feature = "daemon")]
 mod runtime_file;
+#[cfg(feature = "daemon")]
+mod saved_settings;
 #[cfg(feature = "daemon")]
 pub(crate) mod targets;
 #[cfg(test)]
@@ -63,6 +66,9 @@ use self::peer_cache::PeerCache;
 pub use self::roster::roster;
 #[cfg(feature = "daemon")]
 pub use self::runtime_file::{RuntimeFile, RuntimeFileError};
+#[cfg(feature = "daemon")]
+#[doc(hidden)]
+pub use self::saved_settings::SavedSettingsFile;
 pub use crate::core::keyring::history::SecretHistory;
 
 /// A node's data directory, which keeps its identity and its peers across restarts.
