@@ -1,5 +1,6 @@
 //! Support code for the binary: logging, signals, reloads and error hints.
 
+pub(crate) mod change;
 #[cfg(feature = "dht")]
 pub(crate) mod dht_server;
 pub(crate) mod enrolment;
@@ -7,10 +8,12 @@ pub(crate) mod heap;
 pub(crate) mod logging;
 pub(crate) mod reload;
 pub(crate) mod runtime_files;
+mod saved;
 #[cfg(unix)]
 pub(crate) mod service_manager;
 pub(crate) mod show;
 pub(crate) mod signals;
+pub(crate) mod target;
 #[cfg(windows)]
 pub(crate) mod windows_service;
 
@@ -143,6 +146,13 @@ pub(crate) fn warn_of_misplaced(tags: &Tags) {
             tags,
             "tags named like settings are announced to all peers and configure nothing; move settings above [tag]"
         );
+    }
+}
+
+/// Warns of saved settings that have no effect.
+pub(crate) fn warn_of_ignored(settings: &Settings) {
+    for warning in settings.layers.ignored() {
+        warn!(event = "saved_settings_ignored", "{warning}");
     }
 }
 

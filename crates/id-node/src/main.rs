@@ -14,7 +14,7 @@ use id_node::{
     endpoint::{self, EndpointOptions},
     http::HttpServer,
     services::Services,
-    settings::Enrolment,
+    settings::{Change, Enrolment},
 };
 use iroh::Endpoint;
 use tokio::{net::TcpListener, time::timeout};
@@ -44,11 +44,12 @@ fn main() -> ExitCode {
     if let Some(command) = given.enrolment().cloned() {
         return enrol(&command, given);
     }
+    if let Some(change) = given.change() {
+        return change_settings(change, &given);
+    }
     match &given.args.command {
         None => with_settings(&given, run),
-        Some(Command::Config(Config::Show(how))) => {
-            with_settings(&given, |settings| show(settings, how.json))
-        }
+        Some(Command::Config(Config::Show(how))) => show(&given, how.json),
         Some(Command::Completions { shell }) => {
             exit_code(LogFormat::Text, cli::completions(Args::command_line(), *shell))
         }
@@ -74,9 +75,21 @@ fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
         Ok(peers) if command.starts() => with_settings(&given, |settings| {
             let mut settings = settings.clone();
             settings.live.bootstrap.extend(peers);
-            run(&settings)
+            run(&settings).inspect_err(|_| cli::enrolment::report_failure(&given))
         }),
         outcome => exit_code(log_format, outcome.map(drop)),
+    }
+}
+
+fn change_settings(change: &Change, given: &Given) -> ExitCode {
+    let log_format = given.args.options.log_format.unwrap_or_default();
+    logging::set_note_format(log_format);
+    match cli::change::Plan::new(change, given) {
+        Ok(plan) => exit_code(log_format, plan.perform()),
+        Err(error) => {
+            logging::print_error(log_format, &error);
+            ExitCode::from(cli::EXIT_USAGE)
+        }
     }
 }
 
@@ -102,10 +115,18 @@ fn exit_code(log_format: LogFormat, outcome: Result<()>) -> ExitCode {
     }
 }
 
-fn show(settings: &Settings, json: bool) -> Result<()> {
-    let shown = Report::running(settings).unwrap_or_else(|| Report::new(settings));
-    let text = if json { shown.to_json() } else { shown.to_toml() };
-    std::io::stdout().write_all(text.as_bytes()).context("can't print the settings")
+/// Prints the settings. Without any option, they are those of this machine's node.
+fn show(given: &Given, json: bool) -> ExitCode {
+    let print = |report: Report| {
+        let text = if json { report.to_json() } else { report.to_toml() };
+        std::io::stdout().write_all(text.as_bytes()).context("can't print the settings")
+    };
+    let of_machine = Report::is_of_machine(given).then(|| cli::target::for_config(given).ok());
+    let of_machine = of_machine.flatten();
+    match of_machine.as_ref().and_then(Report::running) {
+        Some(report) => exit_code(LogFormat::Text, print(report)),
+        None => with_settings(of_machine.as_ref().unwrap_or(given), |it| print(Report::new(it))),
+    }
 }
 
 fn run(settings: &Settings) -> Result<()> {
@@ -140,6 +161,7 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     let secret_key = data_dir.as_ref().map(|dir| dir.identity()).transpose()?;
     cli::warn_if_open(&settings.network);
     cli::warn_of_misplaced(&settings.tags());
+    cli::warn_of_ignored(settings);
     let secrets = settings.secrets(settings.network.clone())?;
     let relay_token = endpoint::configured_token()?;
     if let Some(dir) = &data_dir {
@@ -207,6 +229,7 @@ async fn serve(
     };
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
     let (announced, dns) = (cli::announced(settings, http), cli::listen_dns(settings).await?);
+    let settings = &cli::enrolment::save_at_start(settings)?;
     let (node, services) =
         Node::spawn_with_services(endpoint, config, announced, secrets, settings.hosts()).await?;
     let _dns = dns.map(|sockets| services.serve_dns(sockets));
@@ -295,6 +318,13 @@ async fn serve_until_stopped(
 
 /// Reloads on each SIGHUP, and returns on a stop signal.
 async fn handle_signals(signals: &mut Signals, mut reloader: Reloader<'_>) {
+    // `config set` cannot reach a node that is starting.
+    if reloader.is_outdated() {
+        tokio::select! {
+            () = reloader.reload() => {}
+            () = signals.stop() => return,
+        }
+    }
     while signals.next().await == Request::Reload {
         service_manager::reloading();
         tokio::select! {

@@ -1,11 +1,14 @@
 //! The directories of nodes that run as a service, shared by `id-node` and `id-cli`.
 
 use std::{
-    env,
+    env, io,
     path::{Path, PathBuf},
 };
 
-use crate::data_dir::{SERVICE_DIR, SERVICE_RUNTIME_DIR};
+use crate::data_dir::{SERVICE_DIR, SERVICE_RUNTIME_DIR, is_used, pending_enrolment};
+
+/// The user that may read a service's data directory.
+pub const ROOT: &str = if cfg!(windows) { "an administrator" } else { "root" };
 
 /// Homebrew's default prefixes on Apple silicon and on Intel.
 const MACOS_PREFIXES: [&str; 2] = ["/opt/homebrew", "/usr/local"];
@@ -18,6 +21,31 @@ pub fn data_dir() -> PathBuf {
 /// Returns the directory in which the system's service publishes `node.json` for all local users.
 pub fn runtime_dir() -> PathBuf {
     if cfg!(windows) { WindowsDir::Runtime.path() } else { SERVICE_RUNTIME_DIR.into() }
+}
+
+/// Returns the configuration file of the system's service.
+pub fn config_file() -> PathBuf {
+    let dir = if cfg!(windows) { WindowsDir::Config.path() } else { "/etc/id-node".into() };
+    dir.join("id-node.toml")
+}
+
+/// Returns the file from which the system's service receives a shared secret.
+pub fn credential_file() -> PathBuf {
+    match cfg!(windows) {
+        true => WindowsDir::Config.path().join("topic-secret"),
+        false => "/etc/credstore/id-node.topic-secret".into(),
+    }
+}
+
+/// Returns whether a node has run in `dir`, or `init` or `join` was tried on it.
+pub fn is_set_up(dir: &Path) -> bool {
+    is_used(dir) || pending_enrolment(dir).is_some()
+}
+
+/// Returns a service's data directory that this user may not read.
+pub fn hidden_data_dir() -> Option<PathBuf> {
+    let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    data_dirs().into_iter().find(|dir| dir.read_dir().is_err_and(is_denied))
 }
 
 /// Returns the data directories of the system's service and of Homebrew's, in search order.

@@ -1,4 +1,5 @@
-//! Node settings, merged from flags, environment variables and the configuration file.
+//! Node settings, merged from flags, environment variables, the configuration file and the settings
+//! that are saved in the data directory.
 //!
 //! `id-node` runs with them, and `id-cli doctor` checks them.
 #![expect(
@@ -6,13 +7,21 @@
     reason = "an option's meaning is its help, and a setting's is its option's"
 )]
 
-mod added;
 mod args;
+mod change;
 mod enrolment;
+pub(crate) mod file;
+mod kinds;
+mod layer;
 mod layers;
 pub mod live;
+pub(crate) mod log;
 mod network;
+mod options;
 mod resolved;
+mod saved;
+mod service_list;
+mod table;
 mod tags;
 
 use std::path::{Path, PathBuf};
@@ -22,20 +31,50 @@ use id_discovery::daemon::MAX_SEEDS;
 use id_proto::{BootstrapList, PeerRef};
 use serde_json::Value;
 
-pub(crate) use self::added::Added;
+use self::table::Setting;
 #[doc(hidden)]
-pub use self::enrolment::{Enrolment, Join};
 pub use self::{
-    added::{
-        ACCEPT_SECRET_FILE, FAILURE_TIMEOUT, REMEMBER_GONE, SECRET_OPERATOR, SERVICE, SERVICE_USER,
-        TAG,
-    },
-    args::{Args, Command, Config, Options, Show, heed_no_empty_variable},
-    layers::{Given, Layers, Origin, Values},
+    args::CLI_COMMANDS,
+    change::Change,
+    enrolment::{Enrolment, Join, Start},
+    saved::Saved,
+};
+pub use self::{
+    args::{Args, Command, Config, Show, heed_no_empty_variable},
+    layer::Values,
+    layers::{Given, Layers, Origin},
+    options::Options,
     resolved::Settings,
     tags::{named_like_settings, with_listener},
 };
-use crate::{AccessList, config_file::ConfigFile, data_dir::running_settings};
+use crate::{AccessList, data_dir::running_settings};
+
+/// The key of `--tag`.
+pub const TAG: &str = "tag";
+/// The key of `--remember-gone`.
+pub const REMEMBER_GONE: &str = "remember-gone";
+/// The key of `--accept-secret-file`.
+pub const ACCEPT_SECRET_FILE: &str = "accept-secret-file";
+/// The key of `--secret-operator`.
+pub const SECRET_OPERATOR: &str = "secret-operator";
+/// The key of `--failure-timeout`.
+pub const FAILURE_TIMEOUT: &str = "failure-timeout";
+/// The key of `--service`.
+pub const SERVICE: &str = "service";
+/// The key of `--service-user`.
+pub const SERVICE_USER: &str = "service-user";
+
+/// Returns whether a running node applies a change of this key.
+#[doc(hidden)]
+pub fn reloads(key: &str) -> bool {
+    Setting::named(key).is_some_and(|it| it.traits.reloads)
+}
+
+/// Returns the other key that can override this one, such as `no-relay` for `relay`.
+#[doc(hidden)]
+pub fn opposite(key: &str) -> Option<&'static str> {
+    Some(Setting::named(key)?.opposite()?.key)
+}
 
 /// Invalid or conflicting settings, or an unreadable file. Displays as one line without secrets.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +82,8 @@ use crate::{AccessList, config_file::ConfigFile, data_dir::running_settings};
 pub struct SettingsError(anyhow::Error);
 
 impl Settings {
-    /// Resolves `options` on top of the current contents of the configuration file.
+    /// Resolves `options` on top of the current contents of the configuration file and of the
+    /// saved settings.
     ///
     /// # Errors
     ///
@@ -115,13 +155,13 @@ pub fn running(data_dir: &Path) -> Option<Options> {
         Some((key.clone(), toml::Value::try_from(value).ok()?))
     });
     let table = toml::Value::Table(set.collect());
-    let file: ConfigFile = table.try_into().ok()?;
+    let file: Options = table.try_into().ok()?;
     Some(Options { data_dir: Some(data_dir.to_owned()), ..file })
 }
 
 /// Returns the `accept-secret-file` of the node running in `data_dir`.
 pub fn running_accepted_secret(data_dir: &Path) -> Option<PathBuf> {
-    running_text(data_dir, added::ACCEPT_SECRET_FILE).map(Into::into)
+    running_text(data_dir, ACCEPT_SECRET_FILE).map(Into::into)
 }
 
 /// Returns a textual setting of the node running in `data_dir`.

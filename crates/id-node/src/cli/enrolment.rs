@@ -2,6 +2,7 @@
 //!
 //! [`Stored::transition`] decides what each command does in each state.
 
+mod flags;
 mod invitation;
 mod join;
 
@@ -11,22 +12,21 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::daemon::enrolment::{self, Request, Stored, Transition};
 use id_node::{
     config_file::LogFormat,
-    data_dir::{self, DataDir, RuntimeFile},
+    data_dir::{self, DataDir},
+    roster::Roster,
     service,
-    settings::{Enrolment, Given, Origin, Settings},
+    settings::{Enrolment, Given, Settings, Start},
     text,
 };
 use id_proto::iroh_base::EndpointAddr;
 
+pub(crate) use self::flags::{report_failure, save_at_start};
 use self::join::Join;
-use super::logging;
-
-/// The flags whose effect outlasts `--no-start`, or that concern only the command's output.
-const LASTING_FLAGS: [&str; 4] = ["data-dir", "name", "log-format", "log-level"];
+use super::{logging, saved, target};
 
 /// A validated subcommand.
 #[expect(clippy::large_enum_variant, reason = "a program has one")]
@@ -39,6 +39,8 @@ pub(crate) enum Plan {
     Leave {
         path: PathBuf,
         is_confirmed: bool,
+        /// The data directory of a service that stays as it is.
+        service: Option<PathBuf>,
     },
     /// The invitation contains the secret, and works as a bootstrap ticket.
     SharedSecret,
@@ -49,29 +51,40 @@ pub(crate) struct Target {
     path: PathBuf,
     settings: Settings,
     starts: bool,
+    /// Whether the only operator of a network may leave it for another.
+    is_confirmed: bool,
 }
 
 impl Plan {
     /// Validates the subcommand. An invitation with a secret is added to the bootstrap peers.
     pub(crate) fn new(command: &Enrolment, given: &mut Given) -> Result<Self> {
         match command {
-            Enrolment::Init { network, .. } => {
+            Enrolment::Init { network, start } => {
                 let topic = text::seen(network);
                 text::ambiguity(&topic).map_or(Ok(()), |why| Err(anyhow!("TOPIC: {why}")))?;
-                Ok(Self::Init { topic, target: Target::new(given, command.starts())? })
+                let target = Target::new(given, start, |roster| roster.topic() == topic)?;
+                Ok(Self::Init { topic, target })
             }
             Enrolment::Join(args) => {
                 Ok(Join::new(args, given)?.map_or(Self::SharedSecret, Self::Join))
             }
             Enrolment::Leave(args) => {
-                let options = given.with_file()?.options;
+                let chosen = target::for_leave(given)?;
+                let options = chosen.with_file()?.options;
                 ensure!(
                     options.topic_secret.is_none() && options.topic_secret_file.is_none(),
                     "the settings would enter the network again: remove its topic and secret first"
                 );
-                let path = Settings::data_dir_of(given)
+                let path = Settings::data_dir_of(&chosen)
                     .context("--ephemeral: there is nothing to leave")?;
-                Ok(Self::Leave { path, is_confirmed: args.yes })
+                if target::is_service(&path) {
+                    ensure_service_stays_out()?;
+                }
+                Ok(Self::Leave {
+                    path,
+                    is_confirmed: args.yes,
+                    service: target::passed_over(&chosen),
+                })
             }
         }
     }
@@ -82,7 +95,10 @@ impl Plan {
             Self::SharedSecret => {}
             Self::Init { topic, target } => init(&topic, &target)?,
             Self::Join(join) => return join.perform(),
-            Self::Leave { path, is_confirmed } => leave(&path, is_confirmed)?,
+            Self::Leave { path, is_confirmed, service } => {
+                leave(&path, is_confirmed)?;
+                service.inspect(|dir| report_unchanged(dir));
+            }
         }
         Ok(Vec::new())
     }
@@ -107,7 +123,7 @@ fn init(topic: &str, target: &Target) -> Result<()> {
         let dir = target.open(&before, &transition)?;
         enrolment::found(&dir, topic, target.settings.live.name.clone())?;
     }
-    target.report("founded", &before, &transition, &[])?;
+    target.finish("founded", &before, &transition)?;
     if matches!(transition, Transition::Enter | Transition::Replace) {
         let start = if target.starts { "" } else { "start the node, and " };
         logging::note(&format!("next: {start}add a machine with `id-cli invite --name NAME`"));
@@ -123,15 +139,11 @@ fn leave(path: &Path, is_confirmed: bool) -> Result<()> {
     }
     let dir = DataDir::open(path)?;
     if !is_confirmed && stored.is_only_operator() {
-        ensure!(
-            stdin().is_terminal(),
-            "{}: add another with `id-cli operators add NAME`, or run `id-node leave --yes`",
-            only_operator(&stored)
-        );
-        confirm(&stored)?;
+        confirm(&stored, "run `id-node leave --yes`")?;
     }
     let (kept, topic) = (dir.set_aside(true)?, stored.topic().unwrap_or_default());
     logging::note(&format!("left {topic}; its keys and files are kept in {}", kept.display()));
+    saved::set_aside(path)?;
     if let Some(me) = stored.me.filter(|_| stored.member().is_some() && !stored.is_only_operator())
     {
         logging::note(&format!(
@@ -142,6 +154,26 @@ fn leave(path: &Path, is_confirmed: bool) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the service's own settings hold a secret, with which it would enter the network again.
+fn ensure_service_stays_out() -> Result<()> {
+    let layers = Given::of_options(target::service_config(), Default::default()).with_file()?;
+    let has_secret =
+        layers.options.topic_secret.is_some() || layers.options.topic_secret_file.is_some();
+    let credential = Some(service::credential_file()).filter(|file| file.exists());
+    match credential.or_else(|| target::service_config().filter(|_| has_secret)) {
+        Some(file) => bail!(
+            "the service would enter the network again with the secret from {}: remove that first",
+            file.display()
+        ),
+        None => Ok(()),
+    }
+}
+
+fn report_unchanged(service: &Path) {
+    let dir = service.display();
+    logging::note(&format!("this machine's service is unchanged: it has --data-dir {dir}"));
+}
+
 fn only_operator(stored: &Stored) -> String {
     let topic = stored.roster.as_ref().map_or("", |it| it.topic());
     format!(
@@ -149,31 +181,39 @@ fn only_operator(stored: &Stored) -> String {
     )
 }
 
-/// Warns before the only operator leaves, and asks if there is a terminal.
-fn confirm(stored: &Stored) -> Result<()> {
+/// Asks before the only operator leaves. Without a terminal, fails and advises `otherwise`.
+fn confirm(stored: &Stored, otherwise: &str) -> Result<()> {
+    ensure!(
+        stdin().is_terminal() && stderr().is_terminal(),
+        "{}: add another with `id-cli operators add NAME`, or {otherwise}",
+        only_operator(stored)
+    );
     logging::note(&only_operator(stored));
-    if stdin().is_terminal() && stderr().is_terminal() {
-        write!(stderr(), "Leave that network? [y/N] ")?;
-        let answer = stdin().lines().next().transpose()?.unwrap_or_default();
-        ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing is changed");
-    }
+    write!(stderr(), "Leave that network? [y/N] ")?;
+    let answer = stdin().lines().next().transpose()?.unwrap_or_default();
+    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing is changed");
     Ok(())
 }
 
 impl Target {
-    fn new(given: &Given, starts: bool) -> Result<Self> {
-        let settings = Settings::before_enrolment(given)?;
+    /// `is_wanted` recognises the roster of the network that the command names.
+    fn new(given: &mut Given, start: &Start, is_wanted: impl Fn(&Roster) -> bool) -> Result<Self> {
+        // The roster keeps it, and an operator may change it there.
+        given.store_elsewhere("name");
+        let stored = Settings::data_dir_of(given).and_then(|dir| Stored::read(&dir).ok());
+        let roster = stored.and_then(|it| it.roster).filter(is_wanted);
+        let settings = Settings::before_enrolment(given, roster.as_ref().map(Roster::topic))?;
         let path = settings.data_dir.clone();
         let path =
             path.context("--ephemeral: a member needs a data directory; a temporary one will do")?;
-        Ok(Self { path, settings, starts })
+        Ok(Self { path, settings, starts: !start.no_start, is_confirmed: start.yes })
     }
 
     /// Locks the directory for `transition`.
     fn open(&self, before: &Stored, transition: &Transition) -> Result<Arc<DataDir>> {
         let dir = DataDir::open(&self.path)?;
-        if self.replaces(transition) && before.is_only_operator() {
-            confirm(before)?;
+        if self.replaces(transition) && before.is_only_operator() && !self.is_confirmed {
+            confirm(before, "repeat this command with --yes")?;
         }
         Ok(dir.into())
     }
@@ -183,14 +223,8 @@ impl Target {
             || matches!(transition, Transition::Resume(from) if *from != self.path)
     }
 
-    /// Reports the new state, and the options that had no effect, except the `saved` options.
-    fn report(
-        &self,
-        verb: &str,
-        before: &Stored,
-        transition: &Transition,
-        saved: &[&str],
-    ) -> Result<()> {
+    /// Brings the saved settings in line with the new state, and reports it.
+    fn finish(&self, verb: &str, before: &Stored, transition: &Transition) -> Result<()> {
         if let Some(topic) = before.topic().filter(|_| self.replaces(transition)) {
             let kept = self.path.join("previous-*");
             logging::note(&format!(
@@ -199,21 +233,17 @@ impl Target {
             ));
         }
         let after = Stored::read(&self.path)?;
+        // Two networks may have one topic.
+        if before.roster.as_ref().map(Roster::id) != after.roster.as_ref().map(Roster::id) {
+            saved::set_aside(&self.path)?;
+        }
         let name = after.member().and_then(|it| it.name.as_deref());
         if !self.starts {
             super::ignored_name(&self.settings, name).inspect(|line| logging::note(line));
-            self.report_unsaved(saved);
+            flags::save_for_later(&self.settings, &self.path)?;
+            logging::note(&format!("prepared the data directory {}", self.path.display()));
         }
-        let has_service = RuntimeFile::read(&service::runtime_dir()).ok().flatten();
-        if self.settings.origin("data-dir") == Origin::Default
-            && has_service.is_some_and(|it| Some(it.node_id) != after.me)
-        {
-            let dir = service::data_dir();
-            logging::note(&format!(
-                "the running service is unchanged: it has --data-dir {}",
-                dir.display()
-            ));
-        }
+        target::passed_over(self.settings.layers.given()).inspect(|dir| report_unchanged(dir));
         let verb = match transition {
             Transition::Stay => "already in",
             Transition::Resume(_) => "back in",
@@ -222,16 +252,5 @@ impl Target {
         let name = name.map(|name| format!(" as {name}")).unwrap_or_default();
         logging::note(&format!("{verb} {}{name}", after.topic().unwrap_or_default()));
         Ok(())
-    }
-
-    fn report_unsaved(&self, saved: &[&str]) {
-        let layers = &self.settings.layers;
-        let is_saved = |key: &str| LASTING_FLAGS.contains(&key) || saved.contains(&key);
-        let keys = layers.values(&layers.options).into_iter().map(|(key, _)| key);
-        let unsaved = keys.filter(|key| layers.origin(key) == Origin::Flag && !is_saved(key));
-        let flags = unsaved.map(|key| format!("--{key}")).collect::<Vec<_>>().join(", ");
-        if !flags.is_empty() {
-            logging::note(&format!("not saved: {flags}; the node needs them in its own settings"));
-        }
     }
 }

@@ -1,26 +1,53 @@
 //! Reloads the settings on SIGHUP. If any of them is invalid, none is applied.
 
+mod request;
+
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use anyhow::Result;
 use id_node::{
     AccessList, Node, ReloadEnd,
-    data_dir::DataDir,
+    data_dir::{DataDir, SavedSettingsFile},
     services::Services,
     settings::{
-        ACCEPT_SECRET_FILE, Args, FAILURE_TIMEOUT, REMEMBER_GONE, SECRET_OPERATOR, SERVICE,
-        SERVICE_USER, Settings, TAG, Values, live,
+        Args, FAILURE_TIMEOUT, REMEMBER_GONE, SERVICE, SERVICE_USER, Saved, Settings, TAG, Values,
+        reloads,
     },
+    text::without_tickets,
 };
 use id_proto::Network;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::{error, info, warn};
 
+pub(crate) use self::request::{Response, request};
 use super::{
     logging::{self, Logger},
     show::Report,
 };
 use crate::cli;
+
+/// The result of the last reload, which `settings.json` carries to `config set`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Outcome {
+    /// The number of reloads since the start.
+    count: u64,
+    /// The digest of the saved settings when the reload began.
+    saved: String,
+    /// The reason why the old settings stay.
+    pub(crate) error: Option<String>,
+    /// The keys that have changed since the start, and need a restart.
+    pub(crate) restart_needed: Vec<String>,
+    /// Whether `RUST_LOG` overrides the log level.
+    pub(crate) has_log_filter: bool,
+}
+
+impl Outcome {
+    fn digest(saved: Option<&str>) -> String {
+        blake3::hash(saved.unwrap_or_default().as_bytes()).to_string()
+    }
+}
 
 /// State for reloading the settings of a running node.
 #[derive(Debug)]
@@ -35,6 +62,7 @@ pub(crate) struct Reloader<'a> {
     started: Values,
     /// The last valid settings.
     last: Settings,
+    outcome: Outcome,
 }
 
 impl<'a> Reloader<'a> {
@@ -47,7 +75,23 @@ impl<'a> Reloader<'a> {
         settings: Settings,
     ) -> Self {
         let started = values(&settings);
-        Self { node, services, dir, logger, http, started, last: settings }
+        Self {
+            node,
+            services,
+            dir,
+            logger,
+            http,
+            started,
+            last: settings,
+            outcome: Outcome::default(),
+        }
+    }
+
+    /// Returns whether the saved settings have changed since they were read.
+    pub(crate) fn is_outdated(&self) -> bool {
+        let now = self.dir.and_then(|dir| Saved::read(dir.path()).ok());
+        let now = now.filter(|it| it.is_for(Some(self.last.network.topic())));
+        now.as_ref().and_then(Saved::text) != self.last.layers.saved().and_then(Saved::text)
     }
 
     /// Reloads and applies the settings; invalid ones change nothing. If cancelled, they may be
@@ -56,17 +100,45 @@ impl<'a> Reloader<'a> {
         if !has_files(&self.last) {
             return info!("SIGHUP: there is no configuration file or list to reload");
         }
+        let saved = self.in_dir(|dir| SavedSettingsFile::read(dir.path())).await;
+        let saved = Outcome::digest(saved.and_then(Result::ok).flatten().as_deref());
+        self.outcome = Outcome {
+            count: self.outcome.count + 1,
+            saved,
+            error: None,
+            has_log_filter: logging::filter_by_variable().is_some(),
+            ..self.outcome.clone()
+        };
         match self.read().await {
             Ok((settings, access, next)) => self.apply(settings, access, next).await,
             Err(error) => {
                 self.node.note_reload(ReloadEnd::Failed);
-                let error = format!("{error:#}");
+                let error = without_tickets(&format!("{error:#}"));
                 error!(
                     event = "reload_failed",
                     error, "SIGHUP: reload failed; the old settings stay"
                 );
+                self.outcome.error = Some(error);
+                self.record().await;
             }
         }
+    }
+
+    /// Writes `settings.json`.
+    async fn record(&self) {
+        let json = Report::to_record(&self.last, self.outcome.clone());
+        if let Some(Err(error)) = self.in_dir(move |dir| dir.write_settings(&json)).await {
+            warn!(%error, "SIGHUP: can't update settings.json: local clients still see the old settings");
+        }
+    }
+
+    /// Runs `work` on the data directory, if there is one, without blocking the node.
+    async fn in_dir<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&DataDir) -> T + Send + 'static,
+    ) -> Option<T> {
+        let dir = self.dir.cloned()?;
+        tokio::task::spawn_blocking(move || work(&dir)).await.ok()
     }
 
     /// Returns the settings, their access lists, and the network that a restart would join.
@@ -93,6 +165,7 @@ impl<'a> Reloader<'a> {
         let secrets = differing(&before, &after, |key| key.starts_with("topic-secret"));
         changed.extend(secrets.into_iter().filter(|key| !stale.contains(key)));
         cli::warn_of_misplaced(&new.tags());
+        cli::warn_of_ignored(&new);
         if !stale.is_empty() {
             let settings = stale.join(", ");
             warn!(
@@ -108,20 +181,15 @@ impl<'a> Reloader<'a> {
         self.node.set_access(access).await;
         let removed = n_before.saturating_sub(self.node.view().entries.len());
         self.change(&new, &changed).await;
-        let json = Report::with_whole_paths(&new).to_json();
-        if let Some(dir) = self.dir.cloned()
-            && let Ok(Err(error)) =
-                tokio::task::spawn_blocking(move || dir.write_settings(&json)).await
-        {
-            warn!(%error, "SIGHUP: can't update settings.json: local clients still see the old settings");
-        }
+        self.outcome.restart_needed = stale.into_iter().map(str::to_owned).collect();
+        self.last = new;
+        self.record().await;
         self.node.note_reload(ReloadEnd::Applied);
         let changed = (!changed.is_empty()).then(|| changed.join(", "));
         info!(
             event = "reloaded",
             denied, allowed, removed, changed, "SIGHUP: reloaded; allowed: {summary}"
         );
-        self.last = new;
     }
 
     /// Applies a changed secret if the node already accepts it or knows that it was rotated out.
@@ -195,29 +263,21 @@ fn has_files(settings: &Settings) -> bool {
     let Args { config, options, .. } = &settings.layers.given().args;
     let files = [&options.deny_file, &options.allow_file, &options.topic_secret_file];
     let accepted = settings.layers.accept_secret_file();
-    config.is_some() || accepted.is_some() || files.into_iter().any(Option::is_some)
+    let is_set = settings.data_dir.is_some() || config.is_some() || accepted.is_some();
+    is_set || files.into_iter().any(Option::is_some)
 }
 
 /// Returns the effective settings, but with the topic as configured, because the network is only
 /// selected at startup.
 fn values(settings: &Settings) -> Values {
-    let mut values = settings.layers.values(&settings.in_force());
+    let mut values = settings.values(None);
     values.insert("topic".to_owned(), settings.layers.options.values()["topic"].clone());
     values
 }
 
-/// Returns whether a reload applies this key.
+/// Returns whether a reload applies this key whatever its value. A secret must be known already.
 fn is_live(key: &str) -> bool {
-    let added = [
-        TAG,
-        FAILURE_TIMEOUT,
-        REMEMBER_GONE,
-        ACCEPT_SECRET_FILE,
-        SECRET_OPERATOR,
-        SERVICE,
-        SERVICE_USER,
-    ];
-    live::KEYS.contains(&key) || added.contains(&key)
+    reloads(key) && !key.starts_with("topic-secret")
 }
 
 fn differing<'a>(one: &'a Values, other: &Values, counts: fn(&str) -> bool) -> Vec<&'a str> {

@@ -9,7 +9,7 @@ use id_node::{
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Settings, local_addr, local_addrs, show::Report};
+use super::{Settings, local_addr, local_addrs, reload::Outcome, show::Report};
 
 /// Delay before a failed write is retried. Origin: a guess; a write to a full disk fails at once.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ impl<'a> RuntimeFiles<'a> {
         http: Option<SocketAddr>,
         settings: &Settings,
     ) -> Result<Self, DataDirError> {
-        let settings = Some(Report::with_whole_paths(settings).to_json());
+        let settings = Some(Report::to_record(settings, Outcome::default()));
         let mut files = Self { dir, http, settings, is_written: false };
         match files.write(node) {
             Err(DataDirError::Io { why, .. })

@@ -7,20 +7,17 @@ use std::{
 
 use id_node::{
     data_dir::{is_locked, last_network, running_settings},
-    service,
-    settings::{
-        ACCEPT_SECRET_FILE, FAILURE_TIMEOUT, Options, Origin, REMEMBER_GONE, Settings,
-        named_like_settings,
-    },
+    settings::{Given, Options, Origin, Settings, named_like_settings, opposite},
 };
-use id_proto::{PeerRef, Ticket};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::logging::filter_by_variable;
+use super::{logging::filter_by_variable, reload::Outcome};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
-const FORMAT_VERSION: &str = "1.2";
+const FORMAT_VERSION: &str = "1.3";
+/// The origin of a saved setting.
+const SAVED: &str = "saved";
 /// The column at which origin comments start, unless the value is longer.
 const COLUMN: usize = 40;
 
@@ -36,6 +33,9 @@ pub(crate) struct Report {
     /// Probable mistakes, one sentence each.
     #[serde(default)]
     warnings: Vec<String>,
+    /// Only in `settings.json`, and not in that of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reload: Option<Outcome>,
     /// The data directory, if these are the settings of a running node.
     #[serde(skip)]
     node: Option<PathBuf>,
@@ -58,36 +58,24 @@ struct Line {
 
 impl Report {
     pub(crate) fn new(settings: &Settings) -> Self {
-        Self::of(settings, without_secrets(settings.in_force()))
+        Self::of(settings, None)
     }
 
-    /// Returns a report with absolute paths, for readers in another working directory.
-    pub(crate) fn with_whole_paths(settings: &Settings) -> Self {
-        let whole =
-            |path: Option<PathBuf>| path.map(|path| std::path::absolute(&path).unwrap_or(path));
-        let options = without_secrets(settings.in_force());
-        let options = Options {
-            data_dir: whole(options.data_dir),
-            topic_secret_file: whole(options.topic_secret_file),
-            deny_file: whole(options.deny_file),
-            allow_file: whole(options.allow_file),
-            ..options
-        };
-        let mut shown = Self::of(settings, options);
-        let accepted = settings.layers.accept_secret_file().map(Path::to_owned);
-        let line = shown.settings.get_mut(ACCEPT_SECRET_FILE);
-        if let Some((line, file)) = line.zip(whole(accepted)) {
-            line["value"] = file.display().to_string().into();
-        }
-        shown
+    /// Returns the content of `settings.json`. Its paths are absolute, for readers in another working
+    /// directory.
+    pub(crate) fn to_record(settings: &Settings, outcome: Outcome) -> String {
+        Self { reload: Some(outcome), ..Self::of(settings, Some(Path::new(""))) }.to_json()
     }
 
-    fn of(settings: &Settings, options: Options) -> Self {
-        let mut values = settings.layers.values(&options);
-        let hours = settings.layers.remember_gone().as_secs() / 3600;
-        values.insert(REMEMBER_GONE.to_owned(), hours.into());
-        let timeout = humantime::format_duration(settings.failure_timeout());
-        values.insert(FAILURE_TIMEOUT.to_owned(), timeout.to_string().into());
+    /// Reads `settings.json`, which outlives a killed node.
+    pub(crate) fn recorded(dir: &Path) -> Option<(Self, Option<Outcome>)> {
+        let mut report: Self = serde_json::from_str(&running_settings(dir)?).ok()?;
+        let outcome = report.reload.take();
+        Some((report, outcome))
+    }
+
+    fn of(settings: &Settings, base: Option<&Path>) -> Self {
+        let values = settings.values(base);
         let line = |(key, value): (&String, &Value)| {
             let line = Line::new(key, value.clone(), settings);
             (key.clone(), serde_json::to_value(line).expect("a line is an object"))
@@ -98,32 +86,47 @@ impl Report {
             network_tag: settings.network.tag().to_string(),
             is_private: settings.network.is_private(),
             settings: values.iter().map(line).collect(),
-            warnings: misplaced(settings),
+            warnings: [&misplaced(settings), settings.layers.ignored()].concat(),
+            reload: None,
             node: None,
         }
     }
 
-    /// Returns the settings of the node running in the data directory, unless any other option is
-    /// set.
-    pub(crate) fn running(settings: &Settings) -> Option<Self> {
-        let options = Options { data_dir: None, ..settings.layers.options.clone() };
-        if settings.layers.file().is_some()
-            || settings.layers.values(&options).values().any(|value| !value.is_null())
-        {
-            return None;
-        }
-        let named = settings.layers.options.data_dir.is_some();
-        let services = if named { Vec::new() } else { service::data_dirs() };
-        settings.data_dir.iter().chain(&services).find_map(|dir| {
-            let recorded = running_settings(dir).filter(|_| is_locked(dir))?;
-            let mut shown: Self = serde_json::from_str(&recorded).ok()?;
-            // The secret may have been rotated since the settings were written.
-            if let Some(network) = last_network(dir).ok().flatten().and_then(|it| it.network().ok())
-            {
-                shown.network_tag = network.tag().to_string();
-            }
-            Some(Self { node: Some(dir.to_owned()), ..shown })
+    /// Returns whether no option but the data directory is set, so that an existing node is meant.
+    pub(crate) fn is_of_machine(given: &Given) -> bool {
+        given.with_file().is_ok_and(|layers| {
+            let options = Options { data_dir: None, ..layers.options.clone() };
+            layers.file().is_none() && layers.values(&options).values().all(Value::is_null)
         })
+    }
+
+    /// Returns the settings of the node that runs in the data directory, if any.
+    pub(crate) fn running(given: &Given) -> Option<Self> {
+        let dir = Settings::data_dir_of(given).filter(|dir| is_locked(dir))?;
+        let (mut report, outcome) = Self::recorded(&dir)?;
+        // The secret may have been rotated since the settings were written.
+        if let Some(network) = last_network(&dir).ok().flatten().and_then(|it| it.network().ok()) {
+            report.network_tag = network.tag().to_string();
+        }
+        let pending = outcome.into_iter().flat_map(|it| it.restart_needed);
+        report.warnings.extend(pending.map(|key| format!("`{key}` takes effect after a restart")));
+        Some(Self { node: Some(dir), ..report })
+    }
+
+    /// Returns the flag, the variable or the line that overrides a saved value of `key`.
+    pub(crate) fn overrider(&self, key: &str) -> Option<String> {
+        let line = |key: &str| Line::deserialize(self.settings.get(key)?).ok();
+        let source = |key: &str| match line(key)? {
+            Line { origin, .. } if origin == "flag" => Some(format!("the node's flag --{key}")),
+            Line { variable: Some(variable), .. } => Some(variable),
+            Line { origin, file: Some(file), line: Some(line), .. } if origin != SAVED => {
+                Some(format!("{key} ({file}, line {line})"))
+            }
+            _ => None,
+        };
+        source(key)
+            .or_else(|| source(opposite(key)?))
+            .filter(|_| line(key).is_some_and(|it| it.origin != SAVED))
     }
 
     /// Formats the report as pretty-printed JSON.
@@ -173,7 +176,10 @@ impl Line {
             Origin::Flag | Origin::Ticket | Origin::Default => (None, None, None),
         };
         let value = if hidden { Value::Null } else { value };
-        Self { value, hidden, origin: name(&origin).to_owned(), variable, file, line }
+        let saved = settings.layers.saved().map(|it| it.path());
+        let is_saved = matches!(&origin, Origin::File(path, _) if Some(path.as_path()) == saved);
+        let origin = if is_saved { SAVED } else { name(&origin) }.to_owned();
+        Self { value, hidden, origin, variable, file, line }
     }
 
     fn text(&self, key: &str) -> String {
@@ -219,14 +225,4 @@ fn toml_value(value: &Value) -> Option<String> {
 
 fn is_secret(key: &str) -> bool {
     key == "topic-secret"
-}
-
-/// Removes invitations, which contain the secret, from bootstrap tickets.
-fn without_secrets(options: Options) -> Options {
-    let shown = |item: &str| match item.trim().parse() {
-        Ok(PeerRef::Ticket(ticket)) => Ticket { invitation: None, ..ticket }.to_string(),
-        _ => item.to_owned(),
-    };
-    let shown = |list: String| list.split(',').map(shown).collect::<Vec<_>>().join(",");
-    Options { bootstrap: options.bootstrap.map(shown), ..options }
 }

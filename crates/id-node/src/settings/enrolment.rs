@@ -9,23 +9,24 @@ const INIT_EXAMPLES: &str = "\
 Examples:
   id-node init office --name cellar --bind 0.0.0.0:4433
 
-Generates the secret, and makes this machine the operator of the network's roster. Later starts need
-no subcommand, but may repeat it. Add machines with `id-cli invite`.";
+Generates the secret, and makes this machine the operator of the network's roster. The flags are
+saved, so later starts need neither them nor the subcommand, but may repeat both. Add machines with
+`id-cli invite`.";
 
 const JOIN_EXAMPLES: &str = "\
 Examples:
   id-node join idticket…
   id-node join --file invitation
 
-Without an invitation, it fails instead of joining the public network. Later starts need no
-subcommand, but may repeat it.";
+Without an invitation, it fails instead of joining the public network. The flags are saved, so later
+starts need neither them nor the subcommand, but may repeat both.";
 
 const LEAVE_EXAMPLES: &str = "\
 Examples:
   id-node leave
 
-Stop the node first. Its keys, roster and blobs move into a subdirectory of the data directory. The
-machine stays on the roster until an operator revokes it.";
+Stop the node first. Its keys, roster and blobs move into a subdirectory of the data directory, and
+its saved settings no longer apply. The machine stays on the roster until an operator revokes it.";
 
 /// A subcommand that enters or leaves a private network.
 #[derive(Debug, Clone, Subcommand)]
@@ -76,6 +77,9 @@ pub struct Start {
     /// Only prepare the data directory, for a service
     #[arg(long)]
     pub no_start: bool,
+    /// Change networks even if this machine is the only operator of its current one
+    #[arg(short, long)]
+    pub yes: bool,
 }
 
 impl Enrolment {
@@ -91,9 +95,9 @@ impl Enrolment {
         }
     }
 
-    /// Returns the flags of all variants, for a parser that skips subcommands.
+    /// Returns the flags of all variants, for a parser that skips subcommands. `join` has them all.
     pub(super) fn flags() -> Vec<clap::Arg> {
-        let all = Leave::augment_args(Join::augment_args(clap::Command::new("")));
+        let all = Join::augment_args(clap::Command::new(""));
         all.get_arguments().filter(|arg| !arg.is_positional()).cloned().collect()
     }
 }

@@ -1,7 +1,8 @@
-//! The layers of settings (flags, variables, configuration file) and the origin of each value.
+//! The layers of settings (flags, variables, configuration file, saved settings) and the origin of
+//! each value.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     ffi::OsString,
     net::SocketAddrV4,
     path::{Path, PathBuf},
@@ -17,28 +18,37 @@ use id_discovery::daemon::MAX_ADVERTISED;
 use id_proto::{HostPort, Network, Tags, iroh_base::PublicKey};
 
 use super::{
-    added::Added,
-    args::{Args, Options, Show, exit_with},
+    ACCEPT_SECRET_FILE,
+    args::{Args, Show, exit_with},
+    change::Change,
     enrolment::Enrolment,
-    tags,
+    file::{self, Document},
+    kinds::Time,
+    layer::Values,
+    options::Options,
+    saved::Saved,
+    table::{Layer, SavedBy, Setting},
+    tags::{self, TagList},
 };
 use crate::{
     access::parse_ids,
-    config_file::{ConfigFile, KeyLines},
+    data_dir::{as_created, default_data_dir},
     services,
     text::without_line_end,
 };
-
-/// Option values by key, with `null` for unset ones.
-pub type Values = serde_json::Map<String, serde_json::Value>;
 
 /// The flags and environment variables, which are fixed for the life of the process.
 #[derive(Debug, Clone)]
 pub struct Given {
     pub args: Args,
-    added: Added,
+    flags: Layer,
+    variables: Layer,
     enrolment: Option<Enrolment>,
-    origins: BTreeMap<String, Origin>,
+    change: Option<Change>,
+    /// The data directory if no setting names one, in place of the user's.
+    default_dir: Option<PathBuf>,
+    /// The keys of the flags that `init` or `join` stores in other files than the saved settings.
+    stored_elsewhere: Vec<&'static str>,
 }
 
 /// The origin of a value.
@@ -47,7 +57,7 @@ pub enum Origin {
     Flag,
     /// An `ID_NODE_*` variable, by name.
     Variable(String),
-    /// A line of the configuration file.
+    /// A line of the configuration file, or of a file in the data directory.
     File(PathBuf, usize),
     /// A service manager such as systemd, by the name of its variable.
     Manager(&'static str),
@@ -70,35 +80,52 @@ impl Given {
 
     /// Wraps options that another program has parsed. Their origins are unknown.
     pub fn of_options(config: Option<PathBuf>, options: Options) -> Self {
-        let args = Args { config, options, verbose: 0, command: None };
-        Self { args, added: Added::default(), enrolment: None, origins: BTreeMap::new() }
+        Self {
+            args: Args { config, options, verbose: 0, command: None },
+            flags: Layer::default(),
+            variables: Layer::default(),
+            enrolment: None,
+            change: None,
+            default_dir: None,
+            stored_elsewhere: Vec::new(),
+        }
     }
 
     /// Parses flags and variables as separate layers.
     fn of(line: impl IntoIterator<Item = OsString>) -> Self {
-        let of = |command: clap::Command, line| {
-            let matches = command.try_get_matches_from(line);
-            let matches = matches.unwrap_or_else(|usage| exit_with(&usage));
-            (Args::of(&matches), Added::of(&matches), Enrolment::of(&matches))
+        let matches = |command: clap::Command, line| {
+            command.try_get_matches_from(line).unwrap_or_else(|usage| exit_with(&usage))
+        };
+        let settings = |command, line| {
+            let matches = matches(command, line);
+            let args = Args::of(&matches);
+            (Layer::of(&matches).with_options(&args.options), args)
         };
         let reset = Resettable::<OsStr>::Reset;
         let without_variables = Args::command_line()
             .mut_args(|arg| arg.env(reset.clone()).default_value(reset.clone()));
         let line = line.into_iter().map(without_line_end).collect::<Vec<_>>();
-        let (flags, added, _) = of(flattened(&without_variables), line.clone());
-        let (Args { command, .. }, _, enrolment) = of(without_variables, line);
-        let (variables, added_by_variables, _) = of(Args::command_line(), vec!["id-node".into()]);
-        let origins = origins(
-            &values(&flags.options, &added),
-            &values(&variables.options, &added_by_variables),
-        );
+        let (flags, args) = settings(flattened(&without_variables), line.clone());
+        let (variables, Args { config, .. }) =
+            settings(Args::command_line(), vec!["id-node".into()]);
+        let subcommands = matches(without_variables, line);
+        let change = Change::of(&subcommands);
         let args = Args {
-            config: flags.config.or(variables.config),
-            options: flags.options.or(variables.options),
-            command,
-            ..flags
+            config: args.config.or(config),
+            options: flags.or(&variables).options(),
+            command: change.is_none().then(|| Args::of(&subcommands).command).flatten(),
+            ..args
         };
-        Self { args, added: added.or(added_by_variables), enrolment, origins }
+        let enrolment = Enrolment::of(&subcommands);
+        Self {
+            args,
+            flags,
+            variables,
+            enrolment,
+            change,
+            default_dir: None,
+            stored_elsewhere: Vec::new(),
+        }
     }
 
     /// Returns the subcommand `init` or `join`, if one is given.
@@ -107,14 +134,62 @@ impl Given {
         self.enrolment.as_ref()
     }
 
-    /// Reads the configuration file and adds it as the lowest layer.
+    /// Returns the subcommand `config set` or `config unset`, if one is given.
+    #[doc(hidden)]
+    pub fn change(&self) -> Option<&Change> {
+        self.change.as_ref()
+    }
+
+    /// Returns the same settings for a service, with its directory and its file as defaults.
+    #[doc(hidden)]
+    pub fn for_service(&self, data_dir: PathBuf, config: Option<PathBuf>) -> Self {
+        let args = Args { config: self.args.config.clone().or(config), ..self.args.clone() };
+        Self { args, default_dir: Some(data_dir), ..self.clone() }
+    }
+
+    /// Records that another file than the saved settings keeps the value of this flag.
+    #[doc(hidden)]
+    pub fn store_elsewhere(&mut self, key: &'static str) {
+        self.stored_elsewhere.push(key);
+    }
+
+    /// Returns the keys of the flags that `init` and `join` save.
+    #[doc(hidden)]
+    pub fn flags_to_save(&self) -> Vec<&'static str> {
+        self.flags.settings().filter(|it| self.saves(it)).map(|it| it.key).collect()
+    }
+
+    fn saves(&self, setting: &Setting) -> bool {
+        setting.traits.saved == SavedBy::All && !self.stored_elsewhere.contains(&setting.key)
+    }
+
+    /// Returns the variables and flags of `init` or `join` that a later start would miss.
+    #[doc(hidden)]
+    pub fn unsaved(&self) -> Vec<String> {
+        let variables = self.variables.settings().filter(|it| !self.flags.overrides(it));
+        let flag =
+            self.flags.accept_secret_file.as_ref().map(|_| format!("--{ACCEPT_SECRET_FILE}"));
+        variables.filter(|it| self.saves(it)).map(Setting::variable).chain(flag).collect()
+    }
+
+    /// Returns the flags with these keys.
+    pub(super) fn flags(&self, keys: &[&str]) -> Layer {
+        self.flags.only(|it| keys.contains(&it.key))
+    }
+
+    /// Returns the flags on top of the variables. A caller may have changed `args`.
+    fn layer(&self) -> Layer {
+        self.flags.or(&self.variables).with_options(&self.args.options)
+    }
+
+    /// Reads the configuration file and adds it as the lowest layer. [`Settings`](super::Settings)
+    /// adds the saved settings below it, once the network is known.
     pub fn with_file(&self) -> Result<Layers> {
-        let file = self.args.config.as_deref().map(File::read).transpose()?;
-        let below = file.as_ref().map(|file| file.options.clone()).unwrap_or_default();
-        let options = self.args.options.clone().or(below);
-        let below = file.as_ref().map(|file| file.added.clone()).unwrap_or_default();
-        let added = self.added.clone().or(below);
-        Ok(Layers { given: self.clone(), options, added, file })
+        let read = |path: &Path| {
+            let document = file::read(path).with_context(|| format!("--config {}", path.display()));
+            document.map(|it| (path.to_owned(), it))
+        };
+        Ok(Layers::new(self.clone(), self.args.config.as_deref().map(read).transpose()?, None))
     }
 }
 
@@ -127,57 +202,106 @@ fn flattened(command: &clap::Command) -> clap::Command {
         .arg(words.value_parser(clap::value_parser!(OsString)))
 }
 
-/// Returns clap's definition of every option. An option's key is its long flag.
-fn options() -> impl Iterator<Item = clap::Arg> {
-    let command = Added::augment_args(Options::augment_args(clap::Command::new("")));
-    command.get_arguments().cloned().collect::<Vec<_>>().into_iter()
-}
-
-/// Returns each option by key.
-fn values(options: &Options, added: &Added) -> Values {
-    options.values().into_iter().chain(added.values()).collect()
-}
-
-fn origins(flags: &Values, variables: &Values) -> BTreeMap<String, Origin> {
-    let origin = |arg: clap::Arg| {
-        let key = arg.get_long()?.to_owned();
-        let origin = match (flags[&key].is_null(), variables[&key].is_null()) {
-            (false, _) => Origin::Flag,
-            (true, false) => Origin::Variable(arg.get_env()?.to_string_lossy().into_owned()),
-            (true, true) => return None,
-        };
-        Some((key, origin))
-    };
-    options().filter_map(origin).collect()
-}
-
-/// The merged flags, variables and configuration file.
+/// The merged flags, variables, configuration file and saved settings.
 #[derive(Debug, Clone)]
 pub struct Layers {
     given: Given,
     /// The value of each option from the highest layer that sets it.
     pub options: Options,
-    added: Added,
-    file: Option<File>,
-}
-
-#[derive(Debug, Clone)]
-struct File {
-    path: PathBuf,
-    options: Options,
-    added: Added,
-    lines: KeyLines,
-}
-
-impl File {
-    fn read(path: &Path) -> Result<Self> {
-        let read = ConfigFile::read_all(path);
-        let (file, added, lines) = read.with_context(|| format!("--config {}", path.display()))?;
-        Ok(Self { path: path.to_owned(), options: file, added, lines })
-    }
+    pub(super) merged: Layer,
+    file: Option<(PathBuf, Document)>,
+    /// The saved settings, if they apply.
+    saved: Option<Saved>,
+    /// Saved settings that have no effect, one sentence each.
+    ignored: Vec<String>,
 }
 
 impl Layers {
+    fn new(given: Given, file: Option<(PathBuf, Document)>, saved: Option<Saved>) -> Self {
+        let below = file.iter().map(|(_, it)| it).chain(saved.iter().map(Saved::document));
+        let merged = below.fold(given.layer(), |above, it| above.or(&it.layer));
+        let ignored = saved.iter().flat_map(Saved::unknown_keys).collect();
+        Self { given, options: merged.options(), merged, file, saved, ignored }
+    }
+
+    /// Adds the data directory's saved settings, unless they are for another network than `topic`.
+    pub(super) fn with_saved_for(self, topic: Option<&str>) -> Result<Self> {
+        let Some(dir) = self.data_dir()? else { return Ok(self) };
+        let saved = Saved::read(&dir)?;
+        Ok(match saved.is_for(topic) {
+            true => self.with_saved(saved),
+            false => Self { ignored: saved.of_other_network().into_iter().collect(), ..self },
+        })
+    }
+
+    pub(super) fn with_saved(self, saved: Saved) -> Self {
+        Self::new(self.given, self.file, Some(saved))
+    }
+
+    /// Returns the layers with `saved` as the highest, so that all its values can be validated.
+    pub(super) fn with_saved_on_top(mut self, saved: Saved) -> Self {
+        let is_kept = |it: &Setting| !saved.document().layer.overrides(it);
+        self.given.args.options = self.given.layer().only(is_kept).options();
+        self.given.flags = self.given.flags.only(is_kept);
+        self.given.variables = self.given.variables.only(is_kept);
+        self.file.iter_mut().for_each(|(_, it)| it.layer = it.layer.only(is_kept));
+        self.with_saved(saved)
+    }
+
+    /// Replaces the flags with these keys by `saved`, which contains them, so that `config set` can
+    /// change them. A flag stays if it overrides a variable or the configuration file.
+    #[doc(hidden)]
+    pub fn with_flags_saved(mut self, keys: &[&str], saved: Saved) -> Self {
+        let (top, between) = (self.given.layer(), self.between());
+        let is_moved = |it: &Setting| {
+            keys.contains(&it.key)
+                && !between.overrides(it)
+                && (it.to_json)(&top) == (it.to_json)(&self.given.flags)
+        };
+        let (flags, top) =
+            (self.given.flags.only(|it| !is_moved(it)), top.only(|it| !is_moved(it)));
+        (self.given.flags, self.given.args.options) = (flags, top.options());
+        self.with_saved(saved)
+    }
+
+    /// Returns the layers between the flags and the saved settings.
+    fn between(&self) -> Layer {
+        self.file.iter().fold(self.given.variables.clone(), |above, (_, it)| above.or(&it.layer))
+    }
+
+    /// Returns the variable or the file's key that overrides a saved setting in a start without flags.
+    #[doc(hidden)]
+    pub fn overrider(&self, key: &str) -> Option<String> {
+        let (between, setting) = (self.between(), Setting::named(key)?);
+        let winner = if (setting.is_set)(&between) { setting } else { setting.opposite()? };
+        let mut given = Given { flags: Layer::default(), ..self.given.clone() };
+        given.args.options = given.variables.options();
+        let name = Self::new(given, self.file.clone(), None).source_name(winner.key);
+        between.overrides(setting).then_some(name)
+    }
+
+    /// Returns the data directory, or `None` for an ephemeral node.
+    pub(super) fn data_dir(&self) -> Result<Option<PathBuf>> {
+        if self.options.ephemeral.unwrap_or(false) {
+            return Ok(None);
+        }
+        let dir = self.options.data_dir.clone().or_else(|| self.given.default_dir.clone());
+        let dir = dir.or_else(default_data_dir).map(as_created);
+        dir.map(Some).context("no home directory: use --data-dir or --ephemeral")
+    }
+
+    /// Returns the saved settings, if they apply.
+    #[doc(hidden)]
+    pub fn saved(&self) -> Option<&Saved> {
+        self.saved.as_ref()
+    }
+
+    /// Returns a sentence for each saved setting that has no effect.
+    #[doc(hidden)]
+    pub fn ignored(&self) -> &[String] {
+        &self.ignored
+    }
+
     /// Returns the flags and variables.
     pub fn given(&self) -> &Given {
         &self.given
@@ -185,20 +309,21 @@ impl Layers {
 
     /// Returns each option by key, taking the fields of [`Options`] from `options`.
     pub fn values(&self, options: &Options) -> Values {
-        values(options, &self.added)
+        self.merged.with_options(options).values()
     }
 
     /// Returns the validated tags.
     pub(super) fn tags(&self, network: &Network) -> Result<Tags> {
-        let tags = self.added.tags().context("--tag")?;
+        let tags = self.merged.tag.as_ref().map(TagList::parse).transpose().context("--tag")?;
+        let tags = tags.unwrap_or_default();
         tags::check_secrets(&tags, network)?;
         Ok(tags)
     }
 
     /// Returns the validated services, with the configured tags.
     pub(super) fn services(&self, network: &Network) -> Result<services::Config> {
-        let (Added { service, service_user, dns, .. }, tags) = (&self.added, self.tags(network)?);
-        let specs = services::parse_all(service).context("--service")?;
+        let (Layer { service, service_user, dns, .. }, tags) = (&self.merged, self.tags(network)?);
+        let specs = service.clone().unwrap_or_default().specs().context("--service")?;
         services::check_room(&specs, &tags).context("--service")?;
         let users =
             parse_ids(service_user.as_deref().unwrap_or_default()).context("--service-user")?;
@@ -219,17 +344,17 @@ impl Layers {
 
     /// Returns the address of the DNS server, if one is configured.
     pub fn dns(&self) -> Option<std::net::SocketAddr> {
-        self.added.dns
+        self.merged.dns
     }
 
     pub(super) fn failure_timeout(&self) -> Result<Duration> {
-        self.added.failure_timeout().context("--failure-timeout")
+        Time::parse(&self.merged.failure_timeout()).context("--failure-timeout")
     }
 
     /// Returns the advertised addresses.
     pub(super) fn advertise(&self) -> Result<Vec<HostPort>> {
-        let list = self.added.advertise().unwrap_or_default();
-        let hosts = HostPort::parse_list(&list).context("--advertise")?;
+        let list = self.merged.advertise.as_deref().unwrap_or_default();
+        let hosts = HostPort::parse_list(list).context("--advertise")?;
         ensure!(
             hosts.len() <= MAX_ADVERTISED,
             "--advertise: expected at most {MAX_ADVERTISED} addresses"
@@ -239,28 +364,28 @@ impl Layers {
 
     /// Returns the address of the DHT server, if one is configured.
     pub fn dht_server(&self) -> Option<SocketAddrV4> {
-        self.added.dht_server()
+        self.merged.dht_server
     }
 
     /// Returns the file with an additional accepted secret.
     pub fn accept_secret_file(&self) -> Option<&Path> {
-        self.added.accept_secret_file()
+        self.merged.accept_secret_file.as_deref()
     }
 
     /// Returns the node ids that may rotate the secret, besides the data directory's operator key.
     pub(super) fn secret_operators(&self) -> Result<BTreeSet<PublicKey>> {
-        let ids = self.added.secret_operator().map(parse_ids).transpose();
+        let ids = self.merged.secret_operator.as_deref().map(parse_ids).transpose();
         Ok(ids.context("--secret-operator")?.unwrap_or_default())
     }
 
     /// Returns how long gone peers are remembered.
     pub fn remember_gone(&self) -> Duration {
-        self.added.remember_gone()
+        Duration::from_secs(3600 * u64::from(self.merged.remember_gone()))
     }
 
     /// Returns the path of the configuration file, if any.
     pub fn file(&self) -> Option<&Path> {
-        self.file.as_ref().map(|file| file.path.as_path())
+        self.file.as_ref().map(|(path, _)| path.as_path())
     }
 
     /// Replaces each flag in `error` with the variable or the file's key that set the option.
@@ -290,13 +415,21 @@ impl Layers {
 
     /// Returns the origin of an option, or of a nested key such as `tag.role`.
     pub fn origin(&self, key: &str) -> Origin {
-        let values = values(&self.given.args.options, &self.given.added);
         let option = key.split('.').next().unwrap_or(key);
-        if values.get(option).is_some_and(|value| !value.is_null()) {
-            return self.given.origins.get(option).cloned().unwrap_or(Origin::Flag);
+        let Some(setting) = Setting::named(option) else { return Origin::Default };
+        if (setting.is_set)(&self.given.layer()) {
+            let Given { flags, variables, .. } = &self.given;
+            return match (setting.is_set)(variables) && !(setting.is_set)(flags) {
+                true => Origin::Variable(setting.variable()),
+                false => Origin::Flag,
+            };
         }
-        let line = |file: &File| Some(Origin::File(file.path.clone(), *file.lines.get(key)?));
-        self.file.as_ref().and_then(line).unwrap_or(Origin::Default)
+        let saved = self.saved.iter().filter(|_| (setting.is_set)(&self.merged));
+        let files = self.file.iter().map(|(path, it)| (path.as_path(), it));
+        let mut files = files.chain(saved.map(|it| (it.path(), it.document())));
+        let file = files.find(|(_, it)| (setting.is_set)(&it.layer));
+        let line = file.and_then(|(path, it)| Some(Origin::File(path.into(), *it.lines.get(key)?)));
+        line.unwrap_or(Origin::Default)
     }
 }
 
@@ -306,20 +439,6 @@ mod tests {
 
     fn given(args: &[&str]) -> Given {
         Given::of(std::iter::once(&"id-node").chain(args).map(Into::into))
-    }
-
-    #[test]
-    fn flag_key_and_variable_names_match() {
-        let keys = values(&Options::default(), &Added::default());
-        let mut flags: Vec<_> = options().map(|arg| arg.get_long().unwrap().to_owned()).collect();
-        flags.sort();
-        let mut keys: Vec<_> = keys.keys().cloned().collect();
-        keys.sort();
-        assert_eq!(keys, flags);
-        for arg in options() {
-            let variable = format!("ID_NODE_{}", arg.get_id().as_str().to_uppercase());
-            assert_eq!(arg.get_env().unwrap().to_str(), Some(variable.as_str()));
-        }
     }
 
     #[test]
@@ -345,7 +464,7 @@ mod tests {
         let flags =
             ["--config=c", "--data-dir=d", "--no-dht", "--tag=a=1", "-v", "--tag=b=2", "-v"];
         let summary = |given: Given| {
-            (given.args.config, values(&given.args.options, &given.added), given.origins)
+            (given.args.config.clone(), given.layer().values(), given.flags.values())
         };
         let expected = summary(given(&flags));
         assert_eq!(expected.1["tag"], "a=1,b=2");

@@ -8,12 +8,11 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey},
 };
 
-use super::{args::Options, parse_bootstrap};
+use super::{log::LogLevel, options::Options, parse_bootstrap};
 use crate::{
     AccessList,
     access::{parse_ids, read_list},
     config::check_name,
-    config_file::LogLevel,
     data_dir::{DataDir, DataDirError},
 };
 
@@ -46,7 +45,7 @@ impl Live {
             access: access(options)?,
             name: name(options.name.clone(), network)?,
             bootstrap: bootstrap.iter().flat_map(|peer| peer.addrs()).cloned().collect(),
-            log_level: options.log_level.unwrap_or_default(),
+            log_level: options.layer().log_level(),
         })
     }
 
@@ -134,6 +133,6 @@ mod tests {
     #[test]
     fn live_keys_are_options() {
         let options = Options::default().values();
-        assert!(KEYS.iter().all(|key| options.contains_key(*key)));
+        assert!(KEYS.iter().all(|key| options.contains_key(*key) && crate::settings::reloads(key)));
     }
 }

@@ -10,7 +10,7 @@ use id_proto::{
     DEFAULT_SECRET, DEFAULT_TOPIC, Invitation, Network, NetworkTag, PeerRef, SignedKeyring, Ticket,
 };
 
-use super::args::Options;
+use super::options::Options;
 use crate::{
     config::read_secret,
     data_dir,

@@ -1,24 +1,31 @@
 //! Resolves the layers into validated settings.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use id_discovery::daemon::{HostConfig, SecretSettings};
 use id_proto::{DEFAULT_TOPIC, Network, PeerRef, Tags, limits::INTERVAL_SECS};
 
 use super::{
-    args::Options,
     bootstrap_list, check_admitted,
+    layer::Values,
     layers::{Given, Layers, Origin},
     live::Live,
+    log::LogFormat,
     network::{CREDENTIALS_DIRECTORY, accepted, check_tickets, credential, invites, network},
+    options::Options,
     parse_bootstrap,
+    saved::Saved,
+    table::Layer,
 };
 use crate::{
     AccessList, AnnounceAddrs, DhtBootstrap,
     config::parse_dns_names,
-    config_file::LogFormat,
-    data_dir::{as_created, default_data_dir},
+    data_dir::{last_network, pending_enrolment},
     endpoint::Relay,
     http::{HostNames, Listen},
     membership::MembershipConfig,
@@ -53,55 +60,91 @@ pub struct Settings {
 impl Settings {
     pub fn new(given: &Given) -> Result<Self> {
         let layers = given.with_file()?;
-        Self::of_layers(layers.clone()).map_err(|error| layers.blame(&error))
-    }
-
-    fn of_layers(layers: Layers) -> Result<Self> {
-        let options = &layers.options;
-        settings::check_paths(options)?;
-        let bootstrap = bootstrap_list(options.bootstrap.as_deref())?;
-        let accepted = layers.accept_secret_file();
-        let network = network(options, accepted, &bootstrap.peers, data_dir(options)?.as_deref())?;
-        let settings = Self::of(layers, network)?;
-        check_admitted(&bootstrap, &settings.live.access)?;
+        let network = select_network(&layers).map_err(|error| layers.blame(&error))?;
+        let settings = Self::in_network(layers, network)?;
+        settings.check_bootstrap()?;
         Ok(settings)
     }
 
     /// Resolves the settings again for a reload. Keeps `network`, and does not check the bootstrap
     /// peers against the access lists.
     pub fn again(given: &Given, network: Network) -> Result<Self> {
-        let layers = given.with_file()?;
-        Self::of(layers.clone(), network).map_err(|error| layers.blame(&error))
+        Self::in_network(given.with_file()?, network)
+    }
+
+    fn in_network(layers: Layers, network: Network) -> Result<Self> {
+        let settings = Self::blamed(layers.with_saved_for(Some(network.topic()))?, network)?;
+        settings.check_tickets()?;
+        Ok(settings)
     }
 
     /// Resolves the settings of a node that is about to enter a private network with a roster.
+    /// `topic` is that of the network, if the node is in it already.
     ///
     /// # Errors
     ///
     /// Fails if a setting is invalid, or names a topic or secret.
     #[doc(hidden)]
-    pub fn before_enrolment(given: &Given) -> Result<Self> {
-        let mut layers = given.with_file()?;
-        let options = &mut layers.options;
+    pub fn before_enrolment(given: &Given, topic: Option<&str>) -> Result<Self> {
+        let layers = given.with_file()?;
+        let options = &layers.options;
         let has_secret = options.topic_secret.is_some() || options.topic_secret_file.is_some();
         ensure!(
             options.topic.is_none() && !has_secret && !has_credential(),
             "`init` and `join` choose the topic and the secret: remove them from the settings"
         );
         settings::check_paths(options)?;
-        // Tickets cannot be checked against the network yet.
-        options.bootstrap = None;
-        let private = Network::derive(DEFAULT_TOPIC, "any secret selects the private defaults")?;
-        Self::of(layers.clone(), private).map_err(|error| layers.blame(&error))
+        Self::blamed(layers.with_saved_for(topic)?, some_private_network()?)
+    }
+
+    /// Resolves the settings of a stopped node as they would be with `saved`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node could not start with them, or if a higher layer hides an invalid value.
+    #[doc(hidden)]
+    pub fn with_saved(given: &Given, saved: &Saved) -> Result<Self> {
+        let (layers, dir) = (given.with_file()?, saved.data_dir());
+        // The secret that the settings lack may be a credential of the service.
+        let network = match select_network(&layers) {
+            Ok(network) => Some(network),
+            Err(_) if pending_enrolment(dir).is_some() => None,
+            Err(error) => match last_network(dir)? {
+                Some(last) => Some(last.network()?),
+                None => return Err(layers.blame(&error)),
+            },
+        };
+        let is_known = network.is_some();
+        let network = network.map_or_else(some_private_network, Ok)?;
+        let on_top =
+            Self::blamed(layers.clone().with_saved_on_top(saved.clone()), network.clone())?;
+        on_top.layers.secret_operators().map_err(|error| on_top.layers.blame(&error))?;
+        if is_known && saved.document().layer.bootstrap.is_some() {
+            on_top.check_tickets()?;
+        }
+        let settings = Self::blamed(layers.with_saved(saved.clone()), network)?;
+        settings.check_bootstrap().map(|()| settings)
     }
 
     /// Returns the data directory, even if other settings are invalid.
     #[doc(hidden)]
     pub fn data_dir_of(given: &Given) -> Option<PathBuf> {
         match given.with_file() {
-            Ok(layers) => data_dir(&layers.options).ok()?,
+            Ok(layers) => layers.data_dir().ok()?,
             Err(_) => given.args.options.data_dir.clone(),
         }
+    }
+
+    fn check_tickets(&self) -> Result<()> {
+        let peers = parse_bootstrap(self.layers.options.bootstrap.as_deref())?;
+        let accepted = self.layers.accept_secret_file();
+        check_tickets(&peers, &self.network, accepted, self.data_dir.as_deref())
+            .map_err(|error| self.layers.blame(&error))
+    }
+
+    fn check_bootstrap(&self) -> Result<()> {
+        let bootstrap = bootstrap_list(self.layers.options.bootstrap.as_deref())?;
+        check_admitted(&bootstrap, &self.live.access).map_err(|error| self.layers.blame(&error))
     }
 
     /// Returns the network that a restart would join. It differs if the secret file has changed.
@@ -133,18 +176,17 @@ impl Settings {
         })
     }
 
+    /// Like [`Self::of`], but an error names the variable or the line that caused it.
+    fn blamed(layers: Layers, network: Network) -> Result<Self> {
+        Self::of(layers.clone(), network).map_err(|error| layers.blame(&error))
+    }
+
     fn of(layers: Layers, network: Network) -> Result<Self> {
         let options = &layers.options;
         layers.services(&network)?;
         layers.advertise()?;
         layers.failure_timeout()?;
-        let data_dir = data_dir(options)?;
-        check_tickets(
-            &parse_bootstrap(options.bootstrap.as_deref())?,
-            &network,
-            layers.accept_secret_file(),
-            data_dir.as_deref(),
-        )?;
+        let data_dir = layers.data_dir()?;
         let dht = dht(options.no_dht, options.dht_bootstrap.as_deref(), &network)?;
         ensure!(
             dht.is_some() || layers.dht_server().is_none(),
@@ -159,11 +201,11 @@ impl Settings {
             bootstrap_dns: bootstrap_dns(options.bootstrap_dns.as_deref())?,
             relay: relay(options.relay.clone(), options.no_relay, &network)?,
             bind: options.bind,
-            announce_addrs: options.announce_addrs.unwrap_or_default(),
-            announce_interval: announce_interval(options.announce_interval)?,
+            announce_addrs: layers.merged.announce_addrs(),
+            announce_interval: announce_interval(layers.merged.announce_interval())?,
             http: options.http,
             http_host: http_host(options.http_host.as_deref())?,
-            log_format: options.log_format.unwrap_or_default(),
+            log_format: layers.merged.log_format(),
             live: Live::new(options, &network)?,
             network,
             layers,
@@ -189,6 +231,14 @@ impl Settings {
             log_level: Some(self.live.log_level),
             ..self.layers.options.clone()
         }
+    }
+
+    /// Returns all settings by key, with defaults filled in. If `base` is given, paths are absolute
+    /// and start there. The result includes the secret.
+    #[doc(hidden)]
+    pub fn values(&self, base: Option<&Path>) -> Values {
+        let layer = self.layers.merged.with_options(&self.in_force()).or(&Layer::defaults());
+        base.into_iter().fold(layer, Layer::anchored).values()
     }
 
     /// Returns the configured tags.
@@ -289,16 +339,20 @@ fn is_set(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
-fn data_dir(options: &Options) -> Result<Option<PathBuf>> {
-    if options.ephemeral.unwrap_or(false) {
-        return Ok(None);
-    }
-    let dir = options.data_dir.clone().or_else(default_data_dir);
-    dir.map(as_created).map(Some).context("no home directory: use --data-dir or --ephemeral")
+/// Returns the network that the layers select. Saved settings have no part in that.
+fn select_network(layers: &Layers) -> Result<Network> {
+    let options = &layers.options;
+    settings::check_paths(options)?;
+    let bootstrap = parse_bootstrap(options.bootstrap.as_deref())?;
+    network(options, layers.accept_secret_file(), &bootstrap, layers.data_dir()?.as_deref())
 }
 
-fn announce_interval(secs: Option<u32>) -> Result<Duration> {
-    let secs = secs.unwrap_or(30);
+/// Returns a network that selects the private defaults, and that no other node is in.
+fn some_private_network() -> Result<Network> {
+    Ok(Network::derive("none yet", &format!("{:032x}", rand::random::<u128>()))?)
+}
+
+fn announce_interval(secs: u32) -> Result<Duration> {
     let (min, max) = (INTERVAL_SECS.start(), INTERVAL_SECS.end());
     ensure!(
         INTERVAL_SECS.contains(&secs),

@@ -1,14 +1,81 @@
-//! The node's tags: adds those of its HTTP listener, and detects settings misplaced below `[tag]`
-//! in the configuration file, where they would be announced to every peer.
+//! The node's tags: parses them, adds those of its HTTP listener, and detects settings misplaced
+//! below `[tag]` in the configuration file, where they would be announced to every peer.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Result, bail};
+use clap::{Arg, ArgMatches};
 use id_proto::{Network, TagError, Tags};
 use id_render::{IP_TAG, PORT_TAG};
+use serde_json::Value;
+use toml::de::DeValue;
 
-use super::{Options, added::Added};
+use super::{
+    kinds::{InvalidValue, Kind, Repeatable, TomlValue, text_of},
+    table::SETTINGS,
+};
 use crate::text::seen;
+
+/// The value of the setting `tag`.
+#[derive(Clone)]
+pub(super) enum TagList {
+    /// Comma-separated tags.
+    Text(String),
+    /// One tag per item. Their values may contain `,` and `=`.
+    Items(Vec<String>),
+}
+
+impl TagList {
+    pub(super) fn parse(&self) -> Result<Tags, TagError> {
+        fn pair(item: &str) -> Option<(&str, &str)> {
+            item.split_once('=').map(|(key, value)| (key.trim(), value.trim()))
+        }
+        match self {
+            Self::Text(text) => text.parse(),
+            Self::Items(items) => {
+                let pairs: Option<Vec<_>> = items.iter().map(|item| pair(item)).collect();
+                pairs.map_or_else(|| items.join(",").parse(), Tags::new)
+            }
+        }
+    }
+}
+
+impl Kind for TagList {
+    type Value = Self;
+
+    fn configure(arg: Arg) -> Arg {
+        Repeatable::configure(arg)
+    }
+
+    fn from_matches(matches: &ArgMatches, id: &str) -> Option<Self> {
+        Repeatable::from_matches(matches, id).map(Self::Text)
+    }
+
+    fn from_toml(value: TomlValue<'_>) -> Result<Self, InvalidValue> {
+        let span = value.span();
+        let items: Result<_, _> = match value.into_inner() {
+            DeValue::Array(tags) => tags.into_iter().map(text_of).collect(),
+            DeValue::Table(tags) => {
+                let pairs = tags.into_iter().map(|(key, value)| (key.into_inner(), text_of(value)));
+                pairs.map(|(key, value)| Ok(format!("{key}={}", value?))).collect()
+            }
+            scalar => return text_of(TomlValue::new(span, scalar)).map(Self::Text),
+        };
+        items.map(Self::Items)
+    }
+
+    fn to_json(value: &Self) -> Value {
+        match value {
+            Self::Text(text) => text.as_str().into(),
+            Self::Items(items) if items.is_empty() => Value::Null,
+            Self::Items(items) => items.clone().into(),
+        }
+    }
+
+    fn to_saved(value: &Self) -> Result<Value> {
+        Ok(value.parse()?.iter().collect())
+    }
+}
 
 /// Adds the tags by which `/targets` locates an HTTP listener at `addr`. A configured port tag is
 /// left alone, since it describes a proxy or a port mapping.
@@ -45,11 +112,9 @@ pub(super) fn check_secrets(tags: &Tags, network: &Network) -> Result<()> {
 
 /// Returns the tag keys that are also names of settings.
 pub fn named_like_settings<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
-    let (options, added) = (Options::default().values(), Added::default().values());
-    let settings: Vec<_> = options.keys().chain(added.keys()).collect();
     // These are common tags, and a misplaced one exposes nothing.
     let is_alike = |key: &&str| {
-        !["service", "dns"].contains(key) && settings.iter().any(|setting| is_setting(key, setting))
+        !["service", "dns"].contains(key) && SETTINGS.iter().any(|it| is_setting(key, it.key))
     };
     keys.into_iter().filter(is_alike).collect()
 }
@@ -61,6 +126,34 @@ fn is_setting(key: &str, setting: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::file;
+
+    fn tags_in(toml: &str) -> TagList {
+        file::parse(toml).unwrap().layer.tag.unwrap()
+    }
+
+    #[test]
+    fn tag_items_may_contain_separators() {
+        let tags = |toml: &str| {
+            // Round trip through the form that `config show` prints and `settings.json` stores.
+            let list = tags_in(toml);
+            assert_eq!(
+                tags_in(&format!("tag = {}", TagList::to_json(&list))).parse(),
+                list.parse()
+            );
+            list.parse()
+        };
+        let one = Tags::new([("note", "a,b=c")]);
+        assert_eq!(tags("tag = { note = \"a,b=c\" }"), one);
+        assert_eq!(tags("tag = [\"note=a,b=c\"]"), one);
+        assert_eq!(tags("tag = \"note=a,b=c\""), Tags::new([("b", "c"), ("note", "a")]));
+    }
+
+    #[test]
+    fn tag_values_may_be_any_scalar() {
+        let tags = tags_in("[tag]\nport = 5432\nversion = 1.10\nspare = false").parse();
+        assert_eq!(tags.unwrap().to_string(), "port=5432,spare=false,version=1.10");
+    }
 
     #[test]
     fn secret_in_any_tag_is_rejected() {

@@ -42,7 +42,7 @@ async fn values_are_shown_with_their_origin() {
         .env("ID_NODE_NAME", "variable")
         .env("STATE_DIRECTORY", "/var/lib/id-node");
     let shown = shown(node.arg("-v")).await;
-    assert_eq!(shown["format_version"], "1.2");
+    assert_eq!(shown["format_version"], "1.3");
     assert_eq!(shown["config"], config);
     let of = |key| setting(&shown, key);
     let plain = |value: Value, origin| json!({ "value": value, "hidden": false, "origin": origin });
@@ -185,38 +185,6 @@ async fn example_config_lists_every_key_and_sets_none() {
     let named = toml::from_str::<toml::Table>(&all).unwrap();
     let keys = settings.keys().collect::<BTreeSet<_>>();
     assert_eq!(named.keys().collect::<BTreeSet<_>>(), keys);
-    // Exactly the reloadable keys are marked.
-    let mut marked = false;
-    for line in text.lines() {
-        match line.strip_prefix('#').filter(is_setting) {
-            Some(setting) => {
-                let key = setting.split(" = ").next().unwrap();
-                let is_live = [
-                    "name",
-                    "tag",
-                    "failure-timeout",
-                    "remember-gone",
-                    "service",
-                    "service-user",
-                    "bootstrap",
-                    "deny",
-                    "deny-file",
-                    "allow",
-                    "allow-file",
-                    "operator",
-                    "secret-operator",
-                    "accept-secret-file",
-                    "topic-secret",
-                    "topic-secret-file",
-                    "allow-write",
-                    "log-level",
-                ]
-                .contains(&key);
-                assert_eq!(marked, is_live, "{key}");
-            }
-            None => marked = line.starts_with("# * ") || marked && !line.is_empty(),
-        }
-    }
 }
 
 #[tokio::test]

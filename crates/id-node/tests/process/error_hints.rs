@@ -66,3 +66,10 @@ async fn invalid_settings_name_their_flag() {
     ended.assert_code(2).assert_one_line(&["line 1", "`nmae`", "`name`"]);
     ticket.terminate().await;
 }
+
+#[tokio::test]
+async fn file_in_place_of_an_invitation_advises_the_flag() {
+    let home = tempfile::tempdir().unwrap();
+    let ended = at(home.path()).args(["join", "invitation.txt"]).run().await;
+    ended.assert_code(2).assert_one_line(&["`id-node join --file FILE`"]);
+}

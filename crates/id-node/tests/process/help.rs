@@ -7,7 +7,9 @@ async fn short_help_fits_one_screen() {
     let help = id_node().env("COLUMNS", "100").arg("-h").run().await;
     help.assert_code(0);
     assert!(help.stdout.lines().count() <= 35, "{help}");
-    for expected in ["--bootstrap <", "--no-dht  ", "--help"] {
+    for expected in
+        ["--bootstrap <", "--tag <", "--service <", "public network", "--no-dht  ", "--help"]
+    {
         assert!(help.stdout.contains(expected), "{expected}: {help}");
     }
 }
@@ -28,4 +30,12 @@ async fn help_has_plain_switches_and_no_orphaned_words() {
 async fn version_matches_the_announced_one() {
     let version = id_node().arg("--version").run().await.stdout;
     assert_eq!(version, format!("id-node {}\n", id_node::VERSION));
+}
+
+#[tokio::test]
+async fn command_of_the_cli_names_that_program() {
+    for name in ["peers", "status", "invite"] {
+        let ended = id_node().args([name, "--json"]).run().await;
+        ended.assert_code(2).assert_one_line(&[&format!("run `id-cli {name}`")]);
+    }
 }

@@ -71,6 +71,11 @@ impl IdNode {
         self
     }
 
+    pub(crate) fn current_dir(mut self, dir: &Path) -> Self {
+        self.0.current_dir(dir);
+        self
+    }
+
     /// Returns the output of `config show --json`.
     pub(crate) async fn shown(self) -> serde_json::Value {
         let ended = self.args(["config", "show", "--json"]).run().await;
@@ -211,6 +216,15 @@ impl Ended {
     pub(crate) fn assert_code(&self, code: i32) -> &Self {
         assert_eq!(self.status.code(), Some(code), "{self}");
         self
+    }
+
+    /// Asserts success, and that stderr contains all `mentions`.
+    #[track_caller]
+    pub(crate) fn assert_says(&self, mentions: &[&str]) {
+        self.assert_code(0);
+        for mention in mentions {
+            assert!(self.stderr.contains(mention), "{mention}: {self}");
+        }
     }
 
     /// Asserts one error line on stderr, and an empty stdout.

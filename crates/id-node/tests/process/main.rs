@@ -15,6 +15,7 @@ mod packaging;
 #[cfg(feature = "blobs")]
 mod released;
 mod reload;
+mod saved;
 mod sd_notify;
 mod settings;
 mod shutdown;

@@ -303,8 +303,7 @@ async fn blocked_reload_does_not_delay_shutdown() {
     let list = path(&dir, "deny");
     let node = ephemeral().args(["--deny-file", &list]).start().await;
     fs::remove_file(&list).unwrap();
-    let made = std::process::Command::new("mkfifo").arg(&list).status().unwrap();
-    assert!(made.success());
+    nix::unistd::mkfifo(list.as_str(), nix::sys::stat::Mode::S_IRWXU).unwrap();
     node.signal("HUP");
     // Opening for writing waits for the node to open it for reading.
     let writer = tokio::task::spawn_blocking(move || fs::File::create(list));

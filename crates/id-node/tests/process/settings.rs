@@ -139,12 +139,6 @@ async fn no_error_quotes_the_secret() {
     }
 }
 
-fn command_line(pid: u32) -> String {
-    let mut ps = std::process::Command::new("ps");
-    let shown = ps.args(["-ww", "-o", "args=", "-p", &pid.to_string()]).output().unwrap();
-    String::from_utf8(shown.stdout).unwrap()
-}
-
 /// A secret from a variable or file appears in no command line, log or file of the node.
 #[tokio::test]
 async fn running_node_does_not_leak_its_secret() {
@@ -160,8 +154,10 @@ async fn running_node_does_not_leak_its_secret() {
         };
         let node = node.start().await;
         asking_in(network.clone(), async |asking| drop(asking.name(&node).await)).await;
-        let shown = command_line(node.pid());
-        assert!(shown.contains("id-node") && !shown.contains(SECRET), "{shown}");
+        if cfg!(target_os = "linux") {
+            let shown = fs::read_to_string(format!("/proc/{}/cmdline", node.pid())).unwrap();
+            assert!(shown.contains("id-node") && !shown.contains(SECRET), "{shown}");
+        }
         for file in fs::read_dir(home.path()).unwrap() {
             let content = fs::read(file.unwrap().path()).unwrap();
             assert!(!content.windows(SECRET.len()).any(|part| part == SECRET.as_bytes()));
@@ -256,4 +252,19 @@ async fn systemds_credentials_and_state_directory_are_used() {
         assert!(outsider.whoami(node.addr()).await.unwrap().about.is_none());
     })
     .await;
+}
+
+#[tokio::test]
+async fn semicolon_in_a_check_path_keeps_the_allow_list() {
+    const GUARDED: &str = "web=7001,check=/up;v=2,allow=ash";
+    let (_dir, config) = file(&format!("service = [{GUARDED:?}]"));
+    let node = || ephemeral().args(["--topic", "t", "--topic-secret", SECRET]);
+    for flags in [["--service", GUARDED], ["--config", config.to_str().unwrap()]] {
+        let shown = node().args(flags).shown().await;
+        assert_eq!(shown["settings"]["service"]["value"], serde_json::json!([GUARDED]));
+    }
+    let ended = node().env("ID_NODE_SERVICE", GUARDED).run().await;
+    ended.assert_code(2).assert_one_line(&["ID_NODE_SERVICE", "ambiguous"]);
+    let shown = node().env("ID_NODE_SERVICE", "web=80,check=/up;ssh=22").shown().await;
+    assert_eq!(shown["settings"]["service"]["value"], "web=80,check=/up; ssh=22");
 }

@@ -55,6 +55,7 @@ executed! {
     SERVICES:        "services",          "Services",                            4;
     SERVICE_USER:    "services",          "As another user",                     3;
     DRAIN:           "services",          "Drain",                               2;
+    SAVED:           "settings",          "Saved settings",                      3;
     SETTINGS:        "settings",          "Show settings",                       1;
     DOCTOR:          "troubleshooting",   "A node has no peers",                 3;
 }

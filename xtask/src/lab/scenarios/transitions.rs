@@ -53,8 +53,8 @@ const TABLE: [(State, [bool; 5], Option<&str>); 11] = [
     (State::Empty,             [true,  false, true, true,  true],  Some("alone")),
     (State::Public,            [true,  false, true, true,  true],  Some("alone")),
     (State::SharedSecret,      [false, false, true, true,  true],  Some("alone")),
-    (State::OnlyOperator,      [true,  false, true, true,  false], Some("isolated")),
-    (State::OperatorOnVisit,   [true,  false, true, true,  false], Some("alone")),
+    (State::OnlyOperator,      [true,  false, false, false, false], Some("isolated")),
+    (State::OperatorOnVisit,   [true,  false, false, false, false], Some("alone")),
     (State::OperatorElsewhere, [true,  false, true, true,  true],  Some("member")),
 ];
 
@@ -103,7 +103,7 @@ fn enter(world: &mut World, state: State, used: &mut String) -> Result<()> {
         Revoked => drop(world.expect(OFFICE, &["revoke", "Revoked"], 0)?),
         Left => succeed(world, &["leave"])?,
         OperatorElsewhere => {
-            succeed(world, &["join", &invitation(world, HOME, &[])?, "--no-start"])?
+            succeed(world, &["join", &invitation(world, HOME, &[])?, "--no-start", "--yes"])?
         }
         _ => {}
     }
@@ -174,13 +174,14 @@ fn check(
 }
 
 /// Runs `id-node`, and does what each error advises until it succeeds. Returns whether any did.
-fn follow_advice(world: &mut World, args: &mut [String]) -> Result<bool> {
+fn follow_advice(world: &mut World, args: &mut Vec<String>) -> Result<bool> {
     for attempt in 0..3 {
         let (code, error) =
             world.run_node(MACHINE, &Vec::from_iter(args.iter().map(String::as_str)))?;
         match error.split('`').find_map(|it| it.strip_prefix("id-node ")) {
             _ if code == Some(0) => return Ok(attempt > 0),
             _ if error.contains("stop it") => stop(world)?,
+            _ if error.contains("this command with --yes") => args.push("--yes".to_owned()),
             _ if error.contains("a new invitation") || error.contains("for a new one") => {
                 args[1] = invitation(world, OFFICE, &[])?;
             }

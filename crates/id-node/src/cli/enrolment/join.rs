@@ -11,7 +11,7 @@ use id_discovery::{
 use id_node::{
     data_dir::{self, DataDir, RuntimeFile},
     endpoint::{self, EndpointOptions, Relay},
-    settings::{self, Given},
+    settings::{self, Given, Settings},
 };
 use id_proto::{
     BootstrapList, PeerRef, Seed, Ticket, iroh_base::EndpointAddr, roster::RosterInvitation,
@@ -40,21 +40,34 @@ impl Join {
     /// Returns `None` for an invitation with a secret, which is added to the bootstrap peers.
     pub(super) fn new(args: &settings::Join, given: &mut Given) -> Result<Option<Self>> {
         let (text, starts) = (invitation::read(args)?, !args.start.no_start);
-        let bootstrap = given.with_file()?.options.bootstrap;
         let (invitation, hosts) = match (RosterInvitation::parse_with_hosts(&text), text.parse()) {
             (Ok(parsed), _) => parsed,
             (_, Ok(PeerRef::Ticket(ticket @ Ticket { invitation: Some(_), .. }))) => {
                 ensure!(starts, "--no-start needs an invitation from `id-cli invite`");
+                let bootstrap = given.with_file()?.options.bootstrap;
                 let others = bootstrap.map(|it| format!(",{it}")).unwrap_or_default();
                 given.args.options.bootstrap = Some(format!("{ticket}{others}"));
                 return Ok(None);
             }
+            (Err(_), _)
+                if args.invitation.is_some() && !text.to_lowercase().contains("idticket") =>
+            {
+                bail!(
+                    "that is not an invitation, which starts with `idticket`: to read one from a file, \
+                     run `id-node join --file FILE`"
+                )
+            }
             (_, Ok(_)) => bail!("that is not an invitation: make one with `id-cli invite`"),
             (Err(error), Err(_)) => return Err(error.into()),
         };
+        // The file `hosts` keeps them, which cannot be written beside a running node.
+        if !Settings::data_dir_of(given).is_some_and(|dir| data_dir::is_locked(&dir)) {
+            given.store_elsewhere("bootstrap");
+        }
+        let target = Target::new(given, &args.start, |it| it.id() == invitation.roster)?;
+        let bootstrap = target.settings.layers.options.bootstrap.as_deref();
         let named: BootstrapList = bootstrap.unwrap_or_default().parse().context("--bootstrap")?;
         let peers: Vec<_> = named.peers.iter().flat_map(PeerRef::addrs).cloned().collect();
-        let target = Target::new(given, starts)?;
         let mut search = Search {
             peers: [&peers[..], &invitation.peers].concat(),
             hosts: target.settings.hosts(),
@@ -100,12 +113,7 @@ impl Join {
         if transition == Transition::Stay && !self.may_have_used(&before) {
             note("the invitation was not needed, and is not used");
         }
-        self.target.report(
-            "joined",
-            &before,
-            &transition,
-            if is_running { &[] } else { &["bootstrap"] },
-        )?;
+        self.target.finish("joined", &before, &transition)?;
         Ok(self.search.peers)
     }
 

@@ -97,6 +97,16 @@ pub(in crate::lab) fn diagnosis(world: &mut World) -> Result<Finding> {
     let shown = laptop.expect(&relocate(&show), 0, &[r#"name = "attic""#, "# flag"])?;
     ensure!(has_line(&shown, &[r#"bind = "0.0.0.0:4433""#, "id-node.toml, line 5"]), "{shown}");
 
+    // Root has no node of its own, so these commands act on the service.
+    let [tag, offer, withdraw] = manual::SAVED.commands()?.map(|it| format!("sudo {it}"));
+    server.expect(&tag, 0, &["/var/lib/id-node/saved.toml"])?;
+    server.expect(&offer, 0, &["service: applied"])?;
+    cellar.eventually("id-cli peers --depth 0 --tag svc.ssh", &["server", "role=db"])?;
+    server.expect(&withdraw, 0, &["service: applied"])?;
+    server.expect("sudo id-node config show", 0, &["role=db", "saved.toml"])?;
+    server.expect("sudo id-node leave", 1, &["another id-node runs on /var/lib/id-node"])?;
+    server.expect("sudo id-cli status", 0, &["page: http://127.0.0.1:"])?;
+
     let [own, of_service, named] = manual::DOCTOR.commands()?;
     let _laptop = cellar.invite(laptop)?;
     cellar.expect(&own, 0, &["standing", "member"])?;

@@ -1,0 +1,127 @@
+//! `config set` and `config unset`: change the saved settings, and report the effect on the node.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail, ensure};
+use id_discovery::daemon::enrolment::Stored;
+use id_node::{
+    data_dir::is_used,
+    settings::{Change, Given, Saved, Settings, reloads},
+};
+
+use super::{
+    logging::note,
+    reload::{Response, request},
+    saved::{Update, in_last_network},
+    target,
+};
+
+/// A validated change.
+pub(crate) struct Plan<'a> {
+    change: &'a Change,
+    given: Given,
+    dir: PathBuf,
+}
+
+impl<'a> Plan<'a> {
+    pub(crate) fn new(change: &'a Change, given: &Given) -> Result<Self> {
+        if let Some(key) = given.flags_to_save().first() {
+            bail!("--{key} is not saved as a flag of this command: write `config set {key}=VALUE`");
+        }
+        let given = target::for_config(given)?;
+        given.with_file()?;
+        let dir =
+            Settings::data_dir_of(&given).context("--ephemeral: such a node saves nothing")?;
+        let plan = Self { change, given, dir };
+        // Without the lock, which would create the directory.
+        plan.apply(&in_last_network(&Saved::read(&plan.dir)?)?)?;
+        Ok(plan)
+    }
+
+    pub(crate) fn perform(self) -> Result<()> {
+        let update = Update::begin(&self.dir)?;
+        let current = update.current()?;
+        let (new, keys) = self.apply(&current)?;
+        let (is_changed, path) = (update.write(&new)?, new.path().display());
+        let response = request(&self.dir, new.text())?;
+        if is_changed && !self.is_repair(&current) {
+            undo_if_refused(&update, &response)?;
+        }
+        note(&match self.change {
+            _ if new.text() == current.text() => format!("{path} is unchanged"),
+            Change::Set { .. } => format!("saved in {path}"),
+            Change::Unset { .. } => format!("removed from {path}"),
+        });
+        if matches!(response, Response::Stopped) {
+            let layers = self.given.with_file()?;
+            for (key, by) in keys.iter().filter_map(|key| Some((key, layers.overrider(key)?))) {
+                note(&format!("{key}: overridden by {by}"));
+            }
+            note(match is_used(&self.dir) {
+                true => "the node is not running, and reads the settings at its next start",
+                false => "no node has run in that directory yet; --data-dir selects another one",
+            });
+        }
+        report(&response, &keys)
+    }
+
+    /// Returns the validated new settings, and the keys that the change names.
+    fn apply(&self, current: &Saved) -> Result<(Saved, Vec<&'static str>)> {
+        let (new, keys) = self.change.apply(current)?;
+        let settings = match Settings::with_saved(&self.given, &new) {
+            Err(_) if self.is_repair(current) => return Ok((new, keys)),
+            settings => settings?,
+        };
+        if keys.contains(&"name") && matches!(self.change, Change::Set { .. }) {
+            let stored = Stored::read(&self.dir)?;
+            let name = stored.member().and_then(|it| it.name.as_deref());
+            super::ignored_name(&settings, name).map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))?;
+        }
+        Ok((new, keys))
+    }
+
+    /// Returns whether the change removes one of settings that are invalid already. Several such
+    /// steps may be needed, so none of them is refused.
+    fn is_repair(&self, current: &Saved) -> bool {
+        matches!(self.change, Change::Unset { .. })
+            && Settings::with_saved(&self.given, current).is_err()
+    }
+}
+
+/// Restores the file if the node has refused it, because its next start would fail too.
+pub(super) fn undo_if_refused(update: &Update, response: &Response) -> Result<()> {
+    let Response::Reloaded(outcome, _) = response else { return Ok(()) };
+    let Some(error) = &outcome.error else { return Ok(()) };
+    let old = update.undo()?;
+    // Only clears the failure from the node's status.
+    let _ = request(old.data_dir(), old.text());
+    bail!("the running node has refused the settings, so nothing is changed: {error}")
+}
+
+/// Reports what a running node has done with each key.
+pub(super) fn report(response: &Response, keys: &[&str]) -> Result<()> {
+    match response {
+        Response::Stopped => {}
+        Response::Unreachable(advice) => {
+            note(advice);
+            for key in keys.iter().filter(|key| !reloads(key)) {
+                note(&format!("{key}: takes effect only after a restart"));
+            }
+        }
+        Response::Reloaded(outcome, report) => {
+            let error = outcome.error.as_deref().unwrap_or_default();
+            ensure!(error.is_empty(), "the running node keeps its old settings: {error}");
+            for key in keys {
+                let by_variable = *key == "log-level" && outcome.has_log_filter;
+                note(&match report.overrider(key).or(by_variable.then(|| "RUST_LOG".to_owned())) {
+                    Some(by) => format!("{key}: overridden by {by}"),
+                    None if outcome.restart_needed.iter().any(|it| it == key) => {
+                        format!("{key}: restart the node to apply it")
+                    }
+                    None => format!("{key}: applied by the running node"),
+                });
+            }
+        }
+    }
+    Ok(())
+}

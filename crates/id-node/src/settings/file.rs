@@ -1,0 +1,215 @@
+//! The parser of configuration files.
+
+use std::{collections::BTreeMap, fmt, io, ops::Range, path::Path};
+
+use super::{
+    kinds::InvalidValue,
+    options::Options as ConfigFile,
+    table::{Layer, Setting},
+};
+use crate::text;
+
+/// Maximum size of a configuration file, in bytes. Origin: fits 1,000 listed peers with long
+/// comments, and keeps the parser below 128 MiB for any input.
+pub const MAX_CONFIG_LEN: usize = 128 * 1024;
+
+/// The 1-based line number of each key in a file. Nested keys are dotted: `tag.role`.
+pub type KeyLines = BTreeMap<String, usize>;
+
+/// An error in a configuration file. None of the file's settings is applied.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigFileError {
+    /// The file is unreadable or not valid text.
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    /// The file exceeds [`MAX_CONFIG_LEN`] and was not parsed.
+    #[error("file too long: more than {MAX_CONFIG_LEN} bytes")]
+    TooLong,
+    /// Invalid TOML, an unknown key or an invalid value. The line is not quoted, because it may
+    /// contain the secret.
+    #[error("line {line}: {}{message}", Key(.key))]
+    Wrong {
+        /// The 1-based line number.
+        line: usize,
+        /// The key, if the error is in its value.
+        key: Option<String>,
+        /// A description of the error.
+        message: String,
+    },
+}
+
+struct Key<'a>(&'a Option<String>);
+
+impl fmt::Display for Key<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.as_ref().map_or(Ok(()), |key| write!(f, "{key}: "))
+    }
+}
+
+impl ConfigFile {
+    /// Reads and parses a file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable, too long or invalid.
+    pub fn read(path: &Path) -> Result<Self, ConfigFileError> {
+        Self::read_with_lines(path).map(|(file, _)| file)
+    }
+
+    /// Reads and parses a file, and also returns the line of each key.
+    ///
+    /// # Errors
+    ///
+    /// See [`ConfigFile::read`].
+    pub fn read_with_lines(path: &Path) -> Result<(Self, KeyLines), ConfigFileError> {
+        read(path).map(|it| (it.layer.options(), it.lines))
+    }
+
+    /// Parses the text of a file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the text is invalid or exceeds [`MAX_CONFIG_LEN`].
+    pub fn parse(text: &str) -> Result<Self, ConfigFileError> {
+        parse(text).map(|it| it.layer.options())
+    }
+}
+
+/// The content of a file.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Document {
+    pub(super) layer: Layer,
+    pub(super) lines: KeyLines,
+    /// The keys that are not settings.
+    pub(super) unknown: Vec<String>,
+}
+
+pub(super) fn read(path: &Path) -> Result<Document, ConfigFileError> {
+    parse(&text::read(path, MAX_CONFIG_LEN as u64)?.ok_or(ConfigFileError::TooLong)?)
+}
+
+pub(super) fn parse(text: &str) -> Result<Document, ConfigFileError> {
+    let document = parse_known(text)?;
+    let first = document.unknown.iter().map(|key| (document.lines[key], key)).min();
+    let Some((line, key)) = first else { return Ok(document) };
+    let message = format!("unknown field `{}`: {}", key.escape_debug(), Setting::suggest(key));
+    Err(ConfigFileError::Wrong { line, key: None, message })
+}
+
+/// Like [`parse`], but only lists unknown keys.
+pub(super) fn parse_known(text: &str) -> Result<Document, ConfigFileError> {
+    if text.len() > MAX_CONFIG_LEN {
+        return Err(ConfigFileError::TooLong);
+    }
+    let table = toml::de::DeTable::parse(text).map_err(|error| wrong(text, error.into(), 0))?;
+    let mut document = Document { lines: key_lines(text, table.get_ref()), ..Document::default() };
+    for (key, value) in table.into_inner() {
+        let (key, at) = (key.into_inner(), value.span().start);
+        match Setting::named(&key) {
+            Some(it) => {
+                (it.read_toml)(&mut document.layer, value).map_err(|it| wrong(text, it, at))?
+            }
+            None => document.unknown.push(key.into_owned()),
+        }
+    }
+    Ok(document)
+}
+
+/// Locates an error, at `otherwise` if it has no offset of its own.
+fn wrong(text: &str, error: InvalidValue, otherwise: usize) -> ConfigFileError {
+    let at = error.at.unwrap_or(otherwise);
+    let is_no_break = text.get(at..).is_some_and(text::begins_with_no_break);
+    let message = if is_no_break { text::NO_BREAK_SPACE.to_owned() } else { error.message };
+    ConfigFileError::Wrong { line: line_at(text, at), key: key_at(text, at), message }
+}
+
+fn line_at(text: &str, at: usize) -> usize {
+    1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count()
+}
+
+fn key_lines(text: &str, table: &toml::de::DeTable<'_>) -> KeyLines {
+    let ends: Vec<_> = text.match_indices('\n').map(|(at, _)| at).collect();
+    let line = |at: usize| 1 + ends.partition_point(|end| *end < at);
+    all_keys(table).into_iter().map(|(key, name, _)| (name, line(key.start))).collect()
+}
+
+/// Returns the innermost key whose value spans the byte offset `at`.
+fn key_at(text: &str, at: usize) -> Option<String> {
+    let table = toml::de::DeTable::parse(text).ok()?;
+    let keys = all_keys(table.get_ref()).into_iter();
+    keys.rev().find_map(|(_, name, value)| value.contains(&at).then_some(name))
+}
+
+/// Returns the span, dotted name and value span of every key. Nested keys follow their table.
+fn all_keys(table: &toml::de::DeTable<'_>) -> Vec<(Range<usize>, String, Range<usize>)> {
+    let of_key = |(key, value): (&toml::Spanned<_>, &toml::Spanned<toml::de::DeValue<'_>>)| {
+        let name: &toml::de::DeString<'_> = key.get_ref();
+        let inner = value.get_ref().as_table().map(all_keys).unwrap_or_default();
+        let inner =
+            inner.into_iter().map(|(key, inner, value)| (key, format!("{name}.{inner}"), value));
+        std::iter::once((key.span(), name.to_string(), value.span()))
+            .chain(inner)
+            .collect::<Vec<_>>()
+    };
+    table.iter().flat_map(of_key).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(text: &str) -> String {
+        ConfigFile::parse(text).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn array_equals_comma_separated_string() {
+        let list = ConfigFile::parse("bootstrap = [\"a\", \"b\"]").unwrap();
+        let text = ConfigFile::parse("bootstrap = \"a,b\"").unwrap();
+        assert_eq!(list.bootstrap, text.bootstrap);
+        assert_eq!(list.bootstrap.as_deref(), Some("a,b"));
+    }
+
+    #[test]
+    fn keys_map_to_their_lines() {
+        let document = parse(
+            "# a\nname = \"n\"\n\ndeny = [\n  \"x\",\n]\ntopic = \"t\"\n[tag]\nrole = \"db\"\n",
+        );
+        let lines = document.unwrap().lines;
+        let expected = [("deny", 4), ("name", 2), ("tag", 8), ("tag.role", 9), ("topic", 7)];
+        assert_eq!(lines, expected.map(|(key, line)| (key.to_owned(), line)).into());
+    }
+
+    #[test]
+    fn errors_name_line_and_key() {
+        let expected = "line 3: unknown field `nmae`: did you mean `name`?";
+        assert_eq!(error("name = \"n\"\n\nnmae = 1"), expected);
+        assert!(error("[service]\nssh = 22").contains("service = [\"ssh=22\""));
+        let expected = "line 2: announce-addrs: invalid address policy \"most\": expected auto, all, relay or none";
+        assert_eq!(error("name = \"n\"\nannounce-addrs = \"most\""), expected);
+        assert!(error("[tag]\nrole = \"db\"\nport = [1]").starts_with("line 3: tag.port: "));
+        assert!(error("bind = \"nowhere\"").starts_with("line 1: bind: "), "{}", error("bind = 1"));
+        assert!(error("log-format = \"xml\"").contains("log-format: invalid log format"));
+        assert!(
+            error("name = \"n\"\ntopic =\u{a0}\"t\"").starts_with("line 2: contains a no-break")
+        );
+    }
+
+    #[test]
+    fn neither_error_nor_debug_shows_the_secret() {
+        for wrong in ["topic-secret = 8675309", "topic-secret = [\"8675309\"]"] {
+            assert_eq!(error(wrong), "line 1: topic-secret: expected a string");
+        }
+        let config = ConfigFile::parse("topic-secret = \"8675309\"").unwrap();
+        assert!(!format!("{config:?}").contains("8675309"));
+    }
+
+    #[test]
+    fn oversized_file_is_rejected() {
+        let longest = "#".repeat(MAX_CONFIG_LEN);
+        assert!(ConfigFile::parse(&longest).is_ok());
+        let error = ConfigFile::parse(&(longest + "#")).unwrap_err();
+        assert!(matches!(error, ConfigFileError::TooLong));
+    }
+}

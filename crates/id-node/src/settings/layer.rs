@@ -1,0 +1,139 @@
+//! Operations on all settings of the table: their flags, and the merging of two layers.
+
+use std::{fmt, path::Path};
+
+use clap::{Arg, ArgMatches};
+use serde_json::Value;
+
+use super::table::{Layer, SETTINGS, Setting};
+
+/// Option values by key, with `null` for unset ones.
+pub type Values = serde_json::Map<String, Value>;
+
+/// The least similarity of a key that is suggested for another. Origin: clap's, plus a margin that
+/// keeps unrelated short keys apart.
+const MIN_SIMILARITY: f64 = 0.75;
+
+impl Setting {
+    pub(super) fn named(key: &str) -> Option<&'static Self> {
+        SETTINGS.iter().find(|it| it.key == key)
+    }
+
+    /// Returns the advice for a key that does not exist.
+    pub(super) fn suggest(key: &str) -> String {
+        let key = key.to_ascii_lowercase().replace('_', "-");
+        let scores = SETTINGS.iter().map(|it| (strsim::jaro(&key, it.key), it.key));
+        match scores.max_by(|a, b| a.0.total_cmp(&b.0)) {
+            Some((score, nearest)) if score >= MIN_SIMILARITY => {
+                format!("did you mean `{nearest}`?")
+            }
+            _ => "keys are named like the flags in `id-node --help`".to_owned(),
+        }
+    }
+
+    pub(super) fn variable(&self) -> String {
+        format!("ID_NODE_{}", self.id.to_uppercase())
+    }
+
+    /// Returns the flag, without its variable.
+    pub(super) fn flag(&self) -> Arg {
+        let arg = Arg::new(self.id).long(self.key);
+        (self.configure)(self.traits.value_name.into_iter().fold(arg, Arg::value_name))
+    }
+
+    /// Returns the flag with its variable and its help.
+    pub(super) fn arg(&self) -> Arg {
+        let mut lines: Vec<_> = self.help.iter().map(|line| line.trim().to_owned()).collect();
+        match (self.to_json)(&Layer::defaults()) {
+            Value::Null => {}
+            Value::String(default) => lines[0] += &format!(" [default: {default}]"),
+            default => lines[0] += &format!(" [default: {default}]"),
+        }
+        let long_help = (lines.len() > 1).then(|| lines.join("\n\n"));
+        let arg = self.flag().env(self.variable()).help(lines.swap_remove(0));
+        let arg = long_help.into_iter().fold(arg, Arg::long_help);
+        self.traits.heading.into_iter().fold(arg, Arg::help_heading)
+    }
+
+    /// Returns the other one of a value and the switch that disables it.
+    pub(super) fn opposite(&self) -> Option<&'static Self> {
+        let value = || SETTINGS.iter().find(|it| it.traits.disabled_by == Some(self.key));
+        self.traits.disabled_by.and_then(Self::named).or_else(value)
+    }
+}
+
+impl Layer {
+    pub(super) fn of(matches: &ArgMatches) -> Self {
+        let mut layer = Self::default();
+        SETTINGS.iter().for_each(|it| (it.read_matches)(&mut layer, matches));
+        layer
+    }
+
+    /// Returns the settings that this layer sets.
+    pub(super) fn settings(&self) -> impl Iterator<Item = &'static Setting> {
+        SETTINGS.iter().filter(|it| (it.is_set)(self))
+    }
+
+    pub(super) fn values(&self) -> Values {
+        SETTINGS.iter().map(|it| (it.key.to_owned(), (it.to_json)(self))).collect()
+    }
+
+    /// Returns the values of the settings that `keeps` selects.
+    pub(super) fn only(&self, keeps: impl Fn(&Setting) -> bool) -> Self {
+        let mut layer = Self::default();
+        SETTINGS.iter().filter(|it| keeps(it)).for_each(|it| (it.copy)(&mut layer, self));
+        layer
+    }
+
+    /// Makes relative paths start at `base`, and absolute.
+    pub(super) fn anchored(mut self, base: &Path) -> Self {
+        SETTINGS.iter().for_each(|it| (it.anchor)(&mut self, base));
+        self
+    }
+
+    /// Merges two layers; `self` takes precedence.
+    pub(super) fn or(&self, below: &Self) -> Self {
+        let mut merged = self.clone();
+        let inherited = below.settings().filter(|it| !self.overrides(it));
+        inherited.for_each(|it| (it.copy)(&mut merged, below));
+        merged
+    }
+
+    /// Returns whether this layer hides a lower layer's `setting`.
+    ///
+    /// A value hides the switch that disables it, and a switch that is on hides the value. A switch
+    /// that is off hides only a lower switch. A secret and its file hide each other.
+    pub(super) fn overrides(&self, setting: &Setting) -> bool {
+        let is_on = |it: &Setting| (it.is_set)(self) && (it.to_json)(self) != false;
+        let has_secret = self.topic_secret.is_some() || self.topic_secret_file.is_some();
+        (setting.is_set)(self)
+            || setting.opposite().is_some_and(is_on)
+            || (has_secret && setting.key.starts_with("topic-secret"))
+    }
+}
+
+/// Shows only the keys, because a value may be a secret.
+impl fmt::Debug for Layer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.settings().map(|it| it.key)).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misspelt_key_gets_the_nearest() {
+        for (typed, meant) in [
+            ("tags", "tag"),
+            ("services", "service"),
+            ("no_mdns", "no-mdns"),
+            ("nmae", "name"),
+            ("Advertize", "advertise"),
+        ] {
+            assert_eq!(Setting::suggest(typed), format!("did you mean `{meant}`?"));
+        }
+        assert!(Setting::suggest("colour").contains("--help"));
+    }
+}
