@@ -21,13 +21,15 @@ use id_client::{
 };
 use id_node::{
     endpoint::{self, EndpointOptions, Relay},
+    roster::InviteState,
     settings::heed_no_empty_variable,
 };
 
 use crate::{
     cli::{self, Cli, NetworkArgs, help, leading},
+    clock::unix_now,
     exit::CliError,
-    known::{Known, Purpose},
+    known::{Known, Purpose, is_called},
     settings::{hosts, variable},
     source::LocalNode,
     usage::{ParseError, names_a_node},
@@ -46,6 +48,7 @@ type Found = Option<Result<String, NotFound>>;
 pub(crate) enum NotFound {
     /// No node has it. It may be a host's.
     Unknown(CliError),
+    /// Several nodes have it, or only an invitation does.
     Ambiguous(CliError),
 }
 
@@ -194,10 +197,25 @@ impl LocalKnown {
             )
         };
         let found = self.known.as_ref()?.find(name, purpose);
+        if found.is_none() && purpose == Purpose::Authorize && self.is_invited(name) {
+            let error = CliError::usage(format!("`{name}` is invited, but has not joined yet"));
+            let hint = format!("withdraw its invitation with `id-cli revoke --invitation {name}`");
+            return Some(Err(NotFound::Ambiguous(error.with_hint(hint))));
+        }
         Some(found.map_or_else(
             || Err(NotFound::Unknown(unknown())),
             |it| it.map_err(NotFound::Ambiguous),
         ))
+    }
+
+    /// Returns whether an open invitation has this name.
+    fn is_invited(&self, name: &str) -> bool {
+        let roster = LocalNode::find(self.data_dir.as_deref()).ok().and_then(|it| it.roster());
+        let mut invitations = roster.iter().flat_map(|it| it.invitations());
+        invitations.any(|(key, it)| {
+            it.state(unix_now()) == InviteState::Open
+                && is_called(&key.to_string(), it.name.as_deref(), name)
+        })
     }
 }
 

@@ -258,7 +258,14 @@ impl SecretSettings {
     pub(crate) fn new(args: &NetworkArgs) -> Result<Self> {
         let network = network(args, std::iter::empty())?;
         let local = LocalNode::find(args.data_dir.as_deref())?;
-        let hint = "start `id-node`, or give its --data-dir; use `sudo` for a service";
+        // Without a private network to return to, plain `id-node` would enter the public one.
+        let hint = match local.network().is_some() && network.is_private() {
+            true => "start `id-node`, or give its --data-dir; use `sudo` for a service",
+            false => {
+                "`id-node init NAME` starts a private network, and `id-node join` enters one; for an \
+                 existing node, give its --data-dir, or use `sudo` if it is a service"
+            }
+        };
         let node = local.in_network(&network)?.ok_or_else(|| local.missing().with_hint(hint))?;
         Ok(Self { node, key: handover::local_key(&local)?, network, local })
     }
@@ -420,6 +427,7 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
     let is_invited = peers.iter().copied().filter_map(ticket).any(invites);
     if args.topic.is_none() && secret.is_none() && !is_invited {
         let local = LocalNode::find(args.data_dir.as_deref())?;
+        local.unenrolled().filter(|_| peers.is_empty()).map_or(Ok(()), Err)?;
         match local.network() {
             Some(network) if concerns(&local, &network, &peers) => return Ok(network),
             None if peers.is_empty() => local.hidden_network().map_or(Ok(()), Err)?,

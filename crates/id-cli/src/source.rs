@@ -17,11 +17,12 @@ use id_node::{
     config::read_secret,
     data_dir::{
         DataDirError, RuntimeFile, RuntimeFileError, SecretHistory, as_created, cli_key,
-        default_data_dir, is_locked, keyring, last_network, operator_key, roster, secret_history,
+        default_data_dir, is_locked, keyring, last_network, operator_key, pending_enrolment,
+        roster, secret_history,
     },
     endpoint::{Relay, saved_token},
     roster::Roster,
-    service,
+    service::{self, ROOT, hidden_data_dir},
     settings::{running, running_accepted_secret},
 };
 
@@ -59,7 +60,7 @@ pub(crate) struct LocalNode {
 
 impl LocalNode {
     /// Looks in `data_dir` if given, else in the default data directory, the services' data
-    /// directories and the service's runtime directory.
+    /// directories and the service's runtime directory. If no node runs, prefers one that was set up.
     pub(crate) fn find(data_dir: Option<&Path>) -> Result<Self> {
         let own =
             Self::in_dir(data_dir.map(|dir| as_created(dir.to_owned())).or_else(default_data_dir))?;
@@ -70,7 +71,12 @@ impl LocalNode {
             .into_iter()
             .find_map(|dir| Self::in_dir(Some(dir)).ok().filter(Self::runs));
         let published = || Self::published(&service::runtime_dir(), &service::data_dir());
-        Ok(service.or_else(published).unwrap_or(own))
+        let stopped = || {
+            let mut dirs = own.data_dir.iter().cloned().chain(service::data_dirs());
+            let dir = dirs.find(|dir| service::is_set_up(dir))?;
+            Some(Self { data_dir: Some(dir), runtime: None })
+        };
+        Ok(service.or_else(published).or_else(stopped).unwrap_or(own))
     }
 
     /// Reads the service's world-readable runtime file. The service manager removes it on exit.
@@ -197,13 +203,27 @@ impl LocalNode {
             )),
             None => CliError::no_source(format!(
                 "this machine may have a node in another network: you may not read {}",
-                hidden_service_dir()?.display()
+                hidden_data_dir()?.display()
             )),
             _ => return None,
         };
         Some(stop.with_hint(format!(
             "run this as {ROOT}, or give --topic and --topic-secret-file; --topic {DEFAULT_TOPIC} \
              is the public network"
+        )))
+    }
+
+    /// Returns an error if the node is meant for a private network, but is in none. It refuses to enter
+    /// the public network then, and so must commands.
+    pub(crate) fn unenrolled(&self) -> Option<CliError> {
+        let dir = self.data_dir.as_deref().filter(|_| !self.runs())?;
+        pending_enrolment(dir)?;
+        let error = CliError::no_source(format!(
+            "no node runs on this machine: {} has left its network, or has failed to join one",
+            dir.display()
+        ));
+        Some(error.with_hint(format!(
+            "run `id-node join` or `id-node init NAME`; --topic {DEFAULT_TOPIC} is the public network"
         )))
     }
 
@@ -260,7 +280,7 @@ impl LocalNode {
             Some(dir) => format!("no node runs on this machine (looked into {})", dir.display()),
             None => "no node runs on this machine".to_owned(),
         };
-        CliError::no_source(message).with_hint(match hidden_service_dir().is_some() {
+        CliError::no_source(message).with_hint(match hidden_data_dir().is_some() {
             true if cfg!(windows) => {
                 "start `id-node`, or name a NODE; query a service as an administrator"
             }
@@ -319,19 +339,6 @@ fn hidden(error: RuntimeFileError) -> anyhow::Error {
             .into(),
         false => error.into(),
     }
-}
-
-/// The user that may read a service's data directory.
-const ROOT: &str = if cfg!(windows) { "an administrator" } else { "root" };
-
-/// Returns a service's data directory that this user may not read.
-fn hidden_service_dir() -> Option<PathBuf> {
-    service::data_dirs().into_iter().find(|dir| may_hide(dir))
-}
-
-/// Returns whether `dir` can't be read for lack of permission.
-fn may_hide(dir: &Path) -> bool {
-    dir.read_dir().is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
 /// Returns whether the process is visible in `/proc`. It may run even if not: on other platforms,

@@ -27,9 +27,9 @@ use id_client::{
 };
 use id_node::{
     checkup,
-    data_dir::{RuntimeFile, cli_key, is_used, read_key},
+    data_dir::{RuntimeFile, cli_key, pending_enrolment, read_key},
     endpoint::{self, EndpointOptions, Relay},
-    settings::{Options, Settings, running},
+    settings::{Given, Options, Settings, running},
 };
 use serde_json::Value;
 use tokio::time::timeout;
@@ -75,9 +75,8 @@ struct AsNode {
 
 pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     let named = args.nodes.iter().flat_map(PeerRef::addrs).cloned().collect();
-    let settings = Settings::of_options(args.config.clone(), options(&args)?);
-    let mut settings =
-        settings.map_err(|error| CliError::usage(format!("the node's settings: {error}")))?;
+    let given = Given::of_options(args.config.clone(), options(&args)?);
+    let (mut settings, is_enrolled) = resolve(&given)?;
     // The node's token goes to the node's relays only.
     let has_same_relays =
         |dir: &&Path| running(dir).and_then(|it| it.relay).as_ref() == Some(&settings.relay);
@@ -85,7 +84,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
         settings.data_dir.as_deref().filter(has_same_relays).and_then(endpoint::saved_token);
     settings.relay = settings.relay.with_token(token.as_deref());
     let doctor = DoctorRun::new(settings, named).await?;
-    let facts = doctor.examine(has_settings(&args) || !args.nodes.is_empty()).await;
+    let facts = doctor.examine(has_settings(&args) || !args.nodes.is_empty(), is_enrolled).await;
     let as_node = doctor.as_node.get().map(|it| it.endpoint.clone());
     let endpoints = [Some(doctor.endpoint.clone()), as_node].into_iter().flatten();
     let closed = join_all(endpoints.map(|endpoint| async move { endpoint.close().await }));
@@ -104,6 +103,20 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     Ok(diagnosis.fault().map_or(Exit::Ok, |_| Exit::Unmet))
 }
 
+/// Returns the node's settings, and whether it has a network. Without one, they are those that
+/// `id-node join` would use, which contact no third party by default.
+fn resolve(given: &Given) -> Result<(Settings, bool), CliError> {
+    let error = match Settings::new(given) {
+        Ok(settings) => return Ok((settings, true)),
+        Err(error) => error,
+    };
+    let is_pending =
+        Settings::data_dir_of(given).is_some_and(|it| pending_enrolment(&it).is_some());
+    let settings = if is_pending { Settings::before_enrolment(given, None) } else { Err(error) };
+    let usage = |error| CliError::usage(format!("the node's settings: {error:#}"));
+    settings.map(|it| (it, false)).map_err(usage)
+}
+
 fn has_settings(args: &DoctorArgs) -> bool {
     let is_given = |(key, value): (&String, &Value)| key != "data-dir" && !value.is_null();
     args.config.is_some() || args.node.values().iter().any(is_given)
@@ -118,9 +131,7 @@ fn options(args: &DoctorArgs) -> Result<Options> {
     let local = LocalNode::find(named.as_deref())?;
     let has_noted = |dir: &&Path| RuntimeFile::read(dir).is_ok_and(|runtime| runtime.is_some());
     let Some(dir) = local.data_dir().filter(has_noted) else {
-        let mut dirs =
-            local.data_dir().map(Into::into).into_iter().chain(id_node::service::data_dirs());
-        let named = named.or_else(|| dirs.find(|dir| is_used(dir)));
+        let named = local.data_dir().map(Path::to_owned);
         // Diagnosing the public network instead would mislead.
         return match local.hidden_network() {
             Some(stop) => Err(stop.into()),
@@ -168,8 +179,11 @@ impl DoctorRun {
     }
 
     /// Runs all probes at once.
-    async fn examine(&self, is_trial: bool) -> Facts {
-        let (instance, runtime) = local::instance(&self.settings).await;
+    async fn examine(&self, is_trial: bool, is_enrolled: bool) -> Facts {
+        let (instance, runtime) = match self.settings.data_dir.clone().filter(|_| !is_enrolled) {
+            Some(dir) => (Instance::Unenrolled(dir), None),
+            None => local::instance(&self.settings).await,
+        };
         let own = peers::own(self, &instance, runtime.as_ref());
         let own = within("node", own).await.unwrap_or(Own::NotRunning);
         let own_id = runtime.as_ref().map(|runtime| runtime.node_id);

@@ -20,6 +20,7 @@ use crate::{
         status::{Answers, StatusDocument},
     },
     settings::AskSettings,
+    source::LocalNode,
     stderr,
 };
 
@@ -34,7 +35,10 @@ pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> 
         Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
     let answers =
         ask_first(&settings.nodes, |node| ask(client.clone(), node, ctx.is_verbose)).await?;
+    let local = LocalNode::find(args.network.data_dir.as_deref()).ok();
+    let local = local.filter(|it| it.addr().is_some_and(|addr| addr.id == answers.node_id));
     let document = StatusDocument::new(&answers, SystemTime::now());
+    let document = document.with_page(local.and_then(|it| it.http()));
     match args.json {
         true => document.render_json(&mut stdout().lock())?,
         false if ctx.is_verbose => {

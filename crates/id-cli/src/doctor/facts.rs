@@ -121,6 +121,8 @@ pub(crate) enum Instance {
         topic: String,
         tag: String,
     },
+    /// This data directory has left its network, or has failed to join one.
+    Unenrolled(PathBuf),
     /// An unidentified process holds the lock.
     Unknown(PathBuf),
 }

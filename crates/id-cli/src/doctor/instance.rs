@@ -35,6 +35,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             "give the second node its own --data-dir; or, to diagnose the running node, pass its \
              --topic and --topic-secret-file",
         ),
+        Instance::Unenrolled(dir) => Finding::fault(
+            STEP,
+            format!("{} has left its network, or has failed to join one", dir.display()),
+            "run `id-node join` or `id-node init NAME`; if `join` reaches no member, `id-cli doctor \
+             HOST:PORT` checks the path to one",
+        ),
         Instance::Unknown(path) => Finding::fault(
             STEP,
             format!("another process holds {}", path.display()),

@@ -72,6 +72,11 @@ fn counted(n: impl std::fmt::Display, noun: &str) -> String {
 
 fn judge(step: Step, facts: &Facts) -> Finding {
     match step {
+        Step::Secret | Step::Membership | Step::Access | Step::Gossip
+            if matches!(facts.instance, facts::Instance::Unenrolled(_)) =>
+        {
+            Finding::skipped(step, "the node is in no network")
+        }
         Step::DataDir => data_dir::judge(facts),
         Step::Key => key::judge(facts),
         Step::Secret => secret::judge(facts),

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     io::{self, Write},
+    net::SocketAddr,
     time::SystemTime,
 };
 
@@ -57,6 +58,9 @@ pub(crate) struct StatusDocument {
     /// The peers' names by id.
     #[serde(skip)]
     names: BTreeMap<String, String>,
+    /// The address of the HTTP server, if the node is this machine's.
+    #[serde(skip)]
+    http: Option<SocketAddr>,
 }
 
 #[derive(Debug, Serialize)]
@@ -117,7 +121,17 @@ impl StatusDocument {
             error: error.map(|error| error.kind.as_str()),
             error_message: error.map(|error| error.message.clone()),
             names: answers.names.clone(),
+            http: None,
         }
+    }
+
+    /// Adds the address of the node's page to the text.
+    pub(crate) fn with_page(self, http: Option<SocketAddr>) -> Self {
+        Self { http, ..self }
+    }
+
+    fn page(&self) -> Option<(&'static str, String)> {
+        self.http.map(|addr| ("page", format!("http://{addr}/peers")))
     }
 
     pub(crate) fn render_json(&self, out: &mut impl Write) -> io::Result<()> {
@@ -137,6 +151,7 @@ impl StatusDocument {
             ("uptime", text::short_duration(status.uptime_secs)),
             ("peers", status.reach()),
         ];
+        lines.extend(self.page());
         lines.extend(status.problems());
         lines.extend(about.problems());
         print(lines, out)
@@ -168,6 +183,7 @@ impl StatusDocument {
             ("protocol", versions.join(", ")),
         ];
         lines.extend(self.about.iter().flat_map(About::lines));
+        lines.extend(self.page());
         lines.extend(self.status.iter().flat_map(Status::lines));
         lines
     }

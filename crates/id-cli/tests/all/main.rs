@@ -14,6 +14,7 @@ mod homebrew;
 mod import;
 mod large_tags;
 mod listing;
+mod local_node;
 mod nodes;
 mod put_secrets;
 mod real_nodes;
