@@ -70,5 +70,27 @@ systemctl start --no-block id-node
 eventually has_failed_often; is "it keeps trying without its address" $?
 ip address add 192.0.2.7/32 dev lo
 eventually systemctl --quiet is-active id-node; is "and starts when that appears" $?
+
+# Root's commands find the service without a flag.
+systemctl stop id-node
+! id-node leave; is "it doesn't leave while its credential would undo that" $?
+rm "$secret"
+: > /etc/id-node/id-node.toml
+! as_user id-node leave; is "other users aren't told that it has left" $?
+id-node leave && test ! -e /var/lib/id-node/identity; is "root takes it out of its network" $?
+id-node init home --data-dir /tmp/hub --bind 127.0.0.1:4434 > /dev/null &
+at_hub() { id-cli --data-dir /tmp/hub "$@"; }
+is_listed() { at_hub peers --depth 0 --tag "$1" | grep -q attic; }
+eventually at_hub invite --name attic > /tmp/invitation
+id-node join --file /tmp/invitation --no-start --data-dir /var/lib/id-node \
+    --bootstrap 127.0.0.1:4434 --bind 127.0.0.1:4435 --tag role=db
+systemctl start id-node
+eventually is_listed role=db; is "it has the tag that it joined with" $?
+id-node config set service ssh=22 2>&1 | grep -q 'service: applied'; is "it applies a change" $?
+eventually is_listed svc.ssh; is "which its peer sees" $?
+echo '# nobody' > /root/denied
+! id-node config set deny-file=/root/denied; is "it refuses a file that only root can read" $?
+systemctl restart id-node && id-cli status | grep -q '^tags: role=db, svc.ssh'
+is "and keeps its settings across a restart" $?
 journalctl --unit id-node --no-pager --output cat >&2
 echo done

@@ -30,6 +30,8 @@ pub(in crate::lab) fn roster(world: &mut World) -> Result<Finding> {
     let at_terminal = format!("echo y | script -qec {} /dev/null", quote(&revoke));
     cellar.expect(&at_terminal, 0, &["revoked: laptop"])?;
     laptop.eventually("id-cli status || true", &["standing", "revoked"])?;
+    cellar.run("id-cli invite --name guest")?;
+    cellar.expect("id-cli revoke guest", 2, &["`id-cli revoke --invitation guest`"])?;
     let show = "id-cli secret show 2>/dev/null";
     let old = cellar.run(show)?;
     attic.eventually(show, &[&old])?;
