@@ -42,13 +42,13 @@ impl<'a> Plan<'a> {
         let update = Update::begin(&self.dir)?;
         let current = update.current()?;
         let (new, keys) = self.apply(&current)?;
-        let (is_changed, path) = (update.write(&new)?, new.path().display());
-        let response = request(&self.dir, new.text())?;
+        let is_changed = new.text() != current.text() && update.write(&new)?;
+        let (response, path) = (request(&self.dir)?, new.path().display());
         if is_changed && !self.is_repair(&current) {
             undo_if_refused(&update, &response)?;
         }
         note(&match self.change {
-            _ if new.text() == current.text() => format!("{path} is unchanged"),
+            _ if !is_changed => format!("{path} is unchanged"),
             Change::Set { .. } => format!("saved in {path}"),
             Change::Unset { .. } => format!("removed from {path}"),
         });
@@ -80,7 +80,7 @@ impl<'a> Plan<'a> {
         Ok((new, keys))
     }
 
-    /// Returns whether the change removes one of settings that are invalid already. Several such
+    /// Returns whether the change removes a setting while the settings are invalid. Several such
     /// steps may be needed, so none of them is refused.
     fn is_repair(&self, current: &Saved) -> bool {
         matches!(self.change, Change::Unset { .. })
@@ -94,7 +94,7 @@ pub(super) fn undo_if_refused(update: &Update, response: &Response) -> Result<()
     let Some(error) = &outcome.error else { return Ok(()) };
     let old = update.undo()?;
     // Only clears the failure from the node's status.
-    let _ = request(old.data_dir(), old.text());
+    let _ = request(old.data_dir());
     bail!("the running node has refused the settings, so nothing is changed: {error}")
 }
 

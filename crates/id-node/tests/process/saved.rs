@@ -222,6 +222,7 @@ async fn settings_do_not_follow_into_another_network() {
     let visit = at(dir).args(["--topic", "id-peer-discovery-v1"]).start().await;
     visit.logged("saved for the network `office` do not apply").await;
     assert_eq!(value(dir, "service").await, Value::Null);
+    config(dir, "unset service").await.assert_says(&["is unchanged"]);
     visit.terminate().await.assert_code(0);
     with(plain(dir), "init office --no-start").run().await.assert_code(0);
     assert_eq!(value(dir, "service").await, "ssh=22");

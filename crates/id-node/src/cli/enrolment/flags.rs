@@ -20,7 +20,7 @@ pub(super) fn save_for_later(settings: &Settings, dir: &Path) -> Result<()> {
         let new = update.current()?.with_flags(given, &keys)?;
         Settings::with_saved(given, &new)?;
         let is_changed = update.write(&new)?;
-        let response = request(dir, new.text())?;
+        let response = request(dir)?;
         if is_changed {
             undo_if_refused(&update, &response)?;
         }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_node::data_dir::{RuntimeFile, is_locked};
+use id_node::data_dir::{RuntimeFile, SavedSettingsFile, is_locked};
 
 use super::Outcome;
 use crate::cli::show::Report;
@@ -26,10 +26,11 @@ pub(crate) enum Response {
     Unreachable(String),
 }
 
-/// Requests a reload, and waits until the node has read the saved settings `text`.
+/// Requests a reload, and waits until the node has read the saved settings. The caller
+/// holds their lock.
 ///
 /// A node that has not written its runtime files yet checks the saved settings afterwards.
-pub(crate) fn request(dir: &Path, text: Option<&str>) -> Result<Response> {
+pub(crate) fn request(dir: &Path) -> Result<Response> {
     if !is_locked(dir) {
         return Ok(Response::Stopped);
     }
@@ -42,7 +43,8 @@ pub(crate) fn request(dir: &Path, text: Option<&str>) -> Result<Response> {
     if !signal(dir, runtime.pid) {
         return Ok(Response::Unreachable(advice(runtime.pid)));
     }
-    let (deadline, digest) = (Instant::now() + TIMEOUT, Outcome::digest(text));
+    let digest = Outcome::digest(SavedSettingsFile::read(dir)?.as_deref());
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some((report, Some(outcome))) = Report::recorded(dir)
             && outcome.count != before.count
