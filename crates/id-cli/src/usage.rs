@@ -4,7 +4,6 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use id_node::settings::Args;
 
 use crate::{
-    cli,
     exit::{CliError, Exit},
     stderr,
 };
@@ -33,9 +32,9 @@ fn to_node(usage: &clap::Error) -> Option<clap::Error> {
     let ContextValue::String(name) = usage.get(ContextKind::InvalidSubcommand)? else {
         return None;
     };
-    // Both programs have `help` and `completions`, which are unknown only below another command.
-    let is_foreign = Args::command_line().find_subcommand(name).is_some()
-        && cli::command().find_subcommand(name).is_none();
+    // Both programs have these, which are unknown only below another command.
+    let is_shared = ["completions", "man"].contains(&name.as_str());
+    let is_foreign = !is_shared && Args::command_line().find_subcommand(name).is_some();
     let message = format!("`{name}` is a command of the other program: run `id-node {name}`\n");
     is_foreign.then(|| clap::Error::raw(ErrorKind::InvalidSubcommand, message))
 }
@@ -46,26 +45,4 @@ pub(crate) fn names_a_node(usage: &clap::Error) -> bool {
         return false;
     };
     usage.kind() == ErrorKind::ValueValidation && ["NODE", "PEER"].iter().any(|it| arg.contains(it))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_of_the_daemon_name_it() {
-        let error = |name| cli::command().try_get_matches_from(["id-cli", name]).unwrap_err();
-        for name in ["init", "join", "leave", "config"] {
-            let message = to_node(&error(name)).unwrap().to_string();
-            assert!(message.contains(&format!("run `id-node {name}`")), "{message}");
-        }
-        assert!(to_node(&error("pears")).is_none());
-    }
-
-    #[test]
-    fn daemon_advises_only_commands_that_exist() {
-        for name in id_node::settings::CLI_COMMANDS {
-            assert!(cli::command().find_subcommand(name).is_some(), "{name}");
-        }
-    }
 }

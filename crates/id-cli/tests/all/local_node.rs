@@ -1,4 +1,4 @@
-//! Commands on a machine whose node is not running, or is in no network.
+//! Commands on a machine whose node is not running, or is in no network, and their advice.
 
 use std::{fs, path::Path};
 
@@ -11,6 +11,19 @@ fn on(dir: &Path, args: &[&str]) -> Ended {
     let mut command = id_cli(dir, args);
     command.env("ID_CLI_DATA_DIR", dir).env("ID_CLI_RELAY", "disabled");
     run(command)
+}
+
+#[test]
+fn programs_advise_each_others_commands() {
+    let home = tempfile::tempdir().unwrap();
+    for name in ["init", "join", "leave", "config"] {
+        let ended = on(home.path(), &[name]);
+        assert_eq!(ended.code, Some(2));
+        assert!(ended.err.contains(&format!("run `id-node {name}`")), "{}", ended.err);
+    }
+    for name in id_node::settings::CLI_COMMANDS {
+        assert_eq!(on(home.path(), &[name, "--help"]).code, Some(0), "{name}");
+    }
 }
 
 #[test]
