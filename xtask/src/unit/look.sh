@@ -90,7 +90,8 @@ id-node config set service ssh=22 2>&1 | grep -q 'service: applied'; is "it appl
 eventually is_listed svc.ssh; is "which its peer sees" $?
 echo '# nobody' > /root/denied
 ! id-node config set deny-file=/root/denied; is "it refuses a file that only root can read" $?
-systemctl restart id-node && id-cli status | grep -q '^tags: role=db, svc.ssh'
-is "and keeps its settings across a restart" $?
+has_tags() { id-cli status | grep -q '^tags: role=db, svc.ssh'; }
+systemctl restart id-node
+eventually has_tags; is "and keeps its settings across a restart" $?
 journalctl --unit id-node --no-pager --output cat >&2
 echo done
