@@ -6,6 +6,7 @@ pub(crate) mod dht_server;
 pub(crate) mod enrolment;
 pub(crate) mod heap;
 pub(crate) mod logging;
+pub(crate) mod owner;
 pub(crate) mod reload;
 pub(crate) mod runtime_files;
 mod saved;

@@ -63,6 +63,9 @@ fn main() -> ExitCode {
 fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
     let log_format = cli::enrolment::log_format(&given);
     logging::set_note_format(log_format);
+    if !matches!(command, Enrolment::Leave(_)) {
+        Settings::data_dir_of(&given).inspect(|dir| cli::owner::adopt(dir));
+    }
     let pending = cli::enrolment::mark_pending(command, &given);
     let plan = match Plan::new(command, &mut given) {
         Ok(plan) => plan,
@@ -132,6 +135,8 @@ fn show(given: &Given, json: bool) -> ExitCode {
 fn run(settings: &Settings) -> Result<()> {
     let logger = Logger::install(settings.log_format, settings.live.log_level);
     cli::heap::share_among_threads();
+    logging::set_note_format(settings.log_format);
+    settings.data_dir.as_deref().inspect(|dir| cli::owner::adopt(dir));
     // The main thread's stack is too small for all tasks on Windows.
     let thread = thread::Builder::new().stack_size(STACK_SIZE);
     thread::scope(|scope| {

@@ -39,6 +39,7 @@ impl<'a> Plan<'a> {
     }
 
     pub(crate) fn perform(self) -> Result<()> {
+        super::owner::adopt(&self.dir);
         let update = Update::begin(&self.dir)?;
         let current = update.current()?;
         let (new, keys) = self.apply(&current)?;

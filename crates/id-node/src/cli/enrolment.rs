@@ -132,6 +132,7 @@ fn init(topic: &str, target: &Target) -> Result<()> {
 }
 
 fn leave(path: &Path, is_confirmed: bool) -> Result<()> {
+    super::owner::adopt(path);
     let stored = Stored::read(path)?;
     if stored.transition(Request::Leave) == Transition::Stay {
         logging::note(&format!("{} is in no private network", path.display()));

@@ -86,7 +86,9 @@ fn publish(runtime: &RuntimeFile) {
     let Some(dirs) = std::env::var_os("RUNTIME_DIRECTORY").filter(|dirs| !dirs.is_empty()) else {
         return;
     };
-    let published = std::env::split_paths(&dirs).next().map(|dir| runtime.publish(&dir));
+    let published = std::env::split_paths(&dirs)
+        .next()
+        .map(|dir| super::owner::as_started(|| runtime.publish(&dir)));
     if let Some(Err(error)) = published {
         warn!(%error, "can't publish the node's address to other local users");
     }

@@ -203,6 +203,48 @@ async fn put_until_killed(
     answered
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+#[ignore = "needs root"]
+async fn root_leaves_all_files_to_the_owner() {
+    use std::{
+        os::unix::fs::{MetadataExt, PermissionsExt, chown},
+        path::{Path, PathBuf},
+    };
+
+    fn below(path: &Path) -> Vec<PathBuf> {
+        let entries = path.read_dir().into_iter().flatten().flatten();
+        entries.flat_map(|it| below(&it.path())).chain([path.to_owned()]).collect()
+    }
+    // Only root can enter the parent, and read the file in it.
+    let home = tempfile::tempdir().unwrap();
+    let (dir, config) = (home.path().join("data"), home.path().join("config"));
+    fs::set_permissions(home.path(), fs::Permissions::from_mode(0o700)).unwrap();
+    fs::write(&config, "name = 'cellar'").unwrap();
+    fs::create_dir(&dir).unwrap();
+    fs::set_permissions(&dir, fs::Permissions::from_mode(0o700)).unwrap();
+    chown(&dir, Some(1500), Some(1501)).unwrap();
+    let runtime = home.path().to_str().unwrap();
+    let node =
+        at(&dir).args(["--config", config.to_str().unwrap()]).env("RUNTIME_DIRECTORY", runtime);
+    let node = node.start().await;
+    asking(async |asking| {
+        let by = asking.with_key(operator_key(&dir).unwrap().unwrap()).await;
+        let connection = by.endpoint().connect(node.addr(), iroh_blobs::ALPN).await.unwrap();
+        let asked = by.session(&node).await;
+        put_one(&asked, &MemStore::new(), &connection, "large/0".to_owned(), 0).await.unwrap();
+        by.close().await;
+    })
+    .await;
+    assert!(home.path().join("node.json").exists());
+    node.terminate().await.assert_code(0);
+    assert!(below(&dir.join("blobs")).len() > 2);
+    for path in below(&dir) {
+        let metadata = path.symlink_metadata().unwrap();
+        assert_eq!((metadata.uid(), metadata.gid()), (1500, 1501), "{}", path.display());
+    }
+}
+
 /// Returns `None` if the put was not acknowledged.
 async fn put_one(
     asked: &Session,
