@@ -39,18 +39,17 @@ pub(super) enum Check {
     Http(PathAndQuery),
 }
 
-/// Parses declarations. Each item may hold several, separated by `;`.
+/// Parses one declaration from each item.
 pub fn parse_all(items: &[String]) -> Result<Vec<Spec>> {
     let mut names = BTreeSet::new();
-    let parse = |text: &str| {
+    let parse = |text: &String| {
         // A check's path may contain a token, so only the name is repeated.
-        let name = text.split(['=', ',']).next().unwrap_or_default();
+        let name = text.split(['=', ',']).next().unwrap_or_default().trim();
         let spec: Spec = text.parse().with_context(|| format!("{name:?}"))?;
         ensure!(names.insert(spec.name.clone()), "{name:?} is declared twice");
         Ok(spec)
     };
-    let texts = items.iter().flat_map(|it| it.split(';')).map(str::trim);
-    texts.filter(|it| !it.is_empty()).map(parse).collect()
+    items.iter().map(parse).collect()
 }
 
 /// Checks that `specs` can be announced beside `tags`, in any state.
@@ -139,10 +138,14 @@ impl FromStr for Spec {
 mod tests {
     use super::*;
 
+    fn split(text: &str) -> Vec<String> {
+        text.split(';').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
+    }
+
     #[test]
     fn options_are_parsed() {
         let text = "ssh=22; Web = [::1]:80, check=/up?a=b, interval=1s, allow=ash, allow=@ci, forward=false;";
-        let [ssh, web] = &parse_all(&[text.to_owned()]).unwrap()[..] else { panic!() };
+        let [ssh, web] = &parse_all(&split(text)).unwrap()[..] else { panic!() };
         assert_eq!((ssh.backend.to_string(), &ssh.check), ("127.0.0.1:22".into(), &Check::Tcp));
         let expected = Spec {
             name: "web".parse().unwrap(),
@@ -175,7 +178,7 @@ mod tests {
             ("web=80,interval=0s", "100ms to 1h"),
             ("web=80,allow=a;WEB=80", "twice"),
         ] {
-            let message = format!("{:#}", parse_all(&[text.to_owned()]).unwrap_err());
+            let message = format!("{:#}", parse_all(&split(text)).unwrap_err());
             assert!(message.contains(error), "{text}: {message}");
         }
     }

@@ -3,15 +3,13 @@
 //! A `;` separates services, but is also valid in the path of a check. Splitting there would move
 //! the rest of the declaration, with its `allow=`, to a service of its own.
 
-use std::collections::BTreeSet;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::{Arg, ArgAction, ArgMatches, parser::ValueSource};
 use serde_json::Value;
 use toml::de::DeValue;
 
 use super::kinds::{InvalidValue, Kind, TomlValue, items_of, occurrences};
-use crate::services::Spec;
+use crate::services::{Spec, parse_all};
 
 #[derive(Clone, Default)]
 pub(super) struct ServiceList {
@@ -53,15 +51,7 @@ impl ServiceList {
     }
 
     pub(super) fn specs(&self) -> Result<Vec<Spec>> {
-        let mut names = BTreeSet::new();
-        let parse = |text: &String| {
-            // A check's path may contain a token, so only the name is repeated.
-            let name = name_of(text);
-            let spec = text.parse::<Spec>().with_context(|| format!("{name:?}"))?;
-            ensure!(names.insert(name.clone()), "{name:?} is declared twice");
-            Ok(spec)
-        };
-        self.declarations()?.iter().map(parse).collect()
+        parse_all(&self.declarations()?)
     }
 }
 
