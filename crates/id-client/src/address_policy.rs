@@ -10,8 +10,11 @@ use std::{
 
 use id_proto::{
     Network,
+    hub::Hub,
     iroh_base::{EndpointAddr, RelayUrl, TransportAddr},
 };
+
+use crate::Hubs;
 
 /// A filter for announced addresses. It allows global addresses, and local ones only in scopes that
 /// were opened.
@@ -39,6 +42,9 @@ pub struct AddressPolicy {
     open: BTreeSet<Scope>,
     /// Relays that the local endpoint uses, or that an operator configured.
     relays: BTreeSet<RelayUrl>,
+    allows_relays: bool,
+    /// Whether a hub reaches a peer that has no allowed address.
+    has_hub: bool,
 }
 
 /// The trust placed in the authors of announcements.
@@ -95,14 +101,32 @@ impl AddressPolicy {
     }
 
     fn of(trust: Trust) -> Self {
-        Self { trust, open: BTreeSet::new(), relays: BTreeSet::new() }
+        Self {
+            trust,
+            open: BTreeSet::new(),
+            relays: BTreeSet::new(),
+            allows_relays: true,
+            has_hub: false,
+        }
+    }
+
+    /// Forbids all relays, for an endpoint that reaches peers through `hubs` instead.
+    #[must_use]
+    pub fn through(self, hubs: &Hubs) -> Self {
+        Self { allows_relays: false, has_hub: !hubs.list().is_empty(), ..self }
+    }
+
+    /// Returns whether a peer can be dialled without an address, through a hub.
+    pub fn has_hub(&self) -> bool {
+        self.has_hub
     }
 
     /// Opens the scopes and relays of `addr`, which must be the local endpoint's or come from an
     /// operator.
     pub fn open(mut self, addr: &EndpointAddr) -> Self {
-        self.relays.extend(addr.relay_urls().cloned());
-        if addr.relay_urls().next().is_none() {
+        let relays = || addr.relay_urls().filter(|url| Hub::of_url(url).is_none());
+        self.relays.extend(relays().cloned());
+        if relays().next().is_none() {
             self.open.extend(addr.ip_addrs().filter_map(|socket| match reach(socket.ip()) {
                 Reach::Within(scope) => Some(scope),
                 Reach::Internet | Reach::Nowhere => None,
@@ -114,6 +138,7 @@ impl AddressPolicy {
     /// Returns whether the announced address `addr` may be dialled.
     pub fn allows(&self, addr: &TransportAddr) -> bool {
         match addr {
+            TransportAddr::Relay(_) if !self.allows_relays => false,
             _ if self.trust == Trust::Anyone => true,
             TransportAddr::Ip(socket) => socket.port() != 0 && self.allows_ip(socket.ip()),
             TransportAddr::Relay(url) => self.relays.contains(url) || self.allows_host(url),
@@ -125,6 +150,11 @@ impl AddressPolicy {
     pub fn select(&self, addr: EndpointAddr) -> EndpointAddr {
         let allowed = addr.addrs.into_iter().filter(|addr| self.allows(addr));
         EndpointAddr::from_parts(addr.id, allowed)
+    }
+
+    /// Returns whether `ip` has the same meaning all over the internet.
+    pub fn is_global(ip: IpAddr) -> bool {
+        reach(ip) == Reach::Internet
     }
 
     fn allows_ip(&self, ip: IpAddr) -> bool {

@@ -44,6 +44,7 @@ mod endpoints;
 mod entry;
 mod error;
 pub mod frame;
+mod hubs;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
 mod misdial;
@@ -59,6 +60,7 @@ pub use advanced::*;
 pub use client::Client;
 pub use crawl::{CrawlEvent, CrawlReport, CrawledPeer, Crawler, Depth, Limits, PeerStatus};
 pub use error::{AskError, FailKind};
+pub use hubs::Hubs;
 pub use id_proto;
 pub use iroh;
 pub use target::Target;

@@ -36,6 +36,7 @@ pub async fn connect(
     alpn: &[u8],
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
+    let peer = crate::hubs::dialable(endpoint, peer.into());
     let connecting = endpoint.connect_with_opts(peer, alpn, options.clone()).await?;
     let peer = connecting.remote_id();
     match connecting.await {

@@ -3,7 +3,11 @@
 use std::str::FromStr;
 
 use futures::TryStreamExt;
-use id_proto::{Invitation, Network, PeerRef, SignedAnnouncement, iroh_base::TransportAddr};
+use id_proto::{
+    Invitation, Network, PeerRef, SignedAnnouncement,
+    hub::{self, Hub},
+    iroh_base::{EndpointAddr, TransportAddr},
+};
 use iroh::{
     Endpoint, RelayMap, RelayMode,
     endpoint::{
@@ -13,6 +17,7 @@ use iroh::{
 };
 
 use crate::{
+    Hubs,
     client::Client,
     crawl::{CrawlReport, Crawler, Limits},
     error::{AskError, FailKind},
@@ -25,11 +30,12 @@ use crate::{
 ///
 /// `&Target` is a preset for [`Endpoint::bind`]. In a network without a secret, it selects the relays
 /// and address lookup of n0, as a default node does. In a private network, and for a node on loopback,
-/// it selects only the relays in the ticket. Relays may have certificates from the system's roots.
+/// it selects only the relays in the ticket, or else the network's [`Hubs`]. Relays may have certificates from the system's roots.
 #[derive(Debug, Clone)]
 pub struct Target {
     node: PeerRef,
     network: Network,
+    hubs: Hubs,
 }
 
 /// An error parsing a [`Target`].
@@ -43,15 +49,21 @@ impl FromStr for Target {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let node = text.parse::<PeerRef>().map_err(|it| ParseTargetError(it.to_string()))?;
         let network = Invitation::choose(None, None, [&node]).network();
-        Ok(Self { node, network: network.map_err(|it| ParseTargetError(it.to_string()))? })
+        Ok(Self::new(node, network.map_err(|it| ParseTargetError(it.to_string()))?))
     }
 }
 
 impl Target {
+    fn new(node: PeerRef, network: Network) -> Self {
+        let hubs = Hubs::default();
+        hubs.set(&network, node.addrs().iter().flat_map(Hub::all_in));
+        Self { node, network, hubs }
+    }
+
     /// Sets the network: [`Network::open`] for a node with `--topic`, or [`Network::derive`] if it
     /// also has a secret.
     pub fn with_network(self, network: Network) -> Self {
-        Self { network, ..self }
+        Self::new(self.node, network)
     }
 
     /// Returns the verified announcements of the node and its peers.
@@ -84,9 +96,18 @@ impl Target {
         limits: Limits,
     ) -> Result<CrawlReport, AskError> {
         self.check()?;
-        let crawler = Crawler::builder(endpoint.clone()).network(self.network.clone());
-        let report = crawler.seeds(self.node.addrs().to_vec()).limits(limits).start().run().await;
+        let (crawler, seeds) = (Crawler::builder(endpoint.clone()), self.node.addrs().to_vec());
+        if let Some(hubs) = Hubs::of(endpoint) {
+            hubs.discover(endpoint, &seeds, &limits).await;
+        }
+        let crawler = crawler.network(self.network.clone());
+        let report = crawler.seeds(seeds).limits(limits).start().run().await;
         report.failure().map_or(Ok(report), Err)
+    }
+
+    /// Returns the nodes without their hubs, which admit only an endpoint of this preset.
+    fn addrs(&self) -> Vec<EndpointAddr> {
+        self.node.addrs().iter().cloned().map(hub::without_hubs).collect()
     }
 
     fn check(&self) -> Result<(), AskError> {
@@ -107,7 +128,7 @@ impl Target {
         let is_loopback =
             |addr: &TransportAddr| matches!(addr, TransportAddr::Ip(it) if it.ip().is_loopback());
         let is_local =
-            self.node.addrs().iter().all(|it| !it.is_empty() && it.addrs.iter().all(is_loopback));
+            self.addrs().iter().all(|it| !it.is_empty() && it.addrs.iter().all(is_loopback));
         !is_local && !self.network.is_private() && self.check().is_ok()
     }
 }
@@ -115,10 +136,13 @@ impl Target {
 impl Preset for &Target {
     fn apply(self, builder: Builder) -> Builder {
         let relays: RelayMap =
-            self.node.addrs().iter().flat_map(|it| it.relay_urls().cloned()).collect();
+            self.addrs().iter().flat_map(|it| it.relay_urls().cloned()).collect();
         let builder = builder.portmapper_config(PortmapperConfig::Disabled);
         let builder = match self.may_use_n0() {
             true => presets::N0.apply(builder),
+            false if relays.is_empty() && self.network.is_private() => {
+                return self.hubs.apply(builder);
+            }
             false if relays.is_empty() => {
                 return builder.relay_mode(RelayMode::Disabled).crypto_provider(crypto_provider());
             }

@@ -9,6 +9,7 @@
 //! Accepting a valid announcement depends on the receiver's state, and is left to its peer table.
 #![forbid(unsafe_code)]
 
+pub mod hub;
 pub mod limits;
 pub mod roster;
 pub mod services;

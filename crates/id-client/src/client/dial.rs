@@ -36,7 +36,7 @@ impl Client {
         request: impl Fn(MembershipProof) -> RpcRequest,
     ) -> Result<Sent, AskError> {
         let proof = self.network.prove(&self.endpoint.id(), &peer.id);
-        let id = peer.id;
+        let (id, peer) = (peer.id, crate::hubs::dialable(&self.endpoint, peer));
         let connecting = self.endpoint.connect_with_opts(peer, META_ALPN, self.options()).await;
         let connecting = connecting.map_err(|error| failure::of_connect(&error.into()))?;
         let connected = match connecting.into_0rtt() {

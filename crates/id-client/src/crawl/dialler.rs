@@ -27,7 +27,8 @@ impl Dialler {
             Self::Endpoints(endpoints) => endpoints.first(),
             Self::Transport(_) => return AddressPolicy::anything(),
         };
-        AddressPolicy::of_crawl(network, &endpoint.addr(), seeds)
+        let policy = AddressPolicy::of_crawl(network, &endpoint.addr(), seeds);
+        crate::Hubs::of(endpoint).iter().fold(policy, AddressPolicy::through)
     }
 
     pub(super) fn into_transport(self, network: &Network, limits: &Limits) -> Arc<dyn Transport> {

@@ -178,13 +178,14 @@ impl Peer {
     }
 
     /// Returns the addresses to dial, or `None` if the policy forbids all announced ones. The
-    /// result is empty if none were announced; the transport then looks the peer up.
+    /// result is empty if none were announced, or if a hub is the only way; the transport then looks the
+    /// peer up.
     pub(super) fn endpoint_addr(&self, policy: &AddressPolicy) -> Option<EndpointAddr> {
         let announced = self.report.announcement.iter().flat_map(|it| &it.addrs);
         let n_announced = announced.clone().count();
         let allowed = announced.filter(|addr| policy.allows(addr));
         let addr = EndpointAddr::from_parts(*self.id(), allowed.chain(&self.seed_addrs).cloned());
-        (n_announced == 0 || !addr.is_empty()).then_some(addr)
+        (n_announced == 0 || !addr.is_empty() || policy.has_hub()).then_some(addr)
     }
 
     /// Returns whether `entry` is identical to or older than the held announcement, and so needs no

@@ -1,0 +1,114 @@
+//! The address lookup that locates every peer at all hubs.
+
+use std::{
+    ptr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use futures::{StreamExt, stream};
+use id_proto::{
+    hub::{self, Hub},
+    iroh_base::{PublicKey, TransportAddr},
+};
+use iroh::{
+    Endpoint, RelayConfig, RelayMap,
+    address_lookup::{
+        AddressLookup, AddressLookupBuilder, AddressLookupBuilderError, EndpointData, EndpointInfo,
+        Error, Item,
+    },
+};
+use n0_future::boxed::BoxStream;
+
+use super::Hubs;
+
+/// The endpoints that have this lookup. iroh offers no way to ask an endpoint for its services.
+static BOUND: Mutex<Vec<(Mark, Hubs)>> = Mutex::new(Vec::new());
+
+/// Identifies an endpoint among others with the same key: its id, and its address in memory.
+type Mark = (PublicKey, usize);
+
+#[derive(Debug)]
+pub(super) struct LookupBuilder {
+    pub(super) hubs: Hubs,
+    /// The endpoint's relay map, from which iroh takes the tokens.
+    pub(super) relays: RelayMap,
+}
+
+#[derive(Debug)]
+struct Lookup {
+    hubs: Hubs,
+    relays: RelayMap,
+    mark: Mark,
+}
+
+impl AddressLookupBuilder for LookupBuilder {
+    fn into_address_lookup(
+        self,
+        endpoint: &Endpoint,
+    ) -> Result<impl AddressLookup, AddressLookupBuilderError> {
+        bound().push((mark(endpoint), self.hubs.clone()));
+        Ok(Lookup { hubs: self.hubs, relays: self.relays, mark: mark(endpoint) })
+    }
+}
+
+impl Drop for Lookup {
+    fn drop(&mut self) {
+        let mut bound = bound();
+        let first = bound.iter().position(|it| it.0 == self.mark);
+        first.map(|at| bound.remove(at));
+    }
+}
+
+fn bound() -> MutexGuard<'static, Vec<(Mark, Hubs)>> {
+    BOUND.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn mark(endpoint: &Endpoint) -> Mark {
+    (endpoint.id(), ptr::from_ref(endpoint.secret_key()).addr())
+}
+
+impl AddressLookup for Lookup {
+    fn resolve(&self, peer: PublicKey) -> Option<BoxStream<Result<Item, Error>>> {
+        let is_local = self.hubs.lock().local == Some(peer);
+        let mut urls = Vec::new();
+        for config in self.hubs.configs(&self.mark.0).into_iter().filter(|_| !is_local) {
+            urls.push(TransportAddr::Relay(config.url.clone()));
+            self.relays.insert(config.url.clone(), config);
+        }
+        let data = (!urls.is_empty()).then(|| EndpointData::new(urls))?;
+        let item = Item::new(EndpointInfo::from_parts(peer, data), "hubs", None);
+        Some(stream::iter([Ok(item)]).boxed())
+    }
+}
+
+impl Hubs {
+    /// Returns the preset of `endpoint`, if it was bound with one.
+    pub fn of(endpoint: &Endpoint) -> Option<Self> {
+        let mark = mark(endpoint);
+        bound().iter().rfind(|it| it.0 == mark).map(|it| it.1.clone())
+    }
+
+    /// Has `endpoint` connect to the nearest hub now, so that peers can dial it. It stops using the
+    /// hubs of `before` that are no longer listed.
+    #[doc(hidden)]
+    pub async fn connect(&self, endpoint: &Endpoint, before: &[Hub]) {
+        let hubs = self.list();
+        for hub in before.iter().filter(|it| !hubs.contains(it)) {
+            endpoint.remove_relay(&hub.url()).await;
+        }
+        for config in self.configs(&endpoint.id()) {
+            endpoint.insert_relay(config.url.clone(), config).await;
+        }
+    }
+
+    fn configs(&self, me: &PublicKey) -> Vec<Arc<RelayConfig>> {
+        let state = self.lock();
+        let Some(network) = &state.network else { return Vec::new() };
+        let config = |it: &Hub| RelayConfig::new(it.url(), None);
+        state
+            .hubs
+            .iter()
+            .map(|it| config(it).with_auth_token(hub::token(network, me)).into())
+            .collect()
+    }
+}

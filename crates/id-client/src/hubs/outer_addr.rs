@@ -1,0 +1,80 @@
+//! The endpoint's address outside its NAT, which peers need to punch a hole.
+//!
+//! iroh's own discovery needs a second UDP port and a certificate at the relay.
+
+use std::{net::SocketAddr, time::Duration};
+
+use futures::future::select_ok;
+use id_proto::{
+    hub::{self, Hub},
+    iroh_base::{EndpointAddr, TransportAddr},
+};
+use iroh::{Endpoint, endpoint::ConnectOptions};
+use n0_future::time::timeout;
+
+use super::Hubs;
+use crate::quic::transport_config;
+
+/// Origin: a handshake through the relay, and a direct path after it.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Origin: the longest IPv6 address with a port has 47 characters.
+const MAX_LEN: usize = 64;
+
+impl Hubs {
+    /// Requests the endpoint's UDP address from the hubs, and offers it to peers as a direct path.
+    /// Returns `None` if no hub is reached by UDP.
+    #[doc(hidden)]
+    pub async fn observe(&self, endpoint: &Endpoint) -> Option<SocketAddr> {
+        let mut hubs = self.list();
+        hubs.retain(|hub| hub.id != endpoint.id());
+        // A hub on the LAN would report the inner address.
+        if hubs.iter().any(is_global) {
+            hubs.retain(is_global);
+        }
+        let requests: Vec<_> =
+            hubs.into_iter().map(|hub| Box::pin(request(endpoint, hub))).collect();
+        let first = (!requests.is_empty()).then(|| select_ok(requests))?;
+        let (addr, _) = timeout(TIMEOUT, first).await.ok()?.ok()?;
+        let own = self.without_own(endpoint.addr());
+        if own.ip_addrs().all(|it| *it != addr) && self.lock().outer.last() != Some(&addr) {
+            let before = {
+                let mut state = self.lock();
+                let before = state.outer.pop();
+                state.outer = before.into_iter().chain([addr]).collect();
+                before
+            };
+            if let Some(before) = before {
+                endpoint.remove_external_addr(&before).await;
+            }
+            endpoint.add_external_addr(addr).await;
+        }
+        Some(addr)
+    }
+
+    /// Removes from an endpoint's address what the hubs have added: its relay and its outer address.
+    /// Neither is announced.
+    #[doc(hidden)]
+    pub fn without_own(&self, mut addr: EndpointAddr) -> EndpointAddr {
+        let outer = self.lock().outer.clone();
+        addr.addrs.retain(|it| matches!(it, TransportAddr::Ip(it) if !outer.contains(it)));
+        addr
+    }
+}
+
+fn is_global(hub: &Hub) -> bool {
+    crate::AddressPolicy::is_global(hub.addr.ip())
+}
+
+async fn request(endpoint: &Endpoint, hub: Hub) -> Result<SocketAddr, ()> {
+    let options = ConnectOptions::new().with_transport_config(transport_config());
+    let addr = EndpointAddr::new(hub.id).with_ip_addr(hub.addr);
+    let connecting = endpoint.connect_with_opts(addr, hub::ALPN, options).await.map_err(drop)?;
+    let connection = connecting.await.map_err(drop)?;
+    let text = connection.accept_uni().await.map_err(drop)?.read_to_end(MAX_LEN).await;
+    let addr: SocketAddr =
+        str::from_utf8(&text.map_err(drop)?).map_err(drop)?.parse().map_err(drop)?;
+    // A hub on this machine reports loopback, which no peer can use.
+    let is_unicast =
+        !(addr.ip().is_loopback() || addr.ip().is_unspecified() || addr.ip().is_multicast());
+    is_unicast.then_some(addr).ok_or(())
+}
