@@ -10,12 +10,12 @@ use id_client::{
     id_proto::{Network, iroh_base::SecretKey},
     iroh::Endpoint,
 };
-use id_node::endpoint::{self, EndpointOptions, Relay};
+use id_node::endpoint::EndpointOptions;
 use tokio::time::timeout;
 
 use id_render::Document;
 
-use crate::interrupt::Interrupts;
+use crate::{interrupt::Interrupts, relays::Relays};
 
 /// Timeout for closing an endpoint. Origin: live peers receive the close at once; waiting longer
 /// only serves unresponsive ones, and would exceed `--timeout`.
@@ -52,7 +52,7 @@ impl std::fmt::Debug for Learn {
 struct Bound {
     endpoint: Endpoint,
     /// The cache key, if later commands may reuse the endpoint.
-    kept: Option<(Relay, Option<SecretKey>)>,
+    kept: Option<(Relays, Option<SecretKey>)>,
 }
 
 impl CommandContext {
@@ -85,10 +85,10 @@ impl CommandContext {
 
     /// Returns a client endpoint, reusing a cached one with the same relays and key. Without `key`,
     /// it has a random one. The caller must not close it.
-    pub(crate) async fn endpoint(&self, relay: Relay, key: Option<SecretKey>) -> Result<Endpoint> {
+    pub(crate) async fn endpoint(&self, relay: Relays, key: Option<SecretKey>) -> Result<Endpoint> {
         let is_like = |bound: &&Bound| match &bound.kept {
             Some((its_relay, its_key)) => {
-                *its_relay == relay && bytes(its_key.as_ref()) == bytes(key.as_ref())
+                its_relay.is_like(&relay) && bytes(its_key.as_ref()) == bytes(key.as_ref())
             }
             None => false,
         };
@@ -99,6 +99,7 @@ impl CommandContext {
                 if let Ok(resolver) = endpoint.dns_resolver() {
                     resolver.reset();
                 }
+                relay.apply(&endpoint);
                 Ok(endpoint)
             }
             None => self.bind(relay.clone(), key.clone(), Some((relay, key))).await,
@@ -108,7 +109,7 @@ impl CommandContext {
     /// Binds an unshared endpoint, for commands that accept connections.
     pub(crate) async fn own_endpoint(
         &self,
-        relay: Relay,
+        relay: Relays,
         key: Option<SecretKey>,
     ) -> Result<Endpoint> {
         self.bind(relay, key, None).await
@@ -116,12 +117,12 @@ impl CommandContext {
 
     async fn bind(
         &self,
-        relay: Relay,
+        relay: Relays,
         secret_key: Option<SecretKey>,
-        kept: Option<(Relay, Option<SecretKey>)>,
+        kept: Option<(Relays, Option<SecretKey>)>,
     ) -> Result<Endpoint> {
-        let options = EndpointOptions { relay, secret_key, ..EndpointOptions::default() };
-        let endpoint = endpoint::bind(options).await.context("can't open a socket")?;
+        let options = EndpointOptions { secret_key, ..EndpointOptions::default() };
+        let endpoint = relay.bind(options).await.context("can't open a socket")?;
         self.bound().push(Bound { endpoint: endpoint.clone(), kept });
         Ok(endpoint)
     }
@@ -174,13 +175,13 @@ mod tests {
     #[tokio::test]
     async fn matching_endpoint_is_reused() {
         let ctx = CommandContext::once(false);
-        let [a, again] = [ctx.endpoint(Relay::Disabled, None).await.unwrap(), {
+        let [a, again] = [ctx.endpoint(Relays::NONE, None).await.unwrap(), {
             ctx.tidy().await;
-            ctx.endpoint(Relay::Disabled, None).await.unwrap()
+            ctx.endpoint(Relays::NONE, None).await.unwrap()
         }];
         assert_eq!(a.id(), again.id());
         let key = SecretKey::from_bytes(&[7; 32]);
-        let other = ctx.endpoint(Relay::Disabled, Some(key.clone())).await.unwrap();
+        let other = ctx.endpoint(Relays::NONE, Some(key.clone())).await.unwrap();
         assert_eq!(other.id(), key.public());
         ctx.close().await;
         assert!(a.is_closed() && other.is_closed());
@@ -189,8 +190,8 @@ mod tests {
     #[tokio::test]
     async fn unshared_endpoint_is_closed_after_command() {
         let ctx = CommandContext::once(false);
-        let own = ctx.own_endpoint(Relay::Disabled, None).await.unwrap();
-        let shared = ctx.endpoint(Relay::Disabled, None).await.unwrap();
+        let own = ctx.own_endpoint(Relays::NONE, None).await.unwrap();
+        let shared = ctx.endpoint(Relays::NONE, None).await.unwrap();
         assert_ne!(own.id(), shared.id());
         ctx.tidy().await;
         assert!(own.is_closed() && !shared.is_closed());
@@ -203,7 +204,7 @@ mod tests {
         let mut bound = Vec::new();
         for n in 0..=MAX_KEPT {
             let key = SecretKey::from_bytes(&[n as u8 + 1; 32]);
-            bound.push(ctx.endpoint(Relay::Disabled, Some(key)).await.unwrap());
+            bound.push(ctx.endpoint(Relays::NONE, Some(key)).await.unwrap());
         }
         ctx.tidy().await;
         let closed: Vec<_> = bound.iter().map(Endpoint::is_closed).collect();

@@ -17,6 +17,7 @@ mod known;
 mod named;
 mod output;
 mod progress;
+mod relays;
 mod settings;
 mod source;
 mod stderr;

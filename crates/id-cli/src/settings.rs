@@ -26,6 +26,7 @@ use id_client::{
     Depth, Limits,
     id_proto::{
         Invitation, Network, PeerRef, Ticket,
+        hub::Hub,
         iroh_base::{EndpointAddr, PublicKey, SecretKey},
     },
 };
@@ -44,6 +45,7 @@ use crate::{
     filter::PeerFilter,
     output::{EdgeUse, Format},
     progress::ProgressMode,
+    relays::{KnownHubs, Relays},
     source::{LocalNode, Source, Wanted, other_network},
 };
 
@@ -69,7 +71,7 @@ pub(crate) struct PeersSettings {
     pub(crate) wanted: Wanted,
     pub(crate) source: Source,
     pub(crate) network: Network,
-    pub(crate) relay: Relay,
+    pub(crate) relay: Relays,
     /// The client's key; ephemeral if `None`.
     pub(crate) key: Option<SecretKey>,
     /// Whether the gossip listener uses mDNS.
@@ -105,7 +107,7 @@ pub(crate) struct AskSettings {
     /// Candidate addresses, several for a ticket; the first node that responds is used.
     pub(crate) nodes: Vec<EndpointAddr>,
     pub(crate) network: Network,
-    pub(crate) relay: Relay,
+    pub(crate) relay: Relays,
     /// The client's key; ephemeral if `None`.
     pub(crate) key: Option<SecretKey>,
     pub(crate) timeout: Duration,
@@ -119,9 +121,9 @@ impl PeersSettings {
             (_, true) => Wanted::Gossip,
             _ => Wanted::Either,
         };
-        let relay = relay(&args.network, &network)?;
-        let node = args.node.as_ref().map(|node| named(node, &relay));
-        let more = bootstrap.iter().flat_map(|peers| named(peers, &relay)).collect();
+        let relay = relay(&args.network, &network, args.node.iter().chain(&bootstrap))?;
+        let node = args.node.as_ref().map(|node| named(node, &relay.servers));
+        let more = bootstrap.iter().flat_map(|peers| named(peers, &relay.servers)).collect();
         let format = if args.json { Format::Json } else { args.format };
         let (mut key, mut is_local) = (None, false);
         let local = || {
@@ -173,9 +175,10 @@ impl AskSettings {
         timeout: Duration,
         args: &NetworkArgs,
     ) -> Result<Self> {
-        let relay = relay(args, &network)?;
+        let mut relay = relay(args, &network, node)?;
+        relay.hubs.take_if(|_| node.is_none());
         let (nodes, key) = match node {
-            Some(node) => (named(node, &relay), None),
+            Some(node) => (named(node, &relay.servers), None),
             None => {
                 let local = LocalNode::find(args.data_dir.as_deref())?;
                 (vec![local.required(&network)?], local.key())
@@ -236,7 +239,7 @@ impl ForgetSettings {
         let ask = AskSettings {
             nodes: vec![local.required(&network)?],
             key: Some(handover::local_key(&local)?),
-            relay: Relay::Disabled,
+            relay: Relays::NONE,
             network,
             timeout: args.timeout,
         };
@@ -337,7 +340,7 @@ impl AskSettings {
         Ok(Self {
             nodes: vec![local.addr().ok_or_else(|| local.missing())?],
             key: local.key(),
-            relay: if has_relay { relay(&args.network, &network)? } else { Relay::Disabled },
+            relay: if has_relay { relay(&args.network, &network, [])? } else { Relays::NONE },
             network,
             timeout: args.timeout,
         })
@@ -475,17 +478,27 @@ fn read_secret_file(path: &Path) -> Result<String> {
         .with_context(|| format!("can't read the topic secret from {}", path.display()))
 }
 
-fn relay(args: &NetworkArgs, network: &Network) -> Result<Relay> {
+/// Returns the given relays, else those of this machine's node, else the default. A private network
+/// without relays uses the hubs that the node knows, and those that the tickets among `peers` name.
+fn relay<'a>(
+    args: &NetworkArgs,
+    network: &Network,
+    peers: impl IntoIterator<Item = &'a PeerRef>,
+) -> Result<Relays> {
     match (&args.relay, variable("ID_CLI_RELAY")) {
-        _ if args.no_relay => Ok(Relay::Disabled),
-        (Some(relay), _) => Ok(relay.clone()),
+        _ if args.no_relay => Ok(Relays::NONE),
+        (Some(relay), _) => Ok(Relays::only(relay.clone())),
         (None, Some(text)) => {
-            let relay = unicode("ID_CLI_RELAY", text)?.parse();
+            let relay = unicode("ID_CLI_RELAY", text)?.parse().map(Relays::only);
             Ok(relay.map_err(|error| CliError::usage(format!("ID_CLI_RELAY: {error}")))?)
         }
         (None, None) => {
-            let own = LocalNode::find(args.data_dir.as_deref())?.relay(network);
-            Ok(own.unwrap_or_else(|| default_relay(network)))
+            let local = LocalNode::find(args.data_dir.as_deref())?;
+            let servers = local.relay(network).unwrap_or_else(|| default_relay(network));
+            let mut known = KnownHubs::saved(local.data_dir(), network);
+            known.hubs.extend(peers.into_iter().flat_map(PeerRef::addrs).flat_map(Hub::all_in));
+            let hubs = Some(known).filter(|_| network.is_private() && servers == Relay::Disabled);
+            Ok(Relays { servers, hubs })
         }
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod backoff;
 pub(crate) mod counters;
 pub(crate) mod event;
 pub(crate) mod failure_detector;
+pub(crate) mod hubs;
 mod interface;
 pub(crate) mod keyring;
 pub(crate) mod keyring_sync;

@@ -28,7 +28,7 @@ mod simulation;
 mod testing;
 
 pub use id_client::{
-    self, crypto_provider,
+    self, Hubs, crypto_provider,
     id_proto::{
         BootstrapList, HostPort, Network, PeerRef, PeerState, Seed, TagError, Tags, Ticket,
     },

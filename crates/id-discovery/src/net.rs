@@ -9,6 +9,7 @@ pub(crate) mod canary;
 pub(crate) mod clock;
 pub(crate) mod context;
 pub(crate) mod hosts;
+pub(crate) mod hubs;
 pub(crate) mod interfaces;
 pub(crate) mod knock;
 mod peer_ip;

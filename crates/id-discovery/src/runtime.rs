@@ -12,6 +12,7 @@ pub(crate) mod error;
 pub(crate) mod events;
 pub(crate) mod gate;
 pub(crate) mod host;
+mod hubs;
 pub(crate) mod instance;
 mod registration;
 pub(crate) mod rotation;

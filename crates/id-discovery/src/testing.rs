@@ -86,7 +86,7 @@ pub(crate) fn context(endpoint: Endpoint) -> Context {
         address_book: AddressBook::default(),
         routes: Routes::default(),
         gossip: Counts::default(),
-        addresses: Addresses::register(&endpoint, Advertised::default()),
+        addresses: Addresses::register(&endpoint, Advertised::default(), None),
         network,
         endpoint,
     }

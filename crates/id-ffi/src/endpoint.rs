@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use id_discovery::{DataDir, Relay};
+use id_discovery::{DataDir, Hubs, Relay};
 use iroh::{
     Endpoint,
     endpoint::{BindOpts, Builder},
@@ -30,7 +30,7 @@ const MAX_BIND_ATTEMPTS: usize = 25;
 /// Binds an endpoint to `addr`, or else to all interfaces. With a data directory, it has the same
 /// identity as in the last run, and if possible the same port.
 pub(crate) async fn bind(
-    relay: &Relay,
+    (relay, hubs): (&Relay, Option<Hubs>),
     addr: Option<&str>,
     dir: Option<&DataDir>,
 ) -> Result<Endpoint> {
@@ -40,7 +40,9 @@ pub(crate) async fn bind(
         Relay::Default | Relay::Custom(_) => system_roots().await,
     };
     let builder = || {
-        let builder = Endpoint::builder(relay.clone()).ca_tls_config(roots.clone());
+        let builder =
+            hubs.as_ref().map_or_else(|| Endpoint::builder(relay.clone()), Endpoint::builder);
+        let builder = builder.ca_tls_config(roots.clone());
         key.clone().into_iter().fold(builder, Builder::secret_key)
     };
     if let Some(addr) = addr {

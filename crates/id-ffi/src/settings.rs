@@ -27,8 +27,8 @@ pub struct Settings {
     #[uniffi(default = [])]
     pub peers: Vec<String>,
     /// The relays, as for `id-node --relay`: `default` for the relays and DNS servers of n0,
-    /// `disabled`, or comma-separated URLs. Defaults to `disabled` with an invitation, and else to
-    /// `default`.
+    /// `disabled`, or comma-separated URLs. With an invitation, defaults to the relays that it names,
+    /// or else to the network's hubs. Without one, defaults to `default`.
     #[uniffi(default = None)]
     pub relay: Option<String>,
     /// The socket address to bind, such as `127.0.0.1:0` in a test. Defaults to all interfaces.

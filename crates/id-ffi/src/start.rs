@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use id_discovery::{
     AccessList, BootstrapList, Builder, DataDir, DataDirError, DhtBootstrap, Discovery, HostPort,
-    PeerRef, Relay, SecretSettings, Tags, config::parse_dns_names, data_dir::begin_enrolment,
+    Hubs, PeerRef, Relay, SecretSettings, Tags, config::parse_dns_names, data_dir::begin_enrolment,
     id_client::id_proto::limits::FAILURE_TIMEOUTS,
 };
 use iroh::{Endpoint, EndpointId};
@@ -29,7 +29,10 @@ pub(crate) async fn start(settings: Settings, stop: CancellationToken) -> Result
     }
     plan.warn_of_defaults();
     let bind = plan.settings.bind.as_deref();
-    let endpoint = endpoint::bind(&plan.relay, bind, data_dir.as_deref()).await?;
+    let uses_hubs = plan.settings.relay.is_none() && plan.relay == Relay::Disabled;
+    let endpoint =
+        endpoint::bind((&plan.relay, uses_hubs.then(Hubs::default)), bind, data_dir.as_deref())
+            .await?;
     let started = stop.run_until_cancelled(plan.start(endpoint.clone())).await;
     let started = started.unwrap_or(Err(DiscoveryError::Left));
     if started.is_err() {
@@ -180,10 +183,11 @@ impl Plan {
 }
 
 fn relay(settings: &Settings, entry: &Entry) -> Result<Relay> {
-    let relay = match &settings.relay {
-        Some(text) => text.parse().map_err(invalid)?,
-        None if entry.is_managed() => Relay::Disabled,
-        None => Relay::Default,
+    let relay = match (&settings.relay, entry) {
+        (Some(text), _) => text.parse().map_err(invalid)?,
+        (None, Entry::Invited { invitation, .. }) => invitation.relay().unwrap_or(Relay::Disabled),
+        (None, Entry::Resumed(_)) => Relay::Disabled,
+        (None, Entry::Named(_)) => Relay::Default,
     };
     let Some(token) = settings.relay_token.as_deref().map(str::trim) else { return Ok(relay) };
     if !matches!(relay, Relay::Custom(_)) {

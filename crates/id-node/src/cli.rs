@@ -29,6 +29,7 @@ use anyhow::{Context, Error, Result, anyhow};
 use clap_complete::Shell;
 #[cfg(feature = "blobs")]
 use id_node::BlobStore;
+use id_node::relay;
 pub(crate) use id_node::settings::{Args, Command, Config, Given, Settings};
 use id_node::{
     data_dir::{DataDir, DataDirError},
@@ -36,6 +37,7 @@ use id_node::{
     services,
     settings::{named_like_settings, with_listener},
 };
+use id_proto::hub;
 use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
 use tokio::net::TcpListener;
 use tracing::warn;
@@ -201,10 +203,44 @@ pub(crate) fn warn_of_replaced_secret(settings: &Settings) {
     );
 }
 
-/// Returns the services and tags. These include the HTTP address for `/targets` if the network is
-/// private and the server is not on loopback.
-pub(crate) fn announced(settings: &Settings, http: Option<SocketAddr>) -> services::Config {
-    let mut config = settings.services();
+/// The servers that the node's tags announce.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Listening {
+    pub(crate) http: Option<SocketAddr>,
+    pub(crate) is_hub: bool,
+}
+
+/// Binds the relay's ports, if the node is to be a hub and they are free.
+pub(crate) fn listen_relay(
+    settings: &Settings,
+    endpoint: &iroh::Endpoint,
+) -> Option<relay::Listener> {
+    let bound = relay::Listener::bind(endpoint, settings.relay_rate()?);
+    bound
+        .inspect_err(|error| {
+            warn!(
+                event = "relay_not_served",
+                %error,
+                "this node is no hub: free that port, or set --bind to another"
+            );
+        })
+        .ok()
+}
+
+/// Returns the services and tags. These include the hub's tag, and the HTTP address for `/targets` if
+/// the network is private and the server is not on loopback.
+pub(crate) fn announced(settings: &Settings, listening: Listening) -> services::Config {
+    let (mut config, Listening { http, is_hub }) = (settings.services(), listening);
+    if is_hub {
+        let others = config.tags.iter().filter(|(key, _)| *key != hub::TAG);
+        let tags = Tags::new(others.chain([(hub::TAG, "")])).map_err(Error::from);
+        match tags.and_then(|tags| services::check_room(&config.specs, &tags).map(|()| tags)) {
+            Ok(tags) => config.tags = tags,
+            Err(error) => {
+                warn!(%error, "no room for the tag {}: members will not find this hub", hub::TAG)
+            }
+        }
+    }
     let served = http.filter(|addr| settings.network.is_private() && !addr.ip().is_loopback());
     let Some(addr) = served else { return config };
     let tags = with_listener(&config.tags, addr).map_err(Error::from);

@@ -10,7 +10,7 @@ mod token;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use id_client::limited_transport;
-pub use id_discovery::{MAX_RELAYS, ParseRelayError, Relay};
+pub use id_discovery::{Hubs, MAX_RELAYS, ParseRelayError, Relay};
 use id_proto::iroh_base::SecretKey;
 use iroh::{
     Endpoint,
@@ -56,6 +56,19 @@ pub struct EndpointOptions {
 ///
 /// Fails if the address cannot be bound.
 pub async fn bind(options: EndpointOptions) -> Result<Endpoint, BindError> {
+    bind_with_hubs(options, None).await
+}
+
+/// Binds an endpoint like [`bind`]. With `hubs` and [`Relay::Disabled`], it reaches the members of a
+/// private network through that network's hubs.
+///
+/// # Errors
+///
+/// Fails if the address cannot be bound.
+pub async fn bind_with_hubs(
+    options: EndpointOptions,
+    hubs: Option<Hubs>,
+) -> Result<Endpoint, BindError> {
     let trust = match options.relay {
         Relay::Disabled => CaTlsConfig::embedded(),
         Relay::Default | Relay::Custom(_) => system_roots().await,
@@ -67,7 +80,7 @@ pub async fn bind(options: EndpointOptions) -> Result<Endpoint, BindError> {
         (proxy::choose(&relay, &trust).await, EndpointOptions { relay, ..options })
     };
     let builder = || {
-        let builder = builder(&options).ca_tls_config(trust.clone());
+        let builder = builder(&options, hubs.as_ref()).ca_tls_config(trust.clone());
         #[cfg(feature = "program")]
         if let Some(proxy) = &proxy {
             return builder.proxy_url(proxy.clone());
@@ -108,10 +121,13 @@ fn listen(builder: Builder, addr: SocketAddr) -> Builder {
     builder.bind_addr(addr).expect("valid socket address")
 }
 
-fn builder(options: &EndpointOptions) -> Builder {
-    let builder = Endpoint::builder(options.relay.clone())
-        .transport_config(limited_transport().build())
-        .max_tls_tickets(MAX_TICKETS);
+fn builder(options: &EndpointOptions, hubs: Option<&Hubs>) -> Builder {
+    let builder = match (&options.relay, hubs) {
+        (Relay::Disabled, Some(hubs)) => Endpoint::builder(hubs),
+        (relay, _) => Endpoint::builder(relay.clone()),
+    };
+    let builder =
+        builder.transport_config(limited_transport().build()).max_tls_tickets(MAX_TICKETS);
     match &options.secret_key {
         Some(key) => builder.secret_key(key.clone()),
         None => builder,

@@ -16,6 +16,9 @@ pub mod endpoint;
 pub mod http;
 #[cfg(feature = "program")]
 #[doc(hidden)]
+pub mod relay;
+#[cfg(feature = "program")]
+#[doc(hidden)]
 pub mod service;
 #[cfg(feature = "program")]
 #[doc(hidden)]
@@ -53,7 +56,9 @@ pub mod roster {
 
 /// Shared with `id-cli`, which resolves host names as a node does.
 #[doc(hidden)]
-pub use id_discovery::daemon::{HostConfig, VERSION, check_names, resolve_seed};
+pub use id_discovery::daemon::{
+    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, HostConfig, VERSION, check_names, resolve_seed,
+};
 
 pub use crate::node::Observer;
 

@@ -11,7 +11,7 @@ use id_node::{
     Node, NodeConfig,
     config_file::LogFormat,
     data_dir::DataDir,
-    endpoint::{self, EndpointOptions},
+    endpoint::{self, EndpointOptions, Hubs},
     http::HttpServer,
     services::Services,
     settings::{Change, Enrolment},
@@ -20,7 +20,7 @@ use iroh::Endpoint;
 use tokio::{net::TcpListener, time::timeout};
 
 use crate::cli::{
-    Args, Command, Config, Given, Settings,
+    Args, Command, Config, Given, Listening, Settings,
     enrolment::Plan,
     logging::{self, Logger},
     reload::Reloader,
@@ -189,7 +189,9 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     let listener = cli::listen_http(settings.http, data_dir.as_deref()).await?;
     #[cfg(feature = "dht")]
     let _dht_server = cli::dht_server::start(settings).await.context("--dht-server")?;
-    let endpoint = endpoint::bind(options).await.context("can't bind the endpoint")?;
+    let endpoint =
+        endpoint::bind_with_hubs(options, settings.uses_hubs().then(Hubs::default)).await;
+    let endpoint = endpoint.context("can't bind the endpoint")?;
 
     let stopped =
         serve(endpoint.clone(), listener, (settings, secrets), logger, data_dir, signals).await;
@@ -233,7 +235,9 @@ async fn serve(
         ..NodeConfig::new(settings.network.clone())
     };
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-    let (announced, dns) = (cli::announced(settings, http), cli::listen_dns(settings).await?);
+    let (relay, dns) = (cli::listen_relay(settings, &endpoint), cli::listen_dns(settings).await?);
+    let listening = Listening { http, is_hub: relay.is_some() };
+    let announced = (cli::announced(settings, listening), relay);
     let settings = &cli::enrolment::save_at_start(settings)?;
     let (node, services) =
         Node::spawn_with_services(endpoint, config, announced, secrets, settings.hosts()).await?;
@@ -246,11 +250,28 @@ async fn serve(
     let http = listener.map(|listener| node.serve_http(listener, settings.http_host.clone()));
     let http = http.transpose().context("--http")?;
     let Some(dir) = data_dir else {
-        return serve_until_stopped(node, services, http, settings, logger, None, signals).await;
+        return serve_until_stopped(
+            node,
+            services,
+            (http, listening),
+            settings,
+            logger,
+            None,
+            signals,
+        )
+        .await;
     };
     save_port(&node, &dir);
-    let stopped =
-        serve_until_stopped(node, services, http, settings, logger, Some(&dir), signals).await;
+    let stopped = serve_until_stopped(
+        node,
+        services,
+        (http, listening),
+        settings,
+        logger,
+        Some(&dir),
+        signals,
+    )
+    .await;
     dir.remove_runtime_file()?;
     stopped
 }
@@ -258,7 +279,7 @@ async fn serve(
 async fn serve_until_stopped(
     node: Node,
     services: Services,
-    http: Option<HttpServer>,
+    (http, listening): (Option<HttpServer>, Listening),
     settings: &Settings,
     logger: &Logger,
     dir: Option<&Arc<DataDir>>,
@@ -298,7 +319,7 @@ async fn serve_until_stopped(
         () = follow_networks => {}
         () = services.follow_tags(async |tags| node.set_tags(tags).await) => {}
         Some(()) = update_files => {}
-        () = handle_signals(&mut signals, Reloader::new(&node, &services, dir, logger, http_addr, settings.clone())) => {}
+        () = handle_signals(&mut signals, Reloader::new(&node, &services, dir, logger, listening, settings.clone())) => {}
         never = service_manager::watch(&node) => match never {},
     }
     let supervisor = node.supervisor().clone();

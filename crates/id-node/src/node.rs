@@ -36,6 +36,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Node {
     discovery: Discovery,
     acceptor: Acceptor,
+    _relay: Option<tokio_util::task::AbortOnDropHandle<()>>,
     #[cfg(feature = "http")]
     served: Arc<ServerState>,
 }
@@ -103,7 +104,8 @@ impl Node {
         Self::start(endpoint, config, tags, secrets, hosts, alone(false)).await
     }
 
-    /// Starts a node like [`Node::spawn_with_hosts`], with services if its network is private.
+    /// Starts a node like [`Node::spawn_with_hosts`], with services and `relay` if its network is
+    /// private.
     ///
     /// # Errors
     ///
@@ -113,18 +115,23 @@ impl Node {
     pub async fn spawn_with_services(
         endpoint: Endpoint,
         config: NodeConfig,
-        declared: services::Config,
+        (declared, relay): (services::Config, Option<crate::relay::Listener>),
         secrets: SecretSettings,
-        hosts: HostConfig,
+        mut hosts: HostConfig,
     ) -> Result<(Self, Services), NodeError> {
-        let (data_dir, tags, mut started) = (config.data_dir.clone(), declared.tags.clone(), None);
+        let (data_dir, mut started, mut relaying) = (config.data_dir.clone(), None, None);
+        let tags = declared.tags.clone();
+        hosts.relay = relay.as_ref().map(crate::relay::Listener::counts);
         let serve = |discovery: &Discovery| {
-            let (services, protocols) = Services::new(discovery, data_dir);
+            let (services, mut protocols) = Services::new(discovery, data_dir);
             started.insert(services).configure(declared);
+            let (task, protocol) = relay.map(|it| it.start(discovery)).unzip();
+            relaying = task;
+            protocols.extend(protocol);
             discovery.serve_with(protocols, false)
         };
         let node = Self::start(endpoint, config, tags, secrets, hosts, serve).await?;
-        Ok((node, started.expect("a running node serves")))
+        Ok((Self { _relay: relaying, ..node }, started.expect("a running node serves")))
     }
 
     async fn start(
@@ -144,6 +151,7 @@ impl Node {
             .seeds(hosts.seeds.into_iter().take(MAX_SEEDS))
             .advertise(hosts.advertise);
         let builder = hosts.default_port.into_iter().fold(builder, Builder::default_port);
+        let builder = hosts.relay.into_iter().fold(builder, Builder::relay_counts);
         let builder = if hosts.uses_system_dns { builder.uses_system_dns() } else { builder };
         let discovery = builder.spawn().await?;
         let acceptor = serve(&discovery).expect("nothing serves it yet");
@@ -152,6 +160,7 @@ impl Node {
             served: Arc::new(ServerState::of(&discovery, data_dir)),
             discovery,
             acceptor,
+            _relay: None,
         })
     }
 

@@ -42,6 +42,7 @@ use crate::{
     },
     exit::{CliError, Exit},
     output::{doctor::Document, fit},
+    relays::Relays,
     settings::variable,
     source::LocalNode,
     stderr,
@@ -150,10 +151,10 @@ impl DoctorRun {
             // A node with an allow list admits this key.
             secret_key: settings.data_dir.as_deref().and_then(cli_key),
             bind: settings.bind.map(|addr| (addr.ip(), 0).into()),
-            preferred_port: None,
-            relay: settings.relay.clone(),
+            ..EndpointOptions::default()
         };
-        let endpoint = endpoint::bind(options).await.context("can't open a socket")?;
+        let endpoint =
+            Relays::of_node(&settings).bind(options).await.context("can't open a socket")?;
         let client = Client::new(endpoint.clone())
             .with_network(settings.network.clone())
             .with_timeout(peers::PEER_TIMEOUT);

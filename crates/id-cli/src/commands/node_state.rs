@@ -1,6 +1,10 @@
 //! Queries for what a node knows beyond its table.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    time::{Duration, SystemTime},
+};
 
 use id_client::{
     AskError, Client, Session,
@@ -10,7 +14,13 @@ use id_node::{Standing, StandingState};
 use id_render::{Absence, sanitize};
 use tokio::time::{Instant, sleep};
 
-use crate::stderr;
+use crate::{
+    context::CommandContext,
+    exit::CliError,
+    relays::{Relays, hub_advice},
+    source::LocalNode,
+    stderr,
+};
 
 /// Origin: a join takes a few round trips, and a node serves many more requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -58,4 +68,25 @@ pub(super) async fn await_join(node: &Session, deadline: Instant, prints_notes: 
         sleep(POLL_INTERVAL).await;
     }
     !is_joining
+}
+
+/// Adds what this machine's node knows about its hubs to the error of a dial that got no response.
+pub(super) async fn with_hub_advice(
+    error: CliError,
+    data_dir: Option<&Path>,
+    ctx: &CommandContext,
+) -> CliError {
+    let channels = async {
+        let local = LocalNode::find(data_dir).ok()?;
+        let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
+        let client = client.with_network(local.network()?.network().ok()?).with_timeout(QUIET_TIME);
+        let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;
+        Some(status.channels.into_iter().collect::<BTreeMap<_, _>>())
+    };
+    match channels.await.as_ref().and_then(hub_advice) {
+        Some(advice) => {
+            error.with_hint(format!("if it is up and behind NAT: {}", sanitize::text(&advice)))
+        }
+        None => error,
+    }
 }

@@ -13,7 +13,6 @@ use std::{io::stdout, num::NonZeroUsize, time::SystemTime};
 
 use anyhow::Result;
 use id_client::{Depth, Past, StopReason, id_proto::SignedAnnouncement, iroh::Endpoint};
-use id_node::endpoint::Relay;
 
 use self::resume::{Frame, Journal};
 use super::find_network;
@@ -25,6 +24,7 @@ use crate::{
     known::MAX_KNOWN,
     output::{Detail, Printer, TOOL},
     progress::Progress,
+    relays::Relays,
     settings::PeersSettings,
     source::{Source, Wanted},
     stderr,
@@ -43,7 +43,7 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     if is_listing && matches!(settings.source, Source::Rpc(_)) {
         (settings.limits.max_depth, settings.limits.max_peers) = (Depth::Hops(0), MAX_LISTED);
         if settings.is_local {
-            (settings.relay, settings.trusts_seed) = (Relay::Disabled, true);
+            (settings.relay, settings.trusts_seed) = (Relays::NONE, true);
         }
     }
     if settings.progress.prints_notes() {

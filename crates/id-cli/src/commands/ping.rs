@@ -3,10 +3,14 @@
 use std::io::{Write, stdout};
 
 use anyhow::Result;
-use id_client::{Client, Pong};
+use id_client::{AskError, Client, FailKind, Pong};
 
 use crate::{
-    cli::PingArgs, commands::ask_first, context::CommandContext, exit::Exit, output::short_id,
+    cli::PingArgs,
+    commands::{ask_first, node_state::with_hub_advice},
+    context::CommandContext,
+    exit::Exit,
+    output::short_id,
     settings::AskSettings,
 };
 
@@ -15,14 +19,27 @@ pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
     let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
     let client =
         Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
+    let is_silent = &std::cell::Cell::new(false);
     for _ in 0..args.count.get() {
         // Any of a ticket's nodes may respond, so return the id too.
         let ping = |node: id_client::iroh::EndpointAddr| {
             let id = node.id.to_string();
             let pong = client.ping(node);
-            async move { pong.await.map(|pong| (id, pong)) }
+            let is_silence = |it: &AskError| {
+                is_silent.set(matches!(it.kind, FailKind::Timeout | FailKind::NoAddress))
+            };
+            async move { pong.await.inspect_err(is_silence).map(|pong| (id, pong)) }
         };
-        let (node_id, pong) = ask_first(&settings.nodes, ping).await?;
+        let (node_id, pong) =
+            match ask_first(&settings.nodes, ping).await.map_err(|it| it.downcast()) {
+                Ok(answer) => answer,
+                Err(Ok(error)) if is_silent.get() && settings.relay.hubs.is_some() => {
+                    return Err(with_hub_advice(error, args.network.data_dir.as_deref(), ctx)
+                        .await
+                        .into());
+                }
+                Err(error) => return Err(error.map_or_else(|it| it, Into::into)),
+            };
         writeln!(stdout(), "{}", line(&node_id, &pong))?;
     }
     Ok(Exit::Ok)

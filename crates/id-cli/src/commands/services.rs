@@ -17,7 +17,6 @@ use id_client::id_proto::{
 };
 use id_node::{
     data_dir::read_key,
-    endpoint::Relay,
     services::{self, Stream},
 };
 use id_render::sanitize;
@@ -25,9 +24,11 @@ use tokio::time::timeout;
 
 use crate::{
     cli::{LocalArgs, ServiceCommand},
+    commands::node_state::with_hub_advice,
     context::CommandContext,
     exit::{CliError, Exit},
     output,
+    relays::Relays,
     source::LocalNode,
     stderr,
 };
@@ -57,7 +58,16 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
             let subject = format!("{service} on {}", sanitize::text(&host));
             let request = Request::Connect { member: host, service };
             let mut call = Call::start(ctx, &local, &subject, request).await?;
-            call.done().await?;
+            match call.next().await? {
+                Response::Done => {}
+                Response::Refused(Refusal::Unreachable) => {
+                    let error = call.refused(Refusal::Unreachable);
+                    return Err(with_hub_advice(error, local.data_dir.as_deref(), ctx)
+                        .await
+                        .into());
+                }
+                other => return Err(call.unexpected(other)),
+            }
             match stdio::join(&mut call.stream).await {
                 Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
                     Err(anyhow!("{subject}: the connection was interrupted ({error})"))
@@ -167,7 +177,7 @@ impl Call {
             let error = CliError::usage("services require a private network");
             return Err(error.with_hint("`id-node init NAME` starts one").into());
         }
-        let (key, endpoint) = (key(args, &local)?, ctx.endpoint(Relay::Disabled, None).await?);
+        let (key, endpoint) = (key(args, &local)?, ctx.endpoint(Relays::NONE, None).await?);
         let stream = services::request(&endpoint, node, &key, &request).await.map_err(|error| {
             CliError::no_source(format!("cannot query this machine's node: {error:#}"))
                 .with_hint("it must be in a private network, and run this release")
@@ -208,9 +218,10 @@ impl Call {
             Refusal::AmbiguousMember | Refusal::NoRoster => (Exit::Usage, "use a node id"),
             Refusal::Failing => (Exit::Unmet, "the log of its node has the check's result"),
             Refusal::Draining => (Exit::Unmet, "`id-cli drain --undo` on its machine ends that"),
-            Refusal::Unreachable => {
-                (Exit::NoSource, "check `id-cli peers`; two machines behind NAT need a relay")
-            }
+            Refusal::Unreachable => (
+                Exit::NoSource,
+                "run `id-cli doctor`; two machines behind NAT need a hub or a relay",
+            ),
             Refusal::NotAllowed => {
                 (Exit::Failure, "its allow= needs this member's name in the roster, or its node id")
             }

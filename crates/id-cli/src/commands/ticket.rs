@@ -5,7 +5,7 @@ use std::io::{Write, stdout};
 use anyhow::Result;
 use id_client::{
     Client, FailKind, Whoami,
-    id_proto::{Ticket, iroh_base::EndpointAddr, limits::MAX_ADDRS},
+    id_proto::{Ticket, hub::Hub, iroh_base::EndpointAddr, limits::MAX_ADDRS},
 };
 
 use crate::{
@@ -13,7 +13,9 @@ use crate::{
     commands::{ask_first, not_reached},
     context::CommandContext,
     exit::{CliError, Exit},
+    relays::KnownHubs,
     settings::TicketSettings,
+    source::LocalNode,
     stderr,
 };
 
@@ -33,7 +35,13 @@ pub(crate) async fn run(args: TicketArgs, ctx: &CommandContext) -> Result<Exit> 
     // look it up.
     let lacks_relay = addr.relay_urls().next().is_none() && addr.addrs.len() < MAX_ADDRS;
     if lacks_relay && args.node.is_none() && ask.network.is_private() {
-        addr = ask.relay.urls().into_iter().take(1).fold(addr, EndpointAddr::with_relay_url);
+        addr =
+            ask.relay.servers.urls().into_iter().take(1).fold(addr, EndpointAddr::with_relay_url);
+    }
+    let local = LocalNode::find(args.network.data_dir.as_deref()).ok();
+    let known = KnownHubs::saved(local.as_ref().and_then(LocalNode::data_dir), &ask.network);
+    if !known.hubs.is_empty() {
+        addr = with_hubs(&addr, &whoami, &known);
     }
     let ticket = Ticket {
         network_tag: ask.network.tag(),
@@ -45,6 +53,15 @@ pub(crate) async fn run(args: TicketArgs, ctx: &CommandContext) -> Result<Exit> 
         stderr::warning("this ticket contains the secret: anyone who has it can join");
     }
     Ok(Exit::Ok)
+}
+
+/// Adds the hubs to a node's address. This machine's own hub is left out of another node's ticket,
+/// because it is known only by its loopback address.
+fn with_hubs(addr: &EndpointAddr, whoami: &Whoami, known: &KnownHubs) -> EndpointAddr {
+    let hubs = known.hubs.iter().filter(|it| it.id == addr.id || Some(it.id) != known.local);
+    let best_first = whoami.about.iter().flat_map(|it| &it.announcement.addrs);
+    let addrs: Vec<_> = best_first.chain(&addr.addrs).cloned().collect();
+    Hub::ticket_addr(addr.id, &addrs, &hubs.copied().collect::<Vec<_>>())
 }
 
 /// Returns the node's announced addresses, or the dialled ones if it announces none.

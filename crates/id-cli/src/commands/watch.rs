@@ -40,6 +40,7 @@ use crate::{
         TOOL,
         watch::{Printer, Round},
     },
+    relays::{KnownHubs, Relays},
     settings::WatchSettings,
     stderr,
 };
@@ -63,6 +64,7 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
         printer: Printer::start(settings.json, &header)?,
         rounds: Rounds::new(settings.every, seeds),
         settings: &settings,
+        ctx,
         network: settings.network.clone(),
         endpoint,
         interrupt,
@@ -76,6 +78,7 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
 /// The state of a running watch.
 struct Watch<'a> {
     settings: &'a WatchSettings,
+    ctx: &'a CommandContext,
     /// The network with its latest secrets.
     network: Network,
     endpoint: Endpoint,
@@ -92,6 +95,7 @@ impl Watch<'_> {
     async fn run(mut self, header: &Header) -> Result<Exit> {
         for number in 1.. {
             self.reload_secrets();
+            self.follow_hubs().await?;
             let Some(report) = self.crawl().await else { return Ok(Exit::Interrupted) };
             let reached = reached(&report);
             if number == 1 && reached == Reached::NoNode {
@@ -135,6 +139,21 @@ impl Watch<'_> {
         if let Some(network) = source.and_then(|source| source.read(&self.network)) {
             self.network = network;
         }
+    }
+
+    /// Follows changes of the hubs. A new secret needs new tokens, and so a new endpoint.
+    async fn follow_hubs(&mut self) -> Result<()> {
+        let WatchSettings { relay, key, seeds, limits, data_dir, .. } = self.settings;
+        let Some(first) = &relay.hubs else { return Ok(()) };
+        let mut known = KnownHubs::saved(data_dir.as_deref(), &self.network);
+        known.hubs.extend(&first.hubs);
+        self.endpoint =
+            self.ctx.endpoint(Relays { hubs: Some(known), ..relay.clone() }, key.clone()).await?;
+        self.ctx.tidy().await;
+        if let Some(hubs) = id_client::Hubs::of(&self.endpoint) {
+            hubs.discover(&self.endpoint, seeds, limits).await;
+        }
+        Ok(())
     }
 
     /// Runs one crawl. Returns `None` if interrupted.

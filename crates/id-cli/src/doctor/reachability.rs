@@ -8,6 +8,7 @@ use super::{
     Finding, Step,
     facts::{Dial, Facts, Listed},
 };
+use crate::relays::hub_advice;
 
 /// The most peers that are named for one reason.
 const MAX_NAMED: usize = 3;
@@ -43,9 +44,14 @@ pub(super) fn judge(facts: &Facts) -> Option<Finding> {
     let seen = format!("{n_failed} of {n_dialled} listed peers can't be dialled. {reasons}");
     let mut advice: Vec<_> = failed.keys().map(|reason| reason.advice()).collect();
     advice.dedup();
-    // Peers behind NAT are a supported set-up, and the settings of strangers aren't the operator's
-    // fault.
-    Some(match first <= Reason::SharedAddresses && facts.config.is_private {
+    let hub = facts.own_status().and_then(|it| hub_advice(&it.channels));
+    if let Some(hub) = &hub {
+        advice.retain(|it| *it != Reason::Filtered.advice());
+        advice.insert(0, hub);
+    }
+    // An operator who has turned hubs off accepts peers behind NAT, and the settings of strangers
+    // aren't the operator's fault.
+    Some(match hub.is_some() || first <= Reason::SharedAddresses && facts.config.is_private {
         true => Finding::fault(Step::Peers, seen, advice.join("; ")),
         false => Finding::warning(Step::Peers, seen, advice.join("; ")),
     })

@@ -1,4 +1,6 @@
-//! Step `relay`: whether a relay is connected.
+//! Step `relay`: whether a relay is connected, or a hub is up.
+
+use id_node::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL};
 
 use super::{
     Finding, Step,
@@ -11,7 +13,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     let relays = &facts.relays;
     let home = relays.iter().find(|relay| relay.state == RelayState::Connected);
     match (home, failures(relays)) {
-        (None, failed) if failed.is_empty() => Finding::skipped(STEP, "no relay is configured"),
+        (None, failed) if failed.is_empty() => judge_hubs(facts),
         (Some(home), failed) if failed.is_empty() => {
             Finding::ok(STEP, format!("connected to {}", home.url))
         }
@@ -26,6 +28,18 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             "check the URL, that the relay runs, and that TCP reaches it. Set HTTPS_PROXY behind a proxy, \
              and ID_RELAY_TOKEN if the relay requires a token",
         ),
+    }
+}
+
+/// A network without hubs may need none. The step `peers` finds out.
+fn judge_hubs(facts: &Facts) -> Finding {
+    let line = |name| facts.own_status()?.channels.get(name).filter(|it| *it != "none");
+    match (line(HUBS_CHANNEL), line(HUB_ADVICE_CHANNEL)) {
+        (None, _) => Finding::skipped(STEP, "no relay is configured"),
+        (Some(hubs), None) => Finding::ok(STEP, format!("hubs: {hubs}")),
+        (Some(hubs), Some(advice)) => {
+            Finding::warning(STEP, format!("no hub works: {hubs}"), advice)
+        }
     }
 }
 

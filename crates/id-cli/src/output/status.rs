@@ -152,6 +152,7 @@ impl StatusDocument {
             ("peers", status.reach()),
         ];
         lines.extend(self.page());
+        lines.extend(status.hubs());
         lines.extend(status.problems());
         lines.extend(about.problems());
         print(lines, out)
@@ -291,6 +292,12 @@ impl Status {
 
     fn standing_line(&self) -> Option<(&'static str, String)> {
         Some(("standing", self.standing.as_ref()?.to_string()))
+    }
+
+    /// Returns the hubs, unless the network has none, and the node's own relay.
+    fn hubs(&self) -> Vec<(&'static str, String)> {
+        let line = |name| Some((name, self.channels.get(name).filter(|it| *it != "none")?.clone()));
+        [id_node::HUBS_CHANNEL, "relaying"].into_iter().filter_map(line).collect()
     }
 
     /// Returns the problems that need the operator's attention.

@@ -7,12 +7,13 @@ use std::{
 
 use anyhow::{Context, Result};
 use id_client::id_proto::{BlobHash, BlobKey, BlobName, IfTaken, PeerRef, iroh_base::SecretKey};
-use id_node::{data_dir::read_key, endpoint::Relay, text};
+use id_node::{data_dir::read_key, text};
 
 use super::{AskSettings, PutSource, colon, named, network, relay, tilde};
 use crate::{
     cli::{From, GetArgs, PutArgs, StoreArgs},
     exit::{CliError, Exit},
+    relays::Relays,
     source::LocalNode,
 };
 
@@ -34,12 +35,12 @@ impl AskSettings {
         let key = args.key.as_deref().map(given_key).transpose()?;
         let timeout = args.timeout;
         if let Some(node) = node {
-            let relay = relay(&args.network, &network)?;
+            let relay = relay(&args.network, &network, [node])?;
             // Writing needs a stable key that the node can allow.
             let operators =
                 || LocalNode::find(args.network.data_dir.as_deref()).ok()?.operator_key().ok()?;
             let key = key.or_else(|| operators().filter(|_| purpose == Purpose::Write));
-            return Ok(Self { nodes: named(node, &relay), key, relay, network, timeout });
+            return Ok(Self { nodes: named(node, &relay.servers), key, relay, network, timeout });
         }
         let local = LocalNode::find(args.network.data_dir.as_deref())?;
         let nodes = vec![local.required(&network)?];
@@ -49,7 +50,7 @@ impl AskSettings {
             (None, Purpose::Read) => local.key(),
         };
         // The local node needs no relay.
-        Ok(Self { nodes, key, relay: Relay::Disabled, network, timeout })
+        Ok(Self { nodes, key, relay: Relays::NONE, network, timeout })
     }
 }
 
@@ -171,7 +172,7 @@ impl Sources {
             Some(From::Any) => {
                 let mut ask = AskSettings::file_store(None, args, Purpose::Read)?;
                 // Its peers may be remote, and need relays.
-                ask.relay = relay(&args.network, &ask.network)?;
+                ask.relay = relay(&args.network, &ask.network, [])?;
                 Ok(Self::Any(ask))
             }
             Some(From::Node(node)) => {

@@ -7,13 +7,14 @@ use id_client::id_proto::{
     Network, PeerRef,
     iroh_base::{EndpointAddr, SecretKey},
 };
-use id_node::{data_dir::read_key, endpoint::Relay};
+use id_node::data_dir::read_key;
 
 use super::relay;
 use crate::{
     cli::PeersArgs,
     exit::{CliError, Exit},
     output::short_id,
+    relays::Relays,
     source::{LocalNode, other_network},
 };
 
@@ -32,14 +33,14 @@ pub(crate) struct Receiver {
     pub(crate) node: EndpointAddr,
     /// The operator's key.
     pub(crate) key: SecretKey,
-    pub(crate) relay: Relay,
+    pub(crate) relay: Relays,
 }
 
 /// Returns the requested import, if any. Fails if the arguments are invalid.
 pub(super) fn handover(args: &PeersArgs, network: &Network) -> Result<Option<Handover>> {
     match (&args.discover_to, &args.operator_key) {
         (Some(node), Some(key)) => {
-            let relay = relay(&args.network, network)?;
+            let relay = relay(&args.network, network, [node])?;
             to_node(node, key, relay, network).map(Some)
         }
         _ if args.discover => to_local(args.network.data_dir.as_deref(), network).map(Some),
@@ -51,7 +52,7 @@ fn to_local(data_dir: Option<&Path>, network: &Network) -> Result<Handover> {
     let local = LocalNode::find(data_dir)?;
     let to = match local.in_network(network)? {
         // The local node needs no relay.
-        Some(node) => local_key(&local).map(|key| Receiver { node, key, relay: Relay::Disabled }),
+        Some(node) => local_key(&local).map(|key| Receiver { node, key, relay: Relays::NONE }),
         None => Err(local.missing()),
     };
     Ok(Handover { whose: "this machine's node".to_owned(), to })
@@ -68,7 +69,7 @@ pub(super) fn local_key(local: &LocalNode) -> Result<SecretKey, CliError> {
     }
 }
 
-fn to_node(node: &PeerRef, key: &Path, relay: Relay, network: &Network) -> Result<Handover> {
+fn to_node(node: &PeerRef, key: &Path, relay: Relays, network: &Network) -> Result<Handover> {
     if let PeerRef::Ticket(ticket) = node
         && ticket.network_tag != network.tag()
     {

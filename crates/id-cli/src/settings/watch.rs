@@ -14,11 +14,12 @@ use id_client::{
         iroh_base::{EndpointAddr, SecretKey},
     },
 };
-use id_node::{config::read_secret, endpoint::Relay, text::seen};
+use id_node::{config::read_secret, text::seen};
 
 use super::{bootstrap, limits, max_concurrency, relay, variable};
 use crate::{
     cli::{NetworkArgs, WatchArgs},
+    relays::Relays,
     source::{LocalNode, Source, Wanted},
 };
 
@@ -32,7 +33,9 @@ pub(crate) struct WatchSettings {
     pub(crate) network: Network,
     /// The source of later secrets, if any.
     pub(crate) secrets: Option<SecretSource>,
-    pub(crate) relay: Relay,
+    pub(crate) relay: Relays,
+    /// The data directory of this machine's node, which has its hubs.
+    pub(crate) data_dir: Option<std::path::PathBuf>,
     /// The client's key; ephemeral if `None`.
     pub(crate) key: Option<SecretKey>,
     /// The limits of each round.
@@ -61,7 +64,8 @@ impl WatchSettings {
             seeds,
             is_local,
             key,
-            relay: relay(&args.network, &network)?,
+            relay: relay(&args.network, &network, args.node.iter().chain(&bootstrap))?,
+            data_dir: LocalNode::find(args.network.data_dir.as_deref())?.data_dir().map(Into::into),
             secrets: SecretSource::of(&args.network, &network),
             network,
             limits: limits(&args.crawl),

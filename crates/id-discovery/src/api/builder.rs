@@ -160,6 +160,13 @@ impl Builder {
         self
     }
 
+    /// Reports the counters of the node's own relay in its status.
+    #[doc(hidden)]
+    pub fn relay_counts(mut self, counts: std::sync::Arc<crate::net::hubs::RelayCounts>) -> Self {
+        self.hosts.relay = Some(counts);
+        self
+    }
+
     /// Sets the name that the node announces: at most 64 bytes, and not necessarily unique. A name in
     /// the roster takes precedence.
     pub fn name(mut self, name: impl Into<String>) -> Self {

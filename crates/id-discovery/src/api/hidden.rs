@@ -29,6 +29,7 @@ pub mod daemon {
         net::{
             advertise::MAX_ADVERTISED,
             hosts::{HostConfig, MAX_SEEDS},
+            hubs::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL, RelayCounts},
             interfaces::interface_index,
             plain_quic::responds_at,
             supervisor::Supervisor,

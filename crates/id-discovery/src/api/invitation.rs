@@ -7,7 +7,7 @@ use id_proto::{
     roster::RosterInvitation,
 };
 
-use crate::store::text::invitation_in;
+use crate::{net::relay_preset::Relay, store::text::invitation_in};
 
 /// An invitation from `id-cli invite` or `id-cli ticket --with-secret`: all that
 /// [`Discovery::invited`](crate::Discovery::invited) needs to join a network.
@@ -42,6 +42,14 @@ impl Invitation {
             Kind::Roster(invitation, _) => &invitation.peers,
             Kind::Secret { inviters, .. } => inviters,
         }
+    }
+}
+
+impl Invitation {
+    /// Returns the relays that the inviter was configured with, if any. Bind the endpoint with these,
+    /// or else with [`Hubs`](crate::Hubs).
+    pub fn relay(&self) -> Option<Relay> {
+        self.peers().first().and_then(Relay::of_inviter)
     }
 }
 

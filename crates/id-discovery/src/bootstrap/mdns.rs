@@ -22,7 +22,6 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey},
     limits::MAX_ADDRS,
 };
-use iroh::Watcher;
 use tokio::{sync::watch, time::sleep_until};
 use tracing::warn;
 
@@ -66,11 +65,11 @@ pub(super) fn search(resolver: Resolver) -> Channel {
 
 fn run(resolver: Resolver, report: Report) -> impl Future<Output = ()> {
     let context = &resolver.context;
-    let (now, addrs) = (context.clock.now().mono, context.endpoint.watch_addr().stream());
+    let (now, addrs) = (context.clock.now().mono, context.own_addrs());
     let driver = Driver {
         service: service_name(context.network.tag()),
         view: context.view.clone(),
-        own: context.endpoint.addr(),
+        own: context.own_addr(),
         resolver,
         sockets: Sockets::new(),
         found: FoundPeers::default(),

@@ -147,13 +147,7 @@ pub(super) struct Swarm {
 
 fn new_mesh(context: &Context, config: mesh::Config, epoch: Instant) -> Mesh {
     let rng = StdRng::from_rng(&mut rand::rng());
-    Mesh::new(
-        context.endpoint.id(),
-        own_addrs(context, &context.endpoint.addr()),
-        config,
-        rng,
-        epoch,
-    )
+    Mesh::new(context.endpoint.id(), own_addrs(context, &context.own_addr()), config, rng, epoch)
 }
 
 fn own_addrs(context: &Context, own: &EndpointAddr) -> PeerData {

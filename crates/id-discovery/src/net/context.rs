@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::{Stream, stream::select_all};
+use futures::{Stream, StreamExt, stream::select_all};
 use id_client::AddressPolicy;
 use id_proto::{
     Network,
@@ -18,6 +18,7 @@ use super::{
     advertise::Advertised,
     announce::AnnounceAddrs,
     clock::Clock,
+    hubs::{HubConfig, RelayCounts},
     knock::Knocks,
     status::GossipCount,
 };
@@ -58,12 +59,18 @@ impl Context {
     /// Returns the endpoint's addresses, now and at each change.
     pub(crate) fn own_addrs(&self) -> impl Stream<Item = EndpointAddr> + Unpin + use<> {
         // Polling iroh's stream is costly, and `select_all` does so only after a change.
-        select_all([self.endpoint.watch_addr().stream()])
+        let hubs = self.addresses.hubs.clone();
+        select_all([self.endpoint.watch_addr().stream()]).map(move |addr| hubs.own(addr))
+    }
+
+    /// Returns the endpoint's addresses, without the ones that only hubs provide.
+    pub(crate) fn own_addr(&self) -> EndpointAddr {
+        self.addresses.hubs.own(self.endpoint.addr())
     }
 
     /// Returns the dial policy of a node with the addresses `own`.
     pub(crate) fn policy_at(&self, own: &EndpointAddr) -> AddressPolicy {
-        self.policy.borrow().clone().open(own)
+        self.addresses.hubs.restrict(self.policy.borrow().clone().open(own))
     }
 }
 
@@ -76,12 +83,18 @@ pub(crate) struct Addresses {
     pub(crate) found: CandidateBook,
     pub(crate) advertised: Advertised,
     pub(crate) knocks: Knocks,
+    pub(crate) hubs: HubConfig,
 }
 
 impl Addresses {
     /// Creates the state and adds it to the endpoint's address lookup services.
-    pub(crate) fn register(endpoint: &Endpoint, advertised: Advertised) -> Self {
-        let addresses = Self { advertised, ..Self::default() };
+    pub(crate) fn register(
+        endpoint: &Endpoint,
+        advertised: Advertised,
+        relay: Option<Arc<RelayCounts>>,
+    ) -> Self {
+        let hubs = HubConfig::new(endpoint, relay);
+        let addresses = Self { advertised, hubs, ..Self::default() };
         // A closed endpoint needs no addresses.
         if let Ok(services) = endpoint.address_lookup() {
             services.add(addresses.lookups.clone());

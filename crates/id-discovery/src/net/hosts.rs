@@ -23,6 +23,8 @@ pub struct HostConfig {
     /// Whether the endpoint is known to use the system's name servers. SRV queries can go only to those, so otherwise they are
     /// limited to names that start with an underscore.
     pub uses_system_dns: bool,
+    /// The counters of the node's own relay, if it is a hub.
+    pub relay: Option<std::sync::Arc<super::hubs::RelayCounts>>,
 }
 
 /// Returns the sorted addresses of `host`, from the hosts file or its A and AAAA records. Search domains apply.

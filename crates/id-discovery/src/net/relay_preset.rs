@@ -2,7 +2,10 @@
 
 use std::{fmt, str::FromStr};
 
-use id_proto::iroh_base::RelayUrl;
+use id_proto::{
+    hub::Hub,
+    iroh_base::{EndpointAddr, RelayUrl},
+};
 use iroh::{
     RelayConfig, RelayMap, RelayMode,
     endpoint::{
@@ -47,6 +50,21 @@ impl Relay {
             Self::Disabled => Vec::new(),
             Self::Default => RelayMode::Default.relay_map().urls(),
             Self::Custom(urls) => urls.iter().map(|url| with_fragment(url, None)).collect(),
+        }
+    }
+
+    /// Returns the relays that an inviter's address names, other than hubs.
+    #[doc(hidden)]
+    pub fn of_inviter(inviter: &EndpointAddr) -> Option<Self> {
+        let is_relay = |url: &&RelayUrl| {
+            matches!(url.scheme(), "http" | "https") && Hub::of_url(url).is_none()
+        };
+        let urls = inviter.relay_urls().filter(is_relay).take(MAX_RELAYS);
+        let (urls, n0) =
+            (urls.map(|it| with_fragment(it, None)).collect::<Vec<_>>(), Self::Default.urls());
+        match urls.iter().all(|url| n0.contains(url)) {
+            true => (!urls.is_empty()).then_some(Self::Default),
+            false => Some(Self::Custom(urls)),
         }
     }
 }
@@ -176,6 +194,20 @@ mod tests {
         }
         let five = ["https://a.example"; 5].join(",");
         assert_eq!(five.parse::<Relay>(), Err(ParseRelayError::TooMany(5)));
+    }
+
+    #[test]
+    fn inviter_passes_on_its_relays_but_no_hub() {
+        let id = crate::testing::id(1);
+        let hub = Hub { id, addr: ([44, 1, 0, 10], 4433).into() }.url();
+        let inviter = |urls: Vec<RelayUrl>| {
+            let addr = EndpointAddr::new(id).with_relay_url(hub.clone());
+            Relay::of_inviter(&urls.into_iter().fold(addr, EndpointAddr::with_relay_url))
+        };
+        let own: Relay = "https://a.example,https://b.example".parse().unwrap();
+        assert_eq!(inviter(Vec::new()), None);
+        assert_eq!(inviter(Relay::Default.urls()[..1].to_vec()), Some(Relay::Default));
+        assert_eq!(inviter(own.urls()), Some(own));
     }
 
     #[test]

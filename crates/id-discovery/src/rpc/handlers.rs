@@ -25,7 +25,10 @@ use crate::{
     core::{
         Counts, Role, View, counters::Named, membership::stated, roster::Roster, standing::Standing,
     },
-    net::{Access, Clock, Evidence, GossipCount, Routes, interfaces::Interfaces, status::Reports},
+    net::{
+        Access, Clock, Evidence, GossipCount, Routes, hubs::HubConfig, interfaces::Interfaces,
+        status::Reports,
+    },
     rpc::operator::{self, OperatorQueue, Reloads},
 };
 
@@ -63,6 +66,8 @@ pub struct Responder {
     pub(crate) operator_queue: OperatorQueue,
     /// The known route to each peer.
     pub routes: Routes,
+    /// The state of the hubs, and of the node's own relay.
+    pub hubs: HubConfig,
     /// The table's capacity.
     pub max_entries: usize,
     /// The maximum number of concurrent probes.
@@ -220,6 +225,7 @@ impl Responder {
         counters.extend(now.map(|(name, n)| (name.to_owned(), n)));
         counters.extend(named("gossip", &self.gossip));
         counters.extend(self.access.counters());
+        counters.extend(self.hubs.counters());
         counters.extend(named("busy", &self.busy));
         #[cfg(feature = "dht")]
         counters.extend(named("dht", &self.channels.dht_counts));
@@ -245,6 +251,7 @@ impl Responder {
         channels.extend(duplicate.map(|what| ("identity".to_owned(), what)));
         channels.extend(foreign_bootstrap_peers(view).map(|what| ("network".to_owned(), what)));
         channels.push(("access".to_owned(), format!("{}{reloaded}", self.access.list())));
+        channels.extend(self.hubs.channels());
         channels.extend(self.standing().into_channels());
         channels
     }

@@ -53,6 +53,7 @@ pub(crate) fn responder_of(own: SignedAnnouncement, entries: Vec<Arc<Entry>>) ->
         gossip: Counts::default(),
         access: Access::default(),
         evidence: Evidence::default(),
+        hubs: Default::default(),
         busy: Counts::default(),
         reloads: Reloads::default(),
         secrets: Arc::default(),

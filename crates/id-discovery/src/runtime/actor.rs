@@ -355,7 +355,7 @@ impl Actor {
         let effect = match output {
             Output::Effect(effect) => effect,
             Output::ObservedAddrsChanged => {
-                return self.announce_addrs(&self.context.endpoint.addr());
+                return self.announce_addrs(&self.context.own_addr());
             }
             Output::Emit(event) => return self.pending_events.push(event),
             Output::RequestKeyring(peer) => {

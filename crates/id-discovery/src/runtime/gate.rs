@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use id_client::FailKind;
-use id_proto::iroh_base::PublicKey;
+use id_proto::{hub, iroh_base::PublicKey};
 use iroh::{
     endpoint::{ConnectError, Connection, VarInt, WeakConnectionHandle},
     protocol::{AcceptError, ProtocolHandler},
@@ -133,6 +133,14 @@ impl Gate {
     pub async fn admit(&self, connection: &Connection) -> bool {
         let network = self.verify(connection.remote_id()).await;
         self.decide(connection, network)
+    }
+
+    /// Returns whether `peer` may use this node's relay: it is on the roster or in the table, or its
+    /// `token` proves an accepted secret. iroh keeps sending a token after the secret has changed.
+    pub fn admits_to_relay(&self, peer: &PublicKey, token: &str, is_on_roster: bool) -> bool {
+        self.current().iter().filter(|it| it.access.admits(peer)).any(|it| {
+            is_on_roster || it.lists(peer) || hub::is_valid_token(&it.network, peer, token)
+        })
     }
 
     /// Like [`Self::admit`], for a connection that any node can open.

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[cfg(feature = "blobs")]
 use std::time::Duration;
 
+use id_client::AddressPolicy;
 use iroh::{
     Endpoint,
     protocol::{IncomingFilter, RouterBuilder},
@@ -25,7 +26,7 @@ use super::{
 use crate::{
     core::{Counts, RegisterError, Role},
     gossip::{GossipHandler, Topics},
-    net::{Advertiser, Clock, Supervisor, canary, context::Addresses},
+    net::{Advertiser, Clock, Supervisor, canary, context::Addresses, hubs::RelayCounts},
     rpc::{callers::Busy, networks::Networks},
 };
 #[cfg(feature = "blobs")]
@@ -79,12 +80,12 @@ impl ClaimedHost {
         endpoint: Endpoint,
         config: &NodeConfig,
         events: &EventSender,
-        advertiser: Advertiser,
+        (advertiser, relay): (Advertiser, Option<Arc<RelayCounts>>),
         supervisor: Supervisor,
     ) -> Result<Self, NodeError> {
         endpoint.address_lookup().map_err(|_| NodeError::EndpointClosed)?;
         let claim = EndpointClaim::take(&endpoint).ok_or(NodeError::Taken)?;
-        let host = Host::new(endpoint, config, events, advertiser, supervisor);
+        let host = Host::new(endpoint, config, events, (advertiser, relay), supervisor);
         Ok(Self { host: Arc::new(host), _claim: Arc::new(claim) })
     }
 }
@@ -94,10 +95,10 @@ impl Host {
         endpoint: Endpoint,
         config: &NodeConfig,
         events: &EventSender,
-        advertiser: Advertiser,
+        (advertiser, relay): (Advertiser, Option<Arc<RelayCounts>>),
         supervisor: Supervisor,
     ) -> Self {
-        let addresses = Addresses::register(&endpoint, advertiser.addrs.clone());
+        let addresses = Addresses::register(&endpoint, advertiser.addrs.clone(), relay);
         let (networks, topics) = (Networks::default(), Topics::default());
         let (registration, busy) =
             (Registration::new(endpoint.clone(), networks.has_left()), Counts::default());
@@ -188,6 +189,11 @@ impl Host {
             alpns,
             gate,
         ))
+    }
+
+    /// Returns the dial policy in `network`, without the scopes of bootstrap peers.
+    pub(crate) fn policy(&self, network: &id_proto::Network) -> AddressPolicy {
+        self.addresses.hubs.restrict(AddressPolicy::new(network).open(&self.endpoint.addr()))
     }
 
     fn take_handlers(&self) -> Result<Handlers, RegisterError> {

@@ -85,7 +85,7 @@ impl Instance {
     }
 
     pub(crate) fn ticket(&self) -> Ticket {
-        let mut addr = self.context.endpoint.addr();
+        let mut addr = self.context.own_addr();
         // Until the endpoint has a home relay, name a configured one: callers then try all of
         // theirs (`at_relays`).
         if addr.relay_urls().next().is_none()
@@ -95,9 +95,17 @@ impl Instance {
         }
         let own = AnnounceAddrs::All.select(&addr, self.network().is_private());
         let addrs = self.context.addresses.advertised.prepend_to(own);
+        let hubs = self
+            .context
+            .addresses
+            .hubs
+            .hubs
+            .as_ref()
+            .map(id_client::Hubs::list)
+            .unwrap_or_default();
         Ticket {
             network_tag: self.network().tag(),
-            peers: vec![EndpointAddr::from_parts(addr.id, addrs)],
+            peers: vec![id_proto::hub::Hub::ticket_addr(addr.id, &addrs, &hubs)],
             invitation: None,
         }
     }
@@ -108,6 +116,7 @@ impl Instance {
             Change::Tags(tags) => self.send(Input::Tags(tags)).await,
             Change::Access(list) => drop(self.request(|done| Command::SetAccess(list, done)).await),
             Change::Bootstrap(peers) => {
+                let peers = self.context.addresses.hubs.dialable(peers);
                 self.request(|done| Command::SetBootstrap(peers, done)).await;
                 self.channels.resubmit();
             }

@@ -79,6 +79,8 @@ pub(crate) struct Rotation {
     /// Requests to bring the merged view up to date.
     flushes: mpsc::Sender<oneshot::Sender<()>>,
     task: AbortOnDropHandle<()>,
+    /// The task that follows the hubs, if the endpoint uses them.
+    hubs: Option<AbortOnDropHandle<()>>,
     merger: AbortOnDropHandle<()>,
 }
 
@@ -218,8 +220,10 @@ impl Rotation {
     pub(crate) async fn close(self) {
         let _ = self.requests.send(Request::Stop).await;
         let _ = self.task.await;
-        self.merger.abort();
-        let _ = self.merger.await;
+        for task in self.hubs.into_iter().chain([self.merger]) {
+            task.abort();
+            let _ = task.await;
+        }
         #[cfg(feature = "blobs")]
         {
             let all = self.served.networks.borrow().clone();

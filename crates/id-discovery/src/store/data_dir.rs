@@ -12,6 +12,7 @@
 //! keyring.behind-*  empty; the keyring of that version lacks a revocation that could not be saved
 //! roster          that network's signed members, operators and invitations, if it has a roster
 //! hosts           the hosts through which the node joined that roster
+//! hubs            the members that relay for the node, each at the address where it was reached
 //! previous-N/     the keys and files of a private network that was left or replaced
 //! peers           the last live peers, dialled first after a restart
 //! known           live and departed peers, each with its state and the time of that state
@@ -31,6 +32,7 @@
 mod drained;
 pub(crate) mod files;
 mod hosts;
+mod hubs;
 pub(crate) mod keyring;
 pub(crate) mod known;
 pub(crate) mod lock;
@@ -61,6 +63,7 @@ use id_proto::{
 #[cfg(feature = "blobs")]
 pub(crate) use self::files::sync_dir;
 pub use self::hosts::hosts;
+pub use self::hubs::hubs;
 pub use self::keyring::{KeptKeyring, keyring, secret_history};
 use self::peer_cache::PeerCache;
 pub use self::roster::roster;

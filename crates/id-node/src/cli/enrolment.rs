@@ -17,6 +17,7 @@ use id_discovery::daemon::enrolment::{self, Request, Stored, Transition};
 use id_node::{
     config_file::LogFormat,
     data_dir::{self, DataDir},
+    endpoint::Relay,
     roster::Roster,
     service,
     settings::{Enrolment, Given, Settings, Start},
@@ -53,6 +54,8 @@ pub(crate) struct Target {
     starts: bool,
     /// Whether the only operator of a network may leave it for another.
     is_confirmed: bool,
+    /// The relays of the invitation, unless the settings decide on relays.
+    inherited: Option<Relay>,
 }
 
 impl Plan {
@@ -207,7 +210,13 @@ impl Target {
         let path = settings.data_dir.clone();
         let path =
             path.context("--ephemeral: a member needs a data directory; a temporary one will do")?;
-        Ok(Self { path, settings, starts: !start.no_start, is_confirmed: start.yes })
+        Ok(Self {
+            path,
+            settings,
+            starts: !start.no_start,
+            is_confirmed: start.yes,
+            inherited: None,
+        })
     }
 
     /// Locks the directory for `transition`.
@@ -224,6 +233,22 @@ impl Target {
             || matches!(transition, Transition::Resume(from) if *from != self.path)
     }
 
+    /// Saves what a network implies, once on entering it. A repeated command, as after an upgrade,
+    /// thus opens no port and contacts no new relay.
+    fn save_defaults(&self, stored: &Stored) -> Result<()> {
+        let operators = stored.roster.as_ref().map(Roster::operators).unwrap_or_default();
+        let is_founder = stored.me.is_some_and(|me| operators.first() == Some(&me));
+        if self.inherited.is_none() && !(is_founder && self.settings.uses_hubs()) {
+            return Ok(());
+        }
+        let update = saved::Update::begin(&self.path)?;
+        let Some(relay) = &self.inherited else {
+            return update.write(&update.current()?.with_serve_relay()?).map(drop);
+        };
+        logging::note(&format!("the invitation sets --relay {relay}, which is saved"));
+        update.write(&update.current()?.with_relay(relay.clone())?).map(drop)
+    }
+
     /// Brings the saved settings in line with the new state, and reports it.
     fn finish(&self, verb: &str, before: &Stored, transition: &Transition) -> Result<()> {
         if let Some(topic) = before.topic().filter(|_| self.replaces(transition)) {
@@ -237,6 +262,7 @@ impl Target {
         // Two networks may have one topic.
         if before.roster.as_ref().map(Roster::id) != after.roster.as_ref().map(Roster::id) {
             saved::set_aside(&self.path)?;
+            self.save_defaults(&after)?;
         }
         let name = after.member().and_then(|it| it.name.as_deref());
         if !self.starts {

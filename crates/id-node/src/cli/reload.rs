@@ -2,7 +2,7 @@
 
 mod request;
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::Result;
 use id_node::{
@@ -57,7 +57,7 @@ pub(crate) struct Reloader<'a> {
     dir: Option<&'a Arc<DataDir>>,
     logger: &'a Logger,
     /// The address of the HTTP server.
-    http: Option<SocketAddr>,
+    listening: cli::Listening,
     /// The settings at startup, by key.
     started: Values,
     /// The last valid settings.
@@ -71,7 +71,7 @@ impl<'a> Reloader<'a> {
         services: &'a Services,
         dir: Option<&'a Arc<DataDir>>,
         logger: &'a Logger,
-        http: Option<SocketAddr>,
+        listening: cli::Listening,
         settings: Settings,
     ) -> Self {
         let started = values(&settings);
@@ -80,7 +80,7 @@ impl<'a> Reloader<'a> {
             services,
             dir,
             logger,
-            http,
+            listening,
             started,
             last: settings,
             outcome: Outcome::default(),
@@ -229,7 +229,7 @@ impl<'a> Reloader<'a> {
             cli::warn_of_ignored_name(new, self.node);
         }
         if [TAG, SERVICE, SERVICE_USER].iter().any(|key| changed.contains(key)) {
-            self.services.configure(cli::announced(new, self.http));
+            self.services.configure(cli::announced(new, self.listening));
         }
         if changed.contains(&REMEMBER_GONE) {
             self.node.remember_gone(new.layers.remember_gone()).await;

@@ -3,7 +3,13 @@
 //! The node's are computed from the view on each request. Labels have a small, fixed set of values
 //! and never identify a peer.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use axum::{
     extract::State,
@@ -113,6 +119,16 @@ struct IdMetrics {
     access_listed: Family<ByList, Gauge>,
     /// 1 for each enabled discovery channel, else 0
     channel_enabled: Family<ByChannel, Gauge>,
+    /// The hubs of the network, by the result of this node's last check.
+    hubs: Family<ByState, Gauge>,
+    /// The connections to this node's relay.
+    relay_clients: Gauge,
+    /// The bytes that this node has relayed.
+    relay_bytes: Counter,
+    /// The frames that the relay has dropped for a full queue or the rate limit.
+    relay_dropped: Counter,
+    /// The connections that the relay has refused.
+    relay_refused: Counter,
     /// Always 1; the label is the version and source commit
     build_info: Family<ByVersion, Gauge>,
 }
@@ -159,6 +175,7 @@ impl IdMetrics {
         metrics.tasks.set(signed(n_tasks()));
         metrics.record_stats(&view.stats);
         metrics.record_services(node);
+        metrics.record_hubs(node);
         let version = ByVersion { version: crate::VERSION };
         metrics.build_info.get_or_create(&version).set(1);
         metrics
@@ -206,6 +223,21 @@ impl IdMetrics {
         }
         let suspected = self.peers_removed.get_or_create(&ByReason { reason: "suspected" });
         suspected.inc_by(stats.removed_suspected());
+    }
+
+    fn record_hubs(&self, node: &ServerState) {
+        let hubs = &node.responder().hubs;
+        let (n_up, n_down) = hubs.n_hubs();
+        for (state, n) in [("up", n_up), ("down", n_down)] {
+            self.hubs.get_or_create(&ByState { state }).set(signed(n));
+        }
+        if let Some(relay) = &hubs.relay {
+            let load = |n: &AtomicU64| n.load(Ordering::Relaxed);
+            self.relay_clients.set(signed(load(&relay.clients)));
+            self.relay_bytes.inc_by(load(&relay.bytes));
+            self.relay_dropped.inc_by(load(&relay.dropped));
+            self.relay_refused.inc_by(load(&relay.refused));
+        }
     }
 
     fn record_services(&self, node: &ServerState) {

@@ -5,6 +5,7 @@ use std::{
     collections::BTreeSet,
     ffi::OsString,
     net::SocketAddrV4,
+    num::NonZeroU32,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -349,6 +350,17 @@ impl Layers {
 
     pub(super) fn failure_timeout(&self) -> Result<Duration> {
         Time::parse(&self.merged.failure_timeout()).context("--failure-timeout")
+    }
+
+    /// Returns the rate of the node's relay, if it has one.
+    pub(super) fn relay_rate(&self, network: &Network) -> Result<Option<NonZeroU32>> {
+        let rate = NonZeroU32::new(self.merged.relay_rate())
+            .context("--relay-rate: expected at least 1")?;
+        ensure!(
+            !self.merged.serve_relay() || network.is_private(),
+            "--serve-relay requires a private network: `id-node init NAME` starts one"
+        );
+        Ok(self.merged.serve_relay().then_some(rate))
     }
 
     /// Returns the advertised addresses.

@@ -185,6 +185,7 @@ impl Settings {
         let options = &layers.options;
         layers.services(&network)?;
         layers.advertise()?;
+        layers.relay_rate(&network)?;
         layers.failure_timeout()?;
         let data_dir = layers.data_dir()?;
         let dht = dht(options.no_dht, options.dht_bootstrap.as_deref(), &network)?;
@@ -224,7 +225,7 @@ impl Settings {
             no_dht: Some(self.dht.is_none()),
             no_mdns: Some(!self.mdns),
             relay: Some(self.relay.clone()),
-            no_relay: Some(self.relay == Relay::Disabled),
+            no_relay: Some(self.relay == Relay::Disabled && !self.uses_hubs()),
             announce_addrs: Some(self.announce_addrs),
             announce_interval: u32::try_from(self.announce_interval.as_secs()).ok(),
             log_format: Some(self.log_format),
@@ -252,6 +253,21 @@ impl Settings {
         self.layers.services(&self.network).expect("validated on construction")
     }
 
+    /// Returns whether the node uses the hubs of its network: that is private, and the settings name
+    /// no relay and do not forbid one. `relay = "disabled"` with `no-relay = false` is how
+    /// [`Self::in_force`] says so.
+    pub fn uses_hubs(&self) -> bool {
+        let Options { relay, no_relay, .. } = &self.layers.options;
+        let is_forbidden = no_relay.unwrap_or(relay.is_some());
+        self.network.is_private() && self.relay == Relay::Disabled && !is_forbidden
+    }
+
+    /// Returns the megabits per second that are relayed for each sender, if the node is a hub.
+    #[doc(hidden)]
+    pub fn relay_rate(&self) -> Option<std::num::NonZeroU32> {
+        self.layers.relay_rate(&self.network).expect("validated on construction")
+    }
+
     /// Returns the failure timeout.
     #[doc(hidden)]
     pub fn failure_timeout(&self) -> Duration {
@@ -267,6 +283,7 @@ impl Settings {
             seeds: bootstrap.expect("validated on construction").seeds,
             default_port: self.bind.map(|addr| addr.port()).filter(|port| *port != 0),
             uses_system_dns: true,
+            relay: None,
         }
     }
 

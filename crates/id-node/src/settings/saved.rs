@@ -17,7 +17,7 @@ use super::{
     layers::Given,
     table::{Layer, SETTINGS, SavedBy, Setting},
 };
-use crate::data_dir::SavedSettingsFile;
+use crate::{data_dir::SavedSettingsFile, endpoint::Relay};
 
 const HEADER: &str = "\
 # Saved by `id-node init`, `join` and `config set`, which rewrite this file.
@@ -117,6 +117,26 @@ impl Saved {
     /// Fails if a value cannot be written, or the file would be too long.
     pub fn with_flags(&self, given: &Given, keys: &[&str]) -> Result<Self> {
         self.with_layer(&given.flags(keys).or(&self.document.layer))
+    }
+
+    /// Returns the settings of a network's founder, which is its first hub.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file would be too long.
+    pub fn with_serve_relay(&self) -> Result<Self> {
+        self.with_layer(
+            &self.document.layer.or(&Layer { serve_relay: Some(true), ..Layer::default() }),
+        )
+    }
+
+    /// Returns the settings with the relays that an invitation has passed on.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file would be too long.
+    pub fn with_relay(&self, relay: Relay) -> Result<Self> {
+        self.with_layer(&self.document.layer.or(&Layer { relay: Some(relay), ..Layer::default() }))
     }
 
     pub(super) fn without_unknown(&self, key: &str) -> Result<Self> {

@@ -221,12 +221,19 @@ table! {
 
     /// Relay servers: disabled, default, or up to 4 URLs
     /// `disabled` contacts no third party; `default` uses n0's relays and lookup services.
-    /// [default: default on the public network, disabled on a private one]
+    /// [default: default on the public network; on a private one, only its hubs]
     "relay" => relay: Parsed<Relay>,
         value("MODE|URL,…"), under(CONNECTIONS), common(), disabled_by("no-relay");
 
-    /// Same as --relay disabled
+    /// Use no relay and no hub; same as --relay disabled
     "no-relay" => no_relay: Switch, under(CONNECTIONS);
+
+    /// Be a hub: relay for members behind NAT, on the TCP port with the UDP port's number
+    /// Needs a private network. `init` turns it on.
+    "serve-relay" => serve_relay: Switch = false, under(CONNECTIONS);
+
+    /// Megabits per second that a hub relays for each sender
+    "relay-rate" => relay_rate: Number<u32> = 2000, value("MBIT"), under(CONNECTIONS);
 
     /// Listen on this UDP address only
     /// [default: all addresses, on a free port]

@@ -12,6 +12,7 @@ mod lab;
 mod networks;
 mod operators;
 mod packaging;
+mod relay;
 #[cfg(feature = "blobs")]
 mod released;
 mod reload;

@@ -8,7 +8,7 @@ use std::{
 use anyhow::Result;
 use futures::{FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt, future::ready, stream};
 use id_client::{
-    AskError, Client, FailKind, Session,
+    AskError, Client, FailKind, Hubs, PathKind, Session,
     id_proto::{
         BlobHash, BlobKey, BlobName, FileMode, IfTaken, NameChange, NamedBlob, NamedFile, Network,
         iroh_base::{EndpointAddr, PublicKey},
@@ -64,6 +64,12 @@ impl BlobNode {
             async move { connecting.await.map(|session| (session, node)) }
         };
         let (session, addr) = ask_first(nodes, reached).await?;
+        if let Some(hubs) = Hubs::of(&endpoint).filter(|_| session.route().path != PathKind::Direct)
+        {
+            // The transfer starts on the hub, and moves to a direct path if the NATs allow one.
+            let endpoint = endpoint.clone();
+            tokio::spawn(async move { hubs.observe(&endpoint).await });
+        }
         let peer = Peer::new(endpoint, addr, ask.timeout);
         Ok(Self { peer, client, session: Mutex::new(session), me })
     }
@@ -313,7 +319,7 @@ mod tests {
         let ask = AskSettings {
             nodes: vec![addr],
             network,
-            relay: Relay::Disabled,
+            relay: crate::relays::Relays::NONE,
             key: Some(key),
             timeout: Duration::from_secs(20),
         };

@@ -7,11 +7,14 @@ use id_client::{
     AddressPolicy, Client, FailKind,
     id_proto::{PeerState, SignedAnnouncement, iroh_base::EndpointAddr},
 };
-use id_node::endpoint::{self, EndpointOptions};
+use id_node::endpoint::{EndpointOptions, Hubs};
 use tokio::time::timeout;
 
 use super::{CLOSE_TIMEOUT, DoctorRun, peers::PEER_TIMEOUT};
-use crate::doctor::facts::{Dial, Listed};
+use crate::{
+    doctor::facts::{Dial, Listed},
+    relays::Relays,
+};
 
 /// The most peers that are dialled. Origin: the concurrency of a crawl, so one round suffices.
 const MAX_DIALLED: usize = 64;
@@ -21,13 +24,17 @@ pub(super) async fn dial(run: &DoctorRun, node: EndpointAddr) -> Option<Vec<List
     let before = live(run, &node).await?;
     // A separate endpoint: the other one also knows the addresses of `--bootstrap` and mDNS.
     let bind = run.settings.bind.map(|addr| (addr.ip(), 0).into());
-    let options = EndpointOptions { bind, relay: run.settings.relay.clone(), ..Default::default() };
-    let endpoint = endpoint::bind(options).await.ok()?;
+    // A hub with an allow list admits only the key in the data directory.
+    let relays = Relays::of_node(&run.settings);
+    let secret_key = relays.hubs.as_ref().map(|_| run.endpoint.secret_key().clone());
+    let endpoint =
+        relays.bind(EndpointOptions { bind, secret_key, ..Default::default() }).await.ok()?;
     let client = Client::new(endpoint.clone()).with_timeout(PEER_TIMEOUT);
     let client = client.with_network(run.settings.network.clone());
     let (own, peers): (Vec<_>, Vec<_>) = before.iter().partition(|it| it.node_id == node.id);
     let policy = AddressPolicy::new(&run.settings.network).open(&endpoint.addr());
     let policy = own.iter().fold(policy, |policy, own| policy.open(&own.endpoint_addr()));
+    let policy = Hubs::of(&endpoint).iter().fold(policy, AddressPolicy::through);
     let dials = peers
         .into_iter()
         .take(MAX_DIALLED)
@@ -45,7 +52,7 @@ pub(super) async fn dial(run: &DoctorRun, node: EndpointAddr) -> Option<Vec<List
 
 async fn outcome(client: &Client, policy: &AddressPolicy, announced: EndpointAddr) -> Dial {
     let allowed = policy.select(announced.clone());
-    if allowed.is_empty() && !announced.is_empty() {
+    if allowed.is_empty() && !announced.is_empty() && !policy.has_hub() {
         return Dial::Failed(FailKind::ForbiddenAddress);
     }
     match client.whoami(allowed).await.map_err(|error| error.kind) {

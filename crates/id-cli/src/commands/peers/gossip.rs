@@ -106,7 +106,7 @@ impl Search<'_> {
     /// or on the public network without a bootstrap peer.
     fn may_use_dht(&self, bootstrap: &[EndpointAddr]) -> bool {
         let is_only_way = bootstrap.is_empty() && !self.settings.network.is_private();
-        is_only_way || self.settings.relay != Relay::Disabled
+        is_only_way || self.settings.relay.servers != Relay::Disabled
     }
 }
 

@@ -11,7 +11,7 @@ use id_client::{
         iroh_base::{EndpointAddr, PublicKey},
     },
 };
-use id_node::endpoint::{self, EndpointOptions};
+use id_node::endpoint::{EndpointOptions, Hubs};
 use id_render::{Absence, Check, Document, Extras, Header};
 use tokio::{
     task::JoinSet,
@@ -66,8 +66,16 @@ impl Search<'_> {
         seeds: &[EndpointAddr],
     ) -> Result<Outcome> {
         let started = Instant::now();
+        let (client, endpoint, settings) = (self.client(), self.endpoint.clone(), self.settings);
+        let prepared = async {
+            let seed = prepare(client, seeds, settings).await;
+            if let Some(hubs) = Hubs::of(&endpoint).filter(|_| seed.is_some()) {
+                hubs.discover(&endpoint, seeds, &settings.limits).await;
+            }
+            seed
+        };
         let (seed, is_interrupted) = tokio::select! {
-            seed = prepare(self.client(), seeds, self.settings) => (seed.unwrap_or_default(), false),
+            seed = prepared => (seed.unwrap_or_default(), false),
             () = self.interrupt.asked() => (SeedState::default(), true),
         };
         let (limits, waited) = (&self.settings.limits, started.elapsed());
@@ -155,13 +163,14 @@ impl Search<'_> {
 
     /// Returns the endpoint pool, which binds further endpoints for large networks.
     fn endpoints(&self) -> Arc<Endpoints> {
-        let PeersSettings { relay, key, .. } = self.settings;
-        let options = EndpointOptions {
-            relay: relay.clone(),
-            secret_key: key.clone(),
-            ..EndpointOptions::default()
+        let (mut relay, key) = (self.settings.relay.clone(), self.settings.key.clone());
+        if let Some((known, hubs)) = relay.hubs.as_mut().zip(Hubs::of(&self.endpoint)) {
+            known.hubs = hubs.list();
+        }
+        let bind = move || {
+            let (relay, secret_key) = (relay.clone(), key.clone());
+            async move { relay.bind(EndpointOptions { secret_key, ..Default::default() }).await }
         };
-        let bind = move || endpoint::bind(options.clone());
         Arc::new(Endpoints::new(self.endpoint.clone(), bind))
     }
 

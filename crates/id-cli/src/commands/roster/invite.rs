@@ -9,6 +9,7 @@ use id_client::id_proto::{
     limits::MAX_ADDRS,
     roster::{RosterChange, RosterInvitation},
 };
+use id_node::endpoint::MAX_RELAYS;
 
 use crate::{
     cli::InviteArgs,
@@ -79,21 +80,26 @@ fn fitted(
     }
 }
 
-/// Returns this machine's node, and then the live members that are likely to stay.
+/// Returns this machine's node, and then the live members that are likely to stay, hubs first.
 fn sponsors(operator: &Operator, secrets: &Secrets) -> Result<Vec<EndpointAddr>> {
     let (roster, now, me) = (operator.roster()?, unix_now(), operator.node.id);
     let announced = secrets.members.get(&me).map(|it| it.addr.clone());
     let mut own = announced.filter(|it| !it.is_empty()).unwrap_or_else(|| operator.node.clone());
-    // A node that has just started announces no relay yet, and nothing else can look it up.
-    if own.relay_urls().next().is_none() && own.addrs.len() < MAX_ADDRS {
-        own = operator.relays().into_iter().take(1).fold(own, EndpointAddr::with_relay_url);
+    // The new member adopts these relays. A node announces only its nearest, and none at its start.
+    for url in operator.relays().into_iter().take(MAX_RELAYS) {
+        own = own.with_relay_url(url);
+    }
+    while own.addrs.len() > MAX_ADDRS {
+        let last = own.addrs.iter().rfind(|it| !it.is_relay()).or(own.addrs.last()).cloned();
+        own.addrs.retain(|it| Some(it) != last.as_ref());
     }
     let mut others: Vec<_> = (secrets.members.iter())
         .filter(|(id, it)| **id != me && it.is_live() && !it.addr.is_empty())
         .filter_map(|(id, it)| Some((roster.member(id, now)?, it)))
         .filter(|(member, _)| member.expires.is_none())
         .collect();
-    others.sort_by_key(|(member, _)| member.since);
+    let hubs = operator.hubs();
+    others.sort_by_key(|(member, it)| (hubs.iter().all(|hub| hub.id != it.addr.id), member.since));
     Ok([own].into_iter().chain(others.into_iter().map(|(_, it)| it.addr.clone())).collect())
 }
 

@@ -25,6 +25,7 @@ use crate::{
     commands::{hint, node_state, not_reached},
     context::CommandContext,
     exit::{CliError, Exit},
+    relays::{KnownHubs, Relays},
     settings::SecretSettings,
     source::LocalNode,
     stderr as messages,
@@ -56,7 +57,7 @@ impl Operator {
             let hint = "`id-node init NAME` starts a private one";
             return Err(CliError::usage(error).with_hint(hint).into());
         }
-        let endpoint = ctx.endpoint(id_node::endpoint::Relay::Disabled, Some(key.clone())).await?;
+        let endpoint = ctx.endpoint(Relays::NONE, Some(key.clone())).await?;
         let client = Client::new(endpoint).with_timeout(TIMEOUT);
         let (key, timeout) = (key.public(), args.timeout);
         let mut operator = Self { client, key, node, local, network, roster: None, timeout };
@@ -75,6 +76,11 @@ impl Operator {
     /// Returns the relays of the local node.
     pub(crate) fn relays(&self) -> Vec<RelayUrl> {
         self.local.relay(&self.network).map(|relay| relay.urls()).unwrap_or_default()
+    }
+
+    /// Returns the hubs of the local node.
+    pub(crate) fn hubs(&self) -> Vec<id_client::id_proto::hub::Hub> {
+        KnownHubs::saved(self.local.data_dir(), &self.network).hubs
     }
 
     /// Returns the names under which the local node is reached, and the hosts at which it reaches others.

@@ -80,14 +80,16 @@ impl Instance {
         }
         // An endpoint without handlers is an observer in every network.
         let role = if host.role == Role::Observer { host.role } else { config.role };
-        let config = NodeConfig { role, gossip: config.gossip && host.has_gossip, ..config };
+        let mut config = NodeConfig { role, gossip: config.gossip && host.has_gossip, ..config };
+        config.bootstrap = host.addresses.hubs.dialable(config.bootstrap);
         let (endpoint, clock) = (host.endpoint.clone(), host.clock);
         let policy = config.address_policy();
-        let here = policy.clone().open(&endpoint.addr());
+        let (hubs, own) = (host.addresses.hubs.clone(), host.addresses.hubs.own(endpoint.addr()));
+        let here = hubs.restrict(policy.clone().open(&own));
         let remembered = remembered_peers(&config, &options);
         let addrs = remembered.iter().map(|peer| here.select(peer.endpoint_addr()));
         let remembered_addrs: Vec<_> = addrs.chain(options.through.iter().cloned()).collect();
-        let addrs = config.announce_addrs.select(&endpoint.addr(), config.network.is_private());
+        let addrs = config.announce_addrs.select(&own, config.network.is_private());
         let addrs = host.addresses.advertised.prepend_to(addrs);
         let facts = OwnFacts { name: config.name.clone(), blob_count: 0, addrs };
         let (mut membership, mut first) = membership(&endpoint, &config, here, &facts, clock);
@@ -162,6 +164,7 @@ impl Instance {
             secrets: options.secrets.clone(),
             operator_queue,
             routes: context.routes.clone(),
+            hubs,
             max_entries: config.membership.max_entries,
             max_probes: config.membership.max_probes,
             #[cfg(feature = "blobs")]

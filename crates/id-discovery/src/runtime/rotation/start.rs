@@ -6,7 +6,6 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use id_client::AddressPolicy;
 use id_proto::{
     Network, Seed, Tags,
     iroh_base::{PublicKey, SecretKey},
@@ -160,14 +159,24 @@ impl Prepared {
         let Self { launch, claim, enrolled } = self;
         let Launch { endpoint, host, config, tags, hosts, secrets: settings } = launch;
         let (events, is_first) = (EventSender::default(), host.is_none());
-        let claim_host =
-            || ClaimedHost::new(endpoint.clone(), &config, &events, advertiser, supervisor);
+        let claim_host = || {
+            ClaimedHost::new(
+                endpoint.clone(),
+                &config,
+                &events,
+                (advertiser, hosts.relay.clone()),
+                supervisor,
+            )
+        };
         let claimed = host.map_or_else(claim_host, Ok)?;
         let host = claimed.host.clone();
 
         let (unsaved, members, mut invited_hosts) =
             enrolled.map(|it| (it.unsaved, it.peers, it.hosts)).unwrap_or_default();
         let dir = claim.as_ref().map(|claim| claim.0.clone());
+        let hubs =
+            host.addresses.hubs.hubs.clone().filter(|_| is_first && settings.network.is_private());
+        let hub_dir = dir.clone();
         let own_key = config.data_dir.as_ref().and_then(|dir| dir.make_operator_key().ok());
         let (mut secrets, storage, kept_trust) =
             resume(&settings, endpoint.id(), dir.clone(), unsaved);
@@ -178,7 +187,7 @@ impl Prepared {
         let keys = SigningKeys { identity: endpoint.secret_key().clone(), operator: own_key };
 
         let (hints, hint_queue) = mpsc::channel(MAX_HINTS);
-        let policy = AddressPolicy::new(&settings.network).open(&endpoint.addr());
+        let policy = host.policy(&settings.network);
         let through = members.iter().map(|it| policy.select(it.endpoint_addr())).collect();
         let options = start_options(&secrets, through, hints.clone());
         let has_gossip = config.gossip && host.has_gossip;
@@ -216,6 +225,16 @@ impl Prepared {
         let merger = tokio::spawn(until_failure(merger, host.supervisor.clone(), networks.clone()));
         let task =
             host.supervisor.spawn("secrets", task.run(request_queue, change_queue, hint_queue));
+        let hubs = hubs.map(|hubs| {
+            let task = crate::runtime::hubs::HubTask {
+                hubs,
+                networks: contexts.clone(),
+                secrets: handle.clone(),
+                dir: hub_dir,
+            };
+            task.restore();
+            host.supervisor.spawn_restarting("hubs", move || task.clone().run())
+        });
         let first = context.network.clone();
         let context = Context { view: view.clone(), access: live.access.clone(), ..context };
         Ok(Rotation {
@@ -229,6 +248,7 @@ impl Prepared {
             subscriptions,
             flushes,
             task,
+            hubs,
             merger: AbortOnDropHandle::new(merger),
         })
     }

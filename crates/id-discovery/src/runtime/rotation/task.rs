@@ -68,7 +68,7 @@ impl Parts {
     }
 
     pub(super) fn policy(&self, network: &Network) -> AddressPolicy {
-        AddressPolicy::new(network).open(&self.host.endpoint.addr())
+        self.host.policy(network)
     }
 }
 

@@ -14,8 +14,8 @@ use super::{DataDir, DataDirError, ENROLLING, files, network_of_peers};
 
 const PREFIX: &str = "previous-";
 /// The files of a network, in the order of their removal. Without the first, no node starts in it.
-const NETWORK_FILES: [&str; 7] =
-    ["network", "hosts", "drained", "peers", "known", "keyring", "roster"];
+const NETWORK_FILES: [&str; 8] =
+    ["network", "hosts", "hubs", "drained", "peers", "known", "keyring", "roster"];
 const IDENTITY_FILES: [&str; 3] = ["seq", "operator-key", "identity"];
 /// Origin: more than `known`, the largest of these files, holds for a full table.
 const MAX_COPY_LEN: u64 = 256 << 20;

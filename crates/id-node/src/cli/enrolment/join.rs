@@ -64,7 +64,11 @@ impl Join {
         if !Settings::data_dir_of(given).is_some_and(|dir| data_dir::is_locked(&dir)) {
             given.store_elsewhere("bootstrap");
         }
-        let target = Target::new(given, &args.start, |it| it.id() == invitation.roster)?;
+        let mut target = Target::new(given, &args.start, |it| it.id() == invitation.roster)?;
+        let roster = Stored::read(&target.path).ok().and_then(|it| it.roster);
+        if target.settings.uses_hubs() && roster.is_none_or(|it| it.id() != invitation.roster) {
+            target.inherited = invitation.peers.first().and_then(Relay::of_inviter);
+        }
         let bootstrap = target.settings.layers.options.bootstrap.as_deref();
         let named: BootstrapList = bootstrap.unwrap_or_default().parse().context("--bootstrap")?;
         let peers: Vec<_> = named.peers.iter().flat_map(PeerRef::addrs).cloned().collect();
@@ -167,7 +171,11 @@ impl Join {
             secret_key: Some(dir.identity()?),
             bind: self.target.settings.bind,
             preferred_port: dir.last_port(),
-            relay: self.target.settings.relay.clone(),
+            relay: self
+                .target
+                .inherited
+                .clone()
+                .unwrap_or_else(|| self.target.settings.relay.clone()),
         })
     }
 
@@ -196,7 +204,8 @@ fn with_advice(error: EnrolError) -> anyhow::Error {
     match error {
         EnrolError::Unreachable(_) => anyhow!(
             "{error}. Check that a member runs and that its UDP port is open in the firewall, or give its \
-             address with --bootstrap HOST:PORT"
+             address with --bootstrap HOST:PORT. If all members are behind NAT, forward a port to one, or \
+             run `id-node config set relay=default` on each, restart them, and invite again"
         ),
         EnrolError::DataDir(error) => error.into(),
         error => error.into(),

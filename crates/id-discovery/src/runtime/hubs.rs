@@ -1,0 +1,253 @@
+//! The task that keeps an endpoint connected to the hubs of its network.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use id_client::{AddressPolicy, Hubs};
+use id_proto::{NetworkTag, hub::Hub, iroh_base::PublicKey};
+use iroh::{Endpoint, Watcher, endpoint::RelayStatus};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    sync::watch,
+    task::spawn_blocking,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use tracing::{info, warn};
+
+use crate::{
+    core::hubs::{HubState, HubTable, Known, listed},
+    net::{Context, hubs::describe, plain_quic::responds_at},
+    rpc::SecretsHandle,
+    store::data_dir::{self, DataDir},
+};
+
+/// Timeout of a proof, and of a request to the relay. Origin: both retransmit after a second.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The head start of global addresses, which are valid in tickets everywhere. Origin: a proof and a
+/// request take four round trips.
+const HEAD_START: Duration = Duration::from_millis(400);
+/// Pause between two scans of the table, per entry. Origin: they take under 1 % of a core.
+const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
+/// Interval between requests for the outer address, if the NAT has changed the port. Origin: such a
+/// mapping may expire after 30 s.
+const MAPPING_INTERVAL: Duration = Duration::from_secs(25);
+/// The same otherwise. Origin: a guess; a provider changes the address once a day at most.
+const OBSERVE_INTERVAL: Duration = Duration::from_secs(120);
+
+/// The handles of the task.
+#[derive(Clone)]
+pub(super) struct HubTask {
+    pub(super) hubs: Hubs,
+    /// The networks, the one in use first.
+    pub(super) networks: watch::Receiver<Vec<Context>>,
+    pub(super) secrets: SecretsHandle,
+    pub(super) dir: Option<Arc<DataDir>>,
+}
+
+impl HubTask {
+    /// Has the endpoint use the hubs of the last run.
+    pub(super) fn restore(&self) {
+        let network = self.context().network;
+        let saved = self.dir.iter().flat_map(|dir| data_dir::hubs(dir.path(), network.topic()));
+        self.hubs.set(&network, saved.chain(self.hubs.list()));
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(self) {
+        let observer = self.clone();
+        let (hubs_changed, changes) = watch::channel(());
+        tokio::select! {
+            () = self.follow(hubs_changed) => {}
+            () = observer.observe(changes) => {}
+        }
+    }
+
+    fn context(&self) -> Context {
+        self.networks.borrow()[0].clone()
+    }
+
+    async fn follow(mut self, changed: watch::Sender<()>) {
+        let Context { endpoint, clock, addresses, .. } = self.context();
+        let (mut view, mut own_addrs) = (self.secrets.view.clone(), self.context().own_addrs());
+        let mut statuses = futures::stream::select_all([endpoint.home_relay_status().stream()]);
+        let (mut table, mut saved) = (HubTable::new(self.hubs.list()), self.hubs.list());
+        let mut checks: FuturesUnordered<BoxFuture<'static, _>> = FuturesUnordered::new();
+        let (mut in_use, mut scan_at, mut own, mut was_connected) =
+            (None, Instant::now(), None, false);
+        view.mark_changed();
+        loop {
+            let due = table.due().map(|at| Instant::from_std(clock.instant(at)));
+            let scan = async {
+                sleep_until(scan_at).await;
+                view.changed().await
+            };
+            tokio::select! {
+                changed = scan => match changed {
+                    Ok(()) => scan_at = Instant::now() + self.scan(&mut table),
+                    Err(_) => return,
+                },
+                changed = self.networks.changed() => if changed.is_err() {
+                    return;
+                },
+                Some(addr) = own_addrs.next() => if own.replace(addr.clone()) != Some(addr) {
+                    table.hurry(clock.now().mono);
+                    changed.send_replace(());
+                },
+                Some(statuses) = statuses.next() => {
+                    let is_connected = statuses.iter().any(RelayStatus::is_connected);
+                    if std::mem::replace(&mut was_connected, is_connected) != is_connected {
+                        table.hurry(clock.now().mono);
+                        // A new connection may come from a new outer address.
+                        changed.send_if_modified(|()| is_connected);
+                    }
+                }
+                Some((id, state)) = checks.next() => on_checked(&mut table, id, state, clock.now().mono),
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+            }
+            for hub in table.start_checks(clock.now().mono) {
+                checks.push(check(endpoint.clone(), hub).boxed());
+            }
+            addresses.hubs.report(table.known());
+            if self.apply(&table, &mut in_use).await {
+                changed.send_replace(());
+            }
+            if table.proven() != saved {
+                saved = table.proven();
+                self.save(saved.clone()).await;
+            }
+        }
+    }
+
+    /// Adopts the hubs in the table, and returns the time until the next scan.
+    fn scan(&self, table: &mut HubTable) -> Duration {
+        let (context, view) = (self.context(), self.secrets.view.borrow().clone());
+        let (roster, now) = (self.secrets.lock().roster().cloned(), context.clock.now());
+        let (me, policy) = (context.endpoint.id(), context.policy_at(&context.own_addr()));
+        let may_return = |id: &PublicKey| {
+            let is_unknown = view.entry(id).is_none() && *id != me;
+            let is_missed = view.gone_entry(id).is_some() || view.isolated || !view.has_joined();
+            is_unknown && is_missed && !context.access.list().denies(id)
+        };
+        let listed = listed(&view, roster.as_ref(), &policy, now.unix.as_secs());
+        table.update(listed, may_return, now.mono);
+        SCAN_GAP_PER_ENTRY * view.entries.len() as u32
+    }
+
+    /// Passes the usable hubs and the secret in use to the endpoint. Returns whether they are new.
+    async fn apply(&self, table: &HubTable, in_use: &mut Option<(Vec<Hub>, NetworkTag)>) -> bool {
+        let (usable, tag) = (table.usable(), self.networks.borrow()[0].network.tag());
+        if in_use.as_ref().is_some_and(|it| (&it.0, it.1) == (&usable, tag)) {
+            return false;
+        }
+        let (Context { endpoint, network, .. }, before) = (self.context(), self.hubs.list());
+        self.hubs.set(&network, usable.clone());
+        for hub in before.iter().filter(|it| !usable.contains(it)) {
+            self.hubs.close_through(hub);
+        }
+        self.hubs.connect(&endpoint, &before).await;
+        *in_use = Some((usable, tag));
+        true
+    }
+
+    async fn save(&self, hubs: Vec<Hub>) {
+        let (Some(dir), network) = (self.dir.clone(), self.context().network) else { return };
+        if let Ok(Err(error)) = spawn_blocking(move || dir.save_hubs(network.topic(), &hubs)).await
+        {
+            warn!(%error, "cannot save the hubs");
+        }
+    }
+
+    /// Keeps the endpoint's outer address current.
+    async fn observe(self, mut changes: watch::Receiver<()>) {
+        let (endpoint, mut retry) = (self.context().endpoint, CHECK_TIMEOUT);
+        let is_bound = |port| endpoint.bound_sockets().iter().any(|it| it.port() == port);
+        loop {
+            let wait = match self.hubs.observe(&endpoint).await {
+                Some(addr) if is_bound(addr.port()) => OBSERVE_INTERVAL,
+                Some(_) => MAPPING_INTERVAL,
+                None => {
+                    retry = OBSERVE_INTERVAL.min(2 * retry);
+                    retry
+                }
+            };
+            match timeout(wait, changes.changed()).await {
+                Ok(Ok(())) => retry = CHECK_TIMEOUT,
+                Ok(Err(_)) => return,
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+fn on_checked(table: &mut HubTable, id: PublicKey, state: HubState, now: Duration) {
+    let find = |table: &HubTable| table.known().iter().find(|it| it.candidate.id == id).cloned();
+    let before = find(table).map(|it| it.state);
+    table.on_checked(id, state, now);
+    match (find(table).filter(|_| before != Some(state)), state) {
+        (None, _) => {}
+        (Some(hub), HubState::PortClosed(_)) => {
+            warn!(event = "hub_closed", peer = %id, "the hub {}", describe(&hub));
+        }
+        (Some(hub), _) => info!(event = "hub_changed", peer = %id, "the hub {}", describe(&hub)),
+    }
+}
+
+/// Finds an address at which the hub serves its relay. An announcement can name any host, so the hub
+/// first proves its key there by UDP.
+async fn check(endpoint: Endpoint, hub: Known) -> (PublicKey, HubState) {
+    let id = hub.candidate.id;
+    let is_own = id == endpoint.id();
+    let proven = if is_own { endpoint.bound_sockets().first().map(local) } else { hub.proven };
+    let is_global = |addr: &SocketAddr| AddressPolicy::is_global(addr.ip());
+    let has_preferred = proven.is_some() || hub.candidate.addrs.iter().any(is_global);
+    let attempt = async |addr: SocketAddr, is_proven: bool| {
+        if !is_proven {
+            let n_behind =
+                u32::from(proven.is_some()) + u32::from(has_preferred && !is_global(&addr));
+            sleep(HEAD_START * n_behind).await;
+            timeout(CHECK_TIMEOUT, responds_at(&endpoint, id, addr)).await.ok().filter(|it| *it)?;
+        }
+        // A proven address has its own attempt.
+        let is_served = (is_proven || Some(addr) != proven) && serves(Hub { id, addr }).await;
+        is_served
+            .then_some(HubState::Up(addr))
+            .or((!is_proven).then_some(HubState::PortClosed(addr)))
+    };
+    let announced = hub.candidate.addrs.iter().filter(|_| !is_own).map(|addr| (*addr, false));
+    let all = proven.map(|addr| (addr, true)).into_iter().chain(announced);
+    let mut attempts: FuturesUnordered<_> = all.map(|(addr, it)| attempt(addr, it)).collect();
+    let mut state = HubState::Unreachable;
+    while let Some(result) = attempts.next().await {
+        match result {
+            Some(up @ HubState::Up(_)) => return (id, up),
+            Some(closed) if state == HubState::Unreachable => state = closed,
+            _ => {}
+        }
+    }
+    (id, state)
+}
+
+/// Returns whether the relay at the hub's address is that hub's.
+async fn serves(hub: Hub) -> bool {
+    let request = format!("GET {} HTTP/1.1\r\nHost: {}\r\n\r\n", Hub::path(&hub.id), hub.addr);
+    let status = async {
+        let (mut stream, mut status) = (TcpStream::connect(hub.addr).await.ok()?, [0; 12]);
+        stream.write_all(request.as_bytes()).await.ok()?;
+        stream.read_exact(&mut status).await.ok().map(|_| status)
+    };
+    timeout(CHECK_TIMEOUT, status).await == Ok(Some(*b"HTTP/1.1 200"))
+}
+
+/// Returns the address at which this machine reaches a bound socket.
+fn local(bound: &SocketAddr) -> SocketAddr {
+    match bound.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => (Ipv4Addr::LOCALHOST, bound.port()).into(),
+        IpAddr::V6(ip) if ip.is_unspecified() => (Ipv6Addr::LOCALHOST, bound.port()).into(),
+        _ => *bound,
+    }
+}

@@ -1,0 +1,161 @@
+//! The relay of a hub, as iroh's client meets it.
+
+use std::{fs, net::TcpListener, path::Path};
+
+use futures::{SinkExt, StreamExt};
+use id_node::{
+    data_dir::last_network,
+    id_client::{
+        crypto_provider,
+        id_proto::{
+            Network,
+            hub::{self, Hub},
+            iroh_base::SecretKey,
+        },
+    },
+    iroh::{dns::DnsResolver, tls::CaTlsConfig},
+};
+use iroh_relay::{
+    client::{Client, ClientBuilder},
+    protos::relay::{ClientToRelayMsg, Datagrams, RelayToClientMsg},
+};
+use tempfile::{TempDir, tempdir};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpSocket, TcpStream},
+    time::timeout,
+};
+
+use crate::lab::{IdNode, PATIENCE, Running, id_node};
+
+fn node(dir: &Path) -> IdNode {
+    id_node().args(["--data-dir", dir.to_str().unwrap()])
+}
+
+struct Founder {
+    home: TempDir,
+    node: Running,
+    hub: Hub,
+    network: Network,
+}
+
+impl Founder {
+    async fn start() -> Self {
+        // Another test's TCP port may have the number of a free UDP port, so that number is reserved.
+        let (reserved, home) = (TcpSocket::new_v4().unwrap(), tempdir().unwrap());
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind("127.0.88.1:0".parse().unwrap()).unwrap();
+        let addr = reserved.local_addr().unwrap();
+        let node =
+            node(home.path()).args(["init", "office", "--bind", &addr.to_string()]).start().await;
+        let network = last_network(home.path()).unwrap().unwrap().network().unwrap();
+        Self { hub: Hub { id: node.id(), addr }, home, node, network }
+    }
+
+    async fn connect(&self, key: &SecretKey, token: &str) -> Option<Client> {
+        let tls = CaTlsConfig::embedded().client_config(crypto_provider()).unwrap();
+        let builder = ClientBuilder::new(self.hub.url(), key.clone(), DnsResolver::new());
+        builder.tls_client_config(tls).auth_token(token).connect().await.ok()
+    }
+
+    async fn guest(&self, key: &SecretKey) -> Client {
+        self.connect(key, &hub::token(&self.network, &key.public())).await.expect("admitted")
+    }
+
+    async fn request(&self, bytes: &[u8]) -> String {
+        let (mut stream, mut response) =
+            (TcpStream::connect(self.hub.addr).await.unwrap(), String::new());
+        // The relay may close the connection at any point.
+        let _ = stream.write_all(bytes).await;
+        let _ = timeout(PATIENCE, stream.read_to_string(&mut response)).await.unwrap();
+        response
+    }
+}
+
+async fn send(from: &mut Client, to: &SecretKey, bytes: &[u8]) {
+    let datagrams = Datagrams::from(bytes);
+    from.send(ClientToRelayMsg::Datagrams { dst_endpoint_id: to.public(), datagrams })
+        .await
+        .unwrap();
+}
+
+async fn next(client: &mut Client) -> Option<RelayToClientMsg> {
+    timeout(PATIENCE, client.next()).await.unwrap()?.ok()
+}
+
+#[tokio::test]
+async fn only_holders_of_the_secret_are_admitted_and_forwarded() {
+    let (founder, [a, b]) = (Founder::start().await, [(); 2].map(|()| SecretKey::generate()));
+    let of_other_key = hub::token(&founder.network, &b.public());
+    let of_other_secret = hub::token(&Network::derive("office", "guess").unwrap(), &a.public());
+    for token in ["none", &of_other_key, &of_other_secret] {
+        assert!(founder.connect(&a, token).await.is_none());
+    }
+    let (mut sender, mut receivers) =
+        (founder.guest(&a).await, [founder.guest(&b).await, founder.guest(&b).await]);
+    send(&mut sender, &b, b"hello").await;
+    let expected =
+        RelayToClientMsg::Datagrams { remote_endpoint_id: a.public(), datagrams: b"hello".into() };
+    for receiver in &mut receivers {
+        assert_eq!(next(receiver).await.as_ref(), Some(&expected));
+    }
+    sender.send(ClientToRelayMsg::Ping([7; 8])).await.unwrap();
+    assert_eq!(next(&mut sender).await, Some(RelayToClientMsg::Pong([7; 8])));
+}
+
+#[tokio::test]
+async fn denied_client_is_disconnected() {
+    let (founder, key) = (Founder::start().await, SecretKey::generate());
+    let mut client = founder.guest(&key).await;
+    let deny = format!("deny={}", key.public());
+    node(founder.home.path()).args(["config", "set", &deny]).run().await.assert_code(0);
+    assert_eq!(next(&mut client).await, None);
+    assert!(founder.connect(&key, &hub::token(&founder.network, &key.public())).await.is_none());
+}
+
+#[tokio::test]
+async fn silent_and_invalid_requests_keep_no_member_out() {
+    let founder = Founder::start().await;
+    let mut silent = Vec::new();
+    for _ in 0..300 {
+        silent.push(TcpStream::connect(founder.hub.addr).await.unwrap());
+    }
+    let get = |path: &str| format!("GET {path} HTTP/1.1\r\n\r\n").into_bytes();
+    assert!(founder.request(&get(&Hub::path(&founder.hub.id))).await.starts_with("HTTP/1.1 200"));
+    assert!(founder.request(&get("/hub/other")).await.starts_with("HTTP/1.1 404"));
+    assert!(founder.request(&get("/relay")).await.starts_with("HTTP/1.1 400"));
+    assert_eq!(founder.request(&[b'x'; 100_000]).await, "");
+    founder.guest(&SecretKey::generate()).await;
+    assert_eq!(silent[0].read(&mut [0]).await.unwrap_or(0), 0);
+}
+
+#[tokio::test]
+async fn taken_port_is_a_warning() {
+    let Founder { home, node: first, hub, .. } = Founder::start().await;
+    first.terminate().await.assert_code(0);
+    let _taken = TcpListener::bind(hub.addr).unwrap();
+    let node = node(home.path()).start().await;
+    node.logged("relay_not_served").await;
+    assert_eq!(Hub::all_in(&node.addr()).count(), 0);
+}
+
+#[tokio::test]
+async fn only_a_new_network_turns_the_relay_on() {
+    let (home, init) = (tempdir().unwrap(), ["init", "office", "--no-start"]);
+    let is_on = async |dir| node(dir).shown().await["settings"]["serve-relay"]["value"] == true;
+    node(home.path()).args(init).run().await.assert_code(0);
+    assert!(is_on(home.path()).await);
+    // As an earlier release has left the directory.
+    fs::remove_file(home.path().join("saved.toml")).unwrap();
+    node(home.path()).args(init).run().await.assert_code(0);
+    assert!(!is_on(home.path()).await);
+
+    let others =
+        ["--no-relay", "--relay=default", "--serve-relay=false"].map(|it| (it, tempdir().unwrap()));
+    for (flag, home) in &others {
+        node(home.path()).args(init).arg(flag).run().await.assert_code(0);
+        assert!(!is_on(home.path()).await, "{flag}");
+    }
+    let public = id_node().args(["--ephemeral", "--serve-relay", "config", "show"]).run().await;
+    public.assert_code(2).assert_one_line(&["requires a private network"]);
+}
