@@ -8,6 +8,7 @@
 mod crowd;
 mod dead_writer;
 mod dht;
+mod dial;
 mod dns;
 mod echo;
 mod events;
@@ -27,7 +28,7 @@ mod wire;
 
 use clap::Parser;
 
-/// What surrounds nodes in the lab. Runs until it is killed, except for `get`, `events`, `roster`, `echo-ask` and `stock-receive`.
+/// What surrounds nodes in the lab. Runs until it is killed, except for `dial`, `get`, `events`, `roster`, `echo-ask` and `stock-receive`.
 #[derive(Debug, Parser)]
 enum Command {
     /// Runs mainline DHT servers that know each other
@@ -42,6 +43,8 @@ enum Command {
     StockMdns(stock_mdns::StockMdns),
     /// Runs a program on id-discovery that says what it is told of others
     Member(member::Member),
+    /// Reaches members through the libraries, and ends
+    Dial(dial::Dial),
     /// Runs a host without the secret that poses as a member
     Impostor(impostor::Impostor),
     /// Runs a peer of a release to come
@@ -81,6 +84,7 @@ async fn main() -> anyhow::Result<()> {
         Command::StockPeer(peer) => peer.run().await,
         Command::StockMdns(peer) => peer.run().await,
         Command::Member(member) => member.run().await,
+        Command::Dial(dial) => dial.run().await,
         Command::Impostor(host) => host.run().await,
         Command::NewerPeer(peer) => peer.run().await,
         Command::Relay(relay) => relay.run().await,

@@ -48,7 +48,10 @@ use anyhow::{Result, bail};
 use self::{
     Tier::{Bench, Ci, Release},
     revocation::Kind::{Roster, SharedSecret},
-    services::ssh::{self, Path},
+    services::{
+        hubs,
+        ssh::{self, Path},
+    },
 };
 use super::{
     report::{Bound, Finding},
@@ -251,6 +254,18 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "service-revoked",              3,  within(2),     &services::revoked,                 "a member is revoked: its open connections end"),
     s(Ci,      "service-dns",                  4,  NONE,          &services::dns::records,            "dig, dnsmasq and HAProxy with the manual's recipes; false addresses are omitted"),
     s(Ci,      "service-ssh-relay",            2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 5), "OpenSSH and rsync copy 5 MB through a relay"),
+    s(Ci,      "relayed-pairs",                5,  speed(1),      &hubs::all_pairs,                   "all pairs of NATs, also without UDP, use ssh, ping, get, crawls and libraries: the slowest first byte"),
+    s(Ci,      "relayed-direct",               3,  speed(3),      &|it| hubs::direct(it, 6),          "two ordinary NATs with a hub: the path is direct"),
+    s(Ci,      "relayed-hub-lost",             6,  within(15),    &hubs::hub_lost,                    "one of two hubs loses power: new connections work"),
+    s(Ci,      "relayed-moved",                4,  within(15),    &hubs::moved,                       "a spoke changes its network: it is reached again"),
+    s(Ci,      "relayed-advice",               3,  OPEN,          &hubs::advice,                      "connect, ping and doctor name a missing hub and a closed port: the advice works"),
+    s(Ci,      "relayed-revoked",              4,  speed(2),      &hubs::revoked,                     "a spoke is revoked: its relayed connection and its place at the hub end"),
+    s(Ci,      "relayed-inherited",            2,  OPEN,          &hubs::inherited,                   "an invitation passes on the founder's relay"),
+    s(Ci,      "relayed-third-party",          4,  NONE,          &hubs::third_party,                 "a member announces a foreign relay and a false hub: TCP connections to them"),
+    s(Bench,   "relayed-gigabyte",             3,  speed(3),      &|it| hubs::direct(it, 1000),       "two ordinary NATs: the hub carries under 2 % of 1 GB"),
+    s(Bench,   "relayed-throughput",           5,  NONE,          &hubs::costs::throughput,           "a hub beside iroh-relay and Nebula: ratios below 0.9 and 1"),
+    s(Bench,   "relayed-saturated",            32, NONE,          &|it| hubs::costs::saturated(it, 50, Duration::from_secs(300)), "four senders fill the hub's uplink for five minutes: lost peers"),
+    s(Bench,   "relayed-rest",                 101, NONE,         &hubs::costs::rest,                 "100 idle spokes: costs above 1 kB/s each and 15 MiB"),
     s(Bench,   "service-gigabyte-lan",         2,  OPEN,          &|it| ssh::copy(it, Path::Lan, 1000), "they copy 1 GB on a LAN without internet"),
     s(Bench,   "service-gigabyte-nat",         2,  OPEN,          &|it| ssh::copy(it, Path::Nats, 1000), "the same between two NATs"),
     s(Bench,   "service-gigabyte-relay",       2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 1000), "the same with UDP blocked"),

@@ -69,6 +69,17 @@ impl Network {
         Ok(())
     }
 
+    /// Puts wires in that neither delay nor lose packets.
+    pub(crate) fn plug_in_plain(&mut self) -> Result<()> {
+        self.has_taps = false;
+        for host in 1..=self.n_hosts {
+            super::add_wire(&port(host), &self.namespace(host), "eth0")?;
+            self.configure(host, &host_script(host))?;
+            plug_in(host)?;
+        }
+        Ok(())
+    }
+
     /// Applies nft rules to what each host sends.
     pub(crate) fn filter(&self, rules: &str) -> Result<()> {
         let ports: Vec<String> = (1..=self.n_hosts).map(port).collect();

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, path::PathBuf, process::Command};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::{
     HUB, Network, add_wire, batch, configure, has_ipv6, in_namespace, interfaces::in_annex,
@@ -81,6 +81,16 @@ impl Network {
         }
         self.sites.push(site);
         Ok(())
+    }
+
+    /// Moves a host into the site of `other`.
+    pub(crate) fn move_beside(&self, host: usize, other: usize) -> Result<()> {
+        let (site, _) = self.site_of(other).context("no such site")?;
+        batch(
+            Command::new("ip"),
+            &format!("link set {} master site{}", port(host), site.number()),
+        )?;
+        self.configure(host, &site.host_script(site.hosts.len()))
     }
 
     /// Removes the routes between sites that were not added consecutively.

@@ -3,6 +3,7 @@
 pub(super) mod costs;
 pub(super) mod dns;
 pub(super) mod fleet;
+pub(super) mod hubs;
 pub(super) mod sockets;
 pub(super) mod ssh;
 

@@ -25,6 +25,11 @@ impl World {
         self.network.move_to(Side::Nowhere, hosts)
     }
 
+    /// Moves a host into the site of `other`, as a laptop changes its network.
+    pub(crate) fn move_beside(&self, host: usize, other: usize) -> Result<()> {
+        self.network.move_beside(host, other)
+    }
+
     /// Gives all hosts new addresses at once, and updates the references of running nodes.
     pub(crate) fn renumber(&mut self) -> Result<()> {
         self.network.renumber()?;

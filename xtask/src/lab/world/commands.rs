@@ -22,6 +22,14 @@ impl World {
         cli
     }
 
+    pub(crate) fn lab_command(&self, host: usize) -> Command {
+        self.network.command(host, &self.tools.lab)
+    }
+
+    pub(crate) fn pid(&self, host: usize) -> Result<u32> {
+        Ok(self.node(host)?.program.id())
+    }
+
     /// Runs `id-cli` on `host`, and fails unless it exits with `code`. Returns stdout and stderr.
     pub(crate) fn expect(&self, host: usize, args: &[&str], code: i32) -> Result<[String; 2]> {
         let output = self.cli_command(host, args).output().context("can't run id-cli")?;

@@ -193,6 +193,13 @@ impl World {
         self.wire(impairment, 0)
     }
 
+    /// Gives all hosts, on which nothing runs yet, plain wires.
+    pub(crate) fn remove_latency(&mut self) -> Result<()> {
+        self.network.unplug_all()?;
+        self.end_helper("wire");
+        self.network.plug_in_plain()
+    }
+
     /// Moves a host to a second local network, in which `between` is as well.
     pub(crate) fn move_to_annex(&mut self, host: usize, between: usize) -> Result<()> {
         self.network.move_to_annex(host, between)

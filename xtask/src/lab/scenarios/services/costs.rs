@@ -57,7 +57,7 @@ pub(in crate::lab) fn throughput(world: &mut World) -> Result<Finding> {
     Ok(Finding::count(n_removed(world)?).noting(note))
 }
 
-fn count(mut stream: TcpStream) -> io::Result<()> {
+pub(super) fn count(mut stream: TcpStream) -> io::Result<()> {
     let (mut buffer, mut total) = (vec![0; 1 << 18], 0);
     loop {
         match stream.read(&mut buffer)? {
@@ -68,7 +68,7 @@ fn count(mut stream: TcpStream) -> io::Result<()> {
 }
 
 /// Sends for `time`, and returns the MB/s until the backend has confirmed all bytes.
-fn send(mut stream: TcpStream, time: Duration) -> Result<f64> {
+pub(super) fn send(mut stream: TcpStream, time: Duration) -> Result<f64> {
     let (buffer, start, mut total) = (vec![0; 1 << 18], Instant::now(), 0);
     while start.elapsed() < time {
         total += stream.write(&buffer)?;
