@@ -240,7 +240,7 @@ async fn serve(
     let announced = (cli::announced(settings, listening), relay);
     let settings = &cli::enrolment::save_at_start(settings)?;
     let (node, services) =
-        Node::spawn_with_services(endpoint, config, announced, secrets, settings.hosts()).await?;
+        Node::spawn_with_relay(endpoint, config, announced, secrets, settings.hosts()).await?;
     let _dns = dns.map(|sockets| services.serve_dns(sockets));
     node.set_failure_timeout(settings.failure_timeout()).await?;
     cli::warn_if_weak(node.network());

@@ -104,8 +104,7 @@ impl Node {
         Self::start(endpoint, config, tags, secrets, hosts, alone(false)).await
     }
 
-    /// Starts a node like [`Node::spawn_with_hosts`], with services and `relay` if its network is
-    /// private.
+    /// Starts a node like [`Node::spawn_with_hosts`], with services if its network is private.
     ///
     /// # Errors
     ///
@@ -113,6 +112,23 @@ impl Node {
     #[cfg(feature = "program")]
     #[doc(hidden)]
     pub async fn spawn_with_services(
+        endpoint: Endpoint,
+        config: NodeConfig,
+        declared: services::Config,
+        secrets: SecretSettings,
+        hosts: HostConfig,
+    ) -> Result<(Self, Services), NodeError> {
+        Self::spawn_with_relay(endpoint, config, (declared, None), secrets, hosts).await
+    }
+
+    /// Starts a node like [`Node::spawn_with_services`], as a hub if `relay` is set.
+    ///
+    /// # Errors
+    ///
+    /// See [`Node::spawn`].
+    #[cfg(feature = "program")]
+    #[doc(hidden)]
+    pub async fn spawn_with_relay(
         endpoint: Endpoint,
         config: NodeConfig,
         (declared, relay): (services::Config, Option<crate::relay::Listener>),

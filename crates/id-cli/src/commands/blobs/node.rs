@@ -280,7 +280,7 @@ mod tests {
     use id_client::id_proto::iroh_base::SecretKey;
     use id_node::{
         AccessList, BlobStore, Node, NodeConfig,
-        endpoint::{self, EndpointOptions, Relay},
+        endpoint::{self, EndpointOptions},
     };
 
     use super::*;
