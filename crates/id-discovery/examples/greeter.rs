@@ -12,7 +12,7 @@ use std::{env::args, fs, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use id_discovery::{
-    DataDir, Discovery, Invitation, Relay,
+    DataDir, Discovery, Invitation,
     iroh::{Endpoint, endpoint::Connection},
 };
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
@@ -26,7 +26,7 @@ async fn main() -> Result<()> {
     };
     let invitation: Invitation = fs::read_to_string(file).context(file.clone())?.parse()?;
     let dir = DataDir::open(dir)?;
-    let endpoint = Endpoint::builder(Relay::Disabled).secret_key(dir.identity()?).bind().await?;
+    let endpoint = Endpoint::builder(&invitation).secret_key(dir.identity()?).bind().await?;
     let id = Discovery::invited(endpoint.clone(), invitation).data_dir(dir);
     let id = id.tags([("role", "greeter")]).spawn().await?;
     let mut connections = id.accept_members(&[GREET])?;

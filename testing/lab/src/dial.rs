@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use id_client::{Client, Limits, PeerStatus, Target};
-use id_discovery::{Discovery, Hubs, Invitation};
+use id_discovery::{Discovery, Invitation};
 use iroh::Endpoint;
 
 /// Origin: the lab's patience.
@@ -45,8 +45,8 @@ impl Dial {
     }
 
     async fn join(&self) -> Result<()> {
-        let (invitation, hubs): (Invitation, _) = (self.ticket.parse()?, Hubs::default());
-        let endpoint = Endpoint::bind(&hubs).await?;
+        let invitation: Invitation = self.ticket.parse()?;
+        let endpoint = Endpoint::bind(&invitation).await?;
         let id = Discovery::invited(endpoint.clone(), invitation).spawn().await?;
         let _connections = id.accept_members(&[])?;
         for name in &self.names {

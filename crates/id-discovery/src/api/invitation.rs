@@ -2,10 +2,12 @@
 
 use std::str::FromStr;
 
+use id_client::Hubs;
 use id_proto::{
     Network, ParsePeerError, PeerRef, Seed, Ticket, iroh_base::EndpointAddr,
     roster::RosterInvitation,
 };
+use iroh::endpoint::{Builder, presets::Preset};
 
 use crate::{net::relay_preset::Relay, store::text::invitation_in};
 
@@ -43,13 +45,20 @@ impl Invitation {
             Kind::Secret { inviters, .. } => inviters,
         }
     }
-}
 
-impl Invitation {
-    /// Returns the relays that the inviter was configured with, if any. Bind the endpoint with these,
-    /// or else with [`Hubs`](crate::Hubs).
+    /// Returns the relays that the inviter was configured with, if any.
     pub fn relay(&self) -> Option<Relay> {
         self.peers().first().and_then(Relay::of_inviter)
+    }
+}
+
+/// Selects the [relays of the inviter](Invitation::relay), or else the network's [`Hubs`].
+impl Preset for &Invitation {
+    fn apply(self, builder: Builder) -> Builder {
+        match self.relay() {
+            Some(relay) => relay.apply(builder),
+            None => Hubs::default().apply(builder),
+        }
     }
 }
 
