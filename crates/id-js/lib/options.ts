@@ -34,7 +34,8 @@ export interface StartOptions extends AbortOptions, AccessList {
   dht?: boolean | undefined;
   /**
    * The relays that reach nodes behind NAT: URLs, `true` for the public ones of n0, or `false` for
-   * none. By default only an open network uses n0's, and a private one contacts no third party.
+   * none. By default an open network uses n0's, and an invited node the relays that its invitation
+   * names, or else the network's hubs. A node with a `secret` uses none.
    */
   relay?: boolean | Strings | undefined;
   /** The token that the relays at the given URLs require. */

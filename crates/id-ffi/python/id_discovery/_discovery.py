@@ -86,7 +86,8 @@ class Discovery:
           relays and without a secret.
         - `relay` is `True` for the relays and DNS servers of n0, a third party; `False` for none,
           so that only directly reachable nodes are found; or the URLs of your own relays, with
-          `relay_token` if they need one. The default is `True`, but `False` with an invitation.
+          `relay_token` if they need one. The default is `True`. With an invitation, it is the
+          relays that this names, or else the network's hubs.
         - `bind` is the socket address to bind, such as `127.0.0.1:0` in a test.
         - `advertise` lists external `host[:port]` addresses, such as a published container port.
         - `observer=True` lists peers without announcing this node.
