@@ -25,7 +25,8 @@ pub(crate) fn message(bytes: &[u8]) -> Outcome {
 }
 
 pub(crate) fn declaration(bytes: &[u8]) -> Outcome {
-    let parsed = parse_all(&[String::from_utf8_lossy(bytes).into_owned()]);
+    let items: Vec<_> = String::from_utf8_lossy(bytes).split(';').map(str::to_owned).collect();
+    let parsed = parse_all(&items);
     if let Err(error) = &parsed {
         assert!(!format!("{error:#}").contains(char::is_control));
     }

@@ -4,12 +4,12 @@ use std::{
     fs,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::forget_settings;
+use id_harness::{Process, Program, Signal, forget_settings};
 use tempfile::TempDir;
 
 use super::release::Release;
@@ -69,7 +69,29 @@ pub(super) fn check(releases: &[Release], todays: &Binaries) -> Result<()> {
     let mut mixed = Mixed::new(Side::all(releases, todays))?;
     mixed.phases(3 * mixed.sides.len() as u16)?;
     mixed.swarm.stop()?;
-    join_by_address(releases, todays)
+    join_by_address(releases, todays)?;
+    downgrade(releases.first().context("no release")?, todays)
+}
+
+/// Starts the last release on a hub's data directory, which has saved settings.
+fn downgrade(release: &Release, todays: &Binaries) -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let run = |binaries: &Binaries, words: &[&str]| {
+        let mut command = Command::new(&binaries.node);
+        forget_settings(
+            command.args(words).args(["--bind", "127.0.0.1:0", "--data-dir"]).arg(dir.path()),
+        );
+        let mut node =
+            Program::of(Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?);
+        let identity = (node.value("node id")?, node.value("network")?);
+        node.stop(Signal::SIGTERM).map(|()| identity)
+    };
+    let before = run(todays, &["init", "office", "--tag", "role=db"])?;
+    let saved = fs::read(dir.path().join("saved.toml"))?;
+    ensure!(run(&release.binaries, &[])? == before, "{} starts as another node", release.name);
+    ensure!(run(todays, &[])? == before && fs::read(dir.path().join("saved.toml"))? == saved);
+    println!("  {} starts on a directory with saved settings, and keeps them", release.name);
+    Ok(())
 }
 
 /// Joins a private node of each release by its address alone, so that it has to prove the secret.

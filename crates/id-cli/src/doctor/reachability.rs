@@ -45,15 +45,15 @@ pub(super) fn judge(facts: &Facts) -> Option<Finding> {
     let mut advice: Vec<_> = failed.keys().map(|reason| reason.advice()).collect();
     advice.dedup();
     let hub = facts.own_status().and_then(|it| hub_advice(&it.channels));
-    if let Some(hub) = &hub {
-        advice.retain(|it| *it != Reason::Filtered.advice());
-        advice.insert(0, hub);
-    }
+    let advice = match &hub {
+        Some(hub) => format!("{hub}. Otherwise, {}", advice.join("; ")),
+        None => advice.join("; "),
+    };
     // An operator who has turned hubs off accepts peers behind NAT, and the settings of strangers
     // aren't the operator's fault.
     Some(match hub.is_some() || first <= Reason::SharedAddresses && facts.config.is_private {
-        true => Finding::fault(Step::Peers, seen, advice.join("; ")),
-        false => Finding::warning(Step::Peers, seen, advice.join("; ")),
+        true => Finding::fault(Step::Peers, seen, advice),
+        false => Finding::warning(Step::Peers, seen, advice),
     })
 }
 

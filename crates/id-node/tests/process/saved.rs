@@ -239,7 +239,7 @@ async fn settings_do_not_follow_into_another_network() {
     let network_tag = Network::derive("home", "s").unwrap().tag();
     let ticket = Ticket { network_tag, peers: Vec::new(), invitation: Some(invitation) };
     let node = at(dir).args(["join", &ticket.to_string()]).start().await;
-    node.terminate().await.assert_says(&["(service) no longer apply"]);
+    node.terminate().await.assert_says(&["(serve-relay, service) no longer apply"]);
     assert_eq!(value(dir, "service").await, Value::Null);
 }
 

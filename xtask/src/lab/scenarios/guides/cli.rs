@@ -10,7 +10,8 @@ pub(in crate::lab) fn scripts(world: &mut World) -> Result<Finding> {
     let [cellar, others @ .., laptop] =
         machines(world, ["cellar", "db-1", "db-2", "db-3", "db-4", "db-5", "laptop"]);
     let [five, live, failed, diff, forgers, resume] = manual::SCRIPTS.commands()?;
-    let _founder = cellar.start_node("id-node init office")?;
+    // Without a hub, the laptop is an example of a peer that cannot be dialled.
+    let _founder = cellar.start_node("id-node init office --serve-relay=false")?;
     cellar.expect(&five, 3, &[])?;
     cellar.run("id-cli peers --depth -1 --json >yesterday.json")?;
     cellar.run(&diff)?;
