@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use hyper::http::uri::PathAndQuery;
 use id_proto::{
     Tags,
-    services::{Health, Offer, Principal, ServiceName},
+    services::{Health, NameError, Offer, Principal, ServiceName},
 };
 
 /// Origin: the default failure timeout.
@@ -86,7 +86,12 @@ impl Spec {
                 let time = humantime::parse_duration(time).ok().filter(|it| INTERVALS.contains(it));
                 self.interval = time.context("interval: expected 100ms to 1h, such as 2s")?;
             }
-            ("allow", who) => self.allow.push(who.parse().context("allow")?),
+            ("allow", who) => match who.parse() {
+                Ok(principal) => self.allow.push(principal),
+                Err(error @ NameError::PartialId) => bail!("allow: {who:?}: {error}"),
+                // The text may be the rest of a check's path, with a token.
+                Err(error) => bail!("allow: {error}"),
+            },
             ("forward", value) => {
                 self.is_forwarded =
                     value.parse().ok().context("forward: expected true or false")?;
@@ -167,7 +172,7 @@ mod tests {
             ("a.b=80", "service name"),
             ("web=80,allow=", "member's name"),
             ("web=80,allow=a,b", "allow=ash,allow=birch"),
-            ("web=80,allow=8a88e3dd74", "incomplete node id"),
+            ("web=80,allow=8a88e3dd74", "\"8a88e3dd74\": this looks like an incomplete node id"),
             ("web=80,allow=\"ash\"", "without quotes"),
             ("web=80,allow=ash allow=birch", "single name"),
             ("web=80,check=/up.allow=ash", "expected a comma"),
