@@ -1,13 +1,13 @@
 //! The relays or hubs through which a command reaches nodes behind NAT.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use id_client::{
     id_proto::{Network, hub::Hub, iroh_base::PublicKey},
     iroh::{Endpoint, endpoint::BindError},
 };
 use id_node::{
-    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, data_dir,
+    data_dir,
     endpoint::{self, EndpointOptions, Hubs, Relay},
     settings::Settings,
 };
@@ -69,12 +69,4 @@ impl KnownHubs {
         let runtime = dir.and_then(|dir| data_dir::RuntimeFile::read(dir).ok()?);
         Self { network: network.clone(), hubs, local: runtime.map(|it| it.node_id) }
     }
-}
-
-/// Returns how to reach a member behind NAT, from the status lines of a node that uses hubs.
-pub(crate) fn hub_advice(channels: &BTreeMap<String, String>) -> Option<String> {
-    const AT_PEER: &str = "a hub is up, so run `id-cli doctor` on that member: it must reach the hub's \
-                           TCP port, run release 0.1.3 or later, and have neither --relay nor --no-relay";
-    let advice = channels.get(HUB_ADVICE_CHANNEL).cloned();
-    advice.or_else(|| channels.contains_key(HUBS_CHANNEL).then(|| AT_PEER.to_owned()))
 }

@@ -10,7 +10,7 @@ use crate::source;
 type Layers = &'static [&'static [&'static str]];
 
 pub(super) const CLI: Layers = &[
-    &["clock", "doctor", "exit", "filter"],
+    &["clock", "doctor", "exit", "filter", "relays"],
     &["changes", "interrupt", "source", "stderr"],
     &["context", "output", "progress", "usage"],
     &["cli", "known"],

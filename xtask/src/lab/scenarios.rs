@@ -263,7 +263,7 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "relayed-inherited",            2,  OPEN,          &hubs::inherited,                   "an invitation passes on the founder's relay"),
     s(Ci,      "relayed-third-party",          4,  NONE,          &hubs::third_party,                 "a member announces a foreign relay and a false hub: TCP connections to them"),
     s(Bench,   "relayed-gigabyte",             3,  speed(3),      &|it| hubs::direct(it, 1000),       "two ordinary NATs: the hub carries under 2 % of 1 GB"),
-    s(Bench,   "relayed-throughput",           5,  NONE,          &hubs::costs::throughput,           "a hub beside iroh-relay and Nebula: ratios below 0.9 and 1"),
+    s(Bench,   "relayed-throughput",           7,  NONE,          &hubs::costs::throughput,           "a hub beside iroh-relay and Nebula: ratios below 0.9 and 1"),
     s(Bench,   "relayed-saturated",            32, NONE,          &|it| hubs::costs::saturated(it, 50, Duration::from_secs(300)), "four senders fill the hub's uplink for five minutes: lost peers"),
     s(Bench,   "relayed-rest",                 101, NONE,         &hubs::costs::rest,                 "100 idle spokes: costs above 1 kB/s each and 15 MiB"),
     s(Bench,   "service-gigabyte-lan",         2,  OPEN,          &|it| ssh::copy(it, Path::Lan, 1000), "they copy 1 GB on a LAN without internet"),

@@ -15,10 +15,7 @@ use id_render::{Absence, sanitize};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    context::CommandContext,
-    exit::CliError,
-    relays::{Relays, hub_advice},
-    source::LocalNode,
+    context::CommandContext, doctor::hub_advice, exit::CliError, relays::Relays, source::LocalNode,
     stderr,
 };
 

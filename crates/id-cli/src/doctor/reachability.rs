@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use id_client::FailKind;
+use id_node::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL};
 
 use super::{
     Finding, Step,
     facts::{Dial, Facts, Listed},
 };
-use crate::relays::hub_advice;
 
 /// The most peers that are named for one reason.
 const MAX_NAMED: usize = 3;
@@ -55,6 +55,14 @@ pub(super) fn judge(facts: &Facts) -> Option<Finding> {
         true => Finding::fault(Step::Peers, seen, advice),
         false => Finding::warning(Step::Peers, seen, advice),
     })
+}
+
+/// Returns how to reach a member behind NAT, from the status lines of a node that uses hubs.
+pub(crate) fn hub_advice(channels: &BTreeMap<String, String>) -> Option<String> {
+    const AT_PEER: &str = "a hub is up, so run `id-cli doctor` on that member: it must reach the hub's \
+                           TCP port, run release 0.1.3 or later, and have neither --relay nor --no-relay";
+    let advice = channels.get(HUB_ADVICE_CHANNEL).cloned();
+    advice.or_else(|| channels.contains_key(HUBS_CHANNEL).then(|| AT_PEER.to_owned()))
 }
 
 impl Reason {

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::{
     super::{
@@ -27,7 +27,7 @@ const SINK: [&str; 2] = ["--service", "sink=9,check=none"];
 /// Origin: four announce intervals.
 const REST_WINDOW: Duration = Duration::from_secs(120);
 
-/// Host 1 is Nebula's lighthouse and relay. `$1` is the host's number, and `$2` the lighthouse's address.
+/// `$1` is the node's number, and `$2` the address of node 1, which is Nebula's lighthouse and relay.
 const NEBULA: &str = r#"
 [ -e ca.crt ] || nebula-cert ca -name lab
 nebula-cert sign -name "n$1" -ip "172.30.0.$1/24"
@@ -44,22 +44,21 @@ END
 exec nebula -config "nebula$1.yml"
 "#;
 
-/// Hosts 2 and 3 use the hub or Nebula on host 1, and hosts 4 and 5 the stand-alone relay. The wires
-/// have no delay, so the processor sets the limit.
+/// Hosts 2 and 3 use the hub, 4 and 5 the stand-alone relay, and 6 and 7 Nebula's. The wires have no
+/// delay, so the processor sets the limit.
 pub(in crate::lab) fn throughput(world: &mut World) -> Result<Finding> {
     capture(&mut world.shell(1, "command -v iroh-relay && command -v nebula"))
         .context("needs `cargo install iroh-relay --features server`, and Debian's nebula")?;
     world.remove_latency()?;
-    homes(world, &[Strict; 4])?;
+    homes(world, &[Strict; 6])?;
     let _relay = world.start_shell(DHT_HOST, "exec iroh-relay --dev")?;
-    let (url, hub) =
-        (format!("http://{}:3340", world.network().addrs(DHT_HOST).0), world.network().addrs(1).0);
-    let mut nebulas = Vec::new();
-    for host in 1..=3 {
-        nebulas.push(world.start_shell(host, &format!("set -- {host} {hub}; {NEBULA}"))?);
-        nebulas[host - 1].hear(&["Nebula interface is active"])?;
+    let (server, mut nebulas) = (world.network().addrs(DHT_HOST).0, Vec::new());
+    for (n, host) in [(1, DHT_HOST), (2, 6), (3, 7)] {
+        nebulas.push(world.start_shell(host, &format!("set -- {n} {server}; {NEBULA}"))?);
+        nebulas[n - 1].hear(&["Nebula interface is active"])?;
     }
-    [3, 4].into_iter().try_for_each(|host| listen(world, host, 9).map(|it| serve(it, count)))?;
+    let url = format!("http://{server}:3340");
+    [3, 4, 7].into_iter().try_for_each(|host| listen(world, host, 9).map(|it| serve(it, count)))?;
     found(world, &[])?;
     join(world, 2, &[])?;
     join(world, 3, &SINK)?;
@@ -69,7 +68,7 @@ pub(in crate::lab) fn throughput(world: &mut World) -> Result<Finding> {
     await_up(world, 5, 1)?;
     let _forwarders = [forward(world, 2, "9000 sink")?, forward(world, 5, "9000 sink")?];
     let by_nebula =
-        || finish(world.network().thread(2, || Ok(std::net::TcpStream::connect("172.30.0.3:9")?)));
+        || finish(world.network().thread(6, || Ok(std::net::TcpStream::connect("172.30.0.3:9")?)));
     until("Nebula connects", || Ok(by_nebula().is_ok()))?;
     let run = |_| {
         let [ours, stock] = [2, 5].map(|host| send(connect(world, host, 9000)?, SEND_TIME));
@@ -81,9 +80,10 @@ pub(in crate::lab) fn throughput(world: &mut World) -> Result<Finding> {
         ratios.sort_by(f64::total_cmp);
         ratios[N_RUNS / 2]
     });
+    let sent = runs.iter().map(|it| it[0] * 1e6 * SEND_TIME.as_secs_f64()).sum::<f64>();
+    ensure!(counter(world, 1, "relay_bytes")? as f64 >= sent, "a direct path was used");
     let note = format!(
-        "hub / iroh-relay {to_stock:.2}, hub / Nebula {to_nebula:.2}; MB/s of the three {runs:.0?}; the hub relayed {} MB",
-        counter(world, 1, "relay_bytes")? / 1_000_000
+        "hub / iroh-relay {to_stock:.2}, hub / Nebula {to_nebula:.2}; MB/s of the three {runs:.0?}"
     );
     Ok(Finding::count(usize::from(to_stock < 0.9) + usize::from(to_nebula < 1.0)).noting(note))
 }
