@@ -28,6 +28,7 @@ const SINK: [&str; 2] = ["--service", "sink=9,check=none"];
 const REST_WINDOW: Duration = Duration::from_secs(120);
 
 /// `$1` is the node's number, and `$2` the address of node 1, which is Nebula's lighthouse and relay.
+/// With the address of `docker0`, which all hosts share, Nebula has a tenth of its rate.
 const NEBULA: &str = r#"
 [ -e ca.crt ] || nebula-cert ca -name lab
 nebula-cert sign -name "n$1" -ip "172.30.0.$1/24"
@@ -36,7 +37,7 @@ is_hub=false others='["172.30.0.1"]'
 cat >"nebula$1.yml" <<END
 pki: {ca: ca.crt, cert: n$1.crt, key: n$1.key}
 static_host_map: {"172.30.0.1": ["$2:4242"]}
-lighthouse: {am_lighthouse: $is_hub, hosts: $others}
+lighthouse: {am_lighthouse: $is_hub, hosts: $others, local_allow_list: {interfaces: {docker0: false}}}
 relay: {am_relay: $is_hub, relays: $others}
 listen: {host: 0.0.0.0, port: 4242}
 firewall: {outbound: [{port: any, proto: any, host: any}], inbound: [{port: any, proto: any, host: any}]}
