@@ -54,6 +54,7 @@ use self::{
     },
 };
 use super::{
+    network::Nat,
     report::{Bound, Finding},
     world::World,
 };
@@ -265,7 +266,8 @@ const SINGLE: &[Scenario] = &[
     s(Bench,   "relayed-gigabyte",             3,  speed(3),      &|it| hubs::direct(it, 1000),       "two ordinary NATs: the hub carries under 2 % of 1 GB"),
     s(Bench,   "relayed-throughput",           7,  NONE,          &hubs::costs::throughput,           "a hub beside iroh-relay and Nebula: ratios below 0.9 and 1"),
     s(Bench,   "relayed-saturated",            32, NONE,          &|it| hubs::costs::saturated(it, 50, Duration::from_secs(300)), "four senders fill the hub's uplink for five minutes: lost peers"),
-    s(Bench,   "relayed-rest",                 101, NONE,         &hubs::costs::rest,                 "100 idle spokes: costs above 1 kB/s each and 15 MiB"),
+    s(Bench,   "relayed-rest",                 101, NONE,         &|it| hubs::costs::rest(it, [Nat::Usual; 2]), "100 idle spokes: costs above 1 kB/s each and 15 MiB"),
+    s(Bench,   "relayed-rest-strict",          101, OPEN,         &|it| hubs::costs::rest(it, [Nat::Usual, Nat::Strict]), "the same with half of them behind port-randomising NAT"),
     s(Bench,   "service-gigabyte-lan",         2,  OPEN,          &|it| ssh::copy(it, Path::Lan, 1000), "they copy 1 GB on a LAN without internet"),
     s(Bench,   "service-gigabyte-nat",         2,  OPEN,          &|it| ssh::copy(it, Path::Nats, 1000), "the same between two NATs"),
     s(Bench,   "service-gigabyte-relay",       2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 1000), "the same with UDP blocked"),

@@ -14,7 +14,7 @@ use super::{
         costs::{count, n_removed, send},
         sockets::{connect, finish, forward, listen, serve},
     },
-    DELAY, Strict, Usual, await_count, counter, found, homes, join, name, until,
+    DELAY, Nat, Strict, await_count, counter, found, homes, join, name, until,
 };
 use crate::{
     lab::{network::DHT_HOST, report::Finding, world::World},
@@ -123,10 +123,10 @@ pub(in crate::lab) fn saturated(
     Ok(Finding::count(n_removed(world)?).noting(note))
 }
 
-/// The hub's traffic and memory with idle spokes.
-pub(in crate::lab) fn rest(world: &mut World) -> Result<Finding> {
+/// The hub's traffic and memory with idle spokes, which alternate between `nats`.
+pub(in crate::lab) fn rest(world: &mut World, nats: [Nat; 2]) -> Result<Finding> {
     let n_spokes = world.n_hosts() as u64 - 1;
-    homes(world, &[Usual, Strict].repeat(n_spokes as usize / 2))?;
+    homes(world, &nats.repeat(n_spokes as usize / 2))?;
     found(world, &[])?;
     let resident = |world: &World| {
         let status = fs::read_to_string(format!("/proc/{}/status", world.pid(1)?))?;
