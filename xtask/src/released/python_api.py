@@ -130,8 +130,8 @@ def current(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
 def run_tests(crate: Path) -> bool:
     original: Any = unittest.TestCase.assertRaisesRegex
 
-    def assert_raises_regex(test: unittest.TestCase, error: type[Exception], pattern: str) -> Any:
-        return original(test, error, REWORDED.get(pattern, pattern))
+    def assert_raises_regex(test: unittest.TestCase, error: type[Exception], pattern: str, *call: object) -> Any:
+        return original(test, error, REWORDED.get(pattern, pattern), *call)
 
     with mock.patch.object(unittest.TestCase, "assertRaisesRegex", assert_raises_regex):
         tests = unittest.TestSuite(current(unittest.defaultTestLoader.discover(str(crate / "tests"))))
