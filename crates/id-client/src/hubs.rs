@@ -36,8 +36,8 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The hubs through which an endpoint reaches members behind NAT. Clones share their state.
 ///
-/// `&Hubs` is a preset for iroh's endpoint builder. Such an endpoint contacts no third party: it has
-/// no other relay, no lookup service and no port mapping. A node of `id-discovery` on that endpoint
+/// `&Hubs` is a preset for iroh's endpoint builder. Such an endpoint has no other relay, no lookup
+/// service and no port mapping; its DNS resolver stays as it is. A node of `id-discovery` on that endpoint
 /// finds the hubs and keeps them current. Dial peers by id: iroh contacts any relay in an address.
 #[derive(Debug, Clone, Default)]
 pub struct Hubs(Arc<Mutex<State>>);

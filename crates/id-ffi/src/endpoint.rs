@@ -40,8 +40,7 @@ pub(crate) async fn bind(
         Relay::Default | Relay::Custom(_) => system_roots().await,
     };
     let builder = || {
-        let builder =
-            hubs.as_ref().map_or_else(|| Endpoint::builder(relay.clone()), Endpoint::builder);
+        let builder = hubs.iter().fold(Endpoint::builder(relay.clone()), Builder::preset);
         let builder = builder.ca_tls_config(roots.clone());
         key.clone().into_iter().fold(builder, Builder::secret_key)
     };

@@ -122,10 +122,9 @@ fn listen(builder: Builder, addr: SocketAddr) -> Builder {
 }
 
 fn builder(options: &EndpointOptions, hubs: Option<&Hubs>) -> Builder {
-    let builder = match (&options.relay, hubs) {
-        (Relay::Disabled, Some(hubs)) => Endpoint::builder(hubs),
-        (relay, _) => Endpoint::builder(relay.clone()),
-    };
+    let builder = Endpoint::builder(options.relay.clone());
+    let hubs = hubs.filter(|_| options.relay == Relay::Disabled);
+    let builder = hubs.into_iter().fold(builder, Builder::preset);
     let builder =
         builder.transport_config(limited_transport().build()).max_tls_tickets(MAX_TICKETS);
     match &options.secret_key {

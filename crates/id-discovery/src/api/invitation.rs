@@ -57,7 +57,7 @@ impl Preset for &Invitation {
     fn apply(self, builder: Builder) -> Builder {
         match self.relay() {
             Some(relay) => relay.apply(builder),
-            None => Hubs::default().apply(builder),
+            None => builder.preset(Relay::Disabled).preset(&Hubs::default()),
         }
     }
 }
