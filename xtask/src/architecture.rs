@@ -8,12 +8,9 @@ use std::{collections::BTreeSet, fs};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use id_testbed::project::{Project, capture};
 
-use crate::{
-    documents,
-    project::{Project, capture},
-    source,
-};
+use crate::{documents, source};
 
 /// Checks only the rules of docs/architecture.md that a program can check.
 #[derive(Debug, Args)]

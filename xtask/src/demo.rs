@@ -10,8 +10,7 @@ use std::{
 use anyhow::{Context, Result};
 use clap::Args;
 use id_harness::forget_settings;
-
-use crate::{
+use id_testbed::{
     project::{Binaries, line, pass},
     swarm::Swarm,
     tables,

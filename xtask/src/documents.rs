@@ -4,8 +4,9 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Context, Result};
+use id_testbed::{between, project::Project};
 
-use crate::{project::Project, source};
+use crate::source;
 
 /// The document whose example README shows.
 const EXAMPLE: &str = "crates/id-discovery/README.md";
@@ -86,11 +87,6 @@ fn rust_versions(text: &str) -> Vec<String> {
         rest[..end].trim_end_matches('.').to_owned()
     };
     after.map(version).filter(|version| !version.is_empty()).collect()
-}
-
-pub(crate) fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
-    let (_, rest) = text.split_once(start)?;
-    Some(rest.split_once(end)?.0)
 }
 
 fn read(project: &Project, path: &str) -> Result<String> {

@@ -10,9 +10,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use id_testbed::project::{Project, capture, cargo, in_dir};
 use serde_json::Value;
-
-use crate::project::{Project, capture, cargo, in_dir};
 
 /// The feature that only the workspace's own tests enable.
 const TEST_ONLY: &str = "test-util";

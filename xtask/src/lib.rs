@@ -1,46 +1,23 @@
-//! The commands of `cargo xtask`, and the system tests that cargo-nextest runs.
+//! The commands of `cargo xtask`, and the list of the system tests that cargo-nextest runs.
 //!
-//! It builds and starts the real binaries and looks at them from outside, so it depends on none of
-//! the workspace's crates and compiles in seconds.
+//! This crate has the chores: the demo, packaging, the source rules, and starting the checks.
+//! Scenarios, benchmarks and compatibility checks are libraries in `testing/`.
 
-mod adversary;
 mod architecture;
-mod bench;
+mod cross;
 mod demo;
 mod documents;
-mod elsewhere;
-mod examples;
 mod features;
-mod js;
-mod lab;
-mod languages;
-mod logs;
-mod metrics;
-mod namespaces;
-mod numbers;
-mod outside;
 mod package;
-mod page;
-mod project;
-mod python;
-mod released;
-mod service;
-mod soak;
 mod source;
-mod speed;
-mod swarm;
 pub mod system_tests;
-mod tables;
 mod test;
-mod testnet;
-mod unit;
-mod usage;
 
 use std::process::ExitCode;
 
 use clap::Parser;
-
-use crate::project::Project;
+use id_system::{adversary, daemon, page, standalone};
+use id_testbed::project::Project;
 
 /// What a contributor runs.
 #[derive(Debug, Parser)]
@@ -49,19 +26,19 @@ enum Command {
     /// Starts five nodes on this machine, crawls them, prints what was found and stops them
     Demo(demo::Demo),
     /// Starts many nodes on this machine and measures when all of them know each other
-    Testnet(testnet::Testnet),
+    Testnet(id_bench::Testnet),
     /// Runs real nodes in network namespaces, joined by a bridge, beside a real mainline DHT
-    Lab(lab::Lab),
+    Lab(id_scenarios::Lab),
     /// Attacks a network of real nodes, role by role, and measures what its users feel of it
     Adversary(adversary::Adversary),
     /// Runs the named benchmark, or all of them except `faults`, `scale`, `idle` and `large`
-    Bench(bench::Bench),
+    Bench(id_bench::Bench),
     /// Looks at the peers page of real nodes in Chromium
     Page(page::Page),
     /// Measures how fast a node starts and stops, and kills it at random moments
-    Service(service::Service),
+    Service(daemon::Service),
     /// Lets nodes come and go for hours, and watches tables and memory
-    Soak(soak::Soak),
+    Soak(id_bench::Soak),
     /// Runs `cargo test`, another tier of checks, or single tests
     #[command(visible_alias = "ci")]
     Test(test::Test),
@@ -69,9 +46,11 @@ enum Command {
     #[command(hide = true)]
     Prepare { what: system_tests::Fixture },
     /// Builds the examples of `id-discovery` outside the workspace, and has them meet
-    Outside(outside::Outside),
+    #[command(alias = "outside")]
+    Standalone(standalone::Standalone),
     /// Compiles the crates for other systems, and runs the programs for Windows under Wine
-    Elsewhere(elsewhere::Elsewhere),
+    #[command(alias = "elsewhere")]
+    Cross(cross::Cross),
     /// Builds this system's packages, and installs and runs each
     Package(package::Package),
     /// Checks only the rules of docs/architecture.md that a program can check
@@ -97,8 +76,8 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Lab(lab) => lab.run(&project),
         Command::Adversary(adversary) => adversary.run(&project),
         Command::Bench(bench) => bench.run(&project),
-        Command::Outside(outside) => outside.run(&project),
-        Command::Elsewhere(elsewhere) => elsewhere.run(&project),
+        Command::Standalone(standalone) => standalone.run(&project),
+        Command::Cross(cross) => cross.run(&project),
         Command::Package(package) => package.run(&project),
         Command::Page(page) => page.run(&project),
         Command::Service(service) => service.run(&project),

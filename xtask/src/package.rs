@@ -10,13 +10,11 @@ use std::{
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
+use id_system::bindings::{js, python};
+use id_testbed::project::{Binaries, Project, capture, pass};
 use tempfile::TempDir;
 
-use crate::{
-    demo, js,
-    project::{Binaries, Project, capture, pass},
-    python,
-};
+use crate::demo;
 
 /// Files that every package must contain.
 const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];

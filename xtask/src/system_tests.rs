@@ -6,18 +6,19 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Result;
 use clap::ValueEnum;
+use id_compat::RELEASES;
+use id_scenarios::{SCENARIOS, Tier};
+use id_system::{
+    adversary,
+    bindings::{js, languages, python},
+    daemon, examples, metrics,
+    page::Page,
+    systemd,
+};
+use id_testbed::project::{Project, in_dir, pass};
 use libtest_mimic::{Arguments, Trial};
 
-use crate::{
-    adversary, examples, features, js,
-    lab::{SCENARIOS, Tier},
-    languages, metrics,
-    page::Page,
-    project::{Project, in_dir, pass},
-    python,
-    released::{self, RELEASES},
-    service, testnet, unit,
-};
+use crate::features;
 
 /// Files that a setup script of `.config/nextest.toml` builds before any test starts.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -37,7 +38,7 @@ impl Fixture {
                 python::Package::assemble(project, "debug")?;
                 js::install(project)
             }
-            Self::Releases => released::prepare(project),
+            Self::Releases => id_compat::prepare(project),
         }
     }
 }
@@ -55,29 +56,29 @@ pub fn main() -> ExitCode {
         test("bindings::python-types", python::check_types),
         test("bindings::javascript", js::check),
         test("bindings::languages", languages::check),
-        test("service::kills", |it| service::kill_some(&it.built_binaries()?)),
-        test("service::power-cut", |it| service::cut_power(&it.built_binaries()?)),
-        test("service::unit-file", unit::verify),
-        test("service::systemd", unit::live),
-        test("compat::api", |it| released::check_api(it, 0..1)),
-        test("compat::network", released::check_network),
-        test("compat::secret", released::check_secret),
-        test("release::older-apis", |it| released::check_api(it, 1..RELEASES.len())),
-        test("release::hundred-at-rest", |it| testnet::check_rest(&it.built_binaries()?)),
+        test("service::kills", |it| daemon::kill_some(&it.built_binaries()?)),
+        test("service::power-cut", |it| daemon::cut_power(&it.built_binaries()?)),
+        test("service::unit-file", systemd::verify),
+        test("service::systemd", systemd::live),
+        test("compat::api", |it| id_compat::check_api(it, 0..1)),
+        test("compat::network", id_compat::check_network),
+        test("compat::secret", id_compat::check_secret),
+        test("release::older-apis", |it| id_compat::check_api(it, 1..RELEASES.len())),
+        test("release::hundred-at-rest", |it| id_bench::check_rest(&it.built_binaries()?)),
         test("release::features", features::check_sets),
         test("release::msrv", features::check_minimum_rust),
         test("release::fuzz", |it| {
             pass(&mut in_dir(Command::new(it.root.join("testing/fuzz/run")), &it.root))
         }),
         xtask("release::browser-example", "page --only crawler"),
-        xtask("release::outside", "outside"),
+        xtask("release::standalone", "standalone"),
         xtask("release::packages", "package"),
-        xtask("release::targets", "elsewhere"),
+        xtask("release::targets", "cross"),
     ];
     for commit in RELEASES {
         let name = |prefix| format!("{prefix}::{}", &commit[..7]);
-        tests.push(test(name("compat::clients"), |it| released::check_clients(it, commit)));
-        tests.push(test(name("release::own-lock"), |it| released::check_own_lock(it, commit)));
+        tests.push(test(name("compat::clients"), |it| id_compat::check_clients(it, commit)));
+        tests.push(test(name("release::own-lock"), |it| id_compat::check_own_lock(it, commit)));
     }
     for scenario in SCENARIOS.iter() {
         let name = match scenario.tier {

@@ -4,8 +4,7 @@ use std::{env, process::Command, time::Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
-
-use crate::project::{Project, in_dir, line, pass};
+use id_testbed::project::{Project, in_dir, line, pass};
 
 /// Runs `cargo test`, another tier of checks, or single tests.
 ///

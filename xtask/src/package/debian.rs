@@ -3,9 +3,8 @@
 use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
-
-use crate::{
-    documents::between,
+use id_testbed::{
+    between,
     project::{capture, pass},
 };
 

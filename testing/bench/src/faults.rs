@@ -1,0 +1,223 @@
+//! `cargo xtask bench faults`: speed and accuracy of failure detection, beside Serf.
+//!
+//! A [`Case`] expands to scenarios. A run of a scenario is two concurrent trials, one of id and one
+//! of Serf. Each trial is a new instance of this program in namespaces of its own.
+
+mod case;
+mod cluster;
+mod count;
+mod http;
+mod journal;
+mod network;
+mod observer;
+mod plot;
+mod queue;
+mod runner;
+mod scale;
+mod table;
+mod trial;
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::{Args, ValueEnum, value_parser};
+use id_testbed::{
+    namespaces,
+    project::{Project, capture, pass, succeeds},
+};
+
+use self::{
+    case::{Case, Fault, Scenario, System},
+    runner::{Measurement, Runner},
+};
+pub(super) use self::{scale::Scale, trial::TrialArgs};
+use super::record::{self, Report};
+
+const PLOT: &str = "docs/failure-detection.svg";
+const DEFAULT_MEMBERS: [u8; 2] = [16, 32];
+const DEFAULT_RUNS: u8 = 3;
+
+/// Options of the benchmark.
+#[derive(Debug, Args)]
+#[command(after_help = "Takes about 25 minutes. Needs Linux, iproute2, nftables and util-linux, \
+                        and `serf` for the comparison.\n\
+                        --write also writes docs/failure-detection.svg.")]
+pub(super) struct Faults {
+    /// Run only these cases
+    #[arg(long, value_name = "CASE,...", value_delimiter = ',')]
+    only: Vec<Case>,
+    /// Network sizes; `fastest` and `plot` always have 16 members
+    #[arg(long, value_name = "N,...", value_delimiter = ',', default_values_t = DEFAULT_MEMBERS)]
+    #[arg(value_parser = value_parser!(u8).range(2..=network::MAX_MEMBERS as i64))]
+    members: Vec<u8>,
+    /// Runs of each case; `fastest` always runs once
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_RUNS)]
+    #[arg(value_parser = value_parser!(u8).range(1..=20))]
+    runs: u8,
+    /// Concurrent runs, each with a network of id and one of Serf
+    #[arg(long, value_name = "N", default_value_t = 6)]
+    #[arg(value_parser = value_parser!(u8).range(1..=32))]
+    at_once: u8,
+    /// Build nothing, and use the id-node in this directory (for relay-8 also id-cli and id-lab)
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// Keep the logs and events of each run, and the plot, in this directory
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
+}
+
+impl Faults {
+    /// Runs the selected cases and prints their reports; fails if a figure misses its target.
+    pub(super) fn run(&self, project: &Project, write: bool) -> Result<()> {
+        let cases = self.cases();
+        let scenarios: Vec<_> = cases.iter().flat_map(|it| it.scenarios(&self.sizes())).collect();
+        let mut sections: Vec<_> = cases.iter().map(|case| case.section()).collect();
+        sections.dedup();
+        if write {
+            sections.iter().try_for_each(|section| record::ensure_marks(project, section))?;
+        }
+        ensure_runnable(&scenarios)?;
+        let serf = capture(Command::new("serf").arg("version")).ok();
+        if serf.is_none() {
+            println!("`serf` is missing (package serf): measuring id alone");
+        }
+        let runner = Runner {
+            xtask: env::current_exe()?,
+            programs: self.programs(project, &cases)?,
+            keep: self.keep.as_deref().map(create_dir).transpose()?,
+            has_serf: serf.is_some(),
+            n_runs: self.runs.into(),
+            at_once: self.at_once.into(),
+        };
+        ensure_settings_accepted(&runner.programs, &scenarios)?;
+        let versions = versions(&runner.programs, serf.as_deref())?;
+        // Determined now, because writing the first result makes the work tree dirty.
+        let setting = write.then(|| record::setting(project)).transpose()?;
+        let measurements = runner.run(scenarios);
+
+        let mut reports = Vec::new();
+        for section in sections {
+            let selected: Vec<_> =
+                measurements.iter().filter(|it| it.scenario.case.section() == section).collect();
+            let mut report =
+                Report::with_arguments(section, &self.arguments()).of_programs(&runner.programs);
+            report.line(&format!("{versions}; no link delay; runs at once: {}", self.at_once));
+            if section == Case::Plot.section() {
+                self.plot(&selected, write.then_some(project), &mut report)?;
+            } else {
+                table::print(&selected, &mut report);
+            }
+            table::print_validity(&selected, &mut report);
+            reports.push(report);
+        }
+        if let Some(setting) = setting {
+            reports.iter().try_for_each(|report| report.write_with_setting(project, &setting))?;
+        }
+        let n_missed: usize = reports.iter().map(Report::n_missed).sum();
+        ensure!(n_missed == 0, "{n_missed} figures miss their targets");
+        Ok(())
+    }
+
+    /// Returns the selected cases in the order of the report, each once.
+    fn cases(&self) -> Vec<Case> {
+        let all = Case::value_variants().iter().copied();
+        all.filter(|case| self.only.is_empty() || self.only.contains(case)).collect()
+    }
+
+    fn sizes(&self) -> Vec<usize> {
+        let mut sizes: Vec<_> = self.members.iter().copied().map(usize::from).collect();
+        sizes.sort_unstable();
+        sizes.dedup();
+        sizes
+    }
+
+    /// Returns the arguments that repeat this measurement.
+    fn arguments(&self) -> String {
+        let mut arguments = "faults".to_owned();
+        if !self.only.is_empty() {
+            let names: Vec<_> = self.cases().into_iter().map(Case::name).collect();
+            arguments += &format!(" --only {}", names.join(","));
+        }
+        if self.members != DEFAULT_MEMBERS {
+            let sizes: Vec<_> = self.sizes().iter().map(usize::to_string).collect();
+            arguments += &format!(" --members {}", sizes.join(","));
+        }
+        if self.runs != DEFAULT_RUNS {
+            arguments += &format!(" --runs {}", self.runs);
+        }
+        arguments
+    }
+
+    /// Returns the directory of the programs that `cases` need, after building them if necessary.
+    fn programs(&self, project: &Project, cases: &[Case]) -> Result<PathBuf> {
+        let names: &[_] = match cases.contains(&Case::Relay) {
+            true => &["id-node", "id-cli", "id-lab"],
+            false => &["id-node"],
+        };
+        let Some(dir) = &self.programs else {
+            let bins = names.iter().flat_map(|name| ["--bin", name]);
+            pass(project.workspace("build").arg("--release").args(bins))?;
+            return Ok(project.target_dir().join("release"));
+        };
+        for name in names {
+            ensure!(dir.join(name).is_file(), "{} has no {name}", dir.display());
+        }
+        Ok(dir.canonicalize()?)
+    }
+
+    /// Prints the plot's figures, and writes the plot for `--keep` and into `project`.
+    fn plot(
+        &self,
+        measurements: &[&Measurement],
+        project: Option<&Project>,
+        report: &mut Report,
+    ) -> Result<()> {
+        let svg = plot::render(&table::print_plot(measurements, report));
+        let kept = self.keep.as_ref().map(|dir| dir.join("failure-detection.svg"));
+        for path in kept.into_iter().chain(project.map(|project| project.root.join(PLOT))) {
+            fs::write(&path, &svg).with_context(|| format!("can't write {}", path.display()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Fails if this machine lacks a tool or kernel feature that the scenarios need.
+fn ensure_runnable(scenarios: &[Scenario]) -> Result<()> {
+    let nft = || namespaces::obstacle(&[("nft", "--version", "nftables")], "nft add table ip t");
+    let needs_queue = scenarios.iter().any(|scenario| scenario.has(Fault::Bloat));
+    match id_scenarios::obstacle()
+        .or_else(nft)
+        .or_else(|| id_scenarios::no_tap().filter(|_| needs_queue))
+    {
+        Some(obstacle) => bail!("can't run the benchmark: {obstacle}"),
+        None => Ok(()),
+    }
+}
+
+/// Fails if id-node rejects the flag of a scenario's setting, as older releases do.
+fn ensure_settings_accepted(programs: &Path, scenarios: &[Scenario]) -> Result<()> {
+    for Scenario { case, setting, .. } in scenarios {
+        let Some(flag) = setting.map(|setting| setting.flag(System::Id)) else { continue };
+        ensure!(
+            succeeds(Command::new(programs.join("id-node")).args([&flag, "--version"])),
+            "id-node rejects {flag}, which `{}` needs: select other cases with --only",
+            case.name()
+        );
+    }
+    Ok(())
+}
+
+fn create_dir(dir: &Path) -> Result<PathBuf> {
+    fs::create_dir_all(dir).with_context(|| format!("can't create {}", dir.display()))?;
+    Ok(dir.canonicalize()?)
+}
+
+fn versions(programs: &Path, serf: Option<&str>) -> Result<String> {
+    let id = capture(Command::new(programs.join("id-node")).arg("--version"))?;
+    let serf = serf.and_then(|version| version.lines().next()).unwrap_or("not installed");
+    Ok(format!("{}, Serf {serf}", id.trim()))
+}

@@ -1,0 +1,139 @@
+//! `cargo xtask testnet`: many real nodes on this machine, when all of them know each other, and what that costs.
+
+mod costs;
+mod kills;
+mod phases;
+mod rest;
+mod secret;
+mod serf;
+mod tags;
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::Result;
+use clap::Args;
+use id_testbed::{
+    project::{Binaries, Project},
+    swarm::{self, Swarm},
+};
+
+use self::{
+    kills::{Kills, Nodes},
+    phases::{join, leave, print_sources, prove, settle},
+    rest::{Bounds, Windows},
+};
+
+/// Starts many nodes on this machine and measures when all of them know each other, and what each costs.
+///
+/// The nodes are started one after another, each when the one before it serves, and each is told of
+/// the first. When every table holds every other node, traffic and processor time are measured while the
+/// network settles and at rest. Then one more joins, and one is stopped. It is a failure if a table is wrong at a
+/// time limit; who misses whom is printed then.
+#[derive(Debug, Args)]
+pub struct Testnet {
+    /// How many nodes
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(2..=999))]
+    nodes: u16,
+    /// How long they may take, from the last start, to know each other; so again for the joiner and
+    /// for the leaver
+    #[arg(long, default_value_t = 60)]
+    seconds: u64,
+    /// How many seconds after the last start the network should be at rest
+    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+    settle: u64,
+    /// How many seconds to measure at rest
+    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..))]
+    rest: u64,
+    /// Then kill so many, one after another, and in the end several at once
+    #[arg(long, value_name = "NUMBER", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=999))]
+    kills: u16,
+    /// Then, in a private network, change its secret so often, each time with other nodes that are restarted and killed meanwhile
+    #[arg(long, value_name = "TIMES", default_value_t = 0, conflicts_with_all = ["kills", "beside_serf"])]
+    change_secret: u64,
+    /// Only check that 100 nodes know each other and come to rest
+    #[arg(long, conflicts_with_all = ["nodes", "seconds", "settle", "rest", "kills", "beside_serf"])]
+    check: bool,
+    /// Then measure as many agents of Serf, and print both figures and their ratios
+    #[arg(long)]
+    beside_serf: bool,
+    /// Only compare the traffic at rest without tags and with 4 KiB each; --rest should span whole announce intervals (docs/settings.md)
+    #[arg(long, conflicts_with_all = ["kills", "change_secret", "check", "beside_serf"])]
+    compare_tags: bool,
+    /// Run the id-node and id-cli of this directory, instead of building them
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+}
+
+/// How many nodes [`check_rest`] starts. Origin: churn among neighbours shows only above 45 nodes.
+const MANY: u16 = 100;
+const MANY_LIMIT: Duration = Duration::from_secs(60);
+/// The third minute after the last start, as in docs/benchmarks.md.
+const MANY_WINDOWS: Windows =
+    Windows { settle: Duration::from_secs(120), rest: Duration::from_secs(60) };
+/// Origin: 100 nodes send 0.6 kB/s each at rest, and 57 kB/s if neighbours keep changing.
+const REST: Bounds = Bounds { kb_per_s: 1.5, changes_per_min: 1.0 };
+
+impl Testnet {
+    /// Builds the programs and measures them.
+    pub fn run(&self, project: &Project) -> Result<()> {
+        let binaries = match &self.programs {
+            Some(dir) => Binaries::in_dir(dir)?,
+            None => project.build_binaries()?,
+        };
+        if self.check {
+            return check_rest(&binaries).map(drop);
+        }
+        let limit = Duration::from_secs(self.seconds);
+        let windows = Windows {
+            settle: Duration::from_secs(self.settle),
+            rest: Duration::from_secs(self.rest),
+        };
+        if self.compare_tags {
+            return tags::compare(&binaries, self.nodes, limit, windows);
+        }
+        if self.change_secret > 0 {
+            return secret::change(&binaries, self.nodes, self.change_secret, windows);
+        }
+        let (ours, kills) = with_nodes(&binaries, |swarm| {
+            let ours = settle(swarm, &binaries.cli, self.nodes, limit, windows)?;
+            prove(swarm, &binaries.cli, limit)?;
+            join(swarm, &binaries.cli, limit)?;
+            leave(swarm, &binaries.cli, limit)?;
+            let kills = match self.kills {
+                0 => None,
+                n_kills => Some(Kills::watch(&mut Nodes::new(swarm, limit), n_kills)?),
+            };
+            Ok((ours, kills))
+        })?;
+        print_sources();
+        match self.beside_serf {
+            true => serf::compare(&ours, kills.zip(Some(self.kills)), self.nodes, limit, windows),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Checks that a hundred nodes converge and come to rest.
+pub fn check_rest(binaries: &Binaries) -> Result<()> {
+    with_nodes(binaries, |swarm| {
+        let ours = settle(swarm, &binaries.cli, MANY, MANY_LIMIT, MANY_WINDOWS)?;
+        REST.check(&ours.profile.rest, ours.changes_per_min)?;
+        prove(swarm, &binaries.cli, MANY_LIMIT)?;
+        println!("per node: {}", ours.profile.rest);
+        Ok(())
+    })
+}
+
+/// Runs `play` with nodes in a network namespace of their own, if the system grants one. Keeps their files if it fails.
+fn with_nodes<T>(binaries: &Binaries, play: impl FnOnce(&mut Swarm) -> Result<T>) -> Result<T> {
+    let mut swarm = match swarm::no_loopback() {
+        None => Swarm::isolated(&binaries.node)?,
+        Some(obstacle) => {
+            println!("traffic isn't measured: {obstacle}");
+            Swarm::new(&binaries.node)?
+        }
+    };
+    let played = play(&mut swarm)?;
+    swarm.stop()?;
+    Ok(played)
+}

@@ -1,0 +1,83 @@
+//! Compatibility with earlier releases: the promises of docs/deployment.md.
+
+mod examples;
+mod features;
+mod interface;
+mod network;
+mod reexports;
+mod release;
+mod secret;
+
+use std::{ops::Range, thread};
+
+use anyhow::Result;
+use id_system::{
+    bindings::{js, python::Package},
+    standalone,
+};
+use id_testbed::project::{Project, pass};
+
+pub use self::release::RELEASES;
+use self::{
+    examples::Compiler,
+    release::{Lock, Release},
+};
+
+/// Builds the programs of all releases, and compiles their examples with today's libraries.
+pub fn prepare(project: &Project) -> Result<()> {
+    let (releases, todays) = (all(project)?, project.built_binaries()?);
+    let mut compiler = Compiler::new(project)?;
+    thread::scope(|scope| {
+        let programs = scope.spawn(|| releases.iter().try_for_each(|it| it.build(project)));
+        releases.iter().try_for_each(|it| examples::build(&mut compiler, it, &todays))?;
+        programs.join().expect("the build panicked")
+    })
+}
+
+fn all(project: &Project) -> Result<Vec<Release>> {
+    RELEASES.iter().map(|commit| Release::unpack(project, commit, Lock::Todays)).collect()
+}
+
+/// Compares today's Rust APIs with those of a range of [`RELEASES`].
+pub fn check_api(project: &Project, releases: Range<usize>) -> Result<()> {
+    interface::compare(project, &all(project)?[releases], &Compiler::new(project)?)
+}
+
+/// Runs nodes of all releases in one network.
+pub fn check_network(project: &Project) -> Result<()> {
+    network::check(&all(project)?, &project.built_binaries()?)
+}
+
+/// Changes the secret of such a network.
+pub fn check_secret(project: &Project) -> Result<()> {
+    secret::change(&all(project)?, &project.built_binaries()?)
+}
+
+/// Builds a release with its own lock file, and runs it in a network with today's nodes. Only
+/// this finds a wire change in a dependency.
+pub fn check_own_lock(project: &Project, commit: &'static str) -> Result<()> {
+    let release = Release::unpack(project, commit, Lock::Own)?;
+    release.build(project)?;
+    network::check(&[release], &project.built_binaries()?)
+}
+
+/// Runs a release's scripts, examples and tests of the bindings, unchanged, with today's code.
+pub fn check_clients(project: &Project, commit: &'static str) -> Result<()> {
+    let release = Release::unpack(project, commit, Lock::Todays)?;
+    let programs = examples::programs(&release);
+    let examples = programs.join("examples");
+    id_system::examples::check(&release.scripts(), &programs)?;
+    if examples.join("pipe").exists() {
+        standalone::check_pipe(&examples.join("pipe"))?;
+    }
+    if release.has("id-ffi") {
+        let package = Package::assembled(project, "debug").with_sources(release.package("id-ffi"));
+        let script = project.root.join("testing/compat/src/python_api.py");
+        pass(&mut package.python([script, release.package("id-ffi")]))?;
+        package.run_examples(&examples)?;
+    }
+    if release.has("id-js") {
+        js::check_released(project, release.name, &release.package("id-js"))?;
+    }
+    Ok(())
+}

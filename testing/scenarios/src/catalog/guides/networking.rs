@@ -1,0 +1,63 @@
+//! docs/networking.md
+
+use anyhow::Result;
+
+use super::{machines, quote, relocate};
+use crate::{
+    catalog::manual,
+    network::{Dns, NODE_PORT, Nat, RELAY_NAME},
+    report::Finding,
+    world::{CERTIFY, World},
+};
+
+/// Debian's program, with its directories in the home directory.
+const UPDATE_CERTIFICATES: &str = r#"#!/bin/sh
+exec /usr/sbin/update-ca-certificates --certsconf /dev/null --hooksdir "$HOME/no-hooks" \
+    --localcertsdir "$HOME/usr/local/share/ca-certificates" --etccertsdir "$HOME/certs"
+"#;
+
+pub(crate) fn hub(world: &mut World) -> Result<Finding> {
+    world.move_home(1, Nat::Forwarding(NODE_PORT))?;
+    world.move_home(2, Nat::Usual)?;
+    let [hub, laptop] = machines(world, ["hub", "laptop"]);
+    let [trial, peers] = manual::OFFLINE.commands()?;
+    let node = laptop.start_node(&trial)?;
+    laptop.expect(&peers, 0, &[&node.value("node id")?[..10]])?;
+    drop(node);
+
+    let [listen, join] = manual::HUB.commands()?;
+    let join = join.replace("203.0.113.7:4433", &world.network().outer_addr(1));
+    let nodes = [hub.start_node(&listen)?, laptop.start_node(&join)?];
+    hub.await_peers(&nodes[1].value("node id")?)?;
+    laptop.await_peers(&nodes[0].value("node id")?)?;
+    Ok(Finding::count(0))
+}
+
+pub(crate) fn relay(world: &mut World) -> Result<Finding> {
+    let fill = |line: String| relocate(&line).replace("relay.example.org", RELAY_NAME);
+    let [enter, certify, token, trust, start] = manual::RELAY.commands()?.map(fill);
+    let [server] = machines(world, ["server"]);
+    server.write("packaging/relay/certify", CERTIFY)?;
+    server.run(&[enter, certify.replace("/path/to", "~"), token].join(" && "))?;
+    server.ensure_private("etc/iroh-relay/token")?;
+    let (dir, token) = (server.file("etc/iroh-relay"), server.run("cat etc/iroh-relay/token")?);
+    let (url, proxy) = (world.start_certified_relay(&dir, &token)?, world.start_proxy()?);
+    // All traffic needs the relay, and host 3 needs the proxy to resolve its name.
+    world.network().filter("udp dport != 53 drop")?;
+    world.set_dns(3, Dns::BlackHole)?;
+
+    let [debian, cellar, office] = machines(world, ["debian", "cellar", "office"]);
+    let authority = "../server/etc/iroh-relay/ca.crt";
+    debian.write("bin/update-ca-certificates", UPDATE_CERTIFICATES)?;
+    debian.run(&format!("mkdir -p certs usr/local/share/ca-certificates && cp {authority} ."))?;
+    debian.run(&trust)?;
+    cellar.run(&format!("install -D {authority} etc/id/ca.crt"))?;
+    let [proxied] = manual::PROXY.commands()?.map(fill);
+    let proxied = proxied.replace("http://user:password@proxy.example.org:3128", &quote(&proxy));
+    let proxied = format!("SSL_CERT_FILE={authority} {proxied}");
+    for node in [cellar.start_node(&start)?, office.start_node(&proxied)?] {
+        let ping = format!("id-cli ping {} --relay {url} --timeout 3", node.value("node id")?);
+        debian.eventually(&format!("mount --bind certs /etc/ssl/certs && {ping}"), &["relay"])?;
+    }
+    Ok(Finding::count(0))
+}

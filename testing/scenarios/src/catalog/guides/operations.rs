@@ -1,0 +1,116 @@
+//! The guides to monitoring, backups, settings, failure detection and troubleshooting.
+
+use anyhow::{Context, Result, ensure};
+use id_harness::Signal;
+
+use super::{has_line, machines, relocate};
+use crate::{catalog::manual, network::addr, report::Finding, world::World};
+
+/// Replaces sudo, since the lab has only root: gives the command the machine's own /var/lib.
+const SUDO: &str = "#!/bin/sh\nmount --bind ~/var/lib /var/lib && HOME=~/root exec env \"$@\"";
+/// Starts a node with the data directory that systemd gives it.
+const SERVICE: &str = "sudo STATE_DIRECTORY=/var/lib/id-node id-node";
+
+pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
+    let [cellar, backup, db] = machines(world, ["cellar", "backup", "db-1"]);
+    let [serve] = manual::HTTP.commands()?;
+    cellar.run("id-node init office --no-start")?;
+    let mut node = cellar.start_node(&serve)?;
+    let (mut victim, _db) = (cellar.invite(backup)?, cellar.invite(db)?);
+    for (name, status) in [("id-node", "200"), ("id-node.example.org", "200"), ("other", "421")] {
+        let get = format!("curl --silent --head -H 'Host: {name}' http://{}:9479/peers", addr(1));
+        db.expect(&get, 0, &["HTTP/", status])?;
+    }
+
+    let [variable, entry] = manual::CRONTAB.commands()?;
+    let job = entry.splitn(6, ' ').nth(5).context("the crontab entry has no command")?;
+    let job = format!("{variable} {job}");
+    let mail = cellar.eventually(&job, &[])?;
+    ensure!(mail.is_empty(), "cron sends mail although all machines are up:\n{mail}");
+
+    let ([watch], [events]) = (manual::WATCH.commands()?, manual::EVENTS.commands()?);
+    cellar.write("on-event.sh", manual::WATCH.recipe("#!/bin/sh")?)?;
+    cellar.write("bin/logger", "#!/bin/sh\necho \"$2\" >>~/syslog")?;
+    let _watcher = cellar.start(&watch, "ready: ")?;
+    let stream = cellar.start(&events, r#""event":"start""#)?;
+    victim.kill();
+    stream.hear(&[r#""event":"lost""#, r#""name":"backup""#])?;
+    cellar.eventually("cat syslog", &["backup is down"])?;
+    cellar.expect(&job, 3, &["backup"])?;
+
+    // After a restart, the handler gets `missed` and reports the crash again.
+    node.stop(Signal::SIGTERM)?;
+    cellar.run("rm syslog")?;
+    let _node = cellar.start_node(&serve)?;
+    cellar.eventually("cat syslog", &["backup is down"])?;
+    Ok(Finding::count(0))
+}
+
+/// Moves a node to a user's account on a second machine, and to a system service on a third.
+pub(crate) fn backup(world: &mut World) -> Result<Finding> {
+    let [cellar, attic, spare, server] = machines(world, ["cellar", "attic", "spare", "server"]);
+    let [back_up] = manual::BACK_UP.commands()?.map(|it| relocate(&it));
+    let [unpack, start, as_root @ ..] = manual::RESTORE.commands()?.map(|it| relocate(&it));
+    let (mut node, _peer) = (cellar.start_node("id-node init office")?, cellar.invite(attic)?);
+    let id = node.value("node id")?;
+    cellar.run("mkdir -p mnt/backup")?;
+    // tar exits with 1 if the node saves a file meanwhile.
+    cellar.eventually(&back_up, &[])?;
+    cellar.ensure_private("mnt/backup/cellar.tgz")?;
+
+    spare.run("cp -r ../cellar/mnt .")?;
+    spare.run(&unpack)?;
+    server.write("bin/sudo", SUDO)?;
+    server.write("var/lib/private/id-node/identity", "that of an earlier node")?;
+    server.run("cp -r ../cellar/mnt . && ln -s private/id-node var/lib/id-node")?;
+    server.run(&as_root.join(" && "))?;
+    for (machine, start, sudo) in [(spare, start.as_str(), ""), (server, SERVICE, "sudo")] {
+        node.stop(Signal::SIGTERM)?;
+        node = machine.start_node(start)?;
+        ensure!(node.value("node id")? == id, "{} has another identity", machine.name);
+        machine.eventually(&format!("{sudo} id-cli members"), &["attic", " up "])?;
+        machine.run(&format!("{sudo} id-cli invite"))?;
+        attic.eventually("id-cli ping cellar --timeout 3", &[])?;
+    }
+    Ok(Finding::count(0))
+}
+
+pub(crate) fn diagnosis(world: &mut World) -> Result<Finding> {
+    let [cellar, server, laptop] = machines(world, ["cellar", "server", "laptop"]);
+    let [start] = manual::FAILURE_TIMEOUT.commands()?;
+    cellar.run("id-node init office --no-start")?;
+    let node = cellar.start_node(&start)?;
+    cellar.expect("id-node config show", 0, &["failure-timeout", "30s", "# flag"])?;
+    cellar.run("id-cli invite --name server >invitation")?;
+    server.write("bin/sudo", SUDO)?;
+    server.run("mkdir -p var/lib")?;
+    let service = server
+        .start_node(&format!("{SERVICE} join --file ../cellar/invitation --bind 0.0.0.0:4433"))?;
+    let (id, ticket) = (service.value("node id")?, node.value("ticket")?);
+    let fill = |text: &str| text.replace("192.0.2.7", &addr(2)).replace("idticket…", &ticket);
+
+    let [show] = manual::SETTINGS.commands()?;
+    let config = fill(manual::SETTINGS.recipe("name = ")?).replace("b668c0cf…", &id);
+    let config = config.replace("/etc", &laptop.file("etc").to_string_lossy());
+    laptop.write("etc/id-node/id-node.toml", &config)?;
+    laptop.write("etc/id/secret", &cellar.run("id-cli secret show 2>/dev/null")?)?;
+    let shown = laptop.expect(&relocate(&show), 0, &[r#"name = "attic""#, "# flag"])?;
+    ensure!(has_line(&shown, &[r#"bind = "0.0.0.0:4433""#, "id-node.toml, line 5"]), "{shown}");
+
+    // Root has no node of its own, so these commands act on the service.
+    let [tag, offer, withdraw] = manual::SAVED.commands()?.map(|it| format!("sudo {it}"));
+    server.expect(&tag, 0, &["/var/lib/id-node/saved.toml"])?;
+    server.expect(&offer, 0, &["service: applied"])?;
+    cellar.eventually("id-cli peers --depth 0 --tag svc.ssh", &["server", "role=db"])?;
+    server.expect(&withdraw, 0, &["service: applied"])?;
+    server.expect("sudo id-node config show", 0, &["role=db", "saved.toml"])?;
+    server.expect("sudo id-node leave", 1, &["another id-node runs on /var/lib/id-node"])?;
+    server.expect("sudo id-cli status", 0, &["page: http://127.0.0.1:"])?;
+
+    let [own, of_service, named] = manual::DOCTOR.commands()?;
+    let _laptop = cellar.invite(laptop)?;
+    cellar.expect(&own, 0, &["standing", "member"])?;
+    server.expect(&of_service, 0, &["/var/lib/id-node"])?;
+    laptop.expect(&fill(&named).replace("9f86…", &id), 0, &["peers", "2 of 2"])?;
+    Ok(Finding::count(0))
+}

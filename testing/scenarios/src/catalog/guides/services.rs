@@ -1,0 +1,62 @@
+//! docs/services.md
+
+use anyhow::{Result, ensure};
+use id_harness::Signal;
+use id_testbed::project::capture;
+
+use super::{Machine, machines};
+use crate::{
+    catalog::{
+        manual,
+        services::{
+            sockets::Web,
+            ssh::{SSH, SSHD},
+        },
+    },
+    report::Finding,
+    world::World,
+};
+
+const GET: &str = "curl --silent --fail --include http://127.0.0.1:8000/";
+
+pub(crate) fn services(world: &mut World) -> Result<Finding> {
+    let [cellar, laptop] = machines(world, ["cellar", "laptop"]);
+    let prepare = "ssh-keygen -q -t ed25519 -N '' -f key
+                   echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start";
+    capture(&mut world.shell(1, prepare))?;
+    let _backends = (world.start_shell(1, &SSHD.replace("2222", "22"))?, Web::start(world, 1)?);
+    // ssh ignores HOME, so a wrapper names the files.
+    laptop.write("bin/ssh", &format!("#!/bin/sh\nPATH=${{PATH#*:}}\nexec {SSH} \"$@\""))?;
+    laptop.run("cp ../key . && touch ssh_config")?;
+
+    let [offer, list, ssh, forward] = manual::SERVICES.commands()?;
+    cellar.run("id-node init office --no-start")?;
+    let (_server, mut client) = (cellar.start_node(&offer)?, cellar.invite(laptop)?);
+    laptop.eventually(&list, &["ssh", "cellar", "22", "up"])?;
+    laptop.eventually(&list, &["web", "cellar", "8080", "up"])?;
+    laptop.expect(&format!("echo 'echo $SSH_CONNECTION' | {ssh}"), 0, &["127.0.0.1 22"])?;
+    let _forward = laptop.start(&forward, "listening: 127.0.0.1:8000")?;
+    laptop.expect(GET, 0, &["200 OK"])?;
+
+    let [drain, undo] = manual::DRAIN.commands()?;
+    cellar.run(&drain)?;
+    laptop.eventually(&list, &["web", "draining"])?;
+    ensure!(laptop.attempt(GET)?.0 != Some(0), "a drained service accepts connections");
+    cellar.run(&undo)?;
+    laptop.eventually(GET, &["200 OK"])?;
+
+    // Another user sees only the file that a system service publishes in /run.
+    let [export, key, list] = manual::SERVICE_USER.commands()?;
+    let user = Machine { name: "user", ..laptop };
+    let list = format!("mount -n --bind ../laptop/run /run && {export} && {list}");
+    let service = "RUNTIME_DIRECTORY=\"$HOME/run/id-node\" id-node --config id-node.toml";
+    client.stop(Signal::SIGTERM)?;
+    laptop.run("mkdir -p run/id-node && touch id-node.toml")?;
+    let client = laptop.start_node(service)?;
+    user.run(&format!("{export} && {key}"))?;
+    user.ensure_private(".id-key")?;
+    laptop.write("id-node.toml", &format!("service-user = '{}'", user.refused_id(&list)?))?;
+    client.signal(Signal::SIGHUP)?;
+    user.eventually(&list, &["web", "cellar", "up"])?;
+    Ok(Finding::count(0))
+}

@@ -1,0 +1,70 @@
+//! The node's DNS server, with real clients.
+
+use anyhow::{Result, ensure};
+use id_testbed::project::capture;
+
+use super::{WEB, await_up, office, served_by, sockets::Web, until, write_recipe};
+use crate::{
+    network::{Nat, addr, addr6, has_ipv6},
+    report::Finding,
+    world::World,
+};
+
+pub(super) const DNS: &str = "dns = '127.0.0.1:8600'";
+const DNSMASQ: &str =
+    "exec dnsmasq --no-daemon --conf-file=dnsmasq.conf --no-resolv --port 5300 2>&1";
+
+/// Returns the sorted lines of a query to a port of host 1.
+fn dig(world: &World, port: u16, args: &str) -> Result<Vec<String>> {
+    let script = format!("dig @127.0.0.1 -p {port} {args} | sort");
+    Ok(capture(&mut world.shell(1, &script))?.lines().map(str::to_owned).collect())
+}
+
+pub(crate) fn records(world: &mut World) -> Result<Finding> {
+    world.move_home(4, Nat::Usual)?;
+    let webs = [Web::start(world, 2)?, Web::start(world, 3)?, Web::start(world, 4)?];
+    // Host 3 also announces the address of another node.
+    let liar = format!("{WEB}\nadvertise = '{}:4433,[{}]'", addr(2), addr6(3));
+    world.fix_port(3)?;
+    office(world, &[DNS, &format!("{WEB}\nbind = '0.0.0.0:4433'"), &liar, WEB])?;
+    await_up(world, 1, 3)?;
+    write_recipe(world, "dnsmasq.conf", "server=")?;
+    write_recipe(world, "haproxy.cfg", "resolvers ")?;
+    let _servers = [
+        world.start_shell(1, DNSMASQ)?,
+        world.start_shell(1, "exec haproxy -q -n 400 -f haproxy.cfg")?,
+    ];
+    let awaits = |port, query: &str, lines: &[String]| {
+        until(&format!("{query} gives {lines:?}"), || {
+            Ok(dig(world, port, &format!("+short {query}"))? == lines)
+        })
+    };
+    let targets = [2, 3].map(|host| format!("1 1 8080 n0{host}.node.office.internal."));
+    for (port, transport) in [(8600, "+notcp"), (8600, "+tcp"), (5300, "+notcp")] {
+        awaits(port, &format!("{transport} web.service.office.internal"), &[addr(2), addr(3)])?;
+        awaits(port, &format!("{transport} web.service.office.internal SRV"), &targets)?;
+    }
+    awaits(8600, "n01.node.office.internal", &[addr(1)])?;
+    awaits(8600, "n03.web.service.office.internal", &[addr(3)])?;
+    if has_ipv6() {
+        awaits(8600, "n03.node.office.internal AAAA", &[addr6(3)])?;
+    }
+    for (name, expected) in [
+        ("example.org", "REFUSED"),
+        ("db.service.office.internal", "NXDOMAIN"),
+        ("n04.node.office.internal", "ANSWER: 0"),
+    ] {
+        let response = dig(world, 8600, name)?.join("\n");
+        ensure!(response.contains(expected), "{response}");
+    }
+    let balances = |hosts: &[usize]| {
+        until(&format!("HAProxy uses {hosts:?}"), || {
+            Ok(served_by(world, 8000).is_ok_and(|it| it == hosts))
+        })
+    };
+    balances(&[2, 3])?;
+    webs[0].set_healthy(false);
+    awaits(5300, "web.service.office.internal", &[addr(3)])?;
+    balances(&[3])?;
+    Ok(Finding::count(0))
+}

@@ -1,0 +1,319 @@
+//! Members behind NAT reach each other through hubs, with the README's commands.
+
+pub(crate) mod costs;
+
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use id_testbed::project::capture;
+
+use super::{
+    await_agreement, await_up, expect_reset, fails,
+    sockets::{accept, connect, echo, forward, listen, ping, serve},
+    ssh::{SSH, SSHD},
+    until, write_recipe,
+};
+use crate::{
+    network::Nat::{self, Strict, Usual},
+    report::Finding,
+    world::World,
+};
+
+/// The delay of each packet that a host sends. A round trip through a hub has four.
+const DELAY: Duration = Duration::from_millis(20);
+const ECHO: &str = "echo=7,check=none";
+
+/// Puts the last hosts behind these NATs. mDNS would not cross the internet.
+fn homes(world: &mut World, nats: &[Nat]) -> Result<()> {
+    let first = world.n_hosts() + 1 - nats.len();
+    (first..).zip(nats).try_for_each(|(host, nat)| world.move_home(host, *nat))?;
+    world.mute_mdns()
+}
+
+fn found(world: &mut World, flags: &[&str]) -> Result<()> {
+    world.start(1, &[&["init", "office", "--bind", "0.0.0.0:4433"], flags].concat())
+}
+
+/// Lets `host` join, with an echo service.
+fn join(world: &mut World, host: usize, flags: &[&str]) -> Result<()> {
+    serve(listen(world, host, 7)?, echo);
+    let [invitation, _] = world.expect(1, &["invite", "--name", &name(host)], 0)?;
+    world.start(host, &[&["join", &invitation, "--service", ECHO], flags].concat())
+}
+
+/// Starts a hub on host 1, and a spoke behind each NAT. Each joins after the last is connected.
+fn star(world: &mut World, nats: &[Nat], flags: &[&str]) -> Result<Vec<usize>> {
+    world.impair(0, DELAY)?;
+    homes(world, nats)?;
+    found(world, &[])?;
+    let spokes: Vec<_> = (2..=world.n_hosts()).collect();
+    for &host in &spokes {
+        join(world, host, flags)?;
+        await_count(world, 1, "relay_clients", host as u64)?;
+    }
+    await_agreement(world, &world.running())?;
+    Ok(spokes)
+}
+
+fn name(host: usize) -> String {
+    format!("n{host:02}")
+}
+
+fn counter(world: &World, host: usize, name: &str) -> Result<u64> {
+    let status = world.document(host, &["status"])?;
+    status["status"]["counters"][name].as_u64().with_context(|| format!("no {name} in {status}"))
+}
+
+fn await_count(world: &World, host: usize, name: &str, n: u64) -> Result<()> {
+    until(&format!("host {host} counts {n} {name}"), || Ok(counter(world, host, name)? >= n))
+}
+
+fn echoes(world: &World, from: usize, to: usize) -> bool {
+    let script = format!("printf x | id-cli connect {} echo", name(to));
+    capture(&mut world.shell(from, &script)).is_ok_and(|it| it == "x")
+}
+
+/// Returns the time from a connection to a forwarded port until its first byte has come back.
+fn first_byte(world: &World, from: usize, to: usize) -> Result<Duration> {
+    let port = 7000 + to as u16;
+    let _forwarder = forward(world, from, &format!("{port} echo --on {}", name(to)))?;
+    let start = Instant::now();
+    ping(&connect(world, from, port)?).with_context(|| format!("from {from} to {to}"))?;
+    Ok(start.elapsed())
+}
+
+/// Returns the time until a new connection works. Attempts overlap, as those of several users would.
+fn reached_after(world: &World, start: Instant, from: usize, to: usize) -> Result<Duration> {
+    let script = format!("printf x | timeout 2 id-cli connect {} echo", name(to));
+    until(&format!("host {from} reaches {to}"), || {
+        Ok(capture(&mut world.shell(from, &script)).is_ok())
+    })?;
+    Ok(start.elapsed())
+}
+
+/// All pairs of two ordinary and two port-randomising NATs, and then without UDP at one of each.
+pub(crate) fn all_pairs(world: &mut World) -> Result<Finding> {
+    let spokes =
+        star(world, &[Usual, Usual, Strict, Strict], &["--service", "ssh=2222,check=none"])?;
+    capture(&mut world.shell(1, "ssh-keygen -q -t ed25519 -N '' -f key; echo content >file"))?;
+    write_recipe(world, "ssh_config", "Host ")?;
+    capture(&mut world.shell(1, "sed -i 's/cellar/n0?/' ssh_config"))?;
+    let _servers =
+        spokes.iter().map(|it| world.start_shell(*it, SSHD)).collect::<Result<Vec<_>>>()?;
+    let pairs =
+        || spokes.iter().flat_map(|a| spokes.iter().filter(move |b| a < *b).map(|b| (*a, *b)));
+    for &host in &spokes {
+        await_up(world, host, 2 * spokes.len())?;
+        capture(&mut world.shell(host, "id-cli put file"))?;
+    }
+    let mut times = pairs().map(|(a, b)| first_byte(world, a, b)).collect::<Result<Vec<_>>>()?;
+    times.sort();
+    let use_all = |world: &World| {
+        for (from, to) in pairs().flat_map(|(a, b)| [(a, b), (b, a)]) {
+            let to = name(to);
+            let script = format!(
+                "{SSH} {to} true; id-cli ping {to}; id-cli get file:got --from {to}; cmp file got; rm got"
+            );
+            capture(&mut world.shell(from, &script))
+                .with_context(|| format!("from {from} to {to}"))?;
+        }
+        for host in world.running() {
+            let crawl = world.document(host, &["peers", "--depth", "-1"])?;
+            let peers = crawl["peers"].as_array().into_iter().flatten();
+            ensure!(peers.filter(|it| it["status"] == "answered").count() == 5, "{crawl}");
+        }
+        anyhow::Ok(())
+    };
+    let dial = |host, ticket: &str, flag: &str| {
+        let args = ["dial", ticket.trim(), "n02", "n03", "n04", "n05", flag];
+        capture(world.lab_command(host).args(args.iter().filter(|it| !it.is_empty())))
+            .context("a library's dial")
+    };
+    use_all(world)?;
+    let [ticket, invitation] = ["ticket --with-secret", "invite --reusable"]
+        .map(|it| capture(&mut world.shell(1, &format!("id-cli {it}"))));
+    let (ticket, invitation) = (ticket?, invitation?);
+    [2, 4].into_iter().try_for_each(|host| dial(host, &ticket, "--crawl").map(drop))?;
+    world.expect(2, &["doctor"], 0)?;
+    let (start, n_lost) = (Instant::now(), super::costs::n_removed(world)?);
+    [2, 4].into_iter().try_for_each(|host| world.network().block_udp(host))?;
+    for (a, b) in pairs() {
+        reached_after(world, start, a, b)?;
+    }
+    let without_udp = start.elapsed();
+    use_all(world).context("without UDP")?;
+    dial(4, &ticket, "--crawl").context("without UDP")?;
+    let n_lost = super::costs::n_removed(world)? - n_lost;
+    [3, 5].into_iter().try_for_each(|host| dial(host, &invitation, "").map(drop))?;
+    let note = format!(
+        "first bytes {times:.2?}; {without_udp:.1?} after UDP was blocked, all pairs work; {n_lost} peers were removed"
+    );
+    Ok(Finding::took(times[times.len() - 1]).noting(note))
+}
+
+/// Returns the bytes that the hub has relayed while `len` bytes went there and back.
+fn relayed(world: &World, mut stream: &TcpStream, len: usize) -> Result<u64> {
+    let before = counter(world, 1, "relay_bytes")?;
+    std::thread::scope(|scope| {
+        scope.spawn(move || (0..len / 10_000).try_for_each(|_| { stream }.write_all(&[0; 10_000])));
+        (0..len / 10_000).try_for_each(|_| stream.read_exact(&mut [0; 10_000]))
+    })?;
+    Ok(counter(world, 1, "relay_bytes")? - before)
+}
+
+/// Two ordinary NATs get a direct path, for a service and for `id-cli get`.
+pub(crate) fn direct(world: &mut World, megabytes: usize) -> Result<Finding> {
+    star(world, &[Usual, Usual], &[])?;
+    await_up(world, 2, 2)?;
+    let _forwarder = forward(world, 2, "7000 echo --on n03")?;
+    let (start, before, stream) =
+        (Instant::now(), counter(world, 1, "relay_bytes")?, connect(world, 2, 7000)?);
+    until("the path is direct", || Ok(relayed(world, &stream, 20_000)? < 10_000))?;
+    let (took, len) = (start.elapsed(), megabytes * 1_000_000);
+    relayed(world, &stream, len / 2)?;
+    let of_service = counter(world, 1, "relay_bytes")? - before;
+    capture(&mut world.shell(3, &format!("head -c {len} /dev/urandom >file; id-cli put file")))?;
+    capture(&mut world.shell(2, "id-cli get file:got --from n03; cmp file got"))?;
+    let of_get = counter(world, 1, "relay_bytes")? - before - of_service;
+    let note = format!(
+        "of {megabytes} MB, the hub carried {of_service} bytes for a service, and {of_get} for `get`"
+    );
+    ensure!(of_service.max(of_get) < (len as u64 / 50).max(2_000_000), "{note}");
+    Ok(Finding::took(took).noting(note))
+}
+
+/// Two hubs; the one that most spokes use loses power.
+pub(crate) fn hub_lost(world: &mut World) -> Result<Finding> {
+    world.impair(0, DELAY)?;
+    homes(world, &[Usual, Usual, Strict, Strict])?;
+    found(world, &[])?;
+    join(world, 2, &["--serve-relay", "--bind", "0.0.0.0:4433"])?;
+    (3..=6).try_for_each(|host| join(world, host, &[]))?;
+    (3..=6).try_for_each(|host| {
+        await_count(world, host, "hubs_up", 2).and_then(|()| await_up(world, host, 5))
+    })?;
+    let _forwarder = forward(world, 3, "7000 echo --on n04")?;
+    let direct = connect(world, 3, 7000)?;
+    let bytes =
+        || anyhow::Ok([counter(world, 1, "relay_bytes")?, counter(world, 2, "relay_bytes")?]);
+    let carried = |stream: &TcpStream| {
+        let before = bytes()?;
+        relayed(world, stream, 100_000)?;
+        bytes().map(|after| [after[0] - before[0], after[1] - before[1]])
+    };
+    until("the path is direct", || Ok(carried(&direct)?.iter().sum::<u64>() < 50_000))?;
+    let _other = forward(world, 5, "7000 echo --on n06")?;
+    let [first, second] = carried(&connect(world, 5, 7000)?)?;
+    let (lost, start) = (if first > second { 1 } else { 2 }, Instant::now());
+    world.switch_off(&[lost])?;
+    world.kill(&[lost]);
+    let mut took = Duration::ZERO;
+    for (from, to) in [(5, 6), (6, 5), (3, 5), (6, 4)] {
+        took = reached_after(world, start, from, to)?;
+        ping(&direct).context("the direct connection")?;
+    }
+    world.expect(5, &["ping", "n06"], 0)?;
+    Ok(Finding::took(took).noting(format!("hub {lost} was lost")))
+}
+
+/// Host 3 moves to the network of host 4, which runs no node.
+pub(crate) fn moved(world: &mut World) -> Result<Finding> {
+    world.impair(0, DELAY)?;
+    homes(world, &[Strict, Usual, Strict])?;
+    found(world, &[])?;
+    (2..=3).try_for_each(|host| join(world, host, &[]))?;
+    await_up(world, 2, 2)?;
+    reached_after(world, Instant::now(), 2, 3)?;
+    world.move_beside(3, 4)?;
+    let start = Instant::now();
+    reached_after(world, start, 2, 3)?;
+    Ok(Finding::took(reached_after(world, start, 3, 2)?))
+}
+
+/// The commands name a missing hub and then a closed port, and their advice works.
+pub(crate) fn advice(world: &mut World) -> Result<Finding> {
+    homes(world, &[Strict, Strict])?;
+    found(world, &["--serve-relay=false"])?;
+    (2..=3).try_for_each(|host| join(world, host, &[]))?;
+    await_up(world, 2, 2)?;
+    let all_say = |world: &World, text: &str| {
+        std::thread::scope(|scope| {
+            let connect = scope.spawn(|| fails(world, 2, "connect n03 echo", 5, text));
+            fails(world, 2, "ping n03 --timeout 2", 5, text)?;
+            let [report, _] = world.expect(2, &["doctor"], 3)?;
+            ensure!(report.contains(text), "{report}");
+            connect.join().ok().context("a thread has panicked")?
+        })
+    };
+    all_say(world, "`id-node config set serve-relay=true`")?;
+    let firewall = "nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; \
+                    add rule inet f i iifname eth0 tcp dport 4433 drop'";
+    capture(&mut world.shell(1, firewall))?;
+    ensure!(world.run_node(1, &["config", "set", "serve-relay=true"])?.0 == Some(0));
+    world.stop(&[1])?;
+    world.start(1, &[])?;
+    until("the closed port is logged", || Ok(!world.logged(2, "hub_closed")?.is_empty()))?;
+    all_say(world, "open TCP port 4433 of the hub n01")?;
+    capture(&mut world.shell(1, "nft delete table inet f"))?;
+    let took = reached_after(world, Instant::now(), 2, 3)?;
+    world.expect(2, &["doctor"], 0)?;
+    Ok(Finding::took(took))
+}
+
+/// A revoked member loses its relayed connection, and the relay itself.
+pub(crate) fn revoked(world: &mut World) -> Result<Finding> {
+    let backend = listen(world, 2, 9)?;
+    star(world, &[Strict, Strict, Strict], &["--service", "raw=9,check=none"])?;
+    await_up(world, 3, 6)?;
+    let _forwarder = forward(world, 3, "9000 raw --on n02")?;
+    let (_client, server) = (connect(world, 3, 9000)?, accept(&backend)?);
+    let (n_clients, start) = (counter(world, 1, "relay_clients")?, Instant::now());
+    let mut revoke = world.start_cli(1, &["revoke", "n03"])?;
+    expect_reset(&server)?;
+    until("the relay drops it", || Ok(counter(world, 1, "relay_clients")? < n_clients))?;
+    let took = start.elapsed();
+    ensure!(revoke.ended()?.success());
+    await_count(world, 1, "relay_refused", 1)?;
+    super::super::roster::await_one_network(world, &[1, 2, 4], &[3])?;
+    ensure!(!echoes(world, 3, 2) && echoes(world, 4, 2));
+    world.expect(4, &["ping", "n02"], 0)?;
+    Ok(Finding::took(took))
+}
+
+/// An invitation passes on the founder's relay, which lasts over a restart.
+pub(crate) fn inherited(world: &mut World) -> Result<Finding> {
+    homes(world, &[Strict, Strict])?;
+    let (relay, start) = (world.start_relay()?, Instant::now());
+    found(world, &["--relay", &relay])?;
+    join(world, 2, &[])?;
+    await_up(world, 1, 1)?;
+    world.stop(&[2])?;
+    world.start(2, &[])?;
+    Ok(Finding::took(reached_after(world, start, 1, 2)?))
+}
+
+/// A member announces a relay of its own choice, and a hub at another host's address.
+pub(crate) fn third_party(world: &mut World) -> Result<Finding> {
+    homes(world, &[Usual, Usual])?;
+    let outsider = listen(world, 2, 4433)?;
+    let (relay, ip) = (world.start_relay()?, world.network().addrs(2).0);
+    found(world, &[])?;
+    join(world, 3, &["--relay", &relay, "--serve-relay", "--advertise", &format!("{ip}:4433")])?;
+    join(world, 4, &[])?;
+    let count = "nft 'add table inet f; add chain inet f o { type filter hook output priority 0; }; \
+                 add rule inet f o tcp dport 3340 counter'";
+    [1, 4].into_iter().try_for_each(|host| capture(&mut world.shell(host, count)).map(drop))?;
+    await_count(world, 4, "hubs_down", 1)?;
+    let script = "id-cli peers --depth -1 --json --timeout 4 & id-cli ping n03 --timeout 4 & id-cli doctor & \
+                  timeout 4 id-cli connect n03 echo </dev/null & wait; nft list table inet f";
+    let mut n_contacts = 0;
+    for host in [4, 1] {
+        n_contacts += usize::from(!capture(&mut world.shell(host, script))?.contains("packets 0 "));
+    }
+    outsider.set_nonblocking(true)?;
+    Ok(Finding::count(n_contacts + usize::from(outsider.accept().is_ok())))
+}

@@ -1,0 +1,98 @@
+//! What is done to a host that a doctor is called to, and the doctor.
+
+use std::{
+    fs::{self, File},
+    io::Write,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result};
+use id_harness::forget_settings;
+use id_testbed::project::pass;
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use super::World;
+use crate::network::addr;
+
+/// What a doctor says.
+#[derive(Debug)]
+pub(crate) struct Report {
+    /// The document.
+    pub(crate) json: Value,
+    pub(crate) exit_code: Option<i32>,
+    pub(crate) took: Duration,
+}
+
+impl World {
+    /// Runs `id-cli doctor` on `host`, on its data directory and with these settings.
+    pub(crate) fn doctor(&self, host: usize, flags: &[&str]) -> Result<Report> {
+        let mut doctor = self.network.command(host, &self.tools.cli);
+        doctor.args(["doctor", "--json", "--data-dir"]).arg(self.data_dir(host)).args(flags);
+        forget_settings(&mut doctor);
+        let started = Instant::now();
+        let output = doctor.output().context("can't run id-cli")?;
+        let took = started.elapsed();
+        fs::write(self.files.join(format!("doctor{host:02}.json")), &output.stdout)?;
+        fs::write(self.files.join(format!("doctor{host:02}.log")), &output.stderr)?;
+        let json = serde_json::from_slice(&output.stdout)
+            .with_context(|| format!("no document: {}", String::from_utf8_lossy(&output.stderr)))?;
+        Ok(Report { json, exit_code: output.status.code(), took })
+    }
+
+    /// Drops all UDP from and to `host`, somewhere on its way; TCP passes. Needs nft.
+    pub(crate) fn block_udp(&self, host: usize) -> Result<()> {
+        self.network.block_udp(host)
+    }
+
+    /// The firewall of `host` itself: these rules for what comes in, and none for its own packets to itself. Needs nft.
+    pub(crate) fn set_firewall(&self, host: usize, rules: &str) -> Result<()> {
+        let path = self.files.join(format!("firewall{host:02}"));
+        let chain = "type filter hook input priority 0; policy accept;\niifname lo accept\n";
+        fs::write(
+            &path,
+            format!("flush ruleset\ntable inet host {{\nchain in {{\n{chain}{rules}\n}}\n}}\n"),
+        )?;
+        pass(self.network.command(host, "nft".as_ref()).arg("-f").arg(path))
+    }
+
+    /// Sends a signal to the node on `host`.
+    pub(crate) fn signal(&self, host: usize, signal: Signal) -> Result<()> {
+        self.node(host)?.program.signal(signal)
+    }
+
+    /// Starts all nodes but the one on `host` again, with other flags.
+    pub(crate) fn restart_others(&mut self, host: usize, flags: &[&str]) -> Result<()> {
+        let others: Vec<usize> = (1..=self.n_hosts()).filter(|other| *other != host).collect();
+        self.stop(&others)?;
+        self.start_together(&others, flags).map(drop)
+    }
+
+    /// Shifts the wall clock of programs that are started on `host` from now on.
+    pub(crate) fn shift_clock(&mut self, host: usize, offset: &str) -> Result<()> {
+        self.network.shift_clock(host, offset)
+    }
+
+    /// Makes the data directory of `host` a small disk without any room left.
+    pub(crate) fn fill_disk(&self, host: usize) -> Result<()> {
+        let dir = self.data_dir(host);
+        fs::create_dir_all(&dir)?;
+        pass(Command::new("mount").args(["-t", "tmpfs", "-o", "size=256k", "lab"]).arg(&dir))?;
+        let mut file = File::create(dir.join("something-else"))?;
+        loop {
+            match file.write_all(&[0; 4096]) {
+                Ok(()) => {}
+                Err(error) if error.kind() == std::io::ErrorKind::StorageFull => return Ok(()),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Starts a peer of a newer protocol on `host`, and returns how to name it.
+    pub(crate) fn start_newer_peer(&mut self, host: usize) -> Result<String> {
+        let bind = format!("{}:4433", addr(host));
+        self.help(host, "newer-peer", &["newer-peer", "--bind", &bind])?;
+        self.helper("newer-peer")?.hear(&["@"])
+    }
+}

@@ -1,0 +1,77 @@
+//! What a node says at `/metrics`, read by the tools that others read it with, and the rules made for it.
+
+use std::{
+    fs,
+    io::{Read, Write},
+    net::TcpStream,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use id_harness::{Program, Watchdog};
+use id_testbed::project::{Project, pass};
+
+const RULES: &str = "docs/alerts.yml";
+/// Whether each fires where it should, and nowhere else.
+const RULES_TEST: &str = "testing/system/alerts.test.yml";
+/// How long an answer may take. Origin: a guess; it takes milliseconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Reads OpenMetrics as strictly as its specification is.
+const PARSE: &str = "import sys
+from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse
+families = list(parse(sys.stdin.read()))
+assert len(families) > 20, families";
+
+/// Checks the alert rules with promtool, and a node's metrics with Prometheus' parser.
+pub fn check(project: &Project) -> Result<()> {
+    check_names(project)?;
+    pass(Command::new("promtool").args(["check", "rules"]).arg(project.root.join(RULES)))?;
+    pass(Command::new("promtool").args(["test", "rules"]).arg(project.root.join(RULES_TEST)))?;
+    read_by(Command::new("python3").args(["-c", PARSE]), &scrape(project)?)
+}
+
+/// Each rule needs its place in the test of them.
+fn check_names(project: &Project) -> Result<()> {
+    let rules = fs::read_to_string(project.root.join(RULES))?;
+    let test = fs::read_to_string(project.root.join(RULES_TEST))?;
+    for name in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        ensure!(
+            test.contains(&format!("alertname=\"{name}\"")),
+            "{RULES_TEST} doesn't test {name}"
+        );
+    }
+    Ok(())
+}
+
+/// What a node that has just started says.
+fn scrape(project: &Project) -> Result<String> {
+    let dir = project.target_dir().join("metrics");
+    fs::create_dir_all(&dir)?;
+    let watchdog = Watchdog::start(&dir)?;
+    let mut node = Command::new(project.built_binaries()?.node);
+    node.args(["--ephemeral", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
+    let node = Program::start(&watchdog, node.args(["--no-dht", "--no-relay", "--no-mdns"]))?;
+    let page = node.value("http")?;
+    let host = page.strip_prefix("http://").and_then(|page| page.strip_suffix("/peers"));
+    get(host.context("id-node serves no HTTP")?, "/metrics")
+}
+
+fn get(host: &str, path: &str) -> Result<String> {
+    let mut stream = TcpStream::connect(host)?;
+    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
+    ensure!(head.starts_with("HTTP/1.1 200 "), "{path}: {head}");
+    Ok(body.to_owned())
+}
+
+fn read_by(command: &mut Command, text: &str) -> Result<()> {
+    let mut reader = command.stdin(Stdio::piped()).spawn()?;
+    reader.stdin.take().context("stdin isn't a pipe")?.write_all(text.as_bytes())?;
+    let status = reader.wait()?;
+    ensure!(status.success(), "/metrics is no OpenMetrics ({status})");
+    Ok(())
+}

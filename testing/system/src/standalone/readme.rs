@@ -1,0 +1,77 @@
+//! The program that README shows, with the dependencies that stand above it, in a folder where nothing else is.
+
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+    process::Stdio,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use id_harness::{Program, Watchdog};
+use id_testbed::{
+    between,
+    project::Project,
+    swarm::{Loopback, no_loopback},
+};
+
+use super::compile;
+
+/// An example that needs the same, and finds others by itself, too.
+const PIPE: &str = "crates/id-discovery/examples/pipe.rs";
+
+/// Two of them find each other, on a machine without a network.
+pub(super) fn check(project: &Project, dir: &Path) -> Result<()> {
+    let program = build(project, dir)?;
+    if let Some(obstacle) = no_loopback() {
+        bail!("cannot run the README's program: {obstacle}");
+    }
+    let scratch = tempfile::tempdir()?;
+    let watchdog = Watchdog::start(scratch.path())?;
+    let loopback = Loopback::new(&watchdog)?;
+    let start = || Program::start(&watchdog, &mut loopback.command(&program));
+    let mut both = [start()?, start()?];
+    for program in &mut both {
+        program.hear(&["connected to "])?;
+        program.hear(&["has connected to us"])?;
+        ensure!(program.ended()?.success(), "README's program fails");
+    }
+    println!("README's program finds another one");
+    check_pipe(&program.with_file_name("pipe"))
+}
+
+/// Runs both ends of the `pipe` example in a network namespace, and sends a line each way.
+pub fn check_pipe(program: &Path) -> Result<()> {
+    let scratch = tempfile::tempdir()?;
+    let watchdog = Watchdog::start(scratch.path())?;
+    let loopback = Loopback::new(&watchdog)?;
+    let pipe = |role| {
+        let mut pipe = loopback.command(program);
+        Program::start(&watchdog, pipe.args([role, "cellar"]).stdin(Stdio::piped()))
+    };
+    let mut ends = [pipe("listen")?, pipe("connect")?];
+    for (at, said) in [(1, "down"), (0, "up")] {
+        ends[at].write(said)?;
+        ends[1 - at].hear(&[said])?;
+    }
+    println!("a pipe is found by its name");
+    Ok(())
+}
+
+fn build(project: &Project, dir: &Path) -> Result<PathBuf> {
+    let readme = fs::read_to_string(project.root.join("README.md"))?;
+    let block = |language: &str| {
+        let block = between(&readme, &format!("```{language}\n"), "```");
+        block.with_context(|| format!("README.md has no block of {language}"))
+    };
+    let program = dir.join("readme");
+    fs::create_dir_all(program.join("src/bin"))?;
+    fs::copy(project.root.join(PIPE), program.join("src/bin/pipe.rs"))?;
+    // It names a clone that is beside it.
+    let clone = dir.join("id");
+    let _ = fs::remove_file(&clone);
+    symlink(&project.root, clone)?;
+    fs::write(program.join("src/main.rs"), block("rust")?)?;
+    compile(project, dir, &program, block("toml")?, false)?;
+    Ok(dir.join("target/debug/readme"))
+}

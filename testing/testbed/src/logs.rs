@@ -1,0 +1,453 @@
+//! A node's own account of its table: the JSON log that it writes to stderr.
+//!
+//! Its timestamps have microseconds and all nodes run on one clock, so what is computed from them is
+//! exact. How often we read the file only delays when we notice.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io::{BufRead, BufReader},
+    ops::Range,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+/// One line of the log that is about peers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// When the node wrote it.
+    pub at: SystemTime,
+    /// What happened.
+    pub event: Event,
+}
+
+/// What happened to whom; each with a node id of 64 hex digits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// A gossip neighbour was won.
+    NeighbourUp,
+    /// A gossip neighbour was lost.
+    NeighbourDown,
+    /// The table holds one more peer.
+    Added(String),
+    /// The table holds one peer less.
+    Removed(String),
+}
+
+/// A log that is still being written.
+#[derive(Debug)]
+pub struct Log {
+    path: PathBuf,
+    reader: BufReader<File>,
+    unfinished_line: String,
+    entries: Vec<Entry>,
+    table: Table,
+}
+
+/// Whom the node lists, each with the networks in whose tables it is: several, while their secret is being changed.
+#[derive(Debug, Default)]
+struct Table {
+    peers: BTreeMap<String, BTreeSet<String>>,
+    /// The networks that the node is in, and since when these.
+    networks: BTreeSet<String>,
+    networks_since: Option<SystemTime>,
+}
+
+impl Log {
+    /// Opens the log at `path`; nothing is read yet.
+    pub fn open(path: &Path) -> Result<Self> {
+        let file = File::open(path).with_context(|| format!("can't read {}", path.display()))?;
+        Ok(Self {
+            path: path.to_owned(),
+            reader: BufReader::new(file),
+            unfinished_line: String::new(),
+            entries: Vec::new(),
+            table: Table::default(),
+        })
+    }
+
+    /// Where it is.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Reads what was written since the last time.
+    pub fn follow(&mut self) -> Result<()> {
+        while self.reader.read_line(&mut self.unfinished_line)? > 0 {
+            if !self.unfinished_line.ends_with('\n') {
+                break;
+            }
+            if let Some((at, line)) = parse(&self.unfinished_line) {
+                let events = self.table.take_in(at, line);
+                self.entries.extend(events.into_iter().map(|event| Entry { at, event }));
+            }
+            self.unfinished_line.clear();
+        }
+        Ok(())
+    }
+
+    /// When the node won its first neighbour.
+    pub fn first_neighbour_at(&self) -> Option<SystemTime> {
+        let up = self.entries.iter().find(|entry| entry.event == Event::NeighbourUp);
+        up.map(|entry| entry.at)
+    }
+
+    /// When the node won a neighbour after `start`, if it still has one.
+    pub fn neighbour_after(&self, start: SystemTime) -> Option<SystemTime> {
+        let changes = self.entries.iter().rev().take_while(|entry| entry.at > start);
+        let is_change = |event: &Event| matches!(event, Event::NeighbourUp | Event::NeighbourDown);
+        let last = changes.into_iter().find(|entry| is_change(&entry.event))?;
+        (last.event == Event::NeighbourUp).then_some(last.at)
+    }
+
+    /// How often a neighbour was won or lost after `start`, up to `end`.
+    pub fn n_neighbour_changes(&self, start: SystemTime, end: SystemTime) -> usize {
+        let is_change = |event| matches!(event, &Event::NeighbourUp | &Event::NeighbourDown);
+        let is_then = |at| start < at && at <= end;
+        self.entries.iter().filter(|entry| is_change(&entry.event) && is_then(entry.at)).count()
+    }
+
+    /// Whether the node has ever lost its last neighbour.
+    pub fn was_isolated(&self) -> bool {
+        let mut n_neighbours = 0_usize;
+        self.entries.iter().any(|entry| match entry.event {
+            Event::NeighbourUp => {
+                n_neighbours += 1;
+                false
+            }
+            Event::NeighbourDown => {
+                n_neighbours = n_neighbours.saturating_sub(1);
+                n_neighbours == 0
+            }
+            _ => false,
+        })
+    }
+
+    /// When the table held whom, up to `end`.
+    pub fn listed(&self, end: SystemTime) -> BTreeMap<String, Vec<Range<SystemTime>>> {
+        let mut listed: BTreeMap<String, Vec<Range<SystemTime>>> = BTreeMap::new();
+        for entry in &self.entries {
+            match &entry.event {
+                Event::Added(peer) => {
+                    listed.entry(peer.clone()).or_default().push(entry.at..end);
+                }
+                Event::Removed(peer) => {
+                    if let Some(last) = listed.get_mut(peer).and_then(|spans| spans.last_mut()) {
+                        last.end = entry.at.min(end);
+                    }
+                }
+                Event::NeighbourUp | Event::NeighbourDown => {}
+            }
+        }
+        listed
+    }
+
+    /// How many peers the table holds.
+    pub fn n_held(&self) -> usize {
+        self.table.peers.len()
+    }
+
+    /// Since when the node is in one network only, if it is; and in which.
+    pub fn alone_in(&self) -> Option<(&str, SystemTime)> {
+        let [only] = &self.table.networks.iter().collect::<Vec<_>>()[..] else { return None };
+        Some((only, self.table.networks_since?))
+    }
+
+    /// Since when the table holds all `wanted`, if it does; the time of the last addition among them.
+    pub fn holds_since(&self, wanted: &BTreeSet<String>) -> Option<SystemTime> {
+        if !wanted.iter().all(|peer| self.table.peers.contains_key(peer)) {
+            return None;
+        }
+        let last = self
+            .entries
+            .iter()
+            .rev()
+            .find(|entry| matches!(&entry.event, Event::Added(peer) if wanted.contains(peer)));
+        last.map(|entry| entry.at)
+    }
+
+    /// Since when the table lacks `peer`, after it held it.
+    pub fn lacks_since(&self, peer: &str) -> Option<SystemTime> {
+        if self.table.peers.contains_key(peer) {
+            return None;
+        }
+        let last = self
+            .entries
+            .iter()
+            .rev()
+            .find(|entry| matches!(&entry.event, Event::Removed(gone) if gone == peer));
+        last.map(|entry| entry.at)
+    }
+
+    /// Who was removed from the table after `at`, each time.
+    pub fn removed_after(&self, at: SystemTime) -> impl Iterator<Item = &str> {
+        let later = self.entries.iter().filter(move |entry| entry.at > at);
+        later.filter_map(|entry| match &entry.event {
+            Event::Removed(peer) => Some(peer.as_str()),
+            _ => None,
+        })
+    }
+
+    /// The last lines of the file, for a report of failure.
+    pub fn tail(&self) -> String {
+        tail(&self.path)
+    }
+}
+
+/// The last lines of the file at `path`, for a report of failure.
+pub fn tail(path: &Path) -> String {
+    const LINES: usize = 5;
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(LINES)..].join("\n")
+}
+
+/// What a line says.
+#[derive(Debug)]
+enum Line {
+    Neighbour(Event),
+    Added { peer: String, network: String },
+    Removed { peer: String, network: String },
+    NetworkJoined(String),
+    NetworkLeft(String),
+}
+
+impl Table {
+    /// What it means to who sees all networks as one.
+    fn take_in(&mut self, at: SystemTime, line: Line) -> Vec<Event> {
+        match line {
+            Line::Neighbour(event) => vec![event],
+            Line::Added { peer, network } => {
+                let networks = self.peers.entry(peer.clone()).or_default();
+                networks.insert(network);
+                if networks.len() == 1 { vec![Event::Added(peer)] } else { Vec::new() }
+            }
+            Line::Removed { peer, network } => Vec::from_iter(self.remove(peer, &network)),
+            Line::NetworkJoined(network) => {
+                self.networks.insert(network);
+                self.networks_since = Some(at);
+                Vec::new()
+            }
+            Line::NetworkLeft(network) => {
+                self.networks.remove(&network);
+                self.networks_since = Some(at);
+                let peers: Vec<_> = self.peers.keys().cloned().collect();
+                peers.into_iter().filter_map(|peer| self.remove(peer, &network)).collect()
+            }
+        }
+    }
+
+    /// Removes a peer from one network. Returns an event if it is in no other.
+    fn remove(&mut self, peer: String, network: &str) -> Option<Event> {
+        let networks = self.peers.get_mut(&peer)?;
+        networks.remove(network);
+        networks.is_empty().then(|| {
+            self.peers.remove(&peer);
+            Event::Removed(peer)
+        })
+    }
+}
+
+/// Reads one line; `None` if it is about something else.
+fn parse(line: &str) -> Option<(SystemTime, Line)> {
+    // Most lines are about something else, and this is cheaper than parsing them.
+    if !line.contains("\"event\"") {
+        return None;
+    }
+    let line: Value = serde_json::from_str(line).ok()?;
+    let at = parse_timestamp(line.get("timestamp")?.as_str()?)?;
+    let fields = line.get("fields")?;
+    let field = |name| fields.get(name).and_then(Value::as_str).map(str::to_owned);
+    // Earlier releases don't name it.
+    let (peer, network) = (field("peer"), field("network").unwrap_or_default());
+    let line = match fields.get("event")?.as_str()? {
+        "neighbour_up" => Line::Neighbour(Event::NeighbourUp),
+        "neighbour_down" => Line::Neighbour(Event::NeighbourDown),
+        "peer_added" => Line::Added { peer: peer?, network },
+        "peer_removed" => Line::Removed { peer: peer?, network },
+        "serving" => Line::NetworkJoined(network),
+        "network_left" => Line::NetworkLeft(network),
+        _ => return None,
+    };
+    Some((at, line))
+}
+
+/// Reads `2026-11-20T10:00:00.123456Z`: RFC 3339 in UTC, which is the only form that nodes write.
+pub fn parse_timestamp(text: &str) -> Option<SystemTime> {
+    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
+    let [year, month, day] = numbers(date, '-')?;
+    let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
+    let [hour, minute, second] = numbers(time, ':')?;
+    let seconds = days_since_1970(year, month, day)? * 86_400 + hour * 3_600 + minute * 60 + second;
+    let nanos = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
+    SystemTime::UNIX_EPOCH.checked_add(Duration::new(seconds, nanos))
+}
+
+fn numbers(text: &str, separator: char) -> Option<[u64; 3]> {
+    let parts: Vec<u64> = text.split(separator).map(str::parse).collect::<Result<_, _>>().ok()?;
+    parts.try_into().ok()
+}
+
+fn days_since_1970(year: u64, month: u64, day: u64) -> Option<u64> {
+    const DAYS_BEFORE_MONTH: [u64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
+    // Leap days before the first of March of `year`, from the year 0 on; 1970 had 477 behind it.
+    let last_finished = if month > 2 { year } else { year.checked_sub(1)? };
+    let leap_days = last_finished / 4 - last_finished / 100 + last_finished / 400;
+    let before_month = DAYS_BEFORE_MONTH.get(usize::try_from(month).ok()?.checked_sub(1)?)?;
+    Some(year.checked_sub(1970)? * 365 + leap_days - 477 + before_month + day.checked_sub(1)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    fn unix_micros(text: &str) -> u128 {
+        let at = parse_timestamp(text).unwrap();
+        at.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros()
+    }
+
+    fn line(second: u32, fields: &str) -> String {
+        format!(
+            r#"{{"timestamp":"2026-11-20T10:00:{second:02}.000001Z","level":"INFO","fields":{{{fields}}},"target":"id_node"}}"#
+        )
+    }
+
+    fn added(second: u32, peer: &str) -> String {
+        line(second, &format!(r#""message":"peer added","event":"peer_added","peer":"{peer}""#))
+    }
+
+    fn removed(second: u32, peer: &str) -> String {
+        line(second, &format!(r#""message":"peer removed","event":"peer_removed","peer":"{peer}""#))
+    }
+
+    fn log_of(lines: &[String]) -> Log {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        for line in lines {
+            writeln!(file, "{line}").unwrap();
+        }
+        let mut log = Log::open(file.path()).unwrap();
+        log.follow().unwrap();
+        log
+    }
+
+    fn at(second: u32) -> SystemTime {
+        parse_timestamp(&format!("2026-11-20T10:00:{second:02}.000001Z")).unwrap()
+    }
+
+    fn peers(names: &[&str]) -> BTreeSet<String> {
+        names.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn timestamps_are_read_to_the_microsecond() {
+        assert_eq!(unix_micros("1970-01-01T00:00:00Z"), 0);
+        assert_eq!(unix_micros("2000-02-29T12:34:56.5Z"), 951_827_696_500_000);
+        assert_eq!(unix_micros("2026-11-20T10:00:00.123456Z"), 1_795_168_800_123_456);
+        assert_eq!(unix_micros("2028-03-01T00:00:00.000001Z"), 1_835_481_600_000_001);
+    }
+
+    #[test]
+    fn what_is_no_utc_timestamp_is_refused() {
+        for text in ["", "2026-11-20", "2026-11-20T10:00:00+01:00", "2026-13-20T10:00:00Z"] {
+            assert_eq!(parse_timestamp(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn table_holds_all_from_the_last_addition_on() {
+        let log = log_of(&[added(1, "a"), added(2, "b"), added(3, "c")]);
+        assert_eq!(log.holds_since(&peers(&["a", "b"])), Some(at(2)));
+        assert_eq!(log.holds_since(&peers(&["a", "d"])), None);
+    }
+
+    #[test]
+    fn peer_that_was_lost_and_found_counts_from_when_it_was_found() {
+        let log = log_of(&[added(1, "a"), added(2, "b"), removed(3, "a"), added(4, "a")]);
+        assert_eq!(log.holds_since(&peers(&["a", "b"])), Some(at(4)));
+        assert_eq!(log.lacks_since("a"), None);
+    }
+
+    #[test]
+    fn peer_is_lacking_from_its_removal_on() {
+        let log = log_of(&[added(1, "a"), removed(3, "a")]);
+        assert_eq!(log.lacks_since("a"), Some(at(3)));
+        assert_eq!(log.lacks_since("never seen"), None);
+    }
+
+    #[test]
+    fn peers_are_listed_from_their_addition_to_their_removal() {
+        let log = log_of(&[added(1, "a"), added(2, "b"), removed(3, "a"), added(5, "a")]);
+        let listed = log.listed(at(9));
+        assert_eq!(listed["a"], [at(1)..at(3), at(5)..at(9)]);
+        assert_eq!(listed["b"], [at(2)..at(9)]);
+    }
+
+    #[test]
+    fn removals_are_counted_from_a_moment_on() {
+        let begin = [added(0, "a"), added(0, "b"), removed(1, "a")];
+        let log =
+            log_of(&[&begin[..], &[removed(3, "b"), added(4, "b"), removed(5, "b")]].concat());
+        assert_eq!(log.removed_after(at(2)).collect::<Vec<_>>(), ["b", "b"]);
+    }
+
+    #[test]
+    fn peer_in_two_networks_is_there_until_it_is_gone_from_both() {
+        let of = |second, event: &str, network: &str| {
+            line(second, &format!(r#""event":"{event}","peer":"a","network":"{network}""#))
+        };
+        let log = log_of(&[
+            of(0, "serving", "old"),
+            of(1, "peer_added", "old"),
+            of(2, "serving", "new"),
+            of(3, "peer_added", "new"),
+            of(4, "peer_removed", "old"),
+            of(5, "network_left", "old"),
+            of(7, "peer_removed", "new"),
+        ]);
+        assert_eq!(log.listed(at(9))["a"], [at(1)..at(7)]);
+        assert_eq!(log.alone_in(), Some(("new", at(5))));
+    }
+
+    #[test]
+    fn half_a_line_is_read_when_the_other_half_is_there() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        let mut log = Log::open(file.path()).unwrap();
+        let (one_half, other_half) = (&added(1, "a")[..70], &added(1, "a")[70..]);
+        write!(file, "{one_half}").unwrap();
+        log.follow().unwrap();
+        assert_eq!(log.n_held(), 0);
+        writeln!(file, "{other_half}").unwrap();
+        log.follow().unwrap();
+        assert!(log.holds_since(&peers(&["a"])).is_some());
+    }
+
+    #[test]
+    fn changes_of_neighbours_are_counted_within_a_window() {
+        let line = |second, event: &str| line(second, &format!(r#""event":"{event}","peer":"a""#));
+        let (up, down) = (|s| line(s, "neighbour_up"), |s| line(s, "neighbour_down"));
+        let log = log_of(&[up(1), down(2), added(2, "b"), up(3), down(5)]);
+        assert_eq!(log.n_neighbour_changes(at(1), at(4)), 2);
+        assert_eq!(log.n_neighbour_changes(at(0), at(9)), 4);
+    }
+
+    #[test]
+    fn node_is_isolated_once_its_last_neighbour_is_lost() {
+        let event = |second, event: &str| line(second, &format!(r#""event":"{event}","peer":"a""#));
+        let (up, down) = (|s| event(s, "neighbour_up"), |s| event(s, "neighbour_down"));
+        assert!(!log_of(&[up(1), up(2), down(3), up(4), down(5)]).was_isolated());
+        assert!(log_of(&[up(1), down(2), up(3)]).was_isolated());
+        assert!(!log_of(&[added(1, "b")]).was_isolated());
+    }
+
+    #[test]
+    fn first_neighbour_is_the_first() {
+        let up = |second| line(second, r#""event":"neighbour_up","peer":"a""#);
+        let log = log_of(&["not JSON \"event\"".to_owned(), added(1, "a"), up(2), up(3)]);
+        assert_eq!(log.first_neighbour_at(), Some(at(2)));
+    }
+}
