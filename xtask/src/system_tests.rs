@@ -86,6 +86,8 @@ pub fn main() -> ExitCode {
             Tier::Release => format!("release::lab::{}", scenario.name),
             Tier::Bench => continue,
         };
+        // cargo-nextest can select a test only by its name.
+        let name = name + if scenario.runs_alone { "::alone" } else { "" };
         tests.push(xtask(name, &format!("lab run {} --no-build --no-speed-bounds", scenario.name)));
     }
     for (role, secs) in adversary::tests() {

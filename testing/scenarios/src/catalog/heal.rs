@@ -59,6 +59,7 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
     PAIRS.into_iter().map(|(tier, name, source, cause, shows)| Scenario {
         tier,
         name,
+        runs_alone: cause == Cause::LongCut,
         shows: format!("{shows}: 2 + 2 agree").leak(),
         bound: within(60),
         n_hosts: ALL.len(),

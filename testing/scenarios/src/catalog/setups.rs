@@ -50,6 +50,7 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
         tier,
         name: format!("setup-{name}").leak(),
         shows: format!("{shows}: errors of `peers --json` and `doctor`").leak(),
+        runs_alone: false,
         bound: Bound::None,
         n_hosts: N_HOSTS,
         run: leak(move |world| setup(world).map(|()| Finding::count(0))),

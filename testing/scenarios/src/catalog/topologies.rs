@@ -33,6 +33,7 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
             tier: if seed == SEEDS[0] { Ci } else { Release },
             name: format!("topology-{seed}").leak(),
             shows: format!("{topology}: stable, and all detect a crash").leak(),
+            runs_alone: false,
             bound: within(30),
             n_hosts: topology.hosts.len(),
             run: leak(move |world| generated(world, &topology)),
@@ -54,6 +55,7 @@ pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
             "{n_hubs} public, {n_spokes} behind NAT: stable for {secs} s, and all detect a crash"
         )
         .leak(),
+        runs_alone: false,
         bound: within(8),
         n_hosts: n_hubs + n_spokes,
         run: leak(move |world| hub_and_spokes(world, n_hubs, Duration::from_secs(secs))),
