@@ -15,7 +15,7 @@ use futures::TryStreamExt;
 use id_client::{
     Client,
     id_proto::{
-        Network, PeerRef, SignedAnnouncement,
+        Network, PeerRef, PeerState, SignedAnnouncement,
         iroh_base::{EndpointAddr, PublicKey},
     },
 };
@@ -256,7 +256,9 @@ fn ask(data_dir: Option<&Path>) -> Result<Known, CliError> {
 /// Returns the gone peers. Earlier releases report none.
 async fn gone(client: &Client, node: &EndpointAddr) -> Vec<SignedAnnouncement> {
     let states = async { client.connect(node.clone()).await?.states().await };
-    let gone = states.await.unwrap_or_default().into_iter().filter(|it| !it.state.is_present());
+    // A revoked peer has given up its name, which the roster still resolves.
+    let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
+    let gone = states.await.unwrap_or_default().into_iter().filter(|it| is_gone(it.state));
     gone.map(|it| it.entry.announcement).collect()
 }
 

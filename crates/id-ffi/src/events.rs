@@ -25,7 +25,7 @@ pub enum EventKind {
     Back,
     /// The peer left gracefully.
     Left,
-    /// The peer disappeared without announcing its leave.
+    /// The peer disappeared without announcing its leave. Its state has the reason.
     Lost,
 }
 

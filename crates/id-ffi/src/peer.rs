@@ -47,6 +47,8 @@ pub enum PeerState {
     Left,
     /// The peer is gone, and a new identity has taken over its name.
     Replaced,
+    /// An operator has revoked the peer, or this node's access lists exclude it.
+    Revoked,
 }
 
 impl From<&id_discovery::Peer> for Peer {
@@ -73,6 +75,7 @@ impl From<id_discovery::PeerState> for PeerState {
             State::OutOfReach => Self::OutOfReach,
             State::Left => Self::Left,
             State::Replaced => Self::Replaced,
+            State::Revoked => Self::Revoked,
             _ => Self::Lost,
         }
     }

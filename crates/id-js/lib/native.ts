@@ -49,7 +49,7 @@ export interface Peer {
   name?: string;
   tags: [string, string][];
   agent: string;
-  state: "here" | "suspected" | "out_of_reach" | "lost" | "left" | "replaced";
+  state: import("./peer.js").PeerState;
   ip?: string;
   goneSince?: number;
 }

@@ -8,9 +8,17 @@ export type Tags = Readonly<Record<string, string>>;
  *
  * - `left` or `lost`, with or without an announced leave;
  * - `out_of_reach` if this node has lost contact with all peers, and may itself be partitioned;
- * - `replaced` if a new identity has taken over the name.
+ * - `replaced` if a new identity has taken over the name;
+ * - `revoked`, in a `lost` event, if an operator has revoked the peer.
  */
-export type PeerState = "here" | "suspected" | "out_of_reach" | "lost" | "left" | "replaced";
+export type PeerState =
+  | "here"
+  | "suspected"
+  | "out_of_reach"
+  | "lost"
+  | "left"
+  | "replaced"
+  | "revoked";
 
 /** A snapshot of a peer. */
 export interface Peer {

@@ -45,6 +45,7 @@ impl From<ffi::Peer> for Peer {
             ffi::PeerState::Lost => "lost",
             ffi::PeerState::Left => "left",
             ffi::PeerState::Replaced => "replaced",
+            ffi::PeerState::Revoked => "revoked",
         };
         Self { id, name, tags, agent, state, ip, gone_since: gone_since.map(epoch_millis) }
     }

@@ -43,6 +43,7 @@ mod state;
 #[cfg(feature = "service")]
 mod states;
 mod suspicion;
+mod tag_filter;
 mod tag_set;
 mod tags;
 #[cfg(feature = "service")]
@@ -100,8 +101,9 @@ pub use suspicion::{
     Retraction, SignedRetraction, SignedSuspicion, Suspicion, UnverifiedRetraction,
     UnverifiedSuspicion,
 };
+pub use tag_filter::TagFilter;
 pub use tag_set::{TagDigest, TagSet};
-pub use tags::{TagError, TagFilter, Tags};
+pub use tags::{TagError, Tags};
 #[cfg(feature = "service")]
 pub use tags_request::TagsRequest;
 pub use watchers::{IdPrefix, Watchers};

@@ -9,6 +9,8 @@ use std::{fmt, str::FromStr};
 use iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
+use crate::PeerState;
+
 const TAG_PREFIX: &str = "svc.";
 /// Maximum length of a service's name. Origin: a DNS label, less the underscore of an SRV name.
 const MAX_NAME_LEN: usize = 62;
@@ -80,6 +82,8 @@ pub enum Health {
     Failing,
     /// It takes no new connections, and keeps the open ones.
     Draining,
+    /// Its host is gone, so its last announced health no longer holds. No node announces this.
+    Unreachable,
 }
 
 impl Health {
@@ -89,7 +93,13 @@ impl Health {
             Self::Up => "up",
             Self::Failing => "failing",
             Self::Draining => "draining",
+            Self::Unreachable => "unreachable",
         }
+    }
+
+    /// Returns the health of a service that was last announced as `self` by a host in this state.
+    pub fn on_host(self, host: PeerState) -> Self {
+        if host.is_present() { self } else { Self::Unreachable }
     }
 }
 
@@ -130,6 +140,12 @@ impl Offer {
         };
         tags.iter().filter_map(|(key, _)| offer(key)).collect()
     }
+}
+
+/// Returns whether `key` is one of the tags that announce the `offers`.
+pub fn is_offer_tag(key: &str, offers: &[Offer]) -> bool {
+    let name = key.strip_prefix(TAG_PREFIX).map(|it| it.strip_suffix(".port").unwrap_or(it));
+    offers.iter().any(|it| Some(&*it.name.0) == name)
 }
 
 fn keys(name: &ServiceName) -> [String; 2] {

@@ -20,12 +20,22 @@ pub enum PeerState {
     /// The peer was lost or has left, and a new identity has taken over its name, as when a
     /// container restarts without its data directory.
     Replaced,
+    /// An operator has revoked the peer, or this node's access lists exclude it. It has not failed,
+    /// and is not missing.
+    Revoked,
 }
 
 impl PeerState {
     /// All states.
-    pub const ALL: &[Self] =
-        &[Self::Here, Self::Suspected, Self::OutOfReach, Self::Lost, Self::Left, Self::Replaced];
+    pub const ALL: &[Self] = &[
+        Self::Here,
+        Self::Suspected,
+        Self::OutOfReach,
+        Self::Lost,
+        Self::Left,
+        Self::Replaced,
+        Self::Revoked,
+    ];
 
     /// Returns the stable lower-case name.
     pub fn as_str(self) -> &'static str {
@@ -36,6 +46,7 @@ impl PeerState {
             Self::Lost => "lost",
             Self::Left => "left",
             Self::Replaced => "replaced",
+            Self::Revoked => "revoked",
         }
     }
 
@@ -47,6 +58,11 @@ impl PeerState {
     /// Returns whether the state is `Here` or `Suspected`. A peer in any other state has departed.
     pub fn is_present(self) -> bool {
         matches!(self, Self::Here | Self::Suspected)
+    }
+
+    /// Returns whether the state is `Lost` or `OutOfReach`: the peer should be present, but is not.
+    pub fn is_missing(self) -> bool {
+        matches!(self, Self::Lost | Self::OutOfReach)
     }
 }
 

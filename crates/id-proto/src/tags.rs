@@ -150,7 +150,7 @@ pub(crate) fn is_tag(key: &str, value: &str) -> bool {
     is_key(key) && is_value(value)
 }
 
-fn is_key(key: &str) -> bool {
+pub(crate) fn is_key(key: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:".contains(&byte);
     (1..=MAX_TAG_KEY_LEN).contains(&key.len()) && key.bytes().all(is_allowed)
 }
@@ -159,107 +159,12 @@ fn is_value(value: &str) -> bool {
     value.len() <= MAX_TAG_VALUE_LEN && !value.contains(char::is_control)
 }
 
-/// A condition on a peer's tags: `role=db`, `role` (any value), `role!=db` or `!role`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TagFilter {
-    key: String,
-    /// `None` matches any value.
-    value: Option<String>,
-    is_wanted: bool,
-    /// The conditions of a text such as `role=db,zone=eu`, if it can be read as several.
-    list: Vec<Self>,
-}
-
-impl TagFilter {
-    /// Like [`Self::matches`], but `role=db,zone=eu` also stands for two conditions, as in the text
-    /// form of [`Tags`].
-    pub fn matches_all<'a>(&self, get: impl Fn(&str) -> Option<&'a str>) -> bool {
-        match self.list.is_empty() || get(&self.key) == self.value.as_deref() {
-            true => self.matches(get),
-            false => self.list.iter().all(|it| it.matches(&get)),
-        }
-    }
-
-    /// Returns whether a peer matches. `get` looks up the peer's value for a key.
-    pub fn matches<'a>(&self, get: impl FnOnce(&str) -> Option<&'a str>) -> bool {
-        let is_there = match (&self.value, get(&self.key)) {
-            (_, None) => false,
-            (None, Some(_)) => true,
-            (Some(wanted), Some(value)) => wanted == value,
-        };
-        is_there == self.is_wanted
-    }
-}
-
-impl FromStr for TagFilter {
-    type Err = TagError;
-
-    fn from_str(s: &str) -> Result<Self, TagError> {
-        let mut items: Vec<String> = Vec::new();
-        for item in s.split(',') {
-            match items.last_mut().filter(|_| !item.contains('=') && !item.starts_with('!')) {
-                Some(last) => last.extend([",", item]),
-                None => items.push(item.to_owned()),
-            }
-        }
-        let list: Result<Vec<_>, _> = items.iter().map(|item| Self::parse_one(item)).collect();
-        Ok(Self {
-            list: list.ok().filter(|it| it.len() > 1).unwrap_or_default(),
-            ..Self::parse_one(s)?
-        })
-    }
-}
-
-impl TagFilter {
-    fn parse_one(s: &str) -> Result<Self, TagError> {
-        let (key, value, is_wanted) = match (s.split_once('='), s.strip_prefix('!')) {
-            (Some((key, value)), _) => match key.strip_suffix('!') {
-                Some(key) => (key, Some(value.trim()), false),
-                None => (key, Some(value.trim()), true),
-            },
-            (None, Some(key)) => (key, None, false),
-            (None, None) => (s, None, true),
-        };
-        let key = key.trim();
-        match is_key(key) {
-            true => Ok(Self {
-                key: key.to_owned(),
-                value: value.map(str::to_owned),
-                is_wanted,
-                list: Vec::new(),
-            }),
-            false => Err(TagError::Key(key.to_owned())),
-        }
-    }
-}
-
-impl fmt::Display for TagFilter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, value, is_wanted, .. } = self;
-        match (value, is_wanted) {
-            (Some(value), true) => write!(f, "{key}={value}"),
-            (Some(value), false) => write!(f, "{key}!={value}"),
-            (None, true) => f.write_str(key),
-            (None, false) => write!(f, "!{key}"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn tags(text: &str) -> Result<String, TagError> {
         text.parse::<Tags>().map(|tags| tags.to_string())
-    }
-
-    #[test]
-    fn filter_with_commas_is_a_list_or_one_value() {
-        let tags = Tags::new([("role", "db"), ("alpn", "a,b"), ("dn", "cn=x,o=y")]).unwrap();
-        let matches =
-            |text: &str| text.parse::<TagFilter>().unwrap().matches_all(|key| tags.get(key));
-        assert_eq!(["alpn=a,b,role=db", "role!=web,!old", "dn=cn=x,o=y"].map(matches), [true; 3]);
-        assert_eq!(["role=db,alpn=a", "role!=web,alpn=c", "dn!=cn=x,o=y"].map(matches), [false; 3]);
     }
 
     #[test]
@@ -321,25 +226,5 @@ mod tests {
         let tags: Tags = tags.parse().unwrap();
         let keys: Vec<_> = tags.inline().into_iter().map(|(key, _)| key).collect();
         assert_eq!(keys, ["http-ip", "http-port", "role"]);
-    }
-
-    #[test]
-    fn filter_matches_key_value_and_negation() {
-        let tagged: Tags = "role=db,canary=".parse().unwrap();
-        let matches = |filter: &str| {
-            let filter: TagFilter = filter.parse().unwrap();
-            assert_eq!(filter.to_string().parse(), Ok(filter.clone()));
-            filter.matches(|key| tagged.get(key))
-        };
-        for filter in ["role=db", "role", "role!=web", "!region", "region!=eu", "canary=", "canary"]
-        {
-            assert!(matches(filter), "{filter}");
-        }
-        for filter in ["role=web", "role!=db", "!role", "region", "region=eu", "canary=1"] {
-            assert!(!matches(filter), "{filter}");
-        }
-        for wrong in ["", "!", "=db", "!=db", "a b", "!a b=c"] {
-            assert!(wrong.parse::<TagFilter>().is_err(), "{wrong}");
-        }
     }
 }

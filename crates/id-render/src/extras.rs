@@ -7,14 +7,18 @@ use std::{
 };
 
 use id_client::{
-    CrawlReport,
-    id_proto::{SignedAnnouncement, TagFilter, limits::MAX_INLINE_TAGS_LEN},
+    CrawlReport, StopReason,
+    id_proto::{
+        PeerState, SignedAnnouncement, TagFilter, hub, limits::MAX_INLINE_TAGS_LEN,
+        services::is_offer_tag,
+    },
 };
 use serde::Serialize;
 
 use crate::{
     gone::Absence,
     model::{Counts, Document, Peer, Reach},
+    services,
 };
 
 /// Optional data that is rendered along with a [`Document`].
@@ -27,6 +31,12 @@ pub struct Extras {
     pub tags: Option<TagTable>,
     /// Suspected and gone peers, if a node was queried for them.
     pub absence: Option<Absence>,
+    /// The id of this machine's node, if it is the source of the document.
+    pub own: Option<String>,
+    /// The standing of the source, if its list cannot be trusted.
+    pub(crate) standing: Option<&'static str>,
+    /// The number of peers that a filter has kept, unless it has kept all.
+    pub(crate) n_selected: Option<usize>,
     /// The addresses that replace [`Peer::shown_address`], by node id.
     pub(crate) ips: BTreeMap<String, IpAddr>,
 }
@@ -47,6 +57,16 @@ impl Extras {
         Self { tags: Some(tags), ..Self::default() }
     }
 
+    /// Marks `document` as incomplete because of the `standing` of the node that has listed it.
+    pub fn distrust(&mut self, document: &mut Document, standing: &'static str) {
+        (document.crawl.complete, self.standing) = (false, Some(standing));
+        match standing {
+            "joining" => _ = document.crawl.stopped_by.get_or_insert(StopReason::Timeout.as_str()),
+            "expired" => {}
+            _ => self.reach = Some(document.reach_of_node(true)),
+        }
+    }
+
     /// Returns a peer's tags, sorted by key.
     pub fn tags_of(&self, peer: &Peer) -> Option<&BTreeMap<String, String>> {
         self.tags.as_ref()?.by_peer.get(&peer.node_id)
@@ -58,8 +78,9 @@ impl Extras {
         self.tags.as_ref().is_some_and(|tags| tags.incomplete.contains(&peer.node_id))
     }
 
-    /// Returns a peer's tags for a table cell: like [`Self::tags_text`], but large tags are reduced
-    /// to the shortest ones and a count, and incomplete ones end in `…`.
+    /// Returns a peer's tags for a table cell: like [`Self::tags_text`], but without those of its
+    /// services and of a hub. Large tags are reduced to the shortest ones and a count, and incomplete
+    /// ones end in `…`.
     pub fn tags_summary(&self, peer: &Peer) -> Option<String> {
         match (self.tags_of(peer).and_then(tags_summary), self.lacks_tags(peer)) {
             (summary, false) => summary,
@@ -76,10 +97,9 @@ impl Extras {
     /// Returns whether the peer's tags match all `filters`. A peer without a verified announcement
     /// matches no filter.
     pub fn matches(&self, peer: &Peer, filters: &[TagFilter]) -> bool {
-        let tags = self.tags_of(peer);
-        let value = |key: &str| tags.and_then(|tags| tags.get(key)).map(String::as_str);
+        let tags = self.tags_of(peer).unwrap_or(&NONE);
         filters.is_empty()
-            || peer.verified && filters.iter().all(|filter| filter.matches_all(value))
+            || peer.verified && services::matches(tags, self.host_state(peer), filters)
     }
 
     /// Returns whether any peer has a tag other than [`PORT_TAG`].
@@ -90,8 +110,15 @@ impl Extras {
         })
     }
 
-    pub(crate) fn counts<'a>(&self, document: &'a Document) -> Counts<'a> {
-        Counts { summary: &document.summary, reach: self.reach.unwrap_or_else(|| document.reach()) }
+    /// Returns the JSON `summary` object of `document`.
+    pub fn counts<'a>(&self, document: &'a Document) -> Counts<'a> {
+        let reach = self.reach.unwrap_or_else(|| document.reach());
+        Counts {
+            summary: &document.summary,
+            reach,
+            selected: self.n_selected,
+            standing: self.standing,
+        }
     }
 
     /// Attaches the peer's tags for serialization.
@@ -133,13 +160,15 @@ pub(crate) fn tags_text(tags: &BTreeMap<String, String>) -> Option<String> {
 }
 
 /// Formats like [`tags_text`] if that is no longer than inline tags. Otherwise formats the shortest
-/// tags up to [`SUMMARY_LEN`], and counts the others.
+/// tags up to [`SUMMARY_LEN`], and counts the others. Omits the tags that tables show as marks.
 pub(crate) fn tags_summary(tags: &BTreeMap<String, String>) -> Option<String> {
-    let text = tags_text(tags)?;
+    let (offers, mut tags) = (services::offers(tags, PeerState::Here), tags.clone());
+    tags.retain(|key, _| key != hub::TAG && !is_offer_tag(key, &offers));
+    let text = tags_text(&tags)?;
     if text.len() <= MAX_INLINE_TAGS_LEN {
         return Some(text);
     }
-    let mut tags: Vec<_> = shown(tags).enumerate().collect();
+    let mut tags: Vec<_> = shown(&tags).enumerate().collect();
     let (n_tags, mut len) = (tags.len(), 0);
     tags.sort_by_key(|(_, tag)| tag.len());
     tags.retain(|(_, tag)| {

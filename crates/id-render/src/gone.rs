@@ -5,10 +5,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use id_client::id_proto::{PeerState, SignedAnnouncement, TagFilter};
+use id_client::id_proto::{PeerState, SignedAnnouncement, StatedPeer, TagFilter};
 use serde::Serialize;
 
-use crate::model::{Document, Peer, Status, addr_text, generated_at, thousandths};
+use crate::{
+    model::{Document, Peer, Status, addr_text, generated_at, thousandths},
+    services,
+};
 
 /// One node's suspected and gone peers.
 #[derive(Debug, Clone, Default)]
@@ -18,7 +21,11 @@ pub struct Absence {
     /// The gone peers whose name a new identity has taken over, sorted by node id. They are not
     /// missing, so documents omit them.
     pub replaced: Vec<GonePeer>,
+    /// The revoked peers. They are not missing, so documents omit them.
+    pub revoked: Vec<GonePeer>,
     suspected: BTreeSet<String>,
+    /// The seconds since the last sign of life of suspected and gone peers.
+    seen_secs: BTreeMap<String, f64>,
     /// The states of gone peers that the document lists anyway.
     listed: BTreeMap<String, &'static str>,
     /// The last announcement of each gone peer.
@@ -32,7 +39,7 @@ pub struct GonePeer {
     pub node_id: String,
     /// The last announced name.
     pub name: Option<String>,
-    /// `out_of_reach`, `lost`, `left` or `replaced`.
+    /// `out_of_reach`, `lost`, `left`, `replaced` or `revoked`.
     pub state: &'static str,
     /// The time at which it went, in RFC 3339, UTC.
     pub since: String,
@@ -47,15 +54,38 @@ pub struct GonePeer {
 }
 
 impl GonePeer {
-    /// Returns whether the last tags match all `filters`.
+    /// Returns whether the last tags match all `filters`. Its services count as `unreachable`.
     pub fn matches(&self, filters: &[TagFilter]) -> bool {
-        filters
-            .iter()
-            .all(|filter| filter.matches_all(|key| self.tags.get(key).map(String::as_str)))
+        services::matches(&self.tags, PeerState::Lost, filters)
     }
 }
 
 impl Absence {
+    /// Collects a node's response to `States`, which was made at `now`.
+    pub fn of(
+        peers: impl IntoIterator<Item = StatedPeer<SignedAnnouncement>>,
+        now: SystemTime,
+    ) -> Self {
+        let mut absence = Self::default();
+        for StatedPeer { entry, state, gone_for } in peers {
+            absence.add(&entry.announcement, state, gone_for, now);
+            absence
+                .seen_secs
+                .insert(entry.announcement.node_id.to_string(), entry.age.as_secs_f64());
+        }
+        absence
+    }
+
+    /// Returns the seconds since the last sign of life of a suspected or gone peer.
+    pub fn seen_secs(&self, node_id: &str) -> Option<f64> {
+        self.seen_secs.get(node_id).copied()
+    }
+
+    /// Returns the gone, replaced and revoked peers.
+    pub fn all(&self) -> impl Iterator<Item = &GonePeer> {
+        self.gone.iter().chain(&self.replaced).chain(&self.revoked)
+    }
+
     /// Returns the gone peers as unqueried ones, for formats that have only one kind of row.
     pub fn as_peers(&self) -> impl Iterator<Item = &Peer> {
         self.gone.iter().filter_map(|peer| self.last.get(&peer.node_id))
@@ -75,7 +105,11 @@ impl Absence {
         }
         self.last.insert(announcement.node_id.to_string(), Peer::announced(announcement));
         let tags = announcement.tags().into_iter();
-        let list = if state == PeerState::Replaced { &mut self.replaced } else { &mut self.gone };
+        let list = match state {
+            PeerState::Replaced => &mut self.replaced,
+            PeerState::Revoked => &mut self.revoked,
+            _ => &mut self.gone,
+        };
         list.push(GonePeer {
             node_id: announcement.node_id.to_string(),
             name: announcement.name.clone(),
@@ -97,13 +131,18 @@ impl Absence {
         };
         let (listed, gone) = self.gone.into_iter().partition::<Vec<_>, _>(is_listed);
         self.replaced.retain(|peer| !is_listed(peer));
+        self.revoked.retain(|peer| !is_listed(peer));
         self.listed.extend(listed.into_iter().map(|peer| (peer.node_id, peer.state)));
         Self { gone, ..self }
     }
 
     /// Returns the state of a gone peer, or `None` if it is not gone.
     pub fn how_gone(&self, node_id: &str) -> Option<&'static str> {
-        self.gone.iter().find(|peer| peer.node_id == node_id).map(|peer| peer.state)
+        self.gone
+            .iter()
+            .chain(&self.revoked)
+            .find(|peer| peer.node_id == node_id)
+            .map(|peer| peer.state)
     }
 
     /// Returns the state of a listed peer, or `None` if it has neither responded nor announced

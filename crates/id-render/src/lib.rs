@@ -28,6 +28,7 @@ mod gone;
 mod handed;
 mod presence;
 mod selection;
+mod services;
 
 #[cfg(any(test, feature = "test-util"))]
 pub mod samples;
@@ -38,3 +39,4 @@ pub use gone::{Absence, GonePeer};
 pub use handed::{Handed, HandedOver};
 pub use model::{Document, Header, Peer, Status, Tool};
 pub use presence::PresenceCounts;
+pub use services::health_symbol;

@@ -21,7 +21,7 @@ pub use crate::agreement::thousandths;
 use crate::{agreement::Check, handed::HandedOver};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
-pub const FORMAT_VERSION: &str = "1.5";
+pub const FORMAT_VERSION: &str = "1.6";
 
 /// The depth of an unlimited crawl, as on the command line.
 const UNLIMITED_DEPTH: i64 = -1;
@@ -92,7 +92,7 @@ pub struct Crawl {
     pub source: SourceKind,
     /// The depth limit: `-1` if unlimited, `None` for gossip.
     pub depth: Option<i64>,
-    /// Whether the crawl finished without being stopped early.
+    /// Whether the crawl was not stopped early, and its first node could vouch for its list.
     pub complete: bool,
     /// The reason for stopping early; `None` if complete.
     pub stopped_by: Option<&'static str>,
@@ -156,6 +156,10 @@ pub struct Counts<'a> {
     pub(crate) summary: &'a Summary,
     #[serde(flatten)]
     pub(crate) reach: Reach,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) selected: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) standing: Option<&'static str>,
 }
 
 /// The outcome of querying a peer.
@@ -339,7 +343,7 @@ impl Document {
 
     /// Returns the JSON `summary` object.
     pub fn counts(&self) -> Counts<'_> {
-        Counts { summary: &self.summary, reach: self.reach() }
+        Counts { summary: &self.summary, reach: self.reach(), selected: None, standing: None }
     }
 
     /// Returns the reachability for a node's own document. `isolated` is whether the node has no

@@ -2,17 +2,21 @@
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     fmt,
     net::{IpAddr, SocketAddr},
 };
 
-use id_client::id_proto::{PeerState, iroh_base::PublicKey};
+use id_client::{
+    AddressPolicy,
+    id_proto::{PeerState, iroh_base::PublicKey},
+};
 
 use crate::{
     extras::{Extras, tags_summary, tags_text},
     gone::GonePeer,
     model::{Document, Peer, Status},
+    text,
 };
 
 /// Peer counts by displayed status.
@@ -55,8 +59,9 @@ impl Extras {
     /// Chooses each peer's IP address: that of the crawl's connection, else that in `paths`, else the
     /// announced one that the fewest peers share. Many have docker0's, for example.
     ///
-    /// A race decides whether a connection uses IPv6, so that address yields to an IPv4 address that
-    /// only this peer announces.
+    /// A race decides which of several paths a connection uses. Its address therefore yields to an
+    /// IPv4 address that only this peer announces, and to one that the peer announces earlier, as it
+    /// does an advertised one, if that is public or on a network of the start node.
     pub fn choose_ips(&mut self, document: &Document, paths: &BTreeMap<PublicKey, SocketAddr>) {
         let ip = |addr: &String| addr.parse::<SocketAddr>().ok().map(|addr| addr.ip());
         let paths: HashMap<_, _> =
@@ -67,16 +72,35 @@ impl Extras {
         {
             *counts.entry(addr).or_default() += 1;
         }
+        let seeds = document.peers.iter().filter(|peer| peer.depth == Some(0));
+        let own = seeds.flat_map(|peer| peer.addrs.iter().flatten()).filter_map(ip);
+        let subnets: HashSet<_> = own.map(subnet).collect();
         for peer in &document.peers {
             let mut announced: Vec<_> = peer.addrs.iter().flatten().filter_map(ip).collect();
             announced.sort_by_key(|addr| counts[addr]);
             let carried = peer.carried().filter_map(ip);
             let has_ipv4 =
                 announced.iter().any(|ip| ip.is_ipv4() && !ip.is_loopback() && counts[ip] == 1);
-            let all = carried.chain(paths.get(&peer.node_id).copied()).chain(announced);
-            let mut all = all.filter(|ip| ip.is_ipv4() || !has_ipv4);
-            self.ips.extend(all.find(|ip| !ip.is_loopback()).map(|ip| (peer.node_id.clone(), ip)));
+            let all = carried.chain(paths.get(&peer.node_id).copied()).chain(announced.clone());
+            let is_usable = |ip: &IpAddr| !ip.is_loopback() && (ip.is_ipv4() || !has_ipv4);
+            let Some(path) = all.into_iter().find(is_usable) else { continue };
+            // Addresses that a relay has observed follow it, and may be those of a NAT.
+            let before_relay = peer.addrs.iter().flatten().map_while(ip);
+            let is_preferred = |ip: &IpAddr| match AddressPolicy::is_global(*ip) {
+                true => before_relay.clone().any(|it| it == *ip),
+                false => subnets.contains(&subnet(*ip)) && !AddressPolicy::is_global(path),
+            };
+            let earlier = &announced[..announced.iter().position(|ip| *ip == path).unwrap_or(0)];
+            let earlier =
+                earlier.iter().find(|ip| is_usable(ip) && counts[ip] == 1 && is_preferred(ip));
+            self.ips.insert(peer.node_id.clone(), earlier.copied().unwrap_or(path));
         }
+    }
+
+    /// Returns whether a node reports the peer as `here` or `suspected`, even if it cannot be dialled.
+    pub fn is_present(&self, peer: &Peer) -> bool {
+        let state = self.absence.as_ref().and_then(|absence| absence.state_of(peer));
+        peer.verified && state.and_then(PeerState::from_name).is_some_and(PeerState::is_present)
     }
 
     /// Returns the IP address that tables and JSON show for a peer.
@@ -107,6 +131,13 @@ impl Peer {
         }
     }
 
+    /// Formats the time since the last sign of life. Neighbours watch a peer that is up all the
+    /// time, however old its announcement is.
+    pub fn seen(&self, extras: &Extras) -> String {
+        let reported = extras.absence.as_ref().and_then(|it| it.seen_secs(&self.node_id));
+        if self.is_up(extras) { "now".to_owned() } else { text::age(reported.or(self.age_secs)) }
+    }
+
     /// Returns the address to display, without the port: the one that carried the connection, else
     /// the first announced non-loopback IP, else `by relay`, else a loopback IP.
     pub fn shown_address(&self) -> Option<String> {
@@ -135,6 +166,12 @@ impl GonePeer {
         self.state.replace('_', " ")
     }
 
+    /// Formats the time since the last sign of life.
+    pub fn seen(&self, extras: &Extras) -> String {
+        let reported = extras.absence.as_ref().and_then(|it| it.seen_secs(&self.node_id));
+        text::age(Some(reported.unwrap_or(0.0).max(self.gone_secs)))
+    }
+
     /// Returns the last address, like [`Peer::shown_address`].
     pub fn shown_address(&self) -> Option<String> {
         address(self.addrs.iter())
@@ -161,6 +198,14 @@ fn address<'a>(addrs: impl Iterator<Item = &'a String> + Clone) -> Option<String
     let elsewhere = ips.clone().find(|ip| !ip.is_loopback()).map(|ip| ip.to_string());
     let by_relay = addrs.clone().any(|addr| addr.contains("://")).then(|| "by relay".to_owned());
     elsewhere.or(by_relay).or_else(|| ips.clone().next().map(|ip| ip.to_string()))
+}
+
+/// Returns the /16 or /48 of an address, which [`AddressPolicy`] takes for one site.
+fn subnet(ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => ip.octets()[..2].to_vec(),
+        IpAddr::V6(ip) => ip.octets()[..6].to_vec(),
+    }
 }
 
 fn version(agent: &str) -> &str {
@@ -219,6 +264,38 @@ mod tests {
         }
         assert_eq!(of(&["192.0.2.1:1"], "10.0.0.2:1"), "10.0.0.2");
         assert_eq!(of(&["127.0.0.1:1"], "[fd00::2]:1"), "fd00::2");
+    }
+
+    #[test]
+    fn chosen_ip_does_not_depend_on_the_card_of_the_path() {
+        let of = |own: &[&str], addrs: &[&str], path: &str| {
+            let (mut document, mut extras) = (samples::complete(), Extras::default());
+            document.peers.truncate(2);
+            for ((peer, addrs), depth) in document.peers.iter_mut().zip([own, addrs]).zip(0..) {
+                peer.addrs = Some(addrs.iter().map(|ip| format!("{ip}:1")).collect());
+                (peer.depth, peer.dialled) = (Some(depth), Vec::new());
+            }
+            let paths = [(
+                document.peers[1].node_id.parse().unwrap(),
+                format!("{path}:1").parse().unwrap(),
+            )];
+            extras.choose_ips(&document, &paths.into());
+            extras.ip_of(&document.peers[1]).unwrap().to_string()
+        };
+        for cards in [["10.1.0.2", "10.2.0.2"], ["10.2.0.2", "10.1.0.2"], ["8.8.8.8", "10.1.0.2"]] {
+            assert_eq!(
+                cards.map(|path| of(&["10.1.0.1", "10.2.0.1"], &cards, path)),
+                [cards[0]; 2]
+            );
+        }
+        let cards = ["10.1.0.2", "10.2.0.2"];
+        assert_eq!(
+            of(&["10.2.0.1"], &cards, cards[1]),
+            cards[1],
+            "the first is on another network"
+        );
+        let home = ["192.168.1.2", "8.8.8.8"];
+        assert_eq!(of(&["192.168.1.3"], &home, home[1]), home[1], "another home has that subnet");
     }
 
     #[test]

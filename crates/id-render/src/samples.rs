@@ -308,11 +308,12 @@ pub fn extras() -> Extras {
     let now = UNIX_EPOCH + Duration::from_secs(ANNOUNCED_AT + 3600);
     absence.add(&suspect, PeerState::Suspected, Duration::ZERO, now);
     absence.add(&lost, PeerState::Lost, Duration::from_secs(3600), now);
-    let extras = Extras::of_announcements(&[
+    let mut extras = Extras::of_announcements(&[
         tagged(1, &[("role", "db"), ("version", "1.2")]),
         tagged(2, &[("note", "<b>\"&\u{202e}")]),
     ]);
-    Extras { absence: Some(absence), ..extras }
+    extras.absence = Some(absence);
+    extras
 }
 
 /// Returns the signed announcement of the peer with this seed.

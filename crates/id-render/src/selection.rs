@@ -9,7 +9,8 @@ use crate::{
 };
 
 impl Document {
-    /// Keeps only the matching peers, and the edges between them. The counts still include all.
+    /// Keeps only the matching peers, and the edges between them. The counts still include all,
+    /// and `selected` has the number of kept ones.
     pub fn retain(
         &mut self,
         extras: &mut Extras,
@@ -24,11 +25,13 @@ impl Document {
             position.is_some()
         });
         if self.peers.len() < positions.len() {
+            extras.n_selected = Some(self.peers.len());
             self.graph = self.graph.as_ref().map(|graph| subgraph(graph, &positions));
         }
         if let Some(absence) = &mut extras.absence {
             absence.gone.retain(&keeps_gone);
             absence.replaced.retain(&keeps_gone);
+            absence.revoked.retain(&keeps_gone);
         }
     }
 }

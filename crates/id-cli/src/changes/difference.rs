@@ -106,9 +106,7 @@ pub(crate) fn doubts(a: &Document, b: &Document) -> Vec<String> {
     let mut doubts = Vec::new();
     for (which, document) in [("first", a), ("second", b)] {
         if !document.crawl.complete {
-            doubts.push(format!(
-                "the {which} crawl was stopped early: missing peers may still be up"
-            ));
+            doubts.push(format!("the {which} crawl is incomplete: missing peers may still be up"));
         }
         if document.edges_left_out > 0 {
             let n = document.edges_left_out;

@@ -33,7 +33,9 @@ pub(crate) struct Document {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Network {
+    pub(crate) topic: String,
     pub(crate) tag: String,
+    pub(crate) private: bool,
 }
 
 #[derive(Debug, Deserialize)]

@@ -67,7 +67,9 @@ pub(crate) struct PeersArgs {
     )]
     pub(crate) bootstrap_dns: Option<DnsNames>,
 
-    /// Exit with 3 if fewer peers are known, not counting failed ones or those without --tag
+    /// Exit with 3 if fewer peers are listed, the queried node included
+    ///
+    /// Peers that are down or don't match --tag don't count.
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     pub(crate) min_peers: usize,
 
@@ -109,13 +111,13 @@ pub(crate) struct PeersArgs {
 
     /// Print only peers with this status
     ///
-    /// The counts still include all peers.
+    /// In JSON, `summary.selected` counts them, and the other counts include all peers.
     #[arg(long, value_enum, value_name = "STATUS,…", value_delimiter = ',')]
     pub(crate) status: Vec<Only>,
 
     /// Print only peers with this tag: role=db, role, role!=db or !role
     ///
-    /// To require several, repeat the flag or write role=db,zone=eu.
+    /// To require several, repeat the flag or write role=db,gpu. Write `\,` for a comma in a value.
     #[arg(long, value_name = "TAG")]
     pub(crate) tag: Vec<TagFilter>,
 

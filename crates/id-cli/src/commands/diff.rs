@@ -17,7 +17,7 @@ use crate::{
 
 pub(crate) fn run(args: &DiffArgs) -> Result<Exit> {
     let (a, b) = (changes::read(&args.a)?, changes::read(&args.b)?);
-    if a.network.tag != b.network.tag {
+    if a.network.tag != b.network.tag && !has_new_secret(&a, &b) {
         let (a, b) = (&a.network.tag, &b.network.tag);
         return Err(
             CliError::usage(format!("the crawls are of different networks: {a} and {b}")).into()
@@ -27,6 +27,12 @@ pub(crate) fn run(args: &DiffArgs) -> Result<Exit> {
     let difference = Difference::of(&a, &b);
     print(args, &a, &b, &difference).or_else(ignore_closed_pipe)?;
     Ok(if difference.is_empty() { Exit::Ok } else { Exit::Different })
+}
+
+/// Returns whether both crawls are of one private network, whose tag has changed with its secret.
+fn has_new_secret(a: &Document, b: &Document) -> bool {
+    (a.network.private && b.network.private && a.network.topic == b.network.topic)
+        && a.peers.keys().any(|id| b.peers.contains_key(id))
 }
 
 fn print(

@@ -2,7 +2,7 @@
 
 use std::{
     io::{IsTerminal, stdout},
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 
 use anyhow::Result;
@@ -31,7 +31,11 @@ pub(crate) async fn run(args: ExplainArgs, ctx: &CommandContext) -> Result<Exit>
     let ExplainSettings { peer, is_revoked, ask } = ExplainSettings::new(&args)?;
     let endpoint = ctx.endpoint(ask.relay.clone(), ask.key.clone()).await?;
     let client = Client::new(endpoint).with_network(ask.network.clone()).with_timeout(ask.timeout);
-    let answer = ask_first(&ask.nodes, |node| explain(client.clone(), node, peer)).await?;
+    let mut answer = ask_first(&ask.nodes, |node| explain(client.clone(), node, peer)).await?;
+    // The node may never have met the peer, or run an earlier release.
+    if is_revoked && answer.state.is_none() {
+        answer.state = Some((PeerState::Revoked, None));
+    }
     let document = ExplainDocument::new(&answer, SystemTime::now());
     if args.json {
         document.render_json(&mut stdout().lock())?;
@@ -46,9 +50,6 @@ pub(crate) async fn run(args: ExplainArgs, ctx: &CommandContext) -> Result<Exit>
         document.render_summary(&mut text)?
     }
     fit::print(&text, fit::value_column)?;
-    if is_revoked {
-        stderr::note("the peer was revoked by `id-cli secret exclude`");
-    }
     if !wants_all {
         stderr::note("-v adds the peer's source, introducer and rate limit");
     }
@@ -62,8 +63,8 @@ async fn explain(client: Client, node: EndpointAddr, peer: PublicKey) -> Result<
     let states = session.states().await.unwrap_or_default();
     let stated = states.into_iter().find(|it| it.entry.announcement.node_id == peer);
     let state = match stated {
-        Some(it) => Some((it.state, it.gone_for)),
-        None => explanation.is_listed.then_some((PeerState::Here, Duration::ZERO)),
+        Some(it) => Some((it.state, Some(it.gone_for))),
+        None => explanation.is_listed.then_some((PeerState::Here, None)),
     };
     Ok(Answer { by: session.remote_id(), route: session.route(), explanation, state })
 }

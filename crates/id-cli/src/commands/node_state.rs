@@ -26,12 +26,17 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 
 /// Queries a node for its suspected and gone peers.
 pub(super) async fn absence(client: Client, node: EndpointAddr) -> Result<Absence, AskError> {
-    let (states, now) = (client.connect(node).await?.states().await?, SystemTime::now());
-    let mut absence = Absence::default();
-    for peer in &states {
-        absence.add(&peer.entry.announcement, peer.state, peer.gone_for, now);
-    }
-    Ok(absence)
+    Ok(Absence::of(client.connect(node).await?.states().await?, SystemTime::now()))
+}
+
+/// Queries a node for its standing, and returns it if the node's list cannot be trusted.
+pub(super) async fn doubt(client: Client, node: EndpointAddr) -> Option<Standing> {
+    Standing::doubt_in(client.connect(node).await.ok()?.status().await.ok()?)
+}
+
+/// Returns the message for a list from a node with this standing.
+pub(super) fn incomplete(standing: &Standing) -> String {
+    format!("the list is incomplete, because the node is {}", sanitize::text(&standing.to_string()))
 }
 
 /// Returns a counter, or 0 if the node's release lacks it.
@@ -41,22 +46,33 @@ pub(super) fn counter(status: &StatusReport, name: &str) -> u64 {
 
 /// Returns the node's standing as text, if it has lost its membership.
 pub(super) fn lost_membership(mut status: StatusReport) -> Option<String> {
-    let standing = Standing::take_from(&mut status.channels)?;
-    matches!(standing.state, StandingState::Revoked | StandingState::Expired)
-        .then(|| format!("the node is {}", sanitize::text(&standing.to_string())))
+    let standing = Standing::take_from(&mut status.channels).filter(is_out)?;
+    Some(format!("the node is {}", sanitize::text(&standing.to_string())))
 }
 
-/// Waits until the node has joined, or has found that it is alone. Returns `false` if it was last
-/// known to be joining.
-pub(super) async fn await_join(node: &Session, deadline: Instant, prints_notes: bool) -> bool {
-    let (mut is_joining, mut note_at) = (false, prints_notes.then(|| Instant::now() + QUIET_TIME));
+fn is_out(standing: &Standing) -> bool {
+    matches!(standing.state, StandingState::Revoked | StandingState::Expired)
+}
+
+/// What a node has last reported about its list.
+#[derive(Debug, Default)]
+pub(super) struct Readiness {
+    pub(super) is_joining: bool,
+    /// The node's standing, if its list cannot be trusted for another reason.
+    pub(super) doubt: Option<Standing>,
+}
+
+/// Waits until the node has joined, or has found that it cannot.
+pub(super) async fn await_join(node: &Session, deadline: Instant, prints_notes: bool) -> Readiness {
+    let (mut last, mut note_at) =
+        (Readiness::default(), prints_notes.then(|| Instant::now() + QUIET_TIME));
     while let Ok(status) = node.status().await {
-        is_joining = counter(&status, "joining") > 0;
-        if let Some(warning) = lost_membership(status) {
-            prints_notes.then(|| stderr::warning(&warning));
-            return true;
-        }
-        if !is_joining || Instant::now() >= deadline {
+        let is_starting = counter(&status, "joining") > 0;
+        let mut doubt = Standing::doubt_in(status);
+        let is_joining = doubt.take_if(|it| it.state == StandingState::Joining).is_some();
+        let is_out = doubt.as_ref().is_some_and(is_out);
+        last = Readiness { is_joining: (is_joining || is_starting) && !is_out, doubt };
+        if !last.is_joining || Instant::now() >= deadline {
             break;
         }
         if note_at.take_if(|at| Instant::now() >= *at).is_some() {
@@ -64,26 +80,27 @@ pub(super) async fn await_join(node: &Session, deadline: Instant, prints_notes: 
         }
         sleep(POLL_INTERVAL).await;
     }
-    !is_joining
+    last
 }
 
-/// Adds what this machine's node knows about its hubs to the error of a dial that got no response.
+/// Adds what this machine's node knows about its standing or hubs to the error of a dial that got no response.
 pub(super) async fn with_hub_advice(
     error: CliError,
     data_dir: Option<&Path>,
     ctx: &CommandContext,
 ) -> CliError {
-    let channels = async {
+    let hint = async {
         let local = LocalNode::find(data_dir).ok()?;
         let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
         let client = client.with_network(local.network()?.network().ok()?).with_timeout(QUIET_TIME);
         let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;
-        Some(status.channels.into_iter().collect::<BTreeMap<_, _>>())
+        let advice = hub_advice(&status.channels.iter().cloned().collect::<BTreeMap<_, _>>());
+        let advice =
+            advice.map(|it| format!("if it is up and behind NAT: {}", sanitize::text(&it)));
+        lost_membership(status).or(advice)
     };
-    match channels.await.as_ref().and_then(hub_advice) {
-        Some(advice) => {
-            error.with_hint(format!("if it is up and behind NAT: {}", sanitize::text(&advice)))
-        }
+    match hint.await {
+        Some(hint) => error.with_hint(hint),
         None => error,
     }
 }

@@ -150,6 +150,8 @@ struct Outcome {
     extras: Extras,
     stopped_by: Option<StopReason>,
     reached: Reached,
+    /// The standing of the start node, if its list cannot be trusted.
+    doubt: Option<id_node::Standing>,
     /// The announcements to import.
     found: Vec<SignedAnnouncement>,
     /// The error of a failed or partial import.

@@ -12,7 +12,7 @@ use id_client::id_proto::{
     iroh_base::{PublicKey, SecretKey},
     services::{
         Health, Principal, ServiceName,
-        wire::{Refusal, Request, Response},
+        wire::{Listed, Refusal, Request, Response},
     },
 };
 use id_node::{
@@ -99,7 +99,7 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
 async fn list(mut call: Call, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
     let mut instances = Vec::new();
     let last = loop {
-        match call.next().await? {
+        match call.read::<Listed>().await?.into() {
             Response::Instance(it) => instances.push(it),
             Response::Refused(refusal) => return Err(call.refused(refusal).into()),
             last => break last,
@@ -186,6 +186,10 @@ impl Call {
     }
 
     async fn next(&mut self) -> Result<Response> {
+        self.read().await
+    }
+
+    async fn read<T: serde::de::DeserializeOwned>(&mut self) -> Result<T> {
         let closed =
             |_| CliError::no_source("this machine's node has stopped, or closed the connection");
         Ok(self.stream.read().await.map_err(closed)?)

@@ -4,6 +4,7 @@
 
 mod departures;
 mod exec;
+mod process_group;
 mod rounds;
 mod schedule;
 #[cfg(test)]
@@ -26,9 +27,12 @@ use self::{
 };
 use super::{
     find_network,
-    node_state::absence,
+    node_state::{absence, doubt, incomplete},
     not_reached,
-    peers::{Reached, rpc::reached},
+    peers::{
+        Reached,
+        rpc::{has_other_source, reached},
+    },
 };
 use crate::{
     changes::News,
@@ -44,7 +48,8 @@ use crate::{
     settings::WatchSettings,
     stderr,
 };
-use id_render::{Absence, Document, Header, model::Summary};
+use id_node::Standing;
+use id_render::{Absence, Document, Extras, Header, model::Summary};
 
 /// Timeout of the query for gone peers. Origin: a guess; the node has just responded.
 const GONE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,6 +75,7 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
         interrupt,
         started: Instant::now(),
         departures: Departures::default(),
+        absence: None,
         doubts: None,
     };
     watch.run(&header).await
@@ -87,6 +93,8 @@ struct Watch<'a> {
     rounds: Rounds,
     departures: Departures,
     started: Instant,
+    /// The gone peers that the first seed has last reported.
+    absence: Option<Absence>,
     /// The last warning, to avoid repeating it in each round.
     doubts: Option<String>,
 }
@@ -101,9 +109,10 @@ impl Watch<'_> {
             if number == 1 && reached == Reached::NoNode {
                 return Err(no_source(&report));
             }
-            self.report_round(header, number, &report, reached).await?;
+            let doubt = self.doubt(&report, reached).await;
+            self.report_round(header, number, &report, (reached, doubt.as_ref())).await?;
             if self.settings.times.is_some_and(|times| times.get() <= number) {
-                return Ok(ended(&report, reached));
+                return Ok(ended(&report, reached, doubt.as_ref()));
             }
             if !self.await_round().await? {
                 return Ok(Exit::Interrupted);
@@ -117,7 +126,13 @@ impl Watch<'_> {
         loop {
             // A `Duration` can't overflow here, as an `Instant` could.
             let pause = self.rounds.next().saturating_sub(self.started.elapsed());
-            let (client, node) = (self.client(), &self.settings.seeds[0]);
+            let node = &self.settings.seeds[0];
+            let (secrets, client) = (self.settings.secrets.as_ref(), self.client());
+            // A revocation changes the secret.
+            let client = || match secrets.and_then(|it| it.read(&self.network)) {
+                Some(network) => client.clone().with_network(network),
+                None => client.clone(),
+            };
             let absence = tokio::select! {
                 () = sleep(pause) => return Ok(true),
                 () = self.interrupt.asked() => return Ok(false),
@@ -189,13 +204,22 @@ impl Watch<'_> {
         header: &Header,
         number: u64,
         report: &CrawlReport,
-        reached: Reached,
+        (reached, doubt): (Reached, Option<&Standing>),
     ) -> Result<()> {
-        self.warn(report, reached);
-        let document = Document::of_crawl(header.clone(), report);
-        let news = self.rounds.end(report, &document, reached);
-        let has_gone = news.iter().any(|news| matches!(news, News::Went { .. }));
-        let absence = if has_gone { self.gone_peers().await } else { Absence::default() };
+        self.warn(report, reached, doubt);
+        let (mut document, mut extras) =
+            (Document::of_crawl(header.clone(), report), Extras::of_crawl(report));
+        if document.summary.failed > 0 && reached == Reached::SomeNode {
+            // After a failed query, the last response stands in.
+            self.absence = self.gone_peers().await.or(self.absence.take());
+            extras.absence = self.absence.clone().map(|it| it.beside(&document));
+        }
+        doubt.iter().for_each(|it| extras.distrust(&mut document, it.state.as_str()));
+        let news = self.rounds.end(report, (&document, &extras), reached);
+        if news.iter().any(|news| matches!(news, News::Went { .. })) && extras.absence.is_none() {
+            self.absence = self.gone_peers().await;
+        }
+        let absence = self.absence.clone().unwrap_or_default();
         let Tally { n_asked, n_recalled, .. } = *self.rounds.tally();
         let round = Round {
             number,
@@ -203,7 +227,7 @@ impl Watch<'_> {
             asked: n_asked,
             recalled: n_recalled,
             crawl: &document.crawl,
-            summary: document.counts(),
+            summary: extras.counts(&document),
         };
         if number == 1 && !self.settings.json {
             let Summary { known, answered, .. } = document.summary;
@@ -213,15 +237,19 @@ impl Watch<'_> {
     }
 
     /// Queries the first seed for gone peers. Earlier releases report none.
-    async fn gone_peers(&self) -> Absence {
-        match self.settings.seeds.first() {
-            Some(seed) => absence(self.client(), seed.clone()).await.unwrap_or_default(),
-            None => Absence::default(),
-        }
+    async fn gone_peers(&self) -> Option<Absence> {
+        absence(self.client(), self.settings.seeds.first()?.clone()).await.ok()
+    }
+
+    /// Returns the standing of the first seed, if the round's list cannot be trusted.
+    async fn doubt(&self, report: &CrawlReport, reached: Reached) -> Option<Standing> {
+        let seeds = &self.settings.seeds;
+        let is_only_source = reached == Reached::SomeNode && !has_other_source(report, seeds);
+        doubt(self.client(), seeds.first().filter(|_| is_only_source)?.clone()).await
     }
 
     /// Warns of an incomplete round, unless the previous one had the same warning.
-    fn warn(&mut self, report: &CrawlReport, reached: Reached) {
+    fn warn(&mut self, report: &CrawlReport, reached: Reached, doubt: Option<&Standing>) {
         let doubts = match report.stopped_by {
             _ if reached == Reached::NoNode && is_secret_refused(report) => Some(
                 "the start nodes refuse the secret: changes can't be detected; if it was changed, \
@@ -241,7 +269,7 @@ impl Watch<'_> {
                     "the round took longer than --timeout {secs}: no peer is removed in it"
                 ))
             }
-            None => None,
+            None => doubt.map(incomplete),
         };
         if doubts != self.doubts {
             doubts.iter().for_each(|doubt| stderr::warning(doubt));
@@ -258,9 +286,10 @@ fn is_secret_refused(report: &CrawlReport) -> bool {
 }
 
 /// Returns the exit code for the last round of `--times`.
-fn ended(report: &CrawlReport, reached: Reached) -> Exit {
+fn ended(report: &CrawlReport, reached: Reached, doubt: Option<&Standing>) -> Exit {
     match report.stopped_by {
         _ if reached == Reached::NoNode => Exit::NoSource,
+        _ if doubt.is_some_and(|it| it.state.is_fault()) => Exit::Unmet,
         Some(_) => Exit::StoppedEarly,
         None => Exit::Ok,
     }

@@ -17,11 +17,22 @@ pub(super) fn judge(facts: &Facts) -> Finding {
     let mut offsets: Vec<i64> =
         facts.answers().filter_map(|(_, answer)| Some(offset(answer, answer.announced?))).collect();
     offsets.sort_unstable();
-    let Some(median) = offsets.get(offsets.len() / 2).copied() else {
+    // Of two middle offsets, the one that speaks for this clock.
+    let middle = offsets.get(offsets.len().saturating_sub(1) / 2..=offsets.len() / 2);
+    let Some(&median) = middle.and_then(|it| it.iter().min_by_key(|it| it.unsigned_abs())) else {
         return Finding::skipped(STEP, "no peer answered with its time");
     };
+    let n_wrong = offsets.iter().filter(|it| it.unsigned_abs() > MAX_OFFSET_SECS).count();
     let whose = whose(offsets.len());
     match (median.unsigned_abs(), median > 0) {
+        (0, _) if n_wrong > 0 && 2 * n_wrong >= offsets.len() => Finding::warning(
+            STEP,
+            format!(
+                "differs from that of {}, and agrees with the others",
+                counted(n_wrong, "peer")
+            ),
+            "run `id-cli doctor` on the peers to find the wrong clock",
+        ),
         (0, _) => {
             Finding::ok(STEP, format!("agrees with that of {}", counted(offsets.len(), "peer")))
         }
@@ -40,7 +51,12 @@ pub(super) fn judge(facts: &Facts) -> Finding {
                     in_words(secs),
                     refused(facts)
                 ),
-                "set the clock, preferably by NTP; `timedatectl` shows whether NTP is on",
+                match offsets.len() {
+                    1 => {
+                        "run `date -u` on both machines, and set the wrong clock, preferably by NTP"
+                    }
+                    _ => "set the clock, preferably by NTP; `timedatectl` shows whether NTP is on",
+                },
             )
         }
     }

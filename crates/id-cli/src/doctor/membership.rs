@@ -42,7 +42,10 @@ pub(super) fn judge(facts: &Facts) -> Finding {
 /// ones.
 fn alone(facts: &Facts) -> Finding {
     const ADVICE: &str = "if those are the expected peers, topic or secret differs: compare `network` in `id-cli status` on both machines";
-    let near = facts.mdns.as_ref().filter(|_| facts.n_peers() == 0);
+    // A node that has had peers has the right secret.
+    let count = |name| facts.own_status().and_then(|own| own.counters.get(name)).copied();
+    let had_peers = count("believed") > Some(0) || count("gone") > Some(0);
+    let near = facts.mdns.as_ref().filter(|_| facts.n_peers() == 0 && !had_peers);
     match near.map_or((0, false), |near| (near.n_other_private, near.has_public)) {
         (0, false) => Finding::skipped(STEP, "no peer answered"),
         (0, true) => Finding::warning(

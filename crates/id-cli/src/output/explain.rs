@@ -28,7 +28,7 @@ pub(crate) struct Answer {
     pub(crate) route: Route,
     pub(crate) explanation: Explanation<SignedAnnouncement>,
     /// The peer's state, and how long it has been gone.
-    pub(crate) state: Option<(PeerState, Duration)>,
+    pub(crate) state: Option<(PeerState, Option<Duration>)>,
 }
 
 /// The JSON document.
@@ -137,7 +137,7 @@ impl ExplainDocument {
             path: answer.route.path.as_str(),
             rtt_ms: thousandths(answer.route.rtt.as_secs_f64() * 1e3),
             state: answer.state.map(|(state, _)| state.as_str()),
-            gone_secs: gone.map(|(_, gone_for)| secs(gone_for)),
+            gone_secs: gone.and_then(|(_, gone_for)| gone_for.map(secs)),
             listed: it.is_listed,
             announcement: entry.map(|entry| Announcement::new(&entry.announcement)),
             source,
@@ -206,6 +206,7 @@ impl ExplainDocument {
             (Some("left"), _) => {
                 format!("{name} has been gone for {for_so_long}: it left the network.")
             }
+            (Some("revoked"), _) => format!("{name} was revoked, or the access lists exclude it."),
             (Some(_), _) => {
                 format!(
                     "{name} has been gone for {for_so_long}: it stopped responding without leaving."

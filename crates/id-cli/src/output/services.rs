@@ -40,7 +40,7 @@ pub(crate) fn json(instances: &[Instance]) -> String {
         })
     };
     let document = json!({
-        "format_version": "1.0",
+        "format_version": "1.1",
         "tool": TOOL,
         "generated_at": generated_at(SystemTime::now()),
         "services": instances.iter().map(item).collect::<Vec<_>>(),

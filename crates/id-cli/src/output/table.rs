@@ -4,19 +4,22 @@ use std::io::{self, Write};
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
-use id_render::{Document, Extras, GonePeer, Peer, text};
+use id_client::id_proto::services::{Health, Offer};
+use id_render::{Document, Extras, GonePeer, Peer, health_symbol, text};
 
 /// Spaces between two columns.
 const GAP: u16 = 2;
 /// Width beyond which the default table omits commits from VERSION.
 const WIDTH: usize = 80;
+/// The columns that are omitted if all their cells are empty.
+const OPTIONAL: [&str; 3] = ["NOTE", "SERVICES", "TAGS"];
 
 /// The selection of columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
-    /// Name, address, status, age, version and tags.
+    /// Name, address, status, age, version, notes, services and tags.
     Usual,
-    /// Also id, path, RTT, depth, source and blob count, all of large tags, and replaced peers.
+    /// Also id, path, RTT, depth, source and blob count, all tags, and replaced and revoked peers.
     All,
 }
 
@@ -25,7 +28,7 @@ struct Column<'a> {
     title: &'static str,
     is_number: bool,
     peer: Box<dyn Fn(&Peer) -> String + 'a>,
-    gone: fn(&GonePeer) -> String,
+    gone: Box<dyn Fn(&GonePeer) -> String + 'a>,
 }
 
 /// Writes the table, sorted by name, with gone peers last.
@@ -37,19 +40,26 @@ pub(crate) fn render(
 ) -> io::Result<()> {
     let mut peers = document.peers.clone();
     peers.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
-    let mut table = lines(&peers, extras, detail, &columns(extras, detail, true));
+    let mut gone: Vec<&GonePeer> = match (&extras.absence, detail) {
+        (None, _) => Vec::new(),
+        (Some(absence), Detail::Usual) => absence.gone.iter().collect(),
+        (Some(absence), Detail::All) => absence.all().collect(),
+    };
+    gone.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
+    let mut table = lines(&peers, &gone, columns(extras, detail, true));
     if detail == Detail::Usual && table.iter().any(|line| line.chars().count() > WIDTH) {
-        table = lines(&peers, extras, detail, &columns(extras, detail, false));
+        table = lines(&peers, &gone, columns(extras, detail, false));
     }
     table.iter().try_for_each(|line| writeln!(out, "{line}"))
 }
 
-fn lines(peers: &[Peer], extras: &Extras, detail: Detail, columns: &[Column<'_>]) -> Vec<String> {
-    let mut gone: Vec<&GonePeer> = extras.absence.iter().flat_map(|it| &it.gone).collect();
-    if detail == Detail::All {
-        gone.extend(extras.absence.iter().flat_map(|it| &it.replaced));
-    }
-    gone.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
+fn lines(peers: &[Peer], gone: &[&GonePeer], mut columns: Vec<Column<'_>>) -> Vec<String> {
+    let empty = text::string(None);
+    columns.retain(|it| {
+        !OPTIONAL.contains(&it.title)
+            || peers.iter().any(|peer| (it.peer)(peer) != empty)
+            || gone.iter().any(|peer| (it.gone)(peer) != empty)
+    });
     let mut table = Table::new();
     table
         .load_style(presets::NOTHING)
@@ -76,67 +86,85 @@ fn address(peer: &Peer, extras: &Extras) -> String {
         .map_or_else(|| text::string(peer.shown_address().as_deref()), |ip| ip.to_string())
 }
 
+fn column<'a>(
+    title: &'static str,
+    peer: impl Fn(&Peer) -> String + 'a,
+    gone: impl Fn(&GonePeer) -> String + 'a,
+) -> Column<'a> {
+    Column { title, is_number: false, peer: Box::new(peer), gone: Box::new(gone) }
+}
+
 fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'_>> {
-    let column = |title, peer, gone| Column { title, is_number: false, peer, gone };
+    let none = |_: &GonePeer| text::string(None);
     let number =
-        |title, peer| Column { title, is_number: true, peer, gone: |_| text::string(None) };
+        |title, peer: fn(&Peer) -> String| Column { is_number: true, ..column(title, peer, none) };
+    let version = if shows_commits { text::string } else { release };
+    let cell = |text: Option<String>| text::string(text.as_deref());
     let mut columns =
-        vec![column("NAME", Box::new(|peer| name(&peer.name, &peer.node_id)), |peer| {
-            name(&peer.name, &peer.node_id)
-        })];
+        vec![column("NAME", |it| name(&it.name, &it.node_id), |it| name(&it.name, &it.node_id))];
     if detail == Detail::All {
-        columns.push(column(
-            "NODE",
-            Box::new(|peer| text::short_id(&peer.node_id).to_owned()),
-            |peer| text::short_id(&peer.node_id).to_owned(),
-        ));
+        let short = |id: &str| text::short_id(id).to_owned();
+        columns.push(column("NODE", move |it| short(&it.node_id), move |it| short(&it.node_id)));
     }
     columns.extend([
-        column("ADDRESS", Box::new(|peer| address(peer, extras)), |peer| {
-            text::string(peer.shown_address().as_deref())
-        }),
-        column("STATUS", Box::new(|peer| peer.presence(extras).into_owned()), |peer| {
-            peer.presence()
-        }),
-        column("SEEN", Box::new(|peer| text::age(peer.age_secs)), |peer| {
-            text::age(Some(peer.gone_secs))
-        }),
-        match shows_commits {
-            true => {
-                column("VERSION", Box::new(|peer| text::string(peer.shown_version())), |peer| {
-                    text::string(peer.shown_version())
-                })
-            }
-            false => column("VERSION", Box::new(|peer| release(peer.shown_version())), |peer| {
-                release(peer.shown_version())
-            }),
-        },
+        column("ADDRESS", |it| address(it, extras), move |it| cell(it.shown_address())),
+        column("STATUS", |it| it.presence(extras).into_owned(), GonePeer::presence),
+        column("SEEN", |it| it.seen(extras), |it| it.seen(extras)),
+        column(
+            "VERSION",
+            move |it| version(it.shown_version()),
+            move |it| version(it.shown_version()),
+        ),
     ]);
     if detail == Detail::All {
         columns.extend([
-            column("PATH", Box::new(|peer| text::string(peer.path)), |_| text::string(None)),
-            number("RTT", Box::new(|peer| text::millis(peer.rtt_ms))),
-            number("DEPTH", Box::new(|peer| text::number(peer.depth))),
-            column("VIA", Box::new(|peer| via(&peer.via)), |_| text::string(None)),
-            number("BLOBS", Box::new(|peer| text::number(peer.blob_count))),
+            column("PATH", |it| text::string(it.path), none),
+            number("RTT", |it| text::millis(it.rtt_ms)),
+            number("DEPTH", |it| text::number(it.depth)),
+            column("VIA", |it| via(&it.via), none),
+            number("BLOBS", |it| text::number(it.blob_count)),
         ]);
     }
-    let is_tagged = |gone: &GonePeer| gone.tags_text().is_some();
-    if extras.has_tags() || extras.absence.iter().any(|it| it.gone.iter().any(is_tagged)) {
-        columns.push(match detail {
+    let is_own = |it: &Peer| extras.own.as_ref() == Some(&it.node_id);
+    columns.extend([
+        column(
+            "NOTE",
+            move |it| note(is_own(it), extras.is_hub(it)),
+            |it| note(false, it.is_hub()),
+        ),
+        column("SERVICES", |it| services(&extras.services_of(it)), |it| services(&it.services())),
+        match detail {
             Detail::Usual => column(
                 "TAGS",
-                Box::new(|peer| text::string(extras.tags_summary(peer).as_deref())),
-                |peer| text::string(peer.tags_summary().as_deref()),
+                move |it| cell(extras.tags_summary(it)),
+                move |it| cell(it.tags_summary()),
             ),
-            Detail::All => column(
-                "TAGS",
-                Box::new(|peer| text::string(extras.tags_text(peer).as_deref())),
-                |peer| text::string(peer.tags_text().as_deref()),
-            ),
-        });
-    }
+            Detail::All => {
+                column("TAGS", move |it| cell(extras.tags_text(it)), move |it| cell(it.tags_text()))
+            }
+        },
+    ]);
     columns
+}
+
+fn note(is_own: bool, is_hub: bool) -> String {
+    let note = match (is_own, is_hub) {
+        (true, true) => Some("self,hub"),
+        (true, false) => Some("self"),
+        (false, true) => Some("hub"),
+        (false, false) => None,
+    };
+    text::string(note)
+}
+
+/// Formats services as marks. The table has no colours, so a state that STATUS lacks is spelt out.
+fn services(offers: &[Offer]) -> String {
+    let mark = |Offer { name, health, .. }: &Offer| match health {
+        Health::Up | Health::Unreachable => format!("{}{name}", health_symbol(*health)),
+        _ => format!("{}{name}:{}", health_symbol(*health), health.as_str()),
+    };
+    let marks: Vec<_> = offers.iter().map(mark).collect();
+    if marks.is_empty() { text::string(None) } else { marks.join(" ") }
 }
 
 /// Returns the name, or the short id of an unnamed peer.
@@ -194,15 +222,31 @@ mod tests {
             &shown,
             snapbox::str![[r#"
 NAME        ADDRESS    STATUS           SEEN   VERSION  TAGS
-ash         192.0.2.1  up               4s     0.1.0    role=db,version=1.2
-birch       192.0.2.2  up               4s     0.1.0    note=<b>"&�
+ash         192.0.2.1  up               now    0.1.0    role=db,version=1.2
+birch       192.0.2.2  up               now    0.1.0    note=<b>"&�
 ca93ac1705  -          failed: timeout  -      -        -
-ed4928c628  192.0.2.3  up               4s     0.1.0    -
+ed4928c628  192.0.2.3  up               now    0.1.0    -
 cellar�     192.0.2.9  lost             1h00m  0.1.0    -
 
 "#]]
         );
         assert!(shown.lines().all(|line| line.len() <= 80));
+    }
+
+    #[test]
+    fn services_are_marks_and_their_tags_are_details() {
+        let mut extras = samples::extras();
+        let tags = [("svc.web", "up"), ("svc.web.port", "80"), ("id.hub", ""), ("role", "db")];
+        let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        extras.absence.as_mut().unwrap().gone[0].tags = tags.into();
+        let last_line = |detail| {
+            let mut out = Vec::new();
+            render(&samples::partial(), &extras, detail, &mut out).unwrap();
+            String::from_utf8(out).unwrap().lines().last().unwrap().to_owned()
+        };
+        let usual = last_line(Detail::Usual);
+        assert!(usual.ends_with("hub   ○web      role=db"), "{usual}");
+        assert!(last_line(Detail::All).contains("svc.web.port=80"));
     }
 
     #[test]
@@ -223,10 +267,10 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
             shown(&samples::partial(), Detail::All),
             snapbox::str![[r#"
 NAME        NODE        ADDRESS    STATUS           SEEN   VERSION  PATH        RTT  DEPTH  VIA            BLOBS  TAGS
-ash         8a88e3dd74  192.0.2.1  up               4s     0.1.0    relay   48.3 ms      0  -                  7  role=db,version=1.2
-birch       8139770ea8  192.0.2.2  up               4s     0.1.0    direct   1.9 ms      1  8a88e3dd74        14  note=<b>"&�
+ash         8a88e3dd74  192.0.2.1  up               now    0.1.0    relay   48.3 ms      0  -                  7  role=db,version=1.2
+birch       8139770ea8  192.0.2.2  up               now    0.1.0    direct   1.9 ms      1  8a88e3dd74        14  note=<b>"&�
 ca93ac1705  ca93ac1705  -          failed: timeout  -      -        -             -      0  -                  -  -
-ed4928c628  ed4928c628  192.0.2.3  up               4s     0.1.0    -             -      2  8139770ea8 +2     21  -
+ed4928c628  ed4928c628  192.0.2.3  up               now    0.1.0    -             -      2  8139770ea8 +2     21  -
 cellar�     fd1724385a  192.0.2.9  lost             1h00m  0.1.0    -             -      -  -                  -  -
 
 "#]]

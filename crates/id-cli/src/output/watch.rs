@@ -136,6 +136,11 @@ pub(crate) fn print_event(event: &Value, out: &mut impl Write) -> io::Result<()>
         "left" | "lost" => '-',
         _ => '~',
     };
+    let kind = match &*text("state") {
+        "revoked" => "revoked",
+        "out_of_reach" => "lost (out of reach)",
+        _ => &kind,
+    };
     writeln!(out, "{} {sign} {}  {}  {kind}", text("at"), short_id(&id), text("name"))?;
     out.flush()
 }
@@ -244,7 +249,7 @@ mod tests {
             printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let types: Vec<_> = lines.iter().map(|line| line["type"].as_str().unwrap()).collect();
         assert_eq!(types, ["version", "peer", "went", "went", "came", "changed", "round"]);
-        assert_eq!(lines[0]["format_version"], "1.5");
+        assert_eq!(lines[0]["format_version"], "1.6");
         let id = lines[1]["node_id"].clone();
         let at = "2025-11-20T10:00:00Z";
         let went = json!({

@@ -58,7 +58,7 @@ pub struct LocalNetworkCheck {
     /// Whether the check's own multicast query looped back. If not, a local firewall drops UDP port
     /// 5353.
     pub hears_itself: bool,
-    /// The number of other private networks with nodes on the link. Nodes of releases older than
+    /// The number of other private networks on other machines of the link. Releases older than
     /// this field are not counted.
     pub n_other_private: usize,
     /// Whether the public network has nodes on the link. Always `false` if it is the checked

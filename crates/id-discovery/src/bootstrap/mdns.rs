@@ -138,8 +138,10 @@ pub(crate) async fn listen(
         let due = sockets.iter().map(|socket| socket.state.due()).fold(next, Duration::min);
         tokio::select! {
             datagram = sockets.recv() => {
-                hears_itself |= datagram.from.ip() == datagram.link.ip;
-                services.extend(packet::services(&datagram.bytes));
+                let is_own = datagram.from.ip() == datagram.link.ip;
+                hears_itself |= is_own;
+                // A second daemon on this machine is in another network on purpose.
+                services.extend(packet::services(&datagram.bytes).into_iter().filter(|_| !is_own));
                 if let Some(Received::Answer(peers)) = packet::read(&datagram.bytes, &service) {
                     let others = peers.into_iter().filter(|(id, _)| Some(*id) != except);
                     for peer in others.filter_map(|(id, addrs)| reachable(id, addrs, datagram.from)) {

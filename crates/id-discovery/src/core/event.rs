@@ -26,10 +26,11 @@ pub enum PeerEvent {
     /// The peer was suspected or lost, and is present again. Also follows `Lost` or `Left` of a
     /// peer that this one has [replaced](PeerState::Replaced).
     Back(Peer),
-    /// The peer has left the network gracefully.
+    /// The peer has left the network gracefully. It may follow `Lost`, if this node has learned of
+    /// the leave only later.
     Left(Peer),
     /// The peer was removed from [`peers`](crate::Discovery::peers) without leaving.
-    /// [`Peer::state`] distinguishes a failed peer from the case that this node is isolated.
+    /// [`Peer::state`] has the reason: the peer has failed or was revoked, or this node is cut off.
     Lost(Peer),
     /// This many events were dropped because the subscriber fell behind. Read
     /// [`peers`](crate::Discovery::peers) to catch up.

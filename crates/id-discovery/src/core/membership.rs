@@ -247,7 +247,8 @@ impl Membership {
         let verification = self.verifier.due(&self.table).filter(|_| !self.is_isolated());
         let verification = verification.map(|due| due.max(health.optional_dial_at()));
         let challenge = self.challenges.due().map(|due| due.max(health.overloaded_until()));
-        let doubt = self.suspicions.due().into_iter().chain(challenge).min();
+        let doubt =
+            [self.suspicions.due(), challenge, self.recall_due()].into_iter().flatten().min();
         let doubt = doubt.filter(|_| self.neighbours.hears_any());
         let dial = self.next_dial(self.last_event).map(|(due, _)| due);
         let others =
@@ -271,6 +272,7 @@ impl Membership {
         if self.neighbours.hears_any() {
             self.resolve_suspicions(now);
             self.run_challenges(now);
+            self.recall_lost(now);
         }
         self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
         let own_seq =
@@ -330,10 +332,12 @@ impl Membership {
     }
 
     fn knowledge(&mut self) -> Knowledge {
+        let in_doubt = |peer: &PublicKey| Some((*peer, self.suspicions.doubted_at(peer)?));
+        let suspects = self.suspicions.suspects().filter_map(in_doubt);
         Knowledge {
             is_private: self.is_private(),
             suspicions: self.out.suspicions,
-            presence: self.presence.snapshot(&self.table, self.suspicions.suspects()),
+            presence: self.presence.snapshot(&self.table, suspects),
             tags: self.tags.snapshot(),
             duplicate: self.announcer.duplicates.shown(self.last_event).cloned(),
             configured: self.configured.clone(),
@@ -357,12 +361,12 @@ impl Membership {
     fn remove(&mut self, peer: PublicKey, why: Removal, now: Now) {
         self.digest = self.digest.replace(&peer, self.alive_seq(&peer), None);
         let Some(entry) = self.table.remove(&peer) else { return };
+        self.report_removal(&entry, why, now);
         self.suspicions.on_removed(peer);
         self.challenges.on_removed(&peer);
         self.tags.remove(&peer);
         self.out.changed = true;
         self.out.stats.count_removal(why);
-        self.presence.on_gone(&entry, why, &self.table, now, &mut self.out);
         self.out.push(Effect::Forgotten { peer, reason: why.into() });
         match why {
             Removal::Evicted | Removal::Denied => return,

@@ -169,6 +169,23 @@ impl Roster {
         self.0.state.members.iter().filter(move |(_, it)| it.is_current(now))
     }
 
+    /// Returns the Unix time at which the lease of an ephemeral member ends, or 0 if the roster has
+    /// dropped its record. Only the form of its announced `name` then shows that it had a lease.
+    pub(crate) fn lease_end(&self, node: &PublicKey, name: Option<&str>) -> Option<u64> {
+        match self.0.state.members.get(node) {
+            Some(member) => member.expires,
+            None if self.former().contains_key(node) => None,
+            None => name.is_some_and(|it| names::has_id(it, node)).then_some(0),
+        }
+    }
+
+    /// Returns the Unix time at which a member joined. For an ephemeral member, the roster keeps
+    /// only the time of its last renewal.
+    pub fn admitted_at(&self, node: &PublicKey) -> Option<u64> {
+        let admitted = || Some(self.0.state.members.get(node)?.since);
+        self.0.state.joined_at.get(node).copied().or_else(admitted)
+    }
+
     /// Returns the name by which access rules may denote a member: its name, unless it has chosen
     /// one that reads as another node's id.
     pub fn unambiguous_name(&self, node: &PublicKey, now: u64) -> Option<&str> {

@@ -1,10 +1,12 @@
 //! The decisions of a node that is in one network per accepted secret.
 
+mod leases;
 mod merger;
 mod switch;
 mod syncer;
 
 pub(crate) use self::{
+    leases::Leases,
     merger::Merger,
     switch::{Switch, SwitchStep, inheritance, likely_members},
     syncer::Syncer,

@@ -2,12 +2,11 @@
 
 use std::{borrow::Cow, fmt};
 
-use id_proto::PeerState;
+use id_proto::{StatusReport, iroh_base::PublicKey};
 
 use super::{
     View,
     keyring::Secrets,
-    membership::Refusal,
     roster::{Removal, Roster},
 };
 
@@ -34,7 +33,7 @@ pub struct Standing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StandingState {
-    /// The node has just started, and its list may be incomplete.
+    /// The node has just started or ended an isolation, and its list may be incomplete.
     Joining,
     /// The node is connected to its network.
     Member,
@@ -93,6 +92,11 @@ impl Standing {
             .and_then(|it| Self::off_roster(view, it, now))
             .or_else(|| Self::wrong_clock(view))
             .or_else(|| is_joining.then(|| StandingState::Joining.because("searching for peers")))
+            .or_else(|| {
+                view.is_catching_up().then(|| {
+                    StandingState::Joining.because("fetching the table after an isolation")
+                })
+            })
             .or_else(|| Self::without_neighbour(view, roster, now))
             .unwrap_or_else(|| Self::connected(view, secrets))
     }
@@ -125,13 +129,16 @@ impl Standing {
     }
 
     fn wrong_clock(view: &View) -> Option<Self> {
-        let stats = &view.stats;
-        let n_dated = stats.refused(Refusal::Expired) + stats.refused(Refusal::FutureDated);
-        (n_dated > 0 && stats.believed == 0 && view.entries.is_empty()).then(|| {
-            StandingState::Isolated
-                .because("all announcements of peers are refused for their timestamp")
-                .advising("set this machine's clock")
-        })
+        if view.isolated || !view.entries.is_empty() {
+            return None;
+        }
+        let advice = match view.neighbours.iter().filter(|it| view.is_misdated(it)).count() {
+            0 => return None,
+            1 => "this machine's clock or its neighbour's is wrong: compare `date -u` on both",
+            _ => "set this machine's clock",
+        };
+        let cause = "all announcements of peers are refused for their timestamp";
+        Some(StandingState::Isolated.because(cause).advising(advice))
     }
 
     fn without_neighbour(view: &View, roster: Option<&Roster>, now: u64) -> Option<Self> {
@@ -141,12 +148,12 @@ impl Standing {
                 .is_empty()
                 .then(|| StandingState::Alone.because("gossip is off"));
         }
-        let gone = view.gone();
+        let is_expected = |peer: &PublicKey| *peer != view.own.node_id && !view.is_excused(peer);
         let expects_peers = !view.entries.is_empty()
             || view.awaited().next().is_some()
-            || gone.iter().any(|it| it.state != PeerState::Left)
-            || (gone.is_empty() && view.bootstrap_peers(Default::default()).unheard > 0)
-            || roster.is_some_and(|it| it.members(now).nth(1 + gone.len()).is_some());
+            || view.gone_unsorted().any(|it| it.state.is_missing())
+            || (view.n_absent() == 0 && view.configured().any(is_expected))
+            || roster.is_some_and(|it| it.members(now).any(|(id, _)| is_expected(id)));
         Some(match expects_peers {
             true => StandingState::Isolated.because("no known peer responds").advising(
                 "check this machine's link and firewall, and that other nodes run; \
@@ -171,6 +178,23 @@ impl Standing {
 
     fn advising(self, advice: &'static str) -> Self {
         Self { advice: Some(advice.into()), ..self }
+    }
+
+    /// Returns the standing if it means that the node's list of peers cannot be trusted to be
+    /// complete. `is_isolated` is whether the node has no live neighbour.
+    pub(crate) fn into_doubt(self, is_isolated: bool) -> Option<Self> {
+        match self.state {
+            StandingState::Member | StandingState::Alone => None,
+            // It takes part in the network until the secret changes.
+            StandingState::Unlisted if !is_isolated => None,
+            _ => Some(self),
+        }
+    }
+
+    /// Returns the standing in a status report, if that node's list cannot be trusted.
+    #[doc(hidden)]
+    pub fn doubt_in(mut status: StatusReport) -> Option<Self> {
+        Self::take_from(&mut status.channels)?.into_doubt(status.isolated)
     }
 
     /// Returns the entries for the channels of a status report.

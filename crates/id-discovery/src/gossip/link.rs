@@ -14,7 +14,7 @@ use std::{
 
 use futures::FutureExt;
 use id_client::Route;
-use iroh::endpoint::{Connection, RecvStream, SendStream, VarInt, WriteError};
+use iroh::endpoint::{Connection, ConnectionError, RecvStream, SendStream, VarInt, WriteError};
 use iroh_gossip::TopicId;
 use tokio::{
     sync::mpsc,
@@ -58,6 +58,9 @@ const CLOSE_GRACE: Duration = Duration::from_millis(1500);
 /// The part of [`CLOSE_GRACE`] in which packets of a dead peer may still arrive. Origin: a guess; a
 /// few packets and a satellite round trip.
 const DRAIN_TIME: Duration = Duration::from_millis(700);
+
+/// The reason with which [`End::Refused`] closes a connection.
+const REFUSED: &[u8] = b"refused";
 
 /// An event of a link.
 #[derive(Debug)]
@@ -192,7 +195,14 @@ async fn run(connection: Connection, reader: Reader, writer: Writer) {
     if end != End::Closed {
         end.close(&connection);
     }
+    let end = if was_refused(&connection) { End::Refused } else { end };
     let _ = events.send((number, LinkEvent::Ended(end))).await;
+}
+
+/// Returns whether the peer has closed the connection as [`End::Refused`]. It is alive then, and a
+/// revoked node must not make the other members suspect it.
+fn was_refused(connection: &Connection) -> bool {
+    matches!(connection.close_reason(), Some(ConnectionError::ApplicationClosed(it)) if it.reason == REFUSED)
 }
 
 struct Reader {
@@ -392,7 +402,7 @@ pub(super) enum End {
     Poisoned,
     /// The peer sent a frame that cannot be decoded.
     Malformed,
-    /// The peer is banned, denied by the access lists, or over a limit.
+    /// One side has banned the other, denies it by its access lists, or is over a limit.
     Refused,
 }
 
@@ -404,7 +414,7 @@ impl End {
             Self::Stalled => (5, b"stalled"),
             Self::Poisoned => (5, b"poisoned"),
             Self::Malformed => (5, b"malformed"),
-            Self::Refused => (5, b"refused"),
+            Self::Refused => (5, REFUSED),
         };
         connection.close(VarInt::from_u32(code), reason);
     }

@@ -274,7 +274,7 @@ impl Routes {
     }
 
     /// Returns the address of the current or last direct connection with each peer.
-    pub(crate) fn direct(&self) -> BTreeMap<PublicKey, SocketAddr> {
+    pub fn direct(&self) -> BTreeMap<PublicKey, SocketAddr> {
         let known = self.lock();
         let open =
             known.open.iter().filter_map(|(peer, it)| Some((*peer, remote_addr(&it.upgrade()?)?)));

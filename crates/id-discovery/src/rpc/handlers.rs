@@ -166,6 +166,12 @@ impl Responder {
         Standing::of(&view, handle.map(SecretsHandle::lock).as_deref(), is_joining, now)
     }
 
+    /// Returns the node's standing, if its list of peers cannot be trusted to be complete.
+    pub fn doubt(&self) -> Option<Standing> {
+        let is_isolated = self.view.borrow().isolated;
+        self.standing().into_doubt(is_isolated)
+    }
+
     /// Returns the network's roster, if it has one.
     pub fn roster(&self) -> Option<Roster> {
         self.secrets.get()?.lock().roster().cloned()

@@ -20,7 +20,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use data_encoding::BASE64;
-use id_client::{Graph, StopReason};
+use id_client::Graph;
 use id_discovery::daemon::{PROBE_TIMEOUT, stated};
 use id_proto::{TagError, TagFilter, iroh_base::PublicKey};
 use id_render::{
@@ -57,8 +57,7 @@ pub(super) async fn json(
         Err(why) => return (StatusCode::BAD_REQUEST, format!("{why}\n")).into_response(),
     };
     respond(&node, "application/json", move |node| {
-        let mut document = document(node);
-        let mut extras = extras(node, &document);
+        let (mut document, mut extras) = listing(node);
         document.retain(
             &mut extras,
             |peer, extras| extras.matches(peer, &filters),
@@ -89,8 +88,8 @@ pub(super) async fn svg(State(node): State<Arc<ServerState>>) -> Response {
 /// Returns the document to draw. The SVG colours peers by status, so every peer that is up gets
 /// `Answered`, even if this node could not dial it.
 fn svg_document(node: &ServerState) -> (Document, Extras) {
-    let mut document = document_with_edges(node);
-    let extras = extras(node, &document);
+    let (mut document, extras) = listing(node);
+    document.graph = Some(graph(&document.peers));
     let up = document.peers.iter_mut().filter(|peer| peer.is_up(&extras));
     up.for_each(|peer| peer.status = Status::Answered);
     (document, extras)
@@ -126,13 +125,12 @@ fn written(render: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Vec<u8> {
 
 const TOOL: Tool = Tool { name: env!("CARGO_PKG_NAME"), version: crate::VERSION };
 
-/// Returns the node's current view as a document.
-pub(in crate::http) fn document(node: &ServerState) -> Document {
-    let view = node.responder().view.borrow().clone();
-    let now = node.responder().clock.now().mono;
-    let header = Header::new(TOOL, &node.responder().network, SystemTime::now());
-    let tree = Introductions::of(&view);
-    let routes = node.responder().routes.all();
+/// Returns the node's current view as a document, with its tags and gone peers.
+pub(in crate::http) fn listing(node: &ServerState) -> (Document, Extras) {
+    let responder = node.responder();
+    let (view, now) = (responder.view.borrow().clone(), responder.clock.now().mono);
+    let header = Header::new(TOOL, &responder.network, SystemTime::now());
+    let (tree, routes) = (Introductions::of(&view), responder.routes.all());
     let peer = |entry: &Arc<Entry>| {
         let route = routes.get(&entry.node_id());
         peer(entry, &tree, now).routed(route.copied())
@@ -141,43 +139,26 @@ pub(in crate::http) fn document(node: &ServerState) -> Document {
     let own = own(&view);
     let at = peers.partition_point(|peer| peer.node_id < own.node_id);
     peers.insert(at, own);
-    Document::new(header, crawl(node, &view, now), peers, None)
-}
+    let mut document = Document::new(header, crawl(node, now), peers, None);
 
-/// Returns the reachability, tags and gone peers that accompany `document`.
-pub(in crate::http) fn extras(node: &ServerState, document: &Document) -> Extras {
-    let view = node.responder().view.borrow().clone();
     let announcements = view.entries.iter().map(|entry| &entry.announcement);
     let mut extras = Extras::of_announcements(announcements.chain([&view.own]));
-    extras.reach = Some(document.reach_of_node(view.isolated));
-    extras.absence = Some(absence(&view, node.responder().clock.now().mono));
-    extras
-}
-
-/// Collects the suspected and gone peers.
-fn absence(view: &View, now: Duration) -> Absence {
-    let (mut absence, at) = (Absence::default(), SystemTime::now());
-    for peer in stated(view, now) {
-        absence.add(&peer.entry.announcement, peer.state, peer.gone_for, at);
+    extras.reach = Some(document.reach_of_node(false));
+    extras.absence = Some(Absence::of(stated(&view, now), SystemTime::now()));
+    extras.choose_ips(&document, &responder.routes.direct());
+    if let Some(doubt) = responder.doubt() {
+        extras.distrust(&mut document, doubt.state.as_str());
     }
-    absence
+    (document, extras)
 }
 
-/// Returns the document with an edge from each peer's introducer.
-fn document_with_edges(node: &ServerState) -> Document {
-    let document = document(node);
-    let graph = graph(&document.peers);
-    Document { graph: Some(graph), ..document }
-}
-
-fn crawl(node: &ServerState, view: &View, now: Duration) -> Crawl {
-    let is_joining = node.responder().is_joining(view);
+fn crawl(node: &ServerState, now: Duration) -> Crawl {
     Crawl {
         // Peers come from gossip; the node's own dials show in their status.
         source: SourceKind::Gossip,
         depth: None,
-        complete: !is_joining,
-        stopped_by: is_joining.then_some(StopReason::Timeout.as_str()),
+        complete: true,
+        stopped_by: None,
         duration_ms: millis(now),
         limits: LimitsInfo {
             max_peers: node.responder().max_entries,

@@ -48,7 +48,7 @@ const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real
 /// Number of events kept for resuming. Origin: the capacity of a subscriber's queue; about 0.5 MB,
 /// or 5 MB with the largest tags.
 const MAX_KEPT: usize = 1024;
-const FORMAT_VERSION: &str = "1.1";
+const FORMAT_VERSION: &str = "1.2";
 
 /// A ring buffer of recent events, shared by all streams.
 #[derive(Debug)]
@@ -120,6 +120,11 @@ impl Journal {
         while let Some(event) = events.next().await {
             self.record(&event);
         }
+    }
+
+    /// Returns the number of the newest event.
+    pub(super) fn newest(&self) -> u64 {
+        *self.newest.borrow()
     }
 
     /// Returns the last `n` kept events of a peer, the newest first.

@@ -160,13 +160,13 @@ pub(super) async fn targets(State(node): State<Arc<ServerState>>) -> Response {
 }
 
 /// Returns this node, the live peers, and the missing ones, which Prometheus should report as down.
-/// Peers that left or were replaced are omitted.
+/// Peers that left, or were replaced or revoked, are omitted.
 fn peers(view: &View, now: Duration) -> Vec<(SignedAnnouncement, PeerState)> {
     // Labels that appear later would start a second time series.
     let live = view.visible().map(|entry| &entry.announcement).chain([&view.own]);
     let live = live.map(|it| (it.clone(), PeerState::Here));
     let missing = stated(view, now)
-        .filter(|it| matches!(it.state, PeerState::Lost | PeerState::OutOfReach))
+        .filter(|it| it.state.is_missing())
         .map(|it| (it.entry.announcement, it.state));
     let awaited = view.awaited().map(|it| (it.clone(), PeerState::OutOfReach));
     live.chain(missing).chain(awaited).collect()

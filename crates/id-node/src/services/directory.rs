@@ -35,7 +35,8 @@ impl Directory {
     }
 
     fn gone(&self) -> impl Iterator<Item = SignedAnnouncement> {
-        let gone = stated(&self.view, self.mono).filter(|it| !it.state.is_present());
+        let gone = stated(&self.view, self.mono);
+        let gone = gone.filter(|it| !it.state.is_present() && it.state != PeerState::Revoked);
         gone.map(|it| it.entry.announcement)
     }
 
@@ -94,13 +95,16 @@ impl Directory {
         }
     }
 
-    /// Returns all services of live members.
+    /// Returns the services of live members, and those of missing ones as unreachable.
     pub(super) fn instances(&self) -> impl Iterator<Item = Instance> {
-        let offers = |it: &SignedAnnouncement| {
-            let node = it.node_id;
-            Offer::all(&it.tags()).into_iter().map(move |offer| (node, offer))
+        let offers = |it: &SignedAnnouncement, host: PeerState| {
+            let (node, offers) = (it.node_id, Offer::all(&it.tags()).into_iter());
+            offers.map(move |it| (node, Offer { health: it.health.on_host(host), ..it }))
         };
-        self.live().flat_map(offers).map(|(node, offer)| {
+        let live = self.live().flat_map(move |it| offers(it, PeerState::Here));
+        let missing = stated(&self.view, self.mono).filter(|it| it.state.is_missing());
+        let missing = missing.flat_map(move |it| offers(&it.entry.announcement, it.state));
+        live.chain(missing).map(|(node, offer)| {
             let Identity { name, invitation, .. } = self.identity(node);
             Instance { offer, node, member: name, invitation }
         })

@@ -112,10 +112,20 @@ impl Server {
         let query = self.zone.parse(query)?;
         let found = match query.subject() {
             Some(_) if self.shared.is_joining() => Found::NotReady,
-            Some(subject) => self.find(subject, client).await,
+            Some(subject) => self.vouched(self.find(subject, client).await),
             None => Found::Nothing,
         };
         query.respond(&found, udp)
+    }
+
+    /// Denies no name while the node's list is in doubt, so that resolvers ask their next server.
+    fn vouched(&self, found: Found) -> Found {
+        let is_positive =
+            matches!(&found, Found::Hosts(all) if all.iter().any(|it| !it.ips.is_empty()));
+        match is_positive || self.shared.reader.responder().doubt().is_none() {
+            true => found,
+            false => Found::NotReady,
+        }
     }
 
     async fn find(&self, subject: &Subject, client: SocketAddr) -> Found {

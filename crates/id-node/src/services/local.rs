@@ -9,7 +9,7 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey, SecretKey, TransportAddr},
     services::{
         Offer, Principal, ServiceName,
-        wire::{Credential, LOCAL_ALPN, Refusal, Request, Response},
+        wire::{Credential, LOCAL_ALPN, Listed, Refusal, Request, Response},
     },
 };
 use iroh::{
@@ -185,13 +185,15 @@ impl Handler {
     }
 
     async fn list(&self, stream: &mut Stream) -> Result<()> {
-        self.await_table().await?;
+        // The reason for a failure follows the list.
+        let _ = self.await_table().await;
         let instances: Vec<_> = self.shared.directory().instances().collect();
         for instance in instances {
-            stream.write(&Response::Instance(instance)).await?;
+            stream.write(&Listed::from(instance)).await?;
         }
-        let standing = self.shared.reader.responder().standing();
-        ensure!(standing.state != StandingState::Isolated, "this machine's node is {standing}");
+        if let Some(standing) = self.shared.reader.responder().doubt() {
+            bail!("this machine's node is {standing}");
+        }
         Ok(())
     }
 

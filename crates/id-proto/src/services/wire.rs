@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use iroh_base::{PublicKey, SecretKey, Signature};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Offer, Principal, ServiceName};
+use super::{Health, Offer, Principal, ServiceName};
 
 /// The protocol between members. Each stream has a [`ServiceName`], a `Result<(), Refusal>` in
 /// response, and then the bytes of one TCP connection.
@@ -123,7 +123,35 @@ pub enum Response {
     Open(u32),
 }
 
-/// A service on one live member.
+/// A response to [`Request::List`]. Earlier releases read only the [`Response`], and know no
+/// [`Health::Unreachable`], so the health follows it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed(Response, #[serde(deserialize_with = "if_present")] Option<Health>);
+
+fn if_present<'de, D: serde::Deserializer<'de>>(rest: D) -> Result<Option<Health>, D::Error> {
+    Ok(Option::deserialize(rest).unwrap_or(None))
+}
+
+impl From<Instance> for Listed {
+    fn from(mut instance: Instance) -> Self {
+        let health = instance.offer.health;
+        if health == Health::Unreachable {
+            instance.offer.health = Health::Failing;
+        }
+        Self(Response::Instance(instance), Some(health))
+    }
+}
+
+impl From<Listed> for Response {
+    fn from(Listed(mut response, health): Listed) -> Self {
+        if let (Self::Instance(instance), Some(health)) = (&mut response, health) {
+            instance.offer.health = health;
+        }
+        response
+    }
+}
+
+/// A service on one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
     /// The service.
@@ -139,6 +167,24 @@ pub struct Instance {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listed_instance_is_compatible_in_both_directions() {
+        let instance = |health| Instance {
+            offer: Offer { name: "web".parse().unwrap(), port: 80, health },
+            node: SecretKey::from_bytes(&[1; 32]).public(),
+            member: None,
+            invitation: None,
+        };
+        let read = |bytes: &[u8]| Response::from(decode::<Listed>(&bytes[2..]).unwrap());
+        let new = encode(&Listed::from(instance(Health::Unreachable))).unwrap();
+        assert_eq!(new[new.len() - 2..], [1, 3]);
+        assert_eq!(read(&new), Response::Instance(instance(Health::Unreachable)));
+        assert_eq!(decode(&new[2..]), Some(Response::Instance(instance(Health::Failing))));
+        for old in [Response::Instance(instance(Health::Up)), Response::Done] {
+            assert_eq!(read(&encode(&old).unwrap()), old);
+        }
+    }
     use crate::services::Health;
 
     #[track_caller]

@@ -58,7 +58,7 @@ impl Search<'_> {
         extras.absence = Some(absence.unwrap_or_default().beside(&document));
         extras.choose_ips(&document, &BTreeMap::new());
         let found = heard.entries.into_iter().map(|entry| entry.announcement).collect();
-        Ok(Outcome { document, extras, stopped_by, reached, found, not_handed: None })
+        Ok(Outcome { document, extras, stopped_by, reached, doubt: None, found, not_handed: None })
     }
 
     /// Queries the node that has sent its table. A listener has missed the departures.

@@ -11,7 +11,10 @@ use id_client::{
         iroh_base::{EndpointAddr, PublicKey},
     },
 };
-use id_node::endpoint::{EndpointOptions, Hubs};
+use id_node::{
+    StandingState,
+    endpoint::{EndpointOptions, Hubs},
+};
 use id_render::{Absence, Check, Document, Extras, Header};
 use tokio::{
     task::JoinSet,
@@ -23,7 +26,7 @@ use super::{
     resume::{Journal, MAX_NAMED},
 };
 use crate::{
-    commands::node_state::{absence, await_join},
+    commands::node_state::{self, Readiness, absence, await_join},
     context::CLOSE_TIMEOUT,
     settings::PeersSettings,
     stderr,
@@ -39,7 +42,7 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// What the first seed has reported before the crawl.
 #[derive(Default)]
 struct SeedState {
-    is_joining: bool,
+    readiness: Readiness,
     paths: BTreeMap<PublicKey, SocketAddr>,
 }
 
@@ -52,10 +55,10 @@ async fn prepare(
     let deadline = Instant::now().checked_add(settings.limits.timeout / 2)?;
     let client = client.with_timeout(PREPARE_TIMEOUT.min(settings.limits.timeout / 4));
     let seed = client.connect(seeds.first()?.clone()).await.ok()?;
-    let is_joining = !await_join(&seed, deadline, settings.progress.prints_notes()).await;
+    let readiness = await_join(&seed, deadline, settings.progress.prints_notes()).await;
     // Another machine's node could direct the crawl at any local address.
     let paths = if settings.is_local { seed.peer_paths().await.ok() } else { None };
-    Some(SeedState { is_joining, paths: paths.unwrap_or_default() })
+    Some(SeedState { readiness, paths: paths.unwrap_or_default() })
 }
 
 impl Search<'_> {
@@ -78,6 +81,7 @@ impl Search<'_> {
             seed = prepared => (seed.unwrap_or_default(), false),
             () = self.interrupt.asked() => (SeedState::default(), true),
         };
+        let Readiness { is_joining, mut doubt } = seed.readiness;
         let (limits, waited) = (&self.settings.limits, started.elapsed());
         let endpoints = self.endpoints();
         let mut crawler = Crawler::in_turns(endpoints.clone())
@@ -90,7 +94,8 @@ impl Search<'_> {
             crawler = crawler.trust(seed.id);
         }
         // A resumed crawl would never ask again for the short table.
-        let (mut journal, past) = self.resumed.take().filter(|_| !seed.is_joining).unzip();
+        let is_short = is_joining || doubt.is_some() && seeds.len() == 1;
+        let (mut journal, past) = self.resumed.take().filter(|_| !is_short).unzip();
         if let Some(past) = past {
             crawler = crawler.past(past).keep_answers(MAX_NAMED);
         }
@@ -101,14 +106,19 @@ impl Search<'_> {
         }
         let mut report = crawl.finish().await;
         (report.limits.timeout, report.duration) = (limits.timeout, report.duration + waited);
-        if seed.is_joining {
+        if is_joining {
             stderr::warning("the node is still joining its network");
             report.stopped_by.get_or_insert(StopReason::Timeout);
         }
         // The node may since have detected the failure of a peer that didn't respond.
         if report.peers.iter().any(is_missed) {
             asked = self.query_gone_peers(seeds);
+            if let (None, Some(seed)) = (&doubt, seeds.first()) {
+                let now = timeout(GONE_TIMEOUT, node_state::doubt(self.client(), seed.clone()));
+                doubt = now.await.ok().flatten().filter(|it| it.state.is_fault());
+            }
         }
+        let doubt = doubt.filter(|_| !has_other_source(&report, seeds));
         let absence = timeout(GONE_TIMEOUT, asked.join_next()).await;
         let absence = absence.ok().flatten().and_then(|asked| asked.ok()?.ok());
         // Peers that miss the close time out by themselves.
@@ -117,7 +127,12 @@ impl Search<'_> {
         let mut extras = Extras::of_crawl(&report);
         extras.absence = absence.map(|absence| absence.beside(&document));
         extras.choose_ips(&document, &seed.paths);
+        extras.own = seeds.first().filter(|_| settings.is_local).map(|it| it.id.to_string());
         journal.map(|journal| journal.finish(&document)).transpose()?;
+        let standing = doubt.as_ref().map(|it| it.state);
+        if let Some(standing) = standing.or(is_joining.then_some(StandingState::Joining)) {
+            extras.distrust(&mut document, standing.as_str());
+        }
         if self.settings.check {
             document.check = Check::of(&report);
         }
@@ -127,7 +142,7 @@ impl Search<'_> {
         let (stopped_by, reached) = (report.stopped_by, reached(&report));
         let found = self.settings.handover.as_ref().map(|_| announcements(report));
         let found = found.unwrap_or_default();
-        Ok(Outcome { document, extras, stopped_by, reached, found, not_handed: None })
+        Ok(Outcome { document, extras, stopped_by, reached, doubt, found, not_handed: None })
     }
 
     /// Runs the crawl until it ends or is interrupted.
@@ -188,6 +203,13 @@ impl Search<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// Returns whether a start node other than the first has responded, whose list then stands in.
+pub(in crate::commands) fn has_other_source(report: &CrawlReport, seeds: &[EndpointAddr]) -> bool {
+    let is_other = |id| seeds.iter().any(|it| it.id == id) && seeds[0].id != id;
+    let has_answered = |peer: &&CrawledPeer| matches!(peer.status, PeerStatus::Answered);
+    report.peers.iter().filter(has_answered).any(|peer| is_other(peer.node_id))
 }
 
 fn is_missed(peer: &CrawledPeer) -> bool {

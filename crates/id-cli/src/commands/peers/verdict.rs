@@ -4,8 +4,9 @@ use id_client::{StopReason, id_proto::TagFilter};
 
 use super::{Outcome, Reached};
 use crate::{
-    commands::hint,
+    commands::{hint, node_state::incomplete},
     exit::Exit,
+    filter::PeerFilter,
     known::{is_called, namesake},
     output::{Format, short_duration, short_id},
     settings::PeersSettings,
@@ -20,7 +21,7 @@ use id_render::{
 pub(super) fn report_outcome(outcome: &Outcome, settings: &PeersSettings) -> Exit {
     let document = &outcome.document;
     if settings.format == Format::Table && settings.progress.prints_notes() {
-        stderr::note(&counts(document, &outcome.extras));
+        stderr::note(&counts(document, &outcome.extras, &settings.only));
         views(document).iter().for_each(|said| stderr::note(said));
     }
     let wanted = Wanted {
@@ -90,7 +91,7 @@ fn unmet(outcome: &Outcome, Wanted { min_peers, tags, expected }: Wanted<'_>) ->
         Check::Unknown => Some("views can't be compared: too many peers or edges".to_owned()),
         Check::Known(_) | Check::NotWanted => None,
     };
-    too_few.into_iter().chain(missing).chain(disagreed).collect()
+    outcome.doubt.iter().map(incomplete).chain(too_few).chain(missing).chain(disagreed).collect()
 }
 
 /// Describes each expected name that is up, but under another id than before.
@@ -163,14 +164,19 @@ fn views(document: &Document) -> Option<String> {
     Some(format!("{} views: {poorest}; {n_one_way} one-way edges", agreement.views.len()))
 }
 
-fn counts(document: &Document, extras: &Extras) -> String {
+fn counts(document: &Document, extras: &Extras, only: &PeerFilter) -> String {
     let time = document.crawl.duration_ms as f64 / 1e3;
-    match document.crawl.source {
-        SourceKind::Rpc => format!("{} ({time:.1} s)", document.presence_counts(extras)),
-        SourceKind::Gossip => {
-            format!("{} known by their announcements ({time:.1} s)", document.summary.known)
-        }
+    let count = |document: &Document, extras: &Extras| match document.crawl.source {
+        SourceKind::Rpc => document.presence_counts(extras).to_string(),
+        SourceKind::Gossip => format!("{} known by their announcements", document.peers.len()),
+    };
+    if *only == PeerFilter::default() {
+        return format!("{} ({time:.1} s)", count(document, extras));
     }
+    let n_all = document.peers.len() + document.presence_counts(extras).gone;
+    let (mut document, mut extras) = (document.clone(), extras.clone());
+    only.apply(&mut document, &mut extras);
+    format!("{}, selected from {n_all} ({time:.1} s)", count(&document, &extras))
 }
 
 fn early_end(reason: StopReason, limits: &LimitsInfo) -> String {
@@ -255,6 +261,7 @@ mod tests {
             reached,
             found: Vec::new(),
             not_handed: None,
+            doubt: None,
         }
     }
 
@@ -390,7 +397,7 @@ mod tests {
 
     #[test]
     fn counts_use_table_words() {
-        let said = counts(&samples::partial(), &Extras::default());
+        let said = counts(&samples::partial(), &Extras::default(), &PeerFilter::default());
         assert_eq!(said, "2 up, 2 not reached (0.8 s)");
     }
 }

@@ -190,7 +190,7 @@ impl<'a> Listing<'a> {
             node: NodeInfo { node_id: id.to_string(), name: member.name.as_deref(), state },
             is_operator: self.roster.operators().contains(id),
             admitted_by: member.by.to_string(),
-            admitted_at: timestamp(member.since),
+            admitted_at: timestamp(self.roster.admitted_at(id)?),
             invitation: self.roster.invitation_of(id, self.now).map(|key| key.to_string()),
             expires_at: member.expires.map(timestamp),
         })
@@ -203,8 +203,13 @@ impl<'a> Listing<'a> {
         let role = self.roster.role(id, self.now).unwrap_or("-");
         let by = self.secrets.name(&member.by).map(|name| sanitize::text(name).into_owned());
         let by = by.unwrap_or_else(|| member.by.fmt_short().to_string());
-        let age = short_duration(self.now.saturating_sub(member.since));
-        row(&info.node, role, format!("{age} ago by {by}"))
+        let admitted_at = self.roster.admitted_at(id).unwrap_or(member.since);
+        let age = short_duration(self.now.saturating_sub(admitted_at));
+        let time = match member.expires {
+            Some(_) => format!("by {by}, renewed {age} ago"),
+            None => format!("{age} ago by {by}"),
+        };
+        row(&info.node, role, time)
     }
 
     fn former(&self) -> Vec<NodeInfo<'a>> {

@@ -8,7 +8,8 @@ use futures::{TryStreamExt, future::join_all};
 use id_client::{
     AskError, Client, FailKind, ToldKeyring,
     id_proto::{
-        Keyring, Network, NetworkTag, SecretState, SignedAnnouncement, SignedKeyring, SyncRequest,
+        Keyring, Network, NetworkTag, PeerState, SecretState, SignedAnnouncement, SignedKeyring,
+        SyncRequest,
         iroh_base::{EndpointAddr, PublicKey},
         roster::{Summary, Unfinished},
     },
@@ -101,7 +102,8 @@ impl Secrets {
                 client.clone().with_network(only(secrets.newest())).connect(node.clone()).await?
             }
         };
-        for peer in session.states().await?.into_iter().filter(|peer| !peer.state.is_present()) {
+        let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
+        for peer in session.states().await?.into_iter().filter(|peer| is_gone(peer.state)) {
             secrets.note(&peer.entry.announcement, None);
         }
         for (network, _) in secrets.networks.clone() {

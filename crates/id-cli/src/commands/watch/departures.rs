@@ -19,9 +19,13 @@ pub(super) struct Departures {
 
 impl Departures {
     /// Waits until the gone peers may have changed, and returns them. Cancel safe.
-    pub(super) async fn changed(&mut self, client: Client, node: &EndpointAddr) -> Absence {
+    pub(super) async fn changed(
+        &mut self,
+        client: impl Fn() -> Client,
+        node: &EndpointAddr,
+    ) -> Absence {
         loop {
-            match self.poll(&client, node).await {
+            match self.poll(&client(), node).await {
                 Ok(absence) => return absence,
                 // The rounds report a node that does not respond.
                 Err(_) => sleep(POLL_INTERVAL * 4).await,

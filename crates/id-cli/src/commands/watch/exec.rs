@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use hyper::{
     Request,
     body::{Body, Bytes, Incoming},
@@ -27,6 +27,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::process_group::Group;
 use crate::{
     cli::WatchArgs,
     context::CommandContext,
@@ -152,12 +153,9 @@ async fn run_command(command: &str, line: &[u8], event: &Value) -> Result<()> {
     let mut shell = shell(command);
     #[cfg(unix)]
     shell.stdout(inherit_if_open(io::stdout()).await).stderr(inherit_if_open(io::stderr()).await);
-    let mut child = shell
-        .envs(variables(event))
-        .stdin(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .context("can't start it")?;
+    let mut group = Group::start(&mut shell).context("can't start a shell")?;
+    let mut child =
+        shell.envs(variables(event)).stdin(Stdio::piped()).spawn().context("can't start it")?;
     let mut stdin = child.stdin.take().context("it has no stdin")?;
     let handled = async {
         // Not every command reads it.
@@ -166,7 +164,12 @@ async fn run_command(command: &str, line: &[u8], event: &Value) -> Result<()> {
         child.wait().await
     };
     let status = timeout(COMMAND_TIMEOUT, handled).await;
-    let status = status.with_context(|| format!("it took more than {COMMAND_TIMEOUT:?}"))??;
+    let Ok(status) = status else {
+        group.end().await;
+        bail!("it took more than {COMMAND_TIMEOUT:?}");
+    };
+    group.release().await;
+    let status = status?;
     ensure!(status.success(), "{status}");
     Ok(())
 }
@@ -253,5 +256,21 @@ mod tests {
         );
         assert!(!dir.path().join("evil").exists());
         assert!(run_command("exit 3", b"{}", &event).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn cancelled_command_and_its_children_are_terminated() {
+        let dir = tempfile::tempdir().unwrap();
+        let fifo = dir.path().join("fifo");
+        nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let handler = "trap 'echo ended; exit' TERM; sleep 600 & echo started; wait";
+        let command = format!("({handler}) >{}; :", fifo.display());
+        let running = tokio::spawn(async move { run_command(&command, b"", &json!({})).await });
+        let lines = tokio::task::spawn_blocking(move || {
+            let lines = io::BufRead::lines(io::BufReader::new(std::fs::File::open(fifo).unwrap()));
+            // The end of the file shows that `sleep` has ended too.
+            lines.map(Result::unwrap).inspect(|_| running.abort()).collect::<Vec<_>>()
+        });
+        assert_eq!(lines.await.unwrap(), ["started", "ended"]);
     }
 }

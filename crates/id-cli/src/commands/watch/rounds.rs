@@ -70,7 +70,7 @@ impl Rounds {
     pub(super) fn end(
         &mut self,
         report: &CrawlReport,
-        document: &Document,
+        (document, extras): (&Document, &Extras),
         reached: Reached,
     ) -> Vec<News> {
         let is_cut_short = report.stopped_by == Some(StopReason::Timeout);
@@ -81,13 +81,12 @@ impl Rounds {
         };
         let Tally { began, failed, .. } = &self.tally;
         self.schedule.on_round(report, failed, failures, *began);
-        let tags = Extras::of_crawl(report);
-        extent.map(|extent| self.view.on_round(document, &tags, extent)).unwrap_or_default()
+        extent.map(|extent| self.view.on_round(document, extras, extent)).unwrap_or_default()
     }
 
     /// Takes the gone peers of the first seed between two rounds, and returns the changes.
     pub(super) fn on_gone(&mut self, absence: &Absence) -> Vec<News> {
-        let ids = absence.gone.iter().chain(&absence.replaced).map(|peer| peer.node_id.clone());
+        let ids = absence.all().map(|peer| peer.node_id.clone());
         let went = self.view.on_absent(ids.collect());
         for id in went.iter().filter_map(|peer| peer.node_id.parse().ok()) {
             self.schedule.on_gone(&id);

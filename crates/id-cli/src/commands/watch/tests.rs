@@ -54,7 +54,8 @@ impl Watcher {
         let report = crawl.finish().await;
         let header = Header::new(TOOL, &Network::public(), SystemTime::UNIX_EPOCH);
         let document = Document::of_crawl(header, &report);
-        let news = self.rounds.end(&report, &document, reached(&report));
+        let news =
+            self.rounds.end(&report, (&document, &Extras::of_crawl(&report)), reached(&report));
         self.now = self.rounds.next();
         let asked = network.asked().split_off(n_before);
         Seen {

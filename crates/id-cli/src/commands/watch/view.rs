@@ -33,7 +33,7 @@ impl View {
     }
 
     /// Merges a round, and returns its changes. A previously responsive peer that is `failed` is
-    /// gone; the crawl has already absorbed a single failure.
+    /// gone, unless the first seed lists it as alive. The crawl has already absorbed a single failure.
     pub(super) fn on_round(
         &mut self,
         found: &Document,
@@ -52,7 +52,7 @@ impl View {
             let was_up = before.get(&id).is_some_and(answered) || self.gone.contains(&id);
             match peer.status {
                 Status::Failed | Status::NotAsked if self.absent.contains(&id) => continue,
-                Status::Failed if was_up => gone.insert(id),
+                Status::Failed if was_up && !extras.is_present(peer) => gone.insert(id),
                 _ => {
                     // Tags that could not be fetched in this round have not been removed.
                     let last = before.get(&id).filter(|_| extras.lacks_tags(peer));

@@ -90,7 +90,12 @@ fn gone() -> Explanation<SignedAnnouncement> {
 fn document(explanation: Explanation<SignedAnnouncement>) -> ExplainDocument {
     let route = Route { path: PathKind::Direct, rtt: Duration::from_micros(412) };
     let state = explanation.is_listed.then_some((PeerState::Here, Duration::ZERO));
-    let answer = Answer { by: key(2), route, explanation, state };
+    let answer = Answer {
+        by: key(2),
+        route,
+        explanation,
+        state: state.map(|(it, since)| (it, Some(since))),
+    };
     ExplainDocument::new(&answer, UNIX_EPOCH + NOW)
 }
 

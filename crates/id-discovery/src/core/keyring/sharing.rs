@@ -71,8 +71,9 @@ impl Secrets {
             (None, keyring) => keyring.iter().flat_map(|it| &it.members).copied().collect(),
         };
         let roster = self.roster.as_ref();
-        // Dials by a revoked node would only be refused.
+        // Dials by a revoked node would only be refused. Its own id tells the membership why.
         let mut denied = self.denied();
+        denied.extend(self.revoking_roster().map(|_| self.me));
         denied.extend(self.revoking_roster().iter().flat_map(|it| it.members(0)).map(|it| *it.0));
         Restrictions {
             denied,
@@ -110,6 +111,12 @@ impl Secrets {
             }
             None => self.keyring.iter().chain(&self.rivals).any(|it| it.excluded.contains(key)),
         }
+    }
+
+    /// Returns whether an operator has taken away the membership of `node`, or its invitation.
+    pub(crate) fn was_removed(&self, node: &PublicKey) -> bool {
+        self.is_revoked(node)
+            || self.roster.as_ref().is_some_and(|it| it.former().contains_key(node))
     }
 
     /// Returns whether a peer from an old network may be remembered. After a compromise only

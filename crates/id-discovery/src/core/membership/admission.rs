@@ -5,8 +5,8 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    GossipMessage, IdRange, SealedEntry, Signed, Statement, Unverified, UnverifiedAnnouncement,
-    UnverifiedLeave, iroh_base::PublicKey, limits,
+    GossipMessage, IdRange, SealedEntry, Signed, SignedLeave, Statement, Unverified,
+    UnverifiedAnnouncement, UnverifiedLeave, iroh_base::PublicKey, limits,
 };
 
 #[cfg(test)]
@@ -423,20 +423,31 @@ impl Membership {
         if author == self.me {
             return self.on_own_leave(leave, from, now);
         }
-        let admitted = self.precheck(leave.claimed(), Duration::ZERO, now);
+        let admitted = match self.precheck(leave.claimed(), Duration::ZERO, now) {
+            // Another node has repeated it.
+            Err(Refusal::Expired) if self.misses_leave(&author, seq) => {
+                self.check_precedence(&author, seq)
+            }
+            Err(Refusal::Expired) if self.leave_after(&author, 0).is_some() => {
+                Err(Refusal::Departed)
+            }
+            checked => checked,
+        };
         match admitted.and_then(|()| self.check_signature(leave, Provenance::Gossip(from), now)) {
-            Ok(leave) => self.on_left(leave.node_id, leave.seq, now),
+            Ok(leave) => self.on_left(leave, now),
             Err(refusal) => self.refuse(author, seq, Provenance::Gossip(from), refusal, now),
         }
     }
 
-    fn on_left(&mut self, peer: PublicKey, seq: u64, now: Now) {
+    fn on_left(&mut self, leave: SignedLeave, now: Now) {
+        let (peer, seq) = (leave.node_id, leave.seq);
         if self.table.contains(&peer) {
             self.remove(peer, Removal::Left { seq }, now);
         } else {
             self.tombstones.remember_stranger(peer, seq, now);
         }
         self.healer.on_left(peer);
+        self.keep_leave(leave, now);
     }
 
     /// Handles an announcement in this node's name, and returns the reason for refusing it.

@@ -371,6 +371,7 @@ impl Membership {
                     (Stage::Turn, 1)
                 } else {
                     self.challenges.budget.take(RATE, now.mono);
+                    self.repeat_leave(&peer, seq);
                     self.announcer.recall(peer, seq, now, &mut self.out);
                     (Stage::Dial, 1)
                 }

@@ -43,11 +43,14 @@ pub struct MembershipConfig {
     /// Maximum number of concurrent liveness probes. Each is a QUIC handshake. Default: 64, a
     /// guess.
     pub max_probes: usize,
-    /// Minimum time between two dials that verify a peer known only from other peers. `None`
-    /// disables these dials and the periodic comparison of tables. Default: 1 s.
+    /// Minimum time between two dials that verify a peer known only from other peers. Default: 1 s.
     ///
-    /// It applies while the table is nearly full. Otherwise the
-    /// gap is 60 times as long, and 600 times once eight peers are verified. The default is a
+    /// `None` makes the node passive, like an observer. It disables these dials, the comparison of
+    /// tables, and the challenges of peers whose watchers have died. Other nodes then challenge them
+    /// a few seconds later, and a network of such nodes notices these failures only after minutes.
+    ///
+    /// The gap applies while the table is nearly full. Otherwise it
+    /// is 60 times as long, and 600 times once eight peers are verified. The default is a
     /// guess: a dial costs both ends half a millisecond.
     pub verify_gap: Option<Duration>,
     /// The initial policy for which announced addresses may be dialled. Default: the network's

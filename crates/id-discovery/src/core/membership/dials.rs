@@ -76,7 +76,10 @@ impl Membership {
     /// Queues a probe of a peer in the table, unless it is queued for this reason.
     pub(super) fn queue_probe(&mut self, entry: &Entry, reason: DialReason, due: Duration) {
         let key = (reason, entry.node_id());
-        let is_real = self.is_certain(entry) || self.access.vouches_for(&key.1);
+        // A challenge whose dial waits for a budget would count as failed. It has its own rate.
+        let is_real = self.is_certain(entry)
+            || self.access.vouches_for(&key.1)
+            || reason == DialReason::Challenged && self.is_private();
         let payer = (!is_real || reason == DialReason::Unverified).then_some(entry.introducer);
         if !self.dials.queue.places().contains_key(&key) {
             self.dials.queue.insert(key, Limit::Probe(reason, payer), due);

@@ -210,8 +210,8 @@ impl Membership {
         if self.presence.is_gone(peer) {
             self.remove(*peer, Removal::Denied, now);
             self.healer.found(peer);
-            self.out.changed = true;
         }
+        self.out.changed = true;
         self.presence.forget(peer);
     }
 }

@@ -68,6 +68,16 @@ impl Membership {
             self.announcer.refute(now);
             return Ok(());
         }
+        if seq == 0 {
+            self.on_recall_of_lost(suspect);
+            let is_missed = by == from && self.leave_after(&suspect, suspect_seq).is_some();
+            if is_missed && self.budgets.has(&from, Budget::Return, now.mono) {
+                self.check_signature(retraction, Provenance::Gossip(from), now)?;
+                self.budgets.charge(from, Budget::Return, now.mono);
+                self.repeat_leave(&suspect, suspect_seq);
+                return Ok(());
+            }
+        }
         // A neighbour's removal is only a doubt here, which the response to its recall will end.
         let disputed = self.alive_seq(&suspect).filter(|held| by == from && *held == suspect_seq);
         let is_challenged = self.challenges.since(&suspect).is_some();

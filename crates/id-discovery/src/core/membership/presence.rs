@@ -4,21 +4,23 @@
 //! reach them either, so it marks them as out of reach until each shows a sign of life: a message,
 //! a response, or an entry in a neighbour's table.
 //!
-//! Removed peers are remembered for a configurable time, for display only.
+//! Removed peers are shown as gone for a configurable time. Peers that have left or were revoked are
+//! then *retired*: no list shows them, but the node still knows why they are absent.
 
+mod missed_leaves;
 mod newcomers;
 mod snapshot;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use id_proto::{PeerState, SignedAnnouncement, Source, iroh_base::PublicKey};
+use id_proto::{PeerState, SignedAnnouncement, SignedLeave, Source, iroh_base::PublicKey};
 
-use self::newcomers::Newcomers;
 pub(crate) use self::snapshot::PresenceSnapshot;
 pub use self::snapshot::stated;
+use self::{missed_leaves::MissedLeaves, newcomers::Newcomers};
 use super::{Entry, Membership, Moment, Now, Outbox, Removal, Stats, Table};
 use crate::core::{
-    Peer, PeerEvent,
+    AccessList, Peer, PeerEvent,
     failure_detector::{FailureDetector, FailureTimeout},
     make_room,
 };
@@ -39,18 +41,28 @@ const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 /// A peer of an earlier run or network: its announcement, its state, and the time since it went.
 type KnownPeer = (SignedAnnouncement, PeerState, Duration);
 
-/// A peer that has left, was lost or replaced, or is out of reach.
+/// A peer that is not present.
 #[derive(Debug, Clone)]
 pub(crate) struct GonePeer {
     pub(crate) entry: Arc<Entry>,
     pub(crate) state: PeerState,
+    /// When this node noticed it.
     pub(crate) since: Moment,
+    /// The peer's last sign of life.
+    seen: Moment,
+    /// The peer's leave, for nodes that have missed it.
+    leave: Option<SignedLeave>,
 }
 
 impl GonePeer {
+    fn new(entry: Arc<Entry>, state: PeerState, since: Moment) -> Self {
+        let seen = if state.is_missing() { last_sign_of_life(&entry, since) } else { since };
+        Self { entry, state, since, seen, leave: None }
+    }
+
     fn from_known((announcement, state, age): KnownPeer, now: Duration) -> Self {
         let (id, since) = (announcement.node_id, Moment::before(now, age));
-        Self { entry: Arc::new(Entry::new(announcement, Source::Gossip, id, since)), state, since }
+        Self::new(Arc::new(Entry::new(announcement, Source::Gossip, id, since)), state, since)
     }
 
     /// Returns the peer as applications see it.
@@ -70,6 +82,9 @@ pub(super) struct Presence {
     out_of_reach: BTreeMap<PublicKey, Moment>,
     /// Removed peers. Shared with views, and copied on write.
     gone: Arc<GonePeers>,
+    /// Revoked peers, and members that left too long ago to be shown.
+    retired: Arc<GonePeers>,
+    missed_leaves: MissedLeaves,
     /// Peers of an earlier run whose state is not yet known.
     earlier: Arc<GonePeers>,
     /// Empty unless claims are trusted, since a stranger can announce any name.
@@ -168,7 +183,7 @@ impl Presence {
         self.isolated = Some((since, now.mono + RECHECK_INTERVAL));
         self.has_synced = false;
         out.changed |= !self.earlier.is_empty();
-        self.note_missing(PeerState::OutOfReach);
+        self.note_missing(PeerState::OutOfReach, now.mono);
         let may_be_silent_for = RESPONSE_VALID_FOR.min(now.mono - since);
         for entry in table.iter() {
             let (peer, silent_for) = (entry.node_id(), entry.heard.age(now.mono));
@@ -184,7 +199,7 @@ impl Presence {
             {
                 let since = Moment::before(now.mono, may_be_silent_for);
                 self.out_of_reach.insert(peer, since);
-                let gone = GonePeer { entry: entry.clone(), state: PeerState::OutOfReach, since };
+                let gone = GonePeer::new(entry.clone(), PeerState::OutOfReach, since);
                 out.emit([PeerEvent::Lost(gone.shown(now))]);
                 out.changed = true;
             }
@@ -208,6 +223,7 @@ impl Presence {
             }
             _ => {}
         }
+        self.missed_leaves.on_return(&peer, &self.gone);
         self.forget(&peer);
         self.on_alive(&peer);
     }
@@ -242,20 +258,11 @@ impl Presence {
     }
 
     /// Reports and remembers a peer that was removed from the table.
-    pub(super) fn on_gone(
-        &mut self,
-        entry: &Arc<Entry>,
-        why: Removal,
-        table: &Table,
-        now: Now,
-        out: &mut Outbox,
-    ) {
+    fn on_gone(&mut self, gone: GonePeer, why: Removal, table: &Table, now: Now, out: &mut Outbox) {
+        let (entry, state) = (&gone.entry.clone(), gone.state);
         self.newcomers.remove(entry);
         let out_of_reach = self.out_of_reach.remove(&entry.node_id());
-        let since = out_of_reach.unwrap_or(Moment::at(now.mono));
-        let has_left = matches!(why, Removal::Left { .. });
-        let state = if has_left { PeerState::Left } else { PeerState::Lost };
-        let gone = GonePeer { entry: entry.clone(), state, since };
+        let has_left = state == PeerState::Left;
         let has_departed = has_left || why.is_silence();
         let successor =
             self.newcomers.successor(entry, has_left, now.mono).filter(|_| has_departed);
@@ -267,45 +274,67 @@ impl Presence {
                 successor.filter(|it| !self.is_out_of_reach(it)).and_then(|it| table.get(&it));
             out.emit(shown.cloned().map(Peer::new).map(PeerEvent::Back));
         }
-        if has_departed && (self.trusts_claims || entry.verified.is_some()) {
+        if (has_departed || state != PeerState::Lost)
+            && (self.trusts_claims || entry.verified.is_some())
+        {
             let state = if successor.is_some() { PeerState::Replaced } else { state };
-            self.remember(GonePeer { state, ..gone });
+            self.remember(GonePeer { state, ..gone }, now.mono);
         }
     }
 
     /// Records that a neighbour's table was read. Returns whether it is the first since isolation.
-    pub(super) fn on_synced(&mut self) -> bool {
+    pub(super) fn on_synced(&mut self, now: Duration) -> bool {
         let is_first = !std::mem::replace(&mut self.has_synced, true);
         self.has_ever_synced = true;
         if is_first {
-            self.note_missing(PeerState::Lost);
+            self.note_missing(PeerState::Lost, now);
         }
         is_first
     }
 
-    fn remember(&mut self, peer: GonePeer) {
-        if !self.remember_for.is_zero() {
-            let (id, gone) = (peer.entry.node_id(), Arc::make_mut(&mut self.gone));
-            // Peers that left are dropped first, then replaced ones: neither is missing.
-            let rank = |state| (state != PeerState::Left, state != PeerState::Replaced);
-            make_room(gone, MAX_GONE, &id, |it| (rank(it.state), it.since));
-            gone.insert(id, peer);
-        }
+    fn remember(&mut self, peer: GonePeer, now: Duration) {
+        let id = peer.entry.node_id();
+        let is_shown = match peer.state {
+            PeerState::Revoked => false,
+            PeerState::Left => peer.since.age(now) < self.remember_for,
+            _ => !self.remember_for.is_zero(),
+        };
+        self.forget(&id);
+        let peers = match peer.state {
+            _ if is_shown => &mut self.gone,
+            PeerState::Revoked => &mut self.retired,
+            PeerState::Left if self.trusts_claims => &mut self.retired,
+            _ => return,
+        };
+        // Peers that left are dropped first, then replaced ones: neither is missing.
+        let rank = |state| (state != PeerState::Left, state != PeerState::Replaced);
+        let peers = Arc::make_mut(peers);
+        make_room(peers, MAX_GONE, &id, |it| (rank(it.state), it.since));
+        peers.insert(id, peer);
     }
 
-    /// Expires gone peers and the neighbour-limit notice. Returns whether anything expired.
+    /// Applies the retention of gone peers, and expires the neighbour-limit notice. Returns whether
+    /// anything has changed.
     pub(super) fn expire(&mut self, now: Duration) -> bool {
-        let is_kept = |it: &GonePeer| it.since.age(now) < self.remember_for;
-        let is_any_old = !self.gone.values().all(is_kept);
-        if is_any_old {
-            Arc::make_mut(&mut self.gone).retain(|_, it| is_kept(it));
+        let is_recent = |it: &GonePeer| it.since.age(now) < self.remember_for;
+        let old = self.gone.values().filter(|it| !is_recent(it));
+        // The retention may have been extended.
+        let recent =
+            self.retired.values().filter(|it| it.state == PeerState::Left && is_recent(it));
+        let misfiled: Vec<_> = old.chain(recent).cloned().collect();
+        let has_changed = !misfiled.is_empty();
+        for peer in misfiled {
+            match peer.state {
+                PeerState::Left => self.remember(peer, now),
+                _ => self.forget(&peer.entry.node_id()),
+            }
         }
-        is_any_old | self.neighbour_limit.take_if(|(_, at)| now >= *at + LIMIT_SHOWN_FOR).is_some()
+        has_changed | self.neighbour_limit.take_if(|(_, at)| now >= *at + LIMIT_SHOWN_FOR).is_some()
     }
 
     /// Forgets a gone peer.
     pub(super) fn forget(&mut self, peer: &PublicKey) {
-        for peers in [&mut self.earlier, &mut self.gone] {
+        for peers in [&mut self.earlier, &mut self.gone, &mut self.retired] {
             if peers.contains_key(peer) {
                 Arc::make_mut(peers).remove(peer);
             }
@@ -314,39 +343,53 @@ impl Presence {
 
     /// Marks the peers of an earlier run that have not appeared: out of reach during isolation,
     /// lost or replaced once a neighbour's table lacks them.
-    fn note_missing(&mut self, state: PeerState) {
+    fn note_missing(&mut self, state: PeerState, now: Duration) {
         let out_of_reach = self.gone.values().filter(|it| it.state == PeerState::OutOfReach);
         let earlier = std::mem::take(&mut self.earlier);
         let missing: Vec<_> = out_of_reach.chain(earlier.values()).cloned().collect();
         for peer in missing {
             let is_replaced = state == PeerState::Lost && self.newcomers.has_namesake(&peer.entry);
             let state = if is_replaced { PeerState::Replaced } else { state };
-            self.remember(GonePeer { state, ..peer });
+            if state == PeerState::Lost {
+                self.missed_leaves.want(peer.entry.node_id());
+            }
+            self.remember(GonePeer { state, ..peer }, now);
         }
     }
 
-    /// Forgets the peers that `admits` rejects.
-    pub(super) fn keep(&mut self, admits: impl Fn(&PublicKey) -> bool) {
-        Arc::make_mut(&mut self.earlier).retain(|peer, _| admits(peer));
-        if !self.gone.keys().all(&admits) {
-            Arc::make_mut(&mut self.gone).retain(|peer, _| admits(peer));
+    /// Applies a change of the access lists to the peers that are not in the table.
+    pub(super) fn on_access_changed(&mut self, old: &AccessList, new: &AccessList, now: Duration) {
+        let all = self.earlier.values().chain(self.gone.values()).chain(self.retired.values());
+        let is_affected = |it: &&GonePeer| {
+            let peer = it.entry.node_id();
+            match it.state {
+                PeerState::Revoked => new.admits(&peer) && !old.admits(&peer),
+                _ => !new.admits(&peer),
+            }
+        };
+        for peer in all.filter(is_affected).cloned().collect::<Vec<_>>() {
+            let (state, since) = (PeerState::Revoked, Moment::at(now));
+            match new.denies(&peer.entry.node_id()) {
+                true => self.remember(GonePeer { state, since, leave: None, ..peer }, now),
+                false => self.forget(&peer.entry.node_id()),
+            }
         }
     }
 
-    /// Returns the state that views show.
-    pub(super) fn snapshot<'a>(
-        &'a self,
+    /// Returns the state that views show. Each suspect comes with the time since it is in doubt.
+    pub(super) fn snapshot(
+        &self,
         table: &Table,
-        suspects: impl Iterator<Item = &'a PublicKey>,
+        suspects: impl Iterator<Item = (PublicKey, Moment)>,
     ) -> PresenceSnapshot {
         let out_of_reach = self.out_of_reach.iter().filter_map(|(peer, since)| {
-            let entry = table.get(peer)?.clone();
-            Some((*peer, GonePeer { entry, state: PeerState::OutOfReach, since: *since }))
+            Some((*peer, GonePeer::new(table.get(peer)?.clone(), PeerState::OutOfReach, *since)))
         });
         PresenceSnapshot {
-            suspects: suspects.copied().collect(),
+            suspects: suspects.collect(),
             out_of_reach: out_of_reach.collect(),
             gone: self.gone.clone(),
+            retired: self.retired.clone(),
             earlier: self.earlier.clone(),
             has_synced: self.has_joined(),
             has_ever_synced: self.has_ever_synced,
@@ -356,6 +399,31 @@ impl Presence {
 }
 
 impl Membership {
+    /// Decides the state of a peer that was removed from the table, and reports it.
+    pub(super) fn report_removal(&mut self, entry: &Arc<Entry>, why: Removal, now: Now) {
+        let peer = entry.node_id();
+        let state = match why {
+            Removal::Left { .. } => PeerState::Left,
+            // A revoked node denies all members, none of which has failed.
+            Removal::Denied if self.is_revoked() => PeerState::OutOfReach,
+            Removal::Denied if !self.access.admits(&peer) => PeerState::Revoked,
+            _ => PeerState::Lost,
+        };
+        let out_of_reach = self.presence.out_of_reach.get(&peer).copied();
+        let mut gone =
+            GonePeer::new(entry.clone(), state, out_of_reach.unwrap_or(Moment::at(now.mono)));
+        if why.is_silence() {
+            let doubted_at = out_of_reach.or(self.suspicions.doubted_at(&peer));
+            gone.seen = doubted_at.map_or(entry.heard, |at| last_sign_of_life(entry, at));
+        }
+        self.presence.on_gone(gone, why, &self.table, now, &mut self.out);
+    }
+
+    /// Returns whether this node knows that it was revoked.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.access.denies(&self.me)
+    }
+
     /// Returns whether the network has a secret.
     pub(crate) fn is_private(&self) -> bool {
         self.presence.trusts_claims
@@ -395,10 +463,10 @@ impl Membership {
     pub(crate) fn begin_with_known(&mut self, known: Vec<KnownPeer>, is_private: bool, now: Now) {
         self.presence.trusts_claims = is_private;
         for peer in self.admitted(known, now.mono) {
-            if matches!(peer.state, PeerState::Lost | PeerState::Left | PeerState::Replaced) {
-                self.presence.remember(peer);
-            } else {
+            if peer.state.is_present() || peer.state == PeerState::OutOfReach {
                 Arc::make_mut(&mut self.presence.earlier).insert(peer.entry.node_id(), peer);
+            } else {
+                self.presence.remember(peer, now.mono);
             }
         }
     }
@@ -414,17 +482,21 @@ impl Membership {
             let id = peer.entry.node_id();
             let is_news = self.presence.gone.get(&id).is_none_or(|here| {
                 (here.state == PeerState::Replaced) != (peer.state == PeerState::Replaced)
+                    || peer.state == PeerState::Revoked
             });
             if !self.table.contains(&id) && is_news {
                 let state = if peer.state.is_present() { PeerState::Lost } else { peer.state };
-                self.presence.remember(GonePeer { state, ..peer });
+                self.presence.remember(GonePeer { state, ..peer }, now.mono);
                 self.out.changed = true;
             }
         }
     }
 
     fn admitted(&self, mut known: Vec<KnownPeer>, now: Duration) -> Vec<GonePeer> {
-        known.retain(|(it, ..)| it.node_id != self.me && self.access.admits(&it.node_id));
+        known.retain(|(it, state, _)| {
+            it.node_id != self.me
+                && (*state == PeerState::Revoked || self.access.admits(&it.node_id))
+        });
         known.into_iter().map(|it| GonePeer::from_known(it, now)).collect()
     }
 
@@ -434,18 +506,28 @@ impl Membership {
         &self,
         now: Duration,
     ) -> impl Iterator<Item = (&SignedAnnouncement, PeerState, Duration)> {
+        fn saved(it: &GonePeer, now: Duration) -> (&SignedAnnouncement, PeerState, Duration) {
+            (&it.entry.announcement, it.state, it.since.age(now))
+        }
         let gone = self.presence.gone.values().chain(self.presence.earlier.values());
-        let gone = gone.map(move |it| (&it.entry.announcement, it.state, it.since.age(now)));
+        let gone = gone.map(move |it| saved(it, now));
         let is_known = |entry: &&Arc<Entry>| self.is_private() || entry.verified.is_some();
         let here = self.table.iter().filter(is_known).map(move |entry| {
             let out_of_reach = self.presence.out_of_reach.get(&entry.node_id());
             let state = out_of_reach.map_or(PeerState::Here, |_| PeerState::OutOfReach);
             (&entry.announcement, state, out_of_reach.map_or(Duration::ZERO, |at| at.age(now)))
         });
-        gone.chain(here)
+        gone.chain(here).chain(self.presence.retired.values().map(move |it| saved(it, now)))
     }
 }
 
 fn has_departed(state: PeerState) -> bool {
     matches!(state, PeerState::Lost | PeerState::Left)
+}
+
+/// Estimates the last sign of life of a peer that came into doubt at `doubted_at`. Its neighbours
+/// have heard it until shortly before, which is later than its last announcement.
+fn last_sign_of_life(entry: &Entry, doubted_at: Moment) -> Moment {
+    let detection = entry.timeout().step() + entry.timeout().silence();
+    entry.heard.max(Moment::before(doubted_at.mono(), detection))
 }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::{Suspicion, iroh_base::PublicKey};
 
+use super::Moment;
 use crate::core::{
     failure_detector::{FailureTimeout, LocalHealth, MAX_DELAY_STEPS, PeakDelay},
     make_room,
@@ -85,6 +86,11 @@ impl Suspicions {
 
     pub(super) fn suspects(&self) -> impl Iterator<Item = &PublicKey> {
         self.suspects.keys()
+    }
+
+    /// Returns since when a suspect is in doubt.
+    pub(super) fn doubted_at(&self, peer: &PublicKey) -> Option<Moment> {
+        self.suspects.get(peer).map(|it| Moment::at(it.doubted_at))
     }
 
     pub(super) fn n_suspects(&self) -> usize {

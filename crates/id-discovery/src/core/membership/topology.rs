@@ -79,7 +79,7 @@ impl Membership {
         self.challenges.on_change();
         self.announcer.stop_waiting(now.mono + JOIN_TIME);
         if end != SyncEnd::Failed {
-            self.out.changed |= self.presence.on_synced();
+            self.out.changed |= self.presence.on_synced(now.mono);
         }
         if end == SyncEnd::Complete {
             self.neighbours.count_table();
@@ -113,11 +113,14 @@ impl Membership {
         if self.access == access {
             return;
         }
-        (self.access, self.out.changed) = (access, true);
+        let old = std::mem::replace(&mut self.access, access);
+        self.out.changed = true;
         let denied = self.neighbours().iter().filter(|peer| !self.access.admits(peer)).copied();
         denied.collect::<Vec<_>>().iter().for_each(|peer| self.remove_neighbour(peer));
         self.healer.keep(|peer| self.access.admits(peer), now.mono);
-        self.presence.keep(|peer| self.access.admits(peer));
+        if !self.is_revoked() {
+            self.presence.on_access_changed(&old, &self.access, now.mono);
+        }
         for entry in self.table.iter().cloned().collect::<Vec<_>>() {
             self.apply_access(&entry, now);
         }

@@ -18,7 +18,7 @@ use super::{
     duplicate::Duplicate,
     healer::{LOST_FOR, LostPeer},
     presence::PresenceSnapshot,
-    refusals::{Refusals, Refused},
+    refusals::{Refusal, Refusals, Refused},
     suspicions::SuspicionCounts,
     table::Dialled,
     tags::TagSnapshot,
@@ -116,10 +116,21 @@ impl View {
     #[doc(hidden)]
     pub fn bootstrap_peers(&self, now: Duration) -> BootstrapPeers {
         let mut peers = BootstrapPeers::default();
-        for peer in self.knowledge.configured.iter().filter(|peer| **peer != self.own.node_id) {
+        for peer in self.configured() {
             if self.hears(peer, now) { peers.heard += 1 } else { peers.unheard += 1 }
         }
         peers
+    }
+
+    /// Returns the configured bootstrap peers.
+    pub(crate) fn configured(&self) -> impl Iterator<Item = &PublicKey> {
+        self.knowledge.configured.iter().filter(|peer| **peer != self.own.node_id)
+    }
+
+    /// Returns whether the peer's last refused statement had a timestamp out of range.
+    pub(crate) fn is_misdated(&self, peer: &PublicKey) -> bool {
+        let last = self.knowledge.refusals.last(peer);
+        last.is_some_and(|it| matches!(it.reason, Refusal::Expired | Refusal::FutureDated))
     }
 
     /// Returns the configured peers that answer from another network.
@@ -188,7 +199,8 @@ impl View {
         let gone = known.tombstones.get(peer).filter(|gone| now < gone.until);
         let refused = known.refusals.last(peer);
         let own = (*peer == self.own.node_id).then(|| own_entry(self.own.clone()));
-        let held = entry.or(missing.map(|it| &it.entry)).or_else(|| self.gone_entry(peer));
+        let held =
+            entry.or(missing.map(|it| &it.entry)).or_else(|| Some(&self.absent(peer)?.entry));
         // Without an entry, the sender of the last refused statement stands in for the introducer.
         let by = entry.map(|it| it.introducer).or_else(|| refused?.by).filter(|by| by != peer);
         let of_lost = missing.and_then(|it| it.last_dial.or(it.entry.last_dial));

@@ -59,6 +59,11 @@ pub(super) fn with_id(name: &str, node: &PublicKey) -> String {
     format!("{name}-{id:0SUFFIX_LEN$x}")
 }
 
+/// Returns whether `name` may be the result of [`with_id`].
+pub(super) fn has_id(name: &str, node: &PublicKey) -> bool {
+    name.ends_with(&with_id("", node))
+}
+
 /// Returns the ids that start with `name`, if it can be read as the prefix of one.
 pub(super) fn ids_starting_with(name: &str) -> Option<RangeInclusive<[u8; 32]>> {
     let digits: Vec<_> = name_key(name).chars().map(|it| it.to_digit(16)).collect::<Option<_>>()?;

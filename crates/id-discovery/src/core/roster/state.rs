@@ -135,6 +135,8 @@ pub(super) struct State {
     pub(super) names: ReservedNames,
     /// The single-use invitations of the members that an operator has renamed or confirmed since.
     pub(super) first_invitations: BTreeMap<PublicKey, PublicKey>,
+    /// The Unix time at which each invited member has joined, by its own clock.
+    pub(super) joined_at: BTreeMap<PublicKey, u64>,
     /// The members that have chosen the start of another node's id as their name.
     pub(super) lookalikes: BTreeSet<PublicKey>,
     pub(super) exclusions: BTreeSet<PublicKey>,
@@ -152,6 +154,7 @@ impl State {
             disputed: BTreeMap::new(),
             names: ReservedNames::default(),
             first_invitations: BTreeMap::new(),
+            joined_at: BTreeMap::new(),
             lookalikes: BTreeSet::new(),
             exclusions: BTreeSet::new(),
             next_expiry: None,
@@ -235,6 +238,7 @@ impl State {
             return None;
         }
         let (by, since) = (invite.by, invite.created);
+        self.joined_at.insert(node, record.time.max(since));
         self.members.insert(node, Member { name, by, since, invitation: Some(key), expires });
         is_self_named.then_some(node)
     }

@@ -46,9 +46,17 @@ impl Merger {
         }
         // The last events of a network that was left never arrive.
         let missing = self.here.peers().filter(|peer| self.shown(&peer.id).is_none());
-        let departure = |peer: Peer| match before.iter().any(|view| view.has_left(&peer.id)) {
-            true => PeerEvent::Left(peer.in_state(PeerState::Left, Some(now.unix))),
-            false => PeerEvent::Lost(peer.in_state(PeerState::Lost, Some(now.unix))),
+        let departure = |peer: Peer| {
+            let views = before.iter().chain(&self.parts);
+            let mut states = views.filter_map(|view| Some(view.absent(&peer.id)?.state));
+            match states.find(|it| matches!(it, PeerState::Left | PeerState::Revoked)) {
+                Some(PeerState::Left) => {
+                    PeerEvent::Left(peer.in_state(PeerState::Left, Some(now.unix)))
+                }
+                state => {
+                    PeerEvent::Lost(peer.in_state(state.unwrap_or(PeerState::Lost), Some(now.unix)))
+                }
+            }
         };
         let changes = self.view.visible().flat_map(|it| self.changes(self.view.peer(it), false));
         self.emit(missing.map(departure).chain(changes).collect())

@@ -163,8 +163,11 @@ pub(crate) fn inheritance(
 ) -> Vec<(SignedAnnouncement, PeerState, Duration)> {
     let here = view.entries.iter().map(|it| (it, PeerState::Here, Duration::ZERO));
     let gone = view.gone();
-    let gone = gone.iter().map(|it| (&it.entry, it.state, it.since.age(now.mono)));
-    let credible =
-        here.chain(gone).filter(|(it, ..)| secrets.is_credible(&it.node_id(), now.unix.as_secs()));
+    let gone =
+        gone.iter().chain(view.retired()).map(|it| (&it.entry, it.state, it.since.age(now.mono)));
+    let credible = here.chain(gone).filter(|(it, state, _)| match state {
+        PeerState::Revoked => secrets.was_removed(&it.node_id()),
+        _ => secrets.is_credible(&it.node_id(), now.unix.as_secs()),
+    });
     credible.map(|(it, state, age)| (it.announcement.clone(), state, age)).collect()
 }

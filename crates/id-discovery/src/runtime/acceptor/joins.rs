@@ -22,6 +22,9 @@ const LAG_FACTOR: u32 = 40;
 /// The number of samples in the moving average of the lag. Origin: the load of a join lasts for
 /// seconds, and with a shorter memory the node admits the waiting joiners in bursts.
 const N_SAMPLES: u32 = 24;
+/// The lag halves in this time while no join waits. Origin: a guess; the greatest lag is then
+/// forgotten in about a minute.
+const HALF_LIFE: Duration = Duration::from_secs(10);
 /// The longest that a join keeps its slot. Origin: one join a second, however busy the node is.
 const MAX_HOLD: Duration = Duration::from_secs(MAX_BEGINNING as u64);
 /// How long a join waits for a slot. Origin: its first packet is repeated after a second.
@@ -38,8 +41,8 @@ const TIMER_RESOLUTION: Duration = Duration::from_millis(if cfg!(windows) { 16 }
 pub(super) struct Joins {
     slots: Semaphore,
     waiting: Semaphore,
-    /// The moving average of how late the samples ended.
-    lag: Mutex<Duration>,
+    /// The moving average of how late the samples ended, and the time of the last sample.
+    lag: Mutex<(Duration, Instant)>,
 }
 
 impl Joins {
@@ -47,18 +50,24 @@ impl Joins {
         Self {
             slots: Semaphore::new(MAX_BEGINNING),
             waiting: Semaphore::new(MAX_WAITING),
-            lag: Mutex::default(),
+            lag: Mutex::new((Duration::ZERO, Instant::now())),
         }
     }
 
-    fn lag(&self) -> MutexGuard<'_, Duration> {
+    fn lock(&self) -> MutexGuard<'_, (Duration, Instant)> {
         self.lag.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn lag(&self) -> Duration {
+        let (lag, sampled_at) = *self.lock();
+        let idle = sampled_at.elapsed().saturating_sub(MAX_HOLD);
+        lag.mul_f64(0.5_f64.powf(idle.div_duration_f64(HALF_LIFE)))
+    }
+
     fn record(&self, sample: Duration) -> Duration {
-        let mut lag = self.lag();
-        *lag = (*lag * (N_SAMPLES - 1) + sample.min(MAX_WAIT / 2)) / N_SAMPLES;
-        *lag
+        let lag = (self.lag() * (N_SAMPLES - 1) + sample.min(MAX_WAIT / 2)) / N_SAMPLES;
+        *self.lock() = (lag, Instant::now());
+        lag
     }
 
     /// Waits for a slot, and returns the future that frees it. The caller cannot prolong that.
@@ -67,7 +76,7 @@ impl Joins {
             Ok(_waiting) => timeout(MAX_WAIT, self.slots.acquire()).await.ok(),
             Err(_) => None,
         };
-        if slot.is_none() && *self.lag() >= MIN_LAG {
+        if slot.is_none() && self.lag() >= MIN_LAG {
             return None;
         }
         let due = Instant::now() + SAMPLE_TIME + TIMER_RESOLUTION;
@@ -104,5 +113,8 @@ mod tests {
             assert_eq!(n_admitted(1).await, 1);
         }
         assert_eq!(n_admitted(20).await, 20);
+        (0..N_SAMPLES).for_each(|_| _ = joins.record(Duration::from_secs(1)));
+        tokio::time::advance(Duration::from_secs(90)).await;
+        assert_eq!(n_admitted(20).await, 20, "an idle node forgets its lag");
     }
 }

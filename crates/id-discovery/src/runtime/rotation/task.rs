@@ -27,6 +27,8 @@ use crate::{
     core::{
         KeyringHint, Now, Role,
         keyring::{Refusal, SigningKeys},
+        overlay::Input,
+        rotation::Leases,
         sync_queue::SyncKind,
     },
     rpc::{ChangeRequest, SecretsChange, SecretsHandle},
@@ -84,6 +86,8 @@ pub(super) struct RotationTask {
     /// The state that was last applied.
     applied: Applied,
     standing: StandingLog,
+    /// The Unix time at which the next lease of a gone peer ends.
+    lease_end: Option<Duration>,
     /// The untrusted signers, foreign rosters and unlisted nodes that were logged.
     warned_of: BTreeSet<[u8; 32]>,
 }
@@ -137,6 +141,7 @@ impl RotationTask {
             settings,
             kept_trust,
             standing: StandingLog::default(),
+            lease_end: None,
             warned_of: BTreeSet::new(),
         }
     }
@@ -153,6 +158,7 @@ impl RotationTask {
         self.switch.follow(None, false).await;
         self.commit(None).await;
         loop {
+            self.forget_expired().await;
             self.log_standing();
             let due = self.due();
             let at = self.parts.host.clock.instant(due.unwrap_or_default());
@@ -189,6 +195,20 @@ impl RotationTask {
         self.switch.leaving.shutdown().await;
     }
 
+    /// Forgets the gone peers whose lease has ended.
+    async fn forget_expired(&mut self) {
+        let Some(roster) = self.parts.handle.lock().roster().cloned() else { return };
+        let view = self.parts.handle.view.borrow().clone();
+        let Leases { ended, next_end } = Leases::of(&view, &roster, self.parts.unix());
+        self.lease_end = next_end.map(Duration::from_secs);
+        let networks = self.switch.networks.borrow().clone();
+        for peer in ended {
+            for network in networks.iter().filter(|it| it.view().absent(&peer).is_some()) {
+                network.send(Input::Forget(peer)).await;
+            }
+        }
+    }
+
     fn log_standing(&mut self) {
         if self.parts.role == Role::Member {
             let responder = self.switch.networks.borrow()[0].responder.clone();
@@ -199,6 +219,7 @@ impl RotationTask {
     fn due(&self) -> Option<Duration> {
         let now = self.parts.now();
         let own = self.parts.handle.lock().next_due(now.unix);
+        let own = own.into_iter().chain(self.lease_end).min();
         let own = own.map(|at| now.mono + at.saturating_sub(now.unix).clamp(MIN_WAIT, MAX_WAIT));
         [own, self.standing.due, self.syncer.due(), self.switch.due(), self.storage.retry_at]
             .into_iter()

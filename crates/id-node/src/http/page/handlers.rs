@@ -9,7 +9,7 @@ use std::{
 use super::{Context, full, query::Query, roles::Roles};
 use crate::http::{
     ServerState,
-    documents::{document, extras, respond},
+    documents::{listing, respond},
 };
 use axum::{
     extract::{Path, RawQuery, State},
@@ -77,8 +77,8 @@ async fn render_page(
     let started = Instant::now();
     let query = Query::read(query.as_deref().unwrap_or_default());
     let mut response = respond(node, "text/html; charset=utf-8", move |node| {
-        let (document, own) = (document(node), node.responder().me.to_string());
-        let (mut extras, responder) = (extras(node, &document), node.responder());
+        let ((document, mut extras), responder) = (listing(node), node.responder());
+        let own = responder.me.to_string();
         let (standing, now) = (responder.standing(), responder.clock.now().unix.as_secs());
         let roles = responder.roster().map(|it| Roles::add(&it, now, &document, &mut extras));
         let reach = extras.reach.unwrap_or_else(|| document.reach());

@@ -1,22 +1,24 @@
 //! The states of peers as views show them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use id_proto::{PeerState, SignedAnnouncement, StatedPeer, iroh_base::PublicKey};
+use id_proto::{PeerEntry, PeerState, SignedAnnouncement, StatedPeer, iroh_base::PublicKey};
 
-use super::{GonePeer, GonePeers};
+use super::{GonePeer, GonePeers, last_sign_of_life};
 use crate::core::{
     Peer,
-    membership::{Entry, View},
+    membership::{Entry, Moment, View},
 };
 
 /// The suspected and gone peers of a view.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PresenceSnapshot {
-    pub(super) suspects: BTreeSet<PublicKey>,
+    /// Each suspect, and since when it is in doubt.
+    pub(super) suspects: BTreeMap<PublicKey, Moment>,
     /// Peers that are in the membership's table, but not in the view's.
     pub(super) out_of_reach: GonePeers,
     pub(super) gone: Arc<GonePeers>,
+    pub(super) retired: Arc<GonePeers>,
     pub(super) earlier: Arc<GonePeers>,
     pub(super) has_synced: bool,
     pub(super) has_ever_synced: bool,
@@ -41,14 +43,17 @@ impl PresenceSnapshot {
                 gone.insert(*peer, it.clone());
             }
         }
-        let earlier = all.iter().flat_map(|it| &*it.earlier);
-        let earlier = earlier.filter(|&(peer, _)| is_absent(peer) && !gone.contains_key(peer));
-        let earlier = earlier.map(|(peer, it)| (*peer, it.clone())).collect();
+        let merge = |peers: fn(&Self) -> &GonePeers| {
+            let peers = all.iter().flat_map(|it| peers(it));
+            let peers = peers.filter(|&(peer, _)| is_absent(peer) && !gone.contains_key(peer));
+            Arc::new(peers.map(|(peer, it)| (*peer, it.clone())).collect())
+        };
         Self {
-            suspects: suspects.filter(|peer| is_suspected(peer)).copied().collect(),
+            suspects: suspects.filter(|it| is_suspected(it.0)).map(|(it, at)| (*it, *at)).collect(),
             out_of_reach: GonePeers::new(),
+            earlier: merge(|it| &it.earlier),
+            retired: merge(|it| &it.retired),
             gone: Arc::new(gone),
-            earlier: Arc::new(earlier),
             has_synced: all.iter().any(|it| it.has_synced),
             has_ever_synced: all.iter().any(|it| it.has_ever_synced),
             neighbour_limit: all.iter().find_map(|it| it.neighbour_limit),
@@ -56,17 +61,20 @@ impl PresenceSnapshot {
     }
 }
 
-/// Returns the suspected and gone peers of a view in wire form, with their ages at `now`.
+/// Returns the suspected, gone and revoked peers of a view in wire form, with their ages at `now`.
+/// The age of an entry is that of the peer's last sign of life.
 #[doc(hidden)]
 pub fn stated(view: &View, now: Duration) -> impl Iterator<Item = StatedPeer<SignedAnnouncement>> {
-    let suspects = view.knowledge.presence.suspects.iter().filter_map(|peer| view.entry(peer));
-    let suspects = suspects.map(move |entry| StatedPeer {
-        entry: entry.to_wire(now),
-        state: PeerState::Suspected,
-        gone_for: Duration::ZERO,
+    let to_wire =
+        move |entry: &Entry, seen: Moment| PeerEntry { age: seen.age(now), ..entry.to_wire(now) };
+    let suspects = view.knowledge.presence.suspects.iter().filter_map(move |(peer, doubted_at)| {
+        let entry = view.entry(peer)?;
+        let entry = to_wire(entry, last_sign_of_life(entry, *doubted_at));
+        Some(StatedPeer { entry, state: PeerState::Suspected, gone_for: Duration::ZERO })
     });
-    let gone = view.gone().into_iter().map(move |it| StatedPeer {
-        entry: it.entry.to_wire(now),
+    let revoked = view.retired().filter(|it| it.state == PeerState::Revoked).cloned();
+    let gone = view.gone().into_iter().chain(revoked).map(move |it| StatedPeer {
+        entry: to_wire(&it.entry, it.seen),
         state: it.state,
         gone_for: it.since.age(now),
     });
@@ -76,11 +84,37 @@ pub fn stated(view: &View, now: Duration) -> impl Iterator<Item = StatedPeer<Sig
 impl View {
     /// Returns the gone peers, sorted by node id.
     pub(crate) fn gone(&self) -> Vec<GonePeer> {
-        let presence = &self.knowledge.presence;
-        let gone = presence.gone.values().chain(presence.out_of_reach.values());
-        let mut all: Vec<_> = gone.cloned().collect();
+        let mut all: Vec<_> = self.gone_unsorted().cloned().collect();
         all.sort_by_key(|it| it.entry.node_id());
         all
+    }
+
+    pub(crate) fn gone_unsorted(&self) -> impl Iterator<Item = &GonePeer> {
+        self.knowledge.presence.gone.values().chain(self.knowledge.presence.out_of_reach.values())
+    }
+
+    /// Returns the revoked peers, and the members that left too long ago to be shown.
+    pub(crate) fn retired(&self) -> impl Iterator<Item = &GonePeer> {
+        self.knowledge.presence.retired.values()
+    }
+
+    /// Returns a gone or retired peer.
+    pub(crate) fn absent(&self, peer: &PublicKey) -> Option<&GonePeer> {
+        let PresenceSnapshot { out_of_reach, gone, retired, .. } = &self.knowledge.presence;
+        [out_of_reach, gone, retired].into_iter().find_map(|it| it.get(peer))
+    }
+
+    /// Returns whether the peer has a reason to be absent, such as a leave.
+    #[doc(hidden)]
+    pub fn is_excused(&self, peer: &PublicKey) -> bool {
+        self.absent(peer).is_some_and(|it| !it.state.is_missing())
+    }
+
+    /// Returns whether an isolation has ended, but no table has shown yet which peers are alive.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        !self.isolated
+            && !self.knowledge.presence.has_synced
+            && self.gone_unsorted().any(|it| it.state == PeerState::OutOfReach)
     }
 
     /// Returns the peers of an earlier run that have neither appeared nor been found missing.
@@ -137,6 +171,6 @@ impl View {
 
     /// Returns whether a present peer is suspected.
     pub(crate) fn is_suspected(&self, peer: &PublicKey) -> bool {
-        self.knowledge.presence.suspects.contains(peer)
+        self.knowledge.presence.suspects.contains_key(peer)
     }
 }

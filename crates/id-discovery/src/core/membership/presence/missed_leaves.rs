@@ -1,0 +1,145 @@
+//! Repeats a peer's leave for the nodes that have missed it, and would show the peer as lost.
+//!
+//! A node keeps the signed leave of each gone peer. It broadcasts that again when a neighbour recalls
+//! the peer or still lists it. A node that was off, isolated or in another partition recalls the
+//! peers that it lost meanwhile. Only the peer's own signature turns `lost` into `left`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use id_proto::{GossipMessage, PeerState, SignedLeave, iroh_base::PublicKey};
+
+use super::{GonePeer, GonePeers};
+use crate::core::{
+    PeerEvent,
+    membership::{Membership, Now, jitter},
+};
+
+/// The delay of the first recalls, and in a large network their least and greatest further delay.
+/// Origin: peers that are about to return have done so by then, and most nodes see another's recall.
+const FIRST_DELAY: Duration = Duration::from_secs(2);
+const SPREAD: Duration = Duration::from_secs(10);
+/// The number of recalls in a round, and the gap between rounds. Origin: the burst of challenges.
+const ROUND: usize = 16;
+const ROUND_GAP: Duration = Duration::from_secs(30);
+/// Peers that were lost within this time may be in one partition. Origin: twice the bound on
+/// failure detection.
+const SAME_OUTAGE: Duration = Duration::from_secs(60);
+/// Maximum number of recalls of one lost peer. Origin: a guess; a partition may heal in steps.
+const MAX_RECALLS: u8 = 2;
+
+/// The lost peers that may have left unnoticed. Bounded by the number of gone peers.
+#[derive(Debug, Default)]
+pub(super) struct MissedLeaves {
+    wanted: BTreeSet<PublicKey>,
+    n_recalls: BTreeMap<PublicKey, u8>,
+    round_at: Option<Duration>,
+}
+
+impl MissedLeaves {
+    pub(super) fn want(&mut self, peer: PublicKey) {
+        if self.n_recalls.get(&peer).is_none_or(|n| *n < MAX_RECALLS) {
+            self.wanted.insert(peer);
+        }
+    }
+
+    /// Records an announcement of `peer`. If it was lost, a partition may have healed.
+    pub(super) fn on_return(&mut self, peer: &PublicKey, gone: &GonePeers) {
+        let is_lost = |it: &&GonePeer| it.state == PeerState::Lost;
+        let Some(returned) = gone.get(peer).filter(is_lost) else { return };
+        for other in gone.values().filter(is_lost) {
+            if other.since.mono().abs_diff(returned.since.mono()) <= SAME_OUTAGE {
+                self.want(other.entry.node_id());
+            }
+        }
+        self.wanted.remove(peer);
+        self.n_recalls.remove(peer);
+    }
+
+    fn on_recalled(&mut self, peer: PublicKey) {
+        if self.wanted.remove(&peer) {
+            *self.n_recalls.entry(peer).or_default() += 1;
+        }
+    }
+}
+
+impl Membership {
+    /// Returns when [`Self::recall_lost`] has work to do.
+    pub(in crate::core::membership) fn recall_due(&self) -> Option<Duration> {
+        self.presence.missed_leaves.round_at
+    }
+
+    /// Recalls some of the lost peers that may have left, if that is due.
+    pub(in crate::core::membership) fn recall_lost(&mut self, now: Now) {
+        let (is_large, is_observer) = (self.is_large(), self.config.verify_gap.is_none());
+        let (gone, missed) = (&self.presence.gone, &mut self.presence.missed_leaves);
+        if missed.round_at.is_none() && !missed.wanted.is_empty() {
+            let share = 1.0 + jitter::of_node(&self.me);
+            let spread = if is_large { SPREAD.mul_f64(share) } else { Duration::ZERO };
+            missed.round_at = Some(now.mono + FIRST_DELAY + spread);
+        }
+        if missed.round_at.take_if(|at| now.mono >= *at).is_none() {
+            return;
+        }
+        let is_lost = |peer: &_| gone.get(peer).is_some_and(|it| it.state == PeerState::Lost);
+        missed.wanted.retain(|peer| is_lost(peer) && !is_observer);
+        missed.n_recalls.retain(|peer, _| is_lost(peer));
+        for peer in missed.wanted.iter().copied().take(ROUND).collect::<Vec<_>>() {
+            missed.on_recalled(peer);
+            self.announcer.recall(peer, gone[&peer].entry.announcement.seq, now, &mut self.out);
+        }
+        missed.round_at = (!missed.wanted.is_empty()).then_some(now.mono + ROUND_GAP);
+    }
+
+    /// Records another node's recall. The response is a broadcast, and serves this node too.
+    pub(in crate::core::membership) fn on_recall_of_lost(&mut self, peer: PublicKey) {
+        if self.is_large() {
+            self.presence.missed_leaves.on_recalled(peer);
+        }
+    }
+
+    /// Returns the peer's leave, if it has followed the announcement `seq`.
+    pub(in crate::core::membership) fn leave_after(
+        &self,
+        peer: &PublicKey,
+        seq: u64,
+    ) -> Option<&SignedLeave> {
+        let gone = self.presence.gone.get(peer).or_else(|| self.presence.retired.get(peer))?;
+        gone.leave.as_ref().filter(|leave| leave.seq > seq)
+    }
+
+    /// Broadcasts the peer's leave again, if it has followed the announcement `seq`.
+    pub(in crate::core::membership) fn repeat_leave(&mut self, peer: &PublicKey, seq: u64) {
+        if let Some(message) = self.leave_after(peer, seq).map(GossipMessage::leave) {
+            self.out.broadcast(message, true);
+        }
+    }
+
+    /// Returns whether a leave with `seq` explains the absence of a peer, however old it is.
+    pub(in crate::core::membership) fn misses_leave(&self, peer: &PublicKey, seq: u64) -> bool {
+        let is_in_doubt =
+            self.presence.is_out_of_reach(peer) || self.challenges.since(peer).is_some();
+        let entry = match self.entry(peer) {
+            Some(entry) => Some(entry).filter(|_| is_in_doubt),
+            None => self.presence.last_entry(peer),
+        };
+        entry.is_some_and(|it| it.announcement.seq < seq) && self.leave_after(peer, 0).is_none()
+    }
+
+    /// Keeps the verified leave of a peer that is not in the table, and corrects the peer's state.
+    pub(in crate::core::membership) fn keep_leave(&mut self, leave: SignedLeave, now: Now) {
+        let (presence, peer) = (&mut self.presence, leave.node_id);
+        let all = [&presence.gone, &presence.earlier, &presence.retired];
+        let known = all.into_iter().find_map(|it| it.get(&peer));
+        let Some(known) = known.filter(|it| it.entry.announcement.seq < leave.seq) else { return };
+        let was_missing = known.state.is_missing();
+        let state =
+            if was_missing || known.state.is_present() { PeerState::Left } else { known.state };
+        let gone = GonePeer { state, leave: Some(leave), ..known.clone() };
+        self.out.emit(was_missing.then(|| PeerEvent::Left(gone.shown(now))));
+        self.out.changed = true;
+        presence.remember(gone, now.mono);
+    }
+}

@@ -1,0 +1,69 @@
+//! The services in a peer's tags, with the health that follows from the peer's state.
+
+use std::collections::BTreeMap;
+
+use id_client::id_proto::{
+    PeerState, TagFilter, hub,
+    services::{Health, Offer},
+};
+
+use crate::{extras::Extras, gone::GonePeer, model::Peer};
+
+type Tags = BTreeMap<String, String>;
+
+impl Extras {
+    /// Returns a peer's services, those that are up last.
+    pub fn services_of(&self, peer: &Peer) -> Vec<Offer> {
+        self.tags_of(peer).map_or_else(Vec::new, |tags| offers(tags, self.host_state(peer)))
+    }
+
+    /// Returns whether a peer announces that it is a hub.
+    pub fn is_hub(&self, peer: &Peer) -> bool {
+        self.tags_of(peer).is_some_and(|tags| tags.contains_key(hub::TAG))
+    }
+
+    /// Returns the state of a listed peer, which counts as present unless a node reports otherwise.
+    pub(crate) fn host_state(&self, peer: &Peer) -> PeerState {
+        let state = self.absence.as_ref().and_then(|absence| absence.state_of(peer));
+        state.and_then(PeerState::from_name).unwrap_or(PeerState::Here)
+    }
+}
+
+impl GonePeer {
+    /// Returns the last services, all of which are unreachable.
+    pub fn services(&self) -> Vec<Offer> {
+        offers(&self.tags, PeerState::Lost)
+    }
+
+    /// Returns whether the peer was a hub.
+    pub fn is_hub(&self) -> bool {
+        self.tags.contains_key(hub::TAG)
+    }
+}
+
+/// Returns the symbol by which tables show a service's health.
+pub fn health_symbol(health: Health) -> &'static str {
+    match health {
+        Health::Up => "●",
+        Health::Draining => "◐",
+        Health::Unreachable => "○",
+        _ => "✕",
+    }
+}
+
+pub(crate) fn offers(tags: &Tags, host: PeerState) -> Vec<Offer> {
+    let tags: Vec<_> = tags.iter().map(|(key, value)| (&**key, &**value)).collect();
+    let mut offers = Offer::all(&tags);
+    offers.iter_mut().for_each(|it| it.health = it.health.on_host(host));
+    offers.sort_by_key(|it| (it.health == Health::Up, it.health == Health::Draining));
+    offers
+}
+
+/// Returns whether the tags of a `host` match all `filters`. A service's tag stands for its health
+/// now, so that `svc.web=up` selects no gone host.
+pub(crate) fn matches(tags: &Tags, host: PeerState, filters: &[TagFilter]) -> bool {
+    let outdated = if host.is_present() { Vec::new() } else { offers(tags, host) };
+    let current: Tags = outdated.iter().flat_map(Offer::tags).collect();
+    let value = |key: &str| current.get(key).or_else(|| tags.get(key)).map(String::as_str);
+    filters.iter().all(|filter| filter.matches_all(value))
+}
