@@ -1,12 +1,9 @@
 //! `cargo xtask testnet`: many real nodes on this machine, when all of them know each other, and what that costs.
 
 mod costs;
-mod kills;
 mod phases;
 mod rest;
 mod secret;
-mod serf;
-mod tags;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -18,7 +15,6 @@ use id_testbed::{
 };
 
 use self::{
-    kills::{Kills, Nodes},
     phases::{join, leave, print_sources, prove, settle},
     rest::{Bounds, Windows},
 };
@@ -44,21 +40,9 @@ pub struct Testnet {
     /// How many seconds to measure at rest
     #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..))]
     rest: u64,
-    /// Then kill so many, one after another, and in the end several at once
-    #[arg(long, value_name = "NUMBER", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=999))]
-    kills: u16,
     /// Then, in a private network, change its secret so often, each time with other nodes that are restarted and killed meanwhile
-    #[arg(long, value_name = "TIMES", default_value_t = 0, conflicts_with_all = ["kills", "beside_serf"])]
+    #[arg(long, value_name = "TIMES", default_value_t = 0)]
     change_secret: u64,
-    /// Only check that 100 nodes know each other and come to rest
-    #[arg(long, conflicts_with_all = ["nodes", "seconds", "settle", "rest", "kills", "beside_serf"])]
-    check: bool,
-    /// Then measure as many agents of Serf, and print both figures and their ratios
-    #[arg(long)]
-    beside_serf: bool,
-    /// Only compare the traffic at rest without tags and with 4 KiB each; --rest should span whole announce intervals (docs/settings.md)
-    #[arg(long, conflicts_with_all = ["kills", "change_secret", "check", "beside_serf"])]
-    compare_tags: bool,
     /// Run the id-node and id-cli of this directory, instead of building them
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
@@ -80,47 +64,31 @@ impl Testnet {
             Some(dir) => Binaries::in_dir(dir)?,
             None => project.build_binaries()?,
         };
-        if self.check {
-            return check_rest(&binaries).map(drop);
-        }
         let limit = Duration::from_secs(self.seconds);
         let windows = Windows {
             settle: Duration::from_secs(self.settle),
             rest: Duration::from_secs(self.rest),
         };
-        if self.compare_tags {
-            return tags::compare(&binaries, self.nodes, limit, windows);
-        }
         if self.change_secret > 0 {
             return secret::change(&binaries, self.nodes, self.change_secret, windows);
         }
-        let (ours, kills) = with_nodes(&binaries, |swarm| {
-            let ours = settle(swarm, &binaries.cli, self.nodes, limit, windows)?;
+        with_nodes(&binaries, |swarm| {
+            settle(swarm, &binaries.cli, self.nodes, limit, windows)?;
             prove(swarm, &binaries.cli, limit)?;
             join(swarm, &binaries.cli, limit)?;
-            leave(swarm, &binaries.cli, limit)?;
-            let kills = match self.kills {
-                0 => None,
-                n_kills => Some(Kills::watch(&mut Nodes::new(swarm, limit), n_kills)?),
-            };
-            Ok((ours, kills))
+            leave(swarm, &binaries.cli, limit)
         })?;
         print_sources();
-        match self.beside_serf {
-            true => serf::compare(&ours, kills.zip(Some(self.kills)), self.nodes, limit, windows),
-            false => Ok(()),
-        }
+        Ok(())
     }
 }
 
 /// Checks that a hundred nodes converge and come to rest.
 pub fn check_rest(binaries: &Binaries) -> Result<()> {
     with_nodes(binaries, |swarm| {
-        let ours = settle(swarm, &binaries.cli, MANY, MANY_LIMIT, MANY_WINDOWS)?;
-        REST.check(&ours.profile.rest, ours.changes_per_min)?;
-        prove(swarm, &binaries.cli, MANY_LIMIT)?;
-        println!("per node: {}", ours.profile.rest);
-        Ok(())
+        let profile = settle(swarm, &binaries.cli, MANY, MANY_LIMIT, MANY_WINDOWS)?;
+        REST.check(&profile.rest, profile.changes_per_min)?;
+        prove(swarm, &binaries.cli, MANY_LIMIT)
     })
 }
 

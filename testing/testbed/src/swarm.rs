@@ -41,8 +41,6 @@ pub struct Swarm {
     omits_id: bool,
     /// The servers that the nodes use instead of none.
     servers: Servers,
-    /// Returns further flags for the node of a name.
-    node_flags: fn(&str) -> Vec<String>,
 }
 
 /// Servers on loopback.
@@ -85,18 +83,8 @@ impl Swarm {
         let watchdog = Watchdog::start(dir.path())?;
         let flags = flags.iter().map(ToString::to_string).collect();
         let (nodes, binary) = (Vec::new(), binary.to_owned());
-        let (servers, node_flags) = (Servers::default(), |_: &str| Vec::new());
-        Ok(Self {
-            omits_id: false,
-            nodes,
-            loopback: None,
-            watchdog,
-            dir,
-            binary,
-            flags,
-            servers,
-            node_flags,
-        })
+        let servers = Servers::default();
+        Ok(Self { omits_id: false, nodes, loopback: None, watchdog, dir, binary, flags, servers })
     }
 
     /// The same as [`Swarm::new`], in a network of their own.
@@ -154,11 +142,6 @@ impl Swarm {
     /// Makes the nodes that are started from now on use these servers.
     pub fn set_servers(&mut self, servers: Servers) {
         self.servers = servers;
-    }
-
-    /// Gives each node that is started from now on the flags that `of_name` returns.
-    pub fn set_node_flags(&mut self, of_name: fn(&str) -> Vec<String>) {
-        self.node_flags = of_name;
     }
 
     /// Starts one more node and waits until it serves.
@@ -245,8 +228,7 @@ impl Swarm {
             .current_dir(self.dir.path())
             .args(["--bind", "127.0.0.1:0"])
             .args(["--data-dir", name, "--name", name, "--log-format", "json", "-v"])
-            .args(&self.flags)
-            .args((self.node_flags)(name));
+            .args(&self.flags);
         match &self.servers.dht {
             Some(addr) => command.args(["--dht-bootstrap", addr]),
             None => command.arg("--no-dht"),

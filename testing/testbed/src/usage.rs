@@ -31,11 +31,6 @@ impl Usage {
         self.rss_kib as f64 / KIB_PER_MIB
     }
 
-    /// Peak resident memory, in MiB.
-    pub fn peak_mib(&self) -> f64 {
-        self.peak_kib as f64 / KIB_PER_MIB
-    }
-
     /// Private resident memory, in MiB.
     pub fn private_mib(&self) -> f64 {
         self.private_kib as f64 / KIB_PER_MIB

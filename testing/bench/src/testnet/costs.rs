@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::Result;
-use id_testbed::{swarm::Loopback, usage::Usage};
+use id_testbed::swarm::{Loopback, Node, Swarm};
 
 /// What was used up to a moment.
 #[derive(Debug, Clone, Copy)]
@@ -29,12 +29,9 @@ pub(super) struct Costs {
 
 impl Reading {
     /// What the processes have used since they started.
-    pub(super) fn take(
-        loopback: Option<&Loopback>,
-        pids: impl IntoIterator<Item = u32>,
-    ) -> Result<Self> {
-        let cpu = pids.into_iter().filter_map(Usage::of).map(|usage| usage.cpu).sum();
-        let n_bytes = loopback.map(Loopback::n_bytes).transpose()?;
+    pub(super) fn take(swarm: &Swarm) -> Result<Self> {
+        let cpu = swarm.nodes().iter().filter_map(Node::usage).map(|usage| usage.cpu).sum();
+        let n_bytes = swarm.loopback().map(Loopback::n_bytes).transpose()?;
         Ok(Self { at: Instant::now(), n_bytes, cpu })
     }
 

@@ -13,18 +13,9 @@ use id_testbed::{
 };
 
 use super::{
-    costs::Costs,
+    costs::{Costs, Reading},
     rest::{self, Profile, Windows},
 };
-
-/// The figures of a network that has settled.
-#[derive(Debug)]
-pub(super) struct Settled {
-    pub(super) agreed_after: Duration,
-    pub(super) profile: Profile,
-    /// How many neighbours each node won or lost a minute at rest.
-    pub(super) changes_per_min: f64,
-}
 
 /// Starts nodes, waits until they know each other, and measures what they cost. No node is queried meanwhile, because
 /// queries cause traffic.
@@ -34,16 +25,18 @@ pub(super) fn settle(
     n_nodes: u16,
     limit: Duration,
     windows: Windows,
-) -> Result<Settled> {
-    let start = rest::read(swarm)?;
+) -> Result<Profile> {
+    let start = Reading::take(swarm)?;
     start_all(swarm, n_nodes)?;
     let last_start = Instant::now() - last(swarm).started_at.elapsed().unwrap_or_default();
-    let agreed_after = agree(swarm, cli, limit)?;
-    let (profile, changes_per_min) = rest::watch(swarm, windows, &start, last_start)?;
+    agree(swarm, cli, limit)?;
+    let profile = rest::watch(swarm, windows, &start, last_start)?;
+    let Profile { rss_mib, private_mib, changes_per_min, .. } = profile;
     print_costs("settling", &profile.first);
     print_costs("at rest", &profile.rest);
     println!("  neighbours    {changes_per_min:.2} won or lost a minute by each node at rest");
-    Ok(Settled { agreed_after, profile, changes_per_min })
+    println!("  memory        {rss_mib:.1} MiB per node at rest, {private_mib:.1} of it private");
+    Ok(profile)
 }
 
 pub(super) fn start_all(swarm: &mut Swarm, n_nodes: u16) -> Result<()> {
@@ -63,8 +56,8 @@ pub(super) fn prove(swarm: &Swarm, cli: &Path, limit: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Waits until all logs say that all know all. Returns how long after the last start that was.
-pub(super) fn agree(swarm: &mut Swarm, cli: &Path, limit: Duration) -> Result<Duration> {
+/// Waits until all logs say that all know all.
+pub(super) fn agree(swarm: &mut Swarm, cli: &Path, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     let Some(agreed_at) = tables::await_logs(swarm, deadline)? else {
         // Says who misses whom.
@@ -80,7 +73,7 @@ pub(super) fn agree(swarm: &mut Swarm, cli: &Path, limit: Duration) -> Result<Du
     );
     println!("  last node     {}", joined(swarm, last)?);
     print_usage(&usages);
-    Ok(agreed_after)
+    Ok(())
 }
 
 pub(super) fn join(swarm: &mut Swarm, cli: &Path, limit: Duration) -> Result<()> {

@@ -32,18 +32,8 @@ pub(super) struct Profile {
     pub(super) rss_mib: f64,
     /// The private part of it.
     pub(super) private_mib: f64,
-    /// The most that was ever resident. Unlike `rss_mib`, it does not fall when pages are reclaimed.
-    pub(super) peak_mib: f64,
-}
-
-impl Profile {
-    pub(super) fn new((first, rest): (Costs, Costs), usages: &[Usage]) -> Self {
-        let mean = |mib: fn(&Usage) -> f64| {
-            usages.iter().map(mib).sum::<f64>() / usages.len().max(1) as f64
-        };
-        let (rss_mib, private_mib) = (mean(Usage::rss_mib), mean(Usage::private_mib));
-        Self { first, rest, rss_mib, private_mib, peak_mib: mean(Usage::peak_mib) }
-    }
+    /// The neighbours that each node won or lost a minute, at rest.
+    pub(super) changes_per_min: f64,
 }
 
 /// The most that a node may cost at rest.
@@ -53,43 +43,32 @@ pub(super) struct Bounds {
     pub(super) changes_per_min: f64,
 }
 
-impl Windows {
-    /// Waits for both, and returns the costs of each: from `start` on, and at rest.
-    pub(super) fn watch(
-        self,
-        start: &Reading,
-        last_start: Instant,
-        n_members: usize,
-        read: impl Fn() -> Result<Reading>,
-    ) -> Result<(Costs, Costs)> {
-        thread::sleep((last_start + self.settle).saturating_duration_since(Instant::now()));
-        let settled = read()?;
-        thread::sleep(self.rest);
-        Ok((start.until(&settled, n_members), settled.until(&read()?, n_members)))
-    }
-}
-
-/// Measures nodes in both windows. The second figure is the number of neighbour changes per node and minute at rest.
+/// Measures the nodes in both windows.
 pub(super) fn watch(
     swarm: &mut Swarm,
     windows: Windows,
     start: &Reading,
     last_start: Instant,
-) -> Result<(Profile, f64)> {
+) -> Result<Profile> {
     const SECS_PER_MIN: f64 = 60.0;
-    let (first, rest) = windows.watch(start, last_start, swarm.nodes().len(), || read(swarm))?;
+    let n_nodes = swarm.nodes().len();
+    thread::sleep((last_start + windows.settle).saturating_duration_since(Instant::now()));
+    let settled = Reading::take(swarm)?;
+    thread::sleep(windows.rest);
+    let rest = settled.until(&Reading::take(swarm)?, n_nodes);
     let until = SystemTime::now();
     swarm.follow_logs()?;
     let changes = |node: &Node| node.log.n_neighbour_changes(until - rest.over, until);
     let n_changes: usize = swarm.nodes().iter().map(changes).sum();
-    let node_minutes = swarm.nodes().len() as f64 * rest.over.as_secs_f64() / SECS_PER_MIN;
     let usages: Vec<_> = swarm.nodes().iter().filter_map(Node::usage).collect();
-    Ok((Profile::new((first, rest), &usages), n_changes as f64 / node_minutes))
-}
-
-/// What the nodes have used up to now.
-pub(super) fn read(swarm: &Swarm) -> Result<Reading> {
-    Reading::take(swarm.loopback(), swarm.nodes().iter().map(Node::pid))
+    let mean = |mib: fn(&Usage) -> f64| usages.iter().map(mib).sum::<f64>() / n_nodes as f64;
+    Ok(Profile {
+        first: start.until(&settled, n_nodes),
+        rest,
+        rss_mib: mean(Usage::rss_mib),
+        private_mib: mean(Usage::private_mib),
+        changes_per_min: n_changes as f64 / n_nodes as f64 * SECS_PER_MIN / rest.over.as_secs_f64(),
+    })
 }
 
 impl Bounds {

@@ -19,6 +19,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use serde_json::Value;
 
 use super::{
+    costs::Reading,
     phases::{agree, secs, since, start_all},
     rest::{self, Windows},
     with_nodes,
@@ -93,7 +94,7 @@ fn start_private(swarm: &mut Swarm, cli: &Path, n_nodes: u16) -> Result<()> {
     let operator = status["operators"][0].as_str().context("no operator")?.to_owned();
     swarm.add_flags(&["--secret-operator", &operator]);
     start_all(swarm, n_nodes - 1)?;
-    agree(swarm, cli, AGREEMENT_LIMIT).map(drop)
+    agree(swarm, cli, AGREEMENT_LIMIT)
 }
 
 /// Runs a step at the first node.
@@ -106,17 +107,13 @@ fn secret_command(swarm: &Swarm, cli: &Path, step: &[&str]) -> Result<String> {
 
 /// What nodes cost at rest in one network and in two.
 fn costs(swarm: &mut Swarm, cli: &Path, windows: Windows) -> Result<()> {
-    let mut measure = || {
-        let start = rest::read(swarm)?;
-        anyhow::Ok(rest::watch(swarm, windows, &start, Instant::now())?.0)
+    let measure = |swarm: &mut Swarm| {
+        let start = Reading::take(swarm)?;
+        rest::watch(swarm, windows, &start, Instant::now())
     };
-    let one = measure()?;
+    let one = measure(swarm)?;
     secret_command(swarm, cli, &["add", "--timeout", PATIENCE])?;
-    let mut measure = || {
-        let start = rest::read(swarm)?;
-        anyhow::Ok(rest::watch(swarm, windows, &start, Instant::now())?.0)
-    };
-    let two = measure()?;
+    let two = measure(swarm)?;
     println!("at rest in one network: {}, {:.1} MiB", one.rest, one.rss_mib);
     println!("at rest in two:         {}, {:.1} MiB", two.rest, two.rss_mib);
     secret_command(swarm, cli, &["remove", "--yes"]).map(drop)
