@@ -16,7 +16,7 @@ mod test;
 use std::process::ExitCode;
 
 use clap::Parser;
-use id_system::{adversary, daemon, page, standalone};
+use id_system::{adversary, page, standalone};
 use id_testbed::project::Project;
 
 /// What a contributor runs.
@@ -31,12 +31,10 @@ enum Command {
     Lab(id_scenarios::Lab),
     /// Attacks a network of real nodes, role by role, and measures what its users feel of it
     Adversary(adversary::Adversary),
-    /// Runs the named benchmark, or all of them except `faults`, `scale`, `idle` and `large`
+    /// Runs the named benchmark, or `crawl` and `far`
     Bench(id_bench::Bench),
     /// Looks at the peers page of real nodes in Chromium
     Page(page::Page),
-    /// Measures how fast a node starts and stops, and kills it at random moments
-    Service(daemon::Service),
     /// Lets nodes come and go for hours, and watches tables and memory
     Soak(id_bench::Soak),
     /// Runs `cargo test`, another tier of checks, or single tests
@@ -80,7 +78,6 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Cross(cross) => cross.run(&project),
         Command::Package(package) => package.run(&project),
         Command::Page(page) => page.run(&project),
-        Command::Service(service) => service.run(&project),
         Command::Soak(soak) => soak.run(&project),
         Command::Prepare { what } => what.prepare(&project),
         Command::Test(test) => test.run(&project),

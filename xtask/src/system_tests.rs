@@ -35,7 +35,7 @@ impl Fixture {
                 pass(project.workspace("build").args(["--lib", "--bins", "--examples"]))
             }
             Self::Bindings => {
-                python::Package::assemble(project, "debug")?;
+                python::Package::assemble(project)?;
                 js::install(project)
             }
             Self::Releases => id_compat::prepare(project),
@@ -56,7 +56,8 @@ pub fn main() -> ExitCode {
         test("bindings::python-types", python::check_types),
         test("bindings::javascript", js::check),
         test("bindings::languages", languages::check),
-        test("service::kills", |it| daemon::kill_some(&it.built_binaries()?)),
+        test("service::kills", |it| daemon::kill(&it.built_binaries()?, 10)),
+        test("release::lab::hundred-kills", |it| daemon::kill(&it.built_binaries()?, 100)),
         test("service::power-cut", |it| daemon::cut_power(&it.built_binaries()?)),
         test("service::unit-file", systemd::verify),
         test("service::systemd", systemd::live),

@@ -1,5 +1,4 @@
-//! `cargo xtask bench`: how fast what has to be fast is. Examples measure, in one process or two; this builds
-//! them, runs them, says what they found, and writes it down.
+//! Measurements of the real programs: `cargo xtask bench`, `testnet` and `soak`.
 
 mod crawl;
 mod far;
@@ -7,17 +6,10 @@ mod farm;
 mod faults;
 mod idle;
 mod large;
-mod list;
-mod local;
 mod nodes;
-mod python;
 mod record;
-mod service;
 mod soak;
 mod testnet;
-mod verify;
-
-use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
@@ -29,7 +21,7 @@ pub use self::{
     testnet::{Testnet, check_rest},
 };
 
-/// Runs the named benchmark in release builds, or all of them except `faults`, `scale`, `idle` and `large`.
+/// Runs the named benchmark in release builds, or `crawl` and `far`.
 ///
 /// The exit code is 1 if a figure misses what is asked of it. The machine should have nothing else to do.
 #[derive(Debug, Args)]
@@ -43,8 +35,10 @@ pub struct Bench {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    #[command(flatten)]
-    Speed(What),
+    /// Crawls of thousands of peers, compared with nothing but the calls
+    Crawl,
+    /// A crawl at a round trip of 50 ms, compared with one query at a time; in the lab
+    Far,
     /// Failure detection under network faults, beside Serf; runs only if named
     Faults(faults::Faults),
     /// Hundreds of real nodes that start together or lack processor time, beside Serf; runs only if named
@@ -58,105 +52,40 @@ enum Command {
     FaultsTrial(faults::TrialArgs),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Subcommand)]
-enum What {
-    /// Announcements through the whole gate, compared with nothing but their signatures
-    Verify,
-    /// Crawls of thousands of peers, compared with nothing but the calls
-    Crawl,
-    /// A table of 100,000 entries, compared with a raw stream of as many bytes
-    List,
-    /// How long somebody waits who asks this machine's node
-    Local,
-    /// A crawl at a round trip of 50 ms, compared with one query at a time; in the lab
-    Far,
-    /// A node's start, its end, what it takes when idle, and kills at random moments
-    Service,
-    /// A stream of 1 GiB between two programs in Python, compared with the same in Rust
-    Python,
-}
+/// The name of a crawl benchmark, and the function that measures it.
+type Crawl = (&'static str, fn(&Programs, &mut Report) -> Result<()>);
 
-impl What {
-    const ALL: &[Self] = &[
-        Self::Verify,
-        Self::Crawl,
-        Self::List,
-        Self::Local,
-        Self::Far,
-        Self::Service,
-        Self::Python,
-    ];
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Verify => "verify",
-            Self::Crawl => "crawl",
-            Self::List => "list",
-            Self::Local => "local",
-            Self::Far => "far",
-            Self::Service => "service",
-            Self::Python => "python",
-        }
-    }
-}
-
-/// The figures that a build is asked for.
-#[derive(Debug)]
-struct Built<'a> {
-    project: &'a Project,
-    programs: Programs,
-}
+const CRAWL: Crawl = ("crawl", crawl::measure);
+const FAR: Crawl = ("far", far::measure);
 
 impl Bench {
-    /// Measures what was asked for.
+    /// Runs the selected benchmark.
     pub fn run(&self, project: &Project) -> Result<()> {
-        let wanted = match &self.command {
-            None => What::ALL,
-            Some(Command::Speed(what)) => std::slice::from_ref(what),
-            Some(Command::Faults(faults)) => return faults.run(project, self.write),
-            Some(Command::Idle(options)) => {
-                return options.run("idle", project, self.write, idle::measure);
-            }
-            Some(Command::Scale(scale)) => return scale.run(project, self.write),
-            Some(Command::Large(large)) => return large.run(project, self.write),
-            Some(Command::FaultsTrial(trial)) => return trial.run(),
-        };
-        let dir = match wanted {
-            // It builds what it needs, which is little.
-            [What::Python] => project.target_dir().join("release"),
-            _ => build(project)?,
-        };
-        let built = Built { project, programs: Programs { dir } };
+        match &self.command {
+            None => self.run_crawls(project, &[CRAWL, FAR]),
+            Some(Command::Crawl) => self.run_crawls(project, &[CRAWL]),
+            Some(Command::Far) => self.run_crawls(project, &[FAR]),
+            Some(Command::Faults(faults)) => faults.run(project, self.write),
+            Some(Command::Idle(options)) => options.run("idle", project, self.write, idle::measure),
+            Some(Command::Scale(scale)) => scale.run(project, self.write),
+            Some(Command::Large(large)) => large.run(project, self.write),
+            Some(Command::FaultsTrial(trial)) => trial.run(),
+        }
+    }
+
+    fn run_crawls(&self, project: &Project, crawls: &[Crawl]) -> Result<()> {
+        pass(project.workspace("build").args(["--release", "--bins", "--example", "crawl_speed"]))?;
+        let programs = Programs { dir: project.target_dir().join("release") };
         let mut n_missed = 0;
-        for what in wanted {
-            let mut report = Report::begin(what.name());
-            built.measure(*what, &mut report)?;
+        for (name, measure) in crawls {
+            let mut report = Report::begin(name);
+            measure(&programs, &mut report)?;
             n_missed += report.n_missed();
             if self.write {
                 report.write_into(project)?;
             }
         }
-        ensure!(n_missed == 0, "{n_missed} figures miss what is asked of them");
+        ensure!(n_missed == 0, "{n_missed} figures miss their targets");
         Ok(())
     }
-}
-
-impl Built<'_> {
-    fn measure(&self, what: What, report: &mut Report) -> Result<()> {
-        match what {
-            What::Verify => verify::measure(&self.programs, report),
-            What::Crawl => crawl::measure(&self.programs, report),
-            What::List => list::measure(&self.programs, report),
-            What::Local => local::measure(&self.programs, report),
-            What::Far => far::measure(&self.programs, report),
-            What::Service => service::measure(&self.programs, report),
-            What::Python => python::measure(self.project, &self.programs, report),
-        }
-    }
-}
-
-/// Builds the programs, and says where they are.
-fn build(project: &Project) -> Result<PathBuf> {
-    pass(project.workspace("build").args(["--release", "--bins", "--examples"]))?;
-    Ok(project.target_dir().join("release"))
 }

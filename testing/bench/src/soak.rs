@@ -12,11 +12,11 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use id_testbed::{
-    numbers::{self, Numbers},
     project::{Binaries, Project},
     swarm::{self, Swarm},
     tables,
 };
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use self::{
     growth::Growth,
@@ -60,7 +60,7 @@ impl Soak {
             Some(dir) => Binaries::in_dir(dir)?,
             None => project.build_binaries()?,
         };
-        let seed = self.seed.unwrap_or_else(numbers::seed);
+        let seed = self.seed.unwrap_or_else(rand::random);
         println!(
             "{} nodes, {} % of them replaced a minute, for {} minutes, seed {seed}",
             self.nodes, self.churn, self.minutes
@@ -69,11 +69,11 @@ impl Soak {
             None => Swarm::isolated(&binaries.node)?,
             Some(_) => Swarm::new(&binaries.node)?,
         };
-        self.play(&mut swarm, &binaries, Numbers::new(seed))?;
+        self.play(&mut swarm, &binaries, StdRng::seed_from_u64(seed))?;
         swarm.stop()
     }
 
-    fn play(&self, swarm: &mut Swarm, binaries: &Binaries, numbers: Numbers) -> Result<()> {
+    fn play(&self, swarm: &mut Swarm, binaries: &Binaries, rng: StdRng) -> Result<()> {
         for number in 1..=self.nodes {
             swarm.start(&format!("n{number:03}"))?;
         }
@@ -82,8 +82,7 @@ impl Soak {
 
         let n_stay = usize::from(self.nodes) / ONE_STAYS_OF;
         let begin = SystemTime::now();
-        let mut churn =
-            Churn { numbers, n_stay, n_changes: 0, gone: Vec::new(), lives: Vec::new() };
+        let mut churn = Churn { rng, n_stay, n_changes: 0, gone: Vec::new(), lives: Vec::new() };
         let mut growth = Growth::new(&swarm.nodes()[..n_stay]);
         let started = Instant::now();
         let end = started + MINUTE * u32::try_from(self.minutes)?;
@@ -117,7 +116,7 @@ impl Soak {
 
 /// Who came and went.
 struct Churn {
-    numbers: Numbers,
+    rng: StdRng,
     n_stay: usize,
     n_changes: u32,
     /// Whose turn it is to come back.
@@ -128,17 +127,17 @@ struct Churn {
 impl Churn {
     fn replace_one(&mut self, swarm: &mut Swarm) -> Result<()> {
         self.n_changes += 1;
-        let index = self.n_stay + self.numbers.below(swarm.nodes().len() - self.n_stay);
+        let index = self.n_stay + self.rng.random_range(0..swarm.nodes().len() - self.n_stay);
         let at = SystemTime::now();
-        let (mut node, end) = match self.numbers.below(2) {
+        let (mut node, end) = match self.rng.random_range(0..2) {
             0 => (swarm.kill_one(index), End::Killed),
             _ => (swarm.stop_one(index)?, End::Stopped),
         };
         node.log.follow()?;
         self.lives.push(Life::of(&node, at, end));
         self.gone.push(node.name);
-        let name = match self.numbers.below(2) {
-            0 => self.gone.swap_remove(self.numbers.below(self.gone.len())),
+        let name = match self.rng.random_range(0..2) {
+            0 => self.gone.swap_remove(self.rng.random_range(0..self.gone.len())),
             _ => format!("later{}", self.n_changes),
         };
         swarm.start(&name)?;

@@ -71,7 +71,7 @@ pub fn check_clients(project: &Project, commit: &'static str) -> Result<()> {
         standalone::check_pipe(&examples.join("pipe"))?;
     }
     if release.has("id-ffi") {
-        let package = Package::assembled(project, "debug").with_sources(release.package("id-ffi"));
+        let package = Package::assembled(project).with_sources(release.package("id-ffi"));
         let script = project.root.join("testing/compat/src/python_api.py");
         pass(&mut package.python([script, release.package("id-ffi")]))?;
         package.run_examples(&examples)?;

@@ -20,20 +20,12 @@ const REST: Duration = Duration::from_millis(25);
 
 /// A peer of the public network that knows nothing of it but topic and secret.
 #[derive(Debug, Args)]
-pub(crate) struct StockPeer {
-    /// Use n0's relays and lookup services, as iroh does by default
-    #[arg(long)]
-    n0: bool,
-}
+pub(crate) struct StockPeer {}
 
 impl StockPeer {
     /// Joins, says who its neighbours are, and stays until it is killed.
     pub(crate) async fn run(&self) -> Result<()> {
-        let builder = match self.n0 {
-            true => Endpoint::builder(presets::N0),
-            false => Endpoint::builder(presets::Minimal),
-        };
-        join(builder, &Network::public()).await
+        join(Endpoint::builder(presets::Minimal), &Network::public()).await
     }
 }
 

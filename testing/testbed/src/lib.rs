@@ -6,7 +6,6 @@
 pub mod figures;
 pub mod logs;
 pub mod namespaces;
-pub mod numbers;
 pub mod project;
 pub mod speed;
 pub mod swarm;

@@ -121,7 +121,7 @@ struct Site {
 
 impl Site {
     fn new(project: &Project) -> Result<Self> {
-        let (python, javascript) = (Package::assembled(project, "debug"), js::installed(project));
+        let (python, javascript) = (Package::assembled(project), js::installed(project));
         let example = project.root.join("crates/id-js/examples/greeter.mjs");
         fs::copy(example, javascript.join("greeter.mjs"))?;
         let scratch = tempfile::tempdir()?;

@@ -21,7 +21,7 @@ const MOMENT: Duration = Duration::from_millis(100);
 
 /// Checks the types of the package, its examples and its tests.
 pub fn check_types(project: &Project) -> Result<()> {
-    let package = Package::assembled(project, "debug");
+    let package = Package::assembled(project);
     let mut mypy = package.python(["-m", "mypy", "--strict", "--follow-imports=silent"]);
     mypy.arg("--untyped-calls-exclude=distributed").env("MYPYPATH", &package.path);
     mypy.current_dir(&project.root).args(modules(&package.path.join("id_discovery"))?);
@@ -31,7 +31,7 @@ pub fn check_types(project: &Project) -> Result<()> {
 /// Runs the package's tests and examples.
 pub fn check(project: &Project) -> Result<()> {
     const DISCOVER: [&str; 4] = ["-m", "unittest", "discover", "--start-directory"];
-    let package = Package::assembled(project, "debug");
+    let package = Package::assembled(project);
     let tests = package.sources.join("tests");
     pass(package.python(DISCOVER).arg(&tests))?;
     isolated(Path::new("python3"), |python| {
@@ -84,9 +84,9 @@ pub struct Package {
 }
 
 impl Package {
-    /// Puts it together with the library that a build has left, in debug/ or release/.
-    pub fn assemble(project: &Project, build: &str) -> Result<Self> {
-        let Self { path, sources, programs } = Self::assembled(project, build);
+    /// Puts it together with the library that a build has left.
+    pub fn assemble(project: &Project) -> Result<Self> {
+        let Self { path, sources, programs } = Self::assembled(project);
         let _ = fs::remove_dir_all(&path);
         let (package, bindings) = (path.join("id_discovery"), path.join("id_discovery/id_ffi"));
         fs::create_dir_all(&bindings)?;
@@ -108,11 +108,11 @@ impl Package {
     }
 
     /// Returns the package that [`Self::assemble`] has left.
-    pub fn assembled(project: &Project, build: &str) -> Self {
+    pub fn assembled(project: &Project) -> Self {
         Self {
-            path: project.target_dir().join("python").join(build),
+            path: project.target_dir().join("python"),
             sources: project.root.join("crates/id-ffi"),
-            programs: project.target_dir().join(build),
+            programs: project.target_dir().join("debug"),
         }
     }
 
@@ -130,11 +130,6 @@ impl Package {
         stage.chat()?;
         stage.count_primes()?;
         stage.stream()
-    }
-
-    /// Returns a command that runs one of the examples.
-    pub fn example(&self, name: &str) -> Command {
-        self.python([self.sources.join("examples").join(name)])
     }
 
     /// Returns a Python command that can import the package.

@@ -56,7 +56,7 @@ impl Instance {
     }
 
     /// Waits until it tells this.
-    pub(super) fn tells(&mut self, what: &str) -> Result<()> {
+    fn tells(&mut self, what: &str) -> Result<()> {
         self.tells_what(what, |line| line == what)
     }
 
@@ -98,17 +98,12 @@ impl Instance {
         }
     }
 
-    /// Its process id.
-    pub(super) fn id(&self) -> u32 {
-        self.process.id()
-    }
-
     pub(super) fn signal(&self, which: Signal) -> Result<()> {
         signal(which, &[self.process.id()])
     }
 
     /// Waits for its end.
-    pub(super) fn ended(&mut self) -> Result<ExitStatus> {
+    fn ended(&mut self) -> Result<ExitStatus> {
         let ended = poll(Instant::now() + PATIENCE, REST, || self.process.ended())?;
         ended.with_context(|| format!("it runs on after {PATIENCE:?}"))
     }

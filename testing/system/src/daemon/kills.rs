@@ -9,13 +9,9 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use id_harness::{Signal, Watchdog, poll};
-use id_testbed::{
-    numbers::{self, Numbers},
-    project::Binaries,
-    swarm::Swarm,
-};
+use id_testbed::{project::Binaries, swarm::Swarm};
 
-use super::{Figures, Programs, instance::Instance};
+use super::instance::Instance;
 
 /// Nobody is contacted but who is named.
 pub(super) const LOCAL: [&str; 5] =
@@ -25,8 +21,6 @@ pub(super) const LOCAL: [&str; 5] =
 const RUN: Duration = Duration::from_millis(500);
 /// How long a save is waited for.
 const SAVE: Duration = Duration::from_secs(2);
-/// How many are killed by the test `service::kills`: two at each moment.
-const N_SHORT: u32 = 10;
 
 /// When a node is killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,73 +42,43 @@ const MOMENTS: [(Moment, &str); 5] = [
     (Moment::Stop, "killed as it stopped"),
 ];
 
-/// Many kills of one node.
-#[derive(Debug)]
-pub(super) struct Kills<'a> {
-    pub(super) programs: &'a Programs,
-    pub(super) n: u32,
-    pub(super) numbers: Numbers,
+/// Kills a node `n_kills` times, at each kind of moment in turn. Fails at the first faulty restart.
+pub fn run(binaries: &Binaries, n_kills: usize) -> Result<()> {
+    let mut scratch = tempfile::tempdir()?;
+    let result = kill_repeatedly(&binaries.node, scratch.path(), n_kills);
+    if result.is_err() {
+        scratch.disable_cleanup(true);
+        eprintln!("the node's files stay in {}", scratch.path().display());
+    }
+    result
 }
 
-/// A few, on loopback.
-pub fn short(binaries: &Binaries) -> Result<()> {
-    let programs =
-        Programs { node: binaries.node.clone(), lab: binaries.node.with_file_name("id-lab") };
-    let seed = numbers::seed();
-    println!("the seed is {seed}");
-    let numbers = Numbers::new(seed);
-    Kills { programs: &programs, n: N_SHORT, numbers }.run(&mut Figures::default())
-}
-
-impl Kills<'_> {
-    /// Fails at the first kill behind which something is wrong.
-    pub(super) fn run(self, figures: &mut Figures) -> Result<()> {
-        let mut scratch = tempfile::tempdir()?;
-        let played = self.play(scratch.path(), figures);
-        if played.is_err() {
-            scratch.disable_cleanup(true);
-            eprintln!("the node's files stay in {}", scratch.path().display());
-        }
-        played
+fn kill_repeatedly(program: &Path, scratch: &Path, n_kills: usize) -> Result<()> {
+    let mut swarm = Swarm::new(program)?;
+    let companion = swarm.start("companion")?.reference();
+    let watchdog = Watchdog::start(Path::new("/nonexistent"))?;
+    let mut victim = Victim::new(program, &watchdog, scratch)?;
+    victim.first(&companion)?;
+    for (n, (moment, what)) in MOMENTS.into_iter().cycle().take(n_kills).enumerate() {
+        let survived = victim.kill(moment).and_then(|()| victim.rise());
+        survived.with_context(|| format!("after kill {n}, {what}"))?;
     }
-
-    fn play(self, scratch: &Path, figures: &mut Figures) -> Result<()> {
-        let mut swarm = Swarm::new(&self.programs.node)?;
-        let companion = swarm.start("companion")?.reference();
-        let watchdog = Watchdog::start(Path::new("/nonexistent"))?;
-        let mut victim = Victim::new(self.programs, &watchdog, scratch, self.numbers)?;
-        victim.first(&companion)?;
-        for n in 0..self.n {
-            let (moment, what) = MOMENTS[n as usize % MOMENTS.len()];
-            let survived = victim.kill(moment).and_then(|()| victim.rise());
-            survived.with_context(|| format!("behind kill {n}, {what}"))?;
-        }
-        let in_turns = |at: usize| (self.n as usize + MOMENTS.len() - 1 - at) / MOMENTS.len();
-        for (at, (_, what)) in MOMENTS.iter().enumerate() {
-            figures.figure(what, in_turns(at));
-        }
-        figures.figure("of all, with a file half written", victim.n_torn);
-        let slowest = victim.slowest.as_secs_f64() * 1000.0;
-        figures.figure("slowest start behind a kill, ms", format!("{slowest:.0}"));
-        figures.at_most("kills behind which something was wrong", 0.0, 0.0);
-        swarm.stop()
-    }
+    println!("{} of {n_kills} kills left a file half written", victim.n_torn);
+    swarm.stop()
 }
 
 /// Who is killed, time and again.
 #[derive(Debug)]
 struct Victim<'a> {
-    programs: &'a Programs,
+    program: &'a Path,
     watchdog: &'a Watchdog,
     scratch: &'a Path,
     dir: PathBuf,
     deny: String,
-    numbers: Numbers,
     running: Option<Instance>,
     identity: Vec<u8>,
     seq: u64,
     takes: Takes,
-    slowest: Duration,
     n_torn: usize,
     n_saves: usize,
 }
@@ -127,26 +91,19 @@ struct Takes {
 }
 
 impl<'a> Victim<'a> {
-    fn new(
-        programs: &'a Programs,
-        watchdog: &'a Watchdog,
-        scratch: &'a Path,
-        numbers: Numbers,
-    ) -> Result<Self> {
+    fn new(program: &'a Path, watchdog: &'a Watchdog, scratch: &'a Path) -> Result<Self> {
         let deny = scratch.join("deny");
         fs::write(&deny, "")?;
         Ok(Self {
-            programs,
+            program,
             watchdog,
             scratch,
             dir: scratch.join("victim"),
             deny: deny.to_str().context("an odd directory")?.to_owned(),
-            numbers,
             running: None,
             identity: Vec::new(),
             seq: 0,
             takes: Takes::default(),
-            slowest: Duration::ZERO,
             n_torn: 0,
             n_saves: 0,
         })
@@ -167,7 +124,7 @@ impl<'a> Victim<'a> {
         // It reads the list again, and writes its peers down, whenever it is told to.
         let own = ["--data-dir", dir, "--deny-file", &self.deny];
         let args = [&LOCAL[..], &own, more].concat();
-        Instance::start(self.watchdog, &self.programs.node, self.scratch, &args)
+        Instance::start(self.watchdog, self.program, self.scratch, &args)
     }
 
     fn kill(&mut self, moment: Moment) -> Result<()> {
@@ -180,13 +137,13 @@ impl<'a> Victim<'a> {
             Moment::Start => {
                 node.kill();
                 node = self.start(&self.dir, &[])?;
-                thread::sleep(self.numbers.before(self.takes.start));
+                sleep_up_to(self.takes.start);
             }
-            Moment::Run => thread::sleep(self.numbers.before(RUN)),
+            Moment::Run => sleep_up_to(RUN),
             Moment::Save => self.await_save(&node)?,
             Moment::Stop => {
                 node.signal(Signal::SIGTERM)?;
-                thread::sleep(self.numbers.before(self.takes.stop));
+                sleep_up_to(self.takes.stop);
             }
         }
         node.kill();
@@ -199,7 +156,7 @@ impl<'a> Victim<'a> {
         self.n_saves += 1;
         node.signal(Signal::SIGHUP)?;
         if self.n_saves.is_multiple_of(2) {
-            thread::sleep(self.numbers.before(Duration::from_millis(20)));
+            sleep_up_to(Duration::from_millis(20));
             return Ok(());
         }
         let deadline = Instant::now() + SAVE;
@@ -214,7 +171,7 @@ impl<'a> Victim<'a> {
             fs::remove_dir_all(&dir)?;
         }
         let node = self.start(&dir, &[])?;
-        thread::sleep(self.numbers.before(self.takes.start));
+        sleep_up_to(self.takes.start);
         node.kill();
         let key = fs::read(dir.join("identity")).ok();
         self.n_torn += usize::from(dir.exists() && half_written(&dir)?);
@@ -229,7 +186,7 @@ impl<'a> Victim<'a> {
     /// Starts again, without being told whom to join through, and looks at all that there is.
     fn rise(&mut self) -> Result<()> {
         let mut node = self.start(&self.dir, &[])?;
-        self.slowest = self.slowest.max(node.ready()?);
+        node.ready()?;
         node.knows(1).context("it doesn't remember whom it knew")?;
         ensure!(fs::read(self.dir.join("identity"))? == self.identity, "it is somebody else");
         let damaged = names(&self.dir)?.into_iter().find(|name| name.contains(".corrupt-"));
@@ -244,6 +201,10 @@ impl<'a> Victim<'a> {
         self.running = Some(node);
         Ok(())
     }
+}
+
+fn sleep_up_to(limit: Duration) {
+    thread::sleep(limit.mul_f64(rand::random()));
 }
 
 /// Whether there is a file that isn't what it will be.
