@@ -6,7 +6,6 @@
 mod case;
 mod cluster;
 mod count;
-mod http;
 mod journal;
 mod network;
 mod observer;

@@ -10,7 +10,6 @@ mod dead_writer;
 mod dht;
 mod dial;
 mod dns;
-mod echo;
 mod events;
 mod farm;
 mod get;
@@ -28,7 +27,7 @@ mod wire;
 
 use clap::Parser;
 
-/// What surrounds nodes in the lab. Runs until it is killed, except for `dial`, `get`, `events`, `roster`, `echo-ask` and `stock-receive`.
+/// What surrounds nodes in the lab. Runs until it is killed, except for `dial`, `get`, `events` and `roster`.
 #[derive(Debug, Parser)]
 enum Command {
     /// Runs mainline DHT servers that know each other
@@ -68,10 +67,6 @@ enum Command {
     Roster(roster::Members),
     /// Runs an HTTP proxy
     Proxy(proxy::Proxy),
-    /// Sends back what it is sent by UDP
-    Echo(echo::Echo),
-    /// Measures round trips to an echo, says what it found, and ends
-    EchoAsk(echo::Ask),
 }
 
 // Many threads, because the tracker resolves names synchronously.
@@ -97,7 +92,5 @@ async fn main() -> anyhow::Result<()> {
         Command::Events(events) => events.run(),
         Command::Roster(members) => members.run(),
         Command::Proxy(proxy) => proxy.run().await,
-        Command::Echo(echo) => echo.run().await,
-        Command::EchoAsk(ask) => ask.run().await,
     }
 }

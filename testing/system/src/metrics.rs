@@ -2,21 +2,20 @@
 
 use std::{
     fs,
-    io::{Read, Write},
-    net::TcpStream,
+    io::Write,
     process::{Command, Stdio},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
 use id_harness::{Program, Watchdog};
-use id_testbed::project::{Project, pass};
+use id_testbed::{
+    http,
+    project::{Project, pass},
+};
 
 const RULES: &str = "docs/alerts.yml";
 /// Whether each fires where it should, and nowhere else.
 const RULES_TEST: &str = "testing/system/alerts.test.yml";
-/// How long an answer may take. Origin: a guess; it takes milliseconds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reads OpenMetrics as strictly as its specification is.
 const PARSE: &str = "import sys
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse
@@ -54,18 +53,9 @@ fn scrape(project: &Project) -> Result<String> {
     let node = Program::start(&watchdog, node.args(["--no-dht", "--no-relay", "--no-mdns"]))?;
     let page = node.value("http")?;
     let host = page.strip_prefix("http://").and_then(|page| page.strip_suffix("/peers"));
-    get(host.context("id-node serves no HTTP")?, "/metrics")
-}
-
-fn get(host: &str, path: &str) -> Result<String> {
-    let mut stream = TcpStream::connect(host)?;
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
-    ensure!(head.starts_with("HTTP/1.1 200 "), "{path}: {head}");
-    Ok(body.to_owned())
+    let response = http::get(host.context("id-node serves no HTTP")?.parse()?, "/metrics")?;
+    ensure!(response.status == 200, "/metrics responds with status {}", response.status);
+    response.text()
 }
 
 fn read_by(command: &mut Command, text: &str) -> Result<()> {

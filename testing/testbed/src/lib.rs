@@ -4,6 +4,7 @@
 //! It depends on none of the product's crates.
 
 pub mod figures;
+pub mod http;
 pub mod logs;
 pub mod namespaces;
 pub mod project;

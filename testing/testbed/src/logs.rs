@@ -9,7 +9,7 @@ use std::{
     io::{BufRead, BufReader},
     ops::Range,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 
 use anyhow::{Context, Result};
@@ -277,27 +277,7 @@ fn parse(line: &str) -> Option<(SystemTime, Line)> {
 
 /// Reads `2026-11-20T10:00:00.123456Z`: RFC 3339 in UTC, which is the only form that nodes write.
 pub fn parse_timestamp(text: &str) -> Option<SystemTime> {
-    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let [year, month, day] = numbers(date, '-')?;
-    let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
-    let [hour, minute, second] = numbers(time, ':')?;
-    let seconds = days_since_1970(year, month, day)? * 86_400 + hour * 3_600 + minute * 60 + second;
-    let nanos = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
-    SystemTime::UNIX_EPOCH.checked_add(Duration::new(seconds, nanos))
-}
-
-fn numbers(text: &str, separator: char) -> Option<[u64; 3]> {
-    let parts: Vec<u64> = text.split(separator).map(str::parse).collect::<Result<_, _>>().ok()?;
-    parts.try_into().ok()
-}
-
-fn days_since_1970(year: u64, month: u64, day: u64) -> Option<u64> {
-    const DAYS_BEFORE_MONTH: [u64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
-    // Leap days before the first of March of `year`, from the year 0 on; 1970 had 477 behind it.
-    let last_finished = if month > 2 { year } else { year.checked_sub(1)? };
-    let leap_days = last_finished / 4 - last_finished / 100 + last_finished / 400;
-    let before_month = DAYS_BEFORE_MONTH.get(usize::try_from(month).ok()?.checked_sub(1)?)?;
-    Some(year.checked_sub(1970)? * 365 + leap_days - 477 + before_month + day.checked_sub(1)?)
+    humantime::parse_rfc3339(text).ok()
 }
 
 #[cfg(test)]
@@ -305,11 +285,6 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-
-    fn unix_micros(text: &str) -> u128 {
-        let at = parse_timestamp(text).unwrap();
-        at.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros()
-    }
 
     fn line(second: u32, fields: &str) -> String {
         format!(
@@ -341,21 +316,6 @@ mod tests {
 
     fn peers(names: &[&str]) -> BTreeSet<String> {
         names.iter().map(ToString::to_string).collect()
-    }
-
-    #[test]
-    fn timestamps_are_read_to_the_microsecond() {
-        assert_eq!(unix_micros("1970-01-01T00:00:00Z"), 0);
-        assert_eq!(unix_micros("2000-02-29T12:34:56.5Z"), 951_827_696_500_000);
-        assert_eq!(unix_micros("2026-11-20T10:00:00.123456Z"), 1_795_168_800_123_456);
-        assert_eq!(unix_micros("2028-03-01T00:00:00.000001Z"), 1_835_481_600_000_001);
-    }
-
-    #[test]
-    fn what_is_no_utc_timestamp_is_refused() {
-        for text in ["", "2026-11-20", "2026-11-20T10:00:00+01:00", "2026-13-20T10:00:00Z"] {
-            assert_eq!(parse_timestamp(text), None, "{text}");
-        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use id_harness::Process;
-use id_testbed::{logs, project::capture};
+use id_testbed::{http, logs, project::capture};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -24,7 +24,6 @@ use nix::{
 
 use super::{
     case::{Fault, System},
-    http,
     journal::Journal,
     network::{Network, RELAY, addr},
     observer,

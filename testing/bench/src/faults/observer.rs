@@ -8,9 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use id_testbed::http;
 use serde_json::Value;
 
-use super::{count::Change, http, journal::Journal};
+use super::{count::Change, journal::Journal};
 
 /// The start of the changing tag's value. A number and a full stop follow.
 const TAG_PREFIX: &str = "sequence-";

@@ -31,7 +31,6 @@ const LEAST_GAIN: f64 = 50.0;
 /// The peers live on one host, and whoever crawls on another.
 pub(super) fn crawl(world: &mut World) -> Result<Finding> {
     let impairment = world.impair(0, DELAY)?;
-    let measured = world.measure_round_trip(2, 1)?;
     let peers = world.start_farm(1, N_PEERS)?;
     let one_by_one = &peers[..N_ONE_BY_ONE];
     let per_query = world.ask_farm(2, &["per-query", "1", "0"], one_by_one)?.rate();
@@ -41,7 +40,6 @@ pub(super) fn crawl(world: &mut World) -> Result<Finding> {
     }
     let mut lines = vec![
         impairment,
-        measured,
         format!("one at a time, an endpoint for each query: {per_query:.1} a second"),
         format!("one at a time: {one:.1} a second"),
     ];
@@ -77,7 +75,6 @@ pub(super) fn crawl(world: &mut World) -> Result<Finding> {
 pub(super) fn crawl_farther(world: &mut World) -> Result<Finding> {
     let delay = 4 * DELAY;
     let impairment = world.impair(0, delay)?;
-    let measured = world.measure_round_trip(2, 1)?;
     let peers = world.start_farm(1, N_PEERS)?;
     let rate =
         |concurrency| world.ask_farm(2, &["crawl", concurrency], &peers[..1]).map(|run| run.rate());
@@ -92,7 +89,6 @@ pub(super) fn crawl_farther(world: &mut World) -> Result<Finding> {
     let is_faster = again >= LEAST_AGAIN;
     let lines = [
         impairment,
-        measured,
         format!("64 at a time: {fixed:.0} a second"),
         judged("as many at a time as it finds / 64", gain, &bound, holds),
         judged("the second crawl of the same peers / the first", again, &again_bound, is_faster),

@@ -106,7 +106,8 @@ pub(super) fn full_disk(world: &mut World) -> Result<Finding> {
     let relay = prepare(world)?;
     world.start(WELL, &["--relay", &relay])?;
     let peer = world.reference(WELL)?;
-    world.fill_disk(SICK)?;
+    world.use_small_disk(SICK)?;
+    world.set_disk_full(SICK, true)?;
     judge(&world.doctor(SICK, &["--relay", &relay, "--bootstrap", &peer])?, Some("data_dir"))
 }
 

@@ -10,13 +10,12 @@ use crate::{network::Nat, report::Finding, world::World};
 pub(super) fn loss(world: &mut World) -> Result<Finding> {
     let impairment = world.impair(30, Duration::from_millis(50))?;
     world.mute_mdns()?;
-    let measured = world.measure_round_trip(2, 1)?;
     world.start(1, &[])?;
     let peer = world.reference(1)?;
     let others: Vec<usize> = (2..=world.n_hosts()).collect();
     let started_at = world.start_together(&others, &["--bootstrap", &peer])?;
     let hosts: Vec<usize> = (1..=world.n_hosts()).collect();
-    Ok(agreed_since(world, &hosts, started_at)?.noting(impairment).noting(measured))
+    Ok(agreed_since(world, &hosts, started_at)?.noting(impairment))
 }
 
 /// Two homes, and between them a relay. Neither's address is worth anything to the other.

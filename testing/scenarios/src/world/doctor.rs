@@ -1,14 +1,11 @@
 //! What is done to a host that a doctor is called to, and the doctor.
 
 use std::{
-    fs::{self, File},
-    io::Write,
-    process::Command,
+    fs,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result};
-use id_harness::forget_settings;
 use id_testbed::project::pass;
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -28,9 +25,7 @@ pub(crate) struct Report {
 impl World {
     /// Runs `id-cli doctor` on `host`, on its data directory and with these settings.
     pub(crate) fn doctor(&self, host: usize, flags: &[&str]) -> Result<Report> {
-        let mut doctor = self.network.command(host, &self.tools.cli);
-        doctor.args(["doctor", "--json", "--data-dir"]).arg(self.data_dir(host)).args(flags);
-        forget_settings(&mut doctor);
+        let mut doctor = self.cli_command(host, &[&["doctor", "--json"], flags].concat());
         let started = Instant::now();
         let output = doctor.output().context("can't run id-cli")?;
         let took = started.elapsed();
@@ -72,21 +67,6 @@ impl World {
     /// Shifts the wall clock of programs that are started on `host` from now on.
     pub(crate) fn shift_clock(&mut self, host: usize, offset: &str) -> Result<()> {
         self.network.shift_clock(host, offset)
-    }
-
-    /// Makes the data directory of `host` a small disk without any room left.
-    pub(crate) fn fill_disk(&self, host: usize) -> Result<()> {
-        let dir = self.data_dir(host);
-        fs::create_dir_all(&dir)?;
-        pass(Command::new("mount").args(["-t", "tmpfs", "-o", "size=256k", "lab"]).arg(&dir))?;
-        let mut file = File::create(dir.join("something-else"))?;
-        loop {
-            match file.write_all(&[0; 4096]) {
-                Ok(()) => {}
-                Err(error) if error.kind() == std::io::ErrorKind::StorageFull => return Ok(()),
-                Err(error) => return Err(error.into()),
-            }
-        }
     }
 
     /// Starts a peer of a newer protocol on `host`, and returns how to name it.

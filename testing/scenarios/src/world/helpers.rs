@@ -233,15 +233,6 @@ impl World {
         self.network.plug_in_all()
     }
 
-    /// Sends packets from one host to another and back, and says how they fared.
-    pub(crate) fn measure_round_trip(&mut self, from: usize, to: usize) -> Result<String> {
-        let bind = format!("{}:7", addr(to));
-        self.help(to, "echo", &["echo", "--bind", &bind])?;
-        let mut ask = self.network.command(from, &self.tools.lab);
-        let said = capture(ask.args(["echo-ask", &bind]))?;
-        Ok(format!("measured between two hosts: {}", said.trim()))
-    }
-
     /// Starts a farm of peers on `host`, and says where they are.
     pub(crate) fn start_farm(&mut self, host: usize, n_peers: usize) -> Result<Vec<String>> {
         let (n_peers, addr) = (n_peers.to_string(), addr(host));
@@ -268,10 +259,7 @@ impl World {
 
     /// What the node on `host` says of the ways by which it looks for others.
     pub(crate) fn describe_channels(&self, host: usize) -> Result<String> {
-        let mut status = self.network.command(host, &self.tools.cli);
-        status.arg("status").arg("--data-dir").arg(self.data_dir(host));
-        forget_settings(&mut status);
-        let said = capture(&mut status)?;
+        let said = capture(&mut self.cli_command(host, &["status"]))?;
         let channels = said.lines().filter(|line| line.starts_with("channel: "));
         Ok(channels.collect::<Vec<_>>().join("\n"))
     }

@@ -51,10 +51,7 @@ impl World {
 
     /// What `id-cli` with these arguments prints beside the node on `host`, and its exit code.
     pub(crate) fn cli(&self, host: usize, args: &[&str]) -> Result<(String, Option<i32>)> {
-        let mut cli = self.network.command(host, &self.tools.cli);
-        cli.args(args).arg("--data-dir").arg(self.data_dir(host));
-        forget_settings(&mut cli);
-        let output = cli.output().context("can't run id-cli")?;
+        let output = self.cli_command(host, args).output().context("can't run id-cli")?;
         Ok((String::from_utf8_lossy(&output.stdout).into_owned(), output.status.code()))
     }
 

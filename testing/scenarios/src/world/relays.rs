@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_harness::{forget_settings, poll};
+use id_harness::poll;
 use id_testbed::{project::capture, swarm::REST};
 use serde_json::Value;
 
@@ -83,14 +83,9 @@ impl World {
         other: usize,
         limit: Duration,
     ) -> Result<Option<SystemTime>> {
-        let runtime = std::fs::read_to_string(self.data_dir(host).join("node.json"))?;
-        let runtime: Value = serde_json::from_str(&runtime)?;
-        let http = runtime["http"].as_str().context("it serves no HTTP")?;
         let other = self.id(other)?;
         poll(Instant::now() + limit, REST, || {
-            let mut get = self.network.command(host, &self.tools.lab);
-            let known = capture(get.args(["get", http, "/peers.json"]))?;
-            let known: Value = serde_json::from_str(&known)?;
+            let known: Value = serde_json::from_str(&self.get(host, "/peers.json")?)?;
             let peers = known["peers"].as_array().context("there are no peers")?;
             let is_direct = |peer: &Value| peer["node_id"] == other && peer["path"] == "direct";
             Ok(peers.iter().any(is_direct).then(SystemTime::now))
@@ -114,9 +109,6 @@ impl World {
 
     /// The ticket that `id-cli ticket` makes of the node on `host`.
     pub(crate) fn cli_ticket(&self, host: usize) -> Result<String> {
-        let mut ticket = self.network.command(host, &self.tools.cli);
-        ticket.arg("ticket").arg("--data-dir").arg(self.data_dir(host));
-        forget_settings(&mut ticket);
-        Ok(capture(&mut ticket)?.trim().to_owned())
+        Ok(capture(&mut self.cli_command(host, &["ticket"]))?.trim().to_owned())
     }
 }

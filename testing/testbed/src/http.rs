@@ -13,28 +13,29 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A response whose body has not been read.
 #[derive(Debug)]
-pub(super) struct Response {
-    pub(super) status: u16,
+pub struct Response {
+    /// The status code.
+    pub status: u16,
     body: BufReader<TcpStream>,
 }
 
 impl Response {
     /// Reads the whole body.
-    pub(super) fn text(mut self) -> Result<String> {
+    pub fn text(mut self) -> Result<String> {
         let mut text = String::new();
         self.body.read_to_string(&mut text)?;
         Ok(text)
     }
 
     /// Returns the body as a stream without a timeout.
-    pub(super) fn into_stream(self) -> Result<impl BufRead> {
+    pub fn into_stream(self) -> Result<impl BufRead> {
         self.body.get_ref().set_read_timeout(None)?;
         Ok(self.body)
     }
 }
 
 /// Sends a GET request and reads the response's header.
-pub(super) fn get(server: SocketAddr, path: &str) -> Result<Response> {
+pub fn get(server: SocketAddr, path: &str) -> Result<Response> {
     request(server, path).with_context(|| format!("GET http://{server}{path} failed"))
 }
 
