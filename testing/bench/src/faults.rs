@@ -9,7 +9,6 @@ mod count;
 mod journal;
 mod network;
 mod observer;
-mod plot;
 mod queue;
 mod runner;
 mod scale;
@@ -31,20 +30,18 @@ use id_testbed::{
 
 use self::{
     case::{Case, Fault, Scenario, System},
-    runner::{Measurement, Runner},
+    runner::Runner,
 };
 pub(super) use self::{scale::Scale, trial::TrialArgs};
 use super::record::{self, Report};
 
-const PLOT: &str = "docs/failure-detection.svg";
 const DEFAULT_MEMBERS: [u8; 2] = [16, 32];
 const DEFAULT_RUNS: u8 = 3;
 
 /// Options of the benchmark.
 #[derive(Debug, Args)]
 #[command(after_help = "Takes about 25 minutes. Needs Linux, iproute2, nftables and util-linux, \
-                        and `serf` for the comparison.\n\
-                        --write also writes docs/failure-detection.svg.")]
+                        and `serf` for the comparison.")]
 pub(super) struct Faults {
     /// Run only these cases
     #[arg(long, value_name = "CASE,...", value_delimiter = ',')]
@@ -64,7 +61,7 @@ pub(super) struct Faults {
     /// Build nothing, and use the id-node in this directory (for relay-8 also id-cli and id-lab)
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// Keep the logs and events of each run, and the plot, in this directory
+    /// Keep the logs and events of each run in this directory
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }
@@ -106,7 +103,7 @@ impl Faults {
                 Report::with_arguments(section, &self.arguments()).of_programs(&runner.programs);
             report.line(&format!("{versions}; no link delay; runs at once: {}", self.at_once));
             if section == Case::Plot.section() {
-                self.plot(&selected, write.then_some(project), &mut report)?;
+                table::print_plot(&selected, &mut report);
             } else {
                 table::print(&selected, &mut report);
             }
@@ -166,21 +163,6 @@ impl Faults {
             ensure!(dir.join(name).is_file(), "{} has no {name}", dir.display());
         }
         Ok(dir.canonicalize()?)
-    }
-
-    /// Prints the plot's figures, and writes the plot for `--keep` and into `project`.
-    fn plot(
-        &self,
-        measurements: &[&Measurement],
-        project: Option<&Project>,
-        report: &mut Report,
-    ) -> Result<()> {
-        let svg = plot::render(&table::print_plot(measurements, report));
-        let kept = self.keep.as_ref().map(|dir| dir.join("failure-detection.svg"));
-        for path in kept.into_iter().chain(project.map(|project| project.root.join(PLOT))) {
-            fs::write(&path, &svg).with_context(|| format!("can't write {}", path.display()))?;
-        }
-        Ok(())
     }
 }
 

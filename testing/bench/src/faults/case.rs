@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 /// Network size of `fastest` and `plot`.
-pub(super) const FIXED_MEMBERS: usize = 16;
+const FIXED_MEMBERS: usize = 16;
 /// The compared settings, fastest first.
 pub(super) const SETTINGS: [Setting; 3] = [
     Setting { failure_timeout: "1s", serf_profile: "local" },

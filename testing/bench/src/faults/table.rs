@@ -2,7 +2,6 @@
 
 use super::{
     case::{self, Case, Fault, SETTINGS, Scenario, System},
-    plot::Point,
     runner::Measurement,
     trial::{Figures, Outcome},
 };
@@ -130,11 +129,10 @@ pub(super) fn print(measurements: &[&Measurement], report: &mut Report) {
     }
 }
 
-/// Prints each run's figures for the plot, and returns their means as points.
-pub(super) fn print_plot(measurements: &[&Measurement], report: &mut Report) -> Vec<Point> {
+/// Prints the detection time and the false events of each setting and run.
+pub(super) fn print_plot(measurements: &[&Measurement], report: &mut Report) {
     report.line(&format!("faults: {}", case::describe_mix()));
     report.line(columns("", "crash known, s", "false events").trim_end());
-    let mut points = Vec::new();
     for system in [System::Id, System::Serf] {
         for setting in SETTINGS {
             let [crash, mix] = [Fault::Crash, Fault::Loss].map(|fault| {
@@ -144,13 +142,8 @@ pub(super) fn print_plot(measurements: &[&Measurement], report: &mut Report) -> 
             });
             let label = setting.label(system);
             report.line(columns(&label, &DETECTION.cell(crash), &REMOVALS.cell(mix)).trim_end());
-            let detection = mean(&DETECTION.values(crash)).filter(|secs| secs.is_finite());
-            if let (Some(detection), Some(n_false)) = (detection, mean(&REMOVALS.values(mix))) {
-                points.push(Point { system, label, detection, n_false });
-            }
         }
     }
-    points
 }
 
 /// Prints the circumstances that limit the figures' validity: failed trials, overlapping faults
