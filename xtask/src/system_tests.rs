@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Result;
 use clap::ValueEnum;
-use id_compat::RELEASES;
+use id_compat::{NEWEST_AND_OLDEST, RELEASES};
 use id_scenarios::{SCENARIOS, Tier};
 use id_system::{
     adversary,
@@ -26,6 +26,7 @@ pub(crate) enum Fixture {
     Programs,
     Bindings,
     Releases,
+    AllReleases,
 }
 
 impl Fixture {
@@ -38,7 +39,8 @@ impl Fixture {
                 python::Package::assemble(project)?;
                 js::install(project)
             }
-            Self::Releases => id_compat::prepare(project),
+            Self::Releases => id_compat::prepare(project, &NEWEST_AND_OLDEST),
+            Self::AllReleases => id_compat::prepare(project, &RELEASES),
         }
     }
 }
@@ -61,10 +63,12 @@ pub fn main() -> ExitCode {
         test("service::power-cut", |it| daemon::cut_power(&it.built_binaries()?)),
         test("service::unit-file", systemd::verify),
         test("service::systemd", systemd::live),
-        test("compat::api", |it| id_compat::check_api(it, 0..1)),
-        test("compat::network", id_compat::check_network),
-        test("compat::secret", id_compat::check_secret),
-        test("release::older-apis", |it| id_compat::check_api(it, 1..RELEASES.len())),
+        test("compat::api", |it| id_compat::check_api(it, &RELEASES[..1])),
+        test("compat::network", |it| id_compat::check_network(it, &NEWEST_AND_OLDEST)),
+        test("compat::secret", |it| id_compat::check_secret(it, &NEWEST_AND_OLDEST)),
+        test("release::compat::api", |it| id_compat::check_api(it, &RELEASES[1..])),
+        test("release::compat::network", |it| id_compat::check_network(it, &RELEASES)),
+        test("release::compat::secret", |it| id_compat::check_secret(it, &RELEASES)),
         test("release::hundred-at-rest", |it| id_bench::check_rest(&it.built_binaries()?)),
         test("release::features", features::check_sets),
         test("release::msrv", features::check_minimum_rust),
@@ -78,7 +82,9 @@ pub fn main() -> ExitCode {
     ];
     for commit in RELEASES {
         let name = |prefix| format!("{prefix}::{}", &commit[..7]);
-        tests.push(test(name("compat::clients"), |it| id_compat::check_clients(it, commit)));
+        let is_ci = NEWEST_AND_OLDEST.contains(&commit);
+        let clients = name(if is_ci { "compat::clients" } else { "release::compat::clients" });
+        tests.push(test(clients, |it| id_compat::check_clients(it, commit)));
         tests.push(test(name("release::own-lock"), |it| id_compat::check_own_lock(it, commit)));
     }
     for scenario in SCENARIOS.iter() {

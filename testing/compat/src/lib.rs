@@ -8,7 +8,7 @@ mod reexports;
 mod release;
 mod secret;
 
-use std::{ops::Range, thread};
+use std::thread;
 
 use anyhow::Result;
 use id_system::{
@@ -23,9 +23,15 @@ use self::{
     release::{Lock, Release},
 };
 
-/// Builds the programs of all releases, and compiles their examples with today's libraries.
-pub fn prepare(project: &Project) -> Result<()> {
-    let (releases, todays) = (all(project)?, project.built_binaries()?);
+/// A selection of [`RELEASES`], newest first.
+pub type Commits<'a> = &'a [&'static str];
+
+/// The releases that each commit is checked against. The release tier checks all.
+pub const NEWEST_AND_OLDEST: [&str; 2] = [RELEASES[0], RELEASES[RELEASES.len() - 1]];
+
+/// Builds the programs of these releases, and compiles their examples with today's libraries.
+pub fn prepare(project: &Project, commits: Commits<'_>) -> Result<()> {
+    let (releases, todays) = (unpack(project, commits)?, project.built_binaries()?);
     let mut compiler = Compiler::new(project)?;
     thread::scope(|scope| {
         let programs = scope.spawn(|| releases.iter().try_for_each(|it| it.build(project)));
@@ -34,23 +40,23 @@ pub fn prepare(project: &Project) -> Result<()> {
     })
 }
 
-fn all(project: &Project) -> Result<Vec<Release>> {
-    RELEASES.iter().map(|commit| Release::unpack(project, commit, Lock::Todays)).collect()
+fn unpack(project: &Project, commits: Commits<'_>) -> Result<Vec<Release>> {
+    commits.iter().map(|commit| Release::unpack(project, commit, Lock::Todays)).collect()
 }
 
-/// Compares today's Rust APIs with those of a range of [`RELEASES`].
-pub fn check_api(project: &Project, releases: Range<usize>) -> Result<()> {
-    interface::compare(project, &all(project)?[releases], &Compiler::new(project)?)
+/// Compares today's Rust APIs with those of these releases.
+pub fn check_api(project: &Project, commits: Commits<'_>) -> Result<()> {
+    interface::compare(project, &unpack(project, commits)?, &Compiler::new(project)?)
 }
 
-/// Runs nodes of all releases in one network.
-pub fn check_network(project: &Project) -> Result<()> {
-    network::check(&all(project)?, &project.built_binaries()?)
+/// Runs nodes of these releases and today's in one network.
+pub fn check_network(project: &Project, commits: Commits<'_>) -> Result<()> {
+    network::check(&unpack(project, commits)?, &project.built_binaries()?)
 }
 
 /// Changes the secret of such a network.
-pub fn check_secret(project: &Project) -> Result<()> {
-    secret::change(&all(project)?, &project.built_binaries()?)
+pub fn check_secret(project: &Project, commits: Commits<'_>) -> Result<()> {
+    secret::change(&unpack(project, commits)?, &project.built_binaries()?)
 }
 
 /// Builds a release with its own lock file, and runs it in a network with today's nodes. Only
