@@ -22,14 +22,9 @@ env:
 
 jobs:
   linux:
-    name: Linux, .ci/${{ matrix.script }}
-    strategy:
-      fail-fast: false
-      matrix:
-        # The release tier runs weekly, and on request.
-        script: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["run", "release"]' || '["run"]') }}
+    name: Linux, .ci/run
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.script == 'release' && 360 || 90 }}
+    timeout-minutes: 90
     # .ci/install adds Debian packages as root. The lab and systemd-nspawn need namespaces, and
     # --init reaps the nodes that tests kill.
     container:
@@ -46,7 +41,36 @@ jobs:
           micromamba-version: 2.9.0-0
           init-shell: none
       - run: git config --system --add safe.directory '*'
-      - run: bash .ci/${{ matrix.script }}
+      - run: bash .ci/run
+
+  # The release tier runs weekly, on request, and for a tag, through release.yml.
+  release-tier:
+    name: Linux, .ci/release ${{ matrix.part }}
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lab, hostile, compat, own-lock-1, own-lock-2,
+          sweeps, overloads, histories-1, histories-2, histories-3, histories-4,
+          fuzz, features, targets, examples,
+          archive, debian, libraries, source, advisories]
+    runs-on: ubuntu-24.04
+    # Twice the hour that a part should take, because hosted machines differ in speed.
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --shm-size=1g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-version: 2.9.0-0
+          init-shell: none
+      - run: git config --system --add safe.directory '*'
+      - run: bash .ci/release ${{ matrix.part }}
 
   # The tests of id-discovery, id-node and id-cli use Unix signals, file modes or loopback
   # addresses other than 127.0.0.1, so here these crates are built and exercised by the demo.

@@ -1,5 +1,5 @@
-# A version tag builds and publishes a release. A manual run only builds it, and runs the release
-# tier. See "Making a release" in CONTRIBUTING.md.
+# A version tag runs both tiers of checks, builds a release, and publishes it if all of that passes.
+# A manual run publishes nothing. See "Making a release" in CONTRIBUTING.md.
 name: Release
 
 on:

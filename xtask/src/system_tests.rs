@@ -1,10 +1,11 @@
 //! The checks that need other programs or namespaces, as named tests.
 //!
-//! Names that start with `release::` belong to the release tier. A missing tool is a failure.
+//! A name `release::PART::…` puts a test into that part of the release tier. A missing tool is a
+//! failure.
 
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, Stdio};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use id_compat::{NEWEST_AND_OLDEST, RELEASES};
 use id_scenarios::{SCENARIOS, Tier};
@@ -18,7 +19,11 @@ use id_system::{
 use id_testbed::project::{Project, in_dir, pass};
 use libtest_mimic::{Arguments, Trial};
 
-use crate::features;
+use crate::{features, test::SIMULATOR};
+
+const N_HISTORIES: u32 = 10_000;
+/// Each part runs two shards at once. Origin: a history takes one to two seconds of a core.
+const N_SHARDS: u32 = 8;
 
 /// Files that a setup script of `.config/nextest.toml` builds before any test starts.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -47,6 +52,10 @@ impl Fixture {
 
 /// Lists or runs the tests, with the command line of any Rust test program.
 pub fn main() -> ExitCode {
+    libtest_mimic::run(&Arguments::from_args(), all()).exit_code()
+}
+
+pub(crate) fn all() -> Vec<Trial> {
     let mut tests = vec![
         xtask("demo", "demo"),
         test("examples", |it| {
@@ -69,23 +78,29 @@ pub fn main() -> ExitCode {
         test("release::compat::api", |it| id_compat::check_api(it, &RELEASES[1..])),
         test("release::compat::network", |it| id_compat::check_network(it, &RELEASES)),
         test("release::compat::secret", |it| id_compat::check_secret(it, &RELEASES)),
-        test("release::hundred-at-rest", |it| id_bench::check_rest(&it.built_binaries()?)),
-        test("release::features", features::check_sets),
-        test("release::msrv", features::check_minimum_rust),
-        test("release::fuzz", |it| {
+        test("release::lab::hundred-at-rest::alone", |it| {
+            id_bench::check_rest(&it.built_binaries()?)
+        }),
+        test("release::features::sets", features::check_sets),
+        test("release::features::msrv", features::check_minimum_rust),
+        test("release::fuzz::all", |it| {
             pass(&mut in_dir(Command::new(it.root.join("testing/fuzz/run")), &it.root))
         }),
-        xtask("release::browser-example", "page --only crawler"),
-        xtask("release::standalone", "standalone"),
-        xtask("release::packages", "package"),
-        xtask("release::targets", "cross"),
+        xtask("release::examples::browser", "page --only crawler"),
+        xtask("release::examples::standalone", "standalone"),
+        xtask("release::archive::install", "package archive"),
+        xtask("release::debian::install", "package debian"),
+        xtask("release::libraries::install", "package python node"),
+        xtask("release::source::install", "package source"),
+        xtask("release::targets::all", "cross"),
     ];
-    for commit in RELEASES {
-        let name = |prefix| format!("{prefix}::{}", &commit[..7]);
+    for (index, commit) in RELEASES.into_iter().enumerate() {
+        let name = |prefix: &str| format!("{prefix}::{}", &commit[..7]);
         let is_ci = NEWEST_AND_OLDEST.contains(&commit);
         let clients = name(if is_ci { "compat::clients" } else { "release::compat::clients" });
         tests.push(test(clients, |it| id_compat::check_clients(it, commit)));
-        tests.push(test(name("release::own-lock"), |it| id_compat::check_own_lock(it, commit)));
+        let own_lock = name(&format!("release::own-lock-{}", index % 2 + 1));
+        tests.push(test(own_lock, |it| id_compat::check_own_lock(it, commit)));
     }
     for scenario in SCENARIOS.iter() {
         let name = match scenario.tier {
@@ -101,7 +116,23 @@ pub fn main() -> ExitCode {
         let args = format!("adversary {role} --secs {secs} --no-build --no-speed-bounds");
         tests.push(xtask(format!("release::hostile::{role}"), &args));
     }
-    libtest_mimic::run(&Arguments::from_args(), tests).exit_code()
+    for shard in 0..N_SHARDS {
+        let name = format!("release::histories-{}::shard-{shard}", shard / 2 + 1);
+        tests.push(test(name, move |it| check_histories(it, shard)));
+    }
+    tests
+}
+
+/// Runs one shard of the simulated histories.
+fn check_histories(project: &Project, shard: u32) -> Result<()> {
+    let n_seeds = N_HISTORIES / N_SHARDS;
+    let mut cargo = project.cargo(["test"]);
+    cargo.args(SIMULATOR).args(["--", "--ignored", "simulation::histories::histories_by_hand"]);
+    cargo.env("SEED", (shard * n_seeds).to_string()).env("N", n_seeds.to_string());
+    let output = String::from_utf8(cargo.stderr(Stdio::inherit()).output()?.stdout)?;
+    // The exit code would also be 0 if no test had that name.
+    ensure!(output.contains("test result: ok. 1 passed"), "{output}");
+    Ok(())
 }
 
 /// Creates a test that `cargo test --workspace` ignores, since only cargo-nextest prepares it.

@@ -6,6 +6,19 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use id_testbed::project::{Project, in_dir, line, pass};
 
+/// The parts of the release tier. Each should take at most an hour on two cores, with its builds.
+#[rustfmt::skip]
+const PARTS: [&str; 19] = [
+    "lab", "hostile", "compat", "own-lock-1", "own-lock-2",
+    "sweeps", "overloads", "histories-1", "histories-2", "histories-3", "histories-4",
+    "fuzz", "features", "targets", "examples",
+    "archive", "debian", "libraries", "source",
+];
+
+/// The arguments of cargo that build the simulator's tests, and no others.
+pub(crate) const SIMULATOR: [&str; 4] =
+    ["--package=id-discovery", "--lib", "--all-features", "--locked"];
+
 /// Runs `cargo test`, another tier of checks, or single tests.
 ///
 /// All except the first tier need the tools of `.ci/install`.
@@ -18,6 +31,9 @@ pub(crate) struct Test {
     /// Run the tiers `crates` and `ci`, as .ci/run does
     #[arg(long)]
     all: bool,
+    /// Run one part of the release tier
+    #[arg(long, value_parser = PARTS)]
+    part: Option<String>,
     /// Run the tests of any tier whose name contains one of these
     #[arg(value_name = "NAME")]
     names: Vec<String>,
@@ -55,6 +71,9 @@ impl Test {
     }
 
     fn commands(&self, project: &Project) -> Vec<Command> {
+        if let Some(name) = &self.part {
+            return vec![part(project, name)];
+        }
         let nextest = |profile, ignored| {
             let mut cargo = project.workspace("nextest run");
             cargo.args(["--profile", profile, "--run-ignored", ignored]).args(&self.names);
@@ -68,12 +87,45 @@ impl Test {
                 nextest("ci", "only"),
                 nextest("ci-lab", "only"),
             ],
-            Tier::Release => vec![nextest("release-lab", "only"), nextest("release", "only")],
+            Tier::Release => PARTS.iter().map(|name| part(project, name)).collect(),
         };
         match (self.all, self.names.is_empty()) {
             (true, _) => [Tier::Crates, Tier::Ci].into_iter().flat_map(of).collect(),
             (false, true) => of(self.tier),
             (false, false) => vec![nextest("default", "all")],
         }
+    }
+}
+
+/// Returns the command that runs a part of the release tier.
+fn part(project: &Project, name: &str) -> Command {
+    let mut cargo = project.cargo(["nextest", "run", "--run-ignored", "only"]);
+    if let "sweeps" | "overloads" = name {
+        cargo.args(SIMULATOR).args(["--profile", name]);
+    } else {
+        cargo.args(["--workspace", "--all-features", "--locked", "--test", "system"]);
+        cargo.args(["--profile", "release", &format!("release::{name}::")]);
+    }
+    cargo
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_release_test_is_in_a_part() {
+        for test in crate::system_tests::all() {
+            let part = test.name().strip_prefix("release::").and_then(|it| it.split("::").next());
+            assert!(part.is_none_or(|it| PARTS.contains(&it)), "{}", test.name());
+        }
+    }
+
+    #[test]
+    fn workflow_runs_each_part() {
+        let workflow = include_str!("../../.github/workflows/ci.yml");
+        let listed = id_testbed::between(workflow, "part: [", "]").unwrap().split(',');
+        let expected = [&PARTS[..], &["advisories"]].concat();
+        assert_eq!(listed.map(str::trim).collect::<Vec<_>>(), expected);
     }
 }
