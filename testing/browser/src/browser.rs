@@ -78,8 +78,8 @@ impl Window {
     /// In CSS pixels.
     fn size(self) -> (u32, u32) {
         match self {
-            Self::Wide => (1440, 900),
-            Self::Narrow => (400, 800),
+            Self::Wide => (1280, 720),
+            Self::Narrow => (390, 844),
         }
     }
 }
@@ -215,12 +215,8 @@ impl Browser {
         self.resize(Window::Wide).await
     }
 
-    /// Takes a picture of what is seen, once it was drawn with all its pictures.
+    /// Takes a picture of what is seen.
     pub(crate) async fn picture(&self, name: &str) -> Result<()> {
-        // Those far below are fetched only when somebody scrolls there.
-        let drawn = "[...document.images].every((one) => \
-            one.complete || one.getBoundingClientRect().top > innerHeight)";
-        self.until("pictures are there", drawn).await?;
         let path = self.shots.join(format!("{name}.png"));
         Ok(self.driver.session.screenshot(&path).await?)
     }

@@ -6,6 +6,7 @@ mod comings;
 mod crawler;
 mod crowds;
 mod events;
+mod fleet;
 mod hostile;
 mod keyboard;
 mod missing;
@@ -23,7 +24,7 @@ use crate::{Cli, browser::Browser};
 
 /// How many rows the table of those who are there has, ours included.
 const N_ROWS: &str = "document.querySelectorAll('#present tbody tr').length";
-/// Has the page ask now what it asks every ten seconds.
+/// Makes the page fetch its tables, whether or not they have changed.
 const POLL: &str = "(htmx.trigger('#peers', 'refresh'), true)";
 
 /// What the stories are given.
@@ -42,6 +43,7 @@ enum Story {
     Alone,
     Comings,
     Missing,
+    Fleet,
     Names,
     Hostile,
     Keyboard,
@@ -53,10 +55,11 @@ enum Story {
 }
 
 impl Story {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Alone,
         Self::Comings,
         Self::Missing,
+        Self::Fleet,
         Self::Names,
         Self::Hostile,
         Self::Keyboard,
@@ -73,6 +76,7 @@ impl Story {
             Self::Alone => "alone",
             Self::Comings => "comings",
             Self::Missing => "missing",
+            Self::Fleet => "fleet",
             Self::Names => "names",
             Self::Hostile => "hostile",
             Self::Keyboard => "keyboard",
@@ -90,6 +94,7 @@ impl Story {
             Self::Alone => alone::tell(stage).await,
             Self::Comings => comings::tell(stage).await,
             Self::Missing => missing::tell(stage).await,
+            Self::Fleet => fleet::tell(stage).await,
             Self::Names => names::tell(stage).await,
             Self::Hostile => hostile::tell(stage).await,
             Self::Keyboard => keyboard::tell(stage).await,

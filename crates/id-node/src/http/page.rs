@@ -1,31 +1,36 @@
-//! The peers page: an HTML rendering of the [`Document`] in `/peers.json`.
+//! The peers page: an HTML rendering of the [`Document`] in `/peers.json`, in three [`View`]s.
 //!
-//! It works without scripts. With them, the [`part`] below the heading is refetched every [`POLL`].
+//! It works without scripts. With them, the [`part`] below the header is refetched when it changes.
 
 pub(super) mod handlers;
 mod query;
 
 mod details;
 mod duplicates;
+mod health;
 mod machine;
 mod matches;
+mod members;
 mod order;
-mod roles;
 mod rows;
 mod search;
+mod services;
 
 #[cfg(test)]
 mod tests;
 
-use id_render::{Document, Extras, model::Reach, sanitize};
+use id_render::{Document, Extras, sanitize};
 use maud::{DOCTYPE, Markup, html};
 
-use self::handlers::{HTMX, ICON, SCRIPT, STYLE};
-use matches::Matches;
-use query::Query;
-use roles::Roles;
-
-use crate::{Standing, StandingState};
+use self::{
+    handlers::{HTMX, ICON, SCRIPT, STYLE},
+    health::Trouble,
+    matches::Matches,
+    members::Members,
+    query::{Query, View},
+    services::Services,
+};
+use crate::Standing;
 
 /// Path of the page.
 pub(super) const PATH: &str = "/peers";
@@ -39,12 +44,13 @@ const ASSETS_PATH: &str = "/assets";
 /// Route pattern of the static assets.
 pub(super) const ASSETS_ROUTE: &str = "/assets/{name}";
 
-/// Poll interval. Origin: announcements come every 30 s, and users wait about 10.
-const POLL: &str = "10s";
-
 /// Maximum peers per page. Origin: measured; a browser renders 5,000 in 0.3 s, and a table may have
 /// 65,536.
 const MAX_ROWS: usize = 10_000;
+
+/// Number of peers above which the page polls every two seconds instead of every second. Origin:
+/// such a network changes all the time, and a browser takes 0.1 s to replace 1,000 rows.
+const LARGE: usize = 1000;
 
 /// Disables the htmx features that the content security policy forbids (eval, inline styles,
 /// fetched scripts), and its history cache, which would store megabytes. The settle delay is 0,
@@ -58,32 +64,41 @@ struct Context<'a> {
     document: &'a Document,
     /// Their tags.
     extras: &'a Extras,
-    /// The number of reachable peers.
-    reach: Reach,
-    roles: &'a Roles,
+    services: &'a Services<'a>,
+    /// The roster, if the network has one.
+    members: Option<&'a Members>,
     /// This node's standing.
-    standing: Option<&'a Standing>,
+    standing: &'a Standing,
     /// The id of this node.
     own: &'a str,
-    /// The search, sort order and page number.
+    /// The view, search, sort order and page number.
     query: &'a Query,
+    /// A value that changes with the content.
+    version: &'a str,
+}
+
+impl Context<'_> {
+    /// Returns the views that this network has.
+    fn views(&self) -> impl Iterator<Item = View> {
+        View::ALL.into_iter().filter(|view| match view {
+            View::Machines => true,
+            View::Services => self.document.header.network.private,
+            View::Members => self.members.is_some(),
+        })
+    }
+
+    fn view(&self) -> View {
+        self.views().find(|view| *view == self.query.view).unwrap_or_default()
+    }
 }
 
 /// Renders the whole page.
 fn full(cx: &Context<'_>) -> Markup {
-    let skips = html! {
-        a.skip href="#peers" { "skip to the peers" }
-        a.skip href="#topology" { "skip to the picture" }
-    };
-    frame(
-        cx,
-        &skips,
-        &html! { main { (search::form(&cx.query.search)) (peers(cx)) (picture(cx)) } },
-    )
+    frame(cx, Some(cx.view()), &html! { main { (peers(cx)) } })
 }
 
-/// Renders a document with the heading between `skips` and `main`.
-fn frame(cx: &Context<'_>, skips: &Markup, main: &Markup) -> Markup {
+/// Renders a document around `main`, which is the `current` view or a machine's page.
+fn frame(cx: &Context<'_>, current: Option<View>, main: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -99,51 +114,46 @@ fn frame(cx: &Context<'_>, skips: &Markup, main: &Markup) -> Markup {
                 script src=(asset(&SCRIPT)) defer {}
             }
             body {
-                (skips)
-                (header(cx))
+                (header(cx, current))
                 (main)
-                p #news role="status" {}
+                (footer(cx))
             }
         }
     }
 }
 
-/// Renders the polled fragment: the title, the summary and the tables.
+/// Renders the polled fragment: the title, the health, the summary and the tables.
 fn part(cx: &Context<'_>) -> Markup {
     html! { (title(cx)) (peers(cx)) }
 }
 
 fn peers(cx: &Context<'_>) -> Markup {
     let found = Matches::of(cx);
+    let poll_secs = if cx.document.peers.len() > LARGE { 2 } else { 1 };
     html! {
         // Every request from this section includes the current text of the search box.
-        section #peers .roles[cx.roles.are_known()] tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url()) hx-include="#q"
-            hx-trigger=(format_args!("every {POLL}, refresh")) hx-target="this" hx-swap="outerHTML" hx-sync="this:drop"
-            data-url=(found.query.url()) data-picture=(picture_url(cx)) {
+        section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url()) hx-include="#q"
+            hx-trigger=(format_args!("every {poll_secs}s, refresh")) hx-target="this" hx-swap="outerHTML" hx-sync="this:drop"
+            data-url=(found.query.url()) data-version=(cx.version) {
+            (Trouble::of(cx).render(cx))
             (summary(cx, &found))
             p.when {
-                "as of " (cx.document.header.generated_at)
+                span { "as of " (cx.document.header.generated_at) }
                 button #pause type="button" aria-pressed="false" { "pause" }
             }
-            (standing(cx))
-            (rows::gone(cx, &found))
-            (rows::present(cx, &found))
-            (hint(cx, &found))
-            (rows::pages(&found))
-            // Preserves the sort order in a search.
-            input type="hidden" form="search" name="sort" value=(found.query.sort);
-        }
-    }
-}
-
-/// Renders the standing, unless the node is a member and has nothing to do.
-fn standing(cx: &Context<'_>) -> Markup {
-    let shown = cx.standing.filter(|it| it.state != StandingState::Member || it.advice.is_some());
-    html! {
-        @if let Some(standing) = shown {
-            p #standing .(if standing.state.is_fault() { "gone" } else { "hint" }) {
-                bdi { (sanitize::text(&standing.to_string())) }
+            @match (cx.view(), cx.members) {
+                (View::Services, _) => (cx.services.render(&cx.query.search)),
+                (View::Members, Some(members)) => (members.render(cx)),
+                _ => {
+                    (rows::gone(cx, &found))
+                    (rows::present(cx, &found))
+                    (hint(cx, &found))
+                    (rows::pages(&found))
+                }
             }
+            // A search keeps the view and the sort order.
+            input type="hidden" form="search" name="view" value=(cx.view().as_str());
+            input type="hidden" form="search" name="sort" value=(found.query.sort);
         }
     }
 }
@@ -157,7 +167,7 @@ fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
             p.hint { "No peers match “" bdi { (search.as_str()) } "”. " a href=(unfiltered.url()) { "Show all" } }
         } @else if !search.is_on() && cx.document.peers.len() <= 1 && found.n_gone() == 0 {
             p.hint {
-                "No other peers yet. " code { @if cx.roles.are_known() { "id-cli invite" } @else { "id-cli ticket" } }
+                "No other peers yet. " code { @if cx.members.is_some() { "id-cli invite" } @else { "id-cli ticket" } }
                 " prints a ticket for another machine to join with; "
                 code { "id-cli doctor" } " diagnoses connection problems."
             }
@@ -167,31 +177,30 @@ fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
 
 fn title(cx: &Context<'_>) -> Markup {
     let counts = cx.document.presence_counts(cx.extras);
-    html! { title { (counts) " · " (own_name(cx)) } }
+    html! { title { @if Trouble::of(cx).is_fault() { "✕ " } (counts) " · " (own_name(cx)) } }
 }
 
-fn header(cx: &Context<'_>) -> Markup {
-    let network = &cx.document.header.network;
+fn header(cx: &Context<'_>, current: Option<View>) -> Markup {
     html! {
         header {
+            @if current.is_some() { a.skip href="#peers" { "skip to the content" } }
             h1 #heading { span.prompt aria-hidden="true" { "❯ " } "peers of " bdi { (own_name(cx)) } }
-            nav aria-label="Pages of this node" {
-                a href=(PATH) aria-current="page" { "peers" }
-                @for (path, text) in [
-                    ("/peers.json", "peers.json"),
-                    ("/peers.svg", "peers.svg"),
-                    ("/metrics", "metrics"),
-                    ("/readyz", "readyz"),
-                    ("/livez", "livez"),
-                ] {
-                    a href=(path) { (text) }
+            nav aria-label="Views" {
+                @for view in cx.views() {
+                    a href=(view.url()) aria-current=[(current == Some(view)).then_some("page")] { (view.as_str()) }
                 }
             }
+            @if current.is_some() { (search::form(&cx.query.search)) }
+        }
+    }
+}
+
+fn footer(cx: &Context<'_>) -> Markup {
+    let network = &cx.document.header.network;
+    html! {
+        footer {
             dl {
-                div {
-                    dt { "node" }
-                    dd.own { code { (cx.own) } (rows::copy(cx.own)) }
-                }
+                div { dt { "node" } dd { code { (cx.own) } (rows::copy(cx.own)) } }
                 div {
                     dt { "topic" }
                     dd {
@@ -200,6 +209,10 @@ fn header(cx: &Context<'_>) -> Markup {
                     }
                 }
             }
+            nav aria-label="For programs" {
+                @for name in ["peers.json", "metrics", "readyz", "livez"] { a href={ "/" (name) } { (name) } }
+            }
+            p #news role="status" {}
         }
     }
 }
@@ -208,43 +221,18 @@ fn header(cx: &Context<'_>) -> Markup {
 fn summary(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
     let counts = cx.document.presence_counts(cx.extras);
     let n_all = cx.document.peers.len() + counts.gone;
+    let n_revoked = cx.extras.absence.as_ref().map_or(0, |it| it.revoked.len());
     html! {
         p #summary {
-            @for (i, (n, word)) in counts.parts().enumerate() {
-                @if i > 0 { ", " }
-                strong.(word.replace(' ', "_")) { (n) " " (word) }
+            (counts)
+            @if n_revoked > 0 && cx.members.is_some() {
+                ", " a #revoked href=(View::Members.url()) { (n_revoked) " revoked" }
             }
-            @if found.query.search.is_on() { "; found " (found.n_found()) " of " (n_all) }
-            @if cx.reach.isolated {
-                ". " strong.gone { "Isolated: this node has no live neighbour and cannot reach any peer." }
-            }
-        }
-    }
-}
-
-fn picture(cx: &Context<'_>) -> Markup {
-    html! {
-        section #topology tabindex="-1" aria-labelledby="topology-heading" {
-            h2 #topology-heading { span.prompt aria-hidden="true" { "❯ " } "topology" }
-            a href="/peers.svg" {
-                img src=(picture_url(cx)) loading="lazy" decoding="async"
-                    alt="Graph of the peers, each linked to its introducer. The table has the same data.";
+            @if found.query.search.is_on() && cx.view() == View::Machines {
+                "; found " (found.n_found()) " of " (n_all)
             }
         }
     }
-}
-
-/// Returns the SVG's URL with a hash of its content, so that it is refetched only when it changes.
-fn picture_url(cx: &Context<'_>) -> String {
-    let mut hasher = blake3::Hasher::new();
-    for peer in &cx.document.peers {
-        let status = if peer.is_up(cx.extras) { "up" } else { peer.status.as_str() };
-        hasher.update(peer.node_id.as_bytes()).update(status.as_bytes());
-        hasher.update(peer.name.as_deref().unwrap_or_default().as_bytes()).update(&[0]);
-        peer.via.iter().for_each(|id| _ = hasher.update(id.as_bytes()));
-    }
-    let hash = hasher.finalize().to_hex();
-    format!("/peers.svg?v={}", &hash[..16])
 }
 
 fn own_name(cx: &Context<'_>) -> String {

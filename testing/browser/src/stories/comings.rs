@@ -18,7 +18,6 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     }
     browser.open(&url).await?;
     browser.until("six are known", &format!("{N_ROWS} === 6")).await?;
-    // Until ours has dialled everybody; then the picture is as it stays.
     browser.picture_all("5").await?;
     let came = comes(browser, &mut nodes).await?;
     let went = goes(browser, &mut nodes).await?;
@@ -30,7 +29,6 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
 }
 
 async fn comes(browser: &Browser, nodes: &mut Nodes) -> Result<f64> {
-    let before: String = browser.ask("document.querySelector('#topology img').src").await?;
     nodes.start("yew")?;
     let came = browser.until("the seventh is seen", &format!("{N_ROWS} === 7")).await?;
     browser
@@ -39,11 +37,6 @@ async fn comes(browser: &Browser, nodes: &mut Nodes) -> Result<f64> {
             "document.querySelector('#news').textContent.startsWith('7 up')",
         )
         .await?;
-    let is_new = "document.querySelector('#topology img').src !== it";
-    anyhow::ensure!(
-        browser.ask_with::<bool>(is_new, before.into()).await?,
-        "the picture is drawn anew"
-    );
     Ok(came.as_secs_f64())
 }
 

@@ -69,7 +69,7 @@ async fn looks_harmless(stage: &Stage) -> Result<()> {
     browser
         .expect("scripts are our own", "document.querySelectorAll('body script').length === 0")
         .await?;
-    browser.expect("one picture is here", "document.images.length === 1").await?;
+    browser.expect("there is no picture", "document.images.length === 0").await?;
     let attributes = "[...document.querySelectorAll('tbody *')].every((one) => [...one.attributes]\
         .every(({ name, value }) => ['class', 'role', 'scope', 'type', 'aria-label'].includes(name) \
         || name === 'href' && /^[/]peers[/]node[/][0-9a-f]{64}$/.test(value)))";

@@ -27,27 +27,19 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
 
 /// From the top: first what leads past the rest, then what is seen from left to right.
 async fn order(browser: &Browser) -> Result<usize> {
-    const ORDER: [&str; 20] = [
-        "skip to the peers",
-        "skip to the picture",
-        "peers",
-        "peers.json",
-        "peers.svg",
-        "metrics",
-        "readyz",
-        "livez",
-        "copy node id ",
+    const ORDER: [&str; 12] = [
+        "skip to the content",
+        "machines",
         "search",
         "pause",
         "name",
         "address",
         "status",
         "seen",
-        "version",
+        "services",
         "tags",
+        "version",
         "node",
-        "path",
-        "rtt",
     ];
     for expected in ORDER {
         browser.press(Key::Tab).await?;

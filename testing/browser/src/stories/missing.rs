@@ -21,7 +21,7 @@ const NODES: [(&str, &[&str]); 6] = [
 const N_GONE: &str = "document.querySelectorAll('#gone tbody tr').length";
 /// Clicks a heading of the next table, at the first moment at which a reader could.
 const SORT_NEXT_TABLE: &str = "addEventListener('htmx:afterSwap', () => \
-    setTimeout(() => document.querySelector('#to-rtt').click()), { once: true });";
+    setTimeout(() => document.querySelector('#to-node').click()), { once: true });";
 
 pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let (browser, mut nodes) = (&stage.browser, Nodes::new(&stage.node)?);
@@ -83,7 +83,7 @@ async fn stays_found(browser: &Browser) -> Result<()> {
 
     browser.run(SORT_NEXT_TABLE).await?;
     browser.ask::<bool>(POLL).await?;
-    let url = "location.search === '?q=role%3Ddb&sort=rtt'";
+    let url = "location.search === '?q=role%3Ddb&sort=node'";
     browser.until("the address says how it is sorted", url).await?;
     browser.expect("sorting didn't load the whole page", "'old' in window").await?;
     browser.expect("the same are found when sorted", &is_found()).await?;
@@ -92,7 +92,7 @@ async fn stays_found(browser: &Browser) -> Result<()> {
     browser.expect("the same after a reload", &is_found()).await?;
     search(browser, "").await?;
     browser.until("all are there again", &format!("{N_ROWS} === 4 && {N_GONE} === 2")).await?;
-    browser.expect("still sorted", "location.search === '?sort=rtt'").await
+    browser.expect("still sorted", "location.search === '?sort=node'").await
 }
 
 fn is_found() -> String {

@@ -6,7 +6,7 @@ use super::{Stage, all};
 use crate::{browser::Window, crowd::Crowd};
 
 /// Window widths on both sides of each breakpoint of the style sheet.
-const WIDTHS: [u32; 8] = [360, 800, 801, 1216, 1217, 1440, 1600, 1920];
+const WIDTHS: [u32; 8] = [360, 800, 801, 1120, 1121, 1280, 1600, 1920];
 
 const NAMES: &str = "[...document.querySelectorAll('tbody th')]";
 

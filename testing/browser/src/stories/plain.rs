@@ -37,9 +37,9 @@ async fn look(browser: &Browser, url: &str) -> Result<()> {
         browser.expect("nothing is beyond the edge", fits).await?;
     }
     browser.resize(Window::Wide).await?;
-    let link: String = browser.ask("document.querySelector('#to-rtt').href").await?;
+    let link: String = browser.ask("document.querySelector('#to-node').href").await?;
     browser.open(&link).await?;
-    let sorted = "document.querySelector('th.rtt').getAttribute('aria-sort') === 'ascending'";
+    let sorted = "document.querySelector('th.node').getAttribute('aria-sort') === 'ascending'";
     browser.expect("a link sorts", sorted).await?;
     let search = "(() => { document.querySelector('#q').value = 'linden-5'; \
         document.querySelector('#search button').click(); return true; })()";

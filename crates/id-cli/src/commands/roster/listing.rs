@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
 use id_client::id_proto::iroh_base::PublicKey;
-use id_node::roster::{Invite, InviteState, Removal, Roster};
+use id_node::roster::{Invite, InviteState, Roster};
 use id_render::{
     model::{Tool, generated_at},
     sanitize,
@@ -216,12 +216,7 @@ impl<'a> Listing<'a> {
         let info = |(id, former): (&PublicKey, &'a id_node::roster::Former)| NodeInfo {
             node_id: id.to_string(),
             name: former.name.as_deref(),
-            state: match former.why {
-                Removal::Revoked => "revoked",
-                Removal::InvitationRevoked => "invitation_revoked",
-                Removal::InvitationReused => "invitation_reused",
-                Removal::OperatorRemoved => "operator_removed",
-            },
+            state: former.why.as_str(),
         };
         self.roster.former().iter().map(info).collect()
     }

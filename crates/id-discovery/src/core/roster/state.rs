@@ -60,6 +60,18 @@ pub enum Removal {
     OperatorRemoved,
 }
 
+impl Removal {
+    /// Returns the stable lower-case name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Revoked => "revoked",
+            Self::InvitationRevoked => "invitation_revoked",
+            Self::InvitationReused => "invitation_reused",
+            Self::OperatorRemoved => "operator_removed",
+        }
+    }
+}
+
 /// An invitation that an operator has authorized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invite {

@@ -2,34 +2,36 @@
 
 use id_render::{
     Peer, sanitize,
-    text::{age, millis, number, short_id},
+    text::{millis, number, short_id},
 };
 use maud::{Markup, html};
 
-use super::{Context, PATH, frame, machine::Machine, roles::ABSENT, rows};
+use super::{Context, PATH, frame, machine::Machine, members::ABSENT, rows, services::mark};
 use crate::http::events::PastEvent;
 
 /// Renders the page, or a hint if the machine is unknown.
 pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Markup {
     let peer = cx.document.peers.iter().find(|it| it.node_id == node_id);
-    let gone = cx.extras.absence.iter().flat_map(|it| &it.gone).find(|it| it.node_id == node_id);
-    let machine = peer.map(|it| Machine::present(it, cx.extras)).or(gone.map(Machine::gone));
+    let gone = cx.extras.absence.iter().flat_map(|it| it.all()).find(|it| it.node_id == node_id);
+    let machine = peer.map(|it| Machine::present(it, cx.extras));
     let back = html! { p { a href=(PATH) { "all peers" } } };
-    let Some(machine) = machine else {
-        return frame(
-            cx,
-            &html! {},
-            &html! { main #details { p { "This node knows no such machine." } (back) } },
-        );
+    let Some(machine) = machine.or(gone.map(|it| Machine::gone(it, cx.extras))) else {
+        let unknown = html! { main #details { p { "This node knows no such machine." } (back) } };
+        return frame(cx, None, &unknown);
     };
     let tags = peer.map_or(gone.map(|it| &it.tags), |it| cx.extras.tags_of(it));
     let content = html! {
         main #details {
-            h2 { bdi { (machine.name.as_deref().unwrap_or(short_id(node_id))) } }
+            h2 { bdi { (machine.label()) } }
             dl {
-                dt { "status" } dd.(machine.kind.as_str()) { (machine.status) }
+                dt { "status" } dd.status.(machine.kind.as_str()) { (machine.status) }
+                dt { "seen" } dd { (machine.seen) }
                 @if let Some(gone) = gone.filter(|it| it.state != ABSENT) { dt { "since" } dd { (gone.since) } }
-                @if let Some(role) = cx.roles.of(node_id) { dt { "role" } dd { (role) } }
+                @if let Some(members) = cx.members { dt { "kind" } dd { (members.kind(node_id)) } }
+                @if !machine.services.is_empty() { dt { "services" } }
+                @for offer in &machine.services {
+                    dd { (mark(offer.health, &html! { (offer.name) })) ", port " (offer.port) ", " (offer.health.as_str()) }
+                }
                 dt { "node" } dd { code { (node_id) } (rows::copy(node_id)) }
                 dt { "version" } dd { bdi { (machine.version.as_deref().unwrap_or("-")) } }
                 @if let Some(peer) = peer { (connection(peer, cx.own)) }
@@ -50,7 +52,7 @@ pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Mar
             (back)
         }
     };
-    frame(cx, &html! {}, &content)
+    frame(cx, None, &content)
 }
 
 fn connection(peer: &Peer, own: &str) -> Markup {
@@ -61,7 +63,6 @@ fn connection(peer: &Peer, own: &str) -> Markup {
         Some(by) => short_id(by),
     };
     html! {
-        dt { "seen" } dd { (age(peer.age_secs)) }
         dt { "path" } dd { (peer.path.unwrap_or("-")) }
         dt { "rtt" } dd { (millis(peer.rtt_ms)) }
         dt { "reported by" } dd { (introducer) }

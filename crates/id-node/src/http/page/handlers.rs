@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use super::{Context, full, query::Query, roles::Roles};
+use super::{Context, Members, Services, full, query::Query};
 use crate::http::{
     ServerState,
     documents::{listing, respond},
@@ -33,14 +33,18 @@ pub(in crate::http) async fn whole(
     State(node): State<Arc<ServerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    render_page(&node, query, |_, cx| full(cx)).await
+    render_page(&node, Query::read(&query.unwrap_or_default()), |_, cx| full(cx)).await
 }
 
-/// Serves the polled fragment.
+/// Serves the polled fragment, or no content if the page already shows this version.
 pub(in crate::http) async fn part(
     State(node): State<Arc<ServerState>>,
     RawQuery(query): RawQuery,
 ) -> Response {
+    let query = Query::read(&query.unwrap_or_default());
+    if query.version.as_ref().is_some_and(|it| *it == version(&node)) {
+        return StatusCode::NO_CONTENT.into_response();
+    }
     render_page(&node, query, |_, cx| super::part(cx)).await
 }
 
@@ -54,7 +58,7 @@ pub(in crate::http) async fn details(
     let Ok(id) = id.parse::<id_proto::iroh_base::PublicKey>().map(|id| id.to_string()) else {
         return (StatusCode::NOT_FOUND, "invalid node id\n").into_response();
     };
-    render_page(&node, None, move |node, cx| {
+    render_page(&node, Query::default(), move |node, cx| {
         super::details::page(cx, &id, &node.journal.events_of(&id, N_EVENTS))
     })
     .await
@@ -69,27 +73,41 @@ pub(in crate::http) async fn asset(Path(name): Path<String>) -> Response {
     (headers, asset.bytes).into_response()
 }
 
+/// Returns a value that changes with everything that the page shows, and as its ages grow stale.
+fn version(node: &ServerState) -> String {
+    /// Origin: a guess; the smallest unit that a reader of "3m10s" would miss.
+    const AGE_STEP_SECS: u64 = 10;
+    let responder = node.responder();
+    let (own, step) = (responder.view.borrow().own.seq, responder.clock.now().unix.as_secs());
+    let roster = responder.roster().map_or(0, |it| it.size());
+    let (events, standing) = (node.journal.newest(), responder.standing().state.as_str());
+    format!("{events}-{own}-{roster}-{standing}-{}", step / AGE_STEP_SECS)
+}
+
 async fn render_page(
     node: &Arc<ServerState>,
-    query: Option<String>,
+    query: Query,
     render: impl FnOnce(&ServerState, &Context<'_>) -> Markup + Send + 'static,
 ) -> Response {
     let started = Instant::now();
-    let query = Query::read(query.as_deref().unwrap_or_default());
     let mut response = respond(node, "text/html; charset=utf-8", move |node| {
+        // Read first, so that a change during the rendering causes another.
+        let version = version(node);
         let ((document, mut extras), responder) = (listing(node), node.responder());
-        let own = responder.me.to_string();
-        let (standing, now) = (responder.standing(), responder.clock.now().unix.as_secs());
-        let roles = responder.roster().map(|it| Roles::add(&it, now, &document, &mut extras));
-        let reach = extras.reach.unwrap_or_else(|| document.reach());
+        let (view, now) = (responder.view.borrow().clone(), responder.clock.now().unix.as_secs());
+        let members = responder.roster().map(|roster| Members { roster, now });
+        if let Some(members) = &members {
+            members.add_absent(&view, &document, &mut extras);
+        }
         let cx = Context {
             document: &document,
             extras: &extras,
-            reach,
-            roles: &roles.unwrap_or_default(),
-            standing: Some(&standing),
-            own: &own,
+            services: &Services::of(&document, &extras),
+            members: members.as_ref(),
+            standing: &responder.standing(),
+            own: &responder.me.to_string(),
             query: &query,
+            version: &version,
         };
         render(node, &cx).into_string().into_bytes()
     })

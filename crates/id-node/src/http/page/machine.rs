@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use id_render::{Extras, GonePeer, Peer, sanitize};
+use id_proto::{PeerState, services::Offer};
+use id_render::{Extras, GonePeer, Peer, sanitize, text::short_id};
 
 /// A peer's fields for a table row and for the search.
 #[derive(Debug)]
@@ -13,7 +14,10 @@ pub(super) struct Machine<'a> {
     pub(super) address: Option<String>,
     pub(super) status: Cow<'static, str>,
     pub(super) kind: Kind,
-    pub(super) role: Option<&'static str>,
+    /// The time since its last sign of life.
+    pub(super) seen: String,
+    pub(super) is_hub: bool,
+    pub(super) services: Vec<Offer>,
     pub(super) version: Option<Cow<'a, str>>,
     /// All tags, for the search.
     pub(super) tags: Option<String>,
@@ -28,7 +32,10 @@ pub(super) struct Machine<'a> {
 pub(super) enum Kind {
     Up,
     NotReached,
-    Gone,
+    /// Gone without a reason.
+    Missing,
+    /// Gone for a reason, such as a leave or a revocation.
+    Left,
 }
 
 impl<'a> Machine<'a> {
@@ -36,10 +43,12 @@ impl<'a> Machine<'a> {
         Self {
             node_id: &peer.node_id,
             name: name(peer.name.as_deref()),
-            address: peer.shown_address(),
+            address: address(peer, extras),
             status: peer.presence(extras),
-            role: None,
             kind: if peer.is_up(extras) { Kind::Up } else { Kind::NotReached },
+            seen: peer.seen(extras),
+            is_hub: extras.is_hub(peer),
+            services: extras.services_of(peer),
             version: peer.shown_version().map(sanitize::text),
             tags: extras.tags_text(peer).as_deref().map(sanitized),
             tags_summary: extras.tags_summary(peer).as_deref().map(sanitized),
@@ -47,23 +56,27 @@ impl<'a> Machine<'a> {
         }
     }
 
-    pub(super) fn with_role(self, roles: &super::Roles) -> Self {
-        Self { role: roles.of(self.node_id), ..self }
-    }
-
-    pub(super) fn gone(peer: &'a GonePeer) -> Self {
+    pub(super) fn gone(peer: &'a GonePeer, extras: &Extras) -> Self {
+        let is_missing = is_missing(peer);
         Self {
             node_id: &peer.node_id,
             name: name(peer.name.as_deref()),
             address: peer.shown_address(),
             status: peer.presence().into(),
-            role: None,
-            kind: Kind::Gone,
+            kind: if is_missing { Kind::Missing } else { Kind::Left },
+            seen: if peer.gone_secs.is_finite() { peer.seen(extras) } else { "-".to_owned() },
+            is_hub: peer.is_hub(),
+            services: if is_missing { peer.services() } else { Vec::new() },
             version: peer.shown_version().map(sanitize::text),
             tags: peer.tags_text().as_deref().map(sanitized),
             tags_summary: peer.tags_summary().as_deref().map(sanitized),
             addrs: &peer.addrs,
         }
+    }
+
+    /// Returns the name, or else the short id.
+    pub(super) fn label(&self) -> &str {
+        self.name.as_deref().unwrap_or(short_id(self.node_id))
     }
 }
 
@@ -73,9 +86,19 @@ impl Kind {
         match self {
             Self::Up => "up",
             Self::NotReached => "not_reached",
-            Self::Gone => "gone",
+            Self::Missing => "gone",
+            Self::Left => "left",
         }
     }
+}
+
+/// Returns whether a peer is gone without a reason, as is a member that was never seen.
+pub(super) fn is_missing(peer: &GonePeer) -> bool {
+    PeerState::from_name(peer.state).is_none_or(PeerState::is_missing)
+}
+
+pub(super) fn address(peer: &Peer, extras: &Extras) -> Option<String> {
+    extras.ip_of(peer).map(|ip| ip.to_string()).or_else(|| peer.shown_address())
 }
 
 /// Returns the sanitized name, or `None` if it is blank.

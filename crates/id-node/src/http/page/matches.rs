@@ -22,15 +22,16 @@ impl<'a> Matches<'a> {
     /// Filters and sorts the peers.
     pub(super) fn of(cx: &Context<'a>) -> Self {
         let Context { document, extras, query, .. } = cx;
-        let is_found = |peer: &&Peer| {
-            !query.search.is_on()
-                || query.search.finds(&Machine::present(peer, extras).with_role(cx.roles))
+        let finds = |machine: Machine<'_>| {
+            query.search.finds(&machine, cx.members.map(|it| it.kind(machine.node_id)))
         };
-        let present = query.sort.sorted(document.peers.iter().filter(is_found), extras);
+        let is_all = !query.search.is_on();
+        let present = document.peers.iter();
+        let present = present.filter(|peer| is_all || finds(Machine::present(peer, extras)));
+        let present = query.sort.sorted(present, extras);
         let gone = extras.absence.iter().flat_map(|absence| &absence.gone);
-        let mut gone: Vec<_> = gone
-            .filter(|peer| query.search.finds(&Machine::gone(peer).with_role(cx.roles)))
-            .collect();
+        let mut gone: Vec<_> =
+            gone.filter(|peer| is_all || finds(Machine::gone(peer, extras))).collect();
         // Graceful departures are least interesting, and come last.
         gone.sort_by(|a, b| {
             (a.state == "left").cmp(&(b.state == "left")).then(a.gone_secs.total_cmp(&b.gone_secs))

@@ -2,9 +2,10 @@
 
 use std::{cmp::Ordering, fmt, net::IpAddr, str::FromStr};
 
+use id_proto::services::Health;
 use id_render::{Extras, Peer};
 
-use super::machine::name;
+use super::machine::{self, name};
 
 /// Width to which numbers in names are padded for comparison. Origin: a date has 8 digits, a Unix
 /// time 10.
@@ -17,8 +18,9 @@ pub(super) enum Column {
     Address,
     Status,
     Seen,
-    Version,
+    Services,
     Tags,
+    Version,
     Node,
     Blobs,
     Path,
@@ -50,13 +52,14 @@ enum Key {
 
 impl Column {
     /// The columns from left to right.
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 12] = [
         Self::Name,
         Self::Address,
         Self::Status,
         Self::Seen,
-        Self::Version,
+        Self::Services,
         Self::Tags,
+        Self::Version,
         Self::Node,
         Self::Blobs,
         Self::Path,
@@ -66,7 +69,7 @@ impl Column {
 
     /// Returns whether the table has this column. Bookmarks may still sort by the others.
     pub(super) fn is_shown(&self) -> bool {
-        !matches!(self, Self::Blobs | Self::From)
+        !matches!(self, Self::Blobs | Self::Path | Self::Rtt | Self::From)
     }
 
     /// Returns the stable lower-case name.
@@ -76,6 +79,7 @@ impl Column {
             Self::Address => "address",
             Self::Status => "status",
             Self::Seen => "seen",
+            Self::Services => "services",
             Self::Version => "version",
             Self::Tags => "tags",
             Self::Node => "node",
@@ -89,11 +93,17 @@ impl Column {
     fn key(self, peer: &Peer, extras: &Extras) -> Option<Key> {
         match self {
             Self::Name => name(peer.name.as_deref()).map(|name| natural(&name)),
-            Self::Address => peer.shown_address().map(address),
+            Self::Address => machine::address(peer, extras).map(address),
             // Peers that are up sort first.
             Self::Status if peer.is_up(extras) => Some(Key::Text(String::new())),
             Self::Status => Some(Key::Text(peer.presence(extras).into_owned())),
+            Self::Seen if peer.is_up(extras) => Some(Key::Number(0.0)),
             Self::Seen => peer.age_secs.map(Key::Number),
+            // Machines with a service that is not up sort first.
+            Self::Services => extras
+                .services_of(peer)
+                .first()
+                .map(|worst| Key::Text(format!("{} {}", worst.health == Health::Up, worst.name))),
             Self::Version => peer.shown_version().map(natural),
             Self::Tags => extras.tags_text(peer).map(Key::Text),
             Self::Node => Some(Key::Text(peer.node_id.clone())),

@@ -5,12 +5,40 @@ use super::{PART_PATH, PATH, order::Sort, search::Search};
 /// The parsed query string. Unknown or invalid parameters are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Query {
+    pub(super) view: View,
     pub(super) search: Search,
     pub(super) sort: Sort,
     /// The 0-based page number. Larger numbers select the last page.
     pub(super) page: usize,
     /// Whether to show all gone peers.
     pub(super) all_gone: bool,
+    /// The version of the content that a polling page already shows.
+    pub(super) version: Option<String>,
+}
+
+/// What the page lists.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum View {
+    #[default]
+    Machines,
+    Services,
+    Members,
+}
+
+impl View {
+    pub(super) const ALL: [Self; 3] = [Self::Machines, Self::Services, Self::Members];
+
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Machines => "machines",
+            Self::Services => "services",
+            Self::Members => "members",
+        }
+    }
+
+    pub(super) fn url(self) -> String {
+        Query { view: self, ..Query::default() }.url()
+    }
 }
 
 impl Query {
@@ -18,6 +46,11 @@ impl Query {
         let mut parsed = Self::default();
         for (key, value) in form_urlencoded::parse(query.as_bytes()) {
             match &*key {
+                "view" => {
+                    let view = View::ALL.into_iter().find(|it| it.as_str() == value);
+                    parsed.view = view.unwrap_or_default();
+                }
+                "v" => parsed.version = Some(value.into_owned()),
                 "q" => parsed.search = Search::new(&value),
                 "sort" => parsed.sort = value.parse().unwrap_or_default(),
                 "page" => parsed.page = value.parse().unwrap_or_default(),
@@ -40,6 +73,9 @@ impl Query {
 
     fn to_url(&self, path: &str, search: &str) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
+        if self.view != View::default() {
+            query.append_pair("view", self.view.as_str());
+        }
         if !search.is_empty() {
             query.append_pair("q", search);
         }

@@ -1,59 +1,72 @@
-//! The tables of live and gone peers.
+//! The tables of live and gone peers, and the parts that all tables share.
 
-use id_render::{
-    GonePeer, Peer,
-    text::{age, millis, short_id},
-};
+use id_render::text::short_id;
 use maud::{Markup, html};
 
 use super::{
-    Context, DETAILS_PATH, MAX_ROWS, machine::Machine, matches::Matches, order::Column,
-    query::Query, roles::ABSENT,
+    Context, DETAILS_PATH, MAX_ROWS,
+    machine::{self, Machine},
+    matches::Matches,
+    order::Column,
+    query::Query,
+    services::mark,
 };
 
 /// Rows per `tbody`; a browser lays out a group only when it nears the viewport. Origin: measured;
 /// half or twice as many make no difference.
 const GROUP: usize = 100;
 
-const UNKNOWN: &str = "-";
+pub(super) const UNKNOWN: &str = "-";
+
+/// Renders a table. It has explicit roles, because some browsers drop the implicit ones when CSS
+/// sets `display`.
+pub(super) fn table(
+    id: &str,
+    caption: &str,
+    headings: &Markup,
+    rows: impl IntoIterator<Item = Markup>,
+) -> Markup {
+    let rows: Vec<_> = rows.into_iter().collect();
+    html! {
+        table #(id) role="table" {
+            caption { (caption) }
+            thead role="rowgroup" { tr role="row" { (headings) } }
+            @for group in rows.chunks(GROUP) { tbody role="rowgroup" { @for row in group { (row) } } }
+        }
+    }
+}
+
+pub(super) fn headings(names: &[&str]) -> Markup {
+    html! { @for name in names { th scope="col" role="columnheader" { (name) } } }
+}
 
 /// Renders the table of live peers, unless none matches.
 pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
+    let rows = found.present().iter().map(|peer| {
+        let machine = Machine::present(peer, cx.extras);
+        let is_duplicate = found.names.get(machine.name.as_deref()) > 1;
+        row(&machine, peer.node_id == cx.own, is_duplicate.then_some("duplicate"))
+    });
+    let shown = Column::ALL.into_iter().filter(Column::is_shown);
+    let headings = html! { @for column in shown { (heading(&found.query, column)) } };
     html! {
         @if found.n_present() > 0 {
-            // Explicit roles, because some browsers drop the implicit ones when CSS sets `display`.
-            table #present role="table" {
-                caption { "Peers that this node knows, itself included" }
-                thead role="rowgroup" {
-                    tr role="row" {
-                        @for column in Column::ALL.into_iter().filter(Column::is_shown) { (heading(&found.query, column)) }
-                        (role_heading(cx))
-                    }
-                }
-                @for group in found.present().chunks(GROUP) {
-                    tbody role="rowgroup" { @for peer in group { (row(peer, cx, found)) } }
-                }
-            }
+            (table("present", "Peers that this node knows, itself included", &headings, rows))
         }
     }
 }
 
 /// Renders the table of gone peers, unless none matches.
 pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
+    let rows = found.gone().iter().map(|peer| {
+        let machine = Machine::gone(peer, cx.extras);
+        let is_reused = found.names.get(machine.name.as_deref()) > 0;
+        row(&machine, false, is_reused.then_some("name reused"))
+    });
+    let names = ["gone", "address", "status", "seen", "services", "tags", "version", "node"];
     html! {
         @if found.n_gone() > 0 {
-            table #gone role="table" {
-                caption { "Peers that are gone" }
-                thead role="rowgroup" {
-                    tr role="row" {
-                        @for heading in ["gone", "address", "status", "since", "version", "tags", "node"] {
-                            th scope="col" role="columnheader" { (heading) }
-                        }
-                        (role_heading(cx))
-                    }
-                }
-                tbody role="rowgroup" { @for peer in found.gone() { (gone_row(peer, cx, found)) } }
-            }
+            (table("gone", "Peers that are gone", &headings(&names), rows))
             @if found.has_more_gone() { (more_gone(found)) }
         }
     }
@@ -109,56 +122,42 @@ fn heading(query: &Query, column: Column) -> Markup {
     }
 }
 
-fn role_heading(cx: &Context<'_>) -> Markup {
-    html! { @if cx.roles.are_known() { th.role scope="col" role="columnheader" { "role" } } }
-}
-
-fn role(node_id: &str, cx: &Context<'_>) -> Markup {
-    html! { @if let Some(role) = cx.roles.of(node_id) { td.role role="cell" { (role) } } }
-}
-
-fn row(peer: &Peer, cx: &Context<'_>, found: &Matches<'_>) -> Markup {
-    let machine = Machine::present(peer, cx.extras);
-    let mark = (found.names.get(machine.name.as_deref()) > 1).then_some("duplicate");
+/// Renders a machine. `warning` follows an ambiguous name.
+fn row(machine: &Machine<'_>, is_own: bool, warning: Option<&str>) -> Markup {
     html! {
-        tr class=[(peer.node_id == cx.own).then_some("own")] role="row" {
-            (common_cells(&machine, mark, &html! { (age(peer.age_secs)) }))
-            td role="cell" { (peer.path.unwrap_or(UNKNOWN)) }
-            td role="cell" { (millis(peer.rtt_ms)) }
-            (role(&peer.node_id, cx))
-        }
-    }
-}
-
-fn gone_row(peer: &GonePeer, cx: &Context<'_>, found: &Matches<'_>) -> Markup {
-    let machine = Machine::gone(peer);
-    let mark = (found.names.get(machine.name.as_deref()) > 0).then_some("name reused");
-    let since = html! {
-        @if peer.state == ABSENT { (UNKNOWN) }
-        @else { time datetime=(peer.since) { (age(Some(peer.gone_secs))) span { " ago" } } }
-    };
-    html! { tr role="row" { (common_cells(&machine, mark, &since)) (role(&peer.node_id, cx)) } }
-}
-
-/// Renders the cells that both tables share. `mark` follows an ambiguous name.
-fn common_cells(machine: &Machine<'_>, mark: Option<&str>, seen: &Markup) -> Markup {
-    let (id, rest) = machine.node_id.split_at(short_id(machine.node_id).len());
-    html! {
-        th scope="row" role="rowheader" {
-            a href={ (DETAILS_PATH) "/" (machine.node_id) } { bdi { (machine.name.as_deref().unwrap_or(id)) } }
-            @if let Some(mark) = mark { " " mark { (mark) } }
-        }
-        td role="cell" { (machine.address.as_deref().unwrap_or(UNKNOWN)) }
-        td.(machine.kind.as_str()) role="cell" { (machine.status) }
-        td role="cell" { (seen) }
-        td role="cell" { bdi { (machine.version.as_deref().unwrap_or(UNKNOWN)) } }
-        td role="cell" {
-            bdi {
-                @for tag in machine.tags_summary.as_deref().unwrap_or(UNKNOWN).split_inclusive(',') {
-                    (tag) @if tag.ends_with(',') { wbr; }
-                }
+        tr class=[is_own.then_some("own")] role="row" {
+            th scope="row" role="rowheader" {
+                (name_link(machine.node_id, machine.name.as_deref()))
+                @if let Some(warning) = warning { " " mark { (warning) } }
+                @if is_own { " " small { "self" } }
+                @if machine.is_hub { " " small { "hub" } }
             }
+            td role="cell" { (machine.address.as_deref().unwrap_or(UNKNOWN)) }
+            td.status.(machine.kind.as_str()) role="cell" { (machine.status) }
+            td role="cell" { (machine.seen) }
+            td.marks role="cell" {
+                @for offer in &machine.services { (mark(offer.health, &html! { (offer.name) })) " " }
+            }
+            td.tags role="cell" {
+                @for tag in machine.tags_summary.iter().flat_map(|it| it.split_inclusive(',')) { bdi { (tag) } }
+            }
+            td role="cell" { bdi { (machine.version.as_deref().unwrap_or(UNKNOWN)) } }
+            (id_cell(machine.node_id))
         }
-        td role="cell" { code { (id) span { (rest) } } (copy(machine.node_id)) }
     }
+}
+
+pub(super) fn details_url(node_id: &str) -> String {
+    format!("{DETAILS_PATH}/{node_id}")
+}
+
+/// Renders a machine's name or short id, as a link to its page.
+pub(super) fn name_link(node_id: &str, name: Option<&str>) -> Markup {
+    let name = machine::name(name);
+    html! { a href=(details_url(node_id)) { bdi { (name.as_deref().unwrap_or(short_id(node_id))) } } }
+}
+
+pub(super) fn id_cell(node_id: &str) -> Markup {
+    let (id, rest) = node_id.split_at(short_id(node_id).len());
+    html! { td.node role="cell" { code { (id) span { (rest) } } (copy(node_id)) } }
 }

@@ -39,28 +39,35 @@ impl Search {
         &self.text
     }
 
-    pub(super) fn finds(&self, machine: &Machine<'_>) -> bool {
-        if !self.is_on() {
-            return true;
-        }
-        let text = text(machine);
+    /// Returns whether a machine, which is this `kind` of member, matches.
+    pub(super) fn finds(&self, machine: &Machine<'_>, kind: Option<&str>) -> bool {
+        let text = joined(texts(machine).chain(kind));
         self.words.iter().all(|word| text.contains(word) || matches_prefix(machine, word))
+    }
+
+    /// Returns whether each term is in one of the `texts`.
+    pub(super) fn finds_in<'a>(&self, texts: impl IntoIterator<Item = &'a str>) -> bool {
+        let text = joined(texts);
+        self.words.iter().all(|word| text.contains(word))
     }
 }
 
-/// Returns a peer's searchable text: its visible fields, all tags, and `gone` if it is gone.
-fn text(machine: &Machine<'_>) -> String {
-    let summed_up = if machine.kind == Kind::Gone { "gone" } else { "" };
+/// Returns a peer's searchable texts: its visible fields, all tags, and `gone` if it is gone.
+fn texts<'a>(machine: &'a Machine<'_>) -> impl Iterator<Item = &'a str> {
     let seen = [
         machine.name.as_deref(),
         machine.address.as_deref(),
         Some(&*machine.status),
-        Some(summed_up),
-        machine.role,
+        matches!(machine.kind, Kind::Missing | Kind::Left).then_some("gone"),
+        machine.is_hub.then_some("hub"),
         machine.version.as_deref(),
         machine.tags.as_deref(),
     ];
-    seen.into_iter().flatten().collect::<Vec<_>>().join("\n").to_lowercase()
+    seen.into_iter().flatten().chain(machine.services.iter().map(|it| it.health.as_str()))
+}
+
+fn joined<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+    texts.into_iter().collect::<Vec<_>>().join("\n").to_lowercase()
 }
 
 /// Returns whether `word` is a prefix of the id or of an address. Substrings would match by chance.
@@ -77,7 +84,7 @@ pub(super) fn form(search: &Search) -> Markup {
             hx-target="#peers" hx-swap="outerHTML" hx-sync="#peers:replace" {
             label for="q" { "search" }
             input #q name="q" type="search" value=(search.as_str()) maxlength=(MAX_LEN) autocomplete="off"
-                autocapitalize="none" spellcheck="false" placeholder="name, address, tag, version, status, id";
+                autocapitalize="none" spellcheck="false" placeholder="name, address, service, tag, status, id";
             button type="submit" { "search" }
         }
     }
@@ -94,8 +101,8 @@ mod tests {
         let (document, extras) = (samples::partial(), samples::extras());
         let gone = &extras.absence.as_ref().unwrap().gone;
         let present = document.peers.iter().map(|peer| Machine::present(peer, &extras));
-        let machines = present.chain(gone.iter().map(Machine::gone));
-        let found = machines.filter(|machine| Search::new(typed).finds(machine));
+        let machines = present.chain(gone.iter().map(|peer| Machine::gone(peer, &extras)));
+        let found = machines.filter(|machine| Search::new(typed).finds(machine, None));
         found.map(|it| it.name.map_or_else(|| it.node_id[..4].to_owned(), Into::into)).collect()
     }
 

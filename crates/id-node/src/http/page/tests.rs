@@ -10,12 +10,25 @@ fn context(document: &Document) -> Context<'_> {
     Context {
         document,
         extras: Box::leak(Box::new(extras)),
-        reach: document.reach_of_node(false),
-        roles: Box::leak(Box::default()),
-        standing: None,
+        services: Box::leak(Box::default()),
+        members: None,
+        standing: standing("member"),
         own: OWN_ID,
         query: parse(""),
+        version: "1",
     }
+}
+
+fn standing(state: &str) -> &'static Standing {
+    let channels = [("standing", state), ("standing_cause", "<a cause>")];
+    let mut channels = channels.map(|(name, text)| (name.to_owned(), text.to_owned())).to_vec();
+    Box::leak(Box::new(Standing::take_from(&mut channels).unwrap()))
+}
+
+/// Returns the text of the first line.
+fn health(html: &str) -> String {
+    let line = html.split_once("<div id=\"health\"").unwrap().1.split_once("</div>").unwrap().0;
+    line.split('<').filter_map(|it| Some(it.split_once('>')?.1)).collect()
 }
 
 /// Parses a query string.
@@ -57,7 +70,8 @@ fn every_peer_has_a_row() {
 fn gone_table_comes_first_with_details() {
     let (document, extras) = (samples::complete(), samples::extras());
     let html = full(&Context { extras: &extras, ..context(&document) }).into_string();
-    assert!(html.contains("3 up</strong>, <strong class=\"gone\">1 gone"), "{html}");
+    assert!(html.contains(">3 up, 1 gone<"), "{html}");
+    assert_eq!(health(&html), "1 machine down: cellar\u{fffd} (lost). ");
     let gone = &html[html.find("<table id=\"gone\"").unwrap()..];
     let gone = &gone[..gone.find("<table id=\"present\"").unwrap()];
     for known in ["cellar\u{fffd}", "192.0.2.9", "lost", "1h00m", "0.1.0"] {
@@ -113,7 +127,7 @@ fn search_is_escaped_and_kept_in_links() {
     assert!(html.contains("value=\"&quot;&gt;&lt;script&gt;alert(1)&lt;/script&gt;\""), "{html}");
     let html = part(&Context { query: parse("q=oak+up&sort=rtt"), ..context(&document) });
     let html = html.into_string();
-    assert!(html.contains("href=\"/peers?q=oak+up&amp;sort=-rtt\""), "{html}");
+    assert!(html.contains("href=\"/peers?q=oak+up&amp;sort=node\""), "{html}");
     assert!(html.contains("name=\"sort\" value=\"rtt\""), "the next search is sorted: {html}");
 }
 
@@ -129,14 +143,37 @@ fn page_complies_with_its_policy() {
 }
 
 #[test]
-fn isolation_is_shown() {
-    let document = samples::complete();
-    let page = |isolated| {
-        let reach = document.reach_of_node(isolated);
-        part(&Context { reach, ..context(&document) }).into_string()
+fn first_line_names_a_standing_that_is_not_well() {
+    let document = crowd(2);
+    for state in crate::StandingState::ALL {
+        let cx = Context { standing: standing(state.as_str()), ..context(&document) };
+        let html = part(&cx).into_string();
+        let expected = match state.as_str() {
+            "member" | "alone" => "All is well: 2 machines up.".to_owned(),
+            state => format!("This node is {state}: &lt;a cause&gt;. "),
+        };
+        assert_eq!((health(&html), html.contains("<title>✕")), (expected, state.is_fault()));
+    }
+}
+
+#[test]
+fn services_are_counted_with_those_of_missing_hosts() {
+    let (mut document, mut extras) = (crowd(1), samples::extras());
+    document.header.network.private = true;
+    let gone = &mut extras.absence.as_mut().unwrap().gone;
+    gone[0].tags =
+        [("svc.web", "up"), ("svc.web.port", "80")].map(|(k, v)| (k.into(), v.into())).into();
+    gone.push(GonePeer { node_id: samples::id(7), state: "left", ..gone[0].clone() });
+    let services = &Services::of(&document, &extras);
+    let page = |query| {
+        let cx = Context { extras: &extras, services, query: parse(query), ..context(&document) };
+        part(&cx).into_string()
     };
-    assert!(page(true).contains("Isolated"));
-    assert!(!page(false).contains("Isolated"));
+    assert!(health(&page("")).ends_with("(lost). 1 service degraded: ○ web 0/1 up."));
+    assert!(!page("").contains("svc."));
+    let html = page("view=services");
+    assert!(html.contains(">0 of 1<") && html.contains(">id-cli forward 10080 web<"), "{html}");
+    assert!(page("view=services&q=redis").contains("No services match"));
 }
 
 #[test]
@@ -205,7 +242,7 @@ fn headings_show_and_reverse_sort_order() {
     assert_eq!(count(&html, "aria-sort"), 1);
     assert!(html.contains("aria-sort=\"ascending\""), "{html}");
     assert!(
-        html.contains("href=\"/peers?sort=-seen\"") && html.contains("href=\"/peers?sort=rtt\"")
+        html.contains("href=\"/peers?sort=-seen\"") && html.contains("href=\"/peers?sort=tags\"")
     );
     assert!(html.contains("hx-get=\"/peers/part?sort=seen\""), "it stays sorted: {html}");
 }
@@ -239,25 +276,14 @@ fn single_page_has_no_pagination() {
 }
 
 #[test]
-fn picture_url_changes_only_with_content() {
-    let document = samples::complete();
-    let mut older = document.clone();
-    older.header.generated_at = "2000-01-01T00:00:00Z".to_owned();
-    older.peers[0].age_secs = Some(1e6);
-    let picture_url = |document: &Document| picture_url(&context(document));
-    assert_eq!(picture_url(&document), picture_url(&older));
-    older.peers[0].via.clear();
-    assert_ne!(picture_url(&document), picture_url(&older));
-}
-
-#[test]
 fn own_node_is_marked_and_in_the_title() {
     let document = samples::complete();
     let own = document.peers[1].node_id.clone();
     let html = full(&Context { own: &own, ..context(&document) }).into_string();
     assert_eq!(count(&html, "<tr class=\"own\""), 1);
     assert!(
-        html.contains("this node") && html.contains("<title>2 up, 1 not reached · oak</title>"),
+        html.contains("<small>self<")
+            && html.contains("<title>✕ 2 up, 1 not reached · oak</title>"),
         "{html}"
     );
 }

@@ -1,4 +1,4 @@
-// Progressive enhancements: copies node ids, pauses polling, keeps the focus across polls, and
+// Progressive enhancements: copies ids and commands, pauses polling, keeps the focus across polls, and
 // announces changes to screen readers.
 "use strict";
 (() => {
@@ -70,28 +70,37 @@
     if (isPoll && (paused || document.hidden)) event.preventDefault();
   });
 
-  // Polling. htmx restores the focus by id, but rows have none: thousands of ids would be slow.
-  let summary = byId("summary").textContent;
+  // A poll names the version that is shown, and gets no content while that is current.
+  document.addEventListener("refresh", () => (byId("peers").dataset.version = ""), true);
+  document.addEventListener("htmx:configRequest", ({ detail }) => {
+    if (detail.elt === byId("peers")) detail.parameters.v = detail.elt.dataset.version;
+  });
+
+  // htmx restores the focus by id, but rows have none: thousands of ids would be slow.
+  const news = () => `${byId("summary").textContent}. ${byId("health").textContent}`;
+  const stops = (row) => [...row.querySelectorAll("a, button")];
+  let summary = news();
   let focused = null;
 
   // htmx processes every element that it swaps, which takes seconds for thousands of rows, so the
-  // rows of the large table bypass it. The table is absent if a search has no matches.
+  // rows of the last table bypass it. There is no table if a search has no matches.
+  const lastTable = () => [...document.querySelectorAll("table")].pop();
   let rows = "";
   let top = 0;
 
   const takeRowsOut = (detail) => {
     const html = detail.serverResponse;
-    const table = html.indexOf('<table id="present"');
+    const table = html.lastIndexOf("<table");
     const [from, to] = table < 0 ? [0, 0] : [html.indexOf("<tbody", table), html.indexOf("</table>", table)];
     rows = html.slice(from, to);
     detail.serverResponse = html.slice(0, from) + html.slice(to);
-    byId("present")?.querySelectorAll("tbody").forEach((group) => group.remove());
+    lastTable()?.querySelectorAll("tbody").forEach((group) => group.remove());
   };
 
   const putRowsIn = () => {
     const template = document.createElement("template");
     template.innerHTML = `<table>${rows}</table>`;
-    byId("present")?.append(...template.content.querySelectorAll("tbody"));
+    lastTable()?.append(...template.content.querySelectorAll("tbody"));
     scrollTo(scrollX, top);
   };
 
@@ -104,20 +113,15 @@
   const keepFocus = () => {
     const codes = focused ? [...document.querySelectorAll("tbody code")] : [];
     const row = codes.find((code) => code.textContent === focused.id);
-    row?.closest("tr").querySelector(focused.tag).focus({ preventScroll: true });
-  };
-
-  const updatePicture = () => {
-    const picture = byId("peers").dataset.picture;
-    const image = document.querySelector("#topology img");
-    if (image.getAttribute("src") !== picture) image.src = picture;
+    if (row) stops(row.closest("tr")).at(focused.stop)?.focus({ preventScroll: true });
   };
 
   document.addEventListener("htmx:beforeSwap", ({ detail }) => {
+    if (!detail.isError) document.body.classList.remove("silent");
     if (!detail.shouldSwap) return;
-    const active = document.activeElement;
-    const code = active?.closest("tbody tr")?.querySelector("code");
-    focused = code ? { id: code.textContent, tag: active.localName } : null;
+    const row = document.activeElement?.closest("tbody tr");
+    const code = row?.querySelector("code");
+    focused = code ? { id: code.textContent, stop: stops(row).indexOf(document.activeElement) } : null;
     top = scrollY;
     takeRowsOut(detail);
   });
@@ -126,12 +130,8 @@
     putRowsIn();
     keepFocus();
     keepAddress();
-    updatePicture();
-    document.body.classList.remove("silent");
     showPause();
-    const now = byId("summary").textContent;
-    if (now !== summary) say(now);
-    summary = now;
+    if (news() !== summary) say((summary = news()));
   });
 
   const lost = () => {

@@ -1,0 +1,140 @@
+//! The services view: each service with its instances, and the command that reaches it.
+
+use std::collections::BTreeMap;
+
+use id_proto::services::{Health, Offer, ServiceName};
+use id_render::{Document, Extras, health_symbol};
+use maud::{Markup, html};
+
+use super::{machine, rows, search::Search};
+
+/// Maximum rows. Origin: a guess; ten times what a small fleet runs. The search finds the others.
+const MAX_SERVICES: usize = 1000;
+/// Instances that a row names; the rest is counted. Origin: a guess; three lines.
+const N_NAMED: usize = 20;
+/// The first of the local ports that commands suggest. Origin: above the ports of most servers,
+/// and below those that systems assign to clients.
+const FIRST_LOCAL_PORT: u16 = 10_000;
+
+/// The services of a private network, the worst first.
+#[derive(Debug, Default)]
+pub(super) struct Services<'a>(Vec<Service<'a>>);
+
+#[derive(Debug)]
+pub(super) struct Service<'a> {
+    pub(super) name: ServiceName,
+    /// At least one, the worst first.
+    instances: Vec<Instance<'a>>,
+}
+
+#[derive(Debug)]
+struct Instance<'a> {
+    node_id: &'a str,
+    host: Option<&'a str>,
+    port: u16,
+    health: Health,
+}
+
+impl<'a> Services<'a> {
+    /// Collects the services of live and missing machines, as `id-cli services` lists them.
+    pub(super) fn of(document: &'a Document, extras: &'a Extras) -> Self {
+        if !document.header.network.private {
+            return Self::default();
+        }
+        let live = document.peers.iter().map(|it| (&it.node_id, &it.name, extras.services_of(it)));
+        let gone = extras.absence.iter().flat_map(|it| &it.gone);
+        let missing = gone.filter(|it| machine::is_missing(it));
+        let missing = missing.map(|it| (&it.node_id, &it.name, it.services()));
+        let mut by_name = BTreeMap::<_, Vec<_>>::new();
+        for (node_id, host, offers) in live.chain(missing) {
+            for Offer { name, port, health } in offers {
+                let instance = Instance { node_id, host: host.as_deref(), port, health };
+                by_name.entry(name).or_default().push(instance);
+            }
+        }
+        let service = |(name, mut instances): (_, Vec<Instance<'a>>)| {
+            instances.sort_by_key(|it| (rank(it.health), it.host));
+            Service { name, instances }
+        };
+        let mut services: Vec<_> = by_name.into_iter().map(service).collect();
+        services.sort_by_key(|it| rank(it.worst()));
+        Self(services)
+    }
+
+    pub(super) fn all(&self) -> &[Service<'a>] {
+        &self.0
+    }
+
+    pub(super) fn render(&self, search: &Search) -> Markup {
+        let found: Vec<_> = self.0.iter().filter(|it| it.is_found(search)).collect();
+        let headings = rows::headings(&["service", "up", "instances", "reach it at localhost"]);
+        let rows = found.iter().take(MAX_SERVICES).map(|it| it.row());
+        html! {
+            @if !found.is_empty() { (rows::table("services", "Services", &headings, rows)) }
+            @if found.len() > MAX_SERVICES {
+                p.hint { (found.len() - MAX_SERVICES) " more services; search to find them." }
+            } @else if self.0.is_empty() {
+                p.hint { "No services yet. " code { "id-node config set service ssh=22" } " offers one." }
+            } @else if found.is_empty() {
+                p.hint { "No services match." }
+            }
+        }
+    }
+}
+
+impl Service<'_> {
+    pub(super) fn worst(&self) -> Health {
+        self.instances[0].health
+    }
+
+    pub(super) fn n_up(&self) -> usize {
+        self.instances.iter().filter(|it| it.health == Health::Up).count()
+    }
+
+    pub(super) fn n_all(&self) -> usize {
+        self.instances.len()
+    }
+
+    fn is_found(&self, search: &Search) -> bool {
+        let texts = self.instances.iter().flat_map(|it| [it.host, Some(it.health.as_str())]);
+        search.finds_in(texts.flatten().chain([self.name.as_str()]))
+    }
+
+    fn row(&self) -> Markup {
+        // The service's own port may be privileged, or in use on this machine.
+        let port = FIRST_LOCAL_PORT + self.instances[0].port % FIRST_LOCAL_PORT;
+        html! {
+            tr role="row" {
+                th scope="row" role="rowheader" { (mark(self.worst(), &html! { (self.name) })) }
+                td role="cell" { (self.n_up()) " of " (self.n_all()) }
+                td.marks role="cell" {
+                    @for Instance { node_id, host, port, health } in self.instances.iter().take(N_NAMED) {
+                        (mark(*health, &html! {
+                            (rows::name_link(node_id, *host)) ":" (port)
+                            @if *health != Health::Up { span aria-hidden="true" { " " (health.as_str()) } }
+                        }))
+                        " "
+                    }
+                    @if self.n_all() > N_NAMED { "and " (self.n_all() - N_NAMED) " more" }
+                }
+                td.command role="cell" {
+                    code { "id-cli forward " (port) " " (self.name) }
+                    button.copy type="button" aria-label={ "copy the command for " (self.name) } {}
+                }
+            }
+        }
+    }
+}
+
+/// Renders `text` with the symbol and colour of a health, which screen readers get as a word.
+pub(super) fn mark(health: Health, text: &Markup) -> Markup {
+    let word = health.as_str();
+    html! {
+        span.mark.(word) title=(word) { span role="img" aria-label=(word) { (health_symbol(health)) } " " (text) }
+    }
+}
+
+/// Orders healths from the worst.
+fn rank(health: Health) -> (bool, bool) {
+    (health == Health::Up, health == Health::Draining)
+}
