@@ -12,13 +12,21 @@ groups:
           summary: "{{ with $labels.name }}{{ . }} at {{ end }}{{ $labels.instance }} isn't scraped"
           description: "The node is gone, or its /metrics can't be reached from here. Look at its log, then at /livez on its machine. If it is retired, remove it with `id-cli forget NAME` at the node that serves /targets."
       - alert: IdNodeIsolated
-        expr: id_isolated == 1
+        expr: id_isolated == 1 unless on (instance) id_standing{state="alone"} == 1
         for: 5m
         labels:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} has no neighbour"
-          description: "The node has no gossip connection. `id-cli status` shows the last result of each discovery channel."
+          description: "The node has no gossip connection, although it expects peers. `id-cli status` shows the last result of each discovery channel."
+      - alert: IdNodeNotMember
+        expr: id_standing{state=~"revoked|expired|unlisted"} == 1
+        for: 5m
+        labels:
+          severity: warn
+        annotations:
+          summary: "{{ $labels.instance }} is {{ $labels.state }}"
+          description: "The node is not on its network's roster. `id-cli status` says why, and how it can return."
       - alert: IdNodeDuplicateIdentity
         expr: id_duplicate_identity == 1
         labels:
@@ -34,13 +42,13 @@ groups:
           summary: "{{ $labels.instance }} restarts repeatedly"
           description: "More than three starts in half an hour. Its log says how each run ended."
       - alert: IdNodeLosesPeers
-        expr: sum by (instance) (id_table_peers) < 0.5 * sum by (instance) (id_table_peers offset 1h)
+        expr: sum by (instance) (id_table_peers) < 0.5 * sum by (instance) (id_table_peers offset 1h) unless sum by (instance) (id_gone_peers{state!="left"}) == 0
         for: 10m
         labels:
           severity: warn
         annotations:
           summary: "{{ $labels.instance }} knows half the peers it knew an hour ago"
-          description: "Either they are gone, or the network is split: `id-cli peers --depth -1 --check` tells which."
+          description: "They are lost, or the network is split: `id-cli peers --depth -1 --check` tells which."
       - alert: IdNodeTableFull
         expr: sum by (instance) (id_table_peers) > 0.95 * sum by (instance) (id_table_capacity)
         for: 10m

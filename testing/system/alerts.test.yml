@@ -8,6 +8,10 @@ tests:
       - { series: 'up{job="id-node", instance="well"}', values: '1x200' }
       - { series: 'id_isolated{instance="sick"}', values: '1x200' }
       - { series: 'id_isolated{instance="well"}', values: '0x200' }
+      - { series: 'id_isolated{instance="alone"}', values: '1x200' }
+      - { series: 'id_standing{state="alone", instance="alone"}', values: '1x200' }
+      - { series: 'id_standing{state="revoked", instance="sick"}', values: '1x200' }
+      - { series: 'id_standing{state="revoked", instance="well"}', values: '0x200' }
       - { series: 'id_duplicate_identity{instance="sick"}', values: '1x200' }
       - { series: 'id_duplicate_identity{instance="well"}', values: '0x200' }
       - { series: 'process_start_time_seconds{job="id-node", instance="sick"}', values: '0+60x200' }
@@ -39,6 +43,9 @@ tests:
         eval_time: 90m
         exp_samples: [{ labels: '{instance="sick"}', value: 1 }]
       - expr: count by (instance) (ALERTS{alertname="IdNodeIsolated", alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{ labels: '{instance="sick"}', value: 1 }]
+      - expr: count by (instance) (ALERTS{alertname="IdNodeNotMember", alertstate="firing"})
         eval_time: 90m
         exp_samples: [{ labels: '{instance="sick"}', value: 1 }]
       - expr: count by (instance) (ALERTS{alertname="IdNodeDuplicateIdentity", alertstate="firing"})

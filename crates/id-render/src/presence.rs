@@ -169,7 +169,9 @@ impl GonePeer {
     /// Formats the time since the last sign of life.
     pub fn seen(&self, extras: &Extras) -> String {
         let reported = extras.absence.as_ref().and_then(|it| it.seen_secs(&self.node_id));
-        text::age(Some(reported.unwrap_or(0.0).max(self.gone_secs)))
+        // Of a revoked peer, a node keeps only the time of the revocation.
+        let is_known = self.gone_secs.is_finite() && self.state != PeerState::Revoked.as_str();
+        text::age(is_known.then(|| reported.unwrap_or(0.0).max(self.gone_secs)))
     }
 
     /// Returns the last address, like [`Peer::shown_address`].

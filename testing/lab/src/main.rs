@@ -41,7 +41,7 @@ enum Command {
     /// Runs an endpoint that is found on the local network by iroh's own lookup, and says whom it finds
     StockMdns(stock_mdns::StockMdns),
     /// Runs a program on id-discovery that says what it is told of others
-    Member(member::Member),
+    Member(Box<member::Member>),
     /// Reaches members through the libraries, and ends
     Dial(dial::Dial),
     /// Runs a host without the secret that poses as a member

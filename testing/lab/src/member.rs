@@ -3,12 +3,12 @@
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context, Result};
 use clap::Args;
-use id_discovery::{Discovery, Network, Peer, PeerEvent, Role};
+use id_discovery::{Discovery, Invitation, Network, Peer, PeerEvent, Role};
 use id_proto::{
     PeerRef,
     iroh_base::{EndpointAddr, SecretKey},
@@ -34,11 +34,14 @@ pub(crate) struct Member {
     /// Join through this peer
     #[arg(long, value_name = "PEER")]
     bootstrap: Option<PeerRef>,
+    /// Join an operator's network instead
+    #[arg(long)]
+    invitation: Option<Invitation>,
 }
 
 impl Member {
-    /// Says where it is, `node: id@addr`, then `ready`, and then each event with its time in milliseconds; and runs until
-    /// it is killed.
+    /// Says where it is, `node: id@addr`, then `ready`, and then each event with its time in milliseconds, and each
+    /// new standing; and runs until it is killed.
     pub(crate) async fn run(&self) -> Result<()> {
         tracing_subscriber::fmt()
             .with_env_filter("warn,id_discovery=info")
@@ -57,7 +60,11 @@ impl Member {
         let addrs = self.bootstrap.iter().flat_map(|peer| peer.addrs()).cloned();
         let role = if self.observer { Role::Observer } else { Role::Member };
         let network = Network::derive("lab", "a secret of the lab's")?;
-        let id = Discovery::builder(endpoint.clone(), network)
+        let builder = match self.invitation.clone() {
+            Some(invitation) => Discovery::invited(endpoint.clone(), invitation),
+            None => Discovery::builder(endpoint.clone(), network),
+        };
+        let id = builder
             .name(&self.name)
             .bootstrap(addrs.collect::<Vec<EndpointAddr>>())
             .configure(|config| config.role = role)
@@ -67,8 +74,19 @@ impl Member {
         let bound = endpoint.bound_sockets();
         println!("node: {}@{}", endpoint.id(), bound.first().context("no socket")?);
         println!("ready");
-        let mut events = id.events();
-        while let Some(event) = events.next().await {
+        let (mut events, mut standing) = (id.events(), None);
+        let mut ticks = tokio::time::interval(Duration::from_millis(200));
+        loop {
+            let event = tokio::select! {
+                event = events.next() => event.context("the events have ended")?,
+                _ = ticks.tick() => {
+                    let state = id.standing().state;
+                    if standing.replace(state) != Some(state) {
+                        println!("standing: {}", state.as_str());
+                    }
+                    continue;
+                }
+            };
             let listed: BTreeSet<_> = id.peers().map(|peer| peer.id).collect();
             let (what, peer, is_there) = match &event {
                 PeerEvent::Up(peer) => ("up", peer, true),
@@ -85,7 +103,6 @@ impl Member {
             let agrees = listed.contains(&peer.id) == is_there;
             println!("{} {what} {} {}{}", now(), called(peer), peer.state(), remark(agrees));
         }
-        Ok(())
     }
 }
 

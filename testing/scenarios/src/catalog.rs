@@ -36,6 +36,7 @@ mod squatter;
 mod standing;
 mod topologies;
 mod transitions;
+mod truth;
 mod wires;
 
 use std::{
@@ -95,7 +96,7 @@ type Play = &'static (dyn Fn(&mut World) -> Result<Finding> + Sync);
 /// All scenarios, in the order of `all`.
 pub static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     let families = heal::scenarios().chain(topologies::scenarios()).chain(setups::scenarios());
-    SINGLE.iter().copied().chain(families).collect()
+    SINGLE.iter().copied().chain(families).chain(truth::scenarios()).collect()
 });
 
 /// The flags of a private network.
@@ -208,6 +209,10 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "roster-invitations",           5,  NONE,          &roster::invitations,               "empty, used, expired, reusable and revoked invitations: nodes that start in a network by mistake"),
     s(Ci,      "roster-transitions",           3,  NONE,          &transitions::every_command,        "init, join, leave and a start, in 11 states of the data directory"),
     s(Ci,      "roster-revoked",               3,  within(10),    &standing::revoked,                 "a revoked machine says so, and returns with one invitation"),
+    s(Ci,      "revocations",                  4,  NONE,          &|it| truth::churn::revocations(it, 20), "20 revocations among 4: events about healthy members, and missing ones"),
+    alone(Release, "revocations-30",           30, NONE,          &|it| truth::churn::revocations(it, 20), "the same among 30"),
+    s(Ci,      "autoscaling",                  7,  NONE,          &|it| truth::churn::autoscaling(it, 10), "10 ephemeral workers vanish: no trace and no alert remains"),
+    alone(Release, "autoscaling-day",          12, NONE,          &|it| truth::churn::autoscaling(it, 200), "the same with 200, in waves of 10"),
     s(Ci,      "roster-obstacles",             4,  NONE,          &standing::obstacles,               "join with a wrong clock and a stale address, and a start on a full disk"),
     s(Ci,      "roster-moving-hub",            3,  within(60),    &standing::moving_hub,              "members follow a hub's name to its new address"),
     s(Ci,      "roster-lapsed-lease",          3,  NONE,          &standing::lapsed_lease,            "a member is cut off beyond its lease, while the secret changes"),

@@ -33,8 +33,10 @@ pub(crate) struct Document {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Network {
+    #[serde(default)]
     pub(crate) topic: String,
     pub(crate) tag: String,
+    #[serde(default)]
     pub(crate) private: bool,
 }
 

@@ -27,7 +27,7 @@ use self::{
 };
 use super::{
     find_network,
-    node_state::{absence, doubt, incomplete},
+    node_state::{absence, await_join, doubt, incomplete},
     not_reached,
     peers::{
         Reached,
@@ -101,6 +101,9 @@ struct Watch<'a> {
 
 impl Watch<'_> {
     async fn run(mut self, header: &Header) -> Result<Exit> {
+        if !self.await_join().await {
+            return Ok(Exit::Interrupted);
+        }
         for number in 1.. {
             self.reload_secrets();
             self.follow_hubs().await?;
@@ -119,6 +122,20 @@ impl Watch<'_> {
             }
         }
         unreachable!("the round counter can't overflow")
+    }
+
+    /// Waits for a first seed that is joining, as `peers` does. Returns `false` if interrupted.
+    async fn await_join(&mut self) -> bool {
+        let (client, settings) = (self.client(), self.settings);
+        let joined = async {
+            let deadline = Instant::now().checked_add(settings.limits.timeout / 2)?;
+            let seed = client.connect(settings.seeds.first()?.clone()).await.ok()?;
+            Some(await_join(&seed, deadline, !settings.json).await)
+        };
+        tokio::select! {
+            _ = joined => true,
+            () = self.interrupt.asked() => false,
+        }
     }
 
     /// Reports departures until the next round is due. Returns `false` if interrupted.

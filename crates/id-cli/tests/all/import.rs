@@ -24,7 +24,7 @@ async fn until_it_knows(node: &Node, peers: &Nodes) {
     let mut views = node.watch();
     let known = views.wait_for(|view| {
         let known: BTreeSet<_> = view.entries.iter().map(|entry| entry.node_id()).collect();
-        known.is_superset(&ids)
+        known.is_superset(&ids) && !view.isolated
     });
     timeout(LIMIT, known).await.expect("it never came to know them").unwrap();
 }

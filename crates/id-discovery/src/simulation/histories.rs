@@ -11,6 +11,7 @@ mod host;
 use std::{ops::Range, time::Duration};
 
 use id_harness::topology::Topology;
+use id_proto::PeerState;
 
 use self::{
     checker::{Broken, check},
@@ -179,6 +180,28 @@ fn crash_just_before_a_partition_heals() {
     let steps =
         [Step::new(100.0, Fault::Cut, 3..6, 40.0), Step::new(137.0, Fault::Crash, [5], 0.0)];
     check_case(8, Rules::Secret, &Layout::open(6), &steps);
+}
+
+/// The last host leaves while others are cut off, alone or together, or are off or paused.
+#[test]
+fn nodes_that_miss_a_leave_learn_of_it() {
+    for (fault, hosts) in
+        [(Fault::Cut, 1..2), (Fault::Cut, 1..3), (Fault::Stop, 1..2), (Fault::Pause, 1..2)]
+    {
+        for (seed, (n, length)) in (0..).zip([(5, 15.0), (5, 400.0), (20, 60.0)]) {
+            let leave = Step::new(62.0, Fault::Stop, [n - 1], 0.0);
+            let steps = vec![Step::new(60.0, fault.clone(), hosts.clone(), length), leave];
+            let history = History { seed, rules: Rules::Secret, layout: Layout::open(n), steps };
+            let mut cluster = Cluster::new(&history);
+            while cluster.networks.now < history.end() + Duration::from_secs(90) {
+                cluster.tick();
+            }
+            for (id, view) in cluster.hosts.iter().filter_map(|it| it.view()).enumerate() {
+                let state = view.absent(&cluster.key(n - 1)).map(|it| it.state);
+                assert_eq!(state, Some(PeerState::Left), "at n{id}: {history}");
+            }
+        }
+    }
 }
 
 #[test]

@@ -132,10 +132,13 @@ fn restarts(world: &mut World, meeting: Meeting) -> Result<Finding> {
             ));
         }
     }
+    let mut n_faults = n_lost;
     for name in watchers {
-        notes.extend(behind(&world.member_events(name)?));
+        let disagreements = behind(&world.member_events(name)?);
+        n_faults += disagreements.len();
+        notes.extend(disagreements);
     }
-    Ok(Finding::count(n_lost).noting(notes.join("\n")))
+    Ok(Finding::count(n_faults).noting(notes.join("\n")))
 }
 
 /// Counts the `lost` events that a program has received.

@@ -47,6 +47,21 @@ impl Network {
         Ok(())
     }
 
+    /// Gives hosts a second card each, in 10.78.0.0/16.
+    pub(crate) fn add_second_cards(&self, hosts: &[usize]) -> Result<()> {
+        batch(Command::new("ip"), "link add second type bridge\nlink set second up\n")?;
+        for host in hosts {
+            let wire = format!("second{host}");
+            add_wire(&wire, &self.namespace(*host), "eth1")?;
+            batch(Command::new("ip"), &format!("link set {wire} up master second\n"))?;
+            self.configure(
+                *host,
+                &format!("link set eth1 up\naddr add 10.78.0.{host}/16 dev eth1\n"),
+            )?;
+        }
+        Ok(())
+    }
+
     /// Moves a host to a second local network. `between` is in both, and forwards nothing.
     pub(crate) fn move_to_annex(&mut self, host: usize, between: usize) -> Result<()> {
         let wire = format!("annex{between}");

@@ -35,6 +35,8 @@ pub(crate) struct MemberEvent {
     pub(crate) what: String,
     /// Of whom, by name.
     pub(crate) peer: String,
+    /// The peer's state, such as `out_of_reach`.
+    pub(crate) state: String,
     /// Whether the list of peers said the same.
     pub(crate) is_true: bool,
 }
@@ -44,7 +46,8 @@ impl MemberEvent {
         let mut words = line.split(' ');
         let _at: u128 = words.next()?.parse().ok()?;
         let (what, peer) = (words.next()?.to_owned(), words.next()?.to_owned());
-        Some(Self { what, peer, is_true: !line.ends_with("otherwise") })
+        let state = words.next().unwrap_or_default().to_owned();
+        Some(Self { what, peer, state, is_true: !line.ends_with("otherwise") })
     }
 }
 

@@ -27,7 +27,7 @@ impl World {
         self.get_from(host, &self.http_addr(host)?, path)
     }
 
-    pub(super) fn http_addr(&self, host: usize) -> Result<String> {
+    pub(crate) fn http_addr(&self, host: usize) -> Result<String> {
         let runtime = fs::read_to_string(self.data_dir(host).join("node.json"))?;
         let runtime: Value = serde_json::from_str(&runtime)?;
         Ok(runtime["http"].as_str().context("it serves no HTTP")?.to_owned())

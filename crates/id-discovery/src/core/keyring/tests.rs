@@ -420,7 +420,7 @@ fn revoked_node_stops_dialling_until_its_revocation_becomes_void() {
     let mut unsigned = notice.clone();
     unsigned.records.clear();
     assert!(!laptop.merge(unsigned, now) && laptop.merge(notice, now));
-    assert_eq!(laptop.restrictions(&[], now).denied, [id(1), id(2)].into());
+    assert_eq!(laptop.restrictions(&[], now).denied, [id(1), id(2), id(3)].into());
     assert_eq!(laptop.summary(), before, "the notice is not part of the roster");
 
     change(&mut senior, 1, Revoke { keys: vec![id(2)], with_members: false });

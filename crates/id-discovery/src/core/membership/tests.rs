@@ -15,6 +15,7 @@ mod fixture;
 mod forgeries;
 mod import;
 mod leave;
+mod missed_leaves;
 mod partition_healer;
 mod random;
 mod recalls;

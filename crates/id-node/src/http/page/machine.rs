@@ -64,7 +64,7 @@ impl<'a> Machine<'a> {
             address: peer.shown_address(),
             status: peer.presence().into(),
             kind: if is_missing { Kind::Missing } else { Kind::Left },
-            seen: if peer.gone_secs.is_finite() { peer.seen(extras) } else { "-".to_owned() },
+            seen: peer.seen(extras),
             is_hub: peer.is_hub(),
             services: if is_missing { peer.services() } else { Vec::new() },
             version: peer.shown_version().map(sanitize::text),

@@ -97,7 +97,7 @@ impl Service<'_> {
 
     fn is_found(&self, search: &Search) -> bool {
         let texts = self.instances.iter().flat_map(|it| [it.host, Some(it.health.as_str())]);
-        search.finds_in(texts.flatten().chain([self.name.as_str()]))
+        search.finds_in(texts.flatten().chain([&*self.name.to_string()]))
     }
 
     fn row(&self) -> Markup {

@@ -27,7 +27,7 @@ fn standing(state: &str) -> &'static Standing {
 
 /// Returns the text of the first line.
 fn health(html: &str) -> String {
-    let line = html.split_once("<div id=\"health\"").unwrap().1.split_once("</div>").unwrap().0;
+    let line = html.split_once(" id=\"health\"").unwrap().1.split_once("</div>").unwrap().0;
     line.split('<').filter_map(|it| Some(it.split_once('>')?.1)).collect()
 }
 

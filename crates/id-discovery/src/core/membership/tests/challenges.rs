@@ -43,12 +43,14 @@ fn unwatched_peer_that_responds_stays_and_is_recalled_ever_less_often() {
 }
 
 #[test]
-fn invented_peers_are_removed_within_the_limit_on_failed_dials() {
+fn invented_peers_are_removed_within_the_limits_on_dials() {
     for is_private in [false, true] {
         let mut world = judge();
         world.node.begin_with_known(Vec::new(), is_private, world.now);
         (1..=200).for_each(|seed| announce_unwatched(&mut world, &mut Peer::new(seed)));
-        assert_eq!(probed(&effects_of(world.run_for(secs(10)))).len(), 16);
+        // In a private network no budget holds back a dial, which would then count as failed.
+        let n_dials = if is_private { world.node.config.max_probes } else { 16 };
+        assert_eq!(probed(&effects_of(world.run_for(secs(10)))).len(), n_dials);
         // Only a private network redials them.
         let n_redials = probed(&effects_of(world.run_for(secs(20)))).len();
         assert!(n_redials <= if is_private { 8 } else { 0 }, "{n_redials}");

@@ -1,0 +1,378 @@
+//! One table of situations against every surface that reports them.
+//!
+//! Host 2 observes, host 3 is the database that the surfaces are asked about, host 1 is the operator,
+//! and host 4 runs a program on the library, which shares the observer's fate.
+
+pub(super) mod churn;
+mod surfaces;
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use id_harness::Program;
+use id_testbed::project::capture;
+
+use self::surfaces::{Readings, Surfaces};
+use super::{
+    NONE, Scenario, Tier, leak,
+    roster::{await_agreement, until},
+    s,
+    standing::{await_standing, invitation},
+};
+use crate::{
+    network::{NODE_PORT, addr, addr6},
+    report::Finding,
+    world::World,
+};
+
+const OBSERVER: usize = 2;
+const DATABASE: usize = 3;
+const LIBRARY: usize = 4;
+/// The flags of an invitation for ephemeral members.
+const LEASED: &[&str] = &["--reusable", "--lease", "10s"];
+
+struct Situation {
+    name: &'static str,
+    shows: &'static str,
+    /// Starts the network, and returns further programs that must keep running.
+    prepare: fn(&mut World) -> Result<Vec<Program>>,
+    happen: fn(&mut World) -> Result<()>,
+    expected: Readings,
+}
+
+const HEALTHY: Readings = Readings {
+    table: "10.77.0.3 up now ●db",
+    json: "10.77.0.3 here, complete, 1 selected",
+    tsv: "listed",
+    exit_code: "0",
+    service_filter: "selected",
+    hosts_script: "listed, exit 0",
+    diff: "",
+    watch: "",
+    handler: "",
+    services: "up, exit 0",
+    dns: "NOERROR aa 1",
+    peers_json: "10.77.0.3 here, complete",
+    targets: "here",
+    events: "",
+    alerts: "",
+    page: "All is well",
+    doctor: "no fault",
+    explain: "here",
+    library: "member",
+};
+
+/// A node that is cut off or revoked knows nothing of the database, and says so.
+const CUT_OFF: Readings = Readings {
+    table: "10.77.0.3 out of reach Ns ○db",
+    json: "out_of_reach, incomplete isolated, 0 selected",
+    tsv: "",
+    exit_code: "3",
+    service_filter: "",
+    hosts_script: "exit 3",
+    diff: "-",
+    watch: "- out of reach",
+    handler: "n03 is out of reach",
+    services: "unreachable, exit 3",
+    dns: "SERVFAIL 0",
+    peers_json: "out_of_reach, incomplete isolated",
+    targets: "out_of_reach",
+    events: "lost out_of_reach",
+    alerts: "IdNodeIsolated IdNodeLosesPeers",
+    page: "This node is isolated; n03 (out of reach); ○ db 0/1 up",
+    doctor: "membership",
+    explain: "out_of_reach",
+    library: "lost out_of_reach, isolated",
+};
+
+const CRASHED: Readings = Readings {
+    table: "10.77.0.3 lost Ns ○db",
+    json: "lost, complete, 0 selected",
+    tsv: "",
+    exit_code: "0",
+    service_filter: "",
+    hosts_script: "exit 0",
+    diff: "-",
+    watch: "- lost",
+    handler: "n03 is down",
+    services: "unreachable, exit 0",
+    dns: "NOERROR aa 0",
+    peers_json: "lost, complete",
+    targets: "lost",
+    events: "lost lost",
+    alerts: "IdNodeDown",
+    page: "n03 (lost); ○ db 0/1 up",
+    doctor: "no fault",
+    explain: "lost",
+    library: "lost lost, member",
+};
+
+/// The database is gone for a good reason, and nothing misses it.
+const EXCUSED: Readings = Readings {
+    table: "",
+    json: "complete, 0 selected",
+    services: "exit 0",
+    dns: "NXDOMAIN aa 0",
+    peers_json: "complete",
+    targets: "",
+    alerts: "",
+    page: "All is well",
+    ..CRASHED
+};
+
+const LEFT: Readings = Readings {
+    table: "10.77.0.3 left Ns",
+    json: "left, complete, 0 selected",
+    watch: "- left",
+    handler: "",
+    peers_json: "left, complete",
+    events: "left left",
+    explain: "left",
+    library: "left left, member",
+    ..EXCUSED
+};
+
+const SITUATIONS: &[Situation] = &[
+    Situation {
+        name: "truth-two-cards",
+        shows: "the database advertises the second of two networks, and the observer restarts",
+        prepare: two_cards,
+        happen: |_| Ok(()),
+        expected: Readings {
+            table: "10.78.0.3 up now ●db",
+            json: "10.78.0.3 here, complete, 1 selected",
+            peers_json: "10.78.0.3 here, complete",
+            ..HEALTHY
+        },
+    },
+    Situation {
+        name: "truth-firewall",
+        shows: "the database's firewall starts to drop all but its connections to nodes",
+        prepare: |world| office(world, &[], &[]),
+        happen: |world| {
+            let rule = |ip| format!("{ip} udp sport != {NODE_PORT} drop\n");
+            let ips = [format!("ip daddr {}", addr(3)), format!("ip6 daddr {}", addr6(3))];
+            world.network().filter(&ips.map(rule).concat())?;
+            world.expect(OBSERVER, &["ping", "n03", "--count", "1", "--timeout", "5"], 1).map(drop)
+        },
+        expected: HEALTHY,
+    },
+    Situation {
+        name: "truth-crash",
+        shows: "the database crashes",
+        prepare: |world| office(world, &[], &[]),
+        happen: crash,
+        expected: CRASHED,
+    },
+    Situation {
+        name: "truth-crash-of-two",
+        shows: "the only other machine crashes",
+        prepare: |world| pair(world, &[], &[]),
+        happen: crash,
+        expected: Readings {
+            table: "10.77.0.3 lost Ns ○db",
+            json: "lost, incomplete isolated, 0 selected",
+            watch: "- lost",
+            handler: "n03 is down",
+            peers_json: "lost, incomplete isolated",
+            targets: "lost",
+            events: "lost lost",
+            alerts: "IdNodeDown IdNodeIsolated IdNodeLosesPeers",
+            page: "This node is isolated; n03 (lost); ○ db 0/1 up",
+            explain: "lost",
+            library: "not running",
+            ..CUT_OFF
+        },
+    },
+    Situation {
+        name: "truth-cut-off",
+        shows: "the observer is cut off",
+        prepare: |world| office(world, &[], &[]),
+        happen: cut_off,
+        expected: Readings { alerts: "IdNodeDown IdNodeIsolated IdNodeLosesPeers", ..CUT_OFF },
+    },
+    Situation {
+        name: "truth-self-revoked",
+        shows: "the observer is revoked",
+        prepare: |world| office(world, &[], &[]),
+        happen: |world| world.expect(1, &["revoke", "n02", "n04"], 0).map(drop),
+        expected: Readings {
+            json: "out_of_reach, incomplete revoked, 0 selected",
+            peers_json: "out_of_reach, incomplete revoked",
+            alerts: "IdNodeIsolated IdNodeLosesPeers IdNodeNotMember",
+            page: "This node is revoked; n03 (out of reach); ○ db 0/1 up",
+            doctor: "standing",
+            library: "lost out_of_reach, revoked",
+            ..CUT_OFF
+        },
+    },
+    Situation {
+        name: "truth-self-expired",
+        shows: "the observer is cut off for longer than its lease and its invitation last",
+        prepare: |world| office(world, &[OBSERVER, LIBRARY], &["--expires", "20s"]),
+        happen: |world| {
+            cut_off(world)?;
+            until("the leases and invitations end", || {
+                let members = world.document(1, &["members"])?;
+                Ok(members["members"][2].is_null() && members["invitations"][0].is_null())
+            })?;
+            world.heal(&[OBSERVER, LIBRARY])
+        },
+        expected: Readings {
+            json: "10.77.0.3 here, incomplete expired, 1 selected",
+            exit_code: "3",
+            hosts_script: "exit 3",
+            watch: "+",
+            handler: "n03 is out of reach",
+            services: "up, exit 3",
+            peers_json: "10.77.0.3 here, incomplete expired",
+            events: "back here",
+            alerts: "IdNodeNotMember",
+            page: "This node is expired",
+            doctor: "standing",
+            library: "back here, expired",
+            ..HEALTHY
+        },
+    },
+    Situation {
+        name: "truth-revoked",
+        shows: "the database is revoked",
+        prepare: |world| office(world, &[], &[]),
+        happen: |world| world.expect(1, &["revoke", "n03"], 0).map(drop),
+        expected: Readings {
+            watch: "- revoked",
+            handler: "",
+            events: "lost revoked",
+            explain: "revoked",
+            library: "lost revoked, member",
+            ..EXCUSED
+        },
+    },
+    Situation {
+        name: "truth-lease-ends",
+        shows: "the database is ephemeral, crashes, and its lease ends",
+        prepare: |world| office(world, &[DATABASE], &[]),
+        happen: crash,
+        expected: Readings { explain: "unknown", ..EXCUSED },
+    },
+    Situation {
+        name: "truth-missed-goodbye",
+        shows: "the database leaves while the observer is cut off",
+        prepare: |world| office(world, &[], &[]),
+        happen: |world| {
+            cut_off(world)?;
+            world.stop(&[DATABASE])?;
+            world.heal(&[OBSERVER, LIBRARY])
+        },
+        expected: Readings { watch: "- out of reach", handler: "n03 is out of reach", ..LEFT },
+    },
+    Situation {
+        name: "truth-alone",
+        shows: "the last worker leaves a hub that remembers no gone peers, beside a second daemon",
+        prepare: |world| {
+            pair(world, &["--remember-gone", "0"], LEASED)?;
+            let other =
+                "exec id-node --ephemeral --topic other --topic-secret correct-horse-battery";
+            let other = world.start_shell(OBSERVER, other)?;
+            other.value("ticket").map(|_| vec![other])
+        },
+        happen: |world| world.stop(&[DATABASE]),
+        expected: Readings {
+            table: "",
+            json: "complete, 0 selected",
+            peers_json: "complete",
+            library: "not running",
+            ..LEFT
+        },
+    },
+];
+
+pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
+    SITUATIONS
+        .iter()
+        .map(|it| s(Tier::Ci, it.name, 4, NONE, leak(|world| play(world, it)), it.shows))
+}
+
+fn play(world: &mut World, situation: &Situation) -> Result<Finding> {
+    (1..=LIBRARY).try_for_each(|host| world.fix_port(host))?;
+    let _programs = (situation.prepare)(world)?;
+    let surfaces = Surfaces::watch(world)?;
+    (situation.happen)(world)?;
+    let differences = surfaces.await_readings(world, &situation.expected)?;
+    Ok(Finding::count(differences.len()).noting(differences.join("\n")))
+}
+
+fn flags(host: usize) -> Vec<&'static str> {
+    let own: &[_] = match host {
+        OBSERVER => &["--dns", "127.0.0.1:8600"],
+        DATABASE => &["--tag", "role=db", "--service", "db=5432,check=none"],
+        _ => &[],
+    };
+    [own, &["--no-relay", "--http", "0.0.0.0:9479"]].concat()
+}
+
+/// Starts all four hosts. The `ephemeral` ones get a lease, by an invitation with `more` flags.
+fn office(world: &mut World, ephemeral: &[usize], more: &[&str]) -> Result<Vec<Program>> {
+    world.start(1, &[&["init", "office"], &flags(1)[..]].concat())?;
+    for host in [DATABASE, OBSERVER, LIBRARY] {
+        let name = format!("n{host:02}");
+        let lease = if ephemeral.contains(&host) { [LEASED, more].concat() } else { Vec::new() };
+        let invitation = invitation(world, 1, &[&["--name", &name], &lease[..]].concat())?;
+        match host {
+            LIBRARY => {
+                let bind = format!("{}:{NODE_PORT}", addr(host));
+                let args =
+                    ["member", "--bind", &bind, "--name", &name, "--invitation", &invitation];
+                world.help(host, "library", &args)?;
+            }
+            _ => world.start(host, &[&["join", &invitation], &flags(host)[..]].concat())?,
+        }
+    }
+    await_agreement(world, &[1, OBSERVER, DATABASE])?;
+    until("the program knows all", || Ok(world.member_events("library")?.len() >= 3))?;
+    Ok(Vec::new())
+}
+
+/// Starts only the observer, as the operator, and the database.
+fn pair(world: &mut World, more: &[&str], lease: &[&str]) -> Result<Vec<Program>> {
+    world.start(OBSERVER, &[&["init", "office"], &flags(OBSERVER)[..], more].concat())?;
+    let invitation = invitation(world, OBSERVER, &[&["--name", "n03"], lease].concat())?;
+    world.start(DATABASE, &[&["join", &invitation], &flags(DATABASE)[..]].concat())?;
+    await_agreement(world, &[OBSERVER, DATABASE]).map(|()| Vec::new())
+}
+
+fn two_cards(world: &mut World) -> Result<Vec<Program>> {
+    world.network().add_second_cards(&[OBSERVER, DATABASE])?;
+    office(world, &[], &[])?;
+    world.stop(&[DATABASE])?;
+    world.start(DATABASE, &["--advertise", "10.78.0.3"])?;
+    for _ in 0..4 {
+        world.stop(&[OBSERVER])?;
+        world.start(OBSERVER, &[])?;
+        await_agreement(world, &[1, OBSERVER, DATABASE])?;
+        let ip = read(
+            world.shell(OBSERVER, "id-cli peers --depth 0 --tag role=db --json | jq .peers[].ip"),
+        )?;
+        ensure!(ip == r#""10.78.0.3""#, "after a restart, the address is {ip}");
+    }
+    Ok(Vec::new())
+}
+
+fn crash(world: &mut World) -> Result<()> {
+    world.kill(&[DATABASE]);
+    Ok(())
+}
+
+fn cut_off(world: &mut World) -> Result<()> {
+    world.switch_off(&[OBSERVER, LIBRARY])?;
+    await_standing(world, OBSERVER, "isolated")?;
+    until("the database is out of reach", || {
+        let is_told = world.member_events("library")?.iter().any(|it| it.state == "out_of_reach");
+        Ok(is_told && world.document(OBSERVER, &["explain", "n03"])?["state"] == "out_of_reach")
+    })
+}
+
+/// Returns a command's output on one line.
+fn read(mut command: Command) -> Result<String> {
+    Ok(capture(&mut command)?.split_whitespace().collect::<Vec<_>>().join(" "))
+}
