@@ -30,9 +30,14 @@ impl Extras {
 }
 
 impl GonePeer {
-    /// Returns the last services, all of which are unreachable.
+    /// Returns whether the peer is gone without a reason, as is a member that was never seen.
+    pub fn is_missing(&self) -> bool {
+        PeerState::from_name(self.state).is_none_or(PeerState::is_missing)
+    }
+
+    /// Returns the last services of a missing peer, all of which are unreachable.
     pub fn services(&self) -> Vec<Offer> {
-        offers(&self.tags, PeerState::Lost)
+        if self.is_missing() { offers(&self.tags, PeerState::Lost) } else { Vec::new() }
     }
 
     /// Returns whether the peer was a hub.

@@ -355,6 +355,9 @@ fn clock_fault_reports_direction() {
 fn median_ignores_one_wrong_clock() {
     assert_eq!(faults(&behind(&[3_600, 0, 0])), []);
     assert_eq!(verdict(&behind(&[3_600, 0, 0]), Step::Clock), Verdict::Ok);
+    for offset in [3_600, -3_600] {
+        assert_eq!(verdict(&behind(&[offset, 0]), Step::Clock), Verdict::Warning);
+    }
 }
 
 #[test]

@@ -188,7 +188,7 @@ fn nodes_that_miss_a_leave_learn_of_it() {
     for (fault, hosts) in
         [(Fault::Cut, 1..2), (Fault::Cut, 1..3), (Fault::Stop, 1..2), (Fault::Pause, 1..2)]
     {
-        for (seed, (n, length)) in (0..).zip([(5, 15.0), (5, 400.0), (20, 60.0)]) {
+        for (seed, (n, length)) in (0..).zip([(4, 5.0), (4, 15.0), (5, 400.0), (20, 60.0)]) {
             let leave = Step::new(62.0, Fault::Stop, [n - 1], 0.0);
             let steps = vec![Step::new(60.0, fault.clone(), hosts.clone(), length), leave];
             let history = History { seed, rules: Rules::Secret, layout: Layout::open(n), steps };

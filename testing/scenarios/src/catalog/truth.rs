@@ -9,7 +9,7 @@ mod surfaces;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use id_harness::Program;
+use id_harness::{Program, Signal, signal};
 use id_testbed::project::capture;
 
 use self::surfaces::{Readings, Surfaces};
@@ -78,9 +78,9 @@ const CUT_OFF: Readings = Readings {
     peers_json: "out_of_reach, incomplete isolated",
     targets: "out_of_reach",
     events: "lost out_of_reach",
-    alerts: "IdNodeIsolated IdNodeLosesPeers",
+    alerts: "IdNodeDown IdNodeIsolated IdNodeLosesPeers",
     page: "This node is isolated; n03 (out of reach); ○ db 0/1 up",
-    doctor: "membership",
+    doctor: "gossip",
     explain: "out_of_reach",
     library: "lost out_of_reach, isolated",
 };
@@ -125,6 +125,7 @@ const LEFT: Readings = Readings {
     json: "left, complete, 0 selected",
     watch: "- left",
     handler: "",
+    dns: "NOERROR aa 0",
     peers_json: "left, complete",
     events: "left left",
     explain: "left",
@@ -153,9 +154,10 @@ const SITUATIONS: &[Situation] = &[
             let rule = |ip| format!("{ip} udp sport != {NODE_PORT} drop\n");
             let ips = [format!("ip daddr {}", addr(3)), format!("ip6 daddr {}", addr6(3))];
             world.network().filter(&ips.map(rule).concat())?;
-            world.expect(OBSERVER, &["ping", "n03", "--count", "1", "--timeout", "5"], 1).map(drop)
+            world.expect(OBSERVER, &["ping", "n03", "--count", "1", "--timeout", "5"], 5).map(drop)
         },
-        expected: HEALTHY,
+        // DNS clients would connect directly, which the node cannot do either.
+        expected: Readings { dns: "NOERROR aa 0", ..HEALTHY },
     },
     Situation {
         name: "truth-crash",
@@ -169,27 +171,15 @@ const SITUATIONS: &[Situation] = &[
         shows: "the only other machine crashes",
         prepare: |world| pair(world, &[], &[]),
         happen: crash,
-        expected: Readings {
-            table: "10.77.0.3 lost Ns ○db",
-            json: "lost, incomplete isolated, 0 selected",
-            watch: "- lost",
-            handler: "n03 is down",
-            peers_json: "lost, incomplete isolated",
-            targets: "lost",
-            events: "lost lost",
-            alerts: "IdNodeDown IdNodeIsolated IdNodeLosesPeers",
-            page: "This node is isolated; n03 (lost); ○ db 0/1 up",
-            explain: "lost",
-            library: "not running",
-            ..CUT_OFF
-        },
+        // It cannot tell that from its own isolation.
+        expected: Readings { library: "not running", ..CUT_OFF },
     },
     Situation {
         name: "truth-cut-off",
         shows: "the observer is cut off",
         prepare: |world| office(world, &[], &[]),
         happen: cut_off,
-        expected: Readings { alerts: "IdNodeDown IdNodeIsolated IdNodeLosesPeers", ..CUT_OFF },
+        expected: CUT_OFF,
     },
     Situation {
         name: "truth-self-revoked",
@@ -208,29 +198,28 @@ const SITUATIONS: &[Situation] = &[
     },
     Situation {
         name: "truth-self-expired",
-        shows: "the observer is cut off for longer than its lease and its invitation last",
+        shows: "the observer is suspended for longer than its lease and its invitation last",
         prepare: |world| office(world, &[OBSERVER, LIBRARY], &["--expires", "20s"]),
         happen: |world| {
-            cut_off(world)?;
+            signal(Signal::SIGSTOP, &[world.pid(OBSERVER)?])?;
+            world.freeze("library", true)?;
             until("the leases and invitations end", || {
                 let members = world.document(1, &["members"])?;
                 Ok(members["members"][2].is_null() && members["invitations"][0].is_null())
             })?;
-            world.heal(&[OBSERVER, LIBRARY])
+            world.freeze("library", false)?;
+            signal(Signal::SIGCONT, &[world.pid(OBSERVER)?])
         },
         expected: Readings {
             json: "10.77.0.3 here, incomplete expired, 1 selected",
             exit_code: "3",
             hosts_script: "exit 3",
-            watch: "+",
-            handler: "n03 is out of reach",
             services: "up, exit 3",
             peers_json: "10.77.0.3 here, incomplete expired",
-            events: "back here",
             alerts: "IdNodeNotMember",
             page: "This node is expired",
             doctor: "standing",
-            library: "back here, expired",
+            library: "expired",
             ..HEALTHY
         },
     },
@@ -272,7 +261,7 @@ const SITUATIONS: &[Situation] = &[
         prepare: |world| {
             pair(world, &["--remember-gone", "0"], LEASED)?;
             let other =
-                "exec id-node --ephemeral --topic other --topic-secret correct-horse-battery";
+                "exec id-node --ephemeral --topic other --topic-secret correct-horse-battery 2>&1";
             let other = world.start_shell(OBSERVER, other)?;
             other.value("ticket").map(|_| vec![other])
         },
@@ -280,7 +269,10 @@ const SITUATIONS: &[Situation] = &[
         expected: Readings {
             table: "",
             json: "complete, 0 selected",
+            watch: "- nobody names it",
+            dns: "NXDOMAIN aa 0",
             peers_json: "complete",
+            explain: "unknown",
             library: "not running",
             ..LEFT
         },

@@ -71,6 +71,12 @@ fn name(roster: &Roster, seed: u8) -> &str {
 }
 
 #[test]
+fn member_is_admitted_when_it_uses_its_invitation() {
+    let roster = joined(&after(&office(), 1, &invite(50, None, None)), 50, 5, NOW + 900).unwrap();
+    assert_eq!([4, 5].map(|seed| roster.admitted_at(&id(seed))), [Some(NOW), Some(NOW + 900)]);
+}
+
+#[test]
 fn merging_is_independent_of_order() {
     let base = after(&office(), 1, &invite(50, None, None));
     let mut branches = [

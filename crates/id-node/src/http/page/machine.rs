@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use id_proto::{PeerState, services::Offer};
+use id_proto::services::Offer;
 use id_render::{Extras, GonePeer, Peer, sanitize, text::short_id};
 
 /// A peer's fields for a table row and for the search.
@@ -57,16 +57,15 @@ impl<'a> Machine<'a> {
     }
 
     pub(super) fn gone(peer: &'a GonePeer, extras: &Extras) -> Self {
-        let is_missing = is_missing(peer);
         Self {
             node_id: &peer.node_id,
             name: name(peer.name.as_deref()),
             address: peer.shown_address(),
             status: peer.presence().into(),
-            kind: if is_missing { Kind::Missing } else { Kind::Left },
+            kind: if peer.is_missing() { Kind::Missing } else { Kind::Left },
             seen: peer.seen(extras),
             is_hub: peer.is_hub(),
-            services: if is_missing { peer.services() } else { Vec::new() },
+            services: peer.services(),
             version: peer.shown_version().map(sanitize::text),
             tags: peer.tags_text().as_deref().map(sanitized),
             tags_summary: peer.tags_summary().as_deref().map(sanitized),
@@ -90,11 +89,6 @@ impl Kind {
             Self::Left => "left",
         }
     }
-}
-
-/// Returns whether a peer is gone without a reason, as is a member that was never seen.
-pub(super) fn is_missing(peer: &GonePeer) -> bool {
-    PeerState::from_name(peer.state).is_none_or(PeerState::is_missing)
 }
 
 pub(super) fn address(peer: &Peer, extras: &Extras) -> Option<String> {

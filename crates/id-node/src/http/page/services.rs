@@ -6,7 +6,7 @@ use id_proto::services::{Health, Offer, ServiceName};
 use id_render::{Document, Extras, health_symbol};
 use maud::{Markup, html};
 
-use super::{machine, rows, search::Search};
+use super::{rows, search::Search};
 
 /// Maximum rows. Origin: a guess; ten times what a small fleet runs. The search finds the others.
 const MAX_SERVICES: usize = 1000;
@@ -43,8 +43,7 @@ impl<'a> Services<'a> {
         }
         let live = document.peers.iter().map(|it| (&it.node_id, &it.name, extras.services_of(it)));
         let gone = extras.absence.iter().flat_map(|it| &it.gone);
-        let missing = gone.filter(|it| machine::is_missing(it));
-        let missing = missing.map(|it| (&it.node_id, &it.name, it.services()));
+        let missing = gone.map(|it| (&it.node_id, &it.name, it.services()));
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
         for (node_id, host, offers) in live.chain(missing) {
             for Offer { name, port, health } in offers {

@@ -93,7 +93,7 @@ impl Surfaces {
         let logger = r#"mkdir bin; echo 'echo "$2" >>syslog' >bin/logger; chmod +x bin/logger; touch syslog"#;
         script(world, &format!("{logger}; peers --json >yesterday"))?;
         let streams = [
-            "id-cli watch --every 2 >watch",
+            "id-cli watch --every 2 >watch 2>watch.log",
             "id-cli watch --exec 'sh on-event.sh' 2>handler",
             "curl -sN 127.0.0.1:9479/events >events",
         ];

@@ -1,8 +1,9 @@
 //! Repeats a peer's leave for the nodes that have missed it, and would show the peer as lost.
 //!
 //! A node keeps the signed leave of each gone peer. It broadcasts that again when a neighbour recalls
-//! the peer or still lists it. A node that was off, isolated or in another partition recalls the
-//! peers that it lost meanwhile. Only the peer's own signature turns `lost` into `left`.
+//! the peer or still lists it. A node recalls the peers that it lost while it was off, isolated or in
+//! another partition. In a private network it recalls every lost peer once, because it may not have
+//! noticed a short outage. Only the peer's own signature turns `lost` into `left`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,7 @@ const ROUND_GAP: Duration = Duration::from_secs(30);
 /// failure detection.
 const SAME_OUTAGE: Duration = Duration::from_secs(60);
 /// Maximum number of recalls of one lost peer. Origin: a guess; a partition may heal in steps.
-const MAX_RECALLS: u8 = 2;
+const MAX_RECALLS: u8 = 3;
 
 /// The lost peers that may have left unnoticed. Bounded by the number of gone peers.
 #[derive(Debug, Default)]
