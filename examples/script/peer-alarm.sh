@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command whenever a given peer leaves, or fails to respond twice.
+# Runs a command whenever a given peer leaves, is lost or is revoked.
 #
 # usage: peer-alarm.sh NODE_ID COMMAND…
 #   COMMAND gets two more arguments: the time, and the peer's name with the reason. The name is

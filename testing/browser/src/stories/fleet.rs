@@ -88,7 +88,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
         browser.until("a check fails", &format!("{HEALTH}.includes('web 3/4 up')")).await?;
     fleet.cli("cellar", &["revoke", "stolen", "--yes"])?;
     fleet.cli("web-1", &["drain", "api"])?;
-    let invitation = fleet.cli("cellar", &["invite", "--name", "web-4", "--expires", "2h"])?;
+    let invitation = fleet.cli("cellar", &["invite", "--name", "web-4", "--expires", "100m"])?;
     fleet.nodes[6].kill();
     let is_broken = format!(
         "{N_ROWS} === 11 && {HEALTH}.replace(/\\s+/g, ' ') === '1 machine down: cache (lost). \
@@ -102,7 +102,10 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let views = [
         ("machines", &["cellar self hub", "11 up, 1 gone, 1 revoked"][..]),
         ("services", &["3 of 4", "failing", "unreachable", "id-cli forward"]),
-        ("members", &["stolen - revoked", "web-4 single-use open in 1h5", "cellar operator up"]),
+        (
+            "members",
+            &["stolen - revoked", "web-4 single-use open invitation in 1h", "cellar operator up"],
+        ),
     ];
     for (view, texts) in views {
         browser.open(&format!("{url}?view={view}")).await?;

@@ -149,7 +149,7 @@ impl Members {
             tr role="row" {
                 th scope="row" role="rowheader" { bdi { (sanitize::text(invite.name.as_deref().unwrap_or(UNKNOWN))) } }
                 td role="cell" { @if invite.lease_secs.is_some() { "reusable" } @else { "single-use" } }
-                td role="cell" { "open" }
+                td role="cell" { "open invitation" }
                 td role="cell" { (self.relative(invite.expires)) }
                 td.node role="cell" { (key.fmt_short()) }
             }

@@ -124,6 +124,8 @@ fn heading(query: &Query, column: Column) -> Markup {
 
 /// Renders a machine. `warning` follows an ambiguous name.
 fn row(machine: &Machine<'_>, is_own: bool, warning: Option<&str>) -> Markup {
+    // The machine's page has the commit.
+    let release = machine.version.as_deref().and_then(|it| it.split('+').next());
     html! {
         tr class=[is_own.then_some("own")] role="row" {
             th scope="row" role="rowheader" {
@@ -141,7 +143,7 @@ fn row(machine: &Machine<'_>, is_own: bool, warning: Option<&str>) -> Markup {
             td.tags role="cell" {
                 @for tag in machine.tags_summary.iter().flat_map(|it| it.split_inclusive(',')) { bdi { (tag) } }
             }
-            td role="cell" { bdi { (machine.version.as_deref().unwrap_or(UNKNOWN)) } }
+            td role="cell" { bdi { (release.unwrap_or(UNKNOWN)) } }
             (id_cell(machine.node_id))
         }
     }
