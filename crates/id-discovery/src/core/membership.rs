@@ -3,108 +3,81 @@
 //! Sans-IO: [`Membership::handle`] takes an [`Event`] and the time, and returns the [`Effect`]s to
 //! perform. The same events at the same times give the same effects.
 //!
-//! Components own the state. They take inputs and return decisions, or append to the `outbox`:
+//! Components own the state. They take inputs and return decisions, or append to the `outbox`.
 //!
-//! - `announcer`: signs this node's statements; `schedule` times them, and `duplicate` handles
-//!   another node with the same key.
-//! - `table`, `tombstones`, `presence`: live peers, removed peers, and the states shown for both.
-//! - `record`: the precedence of claims about a peer, and the events of each change.
-//! - `neighbours`, `configured`: the active view, and the operator's bootstrap peers.
-//! - `detector`: pings the neighbours, and tracks this node's own health.
-//! - `suspicions`: SWIM-style suspicion timers.
-//! - `watch_graph`, `challenges`: find the peers without a live watcher, and make them respond.
-//! - `dials`, `verifier`: the queue of all dials, and the choice of peers to verify.
-//! - `digests`, `syncs`: notice that a neighbour's table differs, and fetch the difference.
-//! - `healer`: redials lost peers to heal partitions.
-//! - `budgets`, `audits`: rate limits per peer, and the samples that let long tables exceed them.
-//! - `tags`: fetches and bounds the tag sets that announcements sign by digest.
+//! | module | decides |
+//! |---|---|
+//! | `announce` | what this node signs, and when |
+//! | `table` | which statements are accepted, and which peers are stored |
+//! | `liveness` | which peers are suspected, challenged, removed and redialled |
+//! | `sync` | when a neighbour's table is fetched |
+//! | `dials` | when a dial starts, and which budget pays |
+//! | `tags` | which large tags are fetched and held |
+//! | `view` | which state is shown for each peer |
 //!
-//! [`Membership`] connects them: `admission` handles statements, `links` silent neighbours,
-//! `liveness` suspicions and dials, `topology` neighbours and syncs, and `facade` the calls of the
-//! overlay and the runtime. A call that needs the private state of a component is in its module.
+//! [`Membership`] connects them: `topology` handles changes of the `neighbours`, and `facade` the
+//! calls of the overlay and the runtime. A call that needs the private state of a component is in
+//! its module.
 
-mod admission;
-mod announcer;
-mod audits;
-mod budgets;
-mod challenges;
+mod announce;
 mod config;
-mod configured;
-#[cfg(test)]
-pub(crate) mod decode_cache;
 mod dials;
-mod digests;
-mod duplicate;
 mod event;
 mod facade;
-mod healer;
-mod jitter;
-mod lanes;
-mod links;
 mod liveness;
-mod merge;
 mod neighbours;
 mod outbox;
-mod presence;
-mod record;
-mod refusals;
-mod schedule;
-mod suspicions;
-mod syncs;
+mod sync;
 mod table;
 mod tags;
 #[cfg(test)]
 mod tests;
-mod tombstones;
 mod topology;
-mod verifier;
 pub(crate) mod view;
-mod watch_graph;
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::iroh_base::{PublicKey, RelayUrl, SecretKey};
 
+#[cfg(test)]
+pub(crate) use self::table::decode_cache;
 pub use self::{
-    announcer::OwnFacts,
+    announce::OwnFacts,
     config::MembershipConfig,
     event::{Effect, Event, Moment, Now, RemovalReason, SyncEnd, Verdict},
     outbox::{News, Stats},
-    presence::stated,
-    refusals::Refusal,
-    table::{Entry, Share},
-    view::{Introducer, View},
+    table::{Entry, Share, refusals::Refusal},
+    view::{Introducer, View, presence::stated},
 };
 pub(crate) use self::{
-    announcer::floor_without_record,
+    announce::floor_without_record,
     dials::DialReason,
-    digests::TableStatus,
     event::ProbeResult,
-    presence::REMEMBER_GONE,
+    sync::digests::TableStatus,
     table::ById,
     tags::{TagRequest, TagState},
+    view::presence::REMEMBER_GONE,
 };
 use self::{
-    announcer::{Announcer, Audience},
-    audits::Audits,
-    budgets::{Budget, Budgets},
-    challenges::Challenges,
-    configured::ConfiguredPeers,
-    dials::Dials,
-    digests::TableDigest,
+    announce::{Announcer, Audience, jitter},
+    dials::{Dials, configured::ConfiguredPeers, verifier::Verifier},
     event::Removal,
-    healer::{PartitionHealer, RetryPriority},
+    liveness::{
+        challenges::Challenges,
+        healer::{PartitionHealer, RetryPriority},
+        suspicions::Suspicions,
+    },
     neighbours::Neighbours,
     outbox::Outbox,
-    presence::Presence,
-    suspicions::Suspicions,
-    syncs::Syncs,
-    table::Table,
+    sync::{Syncs, audits::Audits, digests::TableDigest},
+    table::{
+        Table,
+        budgets::{Budget, Budgets},
+        tombstones::{MAX_DEPARTED, Tombstones},
+    },
     tags::TagSets,
-    tombstones::{MAX_DEPARTED, Tombstones},
-    verifier::Verifier,
-    view::{DialTimes, Knowledge},
+    view::{DialTimes, Knowledge, presence::Presence},
 };
 use crate::core::{
     AccessList, failure_detector::FailureDetector, interface::Output, roster::ReservedNames,

@@ -4,12 +4,19 @@
 //! Only the queue decides when a dial starts and which budget pays. An unverified peer's address may
 //! be a third party's, so its introducer's [`Budget::Dial`] pays, and a response refunds that.
 //! Redials of lost peers share one rate. One dial serves all reasons that arise while it is in flight.
+//!
+//! `verifier` chooses the unverified peers to dial, and `configured` holds the bootstrap peers.
+
+pub(super) mod configured;
+pub(super) mod verifier;
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
-use super::{Budget, Effect, Entry, Membership, Now, Removal, RetryPriority, lanes::Lanes};
+use super::{
+    Budget, Effect, Entry, Membership, Now, Removal, RetryPriority, liveness::lanes::Lanes,
+};
 
 /// A request without a result is abandoned after this time, so that a lost result does not leak its
 /// slot. Origin: far longer than any dial may take (10 s).

@@ -3,11 +3,22 @@
 //! Suspicion works as in SWIM. A node whose connection to a neighbour falls silent broadcasts a
 //! suspicion, and the suspect refutes it with a newer announcement, or the accuser retracts it. A
 //! peer that several nodes suspect is removed unless that happens in time. If only one node
-//! suspects it, a few others [challenge](super::challenges) it.
+//! suspects it, a few others [challenge](self::challenges) it.
 //!
 //! Forged suspicions cannot remove a peer that is able to refute them, and no node removes a
 //! neighbour whose connection is alive. As a last resort, a stale peer is probed (see
 //! [`super::dials`]).
+//!
+//! The stages are the submodules. `links` accuses silent neighbours, and `watch_graph` finds peers
+//! that no live neighbour watches. `challenges` makes those respond, and `suspicions` times the
+//! verdict. `healer` redials lost peers afterwards. `lanes` is their timer table.
+
+pub(super) mod challenges;
+pub(super) mod healer;
+pub(super) mod lanes;
+pub(super) mod links;
+pub(super) mod suspicions;
+pub(super) mod watch_graph;
 
 use std::time::Duration;
 
@@ -17,12 +28,14 @@ use id_proto::{
     iroh_base::{EndpointAddr, PublicKey},
 };
 
+use self::challenges::{STAGE_STEPS, Stage};
 use super::{
     Budget, DialReason, Effect, Membership, Moment, Now, Output, Refusal, Removal,
-    challenges::{STAGE_STEPS, Stage},
     event::{ProbeResult, Provenance},
-    record::{Record, State},
-    table::{DialEnd, Dialled},
+    table::{
+        DialEnd, Dialled,
+        record::{Record, State},
+    },
 };
 
 impl Membership {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    Effect, Refusal, Removal, RemovalReason, refusals::Refusals, suspicions::SuspicionCounts,
+    Effect, Refusal, Removal, RemovalReason, liveness::suspicions::SuspicionCounts,
+    table::refusals::Refusals,
 };
 use crate::core::{PeerEvent, interface::Output};
 

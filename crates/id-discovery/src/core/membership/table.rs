@@ -1,9 +1,21 @@
 //! The bounded peer table and its eviction policy.
 //!
 //! Operations take logarithmic time unless documented otherwise.
+//!
+//! The submodules decide what enters it. `admission` takes a statement through the cheap checks, the
+//! sender's `budgets`, the signature, and the precedence of its `record`. `tombstones` keep removed
+//! peers out, `refusals` explains, and `duplicate` handles another node with this node's key.
 
+pub(super) mod admission;
+pub(super) mod budgets;
+#[cfg(test)]
+pub(crate) mod decode_cache;
+pub(super) mod duplicate;
 mod entry;
 mod index;
+pub(super) mod record;
+pub(super) mod refusals;
+pub(super) mod tombstones;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,8 +29,10 @@ use id_proto::{IdRange, iroh_base::PublicKey, limits};
 pub use self::entry::Entry;
 pub(super) use self::entry::{DialEnd, Dialled};
 pub(crate) use self::index::ById;
-use self::index::{ByAge, ByTurn};
-use super::{Moment, Refusal, budgets};
+use self::{
+    index::{ByAge, ByTurn},
+};
+use super::{Moment, Refusal};
 
 /// How many peers count toward the network's size without evidence. Origin: this many give an
 /// announcement interval of half an hour.

@@ -16,7 +16,7 @@ use self::{
     fetches::{AuthorDial, Missing, TagFetches},
     slots::{Claim, NoSlot, TagSlots},
 };
-use super::{Entry, Membership, Now, SyncEnd, View, event::Provenance, lanes::Lanes};
+use super::{Entry, Membership, Now, SyncEnd, View, event::Provenance, liveness::lanes::Lanes};
 
 /// How long a newcomer is held back for its set. Origin: the deliverer's wait, and a few round trips
 /// to other sources.

@@ -30,7 +30,7 @@ mod verification;
 
 use id_proto::{SignedAnnouncement, iroh_base::PublicKey};
 
-use super::{Membership, healer::MAX_LOST};
+use super::{Membership, liveness::healer::MAX_LOST};
 
 impl Membership {
     /// Returns all counters by name, including those of suspicions.

@@ -6,8 +6,8 @@ use id_client::AddressPolicy;
 use id_proto::{Source, iroh_base::PublicKey};
 
 use super::{
-    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd, challenges::STAGE_STEPS,
-    syncs::BATCH,
+    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
+    liveness::challenges::STAGE_STEPS, sync::BATCH,
 };
 use crate::core::{AccessList, roster::ReservedNames, scale::JOIN_TIME};
 

@@ -1,4 +1,10 @@
 //! Immutable snapshots of a membership, and the explanations that are derived from them.
+//!
+//! `presence` decides which state is shown for each peer, and why it is absent. `merge` unites the
+//! views of the networks that a node is in while its secret changes.
+
+pub(super) mod merge;
+pub(super) mod presence;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,17 +18,21 @@ use id_proto::{
     NextDial, PeerEntry, SignedAnnouncement, Source, Statement, Word, iroh_base::PublicKey,
 };
 
+use self::presence::PresenceSnapshot;
 use super::{
     ConfiguredPeers, Entry, Share, Stats,
-    budgets::{Budget, Budgets, author_rate},
-    duplicate::Duplicate,
-    healer::{LOST_FOR, LostPeer},
-    presence::PresenceSnapshot,
-    refusals::{Refusal, Refusals, Refused},
-    suspicions::SuspicionCounts,
-    table::Dialled,
+    liveness::{
+        healer::{LOST_FOR, LostPeer},
+        suspicions::SuspicionCounts,
+    },
+    table::{
+        Dialled,
+        budgets::{Budget, Budgets, author_rate},
+        duplicate::Duplicate,
+        refusals::{Refusal, Refusals, Refused},
+        tombstones::{Tombstone, TombstoneSnapshot},
+    },
     tags::TagSnapshot,
-    tombstones::{Tombstone, TombstoneSnapshot},
 };
 
 /// A snapshot of a membership. Readers may hold it for any time without blocking the writer.

@@ -18,11 +18,11 @@ use crate::core::{
     Bucket, PeerBuckets, Rate, make_room,
     membership::{
         SyncEnd, Table,
-        budgets::{DIALS, MAX_BUDGETED_PEERS},
+        announce::jitter,
         dials::ABANDON_AFTER,
-        jitter,
-        lanes::Lanes,
+        liveness::lanes::Lanes,
         neighbours::Neighbours,
+        table::budgets::{DIALS, MAX_BUDGETED_PEERS},
     },
     with_jitter,
 };

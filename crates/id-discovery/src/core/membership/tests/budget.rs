@@ -11,7 +11,7 @@ use crate::core::{
     Bucket, Rate,
     membership::{
         Effect, Event, MembershipConfig, OwnFacts, Refusal, SyncEnd,
-        budgets::{AUTHOR_BURST, Budget, Budgets, MAX_BUDGETED_PEERS},
+        table::budgets::{AUTHOR_BURST, Budget, Budgets, MAX_BUDGETED_PEERS},
     },
 };
 

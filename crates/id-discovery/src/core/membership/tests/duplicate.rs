@@ -11,7 +11,7 @@ use super::fixture::{
     UNIX_START, World, announced, config, facts, forge, gossip_message, millis, secret, secs,
 };
 use crate::core::membership::{
-    Effect, Event, Membership, Now, OwnFacts, announcer::floor_without_record,
+    Effect, Event, Membership, Now, OwnFacts, announce::floor_without_record,
 };
 
 /// Nodes with the same key, in a network that delivers each one's messages to the other.

@@ -12,8 +12,9 @@ use super::fixture::{
     Peer, VERIFY_GAP, World, effects_of, forge, gossip_message, probed, secret, secs,
 };
 use crate::core::membership::{
-    Event, Refusal, budgets::AUTHOR_BURST, healer::LOST_FOR, refusals::MAX_REFUSED,
-    tombstones::MAX_DEPARTED,
+    Event, Refusal,
+    liveness::healer::LOST_FOR,
+    table::{budgets::AUTHOR_BURST, refusals::MAX_REFUSED, tombstones::MAX_DEPARTED},
 };
 
 fn explained(world: &mut World, peer: PublicKey) -> Explanation<SignedAnnouncement> {

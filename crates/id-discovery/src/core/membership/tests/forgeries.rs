@@ -5,7 +5,7 @@ use id_proto::{
 };
 
 use super::fixture::{Peer, World, forge, gossip_message, millis, secret, secs};
-use crate::core::membership::{Effect, Event, Refusal, budgets::MAX_BUDGETED_PEERS};
+use crate::core::membership::{Effect, Event, Refusal, table::budgets::MAX_BUDGETED_PEERS};
 
 /// The burst of forgeries in unknown names per neighbour.
 const STRANGERS: u64 = 64;

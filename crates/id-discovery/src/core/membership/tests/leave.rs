@@ -12,7 +12,7 @@ use super::fixture::{
 };
 use crate::core::membership::{
     Effect, Entry, Event, Now, Refusal, Removal, RemovalReason,
-    tombstones::{MAX_DEPARTED, Tombstones},
+    table::tombstones::{MAX_DEPARTED, Tombstones},
 };
 
 /// The maximum number of tombstones in these tests.

@@ -8,7 +8,7 @@ use id_proto::iroh_base::PublicKey;
 use super::fixture::{Peer, World, announced, asked_for_table, effects_of, probed, secs};
 use crate::core::membership::{
     Effect, Event, SyncEnd,
-    healer::{GAP, LOST_FOR, MAX_LOST},
+    liveness::healer::{GAP, LOST_FOR, MAX_LOST},
 };
 
 fn joined(effects: &[Effect]) -> Vec<PublicKey> {

@@ -18,7 +18,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::fixture::{facts, secret, secs};
 use crate::core::membership::{
-    Effect, Event, Membership, MembershipConfig, Now, RemovalReason, budgets::quota,
+    Effect, Event, Membership, MembershipConfig, Now, RemovalReason, table::budgets::quota,
 };
 
 /// Neighbours; the last one is the attacker's.

@@ -14,19 +14,19 @@ use crate::core::{
 
 /// Maximum number of known authors with a recorded refusal, and of unknown ones. Origin: a guess;
 /// 64 kB in all, and an operator asks about a handful.
-pub(super) const MAX_REFUSED: usize = 256;
+pub(in crate::core::membership) const MAX_REFUSED: usize = 256;
 
 /// A recorded refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Refused {
-    pub(super) reason: Refusal,
+pub(in crate::core::membership) struct Refused {
+    pub(in crate::core::membership) reason: Refusal,
     /// The peer that delivered the statement; `None` if it answered a dial.
-    pub(super) by: Option<PublicKey>,
-    pub(super) at: Duration,
+    pub(in crate::core::membership) by: Option<PublicKey>,
+    pub(in crate::core::membership) at: Duration,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Refusals {
+pub(in crate::core::membership) struct Refusals {
     known: BTreeMap<PublicKey, Refused>,
     unknown: BTreeMap<PublicKey, Refused>,
 }
@@ -34,21 +34,26 @@ pub(super) struct Refusals {
 impl Refusals {
     /// Records a refusal. An author `is_known` if it is in the table, has a tombstone, or is
     /// configured.
-    pub(super) fn note(&mut self, author: PublicKey, is_known: bool, refused: Refused) {
+    pub(in crate::core::membership) fn note(
+        &mut self,
+        author: PublicKey,
+        is_known: bool,
+        refused: Refused,
+    ) {
         let recent = if is_known { &mut self.known } else { &mut self.unknown };
         make_room(recent, MAX_REFUSED, &author, |refused| refused.at);
         recent.insert(author, refused);
     }
 
     /// Returns the author's last refusal.
-    pub(super) fn last(&self, author: &PublicKey) -> Option<Refused> {
+    pub(in crate::core::membership) fn last(&self, author: &PublicKey) -> Option<Refused> {
         let both = [&self.known, &self.unknown].into_iter();
         both.filter_map(|recent| recent.get(author)).max_by_key(|it| it.at).copied()
     }
 
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
-    pub(super) fn check_invariants(&self) {
+    pub(in crate::core::membership) fn check_invariants(&self) {
         assert!(self.known.len().max(self.unknown.len()) <= MAX_REFUSED);
     }
 }

@@ -12,19 +12,26 @@ use id_proto::{
 #[cfg(test)]
 use super::decode_cache::{decode, verify};
 use super::{
-    Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
+    EvictionPriority,
     budgets::{Budget, author_rate},
-    challenges::Stage,
-    event::{Provenance, valid_for},
     record::State,
     refusals::Refused,
-    syncs::BATCH,
-    table::EvictionPriority,
-    verifier::VERIFY_AFTER,
+};
+use crate::core::membership::{
+    Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
+    dials::verifier::VERIFY_AFTER,
+    event::{Provenance, valid_for},
+    liveness::challenges::Stage,
+    sync::BATCH,
 };
 
 impl Membership {
-    pub(super) fn on_gossip(&mut self, message: &[u8], from: PublicKey, now: Now) {
+    pub(in crate::core::membership) fn on_gossip(
+        &mut self,
+        message: &[u8],
+        from: PublicKey,
+        now: Now,
+    ) {
         if !self.access.admits(&from) {
             return self.out.stats.count_refusal(Refusal::Denied);
         }
@@ -48,7 +55,12 @@ impl Membership {
     }
 
     /// Handles one entry of a sync response from `by`.
-    pub(super) fn on_sync_entry(&mut self, item: &[u8], by: PublicKey, now: Now) {
+    pub(in crate::core::membership) fn on_sync_entry(
+        &mut self,
+        item: &[u8],
+        by: PublicKey,
+        now: Now,
+    ) {
         if !self.access.admits(&by) {
             return self.out.stats.count_refusal(Refusal::Denied);
         }
@@ -155,7 +167,12 @@ impl Membership {
 
     /// Handles an announcement that an operator imports. It passes the usual checks. Its age comes
     /// from its timestamp, so importing does not make it fresher.
-    pub(super) fn on_import(&mut self, signed: &[u8], by: PublicKey, now: Now) {
+    pub(in crate::core::membership) fn on_import(
+        &mut self,
+        signed: &[u8],
+        by: PublicKey,
+        now: Now,
+    ) {
         let verdict = if self.access.is_operator(&by) {
             match UnverifiedAnnouncement::decode(signed) {
                 Ok(announcement) => {
@@ -178,7 +195,7 @@ impl Membership {
     }
 
     /// Accepts or refuses an announcement. All announcements go through here.
-    pub(super) fn admit_announcement(
+    pub(in crate::core::membership) fn admit_announcement(
         &mut self,
         announcement: UnverifiedAnnouncement,
         via: Provenance,
@@ -328,7 +345,7 @@ impl Membership {
     }
 
     /// Verifies a signature, unless the sender has exhausted its budget for bad signatures.
-    pub(super) fn check_signature<T: Statement + Clone + 'static>(
+    pub(in crate::core::membership) fn check_signature<T: Statement + Clone + 'static>(
         &mut self,
         statement: Unverified<T>,
         via: Provenance,
@@ -400,7 +417,11 @@ impl Membership {
     }
 
     /// Checks the network, the author and the timestamp of a statement.
-    pub(super) fn check_origin<T: Statement>(&self, claimed: &T, now: Now) -> Result<(), Refusal> {
+    pub(in crate::core::membership) fn check_origin<T: Statement>(
+        &self,
+        claimed: &T,
+        now: Now,
+    ) -> Result<(), Refusal> {
         let author = claimed.author();
         if claimed.network_tag() != self.config.network_tag {
             return Err(Refusal::OtherNetwork);

@@ -9,15 +9,18 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Entry, Membership, jitter, neighbours::FEW_NEIGHBOURS, table::Dialled};
-use crate::core::{make_room, overlay::ACTIVE_VIEW};
+use crate::core::{
+    make_room,
+    membership::{Entry, Membership, announce::jitter, neighbours::FEW_NEIGHBOURS, table::Dialled},
+    overlay::ACTIVE_VIEW,
+};
 
 /// How long a lost peer is redialled. Origin: a guess; a machine that was off for a month is set up
 /// anew.
-pub(super) const LOST_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(in crate::core::membership) const LOST_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Minimum gap between two redials by this node; a quarter of it after a recent loss. Origin: a
 /// dial of a dead peer takes as long.
-pub(super) const GAP: Duration = Duration::from_secs(10);
+pub(in crate::core::membership) const GAP: Duration = Duration::from_secs(10);
 /// The shortest interval for one peer. Origin: with jitter and a merge, lists are right in 45 s.
 const INTERVAL: Duration = Duration::from_secs(25);
 /// How long after a loss dials are shorter and more frequent. Origin: most outages end by then.
@@ -27,12 +30,12 @@ const RECENT: Duration = Duration::from_secs(300);
 const INTERVAL_DIVISOR: u32 = 4320;
 /// Maximum number of lost peers. Origin: more than a node of a large network dials within
 /// [`LOST_FOR`].
-pub(super) const MAX_LOST: usize = 256;
+pub(in crate::core::membership) const MAX_LOST: usize = 256;
 
 /// The evidence that a lost peer was real and can be dialled. Keys and addresses are free, so Sybil
 /// identities must not displace former neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum RetryPriority {
+pub(in crate::core::membership) enum RetryPriority {
     /// It held the secret.
     Member,
     /// It answered a dial.
@@ -43,15 +46,15 @@ pub(super) enum RetryPriority {
 
 /// A lost peer and its redial schedule.
 #[derive(Debug, Clone)]
-pub(super) struct LostPeer {
-    pub(super) entry: Arc<Entry>,
+pub(in crate::core::membership) struct LostPeer {
+    pub(in crate::core::membership) entry: Arc<Entry>,
     priority: RetryPriority,
     /// Until this time the peer may just have changed its neighbours.
-    pub(super) since: Duration,
+    pub(in crate::core::membership) since: Duration,
     has_left: bool,
-    pub(super) dial_at: Duration,
+    pub(in crate::core::membership) dial_at: Duration,
     /// The result of the last dial since the loss.
-    pub(super) last_dial: Option<Dialled>,
+    pub(in crate::core::membership) last_dial: Option<Dialled>,
 }
 
 impl LostPeer {
@@ -69,59 +72,70 @@ impl LostPeer {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct PartitionHealer(BTreeMap<PublicKey, LostPeer>);
+pub(in crate::core::membership) struct PartitionHealer(BTreeMap<PublicKey, LostPeer>);
 
 impl PartitionHealer {
     /// Returns the peers that vanished without a leave.
-    pub(super) fn missing(&self) -> impl Iterator<Item = (&PublicKey, &LostPeer)> {
+    pub(in crate::core::membership) fn missing(
+        &self,
+    ) -> impl Iterator<Item = (&PublicKey, &LostPeer)> {
         self.0.iter().filter(|(_, it)| !it.has_left)
     }
 
-    pub(super) fn is_missing(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_missing(&self, peer: &PublicKey) -> bool {
         self.0.get(peer).is_some_and(|it| !it.has_left)
     }
 
-    pub(super) fn entry(&self, peer: &PublicKey) -> Option<&Entry> {
+    pub(in crate::core::membership) fn entry(&self, peer: &PublicKey) -> Option<&Entry> {
         self.0.get(peer).map(|it| &*it.entry)
     }
 
     /// Stops redialling a peer. Returns whether it was lost.
-    pub(super) fn found(&mut self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn found(&mut self, peer: &PublicKey) -> bool {
         self.0.remove(peer).is_some()
     }
 
-    pub(super) fn on_left(&mut self, peer: PublicKey) {
+    pub(in crate::core::membership) fn on_left(&mut self, peer: PublicKey) {
         self.0.entry(peer).and_modify(|it| it.has_left = true);
     }
 
     /// Forgets the peers that have been gone for too long, and the ones that `admits` rejects.
-    pub(super) fn keep(&mut self, admits: impl Fn(&PublicKey) -> bool, now: Duration) {
+    pub(in crate::core::membership) fn keep(
+        &mut self,
+        admits: impl Fn(&PublicKey) -> bool,
+        now: Duration,
+    ) {
         let until = |it: &LostPeer| it.since + if it.has_left { RECENT } else { LOST_FOR };
         self.0.retain(|peer, it| admits(peer) && now < until(it));
     }
 
-    pub(super) fn is_recent(&self, peer: &PublicKey, now: Duration) -> bool {
+    pub(in crate::core::membership) fn is_recent(&self, peer: &PublicKey, now: Duration) -> bool {
         self.0.get(peer).is_some_and(|it| now < it.since + RECENT)
     }
 
     /// Returns whether the peer is not yet overdue, and may just have other neighbours now.
-    pub(super) fn expects(&self, peer: &PublicKey, now: Duration) -> bool {
+    pub(in crate::core::membership) fn expects(&self, peer: &PublicKey, now: Duration) -> bool {
         self.0.get(peer).is_some_and(|it| now < it.since)
     }
 
     /// Returns whether the peer was a neighbour, and has not been heard since.
-    pub(super) fn was_neighbour(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn was_neighbour(&self, peer: &PublicKey) -> bool {
         self.0.get(peer).is_some_and(|it| it.priority == RetryPriority::Neighbour)
     }
 
-    pub(super) fn note_dial(&mut self, peer: PublicKey, dialled: Dialled) {
+    pub(in crate::core::membership) fn note_dial(&mut self, peer: PublicKey, dialled: Dialled) {
         self.0.entry(peer).and_modify(|it| it.last_dial = Some(dialled));
     }
 }
 
 impl Membership {
     /// Redials the peer from `since` on. Without gossip there is no overlay to heal.
-    pub(super) fn lose(&mut self, entry: Arc<Entry>, priority: RetryPriority, since: Duration) {
+    pub(in crate::core::membership) fn lose(
+        &mut self,
+        entry: Arc<Entry>,
+        priority: RetryPriority,
+        since: Duration,
+    ) {
         if !self.config.gossip {
             return;
         }
@@ -141,7 +155,11 @@ impl Membership {
     }
 
     /// Schedules the peer's next dial. If this one is needed, returns the gap that must follow it.
-    pub(super) fn on_redial_due(&mut self, peer: PublicKey, now: Duration) -> Option<Duration> {
+    pub(in crate::core::membership) fn on_redial_due(
+        &mut self,
+        peer: PublicKey,
+        now: Duration,
+    ) -> Option<Duration> {
         let is_needed = match self.healer.is_missing(&peer) {
             // An isolated node dials the peers in its table anyway.
             true => !(self.is_isolated() && self.table.contains(&peer)),

@@ -5,32 +5,35 @@ use std::{collections::BTreeSet, sync::Arc};
 use id_proto::iroh_base::PublicKey;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct ConfiguredPeers {
+pub(in crate::core::membership) struct ConfiguredPeers {
     /// Shared with views.
     peers: Arc<BTreeSet<PublicKey>>,
     elsewhere: BTreeSet<PublicKey>,
 }
 
 impl ConfiguredPeers {
-    pub(super) fn new(peers: BTreeSet<PublicKey>) -> Self {
+    pub(in crate::core::membership) fn new(peers: BTreeSet<PublicKey>) -> Self {
         Self { peers: Arc::new(peers), elsewhere: BTreeSet::new() }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &PublicKey> {
+    pub(in crate::core::membership) fn iter(&self) -> impl Iterator<Item = &PublicKey> {
         self.peers.iter()
     }
 
-    pub(super) fn contains(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn contains(&self, peer: &PublicKey) -> bool {
         self.peers.contains(peer)
     }
 
     /// Returns the configured peers that answer from another network.
-    pub(super) fn elsewhere(&self) -> &BTreeSet<PublicKey> {
+    pub(in crate::core::membership) fn elsewhere(&self) -> &BTreeSet<PublicKey> {
         &self.elsewhere
     }
 
     /// Replaces the peers. Returns the dropped ones, or `None` if the set is unchanged.
-    pub(super) fn replace(&mut self, peers: BTreeSet<PublicKey>) -> Option<BTreeSet<PublicKey>> {
+    pub(in crate::core::membership) fn replace(
+        &mut self,
+        peers: BTreeSet<PublicKey>,
+    ) -> Option<BTreeSet<PublicKey>> {
         self.elsewhere.retain(|peer| peers.contains(peer));
         let before = std::mem::replace(&mut self.peers, Arc::new(peers));
         (before != self.peers).then(|| &*before - &*self.peers)
@@ -38,7 +41,12 @@ impl ConfiguredPeers {
 
     /// Records a dial result. Returns whether [`Self::elsewhere`] changed; a dial without a
     /// response never changes it.
-    pub(super) fn on_dial(&mut self, peer: PublicKey, is_elsewhere: bool, is_member: bool) -> bool {
+    pub(in crate::core::membership) fn on_dial(
+        &mut self,
+        peer: PublicKey,
+        is_elsewhere: bool,
+        is_member: bool,
+    ) -> bool {
         is_elsewhere && self.contains(&peer) && self.elsewhere.insert(peer)
             || is_member && self.elsewhere.remove(&peer)
     }

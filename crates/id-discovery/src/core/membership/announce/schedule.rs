@@ -4,8 +4,12 @@
 
 use std::time::Duration;
 
-use super::{Now, budgets::AUTHOR_GAP, jitter};
-use crate::core::{Bucket, Rate, failure_detector::FailureTimeout};
+use super::jitter;
+use crate::core::{
+    Bucket, Rate,
+    failure_detector::FailureTimeout,
+    membership::{Now, table::budgets::AUTHOR_GAP},
+};
 
 /// Minimum gap between refutations, unless the failure timeout needs a shorter one. Origin: about a
 /// fifth of the time that peers wait for one by default.
@@ -23,11 +27,11 @@ const KEPT_FOR_RESTART: u32 = 1;
 const TRAVEL_SLACK: Duration = Duration::from_secs(1);
 /// The time that one announcement is charged against the rate limit.
 const CHARGE: Duration = AUTHOR_GAP.saturating_add(TRAVEL_SLACK);
-/// The rate of tag changes in a private network. Origin: below [`super::budgets::MEMBER_RATE`].
+/// The rate of tag changes in a private network. Origin: below [`crate::core::membership::table::budgets::MEMBER_RATE`].
 const EXPEDITED: Rate = Rate { burst: 8, gap: Duration::from_millis(500) };
 
 #[derive(Debug, Default)]
-pub(super) struct AnnounceSchedule {
+pub(in crate::core::membership) struct AnnounceSchedule {
     /// When the next periodic announcement is due.
     regular_at: Duration,
     /// When an announcement that an event triggered is due.
@@ -52,25 +56,25 @@ pub(super) struct AnnounceSchedule {
 }
 
 impl AnnounceSchedule {
-    pub(super) fn new(now: Now) -> Self {
+    pub(in crate::core::membership) fn new(now: Now) -> Self {
         Self { regular_at: now.mono, ..Self::default() }
     }
 
     /// Schedules a debounced announcement of a change.
-    pub(super) fn on_change(&mut self, now: Now) {
+    pub(in crate::core::membership) fn on_change(&mut self, now: Now) {
         self.want(now.mono + CHANGE_DEBOUNCE);
         self.renewal_at.get_or_insert(now.mono + CHANGE_DEBOUNCE);
     }
 
     /// Sends a change within the higher rate limit of private networks.
-    pub(super) fn expedite(&mut self, now: Now) {
+    pub(in crate::core::membership) fn expedite(&mut self, now: Now) {
         let wait = CHANGE_DEBOUNCE.max(self.expedited.next_in(EXPEDITED, now.mono));
         self.expedited_at.get_or_insert(now.mono + wait);
     }
 
     /// Schedules a refutation. One announcement refutes all earlier suspicions, and peers that
     /// received them exempt it from the rate limit.
-    pub(super) fn refute(&mut self, timeout: FailureTimeout, now: Now) {
+    pub(in crate::core::membership) fn refute(&mut self, timeout: FailureTimeout, now: Now) {
         let gap = REFUTATION_GAP.min(timeout.refutation() / 5);
         let after_gap = self.last_sent.map_or(Duration::ZERO, |last| last + gap);
         let at = now.mono.max(after_gap);
@@ -78,42 +82,42 @@ impl AnnounceSchedule {
     }
 
     /// Returns whether the next announcement is a refutation.
-    pub(super) fn is_refuting(&self) -> bool {
+    pub(in crate::core::membership) fn is_refuting(&self) -> bool {
         self.refutation_at.is_some()
     }
 
     /// Announces again when the peers' rate limit for this key has recovered from a duplicate.
-    pub(super) fn confirm_later(&mut self, now: Now) {
+    pub(in crate::core::membership) fn confirm_later(&mut self, now: Now) {
         self.confirmation_at = Some(now.mono + CHARGE * AUTHOR_BURST);
     }
 
     /// Returns when an announcement was last sent to at least one neighbour.
-    pub(super) fn last_sent(&self) -> Option<Duration> {
+    pub(in crate::core::membership) fn last_sent(&self) -> Option<Duration> {
         self.last_sent
     }
 
     /// Suppresses announcements until the given time.
-    pub(super) fn hold(&mut self, until: Duration) {
+    pub(in crate::core::membership) fn hold(&mut self, until: Duration) {
         self.confirmation_at = None;
         self.held_until = until;
     }
 
     /// Postpones broadcasts until the given time.
-    pub(super) fn defer(&mut self, until: Duration) {
+    pub(in crate::core::membership) fn defer(&mut self, until: Duration) {
         self.deferred_until = until;
     }
 
-    pub(super) fn resume_by(&mut self, at: Duration) {
+    pub(in crate::core::membership) fn resume_by(&mut self, at: Duration) {
         self.deferred_until = self.deferred_until.min(at);
     }
 
     /// Schedules an announcement for `at`, or as soon after it as the rate limit allows.
-    pub(super) fn want(&mut self, at: Duration) {
+    pub(in crate::core::membership) fn want(&mut self, at: Duration) {
         self.wanted_at = Some(self.wanted_at.map_or(at, |wanted| wanted.min(at)));
     }
 
     /// Returns when the next announcement or renewal is due.
-    pub(super) fn next_due(&self) -> Duration {
+    pub(in crate::core::membership) fn next_due(&self) -> Duration {
         let renewal = self.renewal_at.map(|at| at.max(self.held_until));
         renewal.map_or(self.announcement_at(), |at| at.min(self.announcement_at()))
     }
@@ -132,24 +136,30 @@ impl AnnounceSchedule {
     }
 
     /// Returns whether an announcement is due.
-    pub(super) fn is_due(&self, now: Now) -> bool {
+    pub(in crate::core::membership) fn is_due(&self, now: Now) -> bool {
         now.mono >= self.announcement_at()
     }
 
     /// Returns whether a change must be signed for queries before it can be broadcast.
-    pub(super) fn is_renewal_due(&self, now: Now) -> bool {
+    pub(in crate::core::membership) fn is_renewal_due(&self, now: Now) -> bool {
         self.renewal_at.is_some_and(|at| now.mono >= at.max(self.held_until))
     }
 
     /// Records that pending changes were signed.
-    pub(super) fn renewed(&mut self) {
+    pub(in crate::core::membership) fn renewed(&mut self) {
         self.renewal_at = None;
     }
 
     /// Records a broadcast that promised the next one within `interval`. It `was_sent` if the node
     /// has a neighbour. The jitter comes from `seed`, and keeps nodes that start together out of
     /// step.
-    pub(super) fn announced(&mut self, interval: Duration, seed: u64, was_sent: bool, now: Now) {
+    pub(in crate::core::membership) fn announced(
+        &mut self,
+        interval: Duration,
+        seed: u64,
+        was_sent: bool,
+        now: Now,
+    ) {
         let mixed = jitter::spread(seed);
         // Up to an eighth earlier, never later: peers expect it within the announced interval.
         self.regular_at = now.mono + interval - interval * (mixed >> 57) as u32 / 1024;

@@ -1,8 +1,14 @@
 //! Plans syncs: when to fetch a peer's table, and from which peer.
 //!
 //! A node syncs from each new neighbour that may come from another partition, and from a neighbour
-//! whose [digest](super::digests) differs. One timer covers the rest. Its interval triples up to
+//! whose [digest](self::digests) differs. One timer covers the rest. Its interval triples up to
 //! [`PERIOD`], and the shorter ones apply only to neighbours that send no digests.
+//!
+//! `digests` notices the difference, this module starts the sync, and `audits` samples a table that
+//! exceeds its responder's quota.
+
+pub(super) mod audits;
+pub(super) mod digests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +17,8 @@ use std::{
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Neighbours, SyncEnd, Table, digests::Digests};
+use self::digests::Digests;
+use super::{Neighbours, SyncEnd, Table};
 use crate::core::{Bucket, Rate, make_room, scale::Surge};
 
 /// The longest interval of the timer. Origin: a sync of equal tables then costs 30 B/s.

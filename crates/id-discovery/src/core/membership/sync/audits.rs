@@ -13,8 +13,10 @@ use std::{collections::BTreeMap, time::Duration};
 use id_proto::iroh_base::PublicKey;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{Budget, DialReason, Membership, Now};
-use crate::core::make_room;
+use crate::core::{
+    make_room,
+    membership::{Budget, DialReason, Membership, Now},
+};
 
 /// The size of a sample. Origin: its dials add 4 % to the 8,192 entries that it stands for.
 const SIZE: usize = 8;
@@ -35,7 +37,7 @@ const MAX_DRAWS: usize = 8 * SIZE;
 const MAX_RESPONDERS: usize = 16;
 
 #[derive(Debug)]
-pub(super) struct Audits {
+pub(in crate::core::membership) struct Audits {
     rng: StdRng,
     of: BTreeMap<PublicKey, Audit>,
 }
@@ -64,12 +66,17 @@ struct Draw {
 
 impl Audits {
     /// Other nodes must not know `seed`.
-    pub(super) fn new(seed: [u8; 32]) -> Self {
+    pub(in crate::core::membership) fn new(seed: [u8; 32]) -> Self {
         Self { rng: StdRng::from_seed(seed), of: BTreeMap::new() }
     }
 
     /// Records a new peer from the table of `by`.
-    pub(super) fn on_added(&mut self, by: PublicKey, peer: PublicKey, now: Duration) {
+    pub(in crate::core::membership) fn on_added(
+        &mut self,
+        by: PublicKey,
+        peer: PublicKey,
+        now: Duration,
+    ) {
         make_room(&mut self.of, MAX_RESPONDERS, &by, |audit| audit.until);
         let audit = self.of.entry(by).or_default();
         (audit.n_added, audit.until) = (audit.n_added + 1, now + VALID_FOR);
@@ -81,16 +88,16 @@ impl Audits {
     }
 
     /// Returns how many of the peers that `by` has introduced count as verified.
-    pub(super) fn credit(&self, by: &PublicKey) -> usize {
+    pub(in crate::core::membership) fn credit(&self, by: &PublicKey) -> usize {
         self.of.get(by).map_or(0, |audit| audit.n_credited)
     }
 
     #[cfg(test)]
-    pub(super) fn is_drawn(&self, by: &PublicKey, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_drawn(&self, by: &PublicKey, peer: &PublicKey) -> bool {
         self.of.get(by).is_some_and(|audit| audit.draws.contains_key(peer))
     }
 
-    pub(super) fn expire(&mut self, now: Duration) {
+    pub(in crate::core::membership) fn expire(&mut self, now: Duration) {
         self.of.retain(|_, audit| now < audit.until);
     }
 }
@@ -110,7 +117,7 @@ impl Membership {
     }
 
     /// Samples the table that is being read, and queues the dials that are due.
-    pub(super) fn audit(&mut self, now: Now) {
+    pub(in crate::core::membership) fn audit(&mut self, now: Now) {
         let source = self.syncs.source().filter(|_| self.config.verify_gap.is_some());
         let Some(by) = source.filter(|by| self.is_near_quota(by, now.mono)) else { return };
         let Some(audit) = self.audits.of.get_mut(&by) else { return };
@@ -131,7 +138,12 @@ impl Membership {
     }
 
     /// Credits the responder whose sample includes `peer`, if the peer `has_answered`.
-    pub(super) fn on_audited(&mut self, peer: &PublicKey, has_answered: bool, now: Duration) {
+    pub(in crate::core::membership) fn on_audited(
+        &mut self,
+        peer: &PublicKey,
+        has_answered: bool,
+        now: Duration,
+    ) {
         for (by, audit) in &mut self.audits.of {
             match audit.draws.remove(peer) {
                 Some(Draw { worth, .. }) if has_answered => {
@@ -149,7 +161,7 @@ impl Membership {
     }
 
     /// Returns how many peers of `by` count against its quota in a sync.
-    pub(super) fn n_unproven(&self, by: &PublicKey) -> usize {
+    pub(in crate::core::membership) fn n_unproven(&self, by: &PublicKey) -> usize {
         self.table.n_claimed(by).saturating_sub(self.audits.credit(by))
     }
 

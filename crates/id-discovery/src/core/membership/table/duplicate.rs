@@ -44,7 +44,7 @@ pub struct Duplicate {
 
 /// The reaction to a foreign announcement with this node's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Response {
+pub(in crate::core::membership) enum Response {
     /// Override it with a newer announcement.
     Answer,
     /// Stay silent until the given time.
@@ -54,7 +54,7 @@ pub(super) enum Response {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Duplicates {
+pub(in crate::core::membership) struct Duplicates {
     started: Duration,
     n_answers: u32,
     yields_until: Duration,
@@ -63,43 +63,43 @@ pub(super) struct Duplicates {
 }
 
 impl Duplicates {
-    pub(super) fn new(now: Duration) -> Self {
+    pub(in crate::core::membership) fn new(now: Duration) -> Self {
         Self { started: now, ..Self::default() }
     }
 
-    pub(super) fn yields_to_duplicate(&self, now: Duration) -> bool {
+    pub(in crate::core::membership) fn yields_to_duplicate(&self, now: Duration) -> bool {
         now < self.yields_until
     }
 
-    pub(super) fn stop_yielding(&mut self) {
+    pub(in crate::core::membership) fn stop_yielding(&mut self) {
         self.yields_until = Duration::ZERO;
     }
 
     /// Returns the other node, if it was heard recently.
-    pub(super) fn shown(&self, now: Duration) -> Option<&Duplicate> {
+    pub(in crate::core::membership) fn shown(&self, now: Duration) -> Option<&Duplicate> {
         self.last.as_ref().filter(|last| now < last.shown_until)
     }
 
     /// Returns whether the other node has expired since the last call.
-    pub(super) fn expire(&mut self, now: Duration) -> bool {
+    pub(in crate::core::membership) fn expire(&mut self, now: Duration) -> bool {
         let is_shown = self.shown(now).is_some();
         std::mem::replace(&mut self.is_shown, is_shown) && !is_shown
     }
 
     /// Returns whether the other node last announced these addresses.
-    pub(super) fn is_at(&self, addrs: &[TransportAddr]) -> bool {
+    pub(in crate::core::membership) fn is_at(&self, addrs: &[TransportAddr]) -> bool {
         self.last.as_ref().is_some_and(|last| last.addrs == addrs)
     }
 
     /// Keeps reporting the other node until at least the given time.
-    pub(super) fn show_until(&mut self, until: Duration) {
+    pub(in crate::core::membership) fn show_until(&mut self, until: Duration) {
         self.last.iter_mut().for_each(|last| last.shown_until = last.shown_until.max(until));
         self.is_shown = true;
     }
 
     /// Decides on an announcement that was received `age` ago. This node last announced at
     /// `sent_at`.
-    pub(super) fn on_announcement(
+    pub(in crate::core::membership) fn on_announcement(
         &mut self,
         theirs: &PeerAnnouncement,
         own: &PeerAnnouncement,

@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Entry, Stats, TagState, View, presence::PresenceSnapshot, view::Knowledge};
+use super::{Knowledge, presence::PresenceSnapshot};
+use crate::core::membership::{Entry, Stats, TagState, View};
 
 impl View {
     /// Merges this view with `others`, whose networks have or will have the same members. For a

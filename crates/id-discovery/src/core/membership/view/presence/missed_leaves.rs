@@ -15,7 +15,7 @@ use id_proto::{GossipMessage, PeerState, SignedLeave, iroh_base::PublicKey};
 use super::{GonePeer, GonePeers};
 use crate::core::{
     PeerEvent,
-    membership::{Membership, Now, jitter},
+    membership::{Membership, Now, announce::jitter},
 };
 
 /// The delay of the first recalls, and in a large network their least and greatest further delay.

@@ -11,11 +11,11 @@ use std::{sync::Arc, time::Duration};
 use id_proto::iroh_base::PublicKey;
 
 use self::sample::Sample;
-use super::{Entry, Moment, Table};
+use crate::core::membership::{Entry, Moment, Table};
 
 /// Delay before a new peer may be verified. Origin: a guess; peers arrive in batches, and some
 /// leave at once.
-pub(super) const VERIFY_AFTER: Duration = Duration::from_secs(1);
+pub(in crate::core::membership) const VERIFY_AFTER: Duration = Duration::from_secs(1);
 /// Delay before a failed verification is retried. Origin: a guess; a peer that cannot be dialled
 /// stays listed while it announces itself.
 const VERIFY_AGAIN: Duration = Duration::from_secs(600);
@@ -28,7 +28,7 @@ const SETTLED_SLOWDOWN: u32 = 600;
 const ENOUGH_VERIFIED: usize = 8;
 
 #[derive(Debug)]
-pub(super) struct Verifier {
+pub(in crate::core::membership) struct Verifier {
     /// The minimum gap between dials; `None` disables verification.
     gap: Option<Duration>,
     /// The time of the next dial if it is urgent, and if it is not.
@@ -41,12 +41,16 @@ pub(super) struct Verifier {
 
 impl Verifier {
     /// Other nodes must not know `seed`.
-    pub(super) fn new(gap: Option<Duration>, seed: [u8; 32], now: Duration) -> Self {
+    pub(in crate::core::membership) fn new(
+        gap: Option<Duration>,
+        seed: [u8; 32],
+        now: Duration,
+    ) -> Self {
         Self { gap, earliest: now, next: now, last_introducer: None, sample: Sample::new(seed) }
     }
 
     /// Returns the time of the next dial, if verification is enabled and any peer is unverified.
-    pub(super) fn due(&self, table: &Table) -> Option<Duration> {
+    pub(in crate::core::membership) fn due(&self, table: &Table) -> Option<Duration> {
         let gap = self.gap?;
         let due = match table.is_nearly_full() {
             true => self.earliest,
@@ -60,7 +64,7 @@ impl Verifier {
     }
 
     /// Returns the peer to verify now, and postpones its next turn. `may_dial` filters introducers.
-    pub(super) fn poll(
+    pub(in crate::core::membership) fn poll(
         &mut self,
         table: &mut Table,
         may_dial: impl Fn(&PublicKey) -> bool,
@@ -84,7 +88,7 @@ impl Verifier {
     }
 
     /// Records that the peer has answered a dial.
-    pub(super) fn on_answered(&mut self, peer: &PublicKey, table: &mut Table) {
+    pub(in crate::core::membership) fn on_answered(&mut self, peer: &PublicKey, table: &mut Table) {
         self.sample.on_answered(peer);
         table.set_estimate(self.sample.estimate());
     }

@@ -4,22 +4,24 @@ use std::time::Duration;
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{Membership, Now, Output, TableStatus, neighbours::Silence};
-use crate::core::failure_detector::{FailureTimeout, Findings, LinkCounters};
+use crate::core::{
+    failure_detector::{FailureTimeout, Findings, LinkCounters},
+    membership::{Membership, Now, Output, TableStatus, neighbours::Silence},
+};
 
 /// How long after a pause or isolation a node may list long-dead peers, in steps. Origin: its hold,
 /// and the longest wait for suspects.
-pub(super) const RECOVERY_STEPS: u32 = 40;
+pub(in crate::core::membership) const RECOVERY_STEPS: u32 = 40;
 
 impl Membership {
     /// Returns the failure timeout that applies between this node and `peer`.
-    pub(super) fn timeout_of(&self, peer: &PublicKey) -> FailureTimeout {
+    pub(in crate::core::membership) fn timeout_of(&self, peer: &PublicKey) -> FailureTimeout {
         let own = self.detector.timeout();
         self.table.get(peer).map_or(own, |entry| own.max(entry.timeout()))
     }
 
     /// Returns the unit of timers for `peer`, extended for packet loss.
-    pub(super) fn step_of(&self, peer: &PublicKey) -> Duration {
+    pub(in crate::core::membership) fn step_of(&self, peer: &PublicKey) -> Duration {
         self.timeout_of(peer).step().mul_f64(self.detector.health().slowdown())
     }
 
@@ -88,7 +90,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn on_findings(&mut self, findings: &Findings, now: Now) {
+    pub(in crate::core::membership) fn on_findings(&mut self, findings: &Findings, now: Now) {
         let was_isolated = self.is_isolated();
         for peer in &findings.recovered {
             self.neighbours.on_heard(peer);
@@ -135,7 +137,7 @@ impl Membership {
     }
 
     /// Suspects the silent neighbours, and closes the dead links of live neighbours.
-    pub(super) fn accuse_silent(&mut self, now: Now) {
+    pub(in crate::core::membership) fn accuse_silent(&mut self, now: Now) {
         if !self.may_accuse(now) {
             return;
         }
@@ -162,7 +164,7 @@ impl Membership {
     }
 
     /// Returns whether this node is fit to suspect a peer.
-    pub(super) fn may_accuse(&self, now: Now) -> bool {
+    pub(in crate::core::membership) fn may_accuse(&self, now: Now) -> bool {
         // A node that yields to a duplicate would sign in the other's name.
         self.neighbours.hears_any()
             && self.detector.health().is_healthy(now.mono)
@@ -170,7 +172,7 @@ impl Membership {
     }
 
     /// Marks peers as out of reach while the node is isolated, and resyncs when that ends.
-    pub(super) fn observe_presence(&mut self, now: Now) {
+    pub(in crate::core::membership) fn observe_presence(&mut self, now: Now) {
         if self.is_isolated() && !self.announcer.is_leaving() {
             if self.table.len() > 0 {
                 self.detector.on_isolated(now.mono);
@@ -192,7 +194,7 @@ impl Membership {
     }
 
     /// Records a sign of life, and reports the peer as back if it was out of reach.
-    pub(super) fn on_sign_of_life(&mut self, peer: &PublicKey) {
+    pub(in crate::core::membership) fn on_sign_of_life(&mut self, peer: &PublicKey) {
         if self.presence.is_out_of_reach(peer) {
             self.transition(peer, |this| this.presence.on_alive(peer));
         }

@@ -9,14 +9,17 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use id_proto::{IdPrefix, iroh_base::PublicKey};
 
-use super::{
-    Budget, DialReason, Entry, Membership, Moment, Now, jitter, links::RECOVERY_STEPS,
-    tombstones::MAX_DEPARTED, watch_graph::WatchGraph,
+use super::{links::RECOVERY_STEPS, watch_graph::WatchGraph};
+use crate::core::{
+    Bucket, Rate,
+    membership::{
+        Budget, DialReason, Entry, Membership, Moment, Now, announce::jitter,
+        table::tombstones::MAX_DEPARTED,
+    },
 };
-use crate::core::{Bucket, Rate};
 
 /// The time for a response to a recall or a dial, in steps. Origin: that for a ping.
-pub(super) const STAGE_STEPS: u32 = 2;
+pub(in crate::core::membership) const STAGE_STEPS: u32 = 2;
 
 /// The rate of a node's recalls and dials. Origin: a thousand peers take 20 s.
 const RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(20) };
@@ -33,7 +36,7 @@ const READS_PER_TOKEN: u32 = 256;
 
 /// The next action of a challenge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(in crate::core::membership) enum Stage {
     /// Wait for this node's turn, which each scan recomputes, and then recall.
     Turn,
     Recall,
@@ -67,7 +70,7 @@ impl Challenge {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Challenges {
+pub(in crate::core::membership) struct Challenges {
     open: BTreeMap<PublicKey, Challenge>,
     budget: Bucket,
     first_recalls: Bucket,
@@ -81,17 +84,17 @@ pub(super) struct Challenges {
     scan_wanted: Option<Duration>,
     scan_at: Duration,
     /// The last mass failure. Earlier releases name no watchers, and must be heard after one.
-    pub(super) mass_failure: Option<Moment>,
+    pub(in crate::core::membership) mass_failure: Option<Moment>,
 }
 
 impl Challenges {
     /// Records that the table or the neighbours have changed.
-    pub(super) fn on_change(&mut self) {
+    pub(in crate::core::membership) fn on_change(&mut self) {
         self.scan_by(Duration::ZERO);
     }
 
     /// Requests a scan by `at`.
-    pub(super) fn scan_by(&mut self, at: Duration) {
+    pub(in crate::core::membership) fn scan_by(&mut self, at: Duration) {
         self.scan_wanted = Some(self.scan_wanted.map_or(at, |wanted| wanted.min(at)));
     }
 
@@ -100,21 +103,27 @@ impl Challenges {
     }
 
     /// Returns since when the peer is in doubt.
-    pub(super) fn since(&self, peer: &PublicKey) -> Option<Duration> {
+    pub(in crate::core::membership) fn since(&self, peer: &PublicKey) -> Option<Duration> {
         self.open.get(peer).map(|challenge| challenge.since)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::core::membership) fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
     /// Returns whether a recall of the peer is unanswered.
-    pub(super) fn awaits(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn awaits(&self, peer: &PublicKey) -> bool {
         self.open.get(peer).is_some_and(|it| matches!(it.stage, Stage::Dial | Stage::Accuse))
     }
 
     /// Challenges the announcement `seq`, from `stage` at `due` on, unless that is under way.
-    pub(super) fn dispute(&mut self, peer: PublicKey, seq: u64, stage: Stage, due: Duration) {
+    pub(in crate::core::membership) fn dispute(
+        &mut self,
+        peer: PublicKey,
+        seq: u64,
+        stage: Stage,
+        due: Duration,
+    ) {
         let is_new = self.open.get(&peer).is_none_or(|it| it.disputed.is_none());
         if is_new && self.open.len() < MAX_DEPARTED {
             let since = self.since(&peer).unwrap_or(due);
@@ -125,7 +134,7 @@ impl Challenges {
 
     /// Disputes the removal of a peer that `by` still lists. Half of the slots stay free for listed
     /// peers.
-    pub(super) fn dispute_removal(
+    pub(in crate::core::membership) fn dispute_removal(
         &mut self,
         peer: PublicKey,
         seq: u64,
@@ -139,19 +148,28 @@ impl Challenges {
     }
 
     /// Returns the node that has paid for the pending recall of a removed peer.
-    pub(super) fn payer(&self, peer: &PublicKey) -> Option<PublicKey> {
+    pub(in crate::core::membership) fn payer(&self, peer: &PublicKey) -> Option<PublicKey> {
         self.open.get(peer).filter(|it| it.stage != Stage::Recall)?.payer
     }
 
     /// Disputes the announcements of `entries`, starting with a recall.
-    pub(super) fn recall<'a>(&mut self, entries: impl Iterator<Item = &'a Arc<Entry>>, now: Now) {
+    pub(in crate::core::membership) fn recall<'a>(
+        &mut self,
+        entries: impl Iterator<Item = &'a Arc<Entry>>,
+        now: Now,
+    ) {
         for entry in entries {
             self.dispute(entry.node_id(), entry.announcement.seq, Stage::Recall, now.mono);
         }
     }
 
     /// Records another node's recall, whose response may take `until` this time.
-    pub(super) fn on_recall(&mut self, peer: PublicKey, disputed: Option<u64>, until: Duration) {
+    pub(in crate::core::membership) fn on_recall(
+        &mut self,
+        peer: PublicKey,
+        disputed: Option<u64>,
+        until: Duration,
+    ) {
         if let Some(it) = self.open.get_mut(&peer) {
             (it.recalled, it.recalled_until) = (disputed.or(it.recalled), until);
         }
@@ -163,7 +181,7 @@ impl Challenges {
     }
 
     /// Records a sign of life. The next scan decides whether the peer stays in doubt.
-    pub(super) fn on_response(&mut self, peer: &PublicKey, now: Duration) {
+    pub(in crate::core::membership) fn on_response(&mut self, peer: &PublicKey, now: Duration) {
         if let Some(old) = self.open.remove(peer).filter(|it| it.disputed.is_none()) {
             let (n_responses, recalled_until) = (old.n_responses + 1, old.recalled_until);
             let new = Challenge::new(Stage::Turn, Duration::MAX, now, None);
@@ -171,12 +189,12 @@ impl Challenges {
         }
     }
 
-    pub(super) fn on_removed(&mut self, peer: &PublicKey) {
+    pub(in crate::core::membership) fn on_removed(&mut self, peer: &PublicKey) {
         self.open.remove(peer);
         self.on_change();
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(in crate::core::membership) fn clear(&mut self) {
         self.open.clear();
         self.on_change();
     }
@@ -185,7 +203,7 @@ impl Challenges {
         self.next.map(|next| next.max(self.pass_at))
     }
 
-    pub(super) fn due(&self) -> Option<Duration> {
+    pub(in crate::core::membership) fn due(&self) -> Option<Duration> {
         self.next_pass().into_iter().chain(self.scan_due()).min()
     }
 }
@@ -194,7 +212,12 @@ impl Membership {
     /// Joins the challenge that a neighbour has just begun. The doubt counts from now, or that
     /// neighbour's suspicion would look like one of a witness. After a mass failure, however, this
     /// node has probably missed the witnesses. A small network takes any two crashes for such a failure.
-    pub(super) fn follow_challenge(&mut self, peer: PublicKey, seq: u64, now: Now) {
+    pub(in crate::core::membership) fn follow_challenge(
+        &mut self,
+        peer: PublicKey,
+        seq: u64,
+        now: Now,
+    ) {
         self.await_response(peer, seq, Stage::Dial, now);
         let is_recent = |at: Moment| at.age(now.mono) < self.step_of(&peer) * RECOVERY_STEPS;
         if !(self.is_large() && self.challenges.mass_failure.is_some_and(is_recent)) {
@@ -203,7 +226,7 @@ impl Membership {
     }
 
     /// Scans the table if it has changed, and advances the challenges that are due.
-    pub(super) fn run_challenges(&mut self, now: Now) {
+    pub(in crate::core::membership) fn run_challenges(&mut self, now: Now) {
         if now.mono < self.detector.health().overloaded_until() {
             return;
         }

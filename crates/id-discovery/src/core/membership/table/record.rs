@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use id_proto::{PeerState, iroh_base::PublicKey};
 
-use super::{Membership, Refusal, Removal, TagState};
-use crate::core::{Peer, PeerEvent};
+use crate::core::{
+    Peer, PeerEvent,
+    membership::{Membership, Refusal, Removal, TagState},
+};
 
 /// The liveness of a peer, in ascending precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum State {
+pub(in crate::core::membership) enum State {
     Alive,
     Suspect,
     Dead,
@@ -19,15 +21,15 @@ pub(super) enum State {
 /// A claim about a peer. As in SWIM, section 4.2, the higher sequence number wins, and then the
 /// worse state. Only the peer itself can sign a higher number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Record {
-    pub(super) seq: u64,
-    pub(super) state: State,
+pub(in crate::core::membership) struct Record {
+    pub(in crate::core::membership) seq: u64,
+    pub(in crate::core::membership) state: State,
 }
 
 impl Membership {
     /// Returns this node's record of a peer. Present and removed peers are stored apart, because
     /// each kind has its own bound and order of eviction.
-    pub(super) fn record(&self, peer: &PublicKey) -> Option<Record> {
+    pub(in crate::core::membership) fn record(&self, peer: &PublicKey) -> Option<Record> {
         let Some(entry) = self.table.get(peer) else {
             let gone = self.tombstones.get(peer)?;
             let has_left = matches!(gone.reason, Removal::Left { .. });
@@ -39,12 +41,16 @@ impl Membership {
     }
 
     /// Returns the sequence number of a peer that is in the table and not suspected.
-    pub(super) fn alive_seq(&self, peer: &PublicKey) -> Option<u64> {
+    pub(in crate::core::membership) fn alive_seq(&self, peer: &PublicKey) -> Option<u64> {
         self.record(peer).filter(|it| it.state == State::Alive).map(|it| it.seq)
     }
 
     /// Checks that the peer's own statement with `seq` takes precedence over its record.
-    pub(super) fn check_precedence(&self, peer: &PublicKey, seq: u64) -> Result<(), Refusal> {
+    pub(in crate::core::membership) fn check_precedence(
+        &self,
+        peer: &PublicKey,
+        seq: u64,
+    ) -> Result<(), Refusal> {
         match self.record(peer).filter(|held| *held >= Record { seq, state: State::Alive }) {
             None => Ok(()),
             Some(held) if held.state >= State::Dead => Err(Refusal::Departed),
@@ -54,7 +60,11 @@ impl Membership {
 
     /// Applies a change that leaves the peer in the table, and emits its events. Departures go
     /// through [`Self::remove`].
-    pub(super) fn transition(&mut self, peer: &PublicKey, change: impl FnOnce(&mut Self)) {
+    pub(in crate::core::membership) fn transition(
+        &mut self,
+        peer: &PublicKey,
+        change: impl FnOnce(&mut Self),
+    ) {
         let before = self.shown(peer);
         let was_lost = before.is_none() && self.was_lost(peer);
         let old = self.alive_seq(peer);
@@ -84,7 +94,7 @@ impl Membership {
     }
 
     /// Returns whether applications last saw the peer as lost.
-    pub(super) fn was_lost(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn was_lost(&self, peer: &PublicKey) -> bool {
         match self.table.get(peer).map(|entry| entry.tags) {
             Some(TagState::Held { is_back }) => is_back,
             Some(_) => self.presence.is_out_of_reach(peer),

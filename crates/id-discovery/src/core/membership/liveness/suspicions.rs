@@ -1,14 +1,14 @@
 //! The open suspicions and their timers. As in Lifeguard, independent confirmations shorten the
-//! timeout, and poor local health extends it. See [`super::liveness`].
+//! timeout, and poor local health extends it. See [`crate::core::membership::liveness`].
 
 use std::{collections::BTreeMap, time::Duration};
 
 use id_proto::{Suspicion, iroh_base::PublicKey};
 
-use super::Moment;
 use crate::core::{
     failure_detector::{FailureTimeout, LocalHealth, MAX_DELAY_STEPS, PeakDelay},
     make_room,
+    membership::Moment,
 };
 
 /// How many independent accusers make a failure certain. Origin: three of five neighbours do not
@@ -72,7 +72,7 @@ pub(crate) struct SuspicionCounts {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Suspicions {
+pub(in crate::core::membership) struct Suspicions {
     suspects: BTreeMap<PublicKey, Suspect>,
     histories: BTreeMap<PublicKey, History>,
     /// When to compute the deadlines again: at the first one, or after a poll interval.
@@ -80,67 +80,67 @@ pub(super) struct Suspicions {
 }
 
 impl Suspicions {
-    pub(super) fn is_suspect(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_suspect(&self, peer: &PublicKey) -> bool {
         self.suspects.contains_key(peer)
     }
 
-    pub(super) fn suspects(&self) -> impl Iterator<Item = &PublicKey> {
+    pub(in crate::core::membership) fn suspects(&self) -> impl Iterator<Item = &PublicKey> {
         self.suspects.keys()
     }
 
     /// Returns since when a suspect is in doubt.
-    pub(super) fn doubted_at(&self, peer: &PublicKey) -> Option<Moment> {
+    pub(in crate::core::membership) fn doubted_at(&self, peer: &PublicKey) -> Option<Moment> {
         self.suspects.get(peer).map(|it| Moment::at(it.doubted_at))
     }
 
-    pub(super) fn n_suspects(&self) -> usize {
+    pub(in crate::core::membership) fn n_suspects(&self) -> usize {
         self.suspects.len()
     }
 
     /// Returns whether `by` suspects the peer.
-    pub(super) fn is_by(&self, by: &PublicKey, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_by(&self, by: &PublicKey, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.by.contains_key(by))
     }
 
     /// Returns whether further suspicions of the peer would change nothing.
-    pub(super) fn is_certain(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_certain(&self, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.by.len() >= CERTAIN)
     }
 
     /// Returns whether [`Self::note`] would ignore this suspicion.
-    pub(super) fn is_redundant(&self, it: &Suspicion) -> bool {
+    pub(in crate::core::membership) fn is_redundant(&self, it: &Suspicion) -> bool {
         self.is_certain(&it.suspect)
             && self.covers(&it.suspect, it.suspect_seq)
             && !self.is_by(&it.node_id, &it.suspect)
     }
 
     /// Returns whether the peer will be removed unless it refutes.
-    pub(super) fn is_confirmed(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_confirmed(&self, peer: &PublicKey) -> bool {
         self.suspects.get(peer).is_some_and(|it| it.by.len() > 1 || it.is_unreachable)
     }
 
-    pub(super) fn since(&self, peer: &PublicKey) -> Option<Duration> {
+    pub(in crate::core::membership) fn since(&self, peer: &PublicKey) -> Option<Duration> {
         self.suspects.get(peer).map(|suspect| suspect.since)
     }
 
     /// Returns since when the peer is suspected, if a neighbour saw it fail.
-    pub(super) fn witnessed_at(&self, peer: &PublicKey) -> Option<Duration> {
+    pub(in crate::core::membership) fn witnessed_at(&self, peer: &PublicKey) -> Option<Duration> {
         self.suspects.get(peer).filter(|it| it.is_witnessed()).map(|it| it.since)
     }
 
     /// Returns whether an accuser already knew the announcement `seq`.
-    pub(super) fn covers(&self, peer: &PublicKey, seq: u64) -> bool {
+    pub(in crate::core::membership) fn covers(&self, peer: &PublicKey, seq: u64) -> bool {
         self.suspects.get(peer).is_some_and(|suspect| suspect.seq == seq)
     }
 
-    pub(super) fn note_unreachable(&mut self, peer: &PublicKey) {
+    pub(in crate::core::membership) fn note_unreachable(&mut self, peer: &PublicKey) {
         if let Some(suspect) = self.suspects.get_mut(peer) {
             suspect.is_unreachable = true;
         }
     }
 
     /// Records a suspicion. Returns whether it is the first for this peer.
-    pub(super) fn note(
+    pub(in crate::core::membership) fn note(
         &mut self,
         suspicion: &Suspicion,
         doubted_at: Option<Duration>,
@@ -178,13 +178,23 @@ impl Suspicions {
     }
 
     /// Returns whether a retraction with `seq` would withdraw a suspicion.
-    pub(super) fn is_retractable(&self, peer: &PublicKey, by: &PublicKey, seq: u64) -> bool {
+    pub(in crate::core::membership) fn is_retractable(
+        &self,
+        peer: &PublicKey,
+        by: &PublicKey,
+        seq: u64,
+    ) -> bool {
         self.suspects.get(peer).and_then(|it| it.by.get(by)).is_some_and(|last| *last < seq)
     }
 
     /// Withdraws the suspicion by `by`. Returns `true` instead if it is the only one, which the
     /// caller must then treat as refuted.
-    pub(super) fn retract(&mut self, peer: &PublicKey, by: &PublicKey, now: Duration) -> bool {
+    pub(in crate::core::membership) fn retract(
+        &mut self,
+        peer: &PublicKey,
+        by: &PublicKey,
+        now: Duration,
+    ) -> bool {
         let Some(suspect) = self.suspects.get_mut(peer) else { return false };
         let is_last = suspect.by.len() == 1;
         if !is_last {
@@ -198,7 +208,11 @@ impl Suspicions {
 
     /// Records an announcement that the peer sent at `at`. Returns how long after a suspicion that
     /// was, if it refutes one. It may come too late, after the removal.
-    pub(super) fn refute(&mut self, peer: &PublicKey, at: Duration) -> Option<Duration> {
+    pub(in crate::core::membership) fn refute(
+        &mut self,
+        peer: &PublicKey,
+        at: Duration,
+    ) -> Option<Duration> {
         if let Some(suspect) = self.suspects.get(peer) {
             let delay = at.checked_sub(suspect.since)?;
             self.clear(peer);
@@ -209,7 +223,7 @@ impl Suspicions {
     }
 
     /// Gives a peer that needed `delay` to refute a suspicion more time for the next.
-    pub(super) fn record_delay(
+    pub(in crate::core::membership) fn record_delay(
         &mut self,
         peer: PublicKey,
         delay: Duration,
@@ -220,13 +234,13 @@ impl Suspicions {
     }
 
     /// Drops the suspicions of a peer that is alive.
-    pub(super) fn clear(&mut self, peer: &PublicKey) {
+    pub(in crate::core::membership) fn clear(&mut self, peer: &PublicKey) {
         self.suspects.remove(peer);
     }
 
     /// Drops the suspicions of a peer that was removed. If it returns so soon that more time would
     /// have saved it, it gets that time in future.
-    pub(super) fn on_removed(&mut self, peer: PublicKey) {
+    pub(in crate::core::membership) fn on_removed(&mut self, peer: PublicKey) {
         if let Some(Suspect { since, timeout, .. }) = self.suspects.remove(&peer) {
             self.history(peer).removed = Some((since, since + timeout.step() * MAX_DELAY_STEPS));
         }
@@ -238,24 +252,24 @@ impl Suspicions {
     }
 
     /// Postpones the removal of a suspect by one poll.
-    pub(super) fn defer(&mut self, peer: &PublicKey, now: Duration) {
+    pub(in crate::core::membership) fn defer(&mut self, peer: &PublicKey, now: Duration) {
         if let Some(suspect) = self.suspects.get_mut(peer) {
             suspect.not_before = now + suspect.timeout.poll_interval();
         }
     }
 
     /// Drops the histories that no longer matter.
-    pub(super) fn expire(&mut self, now: Duration) {
+    pub(in crate::core::membership) fn expire(&mut self, now: Duration) {
         self.histories.retain(|_, history| now < history.until());
     }
 
     /// Returns when to call [`Self::expired`].
-    pub(super) fn due(&self) -> Option<Duration> {
+    pub(in crate::core::membership) fn due(&self) -> Option<Duration> {
         (!self.suspects.is_empty()).then_some(self.review_at)
     }
 
     /// Returns the suspects whose time is up. The caller must remove, clear or defer each.
-    pub(super) fn expired(
+    pub(in crate::core::membership) fn expired(
         &mut self,
         n_peers: usize,
         health: &LocalHealth,
@@ -297,7 +311,7 @@ impl Suspicions {
 
     /// Asserts the invariants that hold after every event.
     #[cfg(test)]
-    pub(super) fn check_invariants(&self) {
+    pub(in crate::core::membership) fn check_invariants(&self) {
         assert!(self.suspects.len() <= MAX_SUSPECTS && self.histories.len() <= MAX_HISTORIES);
         assert!(self.suspects.values().all(|it| (1..=CERTAIN).contains(&it.by.len())));
     }

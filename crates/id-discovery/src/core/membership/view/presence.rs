@@ -18,11 +18,11 @@ use id_proto::{PeerState, SignedAnnouncement, SignedLeave, Source, iroh_base::Pu
 pub(crate) use self::snapshot::PresenceSnapshot;
 pub use self::snapshot::stated;
 use self::{missed_leaves::MissedLeaves, newcomers::Newcomers};
-use super::{Entry, Membership, Moment, Now, Outbox, Removal, Stats, Table};
 use crate::core::{
     AccessList, Peer, PeerEvent,
     failure_detector::{FailureDetector, FailureTimeout},
     make_room,
+    membership::{Entry, Membership, Moment, Now, Outbox, Removal, Stats, Table},
 };
 
 /// How often an isolated node checks for further silent peers.
@@ -75,7 +75,7 @@ impl GonePeer {
 type GonePeers = BTreeMap<PublicKey, GonePeer>;
 
 #[derive(Debug, Default)]
-pub(super) struct Presence {
+pub(in crate::core::membership) struct Presence {
     /// While isolated: since when, and when to check for unreachable peers next.
     isolated: Option<(Duration, Duration)>,
     /// The peers in the table that are out of reach, and since when.
@@ -103,57 +103,64 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    pub(super) fn new() -> Self {
+    pub(in crate::core::membership) fn new() -> Self {
         Self { remember_for: REMEMBER_GONE, ..Self::default() }
     }
 
     /// Returns when [`Self::on_isolated`] next has work to do.
-    pub(super) fn due(&self) -> Option<Duration> {
+    pub(in crate::core::membership) fn due(&self) -> Option<Duration> {
         self.isolated.map(|(_, check_at)| check_at)
     }
 
-    pub(super) fn has_out_of_reach(&self) -> bool {
+    pub(in crate::core::membership) fn has_out_of_reach(&self) -> bool {
         !self.out_of_reach.is_empty()
     }
 
-    pub(super) fn has_reachable(&self, table: &Table) -> bool {
+    pub(in crate::core::membership) fn has_reachable(&self, table: &Table) -> bool {
         table.len() > self.out_of_reach.len()
     }
 
-    pub(super) fn is_out_of_reach(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_out_of_reach(&self, peer: &PublicKey) -> bool {
         self.out_of_reach.contains_key(peer)
     }
 
-    pub(super) fn is_gone(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_gone(&self, peer: &PublicKey) -> bool {
         self.is_out_of_reach(peer) || self.gone.contains_key(peer)
     }
 
     /// Returns whether the peer was reported lost after `heard`, perhaps under an earlier secret.
-    pub(super) fn was_lost_after(&self, peer: &PublicKey, heard: Moment) -> bool {
+    pub(in crate::core::membership) fn was_lost_after(
+        &self,
+        peer: &PublicKey,
+        heard: Moment,
+    ) -> bool {
         self.gone.get(peer).is_some_and(|it| it.state == PeerState::Lost && it.since > heard)
     }
 
-    pub(super) fn has_synced(&self) -> bool {
+    pub(in crate::core::membership) fn has_synced(&self) -> bool {
         self.has_synced
     }
 
     /// Returns whether a table has arrived, and no other is needed to complete the join.
-    pub(super) fn has_joined(&self) -> bool {
+    pub(in crate::core::membership) fn has_joined(&self) -> bool {
         self.has_synced && !self.is_join_pending
     }
 
     /// Returns the last entry of a removed peer, or of a peer of an earlier run.
-    pub(super) fn last_entry(&self, peer: &PublicKey) -> Option<&Entry> {
+    pub(in crate::core::membership) fn last_entry(&self, peer: &PublicKey) -> Option<&Entry> {
         self.gone.get(peer).or_else(|| self.earlier.get(peer)).map(|it| &*it.entry)
     }
 
     /// Returns the entries that are not out of reach.
-    pub(super) fn reachable<'a>(&self, table: &'a Table) -> impl Iterator<Item = &'a Arc<Entry>> {
+    pub(in crate::core::membership) fn reachable<'a>(
+        &self,
+        table: &'a Table,
+    ) -> impl Iterator<Item = &'a Arc<Entry>> {
         table.iter().filter(|entry| !self.is_out_of_reach(&entry.announcement.node_id))
     }
 
     /// Returns how many of the reachable entries are unverified.
-    pub(super) fn n_unverified(&self, table: &Table) -> usize {
+    pub(in crate::core::membership) fn n_unverified(&self, table: &Table) -> usize {
         match self.has_out_of_reach() {
             true => self.reachable(table).filter(|entry| entry.verified.is_none()).count(),
             false => table.n_unverified(),
@@ -162,7 +169,7 @@ impl Presence {
 
     /// Records that the node is isolated, and marks silent peers as out of reach when that is due.
     /// They get as long as if all were suspected at once.
-    pub(super) fn on_isolated(
+    pub(in crate::core::membership) fn on_isolated(
         &mut self,
         table: &Table,
         detector: &FailureDetector,
@@ -207,12 +214,17 @@ impl Presence {
     }
 
     /// Ends the isolation. Returns whether there was one.
-    pub(super) fn end_isolation(&mut self) -> bool {
+    pub(in crate::core::membership) fn end_isolation(&mut self) -> bool {
         self.isolated.take().is_some()
     }
 
     /// Records an accepted announcement, which replaces `old` in the table.
-    pub(super) fn on_accepted(&mut self, entry: &Entry, old: Option<&Entry>, now: Duration) {
+    pub(in crate::core::membership) fn on_accepted(
+        &mut self,
+        entry: &Entry,
+        old: Option<&Entry>,
+        now: Duration,
+    ) {
         let peer = entry.node_id();
         match old {
             Some(old) if old.announcement.name != entry.announcement.name => {
@@ -244,12 +256,17 @@ impl Presence {
     }
 
     /// Records a sign of life.
-    pub(super) fn on_alive(&mut self, peer: &PublicKey) {
+    pub(in crate::core::membership) fn on_alive(&mut self, peer: &PublicKey) {
         self.out_of_reach.remove(peer);
     }
 
     /// Records the first suspicion of a peer.
-    pub(super) fn on_suspected(&mut self, entry: &Entry, timeout: FailureTimeout, now: Duration) {
+    pub(in crate::core::membership) fn on_suspected(
+        &mut self,
+        entry: &Entry,
+        timeout: FailureTimeout,
+        now: Duration,
+    ) {
         if !self.is_out_of_reach(&entry.node_id()) {
             // With a longer timeout, more time has passed since the peer fell silent.
             let longer = timeout.step().saturating_sub(FailureTimeout::default().step()) * 3;
@@ -283,7 +300,7 @@ impl Presence {
     }
 
     /// Records that a neighbour's table was read. Returns whether it is the first since isolation.
-    pub(super) fn on_synced(&mut self, now: Duration) -> bool {
+    pub(in crate::core::membership) fn on_synced(&mut self, now: Duration) -> bool {
         let is_first = !std::mem::replace(&mut self.has_synced, true);
         self.has_ever_synced = true;
         if is_first {
@@ -315,7 +332,7 @@ impl Presence {
 
     /// Applies the retention of gone peers, and expires the neighbour-limit notice. Returns whether
     /// anything has changed.
-    pub(super) fn expire(&mut self, now: Duration) -> bool {
+    pub(in crate::core::membership) fn expire(&mut self, now: Duration) -> bool {
         let is_recent = |it: &GonePeer| it.since.age(now) < self.remember_for;
         let old = self.gone.values().filter(|it| !is_recent(it));
         // The retention may have been extended.
@@ -333,7 +350,7 @@ impl Presence {
     }
 
     /// Forgets a gone peer.
-    pub(super) fn forget(&mut self, peer: &PublicKey) {
+    pub(in crate::core::membership) fn forget(&mut self, peer: &PublicKey) {
         for peers in [&mut self.earlier, &mut self.gone, &mut self.retired] {
             if peers.contains_key(peer) {
                 Arc::make_mut(peers).remove(peer);
@@ -358,7 +375,12 @@ impl Presence {
     }
 
     /// Applies a change of the access lists to the peers that are not in the table.
-    pub(super) fn on_access_changed(&mut self, old: &AccessList, new: &AccessList, now: Duration) {
+    pub(in crate::core::membership) fn on_access_changed(
+        &mut self,
+        old: &AccessList,
+        new: &AccessList,
+        now: Duration,
+    ) {
         let all = self.earlier.values().chain(self.gone.values()).chain(self.retired.values());
         let is_affected = |it: &&GonePeer| {
             let peer = it.entry.node_id();
@@ -377,7 +399,7 @@ impl Presence {
     }
 
     /// Returns the state that views show. Each suspect comes with the time since it is in doubt.
-    pub(super) fn snapshot(
+    pub(in crate::core::membership) fn snapshot(
         &self,
         table: &Table,
         suspects: impl Iterator<Item = (PublicKey, Moment)>,
@@ -400,7 +422,12 @@ impl Presence {
 
 impl Membership {
     /// Decides the state of a peer that was removed from the table, and reports it.
-    pub(super) fn report_removal(&mut self, entry: &Arc<Entry>, why: Removal, now: Now) {
+    pub(in crate::core::membership) fn report_removal(
+        &mut self,
+        entry: &Arc<Entry>,
+        why: Removal,
+        now: Now,
+    ) {
         let peer = entry.node_id();
         let state = match why {
             Removal::Left { .. } => PeerState::Left,
@@ -423,7 +450,7 @@ impl Membership {
     }
 
     /// Returns whether this node knows that it was revoked.
-    pub(super) fn is_revoked(&self) -> bool {
+    pub(in crate::core::membership) fn is_revoked(&self) -> bool {
         self.access.denies(&self.me)
     }
 

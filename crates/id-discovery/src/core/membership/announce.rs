@@ -1,4 +1,9 @@
 //! Signs this node's announcements, suspicions and leave, and assigns their sequence numbers.
+//!
+//! `schedule` decides when the next announcement is due, and `jitter` keeps nodes out of step.
+
+pub(super) mod jitter;
+pub(super) mod schedule;
 
 use std::{num::NonZeroU64, time::Duration};
 
@@ -9,11 +14,10 @@ use id_proto::{
     limits,
 };
 
+use self::schedule::AnnounceSchedule;
 use super::{
     Effect, Event, Membership, MembershipConfig, Now, Outbox, Table,
-    duplicate::{Duplicates, Response},
-    jitter,
-    schedule::AnnounceSchedule,
+    table::duplicate::{Duplicates, Response},
 };
 use crate::core::{failure_detector::FailureTimeout, scale::JOIN_TIME};
 
@@ -162,7 +166,7 @@ impl Announcer {
     }
 
     /// Announces this node to its first neighbour. If that was isolated too, the
-    /// [watchers](super::challenges) cause another announcement once a larger network is in reach.
+    /// [watchers](super::liveness::challenges) cause another announcement once a larger network is in reach.
     pub(super) fn on_first_neighbour(&mut self, peer: &PublicKey, now: Now) {
         self.set_watchers([peer.into()].into_iter().collect());
         self.schedule.want(now.mono);

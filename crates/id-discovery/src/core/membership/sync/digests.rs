@@ -11,8 +11,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
-use super::jitter;
-use crate::core::{failure_detector::FailureTimeout, scale::LARGE};
+use crate::core::{failure_detector::FailureTimeout, membership::announce::jitter, scale::LARGE};
 
 /// Maximum number of this node's former digests that still count as a match. Origin: more changes
 /// than a network of the largest size has in flight.
@@ -30,7 +29,12 @@ pub(crate) struct TableDigest {
 
 impl TableDigest {
     /// Returns the digest after a peer's sequence number has changed. `None` if it does not count.
-    pub(super) fn replace(self, peer: &PublicKey, old: Option<u64>, new: Option<u64>) -> Self {
+    pub(in crate::core::membership) fn replace(
+        self,
+        peer: &PublicKey,
+        old: Option<u64>,
+        new: Option<u64>,
+    ) -> Self {
         let hash = |seq: u64| (jitter::spread(jitter::bits(peer) ^ seq) >> 32) as u32;
         Self {
             n_entries: self.n_entries + u32::from(new.is_some()) - u32::from(old.is_some()),
@@ -48,9 +52,9 @@ pub(crate) struct TableStatus {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Digests {
+pub(in crate::core::membership) struct Digests {
     own: TableDigest,
-    pub(super) recovering_until: Duration,
+    pub(in crate::core::membership) recovering_until: Duration,
     /// Former values of `own`, and when each was replaced.
     recent: VecDeque<(TableDigest, Duration)>,
     links: BTreeMap<PublicKey, Link>,
@@ -75,7 +79,7 @@ struct Link {
 }
 
 impl Digests {
-    pub(super) fn set_own(&mut self, own: TableDigest, now: Duration) {
+    pub(in crate::core::membership) fn set_own(&mut self, own: TableDigest, now: Duration) {
         if own != self.own {
             self.recent.truncate(MAX_RECENT - 1);
             self.recent.push_front((std::mem::replace(&mut self.own, own), now));
@@ -87,7 +91,7 @@ impl Digests {
 
     /// Returns the digest to send to a neighbour now. A change waits for a ping, whose packet it
     /// shares, for up to five steps.
-    pub(super) fn take_due(
+    pub(in crate::core::membership) fn take_due(
         &mut self,
         peer: PublicKey,
         is_pinged: bool,
@@ -102,7 +106,12 @@ impl Digests {
 
     /// Handles a neighbour's digest. A difference gets time to resolve by gossip, and more in a
     /// larger network, where some broadcast is usually in flight.
-    pub(super) fn on_digest(&mut self, peer: PublicKey, status: TableStatus, now: Duration) {
+    pub(in crate::core::membership) fn on_digest(
+        &mut self,
+        peer: PublicKey,
+        status: TableStatus,
+        now: Duration,
+    ) {
         let TableStatus { digest: theirs, is_recovering } = status;
 
         let (link, n) = (self.links.entry(peer).or_default(), self.own.n_entries);
@@ -124,7 +133,7 @@ impl Digests {
     }
 
     /// Syncs from an unknown neighbour `at` this time, unless it sends a digest first.
-    pub(super) fn expect(&mut self, peer: PublicKey, at: Duration) {
+    pub(in crate::core::membership) fn expect(&mut self, peer: PublicKey, at: Duration) {
         let link = self.links.entry(peer).or_default();
         (link.sync_at, link.is_stranger) = (Some(at), true);
     }
@@ -132,7 +141,7 @@ impl Digests {
     /// Returns the neighbours whose tables differ, each with the time to sync from it.
     ///
     /// Tables always differ in a surge, so one sync per [`SURGE_GAP`] checks for gaps until `calm_at`.
-    pub(super) fn differing(
+    pub(in crate::core::membership) fn differing(
         &self,
         calm_at: Duration,
     ) -> impl Iterator<Item = (Duration, PublicKey)> {
@@ -150,29 +159,33 @@ impl Digests {
     }
 
     /// Returns whether the neighbour sends digests. Earlier releases do not.
-    pub(super) fn covers(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn covers(&self, peer: &PublicKey) -> bool {
         self.is_recovering(peer).is_some()
     }
 
     /// Returns whether a sync from this neighbour waits for its first digest.
-    pub(super) fn is_expected(&self, peer: &PublicKey) -> bool {
+    pub(in crate::core::membership) fn is_expected(&self, peer: &PublicKey) -> bool {
         self.links.get(peer).is_some_and(|link| link.is_stranger)
     }
 
     /// Returns whether the peer says that it is recovering, if it has sent a digest on this link.
-    pub(super) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
+    pub(in crate::core::membership) fn is_recovering(&self, peer: &PublicKey) -> Option<bool> {
         self.links.get(peer).filter(|link| link.theirs.is_some()).map(|link| link.is_recovering)
     }
 
     /// Ends the backoff, and syncs by `at` from the neighbours whose tables differ.
-    pub(super) fn reset(&mut self, at: Duration) {
+    pub(in crate::core::membership) fn reset(&mut self, at: Duration) {
         for link in self.links.values_mut() {
             (link.sync_at, link.n_syncs) = (link.sync_at.map(|due| due.min(at)), 0);
         }
     }
 
     /// Returns whether the source is a stranger whose table has never matched.
-    pub(super) fn on_sync_started(&mut self, peer: &PublicKey, now: Duration) -> bool {
+    pub(in crate::core::membership) fn on_sync_started(
+        &mut self,
+        peer: &PublicKey,
+        now: Duration,
+    ) -> bool {
         self.synced_at = now;
         self.links.get_mut(peer).is_some_and(|link| {
             (link.sync_at, link.n_syncs) = (None, link.n_syncs.saturating_add(1));
@@ -182,7 +195,7 @@ impl Digests {
 
     /// Repeats the digest for the source, which may have to sync in turn. Fetched peers are news
     /// that gossip will not bring, so all neighbours then get it at once.
-    pub(super) fn on_sync_ended(
+    pub(in crate::core::membership) fn on_sync_ended(
         &mut self,
         source: &PublicKey,
         has_added: bool,
@@ -196,7 +209,7 @@ impl Digests {
         }
     }
 
-    pub(super) fn forget(&mut self, peer: &PublicKey) {
+    pub(in crate::core::membership) fn forget(&mut self, peer: &PublicKey) {
         self.links.remove(peer);
     }
 }
