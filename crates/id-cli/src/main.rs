@@ -14,6 +14,7 @@ mod exit;
 mod filter;
 mod interrupt;
 mod known;
+mod local_node;
 mod named;
 mod output;
 mod progress;

@@ -30,8 +30,8 @@ use crate::{
     clock::unix_now,
     exit::CliError,
     known::{Known, Purpose, is_called},
+    local_node::LocalNode,
     settings::{hosts, variable},
-    source::LocalNode,
     usage::{ParseError, names_a_node},
 };
 

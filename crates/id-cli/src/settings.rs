@@ -43,10 +43,11 @@ use crate::{
     },
     exit::CliError,
     filter::PeerFilter,
+    local_node::{LocalNode, other_network},
     output::{EdgeUse, Format},
     progress::ProgressMode,
     relays::{KnownHubs, Relays},
-    source::{LocalNode, Source, Wanted, other_network},
+    source::{Source, Wanted},
 };
 
 #[cfg(feature = "blobs")]

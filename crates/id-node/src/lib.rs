@@ -19,12 +19,12 @@ pub mod http;
 pub mod relay;
 #[cfg(feature = "program")]
 #[doc(hidden)]
-pub mod service;
-#[cfg(feature = "program")]
-#[doc(hidden)]
 pub mod services;
 #[cfg(feature = "program")]
 pub mod settings;
+#[cfg(feature = "program")]
+#[doc(hidden)]
+pub mod system_service;
 #[cfg(feature = "test-util")]
 pub mod untrusted;
 

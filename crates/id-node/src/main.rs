@@ -20,8 +20,9 @@ use iroh::Endpoint;
 use tokio::{net::TcpListener, time::timeout};
 
 use crate::cli::{
-    Args, Command, Config, Given, Listening, Settings,
+    Args, Command, Config, Given, Settings,
     enrolment::Plan,
+    listeners::Listening,
     logging::{self, Logger},
     reload::Reloader,
     runtime_files::RuntimeFiles,
@@ -51,10 +52,10 @@ fn main() -> ExitCode {
         None => with_settings(&given, run),
         Some(Command::Config(Config::Show(how))) => show(&given, how.json),
         Some(Command::Completions { shell }) => {
-            exit_code(LogFormat::Text, cli::completions(Args::command_line(), *shell))
+            exit_code(LogFormat::Text, cli::generated::completions(Args::command_line(), *shell))
         }
         Some(Command::Man { dir }) => {
-            exit_code(LogFormat::Text, cli::man(Args::command_line(), dir))
+            exit_code(LogFormat::Text, cli::generated::man(Args::command_line(), dir))
         }
     }
 }
@@ -74,7 +75,7 @@ fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
             return ExitCode::from(cli::EXIT_USAGE);
         }
     };
-    match pending.and_then(|()| plan.perform()).map_err(cli::with_hint) {
+    match pending.and_then(|()| plan.perform()).map_err(cli::hints::with_hint) {
         Ok(peers) if command.starts() => with_settings(&given, |settings| {
             let mut settings = settings.clone();
             settings.live.bootstrap.extend(peers);
@@ -153,7 +154,7 @@ fn run_tasks(settings: &Settings, logger: &Logger) -> Result<()> {
         None => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = builder.enable_all().build().context("can't start the runtime")?;
-    let outcome = runtime.block_on(run_node(settings, logger)).map_err(cli::with_hint);
+    let outcome = runtime.block_on(run_node(settings, logger)).map_err(cli::hints::with_hint);
     // A system DNS lookup cannot be cancelled, and may take 30 s.
     runtime.shutdown_background();
     outcome
@@ -164,9 +165,9 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     let signals = Signals::listen()?;
     let data_dir = settings.data_dir.as_deref().map(DataDir::open).transpose()?.map(Arc::new);
     let secret_key = data_dir.as_ref().map(|dir| dir.identity()).transpose()?;
-    cli::warn_if_open(&settings.network);
-    cli::warn_of_misplaced(&settings.tags());
-    cli::warn_of_ignored(settings);
+    cli::warnings::warn_if_open(&settings.network);
+    cli::warnings::warn_of_misplaced(&settings.tags());
+    cli::warnings::warn_of_ignored(settings);
     let secrets = settings.secrets(settings.network.clone())?;
     let relay_token = endpoint::configured_token()?;
     if let Some(dir) = &data_dir {
@@ -174,9 +175,9 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
         let (network, is_replaced) = secrets.in_use(dir);
         enrolment::prepare(dir, enrolment::Request::Start(&network))?;
         let last = dir.save_network(&network)?;
-        last.iter().for_each(|last| cli::warn_of_change(last, &network));
+        last.iter().for_each(|last| cli::warnings::warn_of_change(last, &network));
         if is_replaced {
-            cli::warn_of_replaced_secret(settings);
+            cli::warnings::warn_of_replaced_secret(settings);
         }
     }
     let options = EndpointOptions {
@@ -186,7 +187,7 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
         preferred_port: data_dir.as_ref().and_then(|dir| dir.last_port()),
         relay: settings.relay.clone(),
     };
-    let listener = cli::listen_http(settings.http, data_dir.as_deref()).await?;
+    let listener = cli::listeners::listen_http(settings.http, data_dir.as_deref()).await?;
     #[cfg(feature = "dht")]
     let _dht_server = cli::dht_server::start(settings).await.context("--dht-server")?;
     let endpoint =
@@ -235,16 +236,19 @@ async fn serve(
         ..NodeConfig::new(settings.network.clone())
     };
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-    let (relay, dns) = (cli::listen_relay(settings, &endpoint), cli::listen_dns(settings).await?);
+    let (relay, dns) = (
+        cli::listeners::listen_relay(settings, &endpoint),
+        cli::listeners::listen_dns(settings).await?,
+    );
     let listening = Listening { http, is_hub: relay.is_some() };
-    let announced = (cli::announced(settings, listening), relay);
+    let announced = (cli::listeners::announced(settings, listening), relay);
     let settings = &cli::enrolment::save_at_start(settings)?;
     let (node, services) =
         Node::spawn_with_relay(endpoint, config, announced, secrets, settings.hosts()).await?;
     let _dns = dns.map(|sockets| services.serve_dns(sockets));
     node.set_failure_timeout(settings.failure_timeout()).await?;
-    cli::warn_if_weak(node.network());
-    cli::warn_of_ignored_name(settings, &node);
+    cli::warnings::warn_if_weak(node.network());
+    cli::warnings::warn_of_ignored_name(settings, &node);
     node.set_relays(settings.relay.urls()).await;
     node.remember_gone(settings.layers.remember_gone()).await;
     let http = listener.map(|listener| node.serve_http(listener, settings.http_host.clone()));
@@ -310,7 +314,7 @@ async fn serve_until_stopped(
         while changes.next().await.is_some() {
             let new = replaced_by();
             if new.is_some() && new != std::mem::replace(&mut last, new) {
-                cli::warn_of_replaced_secret(settings);
+                cli::warnings::warn_of_replaced_secret(settings);
             }
         }
     };
@@ -378,11 +382,11 @@ fn print_startup(node: &Node, http: Option<&HttpServer>, settings: &Settings) ->
         false => "gossip disabled (--no-gossip)".to_owned(),
     };
     let http = match http {
-        Some(http) => format!("http://{}/peers", cli::local_addr(http.addr())),
+        Some(http) => format!("http://{}/peers", cli::listeners::local_addr(http.addr())),
         None => "disabled (--http off)".to_owned(),
     };
     let (id, ticket) = (node.id(), node.ticket());
-    let network = cli::describe_network(node.network());
+    let network = cli::warnings::describe_network(node.network());
     // A single write, because the reader may close the pipe after any line.
     let lines = format!(
         "node id: {id}\npeers: {peers}\nticket: {ticket}\nhttp: {http}\nnetwork: {network}\n"

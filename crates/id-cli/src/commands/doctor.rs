@@ -41,10 +41,10 @@ use crate::{
         facts::{Instance, LocalNetwork, Own, Peer, TopicPeers, Why},
     },
     exit::{CliError, Exit},
+    local_node::LocalNode,
     output::{doctor::Document, fit},
     relays::Relays,
     settings::variable,
-    source::LocalNode,
     stderr,
 };
 

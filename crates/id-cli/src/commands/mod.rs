@@ -9,6 +9,7 @@ mod explain;
 mod forget;
 mod man;
 mod node_state;
+mod operator;
 mod peers;
 mod ping;
 mod repl;

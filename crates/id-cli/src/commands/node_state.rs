@@ -15,8 +15,8 @@ use id_render::{Absence, sanitize};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    context::CommandContext, doctor::hub_advice, exit::CliError, relays::Relays, source::LocalNode,
-    stderr,
+    context::CommandContext, doctor::hub_advice, exit::CliError, local_node::LocalNode,
+    relays::Relays, stderr,
 };
 
 /// Origin: a join takes a few round trips, and a node serves many more requests.

@@ -22,8 +22,8 @@ use crate::{
     context::CommandContext,
     exit::{CliError, Exit},
     known::{Known, Purpose},
+    local_node::LocalNode,
     named::{self, LocalKnown},
-    source::LocalNode,
     stderr,
     usage::{ParseError, explain},
 };

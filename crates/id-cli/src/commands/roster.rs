@@ -13,7 +13,7 @@ use id_node::roster::name_key;
 use id_render::sanitize;
 
 use self::listing::Listing;
-use super::secret::{Operator, ids};
+use super::operator::{Operator, ids};
 use crate::{
     cli::{AdmitArgs, MembersChange, OperatorsChange, RosterCommand},
     clock::unix_now,

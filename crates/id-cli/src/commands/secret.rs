@@ -1,7 +1,5 @@
 //! `secret`: rotates the secret of a private network, and shows its progress.
 
-mod members;
-mod operator;
 mod status;
 
 use std::{
@@ -16,16 +14,11 @@ use id_client::id_proto::{Exclusion, Network, SecretChange, SecretState, iroh_ba
 use id_node::config::{is_weak_secret, read_secret};
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::{
-    members::Secrets,
-    operator::{Operator, confirm, ids},
+use self::status::{to_json, to_text};
+use super::{
+    operator::{Operator, POLL_INTERVAL, Secrets, confirm, ids, only},
+    roster::revoke_all_but,
 };
-use self::{
-    members::only,
-    operator::POLL_INTERVAL,
-    status::{to_json, to_text},
-};
-use super::roster::revoke_all_but;
 use crate::{
     cli::{SecretArgs, SecretExcludeArgs, SecretStep},
     context::CommandContext,

@@ -27,9 +27,9 @@ use crate::{
     commands::node_state::with_hub_advice,
     context::CommandContext,
     exit::{CliError, Exit},
+    local_node::LocalNode,
     output,
     relays::Relays,
-    source::LocalNode,
     stderr,
 };
 

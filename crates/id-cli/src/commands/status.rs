@@ -15,12 +15,12 @@ use crate::{
     commands::{ask_first, hint},
     context::CommandContext,
     exit::Exit,
+    local_node::LocalNode,
     output::{
         fit,
         status::{Answers, StatusDocument},
     },
     settings::AskSettings,
-    source::LocalNode,
     stderr,
 };
 

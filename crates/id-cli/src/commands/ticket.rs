@@ -13,9 +13,9 @@ use crate::{
     commands::{ask_first, not_reached},
     context::CommandContext,
     exit::{CliError, Exit},
+    local_node::LocalNode,
     relays::KnownHubs,
     settings::TicketSettings,
-    source::LocalNode,
     stderr,
 };
 

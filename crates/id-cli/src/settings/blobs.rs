@@ -13,8 +13,8 @@ use super::{AskSettings, PutSource, colon, named, network, relay, tilde};
 use crate::{
     cli::{From, GetArgs, PutArgs, StoreArgs},
     exit::{CliError, Exit},
+    local_node::LocalNode,
     relays::Relays,
-    source::LocalNode,
 };
 
 /// The access that a command needs.

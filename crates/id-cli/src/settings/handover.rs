@@ -13,9 +13,9 @@ use super::relay;
 use crate::{
     cli::PeersArgs,
     exit::{CliError, Exit},
+    local_node::{LocalNode, other_network},
     output::short_id,
     relays::Relays,
-    source::{LocalNode, other_network},
 };
 
 /// The import of a crawl's results into a node.

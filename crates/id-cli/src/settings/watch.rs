@@ -19,8 +19,9 @@ use id_node::{config::read_secret, text::seen};
 use super::{bootstrap, limits, max_concurrency, relay, variable};
 use crate::{
     cli::{NetworkArgs, WatchArgs},
+    local_node::LocalNode,
     relays::Relays,
-    source::{LocalNode, Source, Wanted},
+    source::{Source, Wanted},
 };
 
 /// Settings of `watch`.

@@ -76,7 +76,8 @@ impl<'a> Plan<'a> {
         if keys.contains(&"name") && matches!(self.change, Change::Set { .. }) {
             let stored = Stored::read(&self.dir)?;
             let name = stored.member().and_then(|it| it.name.as_deref());
-            super::ignored_name(&settings, name).map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))?;
+            super::warnings::ignored_name(&settings, name)
+                .map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))?;
         }
         Ok((new, keys))
     }

@@ -19,9 +19,8 @@ use id_node::{
     data_dir::{self, DataDir},
     endpoint::Relay,
     roster::Roster,
-    service,
     settings::{Enrolment, Given, Settings, Start},
-    text,
+    system_service, text,
 };
 use id_proto::iroh_base::EndpointAddr;
 
@@ -163,7 +162,7 @@ fn ensure_service_stays_out() -> Result<()> {
     let layers = Given::of_options(target::service_config(), Default::default()).with_file()?;
     let has_secret =
         layers.options.topic_secret.is_some() || layers.options.topic_secret_file.is_some();
-    let credential = Some(service::credential_file()).filter(|file| file.exists());
+    let credential = Some(system_service::credential_file()).filter(|file| file.exists());
     match credential.or_else(|| target::service_config().filter(|_| has_secret)) {
         Some(file) => bail!(
             "the service would enter the network again with the secret from {}: remove that first",
@@ -266,7 +265,7 @@ impl Target {
         }
         let name = after.member().and_then(|it| it.name.as_deref());
         if !self.starts {
-            super::ignored_name(&self.settings, name).inspect(|line| logging::note(line));
+            super::warnings::ignored_name(&self.settings, name).inspect(|line| logging::note(line));
             flags::save_for_later(&self.settings, &self.path)?;
             logging::note(&format!("prepared the data directory {}", self.path.display()));
         }

@@ -57,7 +57,7 @@ pub(crate) struct Reloader<'a> {
     dir: Option<&'a Arc<DataDir>>,
     logger: &'a Logger,
     /// The address of the HTTP server.
-    listening: cli::Listening,
+    listening: cli::listeners::Listening,
     /// The settings at startup, by key.
     started: Values,
     /// The last valid settings.
@@ -71,7 +71,7 @@ impl<'a> Reloader<'a> {
         services: &'a Services,
         dir: Option<&'a Arc<DataDir>>,
         logger: &'a Logger,
-        listening: cli::Listening,
+        listening: cli::listeners::Listening,
         settings: Settings,
     ) -> Self {
         let started = values(&settings);
@@ -164,8 +164,8 @@ impl<'a> Reloader<'a> {
         self.change_secrets(&new, next, &mut stale).await;
         let secrets = differing(&before, &after, |key| key.starts_with("topic-secret"));
         changed.extend(secrets.into_iter().filter(|key| !stale.contains(key)));
-        cli::warn_of_misplaced(&new.tags());
-        cli::warn_of_ignored(&new);
+        cli::warnings::warn_of_misplaced(&new.tags());
+        cli::warnings::warn_of_ignored(&new);
         if !stale.is_empty() {
             let settings = stale.join(", ");
             warn!(
@@ -211,7 +211,7 @@ impl<'a> Reloader<'a> {
             stale.retain(|key| !names_network(key) || *key == "topic");
             self.node.set_secrets(secrets).await;
             if self.node.is_secret_replaced() {
-                cli::warn_of_replaced_secret(new);
+                cli::warnings::warn_of_replaced_secret(new);
             }
         } else if !stale.iter().any(|key| names_network(key)) {
             stale.push("topic-secret");
@@ -226,10 +226,10 @@ impl<'a> Reloader<'a> {
             warn!(%error, "SIGHUP: the name can't be changed");
         }
         if changed.contains(&"name") {
-            cli::warn_of_ignored_name(new, self.node);
+            cli::warnings::warn_of_ignored_name(new, self.node);
         }
         if [TAG, SERVICE, SERVICE_USER].iter().any(|key| changed.contains(key)) {
-            self.services.configure(cli::announced(new, self.listening));
+            self.services.configure(cli::listeners::announced(new, self.listening));
         }
         if changed.contains(&REMEMBER_GONE) {
             self.node.remember_gone(new.layers.remember_gone()).await;

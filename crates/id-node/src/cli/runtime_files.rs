@@ -9,7 +9,12 @@ use id_node::{
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Settings, local_addr, local_addrs, reload::Outcome, show::Report};
+use super::{
+    Settings,
+    listeners::{local_addr, local_addrs},
+    reload::Outcome,
+    show::Report,
+};
 
 /// Delay before a failed write is retried. Origin: a guess; a write to a full disk fails at once.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

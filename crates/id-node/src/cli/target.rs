@@ -6,8 +6,8 @@ use anyhow::{Result, bail, ensure};
 use id_discovery::daemon::enrolment::Stored;
 use id_node::{
     data_dir::{RuntimeFile, is_locked, is_used},
-    service,
     settings::{Given, Settings},
+    system_service,
 };
 
 /// Returns the settings of the node that `config` means: a running one, else one that was set up.
@@ -16,10 +16,13 @@ pub(crate) fn for_config(given: &Given) -> Result<Given> {
     let Some(own) = default_dir(given) else { return Ok(given.clone()) };
     let services = services(given);
     let find = |fits: fn(&Path) -> bool| services.iter().find(|(dir, _)| fits(dir));
-    let service = find(is_locked).or_else(|| find(service::is_set_up).filter(|_| !is_used(&own)));
+    let service =
+        find(is_locked).or_else(|| find(system_service::is_set_up).filter(|_| !is_used(&own)));
     match service {
         Some((_, service)) if !is_locked(&own) => Ok(service.clone()),
-        None if !service::is_set_up(&own) => ensure_no_other_service().map(|()| given.clone()),
+        None if !system_service::is_set_up(&own) => {
+            ensure_no_other_service().map(|()| given.clone())
+        }
         _ => Ok(given.clone()),
     }
 }
@@ -31,14 +34,14 @@ pub(crate) fn for_leave(given: &Given) -> Result<Given> {
     };
     match services(given).into_iter().find(|(dir, _)| is_private(dir)) {
         // The user's node may just have left. Repeating that command must not remove another one.
-        Some((dir, _)) if service::is_set_up(&own) => bail!(
+        Some((dir, _)) if system_service::is_set_up(&own) => bail!(
             "{} is in no private network, but this machine's service is: to take it out, run \
              `id-node leave --data-dir {}`",
             own.display(),
             dir.display()
         ),
         Some((_, service)) => Ok(service),
-        None if service::is_set_up(&own) => Ok(given.clone()),
+        None if system_service::is_set_up(&own) => Ok(given.clone()),
         None => ensure_no_other_service().map(|()| given.clone()),
     }
 }
@@ -46,18 +49,20 @@ pub(crate) fn for_leave(given: &Given) -> Result<Given> {
 /// Returns the data directory of a service, if a command has acted on the user's in its place.
 pub(crate) fn passed_over(given: &Given) -> Option<PathBuf> {
     let own = default_dir(given)?;
-    let mut dirs = service::data_dirs().into_iter().filter(|dir| service::is_set_up(dir));
-    dirs.next().or_else(service::hidden_data_dir).filter(|dir| *dir != own)
+    let mut dirs =
+        system_service::data_dirs().into_iter().filter(|dir| system_service::is_set_up(dir));
+    dirs.next().or_else(system_service::hidden_data_dir).filter(|dir| *dir != own)
 }
 
 /// Returns whether `dir` is the data directory of the system's service.
 pub(crate) fn is_service(dir: &Path) -> bool {
-    dir.canonicalize().is_ok_and(|dir| service::data_dir().canonicalize().is_ok_and(|it| it == dir))
+    dir.canonicalize()
+        .is_ok_and(|dir| system_service::data_dir().canonicalize().is_ok_and(|it| it == dir))
 }
 
 /// Returns the service's configuration file, if it has one.
 pub(crate) fn service_config() -> Option<PathBuf> {
-    Some(service::config_file()).filter(|file| file.exists())
+    Some(system_service::config_file()).filter(|file| file.exists())
 }
 
 /// Returns the data directory if no setting and no service manager names one.
@@ -70,11 +75,11 @@ fn default_dir(given: &Given) -> Option<PathBuf> {
 /// Returns the data directory and the settings of each service that the machine may have.
 fn services(given: &Given) -> Vec<(PathBuf, Given)> {
     let resolve = |dir: PathBuf| {
-        let config = service_config().filter(|_| dir == service::data_dir());
+        let config = service_config().filter(|_| dir == system_service::data_dir());
         let service = given.for_service(dir.clone(), config);
         (Settings::data_dir_of(&service).unwrap_or(dir), service)
     };
-    service::data_dirs().into_iter().map(resolve).collect()
+    system_service::data_dirs().into_iter().map(resolve).collect()
 }
 
 fn is_private(dir: &Path) -> bool {
@@ -84,19 +89,19 @@ fn is_private(dir: &Path) -> bool {
 
 /// Fails if the machine has a service that this command cannot examine.
 fn ensure_no_other_service() -> Result<()> {
-    if let Some(dir) = service::hidden_data_dir() {
+    if let Some(dir) = system_service::hidden_data_dir() {
         bail!(
             "this machine's node is the service in {}: run this as {}, or name another node with \
              --data-dir",
             dir.display(),
-            service::ROOT
+            system_service::ROOT
         );
     }
-    let is_running = RuntimeFile::read(&service::runtime_dir()).is_ok_and(|it| it.is_some());
+    let is_running = RuntimeFile::read(&system_service::runtime_dir()).is_ok_and(|it| it.is_some());
     ensure!(
-        !is_running || is_locked(&service::data_dir()),
+        !is_running || is_locked(&system_service::data_dir()),
         "this machine's service has another data directory than {}: name it with --data-dir",
-        service::data_dir().display()
+        system_service::data_dir().display()
     );
     Ok(())
 }

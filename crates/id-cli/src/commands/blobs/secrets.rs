@@ -67,7 +67,7 @@ impl Secrets {
             path("ID_NODE_DATA_DIR"),
             default_data_dir(),
         ];
-        id_node::service::data_dirs().iter().for_each(|dir| secrets.add_data_dir(dir));
+        id_node::system_service::data_dirs().iter().for_each(|dir| secrets.add_data_dir(dir));
         dirs.iter().flatten().for_each(|dir| secrets.add_data_dir(dir));
         secrets
     }

@@ -12,7 +12,7 @@ use id_render::sanitize;
 
 use super::ambiguous;
 use crate::{
-    commands::secret::{Operator, Secrets, confirm},
+    commands::operator::{Operator, Secrets, confirm},
     exit::{CliError, Exit},
     stderr,
 };

@@ -14,7 +14,7 @@ use id_node::endpoint::MAX_RELAYS;
 use crate::{
     cli::InviteArgs,
     clock::unix_now,
-    commands::secret::{Operator, Secrets},
+    commands::operator::{Operator, Secrets},
     exit::{CliError, Exit},
     stderr,
 };

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::{
     clock::unix_now,
-    commands::secret::Secrets,
+    commands::operator::Secrets,
     exit::Exit,
     output::{TOOL, columns::table, short_duration, short_id},
     stderr,

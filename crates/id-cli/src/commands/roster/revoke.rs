@@ -13,7 +13,7 @@ use super::{ambiguous, listing::invitation_label};
 use crate::{
     cli::RevokeArgs,
     clock::unix_now,
-    commands::secret::{Operator, Secrets, confirm, ids},
+    commands::operator::{Operator, Secrets, confirm, ids},
     exit::{CliError, Exit},
     known::is_called,
     stderr,

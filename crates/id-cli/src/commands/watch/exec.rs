@@ -32,8 +32,8 @@ use crate::{
     cli::WatchArgs,
     context::CommandContext,
     exit::{CliError, Exit},
+    local_node::LocalNode,
     output::{short_id, watch::print_event},
-    source::LocalNode,
     stderr,
 };
 

@@ -12,22 +12,26 @@
 //!
 //! A node that finds nothing but its own records goes into [`standby`].
 
+mod finds;
+mod interface;
+mod writes;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    net::SocketAddrV4,
     sync::Arc,
     time::Duration,
 };
 
 use id_proto::iroh_base::PublicKey;
-use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
+pub(super) use self::interface::{Effect, Event, Severity};
 use super::{
-    Item, PublishError,
+    PublishError,
     line::Line,
     poll::{Attempts, More, Poll, PollSchedule},
-    record::{Record, Records, SlotId, SlotKind},
+    record::{Records, SlotId, SlotKind},
     standby::{self, Standby, Step},
     status::{End, LastPoll, Status},
     turns,
@@ -47,60 +51,6 @@ pub(super) const MAX_MERGES: usize = 2;
 /// Maximum number of authors' neighbours tried per poll. Origin: those of ten authors. The limit is
 /// separate from that of authors, so that invented neighbours cannot crowd out real authors.
 pub(super) const MAX_NAMED: usize = 50;
-
-/// An input of the search.
-#[derive(Debug)]
-pub(super) enum Event {
-    /// The membership view changed.
-    View(Arc<View>),
-    /// The DHT returned an item of `slot`.
-    Item { slot: SlotId, item: Item },
-    /// The DHT returned announcements of `minute`. Each port is a slot number.
-    Announced { minute: u64, by: Vec<SocketAddrV4> },
-    /// All queries of the poll have ended.
-    PollEnded,
-    /// A write to the `Connected` or `Isolated` slot ended.
-    Published(Result<(), PublishError>),
-    /// The line to the DHT was measured.
-    Line(Line),
-    /// The DHT has moved to other servers or was unreachable, and may lack this node's records.
-    Moved,
-    /// [`Search::next_due`] has passed.
-    Tick,
-}
-
-/// An output of the search.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Effect {
-    /// Starts a poll of these slots, which yields [`Event::Item`] and [`Event::PollEnded`]. At most
-    /// one poll runs at a time.
-    Poll(Vec<SlotId>),
-    /// Adds a query for the announcements of `minute` to the poll. Yields [`Event::Announced`].
-    FindAnnounced { minute: u64 },
-    /// Adds a slot to the poll.
-    ReadSlot(SlotId),
-    /// Cancels the poll.
-    CancelPoll,
-    /// Publishes a record with these neighbours, cancelling a pending write to the same kind of
-    /// slot. An announced slot is announced after the write.
-    ///
-    /// Only `Connected` and `Isolated` slots yield [`Event::Published`]. In the others, a DHT node
-    /// reports success even if it keeps another record.
-    Publish { slot: SlotId, seq: i64, neighbours: Vec<PublicKey> },
-    /// Looks up the peer's addresses and joins it.
-    ResolveAndJoin(PublicKey),
-    /// Updates the status line.
-    Report { state: String, severity: Severity },
-}
-
-/// The log level of a status line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Severity {
-    /// Normal operation.
-    Info,
-    /// The DHT stopped responding. Reported once per outage.
-    Warning,
-}
 
 /// The rendezvous state machine of one network.
 #[derive(Debug)]
@@ -415,171 +365,6 @@ impl Search {
             // The first poll is the write for the next even minute.
             self.standby = Some(Standby::new(minute | 1, self.rng.random(), now));
         }
-    }
-
-    /// Returns whether this node's record was blocked or overwritten in `connected`, a slot that
-    /// has no record leading to this node.
-    fn is_taken(&self, connected: SlotId) -> bool {
-        self.is_blocked(connected) || self.connected_in == Some(connected.minute)
-    }
-
-    /// Returns whether `slot` holds the maximum sequence number, which only an attacker writes.
-    fn is_blocked(&self, slot: SlotId) -> bool {
-        self.newest.get(&slot) == Some(&i64::MAX)
-    }
-
-    /// Publishes to a random slot, at most once a minute because announcements accumulate.
-    fn publish_announced(&mut self, minute: u64, now: Now) {
-        if self.shows_address && self.announced_in != Some(minute) {
-            self.announced_in = Some(minute);
-            // 0 is not a valid port.
-            let number = self.rng.random_range(1..=u16::MAX);
-            self.publish(SlotId::new(SlotKind::Announced(number), minute), now);
-        }
-    }
-
-    /// Publishes a record in `slot`, unless the node is an observer.
-    fn publish(&mut self, slot: SlotId, now: Now) {
-        if self.role == Role::Observer {
-            return;
-        }
-        let seq = match slot.kind {
-            SlotKind::Tracker => TRACKER_SEQ,
-            SlotKind::Announced(_) => ANNOUNCED_SEQ,
-            SlotKind::Connected | SlotKind::Isolated => {
-                self.publish_deadline = Some(now.mono + self.line.query_timeout());
-                self.next_seq(slot, now)
-            }
-        };
-        self.effects.push(Effect::Publish { slot, seq, neighbours: self.view.neighbours.clone() });
-    }
-
-    /// Returns the current time, so that the newest record wins; or more than the stored number, if
-    /// its author's clock is ahead.
-    fn next_seq(&self, slot: SlotId, now: Now) -> i64 {
-        let time = i64::try_from(now.unix.as_micros()).unwrap_or(i64::MAX);
-        let above = self.newest.get(&slot).map_or(i64::MIN, |seq| seq.saturating_add(1));
-        time.max(above)
-    }
-
-    fn end_publish(&mut self, result: Result<(), PublishError>, now: Now) {
-        if self.publish_deadline.take().is_none() {
-            return;
-        }
-        if result.is_err() {
-            self.stay_active(now);
-        }
-        self.counts.count(if result.is_ok() {
-            DhtOutcome::RecordPublished
-        } else {
-            DhtOutcome::RecordFailed
-        });
-        self.status.published = Some(result);
-        self.report();
-    }
-
-    /// Adds a random sample of the announced slots to the poll. Attackers can announce any number.
-    fn on_announced(&mut self, minute: u64, mut by: Vec<SocketAddrV4>) {
-        by.shuffle(&mut self.rng);
-        let Some(poll) = &mut self.poll else {
-            return;
-        };
-        for peer in by {
-            let slot = SlotId::new(SlotKind::Announced(peer.port()), minute);
-            if poll.add_slot(slot, *peer.ip()) {
-                self.effects.push(Effect::ReadSlot(slot));
-            }
-        }
-    }
-
-    fn on_item(&mut self, slot: SlotId, item: &Item, now: Now) {
-        let Some(poll) = self.poll.as_mut().filter(|poll| poll.slots.contains(&slot)) else {
-            return;
-        };
-        if matches!(slot.kind, SlotKind::Connected | SlotKind::Isolated) {
-            let newest = self.newest.entry(slot).or_insert(item.seq);
-            *newest = item.seq.max(*newest);
-        }
-        if !poll.add_value(slot, &item.value) {
-            return;
-        }
-        let Some(record) = self.records.open(&self.records.slot(slot), &item.value) else {
-            return self.stay_active(now);
-        };
-        if record.author == self.me {
-            poll.covered.insert(slot);
-            if slot.kind != SlotKind::Tracker && slot.minute == poll.minute {
-                poll.kept.insert(slot);
-            }
-            return;
-        }
-        if !poll.add_author(record.author) {
-            return;
-        }
-        self.stay_active(now);
-        let is_other_partition = !self.is_isolated() && self.is_other_partition(&record, now);
-        if !is_other_partition && let Some(poll) = &mut self.poll {
-            poll.covered.insert(slot);
-            poll.is_shared |= slot.kind == SlotKind::Connected;
-        }
-        if self.is_isolated() {
-            self.join_all(&record, now);
-        } else if is_other_partition {
-            self.merge(&record, now);
-        }
-    }
-
-    /// Joins the author and its neighbours, as an isolated node does.
-    fn join_all(&mut self, record: &Record, now: Now) {
-        self.resolve_and_join(record.author, now);
-        for &peer in &record.neighbours {
-            if self.poll.as_ref().is_some_and(|poll| poll.n_named < MAX_NAMED)
-                && self.resolve_and_join(peer, now)
-                && let Some(poll) = &mut self.poll
-            {
-                poll.n_named += 1;
-            }
-        }
-    }
-
-    /// Joins another partition through a few of its peers.
-    fn merge(&mut self, record: &Record, now: Now) {
-        for peer in record.peers() {
-            if self.poll.as_ref().is_some_and(|poll| poll.n_merges < MAX_MERGES)
-                && self.resolve_and_join(peer, now)
-                && let Some(poll) = &mut self.poll
-            {
-                poll.n_merges += 1;
-            }
-        }
-    }
-
-    /// Returns whether a record is from another partition: neither its author nor any of its
-    /// neighbours is alive here.
-    ///
-    /// Presence in the table is not enough, because cut-off peers stay there for two minutes. Nor
-    /// is the author alone, because a peer of another program may never announce itself.
-    fn is_other_partition(&self, record: &Record, now: Now) -> bool {
-        !record.peers().any(|peer| peer == self.me || self.is_alive(&peer, now))
-    }
-
-    fn is_alive(&self, peer: &PublicKey, now: Now) -> bool {
-        let entries = &self.view.entries;
-        let entry = entries.binary_search_by_key(peer, |entry| entry.node_id());
-        self.view.neighbours.contains(peer)
-            || entry.is_ok_and(|at| !entries[at].is_overdue(now.mono))
-    }
-
-    /// Starts an attempt to join `peer`. Returns `false` for this node, a neighbour, or a peer in
-    /// back-off.
-    fn resolve_and_join(&mut self, peer: PublicKey, now: Now) -> bool {
-        let should_try = peer != self.me
-            && !self.view.neighbours.contains(&peer)
-            && self.attempts.start(peer, now.mono);
-        if should_try {
-            self.effects.push(Effect::ResolveAndJoin(peer));
-        }
-        should_try
     }
 
     fn report(&mut self) {

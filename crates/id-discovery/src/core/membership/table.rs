@@ -29,9 +29,7 @@ use id_proto::{IdRange, iroh_base::PublicKey, limits};
 pub use self::entry::Entry;
 pub(super) use self::entry::{DialEnd, Dialled};
 pub(crate) use self::index::ById;
-use self::{
-    index::{ByAge, ByTurn},
-};
+use self::index::{ByAge, ByTurn};
 use super::{Moment, Refusal};
 
 /// How many peers count toward the network's size without evidence. Origin: this many give an

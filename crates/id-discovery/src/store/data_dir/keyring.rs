@@ -14,7 +14,7 @@ use id_proto::{
 use super::{
     DataDir, DataDirError,
     files::{quarantine, read_bounded, verify_checksum, with_checksum},
-    refuse_loose_mode,
+    modes::refuse_loose_mode,
 };
 use crate::core::keyring::history::{MAX_HISTORY, SecretHistory};
 

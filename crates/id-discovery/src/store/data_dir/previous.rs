@@ -10,7 +10,7 @@ use std::{
 
 use id_proto::Network;
 
-use super::{DataDir, DataDirError, ENROLLING, files, network_of_peers};
+use super::{DataDir, DataDirError, files, network::ENROLLING, network_of_peers};
 
 const PREFIX: &str = "previous-";
 /// The files of a network, in the order of their removal. Without the first, no node starts in it.

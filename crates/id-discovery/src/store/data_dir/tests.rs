@@ -1,6 +1,6 @@
 use std::fs;
 
-use id_proto::{Network, PeerAnnouncement, SignedAnnouncement, Ticket};
+use id_proto::{Network, PeerAnnouncement, SignedAnnouncement, Ticket, iroh_base::SecretKey};
 
 use super::*;
 

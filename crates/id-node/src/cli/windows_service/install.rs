@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_node::service::{WINDOWS_NAME, WindowsDir};
+use id_node::system_service::{WINDOWS_NAME, WindowsDir};
 use windows_service::{
     service::{
         Service, ServiceAccess, ServiceAction, ServiceActionType, ServiceErrorControl,

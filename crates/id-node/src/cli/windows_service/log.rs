@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_node::service::WindowsDir;
+use id_node::system_service::WindowsDir;
 use tracing::warn;
 use windows_sys::Win32::System::Console::{STD_ERROR_HANDLE, STD_OUTPUT_HANDLE};
 

@@ -5,8 +5,8 @@ use std::{ffi::OsString, fs, process::ExitCode, sync::OnceLock};
 use anyhow::{Context, Result, bail};
 use id_node::{
     config_file::LogFormat,
-    service::{WINDOWS_NAME, WindowsDir},
     settings::Options,
+    system_service::{WINDOWS_NAME, WindowsDir},
 };
 use windows_service::{define_windows_service, service_dispatcher};
 use windows_sys::Win32::Foundation::ERROR_FAILED_SERVICE_CONTROLLER_CONNECT;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_node::{Node, service::WINDOWS_NAME};
+use id_node::{Node, system_service::WINDOWS_NAME};
 use tracing::warn;
 use windows_service::{
     service::{

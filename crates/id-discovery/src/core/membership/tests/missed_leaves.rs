@@ -28,7 +28,10 @@ fn leave_of_any_age_explains_a_lost_peer_once() {
         let leave = peer.leave(world.now);
         effects_of(world.run_for(secs(delay)));
         world.hear_leave(&leave);
-        assert_eq!((told(&mut world), state(&mut world, &peer)), (vec![("left", 1)], PeerState::Left));
+        assert_eq!(
+            (told(&mut world), state(&mut world, &peer)),
+            (vec![("left", 1)], PeerState::Left)
+        );
         world.hear_leave(&leave);
         assert_eq!(told(&mut world), []);
     }

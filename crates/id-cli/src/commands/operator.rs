@@ -1,5 +1,7 @@
 //! Requests to the local node, as the owner of its data directory.
 
+mod members;
+
 use std::{
     collections::BTreeSet,
     io::{BufRead, IsTerminal, Write, stderr, stdin},
@@ -18,16 +20,16 @@ use id_client::{
 use id_node::{data_dir, roster::Roster, settings::running_text};
 use tokio::time::{Instant, sleep};
 
-use super::Secrets;
+pub(crate) use self::members::{Secrets, only};
 use crate::{
     cli::SecretStepArgs,
     clock::unix_now,
     commands::{hint, node_state, not_reached},
     context::CommandContext,
     exit::{CliError, Exit},
+    local_node::LocalNode,
     relays::{KnownHubs, Relays},
     settings::SecretSettings,
-    source::LocalNode,
     stderr as messages,
 };
 

@@ -351,7 +351,7 @@ fn why(told: &Result<ToldKeyring, AskError>, operator: Option<PublicKey>) -> Str
 }
 
 /// Returns the network without its other secrets.
-pub(super) fn only(network: &Network) -> Network {
+pub(crate) fn only(network: &Network) -> Network {
     network.invitation().network().expect("it is one already")
 }
 

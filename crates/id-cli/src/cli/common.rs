@@ -1,0 +1,84 @@
+//! Arguments and values that several commands share.
+
+use std::{path::PathBuf, str::FromStr, time::Duration};
+
+use clap::Args;
+use id_client::id_proto::{ParsePeerError, PeerRef};
+use id_node::{config::parse_dns_names, endpoint::Relay};
+
+/// Arguments that select the network and how to reach it.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Network")]
+pub(crate) struct NetworkArgs {
+    /// Topic of the network
+    ///
+    /// Defaults to the topic in a ticket or of this machine's node, else id-peer-discovery-v1.
+    #[arg(long, value_name = "NAME", env = "ID_CLI_TOPIC", hide_env_values = true)]
+    pub(crate) topic: Option<String>,
+
+    /// Secret of the network [env: ID_CLI_TOPIC_SECRET]
+    ///
+    /// Other users of this machine can read command lines: prefer the file or the variable.
+    #[arg(long, value_name = "SECRET", conflicts_with = "topic_secret_file")]
+    pub(crate) topic_secret: Option<String>,
+
+    /// Read the secret from this file [env: ID_CLI_TOPIC_SECRET_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) topic_secret_file: Option<PathBuf>,
+
+    /// Relay servers [env: ID_CLI_RELAY]
+    ///
+    /// `disabled` contacts no third party, and `default` uses n0's relays and lookup services; or
+    /// give up to 4 URLs. Defaults to the relays of this machine's node, else `default` on the
+    /// public network and `disabled` on a private one.
+    #[arg(long, value_name = "disabled|default|URL,…", conflicts_with = "no_relay")]
+    pub(crate) relay: Option<Relay>,
+
+    /// Same as --relay disabled
+    #[arg(long)]
+    pub(crate) no_relay: bool,
+
+    /// Data directory of this machine's node
+    ///
+    /// Defaults to $STATE_DIRECTORY, else the user's data directory, else that of the service.
+    #[arg(long, value_name = "DIR", env = "ID_CLI_DATA_DIR", hide_env_values = true)]
+    pub(crate) data_dir: Option<PathBuf>,
+}
+
+/// The node to query.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum At {
+    /// This machine's node.
+    Local,
+    /// The given node.
+    Node(PeerRef),
+}
+
+impl FromStr for At {
+    type Err = ParsePeerError;
+
+    fn from_str(s: &str) -> Result<Self, Self::Err> {
+        match s {
+            "local" => Ok(Self::Local),
+            node => node.parse().map(Self::Node),
+        }
+    }
+}
+
+/// Comma-separated DNS names.
+#[derive(Debug, Clone)]
+pub(crate) struct DnsNames(pub(crate) Vec<String>);
+
+impl FromStr for DnsNames {
+    type Err = String;
+
+    fn from_str(s: &str) -> Result<Self, Self::Err> {
+        parse_dns_names(s).map(Self)
+    }
+}
+
+pub(super) fn parse_secs(text: &str) -> Result<Duration, String> {
+    let secs: f64 = text.parse().map_err(|_| "expected a number of seconds".to_owned())?;
+    let duration = Duration::try_from_secs_f64(secs).ok().filter(|duration| !duration.is_zero());
+    duration.ok_or_else(|| "expected more than 0 seconds".to_owned())
+}

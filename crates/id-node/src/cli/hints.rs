@@ -1,0 +1,70 @@
+//! The advice that follows an error.
+
+use std::io::{self, ErrorKind};
+
+use anyhow::{Error, anyhow};
+use id_node::data_dir::DataDirError;
+
+/// Appends a hint to errors for which one is known.
+pub(crate) fn with_hint(error: Error) -> Error {
+    match hint(&error) {
+        Some(advice) => anyhow!("{error:#}; {advice}"),
+        None => error,
+    }
+}
+
+fn hint(error: &Error) -> Option<String> {
+    match error.downcast_ref() {
+        Some(DataDirError::Io { .. }) => {
+            return Some("use a --data-dir that this user can write to, or --ephemeral".to_owned());
+        }
+        Some(DataDirError::NoLocks { .. }) => {
+            return Some("use a --data-dir on a local disk, or --ephemeral".to_owned());
+        }
+        _ => {}
+    }
+    // An error about a setting starts with its flag.
+    let flag = error.chain().find_map(|error| {
+        let text = error.to_string();
+        text.starts_with("--").then(|| text.split(':').next().unwrap_or_default().to_owned())
+    });
+    error.chain().find_map(|error| bind_hint(error, flag.as_deref().unwrap_or("--bind")))
+}
+
+/// Returns the hint for a bind error. `flag` is the one that set the address.
+fn bind_hint(error: &(dyn std::error::Error + 'static), flag: &str) -> Option<String> {
+    match error.downcast_ref::<io::Error>()?.kind() {
+        ErrorKind::AddrInUse => Some(format!(
+            "the port is in use: set {flag} to another port, or to port 0 for a free one"
+        )),
+        ErrorKind::AddrNotAvailable => Some(format!(
+            "this machine has no such address: set {flag} to a local address, or to 0.0.0.0 for all"
+        )),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::Context;
+
+    use super::*;
+
+    #[test]
+    fn bind_and_data_dir_errors_get_hints() {
+        let failed = |kind| Err::<(), _>(io::Error::from(kind)).context("can't bind").unwrap_err();
+        assert!(hint(&failed(ErrorKind::AddrInUse)).unwrap().contains("set --bind to another"));
+        let http = failed(ErrorKind::AddrInUse).context("--http: can't listen on 127.0.0.1:80");
+        assert!(hint(&http).unwrap().contains("set --http to another"));
+        assert!(hint(&failed(ErrorKind::AddrNotAvailable)).unwrap().contains("no such address"));
+        assert_eq!(hint(&failed(ErrorKind::OutOfMemory)), None);
+        let why = io::Error::from(ErrorKind::PermissionDenied);
+        let dir: Error = DataDirError::Io { path: "/var".into(), why }.into();
+        assert!(hint(&dir).unwrap().contains("--data-dir"));
+        let why = io::Error::from(ErrorKind::Unsupported);
+        let remote: Error = DataDirError::NoLocks { path: "/mnt".into(), why }.into();
+        assert!(hint(&remote).unwrap().contains("local disk"));
+        let in_use: Error = DataDirError::InUse("/var".into()).into();
+        assert_eq!(hint(&in_use), None, "the error contains its own hint");
+    }
+}

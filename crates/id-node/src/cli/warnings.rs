@@ -1,0 +1,101 @@
+//! Warnings about the network and the settings.
+
+use id_node::settings::Settings;
+use id_node::settings::named_like_settings;
+use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
+use tracing::warn;
+
+/// Describes the network for the `network:` startup line, which scripts parse.
+pub(crate) fn describe_network(network: &Network) -> &'static str {
+    match network.is_private() {
+        true => "private (who has the secret can join)",
+        false if network.topic() == DEFAULT_TOPIC => "public",
+        false => "public (the topic has no secret: who knows its name can join)",
+    }
+}
+
+/// Warns if a custom topic has no secret.
+pub(crate) fn warn_if_open(network: &Network) {
+    if !network.is_private() && network.topic() != DEFAULT_TOPIC {
+        warn!(
+            event = "open_topic",
+            topic = network.topic(),
+            "the topic has no secret: anyone who knows its name can join"
+        );
+    }
+}
+
+/// Warns if the secret in use can be guessed.
+pub(crate) fn warn_if_weak(network: &Network) {
+    if network.is_private() && id_node::config::is_weak_secret(&network.invitation().secret) {
+        warn!(
+            event = "weak_secret",
+            "the secret is weak: any ticket or mDNS packet lets an attacker guess it offline; \
+             replace it with `id-cli secret add`"
+        );
+    }
+}
+
+/// Warns of tags named like settings, which usually are keys misplaced below `[tag]`.
+pub(crate) fn warn_of_misplaced(tags: &Tags) {
+    let misplaced = named_like_settings(tags.iter().map(|(key, _)| key));
+    if !misplaced.is_empty() {
+        let tags = misplaced.join(", ");
+        warn!(
+            event = "setting_as_tag",
+            tags,
+            "tags named like settings are announced to all peers and configure nothing; move settings above [tag]"
+        );
+    }
+}
+
+/// Warns of saved settings that have no effect.
+pub(crate) fn warn_of_ignored(settings: &Settings) {
+    for warning in settings.layers.ignored() {
+        warn!(event = "saved_settings_ignored", "{warning}");
+    }
+}
+
+/// Returns a warning if the roster gives the node another name than the settings do.
+pub(crate) fn ignored_name(settings: &Settings, actual: Option<&str>) -> Option<String> {
+    let (wanted, actual) =
+        settings.layers.options.name.as_ref().and(settings.live.name.as_deref()).zip(actual)?;
+    (wanted != actual).then(|| {
+        format!(
+            "the name {wanted} has no effect, because the roster calls this machine {actual}: an operator \
+             renames it with `id-cli members admit {actual} --name {wanted}`"
+        )
+    })
+}
+
+/// Logs [`ignored_name`].
+pub(crate) fn warn_of_ignored_name(settings: &Settings, node: &id_node::Node) {
+    let roster = node.roster();
+    let name = roster.as_ref().and_then(|it| it.member(&node.id(), 0)?.name.as_deref());
+    if let Some(warning) = ignored_name(settings, name) {
+        warn!(event = "name_ignored", "{warning}");
+    }
+}
+
+/// Warns that the network differs from that of the previous run.
+pub(crate) fn warn_of_change(last: &Invitation, network: &Network) {
+    let was_private = last.network().is_ok_and(|last| last.is_private());
+    let kind = |is_private| if is_private { "private" } else { "public" };
+    warn!(
+        event = "network_changed",
+        last_topic = last.topic,
+        last = kind(was_private),
+        topic = network.topic(),
+        now = kind(network.is_private()),
+        "joining a different network than in the previous run"
+    );
+}
+
+/// Warns that the settings still contain a secret that was rotated out.
+pub(crate) fn warn_of_replaced_secret(settings: &Settings) {
+    let Some(what_to_do) = settings.how_to_replace_secret() else { return };
+    warn!(
+        event = "secret_replaced",
+        "the secret was replaced, and this node uses the new one; {what_to_do}"
+    );
+}
