@@ -1,4 +1,3 @@
-
 use id_client::id_proto::DEFAULT_TOPIC;
 
 use std::time::Duration;

@@ -74,6 +74,7 @@ use self::{
     table::{
         Table,
         budgets::{Budget, Budgets},
+        release::Release,
         tombstones::{MAX_DEPARTED, Tombstones},
     },
     tags::TagSets,

@@ -9,6 +9,13 @@ use super::FailureTimeout;
 const PEAK_STEPS: u32 = 60;
 /// The longest timeout that a delay can cause, in steps. Origin: twice the failure timeout.
 pub(crate) const MAX_DELAY_STEPS: u32 = 10;
+/// A timeout allows this multiple of a recent delay.
+const DELAY_MARGIN: u32 = 2;
+/// A delay of this share of the peak renews it.
+const RENEWING_PERCENT: u32 = 75;
+/// The bounds of the loss estimate, which keep its logarithm finite.
+const MIN_LOSS: f64 = 0.01;
+const MAX_LOSS: f64 = 0.9;
 /// The time constant of the loss estimate, in steps. Origin: a lossy link carries about 30 packets
 /// in that time.
 const LOSS_STEPS: f64 = 8.0;
@@ -33,9 +40,8 @@ pub(crate) struct PeakDelay {
 
 impl PeakDelay {
     pub(crate) fn record(&mut self, delay: Duration, timeout: FailureTimeout, now: Duration) {
-        let needed = (delay * 2).min(timeout.step() * MAX_DELAY_STEPS);
-        // A delay of the same order renews the peak.
-        if needed * 4 >= self.timeout(now) * 3 {
+        let needed = (delay * DELAY_MARGIN).min(timeout.step() * MAX_DELAY_STEPS);
+        if needed * 100 >= self.timeout(now) * RENEWING_PERCENT {
             let until = now + timeout.step() * PEAK_STEPS;
             *self = Self { timeout: needed.max(self.timeout(now)), until };
         }
@@ -70,7 +76,7 @@ impl Loss {
     /// Returns the factor by which a timeout must grow to be as reliable as without loss.
     pub(super) fn slowdown(&self) -> f64 {
         // A packet is found lost some time after it was sent, so the ratio may exceed one.
-        let loss = (self.lost / (self.sent + PRIOR_PACKETS)).clamp(0.01, 0.9);
+        let loss = (self.lost / (self.sent + PRIOR_PACKETS)).clamp(MIN_LOSS, MAX_LOSS);
         let round_trip_fails = 1.0 - (1.0 - loss).powi(2);
         (FALSE_SILENCE.ln() / round_trip_fails.ln() / ATTEMPTS).clamp(1.0, MAX_SLOWDOWN)
     }

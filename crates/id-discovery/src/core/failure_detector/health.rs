@@ -7,6 +7,14 @@ use super::{FailureTimeout, estimates::MAX_SLOWDOWN};
 /// The longest hold after a local fault, in steps. Origin: after an outage of a relay, its clients
 /// reconnect up to 10.3 s apart.
 const MAX_HOLD_STEPS: u32 = 15;
+/// A hold lasts this multiple of the local fault.
+const HOLD_FACTOR: u32 = 2;
+/// The longest that a lasting overload postpones work at a time, in steps.
+const MAX_OVERLOAD_STEPS: u32 = 2 * MAX_HOLD_STEPS;
+/// Stalls within this many steps of each other indicate overload. Origin: the failure timeout.
+const REPEATED_STALL_STEPS: u32 = 5;
+/// The number of polls in the moving average of the lag. One poll adds at most a load of 1.
+const LAG_SAMPLES: f64 = 8.0;
 /// The slowdown from which optional dials are rationed. Origin: 30 % loss; at 50 %, a handshake
 /// costs several times its usual 8 kB, and most fail.
 const HEAVY_LOSS: f64 = 2.0;
@@ -96,7 +104,7 @@ impl LocalHealth {
 
     /// Records a stall. One that begins soon after another indicates overload, not a pause.
     pub(super) fn on_stall(&mut self, length: Duration, timeout: FailureTimeout, now: Duration) {
-        let (began, span) = (now.saturating_sub(length), timeout.step() * 5);
+        let (began, span) = (now.saturating_sub(length), timeout.step() * REPEATED_STALL_STEPS);
         if self.stalled_at.replace(now).is_some_and(|at| (at..at + span).contains(&began)) {
             self.on_overload(span, timeout, now);
         }
@@ -108,7 +116,8 @@ impl LocalHealth {
     pub(super) fn on_lag(&mut self, late: Duration, timeout: FailureTimeout, now: Duration) {
         // The resolution of some systems' timers would count as lag in shorter steps.
         let step = timeout.max(FailureTimeout::default()).step();
-        self.lag += (late.div_duration_f64(step).min(8.0 / WAITS_PER_STEP) - self.lag) / 8.0;
+        self.lag += (late.div_duration_f64(step).min(LAG_SAMPLES / WAITS_PER_STEP) - self.lag)
+            / LAG_SAMPLES;
         if self.lag * WAITS_PER_STEP >= HEAVY_LOSS {
             self.on_overload(timeout.silence(), timeout, now);
         }
@@ -119,7 +128,7 @@ impl LocalHealth {
         if now > self.overloaded_until + timeout.step() {
             self.overloaded_since = now;
         }
-        let limit = self.overloaded_since + timeout.step() * 2 * MAX_HOLD_STEPS;
+        let limit = self.overloaded_since + timeout.step() * MAX_OVERLOAD_STEPS;
         self.overloaded_until = self.overloaded_until.max(limit.min(now + span));
     }
 
@@ -155,7 +164,7 @@ impl LocalHealth {
 
 /// Returns how long a node holds after a local fault of this `length`.
 fn hold(length: Duration, timeout: FailureTimeout) -> Duration {
-    (length * 2).min(timeout.step() * MAX_HOLD_STEPS)
+    (length * HOLD_FACTOR).min(timeout.step() * MAX_HOLD_STEPS)
 }
 
 #[cfg(test)]

@@ -9,6 +9,18 @@ pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// The longest [`FailureTimeout::step`]. Origin: iroh sends keep-alives anyway, and closes a
 /// connection after 15 s of silence, so a neighbour must be suspected sooner than that.
 const MAX_STEP: Duration = KEEP_ALIVE;
+/// The steps in a failure timeout.
+const N_STEPS: u32 = 5;
+/// The ends of a fast link take turns. Each pings once in this many steps, and this many polls.
+const PING_STEPS: u32 = 2;
+const PING_POLLS: u32 = 5;
+/// The steps for which a ping may stay unanswered.
+const SILENCE_STEPS: u32 = 2;
+/// The share of the timeout from the first unanswered ping to the verdict.
+const VERDICT_PERCENT: u32 = 85;
+/// The steps that each further failing peer adds to the wait at most, and that all peers add.
+const STEPS_PER_FAILURE: f64 = 5.0;
+const STEPS_FOR_ALL: f64 = 17.5;
 
 /// The time after which a crashed node is reported lost, within [`limits::FAILURE_TIMEOUTS`]. An
 /// outage of up to four fifths of it is never reported.
@@ -37,36 +49,35 @@ impl FailureTimeout {
     /// Returns the unit of all short timers, and the mean gap between two pings on a fast link:
     /// one second by default. Origin: Serf's probe interval; each ping costs 0.1 kB.
     pub(crate) fn step(self) -> Duration {
-        (self.0 / 5).min(MAX_STEP)
+        (self.0 / N_STEPS).min(MAX_STEP)
     }
 
-    /// Returns the interval at which links are polled. The ends of a fast link take turns, and
-    /// each pings every fifth poll.
+    /// Returns the interval at which links are polled.
     pub(crate) fn poll_interval(self) -> Duration {
-        self.step() * 2 / 5
+        self.step() * PING_STEPS / PING_POLLS
     }
 
     /// Returns how long a ping may stay unanswered. Origin: QUIC retransmits it six times on a
     /// short path.
     pub(crate) fn silence(self) -> Duration {
-        self.step() * 2
+        self.step() * SILENCE_STEPS
     }
 
     /// Returns how long a suspect has to refute. The rest of the timeout is for the wait until
     /// the first ping, and for the broadcast.
     pub(crate) fn refutation(self) -> Duration {
-        self.0 * 85 / 100 - self.silence()
+        self.0 * VERDICT_PERCENT / 100 - self.silence()
     }
 
     /// Returns the additional wait when `n_failing` of `n_peers` peers fail at once.
     ///
-    /// The larger their share, the likelier it is that the network is at fault. Each further peer
-    /// adds up to five steps, and all peers together 17.5. Origin: after an outage of 8 s, iroh
+    /// The larger their share, the likelier it is that the network is at fault. Origin of the
+    /// greatest wait: after an outage of 8 s, iroh
     /// reconnects to its relay within another 10.3 s.
     pub(crate) fn for_many(self, n_failing: usize, n_peers: usize) -> Duration {
         let n_others = n_peers.saturating_sub(1).max(1) as f64;
         let n_further = (n_failing.saturating_sub(1) as f64).min(n_others);
-        self.step().mul_f64(n_further * (17.5 / n_others).min(5.0))
+        self.step().mul_f64(n_further * (STEPS_FOR_ALL / n_others).min(STEPS_PER_FAILURE))
     }
 }
 

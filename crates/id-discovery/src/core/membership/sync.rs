@@ -18,7 +18,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 
 use self::digests::Digests;
-use super::{Neighbours, SyncEnd, Table};
+use super::{Neighbours, Release, SyncEnd, Table};
 use crate::core::{Bucket, Rate, make_room, scale::Surge};
 
 /// The longest interval of the timer. Origin: a sync of equal tables then costs 30 B/s.
@@ -250,7 +250,9 @@ impl Syncs {
         let last = self.last.as_ref().map(|sync| sync.source);
         let is_source = |peer: &PublicKey| !self.no_sources.contains_key(peer);
         let can_wait = |peer: &PublicKey| {
-            interval < PERIOD && (self.digests.covers(peer) || self.digests.is_expected(peer))
+            interval < PERIOD
+                && (self.digests.release(peer) == Release::Watching
+                    || self.digests.is_expected(peer))
         };
         let sources = neighbours.heard().filter(is_source);
         let source =
@@ -273,7 +275,7 @@ impl Syncs {
         {
             let interval = (interval * 3).max(now - due).min(period);
             self.timer = Some((now + interval, interval));
-            if !self.digests.covers(&source) {
+            if self.digests.release(&source) < Release::Watching {
                 unlisted.extend(table.iter().map(|entry| entry.node_id()));
             }
         }

@@ -15,6 +15,7 @@ mod entry;
 mod index;
 pub(super) mod record;
 pub(super) mod refusals;
+pub(super) mod release;
 pub(super) mod tombstones;
 
 use std::{

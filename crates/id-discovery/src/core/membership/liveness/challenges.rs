@@ -1,9 +1,17 @@
 //! Challenges: a peer in doubt must prove that it is alive.
 //!
 //! A peer is in doubt if it is suspected, if it has no [live watcher](super::watch_graph), or if a
-//! neighbour's table disagrees about it. The challenger broadcasts a recall, then dials the peer,
-//! and then suspects it. A newer announcement ends that at any stage. A peer that answers only the
-//! dial is alive outside the overlay, and becomes a neighbour.
+//! neighbour's table disagrees about it. A newer announcement ends a challenge at any stage. A peer
+//! that answers only the dial is alive outside the overlay, and becomes a neighbour.
+//!
+//! | stage | action | next | after |
+//! |---|---|---|---|
+//! | `Turn` | waits for this node's turn and for [`FIRST_RECALLS`], then recalls; dials a suspect | `Dial`; `Accuse` | [`STAGE_STEPS`] |
+//! | `Recall` | broadcasts a recall, unless another node just has | `Dial` | the same |
+//! | `Dial` | dials the peer, unless it is a responsive neighbour | `Accuse` | the same |
+//! | `Dial`, if the peer is not in the table | nothing | the end | [`REMOVED_STAGES`] times that |
+//! | `Accuse` | acquits a responsive neighbour, and otherwise suspects the peer | `Recall` | [`RETRY_STAGES`] times that |
+//! | `Accuse`, if this node is unhealthy | nothing | `Dial` | [`STAGE_STEPS`] |
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -13,13 +21,20 @@ use super::{links::RECOVERY_STEPS, watch_graph::WatchGraph};
 use crate::core::{
     Bucket, Rate,
     membership::{
-        Budget, DialReason, Entry, Membership, Moment, Now, announce::jitter,
+        Budget, DialReason, Entry, Membership, Moment, Now, Release, announce::jitter,
         table::tombstones::MAX_DEPARTED,
     },
 };
 
 /// The time for a response to a recall or a dial, in steps. Origin: that for a ping.
 pub(in crate::core::membership) const STAGE_STEPS: u32 = 2;
+
+/// For how many stages a recalled peer that is not in the table is not recalled again.
+const REMOVED_STAGES: u32 = 4;
+/// The stages from an accusation to the next challenge of a peer that is still listed.
+const RETRY_STAGES: u32 = 5;
+/// The stages of a whole challenge.
+const N_STAGES: u32 = 3;
 
 /// The rate of a node's recalls and dials. Origin: a thousand peers take 20 s.
 const RATE: Rate = Rate { burst: 16, gap: Duration::from_millis(20) };
@@ -276,15 +291,18 @@ impl Membership {
             && !self.syncs.is_partial()
             && !self.table.is_full();
         for entry in &alive {
-            let is_exempt = entry.watchers.is_none()
-                && (Some(entry.heard) >= self.challenges.mass_failure
-                    || !entry.announcement.refutes());
+            let is_exempt = match entry.release() {
+                Release::Announcing => true,
+                Release::Refuting => Some(entry.heard) >= self.challenges.mass_failure,
+                Release::Watching => false,
+            };
             if !can_judge || is_exempt || self.neighbours.is_heard(&entry.node_id()) {
                 graph.link(me, prefix(entry));
             }
         }
-        let challengers =
-            alive.iter().filter(|it| it.watchers.is_some() && graph.is_connected(prefix(it)));
+        let challengers = alive
+            .iter()
+            .filter(|it| it.release() == Release::Watching && graph.is_connected(prefix(it)));
         let ring: Vec<_> = challengers.map(|entry| entry.node_id()).collect();
         let mut turns = BTreeMap::new();
         for entry in self.table.iter() {
@@ -374,12 +392,12 @@ impl Membership {
             }
             self.budgets.charge(payer, Budget::Return, now.mono);
         }
-        let entry = self.table.get(&peer).filter(|it| it.announcement.refutes()).cloned();
+        let entry = self.table.get(&peer).filter(|it| it.release() >= Release::Refuting).cloned();
         let seq = entry.as_ref().map(|it| it.announcement.seq).or(disputed);
         let (is_heard, is_suspect) =
             (self.neighbours.is_heard(&peer), self.suspicions.is_suspect(&peer));
         let seeks_link = self.suspicions.witnessed_at(&peer).is_none()
-            && now.mono < since + self.step_of(&peer) * 3 * STAGE_STEPS;
+            && now.mono < since + self.step_of(&peer) * N_STAGES * STAGE_STEPS;
         let (next, n_stages) = match (stage, entry, seq) {
             // A suspicion has asked the peer already.
             (Stage::Turn | Stage::Recall, _, Some(seq))
@@ -399,7 +417,7 @@ impl Membership {
                     (Stage::Dial, 1)
                 }
             }
-            (Stage::Dial, None, _) => (Stage::Accuse, 4),
+            (Stage::Dial, None, _) => (Stage::Accuse, REMOVED_STAGES),
             (_, None, _) => {
                 self.challenges.open.remove(&peer);
                 return;
@@ -414,7 +432,7 @@ impl Membership {
                     self.suspect(peer, now);
                 }
                 self.suspicions.note_unreachable(&peer);
-                (Stage::Recall, 5)
+                (Stage::Recall, RETRY_STAGES)
             }
             (_, Some(entry), _) => {
                 if !is_heard {

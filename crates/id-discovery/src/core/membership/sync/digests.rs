@@ -11,6 +11,7 @@ use std::{
 use id_proto::iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
+use crate::core::membership::Release;
 use crate::core::{failure_detector::FailureTimeout, membership::announce::jitter, scale::LARGE};
 
 /// Maximum number of this node's former digests that still count as a match. Origin: more changes
@@ -18,6 +19,23 @@ use crate::core::{failure_detector::FailureTimeout, membership::announce::jitter
 const MAX_RECENT: usize = 64;
 /// The longest that a surge delays a sync. Origin: a third of the time in which lists must be right.
 const SURGE_GAP: Duration = Duration::from_secs(15);
+/// The steps for which a changed digest waits for a ping. Origin: the longest gap between pings.
+const PIGGYBACK_STEPS: u32 = 5;
+/// A neighbour's table is clearly larger if it has one more entry for this many, so the sync is
+/// early. Before the first match, this node may have joined too late for a broadcast.
+const SURPLUS_PER: u32 = 32;
+const FIRST_SURPLUS_PER: u32 = 256;
+/// An early sync waits this fraction of the shortest ordinary wait.
+const EARLY_DIVISOR: u32 = 4;
+/// An ordinary sync waits one more silence for this many entries.
+const ENTRIES_PER_SILENCE: u32 = 256;
+/// How often a lasting difference doubles the wait.
+const MAX_DOUBLINGS: u32 = 10;
+/// A neighbour with one more entry for this many is synced from even in a surge.
+const URGENT_SURPLUS_PER: u32 = 4;
+/// A broadcast takes one more silence for this many nodes, and at most so many more.
+const NODES_PER_SILENCE: u32 = 32;
+const MAX_EXTRA_SILENCES: u32 = 3;
 
 /// A summary of the unsuspected entries of a table, its owner's included. It is only a hint: a
 /// hostile author can craft collisions, which the periodic sync then finds.
@@ -90,7 +108,7 @@ impl Digests {
     }
 
     /// Returns the digest to send to a neighbour now. A change waits for a ping, whose packet it
-    /// shares, for up to five steps.
+    /// shares, for up to [`PIGGYBACK_STEPS`].
     pub(in crate::core::membership) fn take_due(
         &mut self,
         peer: PublicKey,
@@ -100,7 +118,7 @@ impl Digests {
     ) -> Option<TableStatus> {
         let own = TableStatus { digest: self.own, is_recovering: now < self.recovering_until };
         let link = self.links.entry(peer).or_default();
-        let is_due = |(sent, at)| sent != own && (is_pinged || now >= at + step * 5);
+        let is_due = |(sent, at)| sent != own && (is_pinged || now >= at + step * PIGGYBACK_STEPS);
         link.sent.is_none_or(is_due).then(|| link.sent.insert((own, now)).0)
     }
 
@@ -124,9 +142,14 @@ impl Digests {
             (link.sync_at, link.n_syncs, link.has_matched) = (None, 0, true);
             return;
         }
-        let lacks_peers = theirs.n_entries > n + n / if link.has_matched { 32 } else { 256 };
-        let wait = if lacks_peers { shortest / 4 } else { in_flight + shortest * (n / 256) };
-        let at = now + wait * (1 << link.n_syncs.min(10));
+        let lacks_peers = theirs.n_entries
+            > n + n / if link.has_matched { SURPLUS_PER } else { FIRST_SURPLUS_PER };
+        let wait = if lacks_peers {
+            shortest / EARLY_DIVISOR
+        } else {
+            in_flight + shortest * (n / ENTRIES_PER_SILENCE)
+        };
+        let at = now + wait * (1 << link.n_syncs.min(MAX_DOUBLINGS));
         if link.sync_at.is_none_or(|due| at < due) {
             (link.sync_at, link.is_early) = (Some(at), lacks_peers);
         }
@@ -148,7 +171,7 @@ impl Digests {
         let n = self.own.n_entries;
         self.links.iter().filter_map(move |(peer, link)| {
             let (due, n_theirs) = (link.sync_at?, link.theirs.map_or(0, |it| it.n_entries));
-            if n as usize <= LARGE + 1 || n_theirs > n + n / 4 + LARGE as u32 {
+            if n as usize <= LARGE + 1 || n_theirs > n + n / URGENT_SURPLUS_PER + LARGE as u32 {
                 return Some((due, *peer));
             }
             let has_caught_up = link.is_early && n >= n_theirs;
@@ -158,9 +181,9 @@ impl Digests {
         })
     }
 
-    /// Returns whether the neighbour sends digests. Earlier releases do not.
-    pub(in crate::core::membership) fn covers(&self, peer: &PublicKey) -> bool {
-        self.is_recovering(peer).is_some()
+    /// Returns the latest release that the link proves. An observer has no announcement that would.
+    pub(in crate::core::membership) fn release(&self, peer: &PublicKey) -> Release {
+        if self.is_recovering(peer).is_some() { Release::Watching } else { Release::Announcing }
     }
 
     /// Returns whether a sync from this neighbour waits for its first digest.
@@ -217,5 +240,5 @@ impl Digests {
 /// Returns how long a broadcast may take among `n` nodes. Syncs that race a slow one would slow it
 /// further, on every node that it has yet to reach.
 fn time_in_flight(n: u32) -> Duration {
-    FailureTimeout::default().silence() * (1 + (n / 32).min(3))
+    FailureTimeout::default().silence() * (1 + (n / NODES_PER_SILENCE).min(MAX_EXTRA_SILENCES))
 }

@@ -16,6 +16,7 @@ use super::{
     budgets::{Budget, author_rate},
     record::State,
     refusals::Refused,
+    release::Release,
 };
 use crate::core::membership::{
     Effect, Entry, Membership, Moment, Now, Output, Refusal, Removal, Verdict,
@@ -323,7 +324,7 @@ impl Membership {
         let is_gone = state >= Some(State::Dead)
             || self.presence.was_lost_after(&author, heard)
             || is_hearsay && self.presence.is_gone(&author);
-        if is_gone && is_old && announcement.watchers().is_some() {
+        if is_gone && is_old && Release::of(&announcement) == Release::Watching {
             return Err(Refusal::Departed);
         }
         if !via.is_solicited() {

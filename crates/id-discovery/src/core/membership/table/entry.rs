@@ -5,6 +5,7 @@ use std::time::Duration;
 use id_client::FailKind;
 use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, Watchers, iroh_base::PublicKey};
 
+use super::release::Release;
 use crate::core::{
     Bucket,
     failure_detector::FailureTimeout,
@@ -81,6 +82,10 @@ pub struct Entry {
 }
 
 impl Entry {
+    pub(in crate::core::membership) fn release(&self) -> Release {
+        if self.watchers.is_some() { Release::Watching } else { Release::of(&self.announcement) }
+    }
+
     /// Creates the entry of an unverified peer.
     pub fn new(
         announcement: SignedAnnouncement,
