@@ -62,6 +62,7 @@ pub use crawl::{CrawlEvent, CrawlReport, CrawledPeer, Crawler, Depth, Limits, Pe
 pub use error::{AskError, FailKind};
 pub use hubs::Hubs;
 pub use id_proto;
+pub use id_proto::Network;
 pub use iroh;
 pub use target::Target;
 

@@ -93,12 +93,13 @@ pub(crate) struct PeersArgs {
     #[arg(long, conflicts_with = "discover_to", hide_short_help = true)]
     pub(crate) discover: bool,
 
-    /// Import them into this node, which must list your id under --operator
+    /// Import them into this node, which must list your id under --admin
     #[arg(long, value_name = "NODE", requires = "operator_key", hide_short_help = true)]
     pub(crate) discover_to: Option<PeerRef>,
 
     /// Secret key for --discover-to: a file with 64 hex digits that only you can read
-    #[arg(long, value_name = "FILE", requires = "discover_to", hide_short_help = true)]
+    #[arg(long = "key", alias = "operator-key", value_name = "FILE")]
+    #[arg(requires = "discover_to", hide_short_help = true)]
     pub(crate) operator_key: Option<PathBuf>,
 
     /// Output format

@@ -132,7 +132,7 @@ fn hint(error: &str) -> Option<&'static str> {
         "refused" => "the peer denies you access, is shutting down, or is not an id node",
         "handshake" => "another node runs at that address: check the id",
         "not_member" => "its network is private: give its --topic and --topic-secret-file",
-        "not_operator" => "the node's administrator must add your id to --operator",
+        "not_operator" => "the node's administrator must add your id to --admin",
         "not_writer" => "the node's administrator must add your id to --allow-write",
         "not_found" => "`ls` and `find` list the existing names",
         "name_taken" => "--force overwrites the name",

@@ -79,10 +79,9 @@ fn to_node(node: &PeerRef, key: &Path, relay: Relays, network: &Network) -> Resu
     let [node] = node.addrs() else {
         return Err(CliError::usage("--discover-to: the ticket must name one peer").into());
     };
-    let read = read_key(key).context("--operator-key")?;
-    let key = read.ok_or_else(|| {
-        CliError::usage(format!("--operator-key: {} doesn't exist", key.display()))
-    })?;
+    let read = read_key(key).context("--key")?;
+    let key =
+        read.ok_or_else(|| CliError::usage(format!("--key: {} doesn't exist", key.display())))?;
     let whose = short_id(&node.id.to_string()).to_owned();
     Ok(Handover { whose, to: Ok(Receiver { node: node.clone(), key, relay }) })
 }

@@ -107,7 +107,7 @@ async fn import_needs_operator_key() {
     );
     // The key exists, but the node doesn't authorize it.
     mine.data_dir.make_operator_key().unwrap();
-    refused(&["--discover"], &["not_operator", "hint: ", "--operator"]);
+    refused(&["--discover"], &["not_operator", "hint: ", "--admin"]);
 
     let key = SecretKey::from_bytes(&[7; 32]);
     let file = mine.home.path().join("key");
@@ -152,9 +152,9 @@ async fn invalid_arguments_fail_before_crawl() {
     let mine = Nodes::start(1, &Network::public()).await;
     let node = mine.nodes[0].ticket().to_string();
     for (args, says) in [
-        (vec!["--discover-to", &node, "--operator-key", "/no/such/key"], "/no/such/key"),
+        (vec!["--discover-to", &node, "--key", "/no/such/key"], "/no/such/key"),
         (vec!["--discover", "--topic", "office"], "is in network"),
-        (vec!["--discover-to", &node], "--operator-key"),
+        (vec!["--discover-to", &node], "--key"),
     ] {
         let ended = mine.id_cli(&[&["peers", &node][..], &args].concat());
         assert_eq!((ended.code, &*ended.out), (Some(2), ""), "{}", ended.err);

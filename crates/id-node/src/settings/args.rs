@@ -26,11 +26,10 @@ use crate::{
 
 const AFTER_LONG_HELP: &str = "\
 Examples:
-  id-node                                      join the public network
-  id-node --bootstrap idticket…                join through a ticket
-  id-node --bootstrap seed.example.org:4433    join through a host
   id-node init office                          start a private network
   id-node join --file invitation               join it, invited by `id-cli invite`
+  id-node                                      start again; a new node joins the public network
+  id-node --bootstrap seed.example.org:4433    join through a host or a ticket
   id-node config set tag.role=db               change a saved setting
   id-node --bind 127.0.0.1:0 --no-dht --no-relay --ephemeral
                                                run on this machine only
@@ -110,9 +109,10 @@ pub struct Args {
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
     /// Show or change the settings
-    #[command(subcommand)]
+    #[command(subcommand, display_order = 10)]
     Config(Config),
     /// Print a completion script for a shell
+    #[command(display_order = 11)]
     Completions {
         /// Shell to complete in
         shell: Shell,

@@ -32,7 +32,7 @@ its saved settings no longer apply. The machine stays on the roster until an ope
 #[derive(Debug, Clone, Subcommand)]
 pub enum Enrolment {
     /// Start a new private network, and run its first node
-    #[command(after_long_help = INIT_EXAMPLES)]
+    #[command(display_order = 0, after_long_help = INIT_EXAMPLES)]
     Init {
         /// Name of the network
         #[arg(value_name = "TOPIC")]
@@ -41,10 +41,10 @@ pub enum Enrolment {
         start: Start,
     },
     /// Join a private network with an invitation, and run a node
-    #[command(after_long_help = JOIN_EXAMPLES)]
+    #[command(display_order = 1, after_long_help = JOIN_EXAMPLES)]
     Join(Join),
     /// Take this machine out of its private network
-    #[command(after_long_help = LEAVE_EXAMPLES)]
+    #[command(display_order = 2, after_long_help = LEAVE_EXAMPLES)]
     Leave(Leave),
 }
 

@@ -107,6 +107,11 @@ pub(super) fn parse_known(text: &str) -> Result<Document, ConfigFileError> {
     for (key, value) in table.into_inner() {
         let (key, at) = (key.into_inner(), value.span().start);
         match Setting::named(&key) {
+            Some(it) if (it.is_set)(&document.layer) => {
+                let message =
+                    format!("`{}` is the former name of `{}`: keep one", it.key, it.name());
+                return Err(ConfigFileError::Wrong { line: line_at(text, at), key: None, message });
+            }
             Some(it) => {
                 (it.read_toml)(&mut document.layer, value).map_err(|it| wrong(text, it, at))?
             }

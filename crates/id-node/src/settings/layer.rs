@@ -16,13 +16,18 @@ const MIN_SIMILARITY: f64 = 0.75;
 
 impl Setting {
     pub(super) fn named(key: &str) -> Option<&'static Self> {
-        SETTINGS.iter().find(|it| it.key == key)
+        SETTINGS.iter().find(|it| it.key == key || it.name() == key)
+    }
+
+    /// Returns the name that help and manual use.
+    pub(super) fn name(&self) -> &'static str {
+        self.traits.renamed.unwrap_or(self.key)
     }
 
     /// Returns the advice for a key that does not exist.
     pub(super) fn suggest(key: &str) -> String {
         let key = key.to_ascii_lowercase().replace('_', "-");
-        let scores = SETTINGS.iter().map(|it| (strsim::jaro(&key, it.key), it.key));
+        let scores = SETTINGS.iter().map(|it| (strsim::jaro(&key, it.name()), it.name()));
         match scores.max_by(|a, b| a.0.total_cmp(&b.0)) {
             Some((score, nearest)) if score >= MIN_SIMILARITY => {
                 format!("did you mean `{nearest}`?")
@@ -31,13 +36,18 @@ impl Setting {
         }
     }
 
+    /// Returns the variable. That of a former name counts only if no other is set.
     pub(super) fn variable(&self) -> String {
-        format!("ID_NODE_{}", self.id.to_uppercase())
+        let [new, old] = [self.name(), self.key]
+            .map(|name| format!("ID_NODE_{}", name.to_uppercase().replace('-', "_")));
+        let is_set = |name| std::env::var_os(name).is_some_and(|it| !it.is_empty());
+        if is_set(&old) && !is_set(&new) { old } else { new }
     }
 
     /// Returns the flag, without its variable.
     pub(super) fn flag(&self) -> Arg {
-        let arg = Arg::new(self.id).long(self.key);
+        let arg =
+            Arg::new(self.id).long(self.name()).aliases(self.traits.renamed.map(|_| self.key));
         (self.configure)(self.traits.value_name.into_iter().fold(arg, Arg::value_name))
     }
 

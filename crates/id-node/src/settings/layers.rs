@@ -440,7 +440,10 @@ impl Layers {
         let files = self.file.iter().map(|(path, it)| (path.as_path(), it));
         let mut files = files.chain(saved.map(|it| (it.path(), it.document())));
         let file = files.find(|(_, it)| (setting.is_set)(&it.layer));
-        let line = file.and_then(|(path, it)| Some(Origin::File(path.into(), *it.lines.get(key)?)));
+        let names = setting.traits.renamed.map_or([key; 2], |name| [name, setting.key]);
+        let line = file.and_then(|(path, it)| {
+            Some(Origin::File(path.into(), *names.iter().find_map(|name| it.lines.get(*name))?))
+        });
         line.unwrap_or(Origin::Default)
     }
 }

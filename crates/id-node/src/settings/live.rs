@@ -97,7 +97,7 @@ fn access(options: &Options) -> Result<AccessList> {
         // An empty list is easily mistaken for "allow all".
         ensure!(!allow.is_empty(), "--allow: expected at least one node id");
     }
-    let operators = options.operator.as_deref().map(|ids| listed("--operator", ids)).transpose()?;
+    let operators = options.operator.as_deref().map(|ids| listed("--admin", ids)).transpose()?;
     let writers = options.allow_write.as_deref().map(|ids| listed("--allow-write", ids));
     let writers = writers.transpose()?;
     Ok(AccessList {

@@ -52,6 +52,8 @@ pub(super) struct Traits {
     pub(super) saved: SavedBy,
     /// The switch that disables this setting. The two are merged as one.
     pub(super) disabled_by: Option<&'static str>,
+    /// The name that has replaced the key. The key stays valid, and `config show` keeps it.
+    pub(super) renamed: Option<&'static str>,
 }
 
 /// The commands that save a setting in the data directory.
@@ -73,6 +75,7 @@ impl Traits {
         reloads: false,
         saved: SavedBy::All,
         disabled_by: None,
+        renamed: None,
     };
 
     const fn value(self, name: &'static str) -> Self {
@@ -93,6 +96,10 @@ impl Traits {
 
     const fn saved_by(self, saved: SavedBy) -> Self {
         Self { saved, ..self }
+    }
+
+    const fn renamed(self, name: &'static str) -> Self {
+        Self { renamed: Some(name), ..self }
     }
 
     const fn disabled_by(self, switch: &'static str) -> Self {
@@ -257,10 +264,10 @@ table! {
 
     /// Let these node ids import peers into this node (id-cli peers --discover-to)
     /// Users who can read the data directory always can.
-    "operator" => operator: List, value("NODE,…"), under(ACCESS), reloads();
+    "operator" => operator: List, renamed("admin"), value("NODE,…"), under(ACCESS), reloads();
 
     /// Let these node ids store blobs here and change blob names (id-cli put, rm, mv, cp)
-    /// Node ids in --operator and users who can read the data directory always can.
+    /// Node ids in --admin and users who can read the data directory always can.
     "allow-write" => allow_write: List, value("NODE,…"), under(ACCESS), reloads();
 
     /// Let these node ids rotate the topic secret (id-cli secret)
@@ -308,7 +315,7 @@ mod tests {
     use super::*;
 
     fn keys(selects: impl Fn(&Traits) -> bool) -> BTreeSet<String> {
-        SETTINGS.iter().filter(|it| selects(&it.traits)).map(|it| it.key.to_owned()).collect()
+        SETTINGS.iter().filter(|it| selects(&it.traits)).map(|it| it.name().to_owned()).collect()
     }
 
     fn read(file: &str) -> String {

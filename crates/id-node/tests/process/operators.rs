@@ -1,4 +1,4 @@
-//! Operator authorization, by the data directory's key or by `--operator`.
+//! Operator authorization, by the data directory's key or by `--admin`.
 
 use std::fs;
 
@@ -115,9 +115,23 @@ async fn allow_list_applies_to_operators_except_own_key() {
 
 #[tokio::test]
 async fn operator_ids_are_validated_and_read_from_variables() {
-    let wrong = ephemeral().args(["--operator", "nobody"]).run().await;
-    wrong.assert_code(2).assert_one_line(&["--operator", "nobody"]);
-    let node = ephemeral().env("ID_NODE_OPERATOR", &SecretKey::generate().public().to_string());
-    let node = node.start().await;
-    asking(async |asking| assert_eq!(asking.access(&node).await, "everybody; 1 operator")).await;
+    let (home, id) = (tempfile::tempdir().unwrap(), SecretKey::generate().public().to_string());
+    let file = home.path().join("config.toml");
+    let with_file = |text: String| {
+        std::fs::write(&file, text).unwrap();
+        ephemeral().args(["--config", file.to_str().unwrap()])
+    };
+    for name in ["admin", "operator"] {
+        let wrong = ephemeral().args([&format!("--{name}"), "nobody"]).run().await;
+        wrong.assert_code(2).assert_one_line(&["--admin", "nobody"]);
+        let wrong = with_file(format!("\n{name} = ['nobody']")).run().await;
+        wrong.assert_code(2).assert_one_line(&["line 2", "nobody"]);
+        let variable = format!("ID_NODE_{}", name.to_uppercase());
+        for node in [ephemeral().env(&variable, &id), with_file(format!("{name} = ['{id}']"))] {
+            let node = node.start().await;
+            asking(async |it| assert_eq!(it.access(&node).await, "everybody; 1 operator")).await;
+        }
+    }
+    let both = with_file(format!("admin = ['{id}']\noperator = []")).run().await;
+    both.assert_code(2).assert_one_line(&["former name"]);
 }

@@ -50,7 +50,7 @@ executed! {
     OPERATORS:       "private-network",   "Operators",                           1;
     REVOKE:          "private-network",   "A lost or stolen machine",            1;
     SECRET:          "private-network",   "Change the secret",                   3;
-    NO_ROSTER:       "private-network",   "Networks without a roster",           4;
+    NO_ROSTER:       "shared-secret",     "Networks without a roster",           4;
     RIGHTS:          "private-network",   "Rights",                              2;
     SERVICES:        "services",          "Services",                            4;
     SERVICE_USER:    "services",          "As another user",                     3;

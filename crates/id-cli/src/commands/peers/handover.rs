@@ -86,7 +86,7 @@ fn refused(error: &AskError, to: &Receiver) -> CliError {
     let stop = failed(format!("{} ({})", error.kind, error.message));
     match error.kind {
         FailKind::NotOperator => stop.with_hint(format!(
-            "the node's administrator must add this key's id: --operator {}",
+            "the node's administrator must add this key's id: --admin {}",
             to.key.public()
         )),
         kind => match hint(kind.as_str()) {
