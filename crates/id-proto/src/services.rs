@@ -2,6 +2,7 @@
 //!
 //! A node announces each [`Offer`] as two tags, such as `svc.web=up` and `svc.web.port=8080`.
 
+pub mod frame;
 pub mod wire;
 
 use std::{fmt, str::FromStr};
@@ -12,6 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::PeerState;
 
 const TAG_PREFIX: &str = "svc.";
+/// The port tag's value for a backend at an address of its own. Earlier releases ignore such a
+/// service, instead of directing DNS clients to the member.
+const NO_PORT: &str = "none";
 /// Maximum length of a service's name. Origin: a DNS label, less the underscore of an SRV name.
 const MAX_NAME_LEN: usize = 62;
 /// Hex digits of an id in the tables of `id-cli`.
@@ -108,7 +112,7 @@ impl Health {
 pub struct Offer {
     /// The name, which any member can claim.
     pub name: ServiceName,
-    /// The TCP port on the node's machine.
+    /// The TCP port on the node's machine, or 0 if the backend has an address of its own.
     pub port: u16,
     /// The state, by the node's own check.
     pub health: Health,
@@ -118,7 +122,8 @@ impl Offer {
     /// Returns the tags that announce this offer.
     pub fn tags(&self) -> [(String, String); 2] {
         let [health, port] = keys(&self.name);
-        [(health, self.health.as_str().to_owned()), (port, self.port.to_string())]
+        let number = if self.port == 0 { NO_PORT.to_owned() } else { self.port.to_string() };
+        [(health, self.health.as_str().to_owned()), (port, number)]
     }
 
     /// Returns the offer of `name`, where `tag` looks up a node's tags. An unknown state counts as
@@ -127,7 +132,10 @@ impl Offer {
         let [health, port] = keys(name);
         let state = tag(&health)?;
         let health = [Health::Up, Health::Draining].into_iter().find(|it| it.as_str() == state);
-        let port = tag(&port)?.parse().ok().filter(|port| *port != 0)?;
+        let port = match tag(&port)? {
+            NO_PORT => 0,
+            number => number.parse().ok().filter(|port| *port != 0)?,
+        };
         Some(Self { name: name.clone(), port, health: health.unwrap_or(Health::Failing) })
     }
 
@@ -217,6 +225,13 @@ mod tests {
         let offers = Offer::all(&tags.iter().collect::<Vec<_>>());
         let again = crate::Tags::new(offers.iter().flat_map(Offer::tags)).unwrap();
         assert_eq!(again.to_string(), "svc.db=failing,svc.db.port=1,svc.web=up,svc.web.port=80");
+    }
+
+    #[test]
+    fn backend_elsewhere_has_no_port() {
+        let tags = [("svc.ipp", "up"), ("svc.ipp.port", "none")];
+        let [offer] = &Offer::all(&tags)[..] else { panic!() };
+        assert_eq!((offer.port, offer.tags()), (0, tags.map(|(a, b)| (a.into(), b.into()))));
     }
 
     #[test]

@@ -6,7 +6,8 @@ use id_node::services::{
 };
 use id_proto::services::{
     ServiceName,
-    wire::{Credential, Request, Response, decode, encode},
+    frame::Frame,
+    wire::{Credential, Request, Response, decode, decode_flagged, encode},
 };
 
 use crate::Outcome;
@@ -18,6 +19,10 @@ pub(crate) fn message(bytes: &[u8]) -> Outcome {
                 assert_eq!(decode(&encode(&it).expect("it has not grown")[2..]), Some(it));
             })),*]
         };
+    }
+    assert_eq!(decode_flagged::<Request>(bytes).map(|it| it.0), decode(bytes));
+    for header in bytes.as_chunks().0 {
+        assert!(Frame::decode(*header).is_none_or(|it| it.encode() == *header));
     }
     Outcome::understood_if(
         round_trip!(ServiceName, Credential, Request, Response).contains(&Some(())),

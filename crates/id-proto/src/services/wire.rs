@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{Health, Offer, Principal, ServiceName};
 
 /// The protocol between members. Each stream has a [`ServiceName`], a `Result<(), Refusal>` in
-/// response, and then the bytes of one TCP connection.
+/// response, and then the bytes of one TCP connection. These are in [frames](super::frame) if both
+/// messages have the [flag](decode_flagged).
 pub const MEMBER_ALPN: &[u8] = b"id/service/1";
 /// The protocol between a program and the node on its machine. The only stream has a
-/// [`Credential`], a [`Request`], and then [`Response`]s.
+/// [`Credential`], a [`Request`], and then [`Response`]s. The request's [flag](decode_flagged)
+/// allows a [`Response::Handover`].
 pub const LOCAL_ALPN: &[u8] = b"id/service-local/1";
 /// Maximum length of a message. Origin: a request with 60 of the longest names.
 pub const MAX_MESSAGE_LEN: usize = 4096;
@@ -26,6 +28,13 @@ pub fn encode(message: &impl Serialize) -> Option<Vec<u8>> {
 /// Decodes a message without its length. Trailing bytes are ignored, so fields can be appended.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
     (body.len() <= MAX_MESSAGE_LEN).then(|| postcard::from_bytes(body).ok())?
+}
+
+/// Decodes a message and the flag after it, which releases before 0.1.3 neither send nor read.
+pub fn decode_flagged<T: DeserializeOwned>(body: &[u8]) -> Option<(T, bool)> {
+    let (message, rest) =
+        (body.len() <= MAX_MESSAGE_LEN).then(|| postcard::take_from_bytes(body).ok())??;
+    Some((message, rest.first() == Some(&1)))
 }
 
 /// The reason why no stream was opened.
@@ -121,6 +130,9 @@ pub enum Response {
     Listening(SocketAddr),
     /// The number of open connections.
     Open(u32),
+    /// The exchange continues on a TCP connection to this loopback address, which starts with this
+    /// token. A program that cannot connect sends an empty message, and continues on the stream.
+    Handover(SocketAddr, [u8; 32]),
 }
 
 /// A response to [`Request::List`]. Earlier releases read only the [`Response`], and know no
@@ -223,6 +235,18 @@ mod tests {
         pinned(Response::Listening(listen), b"\x04\0\x7f\0\0\x01\x50");
         pinned(Response::Open(7), &[5, 7]);
         assert_eq!(decode::<ServiceName>(b"\x03a\nb"), None);
+        let handover = [&b"\x06\0\x7f\0\0\x01\x50"[..], &[9; 32]].concat();
+        pinned(Response::Handover(listen, [9; 32]), &handover);
+        pinned((web(), true), b"\x03web\x01");
+        pinned((Ok::<_, Refusal>(()), true), &[0, 1]);
+    }
+
+    #[test]
+    fn flag_is_optional_in_both_directions() {
+        let web = "web".parse::<ServiceName>().unwrap();
+        assert_eq!(decode_flagged(b"\x03web"), Some((web.clone(), false)));
+        assert_eq!(decode_flagged(b"\x03web\x01"), Some((web.clone(), true)));
+        assert_eq!(decode(b"\x03web\x01"), Some(web));
     }
 
     #[test]
