@@ -1,6 +1,7 @@
 //! A read-only DNS server for members and healthy services, over UDP and TCP.
 
 mod addresses;
+mod socket;
 pub mod zone;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
@@ -10,13 +11,14 @@ use id_proto::{iroh_base::PublicKey, services::wire::Refusal};
 use rand::seq::SliceRandom;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::{TcpListener, TcpStream},
     task::JoinSet,
     time::{sleep, timeout},
 };
 
 use self::{
     addresses::Addresses,
+    socket::{Route, Socket},
     zone::{Found, Host, Subject, Zone},
 };
 use super::{Shared, directory::Directory, local::ACCEPT_DELAY};
@@ -37,14 +39,14 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The sockets of a DNS server.
 #[derive(Debug)]
 pub struct Sockets {
-    udp: UdpSocket,
+    udp: Socket,
     tcp: TcpListener,
 }
 
 impl Sockets {
     /// Binds the UDP and the TCP port.
     pub async fn bind(addr: SocketAddr) -> io::Result<Self> {
-        Ok(Self { udp: UdpSocket::bind(addr).await?, tcp: TcpListener::bind(addr).await? })
+        Ok(Self { udp: Socket::bind(addr).await?, tcp: TcpListener::bind(addr).await? })
     }
 }
 
@@ -65,14 +67,15 @@ impl Server {
 
     pub(super) async fn run(self: Arc<Self>) {
         let (mut queries, mut clients) = (JoinSet::new(), JoinSet::new());
-        let (Sockets { udp, tcp }, mut buffer) = (&self.sockets, [0; MAX_DATAGRAM_LEN]);
+        let (Sockets { udp, tcp }, mut buffer) = (&self.sockets, vec![0; socket::BUFFER_LEN]);
         loop {
             tokio::select! {
                 Some(_) = queries.join_next() => {}
                 Some(_) = clients.join_next() => {}
-                received = udp.recv_from(&mut buffer), if queries.len() < MAX_QUERIES => {
-                    if let Ok((len, client)) = received {
-                        queries.spawn(self.clone().serve_udp(buffer[..len].to_vec(), client));
+                received = udp.receive(&mut buffer), if queries.len() < MAX_QUERIES => {
+                    let Ok((received, route)) = received else { continue };
+                    for query in received {
+                        queries.spawn(self.clone().serve_udp(query, route));
                     }
                 }
                 accepted = tcp.accept(), if clients.len() < MAX_CLIENTS => match accepted {
@@ -83,10 +86,11 @@ impl Server {
         }
     }
 
-    async fn serve_udp(self: Arc<Self>, query: Vec<u8>, client: SocketAddr) {
+    async fn serve_udp(self: Arc<Self>, query: Vec<u8>, route: Route) {
+        let client = route.client;
         let limit = if is_loopback(client) { MAX_LOOPBACK_LEN } else { MAX_DATAGRAM_LEN };
         if let Some(response) = self.respond(&query, client, Some(limit)).await {
-            let _ = self.sockets.udp.send_to(&response, client).await;
+            let _ = self.sockets.udp.send(&response, route).await;
         }
     }
 
@@ -137,7 +141,7 @@ impl Server {
         };
         members.shuffle(&mut rand::rng());
         let host = async |(id, port)| {
-            let mut ips = self.addresses.verified(&directory, id).await;
+            let mut ips = self.addresses.verified(&directory, id, client.ip()).await;
             ips.retain(|ip| !ip.is_loopback() || is_loopback(client));
             let identity = directory.identity(id);
             Host { id, name: identity.name.filter(|_| identity.is_vouched), port, ips }
@@ -149,9 +153,25 @@ impl Server {
 /// Returns the members that `subject` names, each with the port of its service, or 0.
 fn select(directory: &Directory, subject: &Subject) -> Result<Vec<(PublicKey, u16)>, Refusal> {
     match subject {
-        Subject::Member(name) => Ok(vec![(directory.member(name)?.node_id, 0)]),
-        Subject::Service(service, hosts) => directory.healthy(service, hosts.as_slice()),
+        Subject::Member(name) => match directory.member(name) {
+            Err(Refusal::UnknownMember) if has_names_below(directory, name) => Ok(Vec::new()),
+            member => Ok(vec![(member?.node_id, 0)]),
+        },
+        Subject::Service(service, hosts) => {
+            let mut healthy = directory.healthy(service, hosts.as_slice())?;
+            // The other backends are not at their member's address.
+            healthy.retain(|(_, port)| *port != 0);
+            Ok(healthy)
+        }
     }
+}
+
+/// Returns whether `name` is the parent of a member's, as `eu` is of `db.eu`. Denying it would deny
+/// that member too (RFC 8020).
+fn has_names_below(directory: &Directory, name: &str) -> bool {
+    let suffix = format!(".{name}");
+    let mut names = directory.live().filter_map(|it| it.name.as_deref());
+    names.any(|it| it.to_ascii_lowercase().ends_with(&suffix))
 }
 
 fn is_loopback(client: SocketAddr) -> bool {

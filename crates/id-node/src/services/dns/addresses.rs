@@ -1,11 +1,12 @@
 //! Verifies announced addresses on demand, so that a member cannot direct clients to a third party.
 //!
 //! The handshake comes from a new socket, so it reaches the addresses that a TCP client can reach,
-//! and none that needs hole punching. A success holds while the member announces the address.
+//! and none that needs hole punching. A success expires soon, and at once when this node moves:
+//! on another network, the same address is another machine.
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, SocketAddr, UdpSocket},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -30,6 +31,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(2500);
 const FIRST_WAIT: Duration = Duration::from_millis(800);
 /// The least and the most time between probes of a silent address. Origin: like `/targets`.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+/// The time for which a success holds. Origin: a guess.
+const LIFETIME: Duration = Duration::from_secs(30);
+/// The age at which a query renews a success. Origin: it leaves time for two more attempts.
+const RENEW_AFTER: Duration = Duration::from_secs(15);
 /// Maximum number of handshakes at once. Origin: a guess; each takes a socket.
 const MAX_PROBES: usize = 64;
 /// Maximum number of probes that run or wait. Origin: all addresses of one response.
@@ -39,40 +44,79 @@ const MAX_PENDING: usize = 1024;
 pub(super) struct Addresses {
     shared: Arc<Shared>,
     probes: Mutex<BTreeMap<(PublicKey, SocketAddr), Arc<Probe>>>,
+    /// This node's addresses at the time of the probes.
+    own: Mutex<Vec<SocketAddr>>,
     running: Arc<Semaphore>,
     pending: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
 struct Probe {
-    /// The start of the first probe of this address.
+    /// The start of the first probe since the last success.
     first: Instant,
     started: Instant,
+    /// The start of the last successful probe before this one.
+    earlier_success: Option<Instant>,
     is_verified: SetOnce<bool>,
 }
 
 impl Probe {
-    fn is_due(&self) -> bool {
-        let delay = (self.started - self.first).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1);
-        self.is_verified.get() == Some(&false) && self.started.elapsed() >= delay
+    fn after(last: Option<&Self>, now: Instant) -> Self {
+        let first =
+            last.filter(|it| it.is_verified.get() != Some(&true)).map_or(now, |it| it.first);
+        let earlier_success = last.and_then(Self::last_success);
+        Self { first, started: now, earlier_success, is_verified: SetOnce::new() }
+    }
+
+    fn last_success(&self) -> Option<Instant> {
+        if self.is_verified.get() == Some(&true) {
+            Some(self.started)
+        } else {
+            self.earlier_success
+        }
+    }
+
+    fn holds(&self, now: Instant) -> bool {
+        self.last_success().is_some_and(|at| now < at + LIFETIME)
+    }
+
+    fn is_due(&self, now: Instant) -> bool {
+        let delay = match self.is_verified.get() {
+            None => return false,
+            Some(true) => RENEW_AFTER,
+            Some(false) => (self.started - self.first).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1),
+        };
+        now >= self.started + delay
     }
 }
 
 impl Addresses {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         let [running, pending] = [MAX_PROBES, MAX_PENDING].map(Semaphore::new).map(Arc::new);
-        Self { shared, probes: Mutex::default(), running, pending }
+        Self { shared, probes: Mutex::default(), own: Mutex::default(), running, pending }
     }
 
     /// Returns the verified addresses of a live member, in its order of preference.
-    pub(super) async fn verified(&self, directory: &Directory, id: PublicKey) -> Vec<IpAddr> {
+    pub(super) async fn verified(
+        &self,
+        directory: &Directory,
+        id: PublicKey,
+        client: IpAddr,
+    ) -> Vec<IpAddr> {
+        let me = self.shared.endpoint.id();
+        let own = announced(directory, me);
+        if std::mem::replace(&mut *lock(&self.own), own.clone()) != own {
+            lock(&self.probes).clear();
+        }
+        if id == me {
+            return own_ips(&own, client);
+        }
         let verify = |addr: SocketAddr| async move {
-            let ip = addr.ip().to_canonical();
-            if id == self.shared.endpoint.id() {
-                return Some(ip);
-            }
             let probe = self.probe(directory, id, addr)?;
-            timeout_at(probe.first + FIRST_WAIT, probe.is_verified.wait()).await.ok()?.then_some(ip)
+            if !probe.holds(Instant::now()) {
+                timeout_at(probe.first + FIRST_WAIT, probe.is_verified.wait()).await.ok()?;
+            }
+            probe.holds(Instant::now()).then(|| addr.ip().to_canonical())
         };
         join_all(announced(directory, id).into_iter().map(verify))
             .await
@@ -84,15 +128,14 @@ impl Addresses {
     /// Returns the last probe of an address, or starts one.
     fn probe(&self, directory: &Directory, id: PublicKey, addr: SocketAddr) -> Option<Arc<Probe>> {
         let (mut probes, now) = (lock(&self.probes), Instant::now());
-        let first = match probes.get(&(id, addr)) {
-            Some(probe) if !probe.is_due() => return Some(probe.clone()),
-            probe => probe.map_or(now, |it| it.first),
-        };
-        let slot = self.pending.clone().try_acquire_owned().ok()?;
-        if first == now && probes.len().is_multiple_of(MAX_PROBES) {
+        let last = probes.get(&(id, addr)).cloned();
+        let is_due = last.as_ref().is_none_or(|it| it.is_due(now));
+        let slot = is_due.then(|| self.pending.clone().try_acquire_owned().ok()).flatten();
+        let Some(slot) = slot else { return last };
+        if last.is_none() && probes.len().is_multiple_of(MAX_PROBES) {
             probes.retain(|(id, addr), _| announced(directory, *id).contains(addr));
         }
-        let probe = Arc::new(Probe { first, started: now, is_verified: SetOnce::new() });
+        let probe = Arc::new(Probe::after(last.as_deref(), now));
         probes.insert((id, addr), probe.clone());
         let (shared, running, result) = (self.shared.clone(), self.running.clone(), probe.clone());
         self.shared.spawn(async move {
@@ -108,6 +151,14 @@ impl Addresses {
     }
 }
 
+/// Returns this node's addresses for `client`. One that no interface has, such as a router's, is
+/// useful only from the internet.
+fn own_ips(announced: &[SocketAddr], client: IpAddr) -> Vec<IpAddr> {
+    let is_outside = AddressPolicy::is_global(client.to_canonical());
+    let ips = announced.iter().map(|it| it.ip().to_canonical());
+    ips.filter(|ip| is_outside || UdpSocket::bind((*ip, 0)).is_ok()).collect()
+}
+
 /// Returns a member's announced addresses, except link-local IPv6, which needs a scope.
 fn announced(directory: &Directory, id: PublicKey) -> Vec<SocketAddr> {
     let usable = |addr: &TransportAddr| match addr {
@@ -116,4 +167,33 @@ fn announced(directory: &Directory, id: PublicKey) -> Vec<SocketAddr> {
         _ => None,
     };
     directory.get(id).iter().flat_map(|it| it.addrs.iter()).filter_map(usable).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn success_expires_unless_it_is_renewed() {
+        let start = Instant::now();
+        let at = |secs| start + Duration::from_secs(secs);
+        let ended = |last: Option<&Probe>, secs, is_verified| {
+            assert!(last.is_none_or(|it| it.is_due(at(secs)) && !it.is_due(at(secs - 1))));
+            let probe = Probe::after(last, at(secs));
+            probe.is_verified.set(is_verified).unwrap();
+            probe
+        };
+        let lost = ended(Some(&ended(None, 0, true)), 15, false);
+        assert!(lost.holds(at(29)) && !lost.holds(at(30)));
+        let renewed = ended(Some(&lost), 20, true);
+        assert!(renewed.holds(at(49)) && !renewed.holds(at(50)));
+    }
+
+    #[test]
+    fn advertised_address_is_only_for_clients_on_the_internet() {
+        let announced = ["192.0.2.1:1", "127.0.0.1:1"].map(|it| it.parse::<SocketAddr>().unwrap());
+        let [advertised, own] = announced.map(|it| it.ip());
+        assert_eq!(own_ips(&announced, [192, 168, 1, 7].into()), [own]);
+        assert_eq!(own_ips(&announced, [44, 1, 0, 7].into()), [advertised, own]);
+    }
 }

@@ -3,21 +3,23 @@
 use std::{fmt, net::IpAddr};
 
 use data_encoding::BASE32_NOPAD;
+use hickory_proto::{
+    op::{Edns, Header, Message, MessageType, OpCode, ResponseCode},
+    rr::{
+        DNSClass, Name, RData, Record, RecordType,
+        rdata::{NS, SOA, SRV},
+    },
+    serialize::binary::BinDecodable,
+};
 use id_proto::{
     iroh_base::PublicKey,
     services::{Principal, ServiceName},
-};
-use simple_dns::{
-    CLASS, Name, OPCODE, Packet, PacketFlag, QCLASS, QTYPE, RCODE, ResourceRecord, TYPE,
-    header_buffer,
-    rdata::{OPT, RData, SOA, SRV},
 };
 
 /// Records may not be cached, because health changes at any time.
 const TTL: u32 = 0;
 /// Maximum length of a UDP response without EDNS. Origin: RFC 1035.
 const MIN_PAYLOAD: usize = 512;
-const HEADER_LEN: usize = 12;
 const MAX_LABEL_LEN: usize = 63;
 
 /// The zone `TOPIC.internal`.
@@ -58,7 +60,7 @@ pub struct Host {
 
 #[derive(Debug)]
 enum Meaning {
-    Error(RCODE),
+    Error(ResponseCode),
     Apex,
     /// A name that only has names below it.
     Branch,
@@ -69,7 +71,7 @@ enum Meaning {
 #[derive(Debug)]
 pub struct Query<'a> {
     zone: &'a Zone,
-    packet: Packet<'a>,
+    message: Message,
     meaning: Meaning,
 }
 
@@ -89,30 +91,33 @@ impl Zone {
     }
 
     /// Parses a query. Returns `None` for a message that must be ignored, such as a response.
-    pub fn parse<'a>(&'a self, bytes: &'a [u8]) -> Option<Query<'a>> {
-        if bytes.len() < HEADER_LEN || header_buffer::has_flags(bytes, PacketFlag::RESPONSE).ok()? {
-            return None;
+    pub fn parse(&self, bytes: &[u8]) -> Option<Query<'_>> {
+        let header =
+            Header::from_bytes(bytes).ok().filter(|it| it.message_type == MessageType::Query)?;
+        let mut message = Message::from_vec(bytes)
+            .unwrap_or_else(|_| Message::new(header.id, MessageType::Query, header.op_code));
+        if message.queries.len() != 1 {
+            message.queries.clear();
         }
-        let packet = Packet::parse(bytes).ok().filter(|it| it.questions.len() == 1);
-        let packet = packet.unwrap_or(Packet::new_query(header_buffer::id(bytes).ok()?));
-        let meaning = match packet.questions.first() {
-            None => Meaning::Error(RCODE::FormatError),
-            _ if packet.opcode() != OPCODE::StandardQuery => Meaning::Error(RCODE::NotImplemented),
-            Some(it) if it.qclass != QCLASS::CLASS(CLASS::IN) => Meaning::Error(RCODE::Refused),
-            Some(it) if matches!(it.qtype, QTYPE::AXFR | QTYPE::IXFR) => {
-                Meaning::Error(RCODE::Refused)
+        let meaning = match message.queries.first() {
+            _ if message.op_code != OpCode::Query => Meaning::Error(ResponseCode::NotImp),
+            _ if message.version() != 0 => Meaning::Error(ResponseCode::BADVERS),
+            None => Meaning::Error(ResponseCode::FormErr),
+            Some(it) if it.query_class != DNSClass::IN => Meaning::Error(ResponseCode::Refused),
+            Some(it) if matches!(it.query_type, RecordType::AXFR | RecordType::IXFR) => {
+                Meaning::Error(ResponseCode::Refused)
             }
-            Some(it) => self.meaning(&it.qname).unwrap_or(Meaning::Error(RCODE::NameError)),
+            Some(it) => self.meaning(&it.name).unwrap_or(Meaning::Error(ResponseCode::NXDomain)),
         };
-        Some(Query { zone: self, packet, meaning })
+        Some(Query { zone: self, message, meaning })
     }
 
-    fn meaning(&self, name: &Name<'_>) -> Option<Meaning> {
+    fn meaning(&self, name: &Name) -> Option<Meaning> {
         let lower = |label| String::from_utf8_lossy(label).to_ascii_lowercase();
-        let labels: Vec<_> = name.as_bytes().map(lower).collect();
+        let labels: Vec<_> = name.iter().map(lower).collect();
         let labels: Vec<_> = labels.iter().map(String::as_str).collect();
         let Some(labels) = labels.strip_suffix(&[&self.label, "internal"]) else {
-            return Some(Meaning::Error(RCODE::Refused));
+            return Some(Meaning::Error(ResponseCode::Refused));
         };
         let service = |name: &str, invitation: Option<&str>| {
             let hosts = invitation.map(|it| Principal::Invitation(it.to_owned()));
@@ -135,26 +140,28 @@ impl Zone {
     }
 
     /// Returns the name of a member: its own if that is a host name, or else its id.
-    fn name_of(&self, host: &Host) -> Name<'static> {
+    fn name_of(&self, host: &Host) -> Name {
         let is_usable = |name: &&String| {
             let is_label = |it: &str| it.parse::<ServiceName>().is_ok();
             name.split('.').all(is_label) && name.parse::<PublicKey>().is_err()
         };
-        let name = host.name.as_ref().filter(is_usable).cloned();
-        let name = name.unwrap_or_else(|| BASE32_NOPAD.encode(host.id.as_bytes()));
-        Name::new_unchecked(&format!("{}.node.{self}", name.to_ascii_lowercase())).into_owned()
+        let below = |name: &str| parse_name(&format!("{}.node.{self}", name.to_ascii_lowercase()));
+        let name = host.name.as_ref().filter(is_usable).and_then(|it| below(it));
+        name.or_else(|| below(&BASE32_NOPAD.encode(host.id.as_bytes()))).unwrap_or_default()
     }
 
-    fn soa(&self) -> ResourceRecord<'static> {
-        let name = Name::new_unchecked(&self.to_string()).into_owned();
-        let (mname, rname) = (name.clone(), Name::new_unchecked("nobody.invalid"));
-        let soa =
-            SOA { mname, rname, serial: 1, refresh: 3600, retry: 600, expire: 86400, minimum: TTL };
-        record(name, RData::SOA(soa))
+    fn apex(&self) -> Name {
+        parse_name(&self.to_string()).unwrap_or_default()
+    }
+
+    fn soa(&self) -> Record {
+        let mailbox = parse_name("nobody.invalid").unwrap_or_default();
+        let soa = SOA::new(self.apex(), mailbox, 1, 3600, 600, 86400, TTL);
+        record(self.apex(), RData::SOA(soa))
     }
 }
 
-impl<'a> Query<'a> {
+impl Query<'_> {
     pub(super) fn subject(&self) -> Option<&Subject> {
         match &self.meaning {
             Meaning::Leaf(subject) => Some(subject),
@@ -166,21 +173,19 @@ impl<'a> Query<'a> {
     pub fn respond(&self, found: &Found, udp: Option<usize>) -> Option<Vec<u8>> {
         let (code, hosts) = match (&self.meaning, found) {
             (Meaning::Error(code), _) => (*code, &[][..]),
-            (Meaning::Apex | Meaning::Branch, _) => (RCODE::NoError, &[][..]),
-            (_, Found::Nothing) => (RCODE::NameError, &[][..]),
-            (_, Found::NotReady) => (RCODE::ServerFailure, &[][..]),
-            (_, Found::Hosts(hosts)) => (RCODE::NoError, &hosts[..]),
+            (Meaning::Apex | Meaning::Branch, _) => (ResponseCode::NoError, &[][..]),
+            (_, Found::Nothing) => (ResponseCode::NXDomain, &[][..]),
+            (_, Found::NotReady) => (ResponseCode::ServFail, &[][..]),
+            (_, Found::Hosts(hosts)) => (ResponseCode::NoError, &hosts[..]),
         };
         let hosts: Vec<_> = hosts.iter().filter(|it| !it.ips.is_empty()).collect();
-        let offered = self.packet.opt().map_or(0, |it| it.udp_packet_size.into());
+        let offered = self.message.max_payload().into();
         let limit = udp.map_or(u16::MAX.into(), |limit| limit.min(offered).max(MIN_PAYLOAD));
         let mut n_hosts = hosts.len();
         loop {
             let mut reply = self.reply(code, &hosts[..n_hosts]);
-            if n_hosts < hosts.len() {
-                reply.set_flags(PacketFlag::TRUNCATION);
-            }
-            let bytes = reply.build_bytes_vec_compressed().ok()?;
+            reply.metadata.truncation = n_hosts < hosts.len();
+            let bytes = reply.to_vec().ok()?;
             if bytes.len() <= limit {
                 return Some(bytes);
             }
@@ -188,75 +193,82 @@ impl<'a> Query<'a> {
         }
     }
 
-    fn reply(&self, code: RCODE, hosts: &[&Host]) -> Packet<'a> {
-        let mut reply = Packet::new_reply(self.packet.id());
-        (*reply.rcode_mut(), *reply.opcode_mut()) = (code, self.packet.opcode());
-        reply.questions.clone_from(&self.packet.questions);
-        let udp_packet_size = super::MAX_DATAGRAM_LEN as u16;
-        let opt = OPT { opt_codes: Vec::new(), udp_packet_size, version: 0 };
-        *reply.opt_mut() = self.packet.opt().and(Some(opt));
-        if self.packet.has_flags(PacketFlag::RECURSION_DESIRED) {
-            reply.set_flags(PacketFlag::RECURSION_DESIRED);
-        }
-        if let (RCODE::NoError | RCODE::NameError, [question]) = (code, &self.packet.questions[..])
+    fn reply(&self, code: ResponseCode, hosts: &[&Host]) -> Message {
+        let mut reply = Message::error_msg(self.message.id, self.message.op_code, code);
+        reply.metadata.recursion_desired = self.message.recursion_desired;
+        reply.queries.clone_from(&self.message.queries);
+        reply.edns = self.message.edns.as_ref().map(|theirs| {
+            let mut ours = Edns::new();
+            ours.set_max_payload(super::MAX_DATAGRAM_LEN as u16);
+            ours.set_dnssec_ok(theirs.flags().dnssec_ok);
+            ours
+        });
+        if let (ResponseCode::NoError | ResponseCode::NXDomain, [question]) =
+            (code, &self.message.queries[..])
         {
-            reply.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
-            self.answer(&mut reply, &question.qname, question.qtype, hosts);
+            reply.metadata.authoritative = true;
+            self.answer(&mut reply, &question.name, question.query_type, hosts);
             if reply.answers.is_empty() {
-                reply.name_servers.push(self.zone.soa());
+                reply.authorities.push(self.zone.soa());
             }
         }
         reply
     }
 
-    fn answer(&self, reply: &mut Packet<'a>, name: &Name<'a>, kind: QTYPE, hosts: &[&Host]) {
-        match (&self.meaning, kind) {
-            (Meaning::Apex, QTYPE::TYPE(TYPE::SOA)) => reply.answers.push(self.zone.soa()),
-            (Meaning::Leaf(Subject::Service(..)), QTYPE::TYPE(TYPE::SRV)) => {
-                for host in hosts {
-                    let target = self.zone.name_of(host);
-                    reply.additional_records.extend(addresses(&target, host));
-                    let srv = SRV { priority: 1, weight: 1, port: host.port, target };
-                    reply.answers.push(record(name.clone(), RData::SRV(srv)));
-                }
+    fn answer(&self, reply: &mut Message, name: &Name, kind: RecordType, hosts: &[&Host]) {
+        let records = match (&self.meaning, kind) {
+            (Meaning::Apex, _) => {
+                vec![self.zone.soa(), record(name.clone(), RData::NS(NS(self.zone.apex())))]
             }
-            _ => {
-                for record in hosts.iter().flat_map(|host| addresses(name, host)) {
-                    if record.match_qtype(kind) && !reply.answers.contains(&record) {
-                        reply.answers.push(record);
-                    }
-                }
+            (Meaning::Leaf(Subject::Service(..)), RecordType::SRV) => {
+                let srv = |host: &&Host| {
+                    let target = self.zone.name_of(host);
+                    reply.additionals.extend(addresses(&target, host));
+                    record(name.clone(), RData::SRV(SRV::new(1, 1, host.port, target)))
+                };
+                hosts.iter().map(srv).collect()
+            }
+            _ => hosts.iter().flat_map(|host| addresses(name, host)).collect(),
+        };
+        for record in records {
+            let is_wanted = kind == RecordType::ANY || kind == record.record_type();
+            if is_wanted && !reply.answers.iter().any(|it| it.data == record.data) {
+                reply.answers.push(record);
             }
         }
     }
 }
 
 /// Returns the best address of each family, so that a host with several gets no more clients.
-fn addresses<'a>(name: &Name<'a>, host: &Host) -> Vec<ResourceRecord<'a>> {
+fn addresses(name: &Name, host: &Host) -> Vec<Record> {
     let best = [true, false].map(|is_v4| host.ips.iter().find(|ip| ip.is_ipv4() == is_v4));
-    let data = |ip: &IpAddr| match *ip {
-        IpAddr::V4(ip) => RData::A(ip.into()),
-        IpAddr::V6(ip) => RData::AAAA(ip.into()),
-    };
-    best.into_iter().flatten().map(|ip| record(name.clone(), data(ip))).collect()
+    best.into_iter().flatten().map(|ip| record(name.clone(), (*ip).into())).collect()
 }
 
-fn record<'a>(name: Name<'a>, data: RData<'a>) -> ResourceRecord<'a> {
-    ResourceRecord::new(name, CLASS::IN, TTL, data)
+fn record(name: Name, data: RData) -> Record {
+    Record::from_rdata(name, TTL, data)
+}
+
+/// Returns the name with these labels, unless it is too long.
+fn parse_name(text: &str) -> Option<Name> {
+    Name::from_labels(text.split('.').map(str::as_bytes)).ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use simple_dns::Question;
+    use hickory_proto::op::Query as Question;
 
     use super::*;
     use crate::services::access::tests::member;
 
-    fn query(name: &str, kind: TYPE) -> Vec<u8> {
-        let mut packet = Packet::new_query(7);
-        let name = Name::new_unchecked(name);
-        packet.questions.push(Question::new(name, kind.into(), CLASS::IN.into(), false));
-        packet.build_bytes_vec().unwrap()
+    fn message(name: &str, kind: RecordType) -> Message {
+        let mut message = Message::new(7, MessageType::Query, OpCode::Query);
+        message.add_query(Question::query(parse_name(name).unwrap(), kind));
+        message
+    }
+
+    fn query(name: &str, kind: RecordType) -> Vec<u8> {
+        message(name, kind).to_vec().unwrap()
     }
 
     fn host(n: u8, name: &str) -> Host {
@@ -268,42 +280,74 @@ mod tests {
     fn response_codes_follow_the_tree_of_names() {
         let (zone, found) = (Zone::of_topic("My Office!"), Found::Hosts(vec![host(1, "ash")]));
         for (name, kind, code, n_answers) in [
-            ("example.org", TYPE::A, RCODE::Refused, 0),
-            ("ash.node.other.internal", TYPE::A, RCODE::Refused, 0),
-            ("my-office.internal", TYPE::SOA, RCODE::NoError, 1),
-            ("service.my-office.internal", TYPE::A, RCODE::NoError, 0),
-            ("_tcp.service.my-office.internal", TYPE::A, RCODE::NoError, 0),
-            ("ash.my-office.internal", TYPE::A, RCODE::NameError, 0),
-            ("ASH.Node.My-Office.internal", TYPE::A, RCODE::NoError, 1),
-            ("ash.node.my-office.internal", TYPE::SRV, RCODE::NoError, 0),
-            ("web.service.my-office.internal", TYPE::AAAA, RCODE::NoError, 1),
-            ("_web._tcp.service.my-office.internal", TYPE::SRV, RCODE::NoError, 1),
+            ("example.org", RecordType::A, ResponseCode::Refused, 0),
+            ("ash.node.other.internal", RecordType::A, ResponseCode::Refused, 0),
+            ("my-office.internal", RecordType::SOA, ResponseCode::NoError, 1),
+            ("my-office.internal", RecordType::NS, ResponseCode::NoError, 1),
+            ("my-office.internal", RecordType::ANY, ResponseCode::NoError, 2),
+            ("ash.node.my-office.internal", RecordType::SSHFP, ResponseCode::NoError, 0),
+            ("ash.node.my-office.internal", RecordType::Unknown(1000), ResponseCode::NoError, 0),
+            ("service.my-office.internal", RecordType::A, ResponseCode::NoError, 0),
+            ("_tcp.service.my-office.internal", RecordType::A, ResponseCode::NoError, 0),
+            ("ash.my-office.internal", RecordType::A, ResponseCode::NXDomain, 0),
+            ("ASH.Node.My-Office.internal", RecordType::A, ResponseCode::NoError, 1),
+            ("ash.node.my-office.internal", RecordType::SRV, ResponseCode::NoError, 0),
+            ("web.service.my-office.internal", RecordType::AAAA, ResponseCode::NoError, 1),
+            ("_web._tcp.service.my-office.internal", RecordType::SRV, ResponseCode::NoError, 1),
         ] {
             let bytes = zone.parse(&query(name, kind)).unwrap().respond(&found, None).unwrap();
-            let reply = Packet::parse(&bytes).unwrap();
+            let reply = Message::from_vec(&bytes).unwrap();
             assert_eq!(
-                (reply.id(), reply.rcode(), reply.answers.len()),
+                (reply.id, reply.response_code, reply.answers.len()),
                 (7, code, n_answers),
                 "{name}"
             );
-            assert_eq!(reply.name_servers.is_empty(), n_answers > 0 || code == RCODE::Refused);
+            assert_eq!(
+                reply.authorities.is_empty(),
+                n_answers > 0 || code == ResponseCode::Refused
+            );
             assert!(zone.parse(&bytes).is_none(), "a response gets none");
+        }
+    }
+
+    /// The queries are those of RFC 8906, section 8.
+    #[test]
+    fn unknown_flags_versions_and_opcodes_get_their_codes() {
+        let zone = Zone::of_topic("a");
+        let respond = |query: &[u8]| {
+            let bytes = zone.parse(query).unwrap().respond(&Found::Nothing, None).unwrap();
+            Message::from_vec(&bytes).unwrap()
+        };
+        let mut with_z = query("a.internal", RecordType::SOA);
+        with_z[3] |= 0x40;
+        assert_eq!(respond(&with_z).answers.len(), 1);
+        let reply = respond(&[0, 7, 15 << 3, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(
+            (reply.op_code, reply.response_code),
+            (OpCode::Unknown(15), ResponseCode::NotImp)
+        );
+        for (version, code) in [(0, 0), (1, 16)] {
+            let mut message = message("a.internal", RecordType::SOA);
+            message.edns.insert(Edns::new()).set_version(version).set_dnssec_ok(true);
+            let reply = respond(&message.to_vec().unwrap());
+            assert_eq!((u16::from(reply.response_code), reply.version()), (code, 0));
+            assert!(reply.queries.len() == 1 && reply.edns.unwrap().flags().dnssec_ok);
         }
     }
 
     #[test]
     fn omitted_hosts_are_marked_as_truncation() {
-        let (zone, query) = (Zone::of_topic("a"), query("web.service.a.internal", TYPE::SRV));
+        let (zone, query) = (Zone::of_topic("a"), query("web.service.a.internal", RecordType::SRV));
         for (n, udp) in
             [0, 1, 3, 4, 5, 6, 128].into_iter().flat_map(|n| [(n, None), (n, Some(1232))])
         {
             let found = Found::Hosts((0..n).map(|n| host(n, &format!("h{n}"))).collect());
             let bytes = zone.parse(&query).unwrap().respond(&found, udp).unwrap();
-            let reply = Packet::parse(&bytes).unwrap();
+            let reply = Message::from_vec(&bytes).unwrap();
             let is_whole = reply.answers.len() == usize::from(n);
             assert!(if udp.is_some() { bytes.len() <= 512 } else { is_whole });
-            assert_eq!(reply.has_flags(PacketFlag::TRUNCATION), !is_whole);
-            assert_eq!(reply.additional_records.len(), 2 * reply.answers.len());
+            assert_eq!(reply.truncation, !is_whole);
+            assert_eq!(reply.additionals.len(), 2 * reply.answers.len());
         }
     }
 
