@@ -104,3 +104,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cuts off neighbours"
           description: "Neighbours stop reading, or send messages that can't be forwarded. An occasional case is normal."
+      - alert: IdServiceFailing
+        expr: id_service_health{state="failing"} == 1
+        for: 5m
+        labels:
+          severity: warn
+        annotations:
+          summary: "The service {{ $labels.service }} on {{ $labels.instance }} fails its check"
+          description: "The event `service_failing` in the node's log has the reason."
+      - alert: IdServiceBusy
+        expr: rate(id_service_refusals_total{reason="busy"}[10m]) > 0
+        for: 10m
+        labels:
+          severity: warn
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections to {{ $labels.service }}"
+          description: "The node or one member is at its limit of connections. `id_service_open_connections` shows which service has them."

@@ -38,6 +38,10 @@ tests:
       - { series: 'id_dht_total{outcome="found", instance="well"}', values: '0+1x200' }
       - { series: 'id_gossip_events_total{event="cut_off", instance="sick"}', values: '0+1x200' }
       - { series: 'id_gossip_events_total{event="cut_off", instance="well"}', values: '0x200' }
+      - { series: 'id_service_health{service="web", state="failing", instance="sick"}', values: '1x200' }
+      - { series: 'id_service_health{service="web", state="failing", instance="well"}', values: '0x200' }
+      - { series: 'id_service_refusals_total{service="web", reason="busy", instance="sick"}', values: '0+1x200' }
+      - { series: 'id_service_refusals_total{service="web", reason="draining", instance="well"}', values: '0+1x200' }
     promql_expr_test:
       - expr: count by (instance) (ALERTS{alertname="IdNodeDown", alertstate="firing"})
         eval_time: 90m
@@ -76,5 +80,11 @@ tests:
         eval_time: 90m
         exp_samples: [{ labels: '{instance="sick"}', value: 1 }]
       - expr: count by (instance) (ALERTS{alertname="IdNodeStalledNeighbours", alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{ labels: '{instance="sick"}', value: 1 }]
+      - expr: count by (instance) (ALERTS{alertname="IdServiceFailing", alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{ labels: '{instance="sick"}', value: 1 }]
+      - expr: count by (instance) (ALERTS{alertname="IdServiceBusy", alertstate="firing"})
         eval_time: 90m
         exp_samples: [{ labels: '{instance="sick"}', value: 1 }]

@@ -117,6 +117,8 @@ pub(crate) struct ServerState {
     journal: Arc<Journal>,
     /// The task that fills the journal.
     _journal_task: Option<AbortOnDropHandle<()>>,
+    #[cfg(feature = "program")]
+    pub(crate) services: std::sync::OnceLock<crate::services::Metrics>,
 }
 
 impl ServerState {
@@ -135,6 +137,8 @@ impl ServerState {
             targets: Targets::new(None),
             journal: Arc::default(),
             _journal_task: None,
+            #[cfg(feature = "program")]
+            services: std::sync::OnceLock::new(),
         }
     }
 

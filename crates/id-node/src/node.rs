@@ -135,19 +135,21 @@ impl Node {
         secrets: SecretSettings,
         mut hosts: HostConfig,
     ) -> Result<(Self, Services), NodeError> {
-        let (data_dir, mut started, mut relaying) = (config.data_dir.clone(), None, None);
-        let tags = declared.tags.clone();
+        let startup = services::Startup::check(&endpoint, declared, config.data_dir.clone()).await;
+        let (tags, mut started, mut relaying) = (startup.tags(), None, None);
         hosts.relay = relay.as_ref().map(crate::relay::Listener::counts);
         let serve = |discovery: &Discovery| {
-            let (services, mut protocols) = Services::new(discovery, data_dir);
-            started.insert(services).configure(declared);
+            let (services, mut protocols) = Services::new(discovery, startup);
+            started = Some(services);
             let (task, protocol) = relay.map(|it| it.start(discovery)).unzip();
             relaying = task;
             protocols.extend(protocol);
             discovery.serve_with(protocols, false)
         };
         let node = Self::start(endpoint, config, tags, secrets, hosts, serve).await?;
-        Ok((Self { _relay: relaying, ..node }, started.expect("a running node serves")))
+        let services = started.expect("a running node serves");
+        node.served.services.get_or_init(|| services.metrics());
+        Ok((Self { _relay: relaying, ..node }, services))
     }
 
     async fn start(

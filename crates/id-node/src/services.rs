@@ -1,24 +1,35 @@
 //! Services: named TCP ports that the members of a private network reach through their nodes.
 //!
 //! ```text
-//! id-cli connect ─QUIC─▶ local ─▶ dial ─QUIC─▶ provide ─TCP─▶ backend ◀─ check
-//! an application ─TCP──▶   ┘       │              │                        │
-//!                       dns ─▶ directory       registry ◀──────────────────┘
-//!                                  ▲──── tags ────┘
+//! id-cli connect ─TCP─▶ local ───▶ dial ─QUIC─▶ provide ─TCP─▶ backend ◀─ check
+//! an application ─TCP─▶ forward ──┘ │              │                        │
+//!                        dns ─▶ directory       registry ◀──────────────────┘
+//!                                   ▲──── tags ────┘
 //! ```
 //!
-//! `access`, `registry`, `directory` and `dns::zone` decide, without I/O. The other modules move bytes.
+//! `access`, `registry`, `directory`, `window` and `dns::zone` decide, without I/O. `splice` moves
+//! the bytes of a connection.
 
 mod access;
+mod backend;
+mod carrier;
 mod check;
 mod dial;
 mod directory;
 pub mod dns;
+mod forward;
+mod handover;
+mod liveness;
 mod local;
+mod metrics;
+mod program;
 mod provide;
+mod race;
 mod registry;
 mod spec;
+mod splice;
 mod stream;
+mod window;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,6 +37,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::join_all;
 use id_discovery::{
     Discovery,
     daemon::{Gate, Protocol, Reader, Supervisor},
@@ -39,15 +51,21 @@ use id_proto::{
     },
 };
 use iroh::Endpoint;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::timeout,
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::warn;
 
-use self::{dial::Dialler, directory::Directory, registry::Registry};
+pub(crate) use self::metrics::Metrics;
+use self::{
+    backend::Connector, dial::Dialler, directory::Directory, metrics::Refusals, registry::Registry,
+    window::Budget,
+};
 pub use self::{
-    local::request,
+    program::{Stream, attach, request},
     spec::{Spec, check_room, parse_all},
-    stream::Stream,
 };
 use crate::data_dir::DataDir;
 
@@ -58,6 +76,8 @@ const MAX_CONNECTIONS: usize = 2048;
 const RESERVED_FILES: usize = 768;
 /// Interval at which allow lists and open connections are checked against the names in the roster.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest time for which the first checks delay the node's start. Origin: a guess.
+const STARTUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The reloadable settings.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +105,12 @@ struct Shared {
     gate: Gate,
     registry: watch::Sender<Registry>,
     open: watch::Sender<registry::Usage>,
+    /// One permit for each local program, and for each forwarded connection.
+    clients: Arc<Semaphore>,
+    /// The refusals that local programs have got.
+    failures: Refusals,
+    budget: Arc<Budget>,
+    connector: Connector,
     dialler: Dialler,
     /// The id of the data directory's `operator-key`.
     owner: Option<PublicKey>,
@@ -93,37 +119,84 @@ struct Shared {
     stop: CancellationToken,
 }
 
+/// The services of a node that has not announced itself yet.
+#[derive(Debug)]
+pub(crate) struct Startup {
+    config: Config,
+    registry: watch::Sender<Registry>,
+    connector: Connector,
+    data_dir: Option<Arc<DataDir>>,
+}
+
+impl Startup {
+    /// Checks each service once, so that the first announcement has its health.
+    pub(crate) async fn check(
+        endpoint: &Endpoint,
+        config: Config,
+        data_dir: Option<Arc<DataDir>>,
+    ) -> Self {
+        let drained = data_dir.as_deref().map(DataDir::load_drained).unwrap_or_default();
+        let registry = watch::Sender::new(Registry::new(drained, config.clone()));
+        let connector = Connector::new(endpoint.clone());
+        let checks = config.specs.iter().map(|it| check::once(&connector, it, &registry));
+        let _ = timeout(STARTUP_TIMEOUT, join_all(checks)).await;
+        Self { config, registry, connector, data_dir }
+    }
+
+    /// Returns all of the node's tags.
+    pub(crate) fn tags(&self) -> Tags {
+        self.registry.borrow().tags()
+    }
+}
+
 impl Services {
-    /// Returns a node's services, none of them declared yet, and the protocols that they need.
-    pub(crate) fn new(node: &Discovery, data_dir: Option<Arc<DataDir>>) -> (Self, Vec<Protocol>) {
+    /// Returns a node's services, and the protocols that they need.
+    pub(crate) fn new(node: &Discovery, startup: Startup) -> (Self, Vec<Protocol>) {
+        let Startup { config, registry, connector, data_dir } = startup;
         let wanted = 2 * MAX_CONNECTIONS + RESERVED_FILES;
         let files = rlimit::increase_nofile_limit(wanted as u64).unwrap_or(1024).min(wanted as u64);
         let max_connections = ((files as usize).saturating_sub(RESERVED_FILES) / 2).max(16);
         let owner =
             data_dir.as_ref().and_then(|it| crate::data_dir::operator_key(it.path()).ok()?);
-        let drained = data_dir.as_deref().map(DataDir::load_drained).unwrap_or_default();
         let shared = Arc::new(Shared {
             endpoint: node.endpoint().clone(),
             reader: node.reader(),
             gate: node.gate(),
-            registry: watch::Sender::new(Registry::new(drained)),
+            registry,
             open: watch::Sender::new(registry::Usage::new(max_connections)),
+            clients: Semaphore::new(max_connections).into(),
+            failures: Refusals::default(),
+            budget: Arc::default(),
+            connector,
             dialler: Dialler::default(),
             owner: owner.map(|key| key.public()),
             data_dir: Mutex::new(data_dir),
             stop: CancellationToken::new(),
         });
-        let protocol = |alpn, handler| Protocol { alpn, transport: stream::unadmitted(), handler };
         let protocols = match node.network().is_private() {
             true => vec![
-                protocol(MEMBER_ALPN, node.members_only(provide::Handler::new(&shared)).into()),
-                protocol(LOCAL_ALPN, local::Handler::new(&shared, max_connections).into()),
+                Protocol {
+                    alpn: MEMBER_ALPN,
+                    transport: carrier::lasting(carrier::unadmitted()),
+                    handler: node.members_only(provide::Handler::new(&shared)).into(),
+                },
+                Protocol {
+                    alpn: LOCAL_ALPN,
+                    transport: carrier::unadmitted(),
+                    handler: local::Handler::new(&shared).into(),
+                },
             ],
             false => Vec::new(),
         };
         let supervisor = node.supervisor().clone();
         shared.spawn(shared.clone().review_rules());
-        (Self { shared, supervisor, checks: Mutex::default() }, protocols)
+        let services = Self { shared, supervisor, checks: Mutex::default() };
+        services.configure(config);
+        (services, protocols)
+    }
+
+    pub(crate) fn metrics(&self) -> Metrics {
+        Metrics(Arc::downgrade(&self.shared))
     }
 
     /// Applies new settings. A service keeps its health unless its port or check has changed.
@@ -133,8 +206,8 @@ impl Services {
         self.shared.registry.send_modify(|it| it.configure(config.clone()));
         for spec in config.specs {
             checks.entry(spec.name.clone()).or_insert_with(|| {
-                let (registry, checked) = (self.shared.registry.clone(), spec.clone());
-                let start = move || check::run(checked.clone(), registry.clone());
+                let (shared, checked) = (self.shared.clone(), spec.clone());
+                let start = move || check::run(shared.clone(), checked.clone());
                 (spec, self.supervisor.spawn_restarting("service check", start))
             });
         }

@@ -186,7 +186,7 @@ fn framed(bytes: &[u8]) -> Vec<u8> {
     [prefix, bytes.to_vec()].concat()
 }
 
-fn services() -> [Seed; 6] {
+fn services() -> [Seed; 7] {
     let query = |name: &[u8]| {
         let (header, opt) = (b"\0\x07\x01\0\0\x01\0\0\0\0\0\x01", b"\0\0\x29\x04\xd0\0\0\0\0\0\0");
         (DNS_QUERY.name, [header, name, b"\x06office\x08internal\0\0\x21\0\x01", opt].concat())
@@ -196,6 +196,10 @@ fn services() -> [Seed; 6] {
         query(b"\x04_web\x04_tcp\x07service"),
         query(b"\x03ash\x04node"),
         (SERVICE_DECLARATION.name, declaration.into()),
+        (
+            SERVICE_DECLARATION.name,
+            "a=db.lan:1,check=/,status=200-399,host=a,tls=true,timeout=1s".into(),
+        ),
         (SERVICE_MESSAGE.name, b"\x03web".into()),
         (SERVICE_MESSAGE.name, b"\x01\x01a\x03web".into()),
         (SERVICE_MESSAGE.name, b"\x02\0\x7f\0\0\x01\x50\x03web\x02\x01\x01a\x02\x01b".into()),

@@ -30,8 +30,8 @@ Examples:
   id-cli forward 5432 db --on cellar           only that member
   id-cli forward 0 web --on @workers           members of that invitation, on a free port
 
-Prints the address, and runs until it is interrupted or the node stops. Every user of this machine
-can connect to the port.";
+Prints the address, and runs until it is interrupted. If the node restarts, the port opens again.
+Every user of this machine can connect to it.";
 
 const DRAIN_EXAMPLES: &str = "\
 Examples:

@@ -1,17 +1,18 @@
 //! `services`, `connect`, `forward` and `drain`, which this machine's node performs.
 
+mod forward;
 mod stdio;
 
 use std::{
     io::{Write, stdout},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Error, Result, anyhow};
 use id_client::id_proto::{
     iroh_base::{PublicKey, SecretKey},
     services::{
-        Health, Principal, ServiceName,
+        Health, ServiceName,
         wire::{Listed, Refusal, Request, Response},
     },
 };
@@ -33,17 +34,12 @@ use crate::{
     stderr,
 };
 
-/// How long `forward` does not repeat a warning. Origin: a guess.
-const REPEAT_AFTER: Duration = Duration::from_secs(10);
-
 pub(crate) async fn run(command: ServiceCommand, is_verbose: bool) -> Result<Exit> {
     let ctx = CommandContext::once(is_verbose);
     let mut interrupt = ctx.interrupts.listen()?;
-    let is_connect = matches!(command, ServiceCommand::Connect { .. });
     let outcome = tokio::select! {
         outcome = perform(command, &ctx) => outcome,
         () = interrupt.asked() => Ok(Exit::Interrupted),
-        Some(()) = stdio::hangup(), if is_connect => Ok(Exit::Interrupted),
     };
     ctx.close().await;
     outcome
@@ -76,9 +72,7 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
             }
         }
         ServiceCommand::Forward { listen, service, on, local } => {
-            let subject = service.to_string();
-            let request = Request::Forward { listen, service, hosts: on.clone() };
-            forward(Call::start(ctx, &local, &subject, request).await?, &on).await
+            forward::run(ctx, &local, listen, &service, &on).await
         }
         ServiceCommand::Drain { service, undo: true, local, .. } => {
             let subject = service.to_string();
@@ -120,27 +114,6 @@ async fn list(mut call: Call, only: Option<ServiceName>, is_json: bool) -> Resul
     Ok(Exit::Unmet)
 }
 
-async fn forward(mut call: Call, hosts: &[Principal]) -> Result<Exit> {
-    match call.next().await? {
-        Response::Listening(addr) => writeln!(stdout(), "listening: {addr}")?,
-        other => return Err(call.unexpected(other)),
-    }
-    let mut last: Option<(Refusal, Instant)> = None;
-    loop {
-        let response = call.next().await?;
-        let Response::Refused(refusal) = response else { return Err(call.unexpected(response)) };
-        if refusal == Refusal::UnknownMember {
-            let names = hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-            let which = if hosts.len() > 1 { "at least one of " } else { "" };
-            let names = sanitize::text(&names);
-            stderr::warning(&format!("--on: {which}{names} is no member and no open invitation"));
-        } else if last.is_none_or(|(it, at)| it != refusal || at.elapsed() >= REPEAT_AFTER) {
-            stderr::warning(&call.refused(refusal).message);
-            last = Some((refusal, Instant::now()));
-        }
-    }
-}
-
 async fn drain(mut call: Call, wait: Option<Duration>) -> Result<Exit> {
     let response = call.next().await?;
     let Response::Open(n) = response else { return Err(call.unexpected(response)) };
@@ -161,6 +134,7 @@ struct Call {
     /// The start of error messages.
     subject: String,
     key: PublicKey,
+    node: PublicKey,
 }
 
 impl Call {
@@ -178,11 +152,18 @@ impl Call {
             return Err(error.with_hint("`id-node init NAME` starts one").into());
         }
         let (key, endpoint) = (key(args, &local)?, ctx.endpoint(Relays::NONE, None).await?);
-        let stream = services::request(&endpoint, node, &key, &request).await.map_err(|error| {
+        let id = node.id;
+        let stream = match request {
+            Request::Connect { .. } | Request::Forward { .. } => {
+                services::attach(&endpoint, node, &key, &request).await
+            }
+            _ => services::request(&endpoint, node, &key, &request).await,
+        };
+        let stream = stream.map_err(|error| {
             CliError::no_source(format!("cannot query this machine's node: {error:#}"))
                 .with_hint("it must be in a private network, and run this release")
         })?;
-        Ok(Self { stream, subject: subject.to_owned(), key: key.public() })
+        Ok(Self { stream, subject: subject.to_owned(), key: key.public(), node: id })
     }
 
     async fn next(&mut self) -> Result<Response> {

@@ -16,7 +16,7 @@ pub(crate) fn table(instances: &[Instance]) -> String {
         vec![
             offer.name.to_string(),
             text(member),
-            offer.port.to_string(),
+            if offer.port == 0 { "-".to_owned() } else { offer.port.to_string() },
             health,
             text(invitation),
             id,

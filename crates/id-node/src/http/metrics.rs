@@ -34,6 +34,8 @@ pub(super) async fn metrics(State(node): State<Arc<ServerState>>) -> Response {
     registry.register_all(node.endpoint.metrics());
     registry.register(Arc::new(IdMetrics::of(&node)));
     registry.register(Arc::new(ProcessMetrics::of(&node)));
+    #[cfg(feature = "program")]
+    node.services.get().inspect(|it| it.register(&mut registry));
     match registry.encode_openmetrics_to_string() {
         Ok(text) => ([(CONTENT_TYPE, OPENMETRICS)], text).into_response(),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),

@@ -1,66 +1,100 @@
 //! Runs the TCP or HTTP check of one service. Its output goes to the log, and is never announced.
 
-use std::{pin::pin, time::Duration};
+mod http;
 
-use anyhow::{Context, Result, ensure};
-use futures::future::{Either, select};
-use hyper::{Request, client::conn::http1, header};
-use hyper_util::rt::TokioIo;
+use std::{io, sync::Arc, time::Duration};
+
+use anyhow::{Context, Result};
+use id_proto::services::ServiceName;
 use tokio::{
-    net::TcpStream,
-    sync::watch,
-    time::{Instant, sleep_until, timeout},
+    sync::{Notify, watch},
+    time::{Instant, sleep_until, timeout, timeout_at},
 };
 use tracing::{info, warn};
 
 use super::{
+    Shared,
+    backend::Connector,
     registry::{Outcome, Registry},
     spec::{Check, Spec},
 };
 
-/// Timeout of a check. Origin: twice Kubernetes' default.
-const TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest wait for the check that confirms a change. Origin: a guess; HAProxy's `fastinter`.
-const CONFIRM_DELAY: Duration = Duration::from_secs(1);
+/// Longest wait for the check that confirms a change, and for the next check of a closed port, which
+/// costs the backend nothing. Origin: a guess; HAProxy's `fastinter`.
+const SHORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between checks that callers cause. Origin: the shortest interval.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// The time for which a caller waits for them. Origin: below the time after which it would redial.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(spec: Spec, registry: watch::Sender<Registry>) {
-    if spec.check == Check::None {
-        return;
-    }
-    let service = spec.name.to_string();
+/// The signals between a failing service's check and its callers.
+#[derive(Debug, Default)]
+pub(super) struct Trigger {
+    wanted: Notify,
+    failed: Notify,
+}
+
+pub(super) async fn run(shared: Arc<Shared>, spec: Spec) {
+    let trigger = shared.registry.borrow().trigger(&spec.name);
+    let Some(trigger) = trigger.filter(|_| spec.check != Check::None) else { return };
+    let mut is_wanted = false;
     loop {
-        let (started, mut outcome) = (Instant::now(), Outcome::Unchanged);
-        let result = timeout(TIMEOUT, check(&spec)).await.ok().context("timed out").flatten();
-        registry.send_if_modified(|registry| {
-            outcome = registry.record(&spec, result.is_ok());
-            outcome == Outcome::Changed
-        });
-        let mut delay = spec.interval;
-        match (outcome, result) {
-            (Outcome::Unchanged, _) => {}
-            (Outcome::Unconfirmed, _) => delay = delay.min(CONFIRM_DELAY),
-            (Outcome::Changed, Ok(())) => info!(event = "service_up", service, "check passed"),
-            (Outcome::Changed, Err(error)) => {
-                warn!(event = "service_failing", service, backend = %spec.backend, %error, "check failed");
-            }
+        let started = Instant::now();
+        let (outcome, result) = once(&shared.connector, &spec, &shared.registry).await;
+        let cause = result.as_ref().err().and_then(|it| it.downcast_ref::<io::Error>());
+        let is_closed = cause.is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
+        let interval = match is_closed || outcome == Outcome::Unconfirmed {
+            true => spec.interval.min(SHORT_INTERVAL),
+            false => spec.interval,
+        };
+        if result.is_err() {
+            trigger.failed.notify_waiters();
         }
-        sleep_until(started + delay).await;
+        is_wanted = is_wanted && result.is_ok() && outcome == Outcome::Unconfirmed
+            || timeout_at(started + interval, trigger.wanted.notified()).await.is_ok();
+        sleep_until(started + MIN_INTERVAL).await;
     }
 }
 
-async fn check(spec: &Spec) -> Result<()> {
-    let stream = TcpStream::connect(spec.backend).await?;
-    let Check::Http(path) = &spec.check else { return Ok(()) };
-    let request = Request::get(path.as_str())
-        .header(header::HOST, spec.backend.to_string())
-        .header(header::USER_AGENT, "id-node")
-        .header(header::CONNECTION, "close")
-        .body(String::new())?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let status = match select(pin!(sender.send_request(request)), connection).await {
-        Either::Left((response, _)) => response?.status(),
-        Either::Right((_, response)) => response.await?.status(),
-    };
-    ensure!(status.is_success(), "HTTP status {status}");
-    Ok(())
+/// Has a failing service checked now. Returns once it is up or has failed again, or after a timeout.
+pub(super) async fn repeat(shared: &Shared, service: &ServiceName) {
+    let mut registry = shared.registry.subscribe();
+    let Some(trigger) = registry.borrow().trigger(service) else { return };
+    let failed = trigger.failed.notified();
+    trigger.wanted.notify_one();
+    tokio::select! {
+        _ = timeout(RECHECK_TIMEOUT, failed) => {}
+        _ = registry.wait_for(|it| !it.is_failing(service)) => {}
+    }
+}
+
+/// Checks a service, and records the result.
+pub(super) async fn once(
+    connector: &Connector,
+    spec: &Spec,
+    registry: &watch::Sender<Registry>,
+) -> (Outcome, Result<()>) {
+    let result = timeout(spec.timeout, check(connector, spec)).await;
+    let (result, mut outcome) = (result.ok().context("timed out").flatten(), Outcome::Unchanged);
+    registry.send_if_modified(|registry| {
+        outcome = registry.record(spec, result.is_ok());
+        outcome == Outcome::Changed
+    });
+    let service = spec.name.to_string();
+    match (outcome, &result) {
+        (Outcome::Changed, Ok(())) => info!(event = "service_up", service, "check passed"),
+        (Outcome::Changed, Err(error)) => {
+            warn!(event = "service_failing", service, backend = %spec.backend, %error, "check failed");
+        }
+        _ => {}
+    }
+    (outcome, result)
+}
+
+async fn check(connector: &Connector, spec: &Spec) -> Result<()> {
+    match &spec.check {
+        Check::None => Ok(()),
+        Check::Tcp => Ok(connector.connect(&spec.backend).await.map(drop)?),
+        Check::Http(path) => http::get(connector.connect(&spec.backend).await?, path, spec).await,
+    }
 }

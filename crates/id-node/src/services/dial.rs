@@ -7,38 +7,40 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
 use id_discovery::NOT_A_MEMBER;
 use id_proto::{
     iroh_base::PublicKey,
     services::{
-        Principal, ServiceName,
+        Health, Offer, Principal, ServiceName,
         wire::{MEMBER_ALPN, Refusal},
     },
 };
-use iroh::endpoint::{ConnectOptions, Connection};
+use iroh::endpoint::ConnectOptions;
 use rand::seq::SliceRandom;
 use tokio::{
     sync::{Notify, SetOnce},
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep_until, timeout},
 };
 use tracing::debug;
 
 use super::{
-    Shared, lock,
+    Shared,
+    carrier::{self, Carrier},
+    directory::Directory,
+    liveness, lock,
     provide::Backend,
-    stream::{self, End, Stream},
+    race::{ATTEMPT_DELAY, first_ok},
+    splice::{self, End},
+    stream::QuicStream,
 };
 
 /// Timeout for opening a stream, over all instances. Origin: the timeout of a request.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time after which the next instance is tried beside a silent one. Origin: RFC 8305's connection
-/// attempt delay.
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Maximum number of instances that are tried at once for one stream. Origin: a guess.
-const MAX_ATTEMPTS: usize = 4;
+/// Maximum number of failing instances that are tried if none is up. Origin: a guess.
+const MAX_FAILING: usize = 3;
 /// Time without any response after which a connection gets no more streams: its peer has restarted,
-/// or stalled streams fill its window. Origin: a guess; several round trips between continents.
+/// or stalled streams without frames fill its window. Origin:
+/// a guess; several round trips between continents.
 const STALE_AFTER: Duration = Duration::from_secs(2);
 /// Time for which a connection is kept for further streams. Origin: HTTP clients' usual minute.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,7 +55,7 @@ pub(super) struct Dialler {
 /// A connection for new streams. Open streams keep it alive after it has been replaced.
 #[derive(Debug, Default)]
 struct Link {
-    connection: SetOnce<Result<Connection, Refusal>>,
+    carrier: SetOnce<Result<Arc<Carrier>, Refusal>>,
     /// The time of the first request since the last response.
     silent_since: Mutex<Option<Instant>>,
     used: Notify,
@@ -63,14 +65,14 @@ struct Link {
 #[derive(Debug)]
 pub(super) enum Upstream {
     Own(Backend),
-    Remote(Stream),
+    Remote(End),
 }
 
 impl Upstream {
     pub(super) async fn join(self, other: End) -> io::Result<()> {
         match self {
             Self::Own(backend) => backend.join(other).await,
-            Self::Remote(stream) => End::Quic(stream).join(other).await,
+            Self::Remote(end) => splice::join([end, other], None).await,
         }
     }
 }
@@ -82,28 +84,41 @@ pub(super) async fn any(
     service: &ServiceName,
     hosts: &[Principal],
 ) -> Result<Upstream, Refusal> {
-    let mut untried = {
-        let directory = shared.directory();
-        let mut healthy = directory.healthy(service, hosts)?;
-        healthy.shuffle(&mut rand::rng());
-        healthy.sort_by_cached_key(|(id, _)| directory.is_suspected(*id));
-        healthy.into_iter().map(|(id, _)| id)
-    };
-    let race = async {
-        let (mut attempts, mut refusal) = (FuturesUnordered::new(), Refusal::Unreachable);
-        loop {
-            attempts.extend(untried.next().map(|host| one(shared, host, service)));
-            let has_more = attempts.len() < MAX_ATTEMPTS && untried.len() > 0;
-            tokio::select! {
-                result = attempts.next() => match result.ok_or(refusal)? {
-                    Ok(upstream) => return Ok(upstream),
-                    Err(why) => refusal = why,
-                },
-                () = sleep(ATTEMPT_DELAY), if has_more => {}
-            }
+    let (ids, are_up) = candidates(&shared.directory(), service, hosts)?;
+    let attempts: Vec<_> = ids.into_iter().map(|host| one(shared, host, service)).collect();
+    match timeout(OPEN_TIMEOUT, first_ok(attempts, ATTEMPT_DELAY)).await {
+        Ok(Ok(upstream)) => Ok(upstream),
+        _ if !are_up => Err(Refusal::Failing),
+        Ok(Err(mut refusals)) => Err(refusals.pop().unwrap_or(Refusal::Unreachable)),
+        Err(_) => Err(Refusal::Unreachable),
+    }
+}
+
+/// Returns the hosts to try, in order, and whether their instances are up. If none is, it returns
+/// failing ones, which a request has checked again.
+fn candidates(
+    directory: &Directory,
+    service: &ServiceName,
+    hosts: &[Principal],
+) -> Result<(Vec<PublicKey>, bool), Refusal> {
+    let (mut ids, are_up): (Vec<_>, _) = match directory.healthy(service, hosts) {
+        Ok(healthy) => (healthy.into_iter().map(|(id, _)| id).collect(), true),
+        Err(Refusal::Failing) => {
+            let failing = directory.live().filter(|host| {
+                Offer::find(service, |key| host.tag(key))
+                    .is_some_and(|it| it.health == Health::Failing)
+                    && directory.identity(host.node_id).is_among(hosts)
+            });
+            (failing.map(|host| host.node_id).collect(), false)
         }
+        Err(refusal) => return Err(refusal),
     };
-    timeout(OPEN_TIMEOUT, race).await.unwrap_or(Err(Refusal::Unreachable))
+    ids.shuffle(&mut rand::rng());
+    ids.sort_by_cached_key(|id| directory.is_suspected(*id));
+    if !are_up {
+        ids.truncate(MAX_FAILING);
+    }
+    Ok((ids, are_up))
 }
 
 /// Opens a connection to the service of `host`.
@@ -117,7 +132,7 @@ pub(super) async fn one(
     }
     let open = async {
         let first = link(shared, host)?;
-        first.connection.wait().await.as_ref().map_err(|refusal| *refusal)?;
+        first.carrier.wait().await.as_ref().map_err(|refusal| *refusal)?;
         tokio::select! {
             biased;
             Some(result) = first.request(service) => result,
@@ -126,7 +141,9 @@ pub(super) async fn one(
             }
         }
     };
-    timeout(OPEN_TIMEOUT, open).await.unwrap_or(Err(Refusal::Unreachable)).map(Upstream::Remote)
+    let (stream, has_frames) =
+        timeout(OPEN_TIMEOUT, open).await.or(Err(Refusal::Unreachable))??;
+    Ok(Upstream::Remote(End::quic(stream, has_frames, &shared.budget)))
 }
 
 /// Returns the link to `host`, and dials a new one if necessary. The dial outlives the request.
@@ -146,62 +163,64 @@ fn link(shared: &Arc<Shared>, host: PublicKey) -> Result<Arc<Link>, Refusal> {
 async fn maintain(shared: Arc<Shared>, host: PublicKey, link: Arc<Link>) {
     let dialled = timeout(OPEN_TIMEOUT, dial(&shared, host)).await;
     let dialled = dialled.unwrap_or(Err(Refusal::Unreachable));
-    let _ = link.connection.set(dialled.clone());
-    if let Ok(connection) = dialled {
+    let _ = link.carrier.set(dialled.clone());
+    if let Ok(carrier) = dialled {
         let idle = async { while timeout(IDLE_TIMEOUT, link.used.notified()).await.is_ok() {} };
         tokio::select! {
-            _ = connection.closed() => {}
+            _ = carrier.connection.closed() => {}
             () = idle => {}
         }
     }
     lock(&shared.dialler.links).retain(|_, it| !Arc::ptr_eq(it, &link));
 }
 
-async fn dial(shared: &Shared, host: PublicKey) -> Result<Connection, Refusal> {
-    let options = ConnectOptions::new().with_transport_config(stream::outgoing().build());
+async fn dial(shared: &Arc<Shared>, host: PublicKey) -> Result<Arc<Carrier>, Refusal> {
+    let transport = carrier::lasting(carrier::outgoing()).build();
+    let options = ConnectOptions::new().with_transport_config(transport);
     let connection = id_client::connect(&shared.endpoint, host, MEMBER_ALPN, options)
         .await
         .inspect_err(|error| debug!(peer = %host, %error, "cannot dial the host of a service"))
         .map_err(|_| Refusal::Unreachable)?;
-    shared.gate.admit(&connection).await.then_some(connection).ok_or(Refusal::NotMember)
+    liveness::watch(shared, &connection);
+    shared.gate.admit(&connection).await.then(|| Carrier::new(connection)).ok_or(Refusal::NotMember)
 }
 
 impl Link {
-    /// Requests a stream. Returns `None` if the connection has failed.
-    async fn request(&self, service: &ServiceName) -> Option<Result<Stream, Refusal>> {
-        let connection = match self.connection.wait().await {
-            Ok(connection) => connection,
+    /// Requests a stream, and returns it with whether it has frames. Returns `None` if the connection
+    /// has failed.
+    async fn request(&self, service: &ServiceName) -> Option<Result<(QuicStream, bool), Refusal>> {
+        let carrier = match self.carrier.wait().await {
+            Ok(carrier) => carrier,
             Err(refusal) => return Some(Err(*refusal)),
         };
         self.used.notify_one();
         lock(&self.silent_since).get_or_insert_with(Instant::now);
         let exchange = async {
-            let mut stream = Stream::open(connection).await?;
-            stream.write(service).await?;
-            let response: Result<(), Refusal> = stream.read().await?;
+            let mut stream = QuicStream::open(carrier).await?;
+            stream.write(&(service, true)).await?;
+            let (response, has_frames) = stream.read::<Result<(), Refusal>>().await?;
             *lock(&self.silent_since) = None;
-            io::Result::Ok(response.map(|()| stream))
+            io::Result::Ok(response.map(|()| (stream, has_frames)))
         };
         exchange.await.ok().or_else(|| {
-            let code = stream::close_code(&connection.close_reason()?)?;
+            let code = carrier::close_code(&carrier.connection.close_reason()?)?;
             (code == u64::from(NOT_A_MEMBER)).then_some(Err(Refusal::NotMember))
         })
     }
 
     fn is_stale(&self) -> bool {
-        let is_closed =
-            |it: &Result<Connection, _>| !it.as_ref().is_ok_and(|it| it.close_reason().is_none());
-        self.connection.get().is_some_and(is_closed)
+        let is_open = |it: &Arc<Carrier>| it.connection.close_reason().is_none();
+        self.carrier.get().is_some_and(|it| !it.as_ref().is_ok_and(is_open))
             || lock(&self.silent_since).is_some_and(|since| since.elapsed() >= STALE_AFTER)
     }
 
     async fn until_stale(&self) {
-        let Ok(connection) = self.connection.wait().await else { return };
+        let Ok(carrier) = self.carrier.wait().await else { return };
         while !self.is_stale() {
             let since = *lock(&self.silent_since).get_or_insert_with(Instant::now);
             tokio::select! {
                 () = sleep_until(since + STALE_AFTER) => {}
-                _ = connection.closed() => {}
+                _ = carrier.connection.closed() => {}
             }
         }
     }

@@ -21,7 +21,7 @@ use self::{
     socket::{Route, Socket},
     zone::{Found, Host, Subject, Zone},
 };
-use super::{Shared, directory::Directory, local::ACCEPT_DELAY};
+use super::{Shared, directory::Directory, forward::ACCEPT_DELAY};
 
 /// Maximum length of a query, and of a UDP response to another machine. Origin: DNS Flag Day 2020.
 const MAX_DATAGRAM_LEN: usize = 1232;

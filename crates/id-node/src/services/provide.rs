@@ -1,6 +1,10 @@
 //! Joins the streams of members to this node's backends.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use id_proto::{
     iroh_base::PublicKey,
@@ -10,20 +14,24 @@ use iroh::{
     endpoint::Connection,
     protocol::{AcceptError, ProtocolHandler},
 };
-use tokio::{net::TcpStream, sync::Semaphore, task::JoinSet, time::timeout};
+use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 use tracing::debug;
 
 use super::{
     MAX_CONNECTIONS, REVIEW_INTERVAL, Shared,
-    stream::{self, End, Stream},
+    carrier::Carrier,
+    check, liveness,
+    metrics::Counters,
+    splice::{self, End},
+    stream::QuicStream,
 };
 
 /// Timeout for a request, and for the backend to accept. Origin: with a full listen queue, Linux
 /// repeats its SYN after 1, 3 and 7 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum number of streams of a connection. Origin: above a member's share, so that it is refused
-/// rather than blocked.
-const MAX_STREAMS: u32 = MAX_CONNECTIONS as u32 / 2 + 64;
+/// rather than blocked, even though QUIC announces closed streams only in steps of an eighth.
+const MAX_STREAMS: u32 = MAX_CONNECTIONS as u32 / 2 + 256;
 
 /// The handler of connections that have passed the membership check.
 #[derive(Debug)]
@@ -47,10 +55,12 @@ impl Handler {
 impl ProtocolHandler for Handler {
     async fn accept(&self, connection: Connection) -> Result<(), AcceptError> {
         let _slot = self.connections.try_acquire().map_err(AcceptError::from_err)?;
-        stream::widen(&connection);
+        liveness::watch(&self.shared, &connection);
         connection.set_max_concurrent_bi_streams(MAX_STREAMS.into());
         let (caller, mut tasks) = (connection.remote_id(), JoinSet::new());
-        while let Ok(stream) = Stream::accept(&connection).await {
+        let carrier = Carrier::new(connection);
+        carrier.admit();
+        while let Ok(stream) = QuicStream::accept(&carrier).await {
             while tasks.try_join_next().is_some() {}
             let Ok(slot) = self.streams.clone().try_acquire_owned() else { continue };
             let shared = self.shared.clone();
@@ -66,14 +76,17 @@ impl ProtocolHandler for Handler {
     }
 }
 
-async fn serve(shared: &Arc<Shared>, caller: PublicKey, mut stream: Stream) -> io::Result<()> {
-    let service = timeout(TIMEOUT, stream.read()).await??;
+async fn serve(shared: &Arc<Shared>, caller: PublicKey, mut stream: QuicStream) -> io::Result<()> {
+    let (service, has_frames) = timeout(TIMEOUT, stream.read()).await??;
     let backend = Backend::open(shared, caller, &service).await;
     let response = backend.as_ref().map(drop).map_err(|refusal| *refusal);
     debug!(peer = %caller, %service, ?response, "request for a service");
     let Ok(backend) = backend else { return timeout(TIMEOUT, stream.end_with(&response)).await? };
-    timeout(TIMEOUT, stream.write(&response)).await??;
-    backend.join(End::Quic(stream)).await
+    match has_frames {
+        true => timeout(TIMEOUT, stream.write(&(response, true))).await??,
+        false => timeout(TIMEOUT, stream.write(&response)).await??,
+    }
+    backend.join(End::quic(stream, has_frames, &shared.budget)).await
 }
 
 /// An authorised connection to a backend.
@@ -81,6 +94,7 @@ async fn serve(shared: &Arc<Shared>, caller: PublicKey, mut stream: Stream) -> i
 pub(super) struct Backend {
     end: End,
     slot: Slot,
+    counters: Arc<Counters>,
 }
 
 /// Counts as an open connection until it is dropped.
@@ -103,6 +117,18 @@ impl Backend {
         caller: PublicKey,
         service: &ServiceName,
     ) -> Result<Self, Refusal> {
+        let counters = shared.registry.borrow().counters(service).ok_or(Refusal::UnknownService)?;
+        let opened = Self::connect(shared, caller, service).await;
+        let (end, slot) = opened.inspect_err(|refusal| counters.refusals.count(*refusal))?;
+        counters.connections.fetch_add(1, Relaxed);
+        Ok(Self { end, slot, counters })
+    }
+
+    async fn connect(
+        shared: &Arc<Shared>,
+        caller: PublicKey,
+        service: &ServiceName,
+    ) -> Result<(End, Slot), Refusal> {
         // Counted first, so that a drain cannot miss a connection that was just admitted.
         let key = (caller, service.clone());
         if !shared.open.send_if_modified(|usage| usage.acquire(&key)) {
@@ -110,9 +136,14 @@ impl Backend {
         }
         let slot = Slot { shared: shared.clone(), key };
         let identity = shared.directory().identity(caller);
-        let addr = shared.registry.borrow().admit(service, &identity)?;
-        let connect = async { End::tcp(timeout(TIMEOUT, TcpStream::connect(addr)).await??) };
-        Ok(Self { end: connect.await.map_err(|_| Refusal::Failing)?, slot })
+        let admit = || shared.registry.borrow().admit(service, &identity);
+        if admit() == Err(Refusal::Failing) {
+            check::repeat(shared, service).await;
+        }
+        let address = admit()?;
+        let connect =
+            async { End::tcp(timeout(TIMEOUT, shared.connector.connect(&address)).await??) };
+        Ok((connect.await.map_err(|_| Refusal::Failing)?, slot))
     }
 
     /// Copies until both sides are done, or the caller is no longer allowed.
@@ -132,7 +163,7 @@ impl Backend {
         tokio::select! {
             biased;
             result = review => result,
-            result = self.end.join(other) => result,
+            result = splice::join([self.end, other], Some(&self.counters.bytes)) => result,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    sync::Arc,
 };
 
 use id_proto::{
@@ -14,6 +15,9 @@ use id_proto::{
 use super::{
     Config,
     access::Identity,
+    backend::Address,
+    check::Trigger,
+    metrics::Counters,
     spec::{Check, Spec},
 };
 
@@ -28,9 +32,14 @@ pub(super) struct Registry {
 #[derive(Debug)]
 struct Service {
     spec: Spec,
-    /// The last result that two consecutive checks have agreed on.
+    /// The first result, or the last one that two consecutive checks have agreed on.
     verdict: Option<bool>,
     last: Option<bool>,
+    /// Whether the service was declared at the node's start. It may then have been up before, and is
+    /// not announced without a verdict.
+    is_initial: bool,
+    counters: Arc<Counters>,
+    trigger: Arc<Trigger>,
 }
 
 /// The effect of a check's result.
@@ -43,15 +52,23 @@ pub(super) enum Outcome {
 }
 
 impl Registry {
-    pub(super) fn new(drained: BTreeSet<ServiceName>) -> Self {
-        Self { drained, ..Self::default() }
+    pub(super) fn new(drained: BTreeSet<ServiceName>, config: Config) -> Self {
+        let mut registry = Self { drained, ..Self::default() };
+        registry.configure(config);
+        registry.services.values_mut().for_each(|it| it.is_initial = true);
+        registry
     }
 
     pub(super) fn configure(&mut self, Config { specs, users, tags }: Config) {
         let service = |spec: Spec| {
-            let old = self.services.get(&spec.name).filter(|it| it.spec.has_check_of(&spec));
-            let verdict = old.map_or((spec.check == Check::None).then_some(true), |it| it.verdict);
-            (spec.name.clone(), Service { spec, verdict, last: None })
+            let old = self.services.get(&spec.name);
+            let same = old.filter(|it| it.spec.has_check_of(&spec));
+            let verdict = same.map_or((spec.check == Check::None).then_some(true), |it| it.verdict);
+            let is_initial = same.is_some_and(|it| it.is_initial);
+            let (counters, trigger) =
+                old.map(|it| (it.counters.clone(), it.trigger.clone())).unwrap_or_default();
+            let service = Service { spec, verdict, last: None, is_initial, counters, trigger };
+            (service.spec.name.clone(), service)
         };
         self.services = specs.into_iter().map(service).collect();
         (self.users, self.tags) = (users, tags);
@@ -59,6 +76,28 @@ impl Registry {
 
     pub(super) fn declares(&self, name: &ServiceName) -> bool {
         self.services.contains_key(name)
+    }
+
+    pub(super) fn is_failing(&self, name: &ServiceName) -> bool {
+        self.services.get(name).is_some_and(|it| self.health(it) == Health::Failing)
+    }
+
+    pub(super) fn trigger(&self, name: &ServiceName) -> Option<Arc<Trigger>> {
+        Some(self.services.get(name)?.trigger.clone())
+    }
+
+    pub(super) fn counters(&self, name: &ServiceName) -> Option<Arc<Counters>> {
+        Some(self.services.get(name)?.counters.clone())
+    }
+
+    /// Returns each service with its health and counters.
+    pub(super) fn states(&self) -> impl Iterator<Item = (&ServiceName, Health, &Counters)> {
+        self.services.iter().map(|(name, it)| (name, self.health(it), &*it.counters))
+    }
+
+    /// Returns the service whose backend is declared at `addr`.
+    pub(super) fn service_at(&self, addr: SocketAddr) -> Option<ServiceName> {
+        self.services.iter().find(|it| it.1.spec.backend.covers(addr)).map(|it| it.0.clone())
     }
 
     /// Returns the entries of all allow lists.
@@ -71,7 +110,8 @@ impl Registry {
         let Some(service) = self.services.get_mut(&spec.name).filter(|it| it.spec == *spec) else {
             return Outcome::Unchanged;
         };
-        let is_confirmed = service.last.replace(has_passed) == Some(has_passed);
+        let is_confirmed =
+            service.last.replace(has_passed) == Some(has_passed) || service.verdict.is_none();
         match (service.verdict == Some(has_passed), is_confirmed) {
             (true, _) => Outcome::Unchanged,
             (false, false) => Outcome::Unconfirmed,
@@ -92,7 +132,11 @@ impl Registry {
 
     /// Returns all tags of the node.
     pub(super) fn tags(&self) -> Tags {
-        let offers = self.services.values().flat_map(|it| it.spec.offer(self.health(it)).tags());
+        let is_known = |it: &&Service| {
+            it.verdict.is_some() || !it.is_initial || self.drained.contains(&it.spec.name)
+        };
+        let offers = self.services.values().filter(is_known);
+        let offers = offers.flat_map(|it| it.spec.offer(self.health(it)).tags());
         let others = self.tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
         Tags::new(others.chain(offers)).expect("the settings have passed `check_room`")
     }
@@ -107,15 +151,11 @@ impl Registry {
     }
 
     /// Returns the backend for a new connection of the member `caller`.
-    pub(super) fn admit(
-        &self,
-        name: &ServiceName,
-        caller: &Identity,
-    ) -> Result<SocketAddr, Refusal> {
+    pub(super) fn admit(&self, name: &ServiceName, caller: &Identity) -> Result<Address, Refusal> {
         self.authorise(name, caller)?;
         let service = &self.services[name];
         match self.health(service) {
-            Health::Up => Ok(service.spec.backend),
+            Health::Up => Ok(service.spec.backend.clone()),
             Health::Draining => Err(Refusal::Draining),
             _ => Err(Refusal::Failing),
         }
@@ -170,14 +210,15 @@ mod tests {
     }
 
     #[test]
-    fn health_is_the_last_result_that_came_twice_in_a_row() {
+    fn health_is_the_first_result_or_the_last_that_came_twice() {
         for bits in 0..=u8::MAX {
             let results: Vec<_> = (0..8).map(|n| bits >> n & 1 == 1).collect();
             let mut registry = Registry::default();
             let spec = declare(&mut registry, "web=80");
             for (n, result) in results.iter().enumerate() {
                 registry.record(&spec, *result);
-                let is_up = results[..=n].windows(2).rfind(|it| it[0] == it[1]) == Some(&[true; 2]);
+                let is_up =
+                    results[..=n].windows(2).rfind(|it| it[0] == it[1]).unwrap_or(&results)[0];
                 assert_eq!(registry.tags().get("svc.web") == Some("up"), is_up, "{results:?}");
                 assert_eq!(registry.admit(&spec.name, &member(1, "ash", "")).is_ok(), is_up);
             }
@@ -189,12 +230,22 @@ mod tests {
         let mut registry = Registry::default();
         let old = declare(&mut registry, "web=80");
         let pass_twice = |it: &mut Registry| [it.record(&old, true), it.record(&old, true)];
-        assert_eq!(pass_twice(&mut registry), [Outcome::Unconfirmed, Outcome::Changed]);
+        assert_eq!(pass_twice(&mut registry), [Outcome::Changed, Outcome::Unchanged]);
         declare(&mut registry, "web=80,allow=ash,interval=1s");
         assert_eq!(registry.tags().get("svc.web"), Some("up"));
         declare(&mut registry, "web=81");
         pass_twice(&mut registry);
         assert_eq!(registry.tags().get("svc.web"), Some("failing"));
+    }
+
+    #[test]
+    fn unchecked_service_is_not_announced_after_a_start() {
+        let config = Config { specs: vec!["web=80".parse().unwrap()], ..Config::default() };
+        let mut registry = Registry::new(BTreeSet::new(), config);
+        let spec = declare(&mut registry, "web=80");
+        assert_eq!(registry.tags(), Tags::default());
+        registry.record(&spec, true);
+        assert_eq!(registry.tags().get("svc.web"), Some("up"));
     }
 
     #[test]

@@ -1,32 +1,32 @@
-//! The declaration of a service: `NAME=PORT[,OPTION=VALUE…]`.
+//! The declaration of a service: `NAME=[HOST:]PORT[,OPTION=VALUE…]`.
 
-use std::{
-    collections::BTreeSet,
-    net::{Ipv4Addr, SocketAddr},
-    ops::RangeInclusive,
-    str::FromStr,
-    time::Duration,
-};
+use std::{collections::BTreeSet, ops::RangeInclusive, str::FromStr, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
-use hyper::http::uri::PathAndQuery;
+use hyper::http::uri::{Authority, PathAndQuery};
 use id_proto::{
     Tags,
     services::{Health, NameError, Offer, Principal, ServiceName},
 };
 
+use super::backend::Address;
+
 /// Origin: the default failure timeout.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
 const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(3600);
+/// Origin: twice Kubernetes' default.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
 
 /// A declared service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spec {
     pub(super) name: ServiceName,
-    /// A loopback address.
-    pub(super) backend: SocketAddr,
+    pub(super) backend: Address,
     pub(super) check: Check,
+    pub(super) http: HttpOptions,
     pub(super) interval: Duration,
+    pub(super) timeout: Duration,
     /// Empty for all members.
     pub(super) allow: Vec<Principal>,
     pub(super) is_forwarded: bool,
@@ -37,6 +37,15 @@ pub(super) enum Check {
     None,
     Tcp,
     Http(PathAndQuery),
+}
+
+/// The options of [`Check::Http`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct HttpOptions {
+    /// Empty for 200 to 299.
+    pub(super) statuses: Vec<RangeInclusive<u16>>,
+    pub(super) host: Option<Authority>,
+    pub(super) uses_tls: bool,
 }
 
 /// Parses one declaration from each item.
@@ -64,12 +73,13 @@ pub fn check_room(specs: &[Spec], tags: &Tags) -> Result<()> {
 
 impl Spec {
     pub(super) fn offer(&self, health: Health) -> Offer {
-        Offer { name: self.name.clone(), port: self.backend.port(), health }
+        let port = if self.backend.is_local() { self.backend.port } else { 0 };
+        Offer { name: self.name.clone(), port, health }
     }
 
     /// Returns whether the results of `other`'s check also hold for this service.
     pub(super) fn has_check_of(&self, other: &Self) -> bool {
-        (self.backend, &self.check) == (other.backend, &other.check)
+        (&self.backend, &self.check, &self.http) == (&other.backend, &other.check, &other.http)
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<()> {
@@ -86,6 +96,22 @@ impl Spec {
                 let time = humantime::parse_duration(time).ok().filter(|it| INTERVALS.contains(it));
                 self.interval = time.context("interval: expected 100ms to 1h, such as 2s")?;
             }
+            ("timeout", time) => {
+                let time = humantime::parse_duration(time).ok().filter(|it| TIMEOUTS.contains(it));
+                self.timeout = time.context("timeout: expected 100ms to 1m, such as 5s")?;
+            }
+            ("status", range) => {
+                let expected = "status: expected a code or a range, such as 401 or 200-399";
+                self.http.statuses.push(parse_statuses(range).context(expected)?);
+            }
+            ("host", host) => {
+                let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
+                let host = host.parse().ok().filter(|_| host.chars().all(is_plain));
+                self.http.host = Some(host.context("host: expected a name, such as example.org")?);
+            }
+            ("tls", value) => {
+                self.http.uses_tls = value.parse().ok().context("tls: expected true or false")?;
+            }
             ("allow", who) => match who.parse() {
                 Ok(principal) => self.allow.push(principal),
                 Err(error @ NameError::PartialId) => bail!("allow: {who:?}: {error}"),
@@ -96,10 +122,19 @@ impl Spec {
                 self.is_forwarded =
                     value.parse().ok().context("forward: expected true or false")?;
             }
-            _ => bail!("unknown option {key:?}: expected check, interval, allow or forward"),
+            _ => bail!(
+                "unknown option {key:?}: expected check, interval, timeout, status, host, tls, \
+                 allow or forward"
+            ),
         }
         Ok(())
     }
+}
+
+fn parse_statuses(text: &str) -> Option<RangeInclusive<u16>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    (200 <= first && first <= last && last <= 599).then_some(first..=last)
 }
 
 /// Returns whether a check's path has an option that restricts access, other than as a parameter of
@@ -118,15 +153,14 @@ impl FromStr for Spec {
             text.split(',').map(|it| it.split_once('=').map(|(a, b)| (a.trim(), b.trim())));
         let (name, port) =
             pairs.next().flatten().context("expected NAME=PORT, such as web=8080")?;
-        let on_loopback = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let backend = port.parse().map(on_loopback).or_else(|_| port.parse()).ok();
         let mut spec = Self {
             name: name.parse()?,
-            backend: backend
-                .filter(|it| it.ip().is_loopback() && it.port() != 0)
-                .context("expected a port, or a loopback address such as [::1]:8080")?,
+            backend: Address::parse(port)
+                .context("expected a port, or a host and port such as 172.17.0.2:80 or [::1]:80")?,
             check: Check::Tcp,
+            http: HttpOptions::default(),
             interval: DEFAULT_INTERVAL,
+            timeout: DEFAULT_TIMEOUT,
             allow: Vec::new(),
             is_forwarded: true,
         };
@@ -135,6 +169,10 @@ impl FromStr for Spec {
                 .context("expected OPTION=VALUE after each comma, as in allow=ash,allow=birch")?;
             spec.set(key, value)?;
         }
+        ensure!(
+            matches!(spec.check, Check::Http(_)) || spec.http == HttpOptions::default(),
+            "status, host and tls need an HTTP check, such as check=/healthz"
+        );
         Ok(spec)
     }
 }
@@ -149,14 +187,21 @@ mod tests {
 
     #[test]
     fn options_are_parsed() {
-        let text = "ssh=22; Web = [::1]:80, check=/up?a=b, interval=1s, allow=ash, allow=@ci, forward=false;";
+        let text = "ssh=22; Web = [::1]:80, check=/up?a=b, interval=1s, allow=ash, allow=@ci, forward=false, \
+                    timeout=9s, status=200-399, status=401, host=a.org, tls=true;";
         let [ssh, web] = &parse_all(&split(text)).unwrap()[..] else { panic!() };
-        assert_eq!((ssh.backend.to_string(), &ssh.check), ("127.0.0.1:22".into(), &Check::Tcp));
+        assert_eq!((ssh.backend.to_string(), &ssh.check), ("localhost:22".into(), &Check::Tcp));
         let expected = Spec {
             name: "web".parse().unwrap(),
-            backend: "[::1]:80".parse().unwrap(),
+            backend: Address::parse("[::1]:80").unwrap(),
             check: Check::Http("/up?a=b".parse().unwrap()),
+            http: HttpOptions {
+                statuses: vec![200..=399, 401..=401],
+                host: Some("a.org".parse().unwrap()),
+                uses_tls: true,
+            },
             interval: Duration::from_secs(1),
+            timeout: Duration::from_secs(9),
             allow: vec![Principal::Member("ash".into()), Principal::Invitation("ci".into())],
             is_forwarded: false,
         };
@@ -168,7 +213,11 @@ mod tests {
         for (text, error) in [
             ("web", "expected NAME=PORT"),
             ("web=0", "expected a port"),
-            ("web=10.0.0.1:80", "loopback"),
+            ("web=0.0.0.0:80", "expected a port"),
+            ("web=80,tls=true", "need an HTTP check"),
+            ("web=80,check=/,status=399-200", "a code or a range"),
+            ("web=80,check=/,host=a allow=ash", "expected a name"),
+            ("web=80,timeout=2m", "100ms to 1m"),
             ("a.b=80", "service name"),
             ("web=80,allow=", "member's name"),
             ("web=80,allow=a,b", "allow=ash,allow=birch"),

@@ -18,7 +18,7 @@ use super::{
 const SET_EXAMPLES: &str = "\
 Examples:
   id-node config set tag.role=db tag.zone=eu
-  id-node config set service ssh=22,allow=laptop
+  id-node config set service ssh=22,check=none,allow=laptop
   id-node config set relay=default
 
 Keys are named like the flags. A tag or a service is added to the saved ones, in place of one with

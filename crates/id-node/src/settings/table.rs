@@ -273,7 +273,7 @@ table! {
     /// Let these node ids rotate the topic secret (id-cli secret)
     "secret-operator" => secret_operator: List, value("NODE,…"), under(ACCESS), reloads();
 
-    /// Offer a local TCP port to members, such as ssh=22; repeatable
+    /// Offer a TCP port to members, such as web=8080; repeatable
     /// Options follow after commas, as in web=8080,check=/healthz: check=tcp|none|/PATH (default tcp), interval=TIME (5s), allow=MEMBER|@INVITATION (repeatable; all members), forward=false (only list it). Needs a private network.
     "service" => service: ServiceList, value("NAME=PORT"), under(SERVICES), common(), reloads();
 

@@ -1,5 +1,10 @@
 //! Callers of a service that do not use our client, and local users of a node.
 
+mod backends;
+mod differential;
+pub(crate) mod office;
+mod streams;
+
 use futures::FutureExt;
 use id_node::{HostConfig, Node, SecretSettings, services};
 use id_proto::{

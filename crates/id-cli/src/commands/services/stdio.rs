@@ -53,14 +53,3 @@ fn close_stdout(copy: File) -> io::Result<()> {
 fn close_stdout(_: File) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
-
-/// Waits for SIGHUP, by which OpenSSH ends its proxy command.
-pub(super) async fn hangup() -> Option<()> {
-    #[cfg(unix)]
-    return tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())
-        .ok()?
-        .recv()
-        .await;
-    #[cfg(windows)]
-    None
-}

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::client::{get, serve};
-use crate::lab::{lab, until};
+use crate::{
+    lab::{lab, until},
+    services::office::Host,
+};
 
 const DOCUMENTS: [(&str, &str); 3] = [
     ("alerts.yml", include_str!("../../../../../docs/alerts.yml")),
@@ -32,8 +35,8 @@ fn value(answer: &str, sample: &str) -> u64 {
 #[tokio::test]
 async fn documented_and_served_metrics_match() {
     lab(async |lab| {
-        let node = lab.slow(&[]).await;
-        let server = serve(&node, "").await;
+        let host = Host::start(lab, &["web=1,check=none".to_owned()], &[]).await;
+        let server = serve(&host.node, "").await;
         let answer = get(&server, "/metrics").await.body;
         let samples = samples(&answer);
         for (document, text) in DOCUMENTS {

@@ -1,0 +1,100 @@
+//! `forward`: has the node listen, prints its warnings, and repeats the request after its restart.
+
+use std::{
+    io::{Write, stdout},
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use anyhow::Result;
+use id_client::id_proto::services::{
+    Principal, ServiceName,
+    wire::{Refusal, Request, Response},
+};
+use id_render::sanitize;
+use tokio::time::sleep;
+
+use super::Call;
+use crate::{
+    cli::LocalArgs,
+    commands::node_state::with_hub_advice,
+    context::CommandContext,
+    exit::{CliError, Exit},
+    local_node::LocalNode,
+    stderr,
+};
+
+/// How long a warning is not repeated. Origin: a guess.
+const REPEAT_AFTER: Duration = Duration::from_secs(10);
+/// The interval at which a stopped node is looked for. Origin: about the time of its start.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs until it is cancelled, or the node refuses to listen.
+pub(super) async fn run(
+    ctx: &CommandContext,
+    local: &LocalArgs,
+    listen: SocketAddr,
+    service: &ServiceName,
+    hosts: &[Principal],
+) -> Result<Exit> {
+    let subject = service.to_string();
+    let start = async |listen| {
+        let request = Request::Forward { listen, service: service.clone(), hosts: hosts.to_vec() };
+        Call::start(ctx, local, &subject, request).await
+    };
+    let mut call = start(listen).await?;
+    let (addr, node) = match call.next().await? {
+        Response::Listening(addr) => (addr, call.node),
+        other => return Err(call.unexpected(other)),
+    };
+    writeln!(stdout(), "listening: {addr}")?;
+    loop {
+        print_warnings(&mut call, hosts, ctx, local).await?;
+        stderr::warning("this machine's node has closed the port; waiting for it");
+        call = loop {
+            sleep(POLL_INTERVAL).await;
+            // Under another identity, the node may be in another network.
+            let found = LocalNode::find(local.data_dir.as_deref()).ok().and_then(|it| it.addr());
+            if found.is_none_or(|it| it.id != node) {
+                continue;
+            }
+            // An endpoint that has learned the node's other addresses may not dial from loopback.
+            ctx.close().await;
+            let Ok(mut call) = start(addr).await else { continue };
+            match call.next().await {
+                Ok(Response::Listening(_)) => break call,
+                Ok(other) => return Err(call.unexpected(other)),
+                Err(_) => {}
+            }
+        };
+        stderr::note(&format!("listening on {addr} again"));
+    }
+}
+
+/// Prints the node's refusals until it closes the connection.
+async fn print_warnings(
+    call: &mut Call,
+    hosts: &[Principal],
+    ctx: &CommandContext,
+    local: &LocalArgs,
+) -> Result<()> {
+    let mut last: Option<(Refusal, Instant)> = None;
+    while let Ok(response) = call.next().await {
+        let Response::Refused(refusal) = response else { return Err(call.unexpected(response)) };
+        if refusal == Refusal::UnknownMember {
+            let names = hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let which = if hosts.len() > 1 { "at least one of " } else { "" };
+            let names = sanitize::text(&names);
+            stderr::warning(&format!("--on: {which}{names} is no member and no open invitation"));
+        } else if last.is_none_or(|(it, at)| it != refusal || at.elapsed() >= REPEAT_AFTER) {
+            let mut error = CliError { hint: None, ..call.refused(refusal) };
+            if refusal == Refusal::Unreachable {
+                error = with_hub_advice(error, local.data_dir.as_deref(), ctx).await;
+            }
+            let hint = error.hint.map(|it| format!("; {it}")).unwrap_or_default();
+            stderr::warning(&format!("{}{hint}", error.message));
+            last = Some((refusal, Instant::now()));
+        }
+    }
+    Ok(())
+}

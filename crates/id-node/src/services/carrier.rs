@@ -1,0 +1,113 @@
+//! The QUIC connections that carry streams: their settings and windows.
+
+use std::{
+    future::pending,
+    io,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use id_proto::services::wire::MAX_MESSAGE_LEN;
+use iroh::endpoint::{
+    Connection, ConnectionError, QuicTransportConfig, QuicTransportConfigBuilder, VarInt,
+};
+
+use super::lock;
+
+/// Maximum bytes of a stream that are in transit or, without frames, unread. Origin: 25 MB/s over
+/// 100 ms.
+pub(super) const STREAM_WINDOW: u32 = 5 << 19;
+/// The same for a connection. Origin: a guess.
+const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
+/// Maximum unacknowledged bytes of a connection. Origin: below the peer's window, which reopens only
+/// in steps of an eighth. A small write beside bulk transfers would wait for such a step.
+const SEND_WINDOW: u64 = 3 * STREAM_WINDOW as u64;
+/// Time without a packet after which a connection between members ends. Origin: an outage of two
+/// minutes, and the time to find a path again.
+const IDLE_TIMEOUT_MILLIS: u32 = 180_000;
+
+/// Returns the settings of an outgoing connection.
+pub(super) fn outgoing() -> QuicTransportConfigBuilder {
+    QuicTransportConfig::builder()
+        .max_concurrent_bidi_streams(0_u32.into())
+        .max_concurrent_uni_streams(0_u32.into())
+        .datagram_receive_buffer_size(None)
+        .stream_receive_window(STREAM_WINDOW.into())
+        .receive_window(CONNECTION_WINDOW.into())
+        .send_window(SEND_WINDOW)
+}
+
+/// Returns the settings of an incoming connection, which has room for one request until
+/// [`Carrier::admit`].
+pub(super) fn unadmitted() -> QuicTransportConfigBuilder {
+    let window = 4 * MAX_MESSAGE_LEN as u32;
+    outgoing().max_concurrent_bidi_streams(1_u32.into()).receive_window(window.into())
+}
+
+/// Lets a connection survive an outage. Its peer must set the same, and must be watched by
+/// [`liveness`](super::liveness).
+pub(super) fn lasting(transport: QuicTransportConfigBuilder) -> QuicTransportConfigBuilder {
+    transport.max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT_MILLIS).into()))
+}
+
+/// A connection, shared by its streams.
+#[derive(Debug)]
+pub(super) struct Carrier {
+    pub(super) connection: Connection,
+    window: Mutex<u32>,
+}
+
+/// Room for one more stream's unread data in a connection's window, until it is dropped.
+#[derive(Debug)]
+pub(super) struct Widening<'a>(&'a Carrier);
+
+impl Carrier {
+    pub(super) fn new(connection: Connection) -> Arc<Self> {
+        Arc::new(Self { connection, window: CONNECTION_WINDOW.into() })
+    }
+
+    /// Gives an incoming connection its full window.
+    pub(super) fn admit(&self) {
+        self.set_window(|it| it);
+    }
+
+    pub(super) fn widen(&self) -> Widening<'_> {
+        self.set_window(|it| it + STREAM_WINDOW);
+        Widening(self)
+    }
+
+    fn set_window(&self, change: impl FnOnce(u32) -> u32) {
+        let mut window = lock(&self.window);
+        *window = change(*window);
+        self.connection.set_receive_window((*window).into());
+    }
+
+    pub(super) fn rtt(&self) -> Duration {
+        let paths = self.connection.paths();
+        let path = paths.iter().find(|it| it.is_selected()).or_else(|| paths.iter().next());
+        path.map(|it| it.rtt()).unwrap_or_default()
+    }
+
+    /// Waits until the connection fails or its peer is expelled. After an orderly close, buffered
+    /// bytes are still delivered.
+    pub(super) async fn broken(&self) -> io::Error {
+        match self.connection.closed().await {
+            error if close_code(&error) == Some(0) => pending().await,
+            error => error.into(),
+        }
+    }
+}
+
+impl Drop for Widening<'_> {
+    fn drop(&mut self) {
+        self.0.set_window(|it| it - STREAM_WINDOW);
+    }
+}
+
+/// Returns the code with which the peer has closed a connection.
+pub(super) fn close_code(error: &ConnectionError) -> Option<u64> {
+    match error {
+        ConnectionError::ApplicationClosed(close) => Some(close.error_code.into_inner()),
+        _ => None,
+    }
+}

@@ -1,0 +1,254 @@
+//! The receive window of a stream, and the memory budget that all windows share. Sans-IO.
+//!
+//! A window grows while its reader keeps up, and shrinks otherwise. Each gets only a fraction of the
+//! free budget, so that some always remains for the next.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use id_proto::services::frame::INITIAL_CREDIT;
+use tokio::time::Instant;
+
+/// The part of each window that needs no budget. The limits on connections bound its sum.
+pub(super) const MIN_WINDOW: usize = INITIAL_CREDIT;
+/// Origin: with a quarter unacknowledged, it still covers QUIC's window of a stream.
+const MAX_WINDOW: usize = 4 << 20;
+/// The sum of all windows above their minimum. Origin: a guess; 2 Gbit/s over 100 ms.
+const BUDGET: usize = 48 << 20;
+/// The bytes after which a stream is known to have a reader. Origin: more than the kernel buffers
+/// for a program that does not read.
+const PROVEN_AFTER: usize = 1 << 20;
+/// The least round trip that is assumed. Origin: a time slice of the scheduler.
+const MIN_RTT: Duration = Duration::from_millis(2);
+
+/// The node's memory for unread data.
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    used: AtomicUsize,
+}
+
+impl Budget {
+    pub(super) fn used(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+}
+
+/// A part of the budget, which returns to it on drop.
+#[derive(Debug)]
+pub(super) struct Lease {
+    budget: Arc<Budget>,
+    len: usize,
+}
+
+impl Lease {
+    pub(super) fn empty(budget: &Arc<Budget>) -> Self {
+        Self { budget: budget.clone(), len: 0 }
+    }
+
+    /// Returns a lease of `len` bytes, if they are free.
+    pub(super) fn of(budget: &Arc<Budget>, len: usize) -> Option<Self> {
+        let mut lease = Self::empty(budget);
+        (lease.available() >= len).then(|| {
+            lease.resize(len);
+            lease
+        })
+    }
+
+    /// Returns the bytes that no other lease has.
+    fn available(&self) -> usize {
+        (BUDGET + self.len).saturating_sub(self.budget.used())
+    }
+
+    fn resize(&mut self, len: usize) {
+        // The difference wraps around if the lease shrinks.
+        self.budget.used.fetch_add(len.wrapping_sub(self.len), Relaxed);
+        self.len = len;
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+/// A receive window. Its size is the sum of `credit`, `unread` and `consumed`.
+#[derive(Debug)]
+pub(super) struct Window {
+    /// The bytes that the sender may still send.
+    credit: usize,
+    unread: usize,
+    /// The bytes that were read since the last grant.
+    consumed: usize,
+    /// The time at which reading them could begin.
+    since: Instant,
+    total: usize,
+    is_finished: bool,
+    lease: Lease,
+}
+
+impl Window {
+    pub(super) fn new(budget: &Arc<Budget>, now: Instant) -> Self {
+        let (credit, lease) = (INITIAL_CREDIT, Lease::empty(budget));
+        Self { credit, unread: 0, consumed: 0, since: now, total: 0, is_finished: false, lease }
+    }
+
+    /// Widens a new window, and returns the credit to grant.
+    pub(super) fn open(&mut self) -> usize {
+        if self.is_finished { 0 } else { self.resize(MAX_WINDOW) }
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.is_finished
+    }
+
+    /// Records received data. Returns `None` if the sender has no credit for it.
+    pub(super) fn on_data(&mut self, len: usize, now: Instant) -> Option<()> {
+        self.credit = self.credit.checked_sub(len)?;
+        if self.unread + self.consumed == 0 {
+            self.since = now;
+        }
+        self.unread += len;
+        Some(())
+    }
+
+    /// Takes credit back from an idle sender. Returns `None` if it does not have that much.
+    pub(super) fn on_release(&mut self, len: usize) -> Option<()> {
+        self.credit = self.credit.checked_sub(len)?;
+        self.consumed = self.consumed.min(MIN_WINDOW.saturating_sub(self.credit + self.unread));
+        self.settle();
+        Some(())
+    }
+
+    /// Records that no more data follows.
+    pub(super) fn on_finish(&mut self) {
+        (self.credit, self.consumed, self.is_finished) = (0, 0, true);
+        self.settle();
+    }
+
+    /// Records that the reader has taken `len` bytes, and returns the credit to grant.
+    pub(super) fn on_read(
+        &mut self,
+        len: usize,
+        now: Instant,
+        rtt: impl FnOnce() -> Duration,
+    ) -> usize {
+        (self.unread, self.total) = (self.unread - len, self.total.saturating_add(len));
+        if self.is_finished {
+            self.settle();
+            return 0;
+        }
+        self.consumed += len;
+        if self.consumed < self.size() / 4 {
+            return 0;
+        }
+        let took = now - std::mem::replace(&mut self.since, now);
+        self.resize(match took.div_duration_f32(rtt().max(MIN_RTT)) {
+            ..2.0 => 4 * self.size(),
+            ..8.0 => self.size(),
+            _ => 0,
+        })
+    }
+
+    /// Approaches the size `wanted`, and returns the credit to grant.
+    fn resize(&mut self, wanted: usize) -> usize {
+        // Streams that never had a reader leave half of the budget to the others.
+        let share = match self.total >= PROVEN_AFTER {
+            true => self.lease.available() / 4,
+            false => self.lease.available().saturating_sub(BUDGET / 2) / 16,
+        };
+        let size = wanted.min(MIN_WINDOW + share).clamp(MIN_WINDOW, MAX_WINDOW);
+        let grant = size.saturating_sub(self.credit + self.unread);
+        (self.credit, self.consumed) = (self.credit + grant, 0);
+        self.settle();
+        grant
+    }
+
+    fn size(&self) -> usize {
+        self.credit + self.unread + self.consumed
+    }
+
+    fn settle(&mut self) {
+        self.lease.resize(self.size().saturating_sub(MIN_WINDOW));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+    use super::*;
+
+    const RTT: Duration = Duration::from_millis(100);
+
+    fn opened(budget: &Arc<Budget>) -> Window {
+        let mut window = Window::new(budget, Instant::now());
+        window.open();
+        window
+    }
+
+    /// Fills the window `n` times, and reads it after `delay`.
+    fn transfer(window: &mut Window, n: usize, delay: Duration) {
+        for _ in 0..n {
+            let (len, now) = (window.credit, Instant::now());
+            window.on_data(len, now).unwrap();
+            window.on_read(len, now + delay, || RTT);
+        }
+    }
+
+    #[test]
+    fn stalled_streams_leave_a_full_window_to_a_fast_one() {
+        let (budget, mut stalled) = (Arc::default(), Vec::new());
+        for _ in 0..4096 {
+            let mut window = opened(&budget);
+            // The kernel takes the first bytes at once.
+            while window.total < PROVEN_AFTER / 2 {
+                window.on_data(MIN_WINDOW / 2, Instant::now()).unwrap();
+                window.on_read(MIN_WINDOW / 2, Instant::now(), || RTT);
+            }
+            stalled.push(window);
+        }
+        assert!(budget.used() <= BUDGET / 2);
+        let mut fast = opened(&budget);
+        transfer(&mut fast, 40, RTT);
+        assert_eq!(fast.credit, MAX_WINDOW);
+        drop((stalled, fast));
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn slow_idle_and_finished_streams_return_their_share() {
+        let budget = Arc::default();
+        let [mut slow, mut idle, mut finished] = [(); 3].map(|()| opened(&budget));
+        assert!(budget.used() > 3 << 20);
+        transfer(&mut slow, 1, 10 * RTT);
+        idle.on_release(idle.credit - MIN_WINDOW).unwrap();
+        finished.on_finish();
+        assert_eq!(finished.open(), 0);
+        assert_eq!((budget.used(), slow.credit), (0, MIN_WINDOW));
+        assert_eq!(idle.on_data(MIN_WINDOW + 1, Instant::now()), None);
+        assert_eq!(idle.on_release(MIN_WINDOW + 1), None);
+        assert_eq!(finished.on_data(1, Instant::now()), None);
+    }
+
+    #[test]
+    fn windows_stay_within_the_budget_and_never_close() {
+        let (mut rng, budget) = (StdRng::seed_from_u64(1), Arc::default());
+        let mut windows: Vec<_> = (0..60).map(|_| opened(&budget)).collect();
+        for _ in 0..100_000 {
+            let (it, now) = (&mut windows[rng.random_range(0..60)], Instant::now());
+            match rng.random_range(0..40) {
+                0 => it.on_release(it.credit.saturating_sub(MIN_WINDOW)).unwrap(),
+                1..20 => it.on_data(rng.random_range(0..=it.credit), now).unwrap(),
+                n => _ = it.on_read(rng.random_range(0..=it.unread), now + RTT / (n - 19), || RTT),
+            }
+            assert!(it.credit + it.unread > 0 && it.size() <= MIN_WINDOW + it.lease.len);
+            assert!(budget.used() <= BUDGET);
+        }
+    }
+}
