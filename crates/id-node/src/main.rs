@@ -136,6 +136,7 @@ fn show(given: &Given, json: bool) -> ExitCode {
 fn run(settings: &Settings) -> Result<()> {
     let logger = Logger::install(settings.log_format, settings.live.log_level);
     cli::heap::share_among_threads();
+    cli::heap::keep_transfer_buffers();
     logging::set_note_format(settings.log_format);
     settings.data_dir.as_deref().inspect(|dir| cli::owner::adopt(dir));
     // The main thread's stack is too small for all tasks on Windows.

@@ -48,3 +48,18 @@ pub(crate) fn share_among_threads() {
         };
     }
 }
+
+/// Leaves the release of memory to [`trim_periodically`], up to a limit.
+///
+/// A bulk transfer allocates and frees megabytes in each round trip. By default, glibc returns them
+/// to the system each time, and the page faults cost about a tenth of the processor time.
+pub(crate) fn keep_transfer_buffers() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    for (option, len) in [(libc::M_TRIM_THRESHOLD, 8 << 20), (libc::M_MMAP_THRESHOLD, 1 << 20)] {
+        #[expect(unsafe_code, reason = "the C library's function takes no pointer")]
+        // SAFETY: mallopt(3) only sets a limit, under the allocator's lock.
+        unsafe {
+            libc::mallopt(option, len)
+        };
+    }
+}
