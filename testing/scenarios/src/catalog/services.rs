@@ -2,6 +2,7 @@
 
 pub(super) mod costs;
 pub(super) mod dns;
+pub(super) mod faults;
 pub(super) mod fleet;
 pub(super) mod hubs;
 pub(super) mod sockets;
@@ -141,9 +142,22 @@ fn drain(world: &mut World) -> Result<()> {
     await_up(world, 2, 3)?;
     await_up(world, 1, 3)?;
     ping(&connect(world, 1, 7000)?).context("after the host's restart")?;
-    forwarder.signal(Signal::SIGINT)?;
-    forwarder.ended()?;
-    until("the port is free", || Ok(listen(world, 1, 7000).is_ok()))
+    restart(world, 1)?;
+    forwarder.hear(&["listening on 127.0.0.1:7000 again"])?;
+    await_up(world, 1, 3)?;
+    ping(&connect(world, 1, 7000)?).context("after the caller's restart")?;
+    for signal in [Signal::SIGINT, Signal::SIGHUP, Signal::SIGKILL] {
+        forwarder.signal(signal)?;
+        forwarder.ended()?;
+        forwarder = forward(world, 1, "7000 echo").with_context(|| format!("after {signal}"))?;
+    }
+    let mut shielded = world.start_dialogue(1, "exec nohup id-cli connect n02 echo")?;
+    for word in ["before", "after"] {
+        shielded.write(word)?;
+        shielded.hear(&[word])?;
+        shielded.signal(Signal::SIGHUP)?;
+    }
+    Ok(())
 }
 
 pub(super) fn streams(world: &mut World) -> Result<Finding> {

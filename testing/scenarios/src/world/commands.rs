@@ -69,6 +69,11 @@ impl World {
         Program::start(&self.watchdog, &mut self.shell(host, script))
     }
 
+    /// Starts a script to whose stdin lines can be written.
+    pub(crate) fn start_dialogue(&self, host: usize, script: &str) -> Result<Program> {
+        Program::start(&self.watchdog, self.shell(host, script).stdin(std::process::Stdio::piped()))
+    }
+
     /// Returns the path of a file in the working directory of scripts.
     pub(crate) fn file(&self, name: &str) -> std::path::PathBuf {
         self.files.join(name)

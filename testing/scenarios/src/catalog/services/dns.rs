@@ -1,9 +1,15 @@
 //! The node's DNS server, with real clients.
 
+use std::time::Instant;
+
 use anyhow::{Result, ensure};
 use id_testbed::project::capture;
 
-use super::{WEB, await_up, office, served_by, sockets::Web, until, write_recipe};
+use super::{
+    WEB, await_up, office, served_by,
+    sockets::{Web, forward},
+    until, write_recipe,
+};
 use crate::{
     network::{Nat, addr, addr6, has_ipv6},
     report::Finding,
@@ -26,8 +32,13 @@ pub(crate) fn records(world: &mut World) -> Result<Finding> {
     // Host 3 also announces the address of another node.
     let liar = format!("{WEB}\nadvertise = '{}:4433,[{}]'", addr(2), addr6(3));
     world.fix_port(3)?;
-    office(world, &[DNS, &format!("{WEB}\nbind = '0.0.0.0:4433'"), &liar, WEB])?;
-    await_up(world, 1, 3)?;
+    // Host 1 offers a backend on another machine, by its name.
+    world.append_etc(1, "hosts", format!("{} printer.lan", addr(2)))?;
+    let first = format!("{DNS}\nservice = 'printer=printer.lan:8080'");
+    office(world, &[&first, &format!("{WEB}\nbind = '0.0.0.0:4433'"), &liar, WEB])?;
+    await_up(world, 1, 4)?;
+    let _printer = forward(world, 1, "631 printer")?;
+    ensure!(served_by(world, 631)? == [2]);
     write_recipe(world, "dnsmasq.conf", "server=")?;
     write_recipe(world, "haproxy.cfg", "resolvers ")?;
     let _servers = [
@@ -52,6 +63,9 @@ pub(crate) fn records(world: &mut World) -> Result<Finding> {
     for (name, expected) in [
         ("example.org", "REFUSED"),
         ("db.service.office.internal", "NXDOMAIN"),
+        ("n02.node.office.internal SSHFP", "NOERROR"),
+        ("printer.service.office.internal", "NOERROR"),
+        ("printer.service.office.internal", "ANSWER: 0"),
         ("n04.node.office.internal", "ANSWER: 0"),
     ] {
         let response = dig(world, 8600, name)?.join("\n");
@@ -66,5 +80,9 @@ pub(crate) fn records(world: &mut World) -> Result<Finding> {
     webs[0].set_healthy(false);
     awaits(5300, "web.service.office.internal", &[addr(3)])?;
     balances(&[3])?;
+    world.expect(3, &["drain", "web"], 0)?;
+    let start = Instant::now();
+    until("HAProxy drops the last instance", || Ok(served_by(world, 8000).is_err()))?;
+    ensure!(start.elapsed().as_secs() < 20, "HAProxy has waited for its default of 30 s");
     Ok(Finding::count(0))
 }

@@ -59,6 +59,13 @@ fn star(world: &mut World, nats: &[Nat], flags: &[&str]) -> Result<Vec<usize>> {
     Ok(spokes)
 }
 
+/// The caller's only path to the host leads through the hub.
+pub(crate) fn outage(world: &mut World) -> Result<Finding> {
+    star(world, &[Strict, Usual, Strict], &[])?;
+    await_up(world, 4, 3)?;
+    super::faults::outage(world, 4)
+}
+
 fn name(host: usize) -> String {
     format!("n{host:02}")
 }
