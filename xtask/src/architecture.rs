@@ -156,6 +156,12 @@ const WALLS: &[Wall] = &[
         banned: &["id-node", "id-cli", "axum", "clap", "comfy-table"],
     },
     Wall {
+        rule: "id-cli contains no server of the daemon",
+        package: "id-cli",
+        features: &["--all-features"],
+        banned: &["axum", "maud", "sd-notify"],
+    },
+    Wall {
         rule: "no program that is shipped counts its allocations for the fuzzer",
         package: "id-cli",
         features: &["--all-features"],

@@ -1,10 +1,10 @@
 //! Creates iroh endpoints as the binaries configure them.
 
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 mod log_filter;
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 mod proxy;
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 mod token;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -20,7 +20,7 @@ use iroh::{
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 #[doc(hidden)]
 pub use self::{
     log_filter::RelayLogFilter,
@@ -73,7 +73,7 @@ pub async fn bind_with_hubs(
         Relay::Disabled => CaTlsConfig::embedded(),
         Relay::Default | Relay::Custom(_) => system_roots().await,
     };
-    #[cfg(feature = "program")]
+    #[cfg(feature = "settings")]
     let (proxy, options) = {
         let token = configured_token().inspect_err(|error| warn!("{error:#}")).unwrap_or_default();
         let relay = options.relay.with_token(token.as_deref());
@@ -81,7 +81,7 @@ pub async fn bind_with_hubs(
     };
     let builder = || {
         let builder = builder(&options, hubs.as_ref()).ca_tls_config(trust.clone());
-        #[cfg(feature = "program")]
+        #[cfg(feature = "settings")]
         if let Some(proxy) = &proxy {
             return builder.proxy_url(proxy.clone());
         }

@@ -11,7 +11,7 @@ mod metrics;
 mod page;
 mod targets;
 
-use std::{fmt, io, net::SocketAddr, str::FromStr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -29,48 +29,15 @@ use iroh::Endpoint;
 use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-pub use self::guard::{HostNames, ParseHostError};
 #[cfg(feature = "program")]
 pub(crate) use self::targets::may_probe;
 use self::{events::Journal, guard::guard, targets::Targets};
 use crate::data_dir::DataDir;
+pub use crate::http_address::{HostNames, Listen, ParseHostError};
 
 /// Time for the membership actor to respond before the node counts as stuck. Origin: it normally
 /// takes milliseconds; this allows for a swapping machine.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The listen address of the HTTP server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Listen {
-    /// No server.
-    Off,
-    /// This address only.
-    At(SocketAddr),
-}
-
-impl FromStr for Listen {
-    type Err = String;
-
-    fn from_str(s: &str) -> Result<Self, Self::Err> {
-        match s {
-            "off" => Ok(Self::Off),
-            addr => addr.parse().map(Self::At).map_err(|_| {
-                format!(
-                    "invalid address {addr:?}: expected IP:PORT, such as 127.0.0.1:8080, or off"
-                )
-            }),
-        }
-    }
-}
-
-impl fmt::Display for Listen {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Off => f.write_str("off"),
-            Self::At(addr) => addr.fmt(f),
-        }
-    }
-}
 
 /// A running HTTP server. It stops when shut down or dropped.
 #[derive(Debug)]

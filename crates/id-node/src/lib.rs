@@ -5,11 +5,11 @@
 //! one. [`Node::events`] reports membership changes, and [`Node::view`] returns an immutable
 //! snapshot of the peer table with each peer's signed announcement.
 //!
-//! The `http` feature adds the module `http`, and the `program` feature adds `settings` and
-//! `config_file`. The library installs no logger and no signal handlers.
+//! The `http` feature adds the module `http`, and the `settings` feature adds `settings` and
+//! `config_file`; `program` has both. The library installs no logger and no signal handlers.
 #![forbid(unsafe_code)]
 
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 pub mod config_file;
 pub mod endpoint;
 #[cfg(feature = "http")]
@@ -17,22 +17,25 @@ pub mod http;
 #[cfg(feature = "program")]
 #[doc(hidden)]
 pub mod relay;
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
+#[cfg_attr(not(feature = "program"), allow(dead_code, reason = "only the node hosts services"))]
 #[doc(hidden)]
 pub mod services;
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 pub mod settings;
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 #[doc(hidden)]
 pub mod system_service;
 #[cfg(feature = "test-util")]
 pub mod untrusted;
 
+#[cfg(any(feature = "http", feature = "settings"))]
+mod http_address;
 mod node;
 
 #[cfg(feature = "blobs")]
 pub use id_discovery::BlobStore;
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 pub use id_discovery::checkup;
 pub use id_discovery::{
     AccessList, AnnounceAddrs, Builder, Connections, DhtBootstrap, Discovery, GossipError,
@@ -63,7 +66,7 @@ pub use id_discovery::daemon::{
 pub use crate::node::Observer;
 
 /// Terminal detection and log filters, shared by the binaries.
-#[cfg(feature = "program")]
+#[cfg(feature = "settings")]
 pub mod terminal {
     use std::{env, io::IsTerminal};
 

@@ -16,6 +16,7 @@ mod carrier;
 mod check;
 mod dial;
 mod directory;
+#[cfg(feature = "program")]
 pub mod dns;
 mod forward;
 mod handover;
@@ -227,6 +228,7 @@ impl Services {
     }
 
     /// Serves DNS until the handle is dropped.
+    #[cfg(feature = "program")]
     pub fn serve_dns(&self, sockets: dns::Sockets) -> AbortOnDropHandle<()> {
         let server = Arc::new(dns::Server::new(self.shared.clone(), sockets));
         self.supervisor.spawn_restarting("dns server", move || server.clone().run())

@@ -10,7 +10,7 @@ use super::{
     log::{LogFormat, LogLevel},
     table::{Layer, SETTINGS, Setting},
 };
-use crate::{AnnounceAddrs, endpoint::Relay, http::Listen};
+use crate::{AnnounceAddrs, endpoint::Relay, http_address::Listen};
 
 /// The options that a flag, a variable or a key of the configuration file can set.
 ///

@@ -27,7 +27,7 @@ use crate::{
     config::parse_dns_names,
     data_dir::{last_network, pending_enrolment},
     endpoint::Relay,
-    http::{HostNames, Listen},
+    http_address::{HostNames, Listen},
     membership::MembershipConfig,
     settings,
 };

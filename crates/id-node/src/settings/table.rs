@@ -22,7 +22,7 @@ use super::{
     service_list::ServiceList,
     tags::TagList,
 };
-use crate::{AnnounceAddrs, endpoint::Relay, http::Listen};
+use crate::{AnnounceAddrs, endpoint::Relay, http_address::Listen};
 
 /// A setting, with the operations on its field of a [`Layer`].
 pub(super) struct Setting {

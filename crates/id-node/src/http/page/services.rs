@@ -109,7 +109,7 @@ impl Service<'_> {
                 td.marks role="cell" {
                     @for Instance { node_id, host, port, health } in self.instances.iter().take(N_NAMED) {
                         (mark(*health, &html! {
-                            (rows::name_link(node_id, *host)) ":" (port)
+                            (rows::name_link(node_id, *host)) @if *port != 0 { ":" (port) }
                             @if *health != Health::Up { span aria-hidden="true" { " " (health.as_str()) } }
                         }))
                         " "
