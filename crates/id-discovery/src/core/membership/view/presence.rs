@@ -442,8 +442,10 @@ impl Membership {
         if why.is_silence() {
             let doubted_at = out_of_reach.or(self.suspicions.doubted_at(&peer));
             gone.seen = doubted_at.map_or(entry.heard, |at| last_sign_of_life(entry, at));
-            if self.is_private() || out_of_reach.is_some() {
+            if out_of_reach.is_some() {
                 self.presence.missed_leaves.want(peer);
+            } else if self.is_private() {
+                self.presence.missed_leaves.want_if_few(peer);
             }
         }
         self.presence.on_gone(gone, why, &self.table, now, &mut self.out);

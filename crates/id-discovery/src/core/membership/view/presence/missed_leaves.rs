@@ -2,7 +2,7 @@
 //!
 //! A node keeps the signed leave of each gone peer. It broadcasts that again when a neighbour recalls
 //! the peer or still lists it. A node recalls the peers that it lost while it was off, isolated or in
-//! another partition. In a private network it recalls every lost peer once, because it may not have
+//! another partition. In a private network it also recalls single lost peers, because it may not have
 //! noticed a short outage. Only the peer's own signature turns `lost` into `left`.
 
 use std::{
@@ -30,6 +30,9 @@ const ROUND_GAP: Duration = Duration::from_secs(30);
 const SAME_OUTAGE: Duration = Duration::from_secs(60);
 /// Maximum number of recalls of one lost peer. Origin: a guess; a partition may heal in steps.
 const MAX_RECALLS: u8 = 3;
+/// More peers than this that are lost together, without an outage of this node, have failed. Origin:
+/// a guess; the recalls of all nodes would double the traffic after a mass failure.
+const FEW: usize = 2;
 
 /// The lost peers that may have left unnoticed. Bounded by the number of gone peers.
 #[derive(Debug, Default)]
@@ -43,6 +46,12 @@ impl MissedLeaves {
     pub(super) fn want(&mut self, peer: PublicKey) {
         if self.n_recalls.get(&peer).is_none_or(|n| *n < MAX_RECALLS) {
             self.wanted.insert(peer);
+        }
+    }
+
+    pub(super) fn want_if_few(&mut self, peer: PublicKey) {
+        if self.wanted.len() < FEW {
+            self.want(peer);
         }
     }
 
