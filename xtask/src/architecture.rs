@@ -159,7 +159,8 @@ const WALLS: &[Wall] = &[
         rule: "id-cli contains no server of the daemon",
         package: "id-cli",
         features: &["--all-features"],
-        banned: &["axum", "maud", "sd-notify"],
+        // Only the server of iroh-relay needs the last one.
+        banned: &["axum", "maud", "sd-notify", "tokio-rustls-acme"],
     },
     Wall {
         rule: "no program that is shipped counts its allocations for the fuzzer",
