@@ -110,6 +110,10 @@ mod tests {
                     .into_iter()
                     .chain(value(arg))
                     .collect();
+                let mut required = required.clone();
+                if path[0] == "peers" && arg.get_long() == Some("key") {
+                    required.push(format!("--discover-to={ID}"));
+                }
                 let parse_at = |at: usize| {
                     let words = [&path[..at], &option, &path[at..], &required].concat();
                     let words: Vec<_> = words.iter().map(String::as_str).collect();

@@ -141,7 +141,7 @@ fn partial_crawl_is_compared_with_warning() {
     files.write("stopped.json", stopped);
     let ended = files.diff(&["a.json", "stopped.json"]);
     assert_eq!((ended.code, ended.out.lines().count()), (Some(1), 5));
-    assert!(ended.err.starts_with("warning: the second crawl was stopped early"), "{}", ended.err);
+    assert!(ended.err.starts_with("warning: the second crawl is incomplete"), "{}", ended.err);
 }
 
 #[test]

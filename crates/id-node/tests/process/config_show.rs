@@ -68,6 +68,7 @@ async fn every_variable_of_the_help_is_shown() {
         .map(|rest| rest.split(|c: char| !(c.is_ascii_uppercase() || c == '_')).next().unwrap())
         .map(|name| name.to_lowercase().replace('_', "-"))
         .filter(|key| key != "config")
+        .map(|name| released_key(&name))
         .collect();
     named.sort();
     named.dedup();
@@ -183,8 +184,13 @@ async fn example_config_lists_every_key_and_sets_none() {
     let all = lines.collect::<Vec<_>>().join("\n");
     ConfigFile::parse(&all).unwrap();
     let named = toml::from_str::<toml::Table>(&all).unwrap();
-    let keys = settings.keys().collect::<BTreeSet<_>>();
-    assert_eq!(named.keys().collect::<BTreeSet<_>>(), keys);
+    let keys = settings.keys().cloned().collect::<BTreeSet<_>>();
+    assert_eq!(named.keys().map(|it| released_key(it)).collect::<BTreeSet<_>>(), keys);
+}
+
+/// Returns the key under which `config show` lists a setting, which a new name does not change.
+fn released_key(name: &str) -> String {
+    if name == "admin" { "operator" } else { name }.to_owned()
 }
 
 #[tokio::test]
