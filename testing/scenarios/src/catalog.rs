@@ -114,6 +114,7 @@ const HALF_SECOND: Bound = Bound::Within(Duration::from_millis(500));
 const SINGLE: &[Scenario] = &[
     s(Release, "bootstrap",                    2,  speed(2),      &join::bootstrap,                   "a node joins by another's id and address"),
     s(Ci,      "readme",                       3,  within(60),    &readme::three_machines,            "the README's commands form a private network, and its scripts report a crash"),
+    s(Ci,      "readme-public",                3,  within(120),   &readme::without_configuration,     "the README's commands form and crawl a network without configuration"),
     s(Ci,      "guide-roster",                 3,  NONE,          &guides::private::roster,          "the guides' commands found a network, revoke a member and change the secret"),
     s(Ci,      "guide-shared-secret",          3,  NONE,          &guides::private::shared_secret,   "the guides' commands form a network without a roster, and import peers"),
     s(Ci,      "guide-scripts",                7,  NONE,          &guides::cli::scripts,             "the guides' commands count, filter and compare peers"),

@@ -18,6 +18,21 @@ fn commands<const N: usize>(heading: &'static str) -> Result<[String; N]> {
     Section { page: "README", text: include_str!("../../../../README.md"), heading }.commands()
 }
 
+pub(super) fn without_configuration(world: &mut World) -> Result<Finding> {
+    let [start, crawl] = &commands("Without configuration")?;
+    let as_user = |host: usize, line: &str| {
+        format!("unset ID_CLI_DATA_DIR XDG_DATA_HOME; export HOME=\"$PWD/home{host}\"; exec {line}")
+    };
+    let nodes = (1..=3).map(|host| world.start_shell(host, &as_user(host, start)));
+    let (started, _nodes) = (Instant::now(), nodes.collect::<Result<Vec<_>>>()?);
+    until("a crawl queries all three", || {
+        let output = world.shell(1, &as_user(1, crawl)).output()?;
+        let document: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        Ok(output.status.success() && document["summary"]["answered"] == 3)
+    })?;
+    Ok(Finding::took(started.elapsed()))
+}
+
 pub(super) fn three_machines(world: &mut World) -> Result<Finding> {
     let [init, invite_attic, invite_garage, join, set] =
         &commands("Three machines in a private network")?;
