@@ -12,13 +12,7 @@ export type Tags = Readonly<Record<string, string>>;
  * - `revoked`, in a `lost` event, if an operator has revoked the peer.
  */
 export type PeerState =
-  | "here"
-  | "suspected"
-  | "out_of_reach"
-  | "lost"
-  | "left"
-  | "replaced"
-  | "revoked";
+  "here" | "suspected" | "out_of_reach" | "lost" | "left" | "replaced" | "revoked";
 
 /** A snapshot of a peer. */
 export interface Peer {

@@ -221,6 +221,12 @@ impl Browser {
         Ok(self.driver.session.screenshot(&path).await?)
     }
 
+    /// Checks the console, and leaves the page. It would otherwise poll a server that has ended.
+    pub(crate) async fn leave(&self) -> Result<()> {
+        self.expect_peace().await?;
+        self.open("about:blank").await
+    }
+
     /// Fails if there is anything in the console, or the policy stopped anything, since this was asked last.
     pub(crate) async fn expect_peace(&self) -> Result<()> {
         let logged = self.driver.session.browser_log().await?;

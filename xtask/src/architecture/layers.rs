@@ -11,8 +11,8 @@ type Layers = &'static [&'static [&'static str]];
 
 pub(super) const CLI: Layers = &[
     &["clock", "doctor", "exit", "filter", "relays"],
-    &["changes", "interrupt", "source", "stderr"],
-    &["context", "output", "progress", "usage"],
+    &["changes", "interrupt", "local_node", "stderr"],
+    &["context", "output", "progress", "source", "usage"],
     &["cli", "known"],
     &["settings"],
     &["named", "transfer"],

@@ -168,10 +168,12 @@ fn event_handler_recovers_missed_crashes() {
         {"node_id": "cd".repeat(32), "name": null, "state": "lost"},
         {"node_id": "ef".repeat(32), "name": "web", "state": "left"},
     ]});
-    let handler = excerpt(MONITORING, "#!/bin/sh", "esac");
+    let handler = excerpt(MONITORING, "#!/bin/sh", "\nesac");
     for (variables, exit_code, logged) in [
         ("ID_EVENT=lost ID_STATE=lost ID_PEER=db", 0, "db is down\n"),
-        ("ID_EVENT=lost ID_STATE=out_of_reach ID_PEER=db", 0, ""),
+        ("ID_EVENT=lost ID_STATE=out_of_reach ID_PEER=db", 0, "db is out of reach\n"),
+        ("ID_EVENT=lost ID_STATE=revoked ID_PEER=db", 0, ""),
+        ("ID_EVENT=missed ID_STATE=", 3, "db is down\ncdcdcdcdcd is down\n"),
         ("ID_EVENT=missed ID_STATE=", 0, "db is down\ncdcdcdcdcd is down\n"),
         ("ID_EVENT=missed ID_STATE=", 5, "events were missed, and peers can't be listed\n"),
     ] {

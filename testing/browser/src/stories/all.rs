@@ -38,6 +38,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
         let crowd = Crowd::gather(n_peers).await?;
         stage.browser.open(&crowd.url).await?;
         n_minor += look(&stage.browser, axe).await?;
+        stage.browser.leave().await?;
         crowd.close().await;
     }
     Ok(format!("axe-core finds nothing serious, and {n_minor} smaller things"))

@@ -17,6 +17,6 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     browser.expect("it says what to do", "!!document.querySelector('.hint')").await?;
     browser.expect("the tab says how many there are", "document.title === '1 up · hermit'").await?;
     browser.picture_all("0").await?;
-    browser.expect_peace().await?;
+    browser.leave().await?;
     Ok("shows itself, and says what to do".to_owned())
 }

@@ -22,7 +22,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let came = comes(browser, &mut nodes).await?;
     let went = goes(browser, &mut nodes).await?;
     pauses(browser, &mut nodes).await?;
-    browser.expect_peace().await?;
+    browser.leave().await?;
     Ok(format!(
         "a seventh was seen {came:.1} s after its start, its end after {went:.1} s; paused and went on"
     ))

@@ -16,9 +16,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
         browser.picture_all(&n_peers.to_string()).await?;
         browser.expect_peace().await?;
         let figures = figures::take(browser, &crowd.url).await?;
-        browser.expect_peace().await?;
-        // Else the page may ask once more, in vain.
-        browser.open("about:blank").await?;
+        browser.leave().await?;
         crowd.close().await;
         said.push(format!("{n_peers}: {figures}"));
     }

@@ -123,8 +123,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
         all::look(browser, stage.axe.as_ref().context("--axe is missing")?).await.context(view)?;
         browser.picture_all(view).await?;
     }
-    browser.expect_peace().await?;
-    browser.open("about:blank").await?;
+    browser.leave().await?;
     Ok(format!("three views show all trouble; a dead backend was seen after {failed:.1?}"))
 }
 

@@ -39,7 +39,8 @@ async fn real(stage: &Stage) -> Result<()> {
     let first =
         "[...document.querySelectorAll('tbody bdi')].some((name) => name.textContent === it)";
     ensure!(browser.ask_with::<bool>(first, SAYABLE[0].into()).await?, "a script is shown as text");
-    browser.picture_all("hostile").await
+    browser.picture_all("hostile").await?;
+    browser.leave().await
 }
 
 /// Of strangers, who say whatever they like.
@@ -57,6 +58,7 @@ async fn made_up(stage: &Stage) -> Result<()> {
     stage.browser.open(&crowd.url).await?;
     stage.browser.expect("all are there", &format!("{N_ROWS} === 8")).await?;
     looks_harmless(stage).await?;
+    stage.browser.leave().await?;
     crowd.close().await;
     Ok(())
 }
@@ -76,6 +78,5 @@ async fn looks_harmless(stage: &Stage) -> Result<()> {
     browser.expect("nobody brought an attribute", attributes).await?;
     let inside = "[...document.querySelectorAll('tbody tr')].every((row) => [...row.children].every((cell) => \
         cell.getBoundingClientRect().bottom <= row.getBoundingClientRect().bottom + 1))";
-    browser.expect("every cell is in its row", inside).await?;
-    browser.expect_peace().await
+    browser.expect("every cell is in its row", inside).await
 }

@@ -20,7 +20,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     copies(browser, &crowd.url).await?;
     stays(browser).await?;
     details(browser).await?;
-    browser.expect_peace().await?;
+    browser.leave().await?;
     crowd.close().await;
     Ok(format!("{n_stops} stops in order; sorted, copied and stayed where it was"))
 }

@@ -39,7 +39,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     browser.picture_all("missing").await?;
     finds(browser).await?;
     stays_found(browser).await?;
-    browser.expect_peace().await?;
+    browser.leave().await?;
     let secs = gone.as_secs_f64();
     Ok(format!("a crash was seen after {secs:.1} s; found by address and tag, also afterwards"))
 }

@@ -32,7 +32,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
         all::look(browser, axe).await?;
     }
     browser.picture_all("names").await?;
-    browser.expect_peace().await?;
+    browser.leave().await?;
     crowd.close().await;
     Ok(format!(
         "names of up to 64 letters are whole at {} widths; duplicates are marked",

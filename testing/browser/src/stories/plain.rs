@@ -12,6 +12,7 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
     let (browser, crowd) = (&stage.browser, Crowd::gather(5).await?);
     browser.set_scripts(Scripts::Off).await?;
     let seen = look(browser, &crowd.url).await;
+    browser.open("about:blank").await?;
     browser.set_scripts(Scripts::Run).await?;
     crowd.close().await;
     seen?;
