@@ -24,13 +24,16 @@ pub(crate) struct Syncer {
     unqueued: Vec<EndpointAddr>,
     /// The peers of the previous run.
     remembered: Vec<EndpointAddr>,
+    /// The present peers that are or were neighbours, until they are asked as suspects.
+    linked: BTreeSet<PublicKey>,
     rng: StdRng,
 }
 
 impl Syncer {
     pub(crate) fn new(remembered: Vec<EndpointAddr>, seed: u64, now: Duration) -> Self {
         let (schedule, rng) = (KeyringSync::new(now), StdRng::seed_from_u64(seed));
-        Self { schedule, queue: SyncQueue::default(), unqueued: Vec::new(), remembered, rng }
+        let (queue, unqueued, linked) = Default::default();
+        Self { schedule, queue, unqueued, remembered, linked, rng }
     }
 
     pub(crate) fn due(&self) -> Option<Duration> {
@@ -127,6 +130,22 @@ impl Syncer {
         if self.queue.take_due_repair(has_roster, now, self.rng.random()) {
             self.unqueued.extend(known(view).choose(&mut self.rng));
         }
+        if has_roster {
+            self.ask_unlinked_suspects(view);
+        }
+    }
+
+    /// Asks each suspect that has closed its link to this node, since it may have revoked this node.
+    /// Nodes that are revoked together keep each other from being isolated, and would otherwise
+    /// report the members as lost before they learn why.
+    fn ask_unlinked_suspects(&mut self, view: &View) {
+        self.linked.extend(&view.neighbours);
+        self.linked.retain(|peer| {
+            let is_linked = view.neighbours.contains(peer);
+            let is_due = !is_linked && view.is_suspected(peer);
+            self.unqueued.extend(is_due.then(|| EndpointAddr::from(*peer)));
+            is_linked || !is_due && view.entry(peer).is_some()
+        });
     }
 
     /// Returns the requests to start now.
