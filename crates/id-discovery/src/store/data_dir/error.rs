@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// An error from opening or using a [`DataDir`]. The affected file is left unchanged.
+/// An error from opening or using a [`DataDir`](super::DataDir). The affected file is left unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
