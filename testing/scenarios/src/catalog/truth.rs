@@ -169,7 +169,7 @@ const SITUATIONS: &[Situation] = &[
     Situation {
         name: "truth-crash-of-two",
         shows: "the only other machine crashes",
-        prepare: |world| pair(world, &[], &[]),
+        prepare: |world| pair(world, &[]),
         happen: crash,
         // It cannot tell that from its own isolation.
         expected: Readings { library: "not running", ..CUT_OFF },
@@ -259,7 +259,7 @@ const SITUATIONS: &[Situation] = &[
         name: "truth-alone",
         shows: "the last worker leaves a hub that remembers no gone peers, beside a second daemon",
         prepare: |world| {
-            pair(world, &["--remember-gone", "0"], LEASED)?;
+            pair(world, &["--remember-gone", "0"])?;
             let other =
                 "exec id-node --ephemeral --topic other --topic-secret correct-horse-battery 2>&1";
             let other = world.start_shell(OBSERVER, other)?;
@@ -326,9 +326,9 @@ fn office(world: &mut World, ephemeral: &[usize], more: &[&str]) -> Result<Vec<P
 }
 
 /// Starts only the observer, as the operator, and the database.
-fn pair(world: &mut World, more: &[&str], lease: &[&str]) -> Result<Vec<Program>> {
+fn pair(world: &mut World, more: &[&str]) -> Result<Vec<Program>> {
     world.start(OBSERVER, &[&["init", "office"], &flags(OBSERVER)[..], more].concat())?;
-    let invitation = invitation(world, OBSERVER, &[&["--name", "n03"], lease].concat())?;
+    let invitation = invitation(world, OBSERVER, &["--name", "n03"])?;
     world.start(DATABASE, &[&["join", &invitation], &flags(DATABASE)[..]].concat())?;
     await_agreement(world, &[OBSERVER, DATABASE]).map(|()| Vec::new())
 }
