@@ -73,7 +73,7 @@ impl<'a> Services<'a> {
             @if found.len() > MAX_SERVICES {
                 p.hint { (found.len() - MAX_SERVICES) " more services; search to find them." }
             } @else if self.0.is_empty() {
-                p.hint { "No services yet. " code { "id-node config set service ssh=22" } " offers one." }
+                p.hint { "No services yet. " code { "id-node config set service ssh=22,check=none" } " offers one." }
             } @else if found.is_empty() {
                 p.hint { "No services match." }
             }
