@@ -178,9 +178,18 @@ impl Gate {
     }
 
     async fn guard(self, peer: PublicKey, connection: WeakConnectionHandle, network: Context) {
+        let (access, me) = (network.access.clone(), network.endpoint.id());
+        let expulsion = async {
+            let is_expelled = self.expulsion(peer, network).await;
+            // A revoked node lets the member close first. Only then does its application get the code.
+            if is_expelled && access.list().denies(&me) {
+                sleep(GRACE).await;
+            }
+            is_expelled
+        };
         tokio::select! {
             _ = connection.closed() => {}
-            is_expelled = contain(self.expulsion(peer, network)) => {
+            is_expelled = contain(expulsion) => {
                 connection.upgrade().filter(|_| is_expelled != Some(false)).inspect(|it| self.refuse(it));
             }
         }

@@ -216,3 +216,19 @@ async fn member_topic_refuses_an_outsider_that_knows_its_id() {
     })
     .await;
 }
+
+/// A node denies its own id and all members once it knows of its revocation.
+#[tokio::test]
+async fn revoked_node_that_learns_first_still_gets_the_code() {
+    lab(async |lab| {
+        let office = Office::with_secret(lab, Network::open("orchard").unwrap()).await;
+        let (mut server, client) =
+            (App::unlisted(lab, &office).await, App::unlisted(lab, &office).await);
+        let [dialled, _accepted] = client.calls(&mut server).await;
+        let deny = |deny| AccessList { deny, ..AccessList::default() };
+        client.id.set_access(deny([client.id.id(), server.id.id()].into())).await;
+        server.id.set_access(deny([client.id.id()].into())).await;
+        is_expelled(&dialled).await;
+    })
+    .await;
+}
