@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use id_harness::{Program, Signal, signal};
 use id_testbed::project::capture;
 
-use self::surfaces::{Readings, Surfaces};
+use self::surfaces::{Readings, Surfaces, script};
 use super::{
     NONE, Scenario, Tier, leak,
     roster::{await_agreement, until},
@@ -250,6 +250,10 @@ const SITUATIONS: &[Situation] = &[
         prepare: |world| office(world, &[], &[]),
         happen: |world| {
             cut_off(world)?;
+            // `watch --every` shows only what lasts until its next round.
+            until("watch has shown it", || {
+                Ok(script(world, "grep -c 'n03.*out of reach' watch")? != "0")
+            })?;
             world.stop(&[DATABASE])?;
             world.heal(&[OBSERVER, LIBRARY])
         },
