@@ -18,6 +18,15 @@ use crate::demo;
 
 /// Files that every package must contain.
 const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
+/// The scenarios that resolve host names, which static programs do without the C library.
+const RESOLVING: [&str; 6] = [
+    "dns-second-server",
+    "dns-search-list",
+    "dns-hosts-file",
+    "dns-servfail",
+    "dns-aaaa",
+    "bootstrap-hosts",
+];
 
 /// Builds this system's packages into target/packages, and installs and runs each as a user would.
 ///
@@ -74,8 +83,8 @@ impl Kind {
                 let unpacked = unpack(&find("-musl.tar.gz", 1)?[0])?;
                 debian::install_archive(dir)?;
                 let mut lab = Command::new(env::current_exe()?);
-                lab.args(["lab", "run", "readme", "--no-build", "--programs"]);
-                pass(lab.arg(unpacked.path()))
+                lab.args(["lab", "run", "readme"]).args(RESOLVING);
+                pass(lab.args(["--no-build", "--programs"]).arg(unpacked.path()))
             }
             Self::Debian => find(".deb", 2).and_then(|_| debian::install_packages(dir)),
             Self::Python => python::check_wheel(project, &find(".whl", 1)?[0]),

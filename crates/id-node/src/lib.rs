@@ -60,7 +60,7 @@ pub mod roster {
 /// Shared with `id-cli`, which resolves host names as a node does.
 #[doc(hidden)]
 pub use id_discovery::daemon::{
-    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, HostConfig, VERSION, check_names, resolve_seed,
+    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, HostConfig, VERSION, check_names, lookup_host, resolve_seed,
 };
 
 pub use crate::node::Observer;

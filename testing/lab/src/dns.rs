@@ -39,7 +39,7 @@ pub(crate) struct Dns {
     /// Delay of each response, in milliseconds
     #[arg(long, default_value_t = 0)]
     delay: u64,
-    /// A name for which the response is SERVFAIL
+    /// A name for which the response is SERVFAIL, unless it has a record of that type
     #[arg(long, value_name = "NAME")]
     fail: Option<String>,
 }
@@ -119,10 +119,6 @@ impl Zone {
         }
         reply.questions.push(question.clone());
         let name = question.qname.to_string().to_ascii_lowercase();
-        if self.failing.as_ref() == Some(&name) {
-            *reply.rcode_mut() = RCODE::ServerFailure;
-            return reply.build_bytes_vec().ok();
-        }
         match self.records.get(&name) {
             None => *reply.rcode_mut() = RCODE::NameError,
             Some(records) => {
@@ -131,6 +127,9 @@ impl Zone {
                     |data| ResourceRecord::new(question.qname.clone(), CLASS::IN, TTL, data);
                 reply.answers = matching.cloned().map(record).collect();
             }
+        }
+        if self.failing == Some(name) && reply.answers.is_empty() {
+            *reply.rcode_mut() = RCODE::ServerFailure;
         }
         let max = query.opt().map_or(MAX_PLAIN_ANSWER, |opt| opt.udp_packet_size.into());
         within(reply, max.clamp(MAX_PLAIN_ANSWER, MAX_ANSWER))

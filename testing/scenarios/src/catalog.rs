@@ -256,6 +256,7 @@ const SINGLE: &[Scenario] = &[
     s(Release, "dht-slow",             2, within(60),    &outages::slow_dht,  "each host sends 750 ms late, only the DHT: 2 nodes agree"),
     s(Release, "dht-backoff",          2, NONE,          &outages::silent_dht,  "the DHT is silent, and then returns: requests beyond ten a minute"),
     s(Ci,      "dns-second-server",    3, within(10),    &outages::second_name_server,  "a faster second name server denies the names of the first: all agree"),
+    s(Ci,      "dns-search-list",      2, within(10),    &outages::search_list, "the seed has a dotted name in a search domain, and AAAA fails: both agree"),
     alone(Ci,  "dns-hosts-file",       2, within(3),     &outages::hosts_file,  "the seed is in a Latin-1 hosts file, and the name server is silent: both agree"),
     s(Ci,      "dns-servfail",         1, NONE,          &outages::server_failure,  "SERVFAIL, with a search domain: advertised addresses that are withdrawn"),
     s(Ci,      "one-open-port",        2, within(10),    &outages::one_open_port,  "stateless firewalls pass only UDP 4433, and a node joins by address: both agree"),

@@ -32,6 +32,7 @@ pub mod daemon {
             hubs::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL, RelayCounts},
             interfaces::interface_index,
             plain_quic::responds_at,
+            resolver::lookup_host,
             supervisor::Supervisor,
         },
         rpc::{Responder, n_tasks},

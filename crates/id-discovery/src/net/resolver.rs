@@ -1,13 +1,15 @@
 //! The DNS resolver of our endpoints, which gives the results that other programs on the machine get.
 //!
 //! iroh's own races the name servers, so that a home router overrules a VPN's, and reads neither
-//! nsswitch.conf nor per-domain settings.
+//! nsswitch.conf nor per-domain settings. musl races them too, and skips the search list for a name
+//! with enough dots, so static programs query addresses like other [`records`].
 
 mod addresses;
 pub(crate) mod records;
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
 };
 
@@ -24,6 +26,24 @@ use self::addresses::AddressCache;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The domain of n0's relays and lookup service.
 const N0_DOMAIN: &str = ".iroh.link";
+
+/// Whether `getaddrinfo` is musl's.
+const IS_MUSL: bool = cfg!(target_env = "musl");
+
+/// Resolves `HOST:PORT` by the rules that endpoints follow.
+pub async fn lookup_host(host_port: &str) -> io::Result<Vec<SocketAddr>> {
+    let parts =
+        host_port.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    // Only an IPv6 address starts with a bracket.
+    let Some((host, port)) = parts.filter(|(host, _)| IS_MUSL && !host.starts_with('[')) else {
+        return Ok(tokio::net::lookup_host(host_port).await?.collect());
+    };
+    let ips = records::addresses(host).await.map_err(io::Error::other)?;
+    if ips.is_empty() {
+        return Err(io::Error::other("no such host"));
+    }
+    Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+}
 
 /// The name servers to use for n0's names if the system's fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

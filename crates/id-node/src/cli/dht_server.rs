@@ -8,13 +8,10 @@ use std::{
 
 use anyhow::{Context, Result};
 use futures::{FutureExt, future::join_all};
-use id_discovery::daemon::Supervisor;
+use id_discovery::daemon::{Supervisor, lookup_host};
 use id_node::DhtBootstrap;
 use mainline::{DEFAULT_BOOTSTRAP_NODES, Dht};
-use tokio::{
-    net::lookup_host,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 

@@ -9,11 +9,13 @@ use anyhow::{Context, Result, ensure};
 use futures::{FutureExt, future::select_ok};
 use hyper::header::HeaderValue;
 use hyper_util::client::proxy::matcher::Matcher;
+use id_discovery::daemon::lookup_host;
 use id_proto::iroh_base::RelayUrl;
 use iroh::tls::CaTlsConfig;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpStream, lookup_host},
+    net::TcpStream,
     time::timeout,
 };
 use tracing::{info, warn};
@@ -95,13 +97,13 @@ impl Proxy {
             return false;
         }
         warn!("no relay is reachable, directly or through the proxy ({failure})");
-        let addrs = timeout(LOOKUP_TIMEOUT, lookup_host(authority(&relays[0]))).await;
+        let addrs = timeout(LOOKUP_TIMEOUT, lookup_host(&authority(&relays[0]))).await;
         !addrs.into_iter().flatten().flatten().any(|addr| is_private(addr.ip()))
     }
 
     /// Opens a tunnel to a relay. A proxy behind TLS only has to accept the connection.
     async fn probe(&self, relay: &RelayUrl) -> Result<()> {
-        let mut stream = TcpStream::connect(authority(&self.url)).await?;
+        let mut stream = TcpStream::connect(&*lookup_host(&authority(&self.url)).await?).await?;
         if self.url.scheme() == "https" {
             return Ok(());
         }
@@ -122,13 +124,23 @@ impl Proxy {
 async fn ping(relay: &RelayUrl, proxy: Option<&Url>, trust: &CaTlsConfig) -> Result<()> {
     let tls = trust.client_config(iroh::tls::default_provider())?;
     let client = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy();
-    let mut client = client.redirect(reqwest::redirect::Policy::none());
+    let mut client = client.redirect(reqwest::redirect::Policy::none()).dns_resolver(Resolver);
     if let Some(proxy) = proxy {
         client = client.proxy(reqwest::Proxy::all(proxy.clone())?);
     }
     let status = client.build()?.get(relay.join("/ping")?).send().await?.status();
     ensure!(status.is_success(), "{status}");
     Ok(())
+}
+
+/// Gives the HTTP client the addresses that the endpoint will get.
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let host_port = format!("{}:0", name.as_str());
+        Box::pin(async move { Ok(Box::new(lookup_host(&host_port).await?.into_iter()) as Addrs) })
+    }
 }
 
 /// Returns whether `no_proxy` lists the relay, in a form that curl or Go accepts.

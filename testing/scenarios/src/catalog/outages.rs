@@ -87,6 +87,15 @@ pub(super) fn second_name_server(world: &mut World) -> Result<Finding> {
     agreed_since(world, &[1, 2, 3], world.started_at(3)?)
 }
 
+/// The name has a dot and exists only in the search domain, where its AAAA query fails.
+pub(super) fn search_list(world: &mut World) -> Result<Finding> {
+    start_seed(world)?;
+    world.serve_zone(&[format!("--a=hub.site.corp={}", addr(1)), "--fail=hub.site.corp".into()])?;
+    world.set_dns(2, Dns::Served)?;
+    world.append_etc(2, "resolv.conf", "search corp")?;
+    join(world, "hub.site")
+}
+
 pub(super) fn hosts_file(world: &mut World) -> Result<Finding> {
     start_seed(world)?;
     world.set_dns(2, Dns::BlackHole)?;

@@ -6,8 +6,8 @@ use std::{
 };
 
 use futures::future::join_all;
-use id_node::{check_names, checkup, endpoint::configured_proxy};
-use tokio::{net::lookup_host, time::timeout};
+use id_node::{check_names, checkup, endpoint::configured_proxy, lookup_host};
+use tokio::time::timeout;
 
 use super::DoctorRun;
 use crate::doctor::facts::{Name, Routes};
@@ -61,7 +61,7 @@ async fn resolve(host_port: String, purpose: &'static str) -> Name {
     let resolved = match timeout(NAME_TIMEOUT, lookup_host(&host_port)).await {
         Err(_) => Err("no answer in time".to_owned()),
         Ok(Err(error)) => Err(error.to_string()),
-        Ok(Ok(mut addrs)) => addrs.next().map(drop).ok_or_else(|| "no address".to_owned()),
+        Ok(Ok(addrs)) => addrs.first().map(drop).ok_or_else(|| "no address".to_owned()),
     };
     let name = host_port.rsplit_once(':').map_or(host_port.as_str(), |(host, _)| host).to_owned();
     Name { name, purpose, resolved }

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use id_client::iroh::{Endpoint, RelayUrl, Watcher, endpoint::RelayStatus};
-use id_node::endpoint::{Relay as Chosen, configured_proxy};
+use id_node::{
+    endpoint::{Relay as Chosen, configured_proxy},
+    lookup_host,
+};
 use tokio::{
     net::TcpStream,
     time::{sleep, timeout},
@@ -87,7 +90,9 @@ fn last_error(endpoint: &Endpoint) -> Option<String> {
 /// Returns the error of a TCP connection to the relay, if any.
 async fn tcp_error(url: &RelayUrl) -> Option<String> {
     let (host, port) = (url.host_str()?, url.port_or_known_default()?);
-    match timeout(TCP_TIMEOUT, TcpStream::connect((host, port))).await {
+    let connect =
+        async { TcpStream::connect(&*lookup_host(&format!("{host}:{port}")).await?).await };
+    match timeout(TCP_TIMEOUT, connect).await {
         Err(_) => Some("TCP connection timed out".to_owned()),
         Ok(Err(error)) => Some(error.to_string()),
         Ok(Ok(_)) => None,

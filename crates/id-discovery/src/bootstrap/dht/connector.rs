@@ -12,7 +12,7 @@ use std::{
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use mainline::DEFAULT_BOOTSTRAP_NODES;
 use tokio::{
-    net::{UdpSocket, lookup_host},
+    net::UdpSocket,
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -22,7 +22,7 @@ use super::{
     client::Client,
     line::{Congestion, Line},
 };
-use crate::bootstrap::DhtBootstrap;
+use crate::{bootstrap::DhtBootstrap, net::resolver::lookup_host};
 
 /// Timeout of resolving one name. Origin: the system's resolver tries its second server after 5 s.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(12);
@@ -204,7 +204,7 @@ pub(crate) fn names(bootstrap: &DhtBootstrap) -> Vec<String> {
 
 /// Returns the IPv4 addresses of all names that resolve, or an error if there is none.
 pub(super) async fn resolve(names: Vec<String>) -> Result<Vec<SocketAddrV4>, String> {
-    let lookups = names.into_iter().map(|name| timeout(RESOLVE_TIMEOUT, lookup_host(name)));
+    let lookups = names.iter().map(|name| timeout(RESOLVE_TIMEOUT, lookup_host(name)));
     let found = join_all(lookups).await;
     let addrs = found.into_iter().flatten().flatten().flatten();
     let v4: Vec<_> = addrs

@@ -1,4 +1,4 @@
-//! Addresses of host names, from `getaddrinfo`.
+//! Addresses of host names, from `getaddrinfo` unless that is musl's.
 //!
 //! One call serves both IP versions: a separate one for IPv6 would go on to the name servers for a
 //! host that has only an IPv4 address in the hosts file.
@@ -12,6 +12,8 @@ use std::{
 
 use dns_lookup::LookupErrorKind;
 use tokio::sync::{Semaphore, watch};
+
+use super::{IS_MUSL, records};
 
 /// Maximum number of running calls, each of which blocks a thread. Origin: all seeds and the
 /// targets of two SRV names.
@@ -87,6 +89,10 @@ impl AddressCache {
 }
 
 fn resolve(host: &str) -> Addresses {
+    if IS_MUSL {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        return runtime.map_err(|error| error.to_string())?.block_on(records::addresses(host));
+    }
     match dns_lookup::lookup_host(host) {
         Ok(ips) => Ok(ips.collect()),
         Err(error) => match error.kind() {

@@ -1,12 +1,13 @@
-//! TXT and SRV records, for which the system has no portable call. Its name servers are queried in
-//! their order, as resolv.conf(5) describes.
+//! TXT and SRV records, for which the system has no portable call, and the addresses of static
+//! programs. The system's name servers are queried in their order, as resolv.conf(5) describes.
 
 use std::{
     fs,
-    net::{SocketAddr, SocketAddrV6},
+    net::{IpAddr, SocketAddr, SocketAddrV6},
     time::Duration,
 };
 
+use futures::{FutureExt, TryFutureExt, future::select};
 use iroh::dns::TxtRecordData;
 use n0_dns_resolver::{DnsProtocol, DnsResolver, Error, Nameserver, SrvRecordData};
 use tokio::time::timeout;
@@ -16,6 +17,55 @@ use crate::net::interfaces::interface_index;
 const PORT: u16 = 53;
 /// Time after which the next server is queried. Origin: the default of resolv.conf.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that the other IP version has once one has addresses. Origin: a guess; some servers never
+/// respond to AAAA.
+const OTHER_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the addresses of `name` in the hosts file, or else in DNS. IPv4 comes first.
+pub(super) async fn addresses(name: &str) -> Result<Vec<IpAddr>, String> {
+    if let Ok(ip) = name.parse() {
+        return Ok(vec![ip]);
+    }
+    let mut ips = in_hosts(&read("/etc/hosts"), name);
+    if ips.is_empty() {
+        ips = lookup(name, both_versions).await?;
+    }
+    ips.sort_by_key(IpAddr::is_ipv6);
+    Ok(ips)
+}
+
+fn in_hosts(text: &str, name: &str) -> Vec<IpAddr> {
+    let address = |line: &str| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let ip = words.next()?.parse().ok()?;
+        words.any(|it| it.eq_ignore_ascii_case(name.trim_end_matches('.'))).then_some(ip)
+    };
+    text.lines().filter_map(address).collect()
+}
+
+/// Queries A and AAAA. The failure of one does not void the addresses of the other.
+async fn both_versions(server: DnsResolver, name: String) -> Result<Vec<IpAddr>, Error> {
+    fn widen(ips: Vec<impl Into<IpAddr>>) -> Vec<IpAddr> {
+        ips.into_iter().map(Into::into).collect()
+    }
+    let v4 = server.lookup_ipv4(name.clone()).map_ok(widen).boxed();
+    let v6 = server.lookup_ipv6(name).map_ok(widen).boxed();
+    match select(v4, v6).await.factor_first() {
+        (Ok(mut ips), other) if !ips.is_empty() => {
+            ips.extend(timeout(OTHER_VERSION_TIMEOUT, other).await.into_iter().flatten().flatten());
+            Ok(ips)
+        }
+        (first, other) => match other.await {
+            Ok(ips) if ips.is_empty() => first,
+            second => second,
+        },
+    }
+}
+
+/// Returns the text of a file, which is empty if it is missing. Comments may have any encoding.
+fn read(path: &str) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
 
 pub(super) async fn txt(name: String) -> Result<Vec<TxtRecordData>, String> {
     let query = |server: DnsResolver, name| async move { server.lookup_txt(name).await };
@@ -35,8 +85,7 @@ async fn lookup<T, F>(
 where
     F: Future<Output = Result<Vec<T>, Error>>,
 {
-    let text = fs::read("/etc/resolv.conf").unwrap_or_default();
-    let mut config = Config::parse(&String::from_utf8_lossy(&text), interface_index);
+    let mut config = Config::parse(&read("/etc/resolv.conf"), interface_index);
     if config.servers.is_empty() {
         // Windows and Android keep their settings elsewhere.
         return records(
@@ -141,6 +190,15 @@ mod tests {
         assert_eq!(config.candidates("a.b"), ["a.b.lan.", "a.b."]);
         assert_eq!(config.candidates("a.b.c"), ["a.b.c.", "a.b.c.lan."]);
         assert_eq!(config.candidates("a."), ["a."]);
+    }
+
+    #[test]
+    fn hosts_file_yields_each_line_with_the_name() {
+        let text = "10.0.0.1 hub HUB.lan # old\n# 10.0.0.2 hub\nfd00::1\thub.lan\nhub.lan\n";
+        let ips = |name| in_hosts(text, name).iter().map(ToString::to_string).collect::<Vec<_>>();
+        assert_eq!(ips("hub.lan."), ["10.0.0.1", "fd00::1"]);
+        assert_eq!(ips("hub"), ["10.0.0.1"]);
+        assert!(ips("old").is_empty());
     }
 
     proptest! {
