@@ -3,7 +3,6 @@
 mod costs;
 mod phases;
 mod rest;
-mod secret;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -40,9 +39,6 @@ pub struct Testnet {
     /// How many seconds to measure at rest
     #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..))]
     rest: u64,
-    /// Then, in a private network, change its secret so often, each time with other nodes that are restarted and killed meanwhile
-    #[arg(long, value_name = "TIMES", default_value_t = 0)]
-    change_secret: u64,
     /// Run the id-node and id-cli of this directory, instead of building them
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
@@ -51,7 +47,7 @@ pub struct Testnet {
 /// How many nodes [`check_rest`] starts. Origin: churn among neighbours shows only above 45 nodes.
 const MANY: u16 = 100;
 const MANY_LIMIT: Duration = Duration::from_secs(60);
-/// The third minute after the last start, as in docs/benchmarks.md.
+/// The third minute after the last start.
 const MANY_WINDOWS: Windows =
     Windows { settle: Duration::from_secs(120), rest: Duration::from_secs(60) };
 /// Origin: 100 nodes send 0.6 kB/s each at rest, and 57 kB/s if neighbours keep changing.
@@ -69,9 +65,6 @@ impl Testnet {
             settle: Duration::from_secs(self.settle),
             rest: Duration::from_secs(self.rest),
         };
-        if self.change_secret > 0 {
-            return secret::change(&binaries, self.nodes, self.change_secret, windows);
-        }
         with_nodes(&binaries, |swarm| {
             settle(swarm, &binaries.cli, self.nodes, limit, windows)?;
             prove(swarm, &binaries.cli, limit)?;

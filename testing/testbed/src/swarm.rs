@@ -146,17 +146,8 @@ impl Swarm {
 
     /// Starts one more node and waits until it serves.
     pub fn start(&mut self, name: &str) -> Result<&Node> {
-        self.start_with_log(name, name)
-    }
-
-    /// The same with one that ran before. It has another log.
-    pub fn start_again(&mut self, name: &str, times: usize) -> Result<&Node> {
-        self.start_with_log(name, &format!("{name}-{times}"))
-    }
-
-    fn start_with_log(&mut self, name: &str, log: &str) -> Result<&Node> {
         let mut command = self.command(name);
-        let log_path = self.dir.path().join(format!("{log}.log"));
+        let log_path = self.dir.path().join(format!("{name}.log"));
         command.stderr(File::create(&log_path)?);
 
         let (started_at, started) = (SystemTime::now(), Instant::now());

@@ -39,7 +39,7 @@ pub(super) fn settle(
     Ok(profile)
 }
 
-pub(super) fn start_all(swarm: &mut Swarm, n_nodes: u16) -> Result<()> {
+fn start_all(swarm: &mut Swarm, n_nodes: u16) -> Result<()> {
     let started = Instant::now();
     for number in 1..=n_nodes {
         swarm.start(&format!("n{number:02}"))?;
@@ -57,7 +57,7 @@ pub(super) fn prove(swarm: &Swarm, cli: &Path, limit: Duration) -> Result<()> {
 }
 
 /// Waits until all logs say that all know all.
-pub(super) fn agree(swarm: &mut Swarm, cli: &Path, limit: Duration) -> Result<()> {
+fn agree(swarm: &mut Swarm, cli: &Path, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     let Some(agreed_at) = tables::await_logs(swarm, deadline)? else {
         // Says who misses whom.
@@ -129,7 +129,7 @@ fn last(swarm: &Swarm) -> &Node {
 }
 
 /// From `start` to `end`; zero if the end came first, as it may for two events of one instant.
-pub(super) fn since(start: SystemTime, end: SystemTime) -> Duration {
+fn since(start: SystemTime, end: SystemTime) -> Duration {
     end.duration_since(start).unwrap_or_default()
 }
 
@@ -154,7 +154,7 @@ fn print_proof(proof: &Proof) {
     println!("  proof         {} queries by id-cli agree, {} each", proof.n_queries, secs(each));
 }
 
-pub(super) fn secs(duration: Duration) -> String {
+fn secs(duration: Duration) -> String {
     format!("{:.3} s", duration.as_secs_f64())
 }
 
