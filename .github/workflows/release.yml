@@ -10,6 +10,10 @@ on:
 permissions:
   contents: read
 
+env:
+  REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
+  NPM_SCOPE: ${{ vars.NPM_SCOPE }}
+
 defaults:
   run:
     shell: bash
@@ -75,14 +79,12 @@ jobs:
       - run: cargo install --locked --debug cargo-dist@0.34.0
       - run: pip install --constraint .ci/requirements.txt maturin uniffi-bindgen
       - run: packaging/build archive python node ${{ matrix.more }}
-        env:
-          DOWNLOAD_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
       - name: Load the libraries
         run: |
           pip install --no-index target/packages/*.whl
           python -c 'import id_discovery'
           node --eval 'require(process.argv[1])' ./crates/id-js/*.node
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.os }}
           path: target/packages
@@ -99,15 +101,41 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      # For npm's trusted publishing.
+      id-token: write
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           path: target/packages
           merge-multiple: true
+      # Trusted publishing needs npm 11.5.1.
+      - uses: actions/setup-node@v5
+        if: matrix.to == 'npm'
+        with:
+          node-version: 24
+          registry-url: https://registry.npmjs.org
       - run: packaging/publish "$TO"
         env:
           TO: ${{ matrix.to }}
           TOKEN: ${{ secrets[format('{0}_TOKEN', matrix.to)] }}
+
+  # The formula downloads the source from the GitHub release.
+  tap:
+    if: vars.HOMEBREW_TAP != ''
+    needs: publish
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v7
+        with:
+          name: ubuntu-24.04
+          path: target/packages
+      - run: packaging/publish homebrew
+        env:
+          HOMEBREW_TAP: ${{ vars.HOMEBREW_TAP }}
+          TOKEN: ${{ secrets.HOMEBREW_TOKEN }}

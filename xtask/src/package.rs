@@ -18,6 +18,8 @@ use crate::demo;
 
 /// Files that every package must contain.
 const LICENCES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
+/// Matches an installation from a clone, and a relative link.
+const UNPUBLISHED: &str = r"a clone|--path |\{ path = |\]\((\.\.|[a-z]+)/";
 /// The scenarios that resolve host names, which static programs do without the C library.
 const RESOLVING: [&str; 6] = [
     "dns-second-server",
@@ -56,6 +58,7 @@ impl Package {
         if !self.no_build {
             let _ = fs::remove_dir_all(&dir);
             let mut build = Command::new(project.root.join("packaging/build"));
+            build.env("REPOSITORY_URL", "https://example.org/id");
             pass(build.args(kinds.iter().flat_map(|kind| kind.builds())).arg("sums"))?;
         }
         // The tests of the libraries and the lab use these.
@@ -98,7 +101,8 @@ impl Kind {
     }
 }
 
-/// Returns the `n` packages whose names end with `suffix`. Each must have both licences in full.
+/// Returns the `n` packages whose names end with `suffix`. Each must have both licences in full, and
+/// one for a registry a README that fits there.
 fn licensed_packages(
     project: &Project,
     dir: &Path,
@@ -116,6 +120,17 @@ fn licensed_packages(
                 capture(Command::new("find").arg(unpacked.path()).args(["-name", licence]))?;
             let is_included = found.lines().any(|file| fs::read(file).is_ok_and(|it| it == text));
             ensure!(is_included, "{} lacks {licence}", package.display());
+        }
+        if !suffix.ends_with(".tar.gz") && suffix != ".deb" {
+            let mut grep = Command::new("grep");
+            grep.args([
+                "-rE",
+                "--include=README.md",
+                "--include=METADATA",
+                "--exclude-dir=examples",
+            ]);
+            let found = grep.arg(UNPUBLISHED).arg(unpacked.path()).output()?.stdout;
+            ensure!(found.is_empty(), "unfit for a registry: {}", String::from_utf8_lossy(&found));
         }
     }
     Ok(packages)

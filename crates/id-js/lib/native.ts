@@ -132,7 +132,9 @@ export const addon = load();
 function locate(): string | undefined {
   const included = join(__dirname, addonName());
   try {
-    return existsSync(included) ? included : require.resolve(addonPackage());
+    if (existsSync(included)) return included;
+    const name = addonPackage();
+    return name && require.resolve(name);
   } catch {
     return undefined;
   }

@@ -3,8 +3,10 @@ export function addonName(): string {
   return `id-discovery.${process.platform}-${process.arch}.node`;
 }
 
-/** Returns the name of the package with this platform's addon, as napi-rs forms it. */
-export function addonPackage(): string {
+/** Returns the name of the package with this platform's addon. Its scope is chosen at the release. */
+export function addonPackage(): string | undefined {
   const abis: Record<string, string> = { linux: "-gnu", win32: "-msvc" };
-  return `id-discovery-${process.platform}-${process.arch}${abis[process.platform] ?? ""}`;
+  const suffix = `/id-discovery-${process.platform}-${process.arch}${abis[process.platform] ?? ""}`;
+  const manifest: { optionalDependencies?: object } = require("../package.json");
+  return Object.keys(manifest.optionalDependencies ?? {}).find((name) => name.endsWith(suffix));
 }
