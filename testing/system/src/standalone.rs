@@ -59,7 +59,7 @@ fn check(project: &Project, fresh: bool) -> Result<()> {
         jobs::check(&programs.join("jobs"))?;
     }
     readme::check(project, &dir)?;
-    Ok(())
+    readme::check_client(project, &dir, &packages)
 }
 
 impl Origin {

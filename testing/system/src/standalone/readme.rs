@@ -5,14 +5,15 @@ use std::{
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Stdio,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_harness::{Program, Watchdog};
+use id_harness::{Program, Watchdog, poll};
 use id_testbed::{
     between,
-    project::Project,
-    swarm::{Loopback, no_loopback},
+    project::{Project, capture},
+    swarm::{Loopback, REST, Swarm, no_loopback},
 };
 
 use super::compile;
@@ -38,6 +39,32 @@ pub(super) fn check(project: &Project, dir: &Path) -> Result<()> {
     }
     println!("README's program finds another one");
     check_pipe(&program.with_file_name("pipe"))
+}
+
+/// Builds the program of id-client's README from its package, with the newest dependencies as
+/// `cargo add` resolves them. It must list a node's peer.
+pub(super) fn check_client(project: &Project, dir: &Path, packages: &Path) -> Result<()> {
+    let readme = fs::read_to_string(packages.join("id-client/README.md"))?;
+    let (program, packages) = (dir.join("client"), packages.display());
+    fs::create_dir_all(program.join("src"))?;
+    let source =
+        between(&readme, "```rust,no_run\n", "```").context("the README has no program")?;
+    fs::write(program.join("src/main.rs"), source)?;
+    let dependencies = format!(
+        "[dependencies]\nid-client.path = '{packages}/id-client'\n\
+         tokio = {{ version = '1', features = ['macros', 'rt-multi-thread'] }}\n\
+         [patch.crates-io]\nid-proto.path = '{packages}/id-proto'\n"
+    );
+    compile(project, dir, &program, &dependencies, true)?;
+    let mut swarm = Swarm::isolated(&project.build_binaries()?.node)?;
+    let node = swarm.start("cellar")?.reference();
+    swarm.start("attic")?;
+    let mut client = swarm.program(&dir.join("target/debug/client"));
+    client.arg(node);
+    let lists = || Ok(capture(&mut client)?.contains("attic").then_some(()));
+    poll(Instant::now() + Duration::from_secs(30), REST, lists)?.context("attic is not listed")?;
+    println!("id-client's program lists a peer");
+    swarm.stop()
 }
 
 /// Runs both ends of the `pipe` example in a network namespace, and sends a line each way.
