@@ -3,10 +3,12 @@
 //! Each run is a process of its own, cold: it has no connection and no ticket. The farm is another process
 //! on the same machine. What is compared takes turns.
 
-use std::{process::Command, thread};
+use std::{path::Path, process::Command, thread, time::Instant};
 
 use anyhow::{Context, Result, ensure};
+use id_harness::forget_settings;
 use id_testbed::{
+    figures::{Row, runs},
     project::capture,
     speed::{PROGRAM, Run, median},
 };
@@ -47,6 +49,39 @@ pub(super) fn measure(programs: &Programs, report: &mut Report) -> Result<()> {
     undialable(programs, report)?;
     growth(programs, report)?;
     many_entries(programs, report)
+}
+
+/// Returns the published times of `cli`, beside those of the bare work that a crawl must do.
+pub(super) fn rows(programs: &Programs, cli: &Path) -> Result<Vec<Row>> {
+    let row =
+        |name: &str, farm: &Farm, depth: &str, n_peers: usize, bare: &dyn Fn() -> Result<f64>| {
+            let mut command = Command::new(cli);
+            forget_settings(&mut command);
+            command.args(["peers", &farm.peers[0], "--json", "--depth", depth, "--no-relay"]);
+            command.args(["--max-peers", "65537", "--timeout", "600"]);
+            let round = |_| {
+                let (start, document) = (Instant::now(), capture(&mut command)?);
+                let took = start.elapsed().as_secs_f64();
+                ensure!(document.matches("\"node_id\"").count() >= n_peers, "{name}: incomplete");
+                Ok((took, bare()?))
+            };
+            let (ours, bare): (Vec<_>, Vec<_>) = (0..N_RUNS).map(round).collect::<Result<_>>()?;
+            anyhow::Ok([name.to_owned(), runs(ours, 1), runs(bare, 1)])
+        };
+    let (many, long) = (programs.farm(10_000, &[])?, programs.farm(1, &["--alone", "50000"])?);
+    let calls = || Ok(Method::Bare("64").run(programs, &many)?.secs);
+    let signatures = || Ok(50_000.0 / signature_rate(programs)?);
+    Ok(vec![
+        row("find and query 10,000 servers, s", &many, "-1", 10_000, &calls)?,
+        row("fetch and verify one table of 50,000 peers, s", &long, "0", 50_000, &signatures)?,
+    ])
+}
+
+/// Returns the number of signatures that all cores verify in a second.
+fn signature_rate(programs: &Programs) -> Result<f64> {
+    let cores = thread::available_parallelism()?.to_string();
+    let rate = capture(Command::new(programs.example(PROGRAM)).args(["signatures", &cores]))?;
+    rate.trim().parse().context("no rate")
 }
 
 /// What a question to one peer costs on the wire.
@@ -220,12 +255,10 @@ fn millis_of_a_core(runs: &[Run]) -> f64 {
 /// A hundred thousand entries through two hundred servers, none of which is asked in turn.
 fn many_entries(programs: &Programs, report: &mut Report) -> Result<()> {
     let farm = programs.farm(200, &["--alone", N_ALONE])?;
-    let cores = thread::available_parallelism()?.to_string();
     let (mut crawls, mut signatures) = (Vec::new(), Vec::new());
     for _ in 0..N_RUNS {
         crawls.push(programs.run(&["crawl", "64", "0"], &farm.peers)?);
-        let rate = capture(Command::new(programs.example(PROGRAM)).args(["signatures", &cores]))?;
-        signatures.push(rate.trim().parse::<f64>().context("no rate")?);
+        signatures.push(signature_rate(programs)?);
     }
     signatures.sort_by(f64::total_cmp);
     let (crawl, signatures) = (median(crawls), signatures[N_RUNS / 2]);

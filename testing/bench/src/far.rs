@@ -12,8 +12,8 @@ const SCENARIOS: [&str; 2] = ["far-crawl", "farther-crawl"];
 pub(super) fn measure(programs: &Programs, report: &mut Report) -> Result<()> {
     let binaries = Binaries::in_dir(&programs.dir)?;
     for scenario in SCENARIOS {
-        let note = id_scenarios::look(&binaries, scenario)?;
-        note.lines().for_each(|line| report.repeat(line));
+        let note = id_scenarios::measure(&binaries, &binaries, scenario)?.note;
+        note.lines().for_each(|line| report.line(line));
     }
     Ok(())
 }

@@ -9,7 +9,10 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use id_harness::{Process, Watchdog};
-use id_testbed::speed;
+use id_testbed::{
+    project::{Project, pass},
+    speed,
+};
 use serde::de::DeserializeOwned;
 
 /// How many peers one process can have. Origin: a system lets one open 20,000 files, and a peer takes two.
@@ -38,6 +41,14 @@ struct Part {
 }
 
 impl Programs {
+    /// Builds only the farm and the callers, with the profile `release`.
+    pub(super) fn build(project: &Project) -> Result<Self> {
+        let mut build =
+            project.cargo(["build", "--locked", "--release", "-pid-lab", "-pid-client"]);
+        pass(build.args(["--bin", "id-lab", "--example", speed::PROGRAM]))?;
+        Ok(Self { dir: project.target_dir().join("release") })
+    }
+
     /// Starts a farm of so many peers that answer, and waits until all of it does.
     pub(super) fn farm(&self, peers: usize, args: &[&str]) -> Result<Farm> {
         let watchdog = Watchdog::start(Path::new("/nonexistent"))?;

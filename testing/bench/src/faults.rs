@@ -24,16 +24,20 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum, value_parser};
 use id_testbed::{
+    figures::Row,
     namespaces,
     project::{Project, capture, pass, succeeds},
 };
 
 use self::{
     case::{Case, Fault, Scenario, System},
-    runner::Runner,
+    runner::{Measurement, Runner},
 };
-pub(super) use self::{scale::Scale, trial::TrialArgs};
-use super::record::{self, Report};
+pub(super) use self::{
+    scale::{Scale, forming_rows, rest_rows},
+    trial::TrialArgs,
+};
+use super::Report;
 
 const DEFAULT_MEMBERS: [u8; 2] = [16, 32];
 const DEFAULT_RUNS: u8 = 3;
@@ -68,14 +72,9 @@ pub(super) struct Faults {
 
 impl Faults {
     /// Runs the selected cases and prints their reports; fails if a figure misses its target.
-    pub(super) fn run(&self, project: &Project, write: bool) -> Result<()> {
+    pub(super) fn run(&self, project: &Project) -> Result<()> {
         let cases = self.cases();
         let scenarios: Vec<_> = cases.iter().flat_map(|it| it.scenarios(&self.sizes())).collect();
-        let mut sections: Vec<_> = cases.iter().map(|case| case.section()).collect();
-        sections.dedup();
-        if write {
-            sections.iter().try_for_each(|section| record::ensure_marks(project, section))?;
-        }
         ensure_runnable(&scenarios)?;
         let serf = capture(Command::new("serf").arg("version")).ok();
         if serf.is_none() {
@@ -91,31 +90,20 @@ impl Faults {
         };
         ensure_settings_accepted(&runner.programs, &scenarios)?;
         let versions = versions(&runner.programs, serf.as_deref())?;
-        // Determined now, because writing the first result makes the work tree dirty.
-        let setting = write.then(|| record::setting(project)).transpose()?;
         let measurements = runner.run(scenarios);
 
-        let mut reports = Vec::new();
-        for section in sections {
-            let selected: Vec<_> =
-                measurements.iter().filter(|it| it.scenario.case.section() == section).collect();
-            let mut report =
-                Report::with_arguments(section, &self.arguments()).of_programs(&runner.programs);
-            report.line(&format!("{versions}; no link delay; runs at once: {}", self.at_once));
-            if section == Case::Plot.section() {
-                table::print_plot(&selected, &mut report);
-            } else {
-                table::print(&selected, &mut report);
-            }
-            table::print_validity(&selected, &mut report);
-            reports.push(report);
+        let mut report = Report::default();
+        report.line(&format!("{versions}; no link delay; runs at once: {}", self.at_once));
+        let (plot, others): (Vec<_>, Vec<_>) =
+            measurements.iter().partition(|it| it.scenario.case == Case::Plot);
+        table::print(&others, &mut report);
+        if !plot.is_empty() {
+            report
+                .line(&format!("crash known after, s | false events in {}", case::describe_mix()));
+            table::plot(&plot).iter().for_each(|row| report.line(&row.join(" | ")));
         }
-        if let Some(setting) = setting {
-            reports.iter().try_for_each(|report| report.write_with_setting(project, &setting))?;
-        }
-        let n_missed: usize = reports.iter().map(Report::n_missed).sum();
-        ensure!(n_missed == 0, "{n_missed} figures miss their targets");
-        Ok(())
+        table::print_validity(&[others, plot].concat(), &mut report);
+        report.finish()
     }
 
     /// Returns the selected cases in the order of the report, each once.
@@ -129,23 +117,6 @@ impl Faults {
         sizes.sort_unstable();
         sizes.dedup();
         sizes
-    }
-
-    /// Returns the arguments that repeat this measurement.
-    fn arguments(&self) -> String {
-        let mut arguments = "faults".to_owned();
-        if !self.only.is_empty() {
-            let names: Vec<_> = self.cases().into_iter().map(Case::name).collect();
-            arguments += &format!(" --only {}", names.join(","));
-        }
-        if self.members != DEFAULT_MEMBERS {
-            let sizes: Vec<_> = self.sizes().iter().map(usize::to_string).collect();
-            arguments += &format!(" --members {}", sizes.join(","));
-        }
-        if self.runs != DEFAULT_RUNS {
-            arguments += &format!(" --runs {}", self.runs);
-        }
-        arguments
     }
 
     /// Returns the directory of the programs that `cases` need, after building them if necessary.
@@ -164,6 +135,32 @@ impl Faults {
         }
         Ok(dir.canonicalize()?)
     }
+}
+
+/// Returns the published figures of single faults among 32 members.
+pub(super) fn fault_rows(programs: &Path) -> Result<Vec<Row>> {
+    let scenarios = table::published_cases().iter().flat_map(|it| it.scenarios(&[32])).collect();
+    Ok(table::published(&beside_serf(programs, scenarios, 3, 4)?))
+}
+
+/// Returns the published detection times and false events of each setting.
+pub(super) fn setting_rows(programs: &Path) -> Result<Vec<Row>> {
+    Ok(table::plot(&Vec::from_iter(&beside_serf(programs, Case::Plot.scenarios(&[]), 2, 8)?)))
+}
+
+/// Runs `scenarios` with both systems, and fails unless each trial has an outcome.
+fn beside_serf(
+    programs: &Path,
+    scenarios: Vec<Scenario>,
+    n_runs: usize,
+    at_once: usize,
+) -> Result<Vec<Measurement>> {
+    ensure_runnable(&scenarios)?;
+    let (xtask, programs) = (env::current_exe()?, programs.to_owned());
+    let runner = Runner { xtask, programs, keep: None, has_serf: true, n_runs, at_once };
+    let (measurements, mut report) = (runner.run(scenarios), Report::default());
+    table::print_validity(&Vec::from_iter(&measurements), &mut report);
+    report.finish().map(|()| measurements)
 }
 
 /// Fails if this machine lacks a tool or kernel feature that the scenarios need.

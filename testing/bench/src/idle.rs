@@ -9,6 +9,7 @@ use std::{
 use anyhow::{Result, ensure};
 use id_harness::Program;
 use id_testbed::{
+    figures::{Row, runs},
     project::capture,
     swarm::{Servers, Swarm},
 };
@@ -74,6 +75,20 @@ pub(super) fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
     let growth = large.dht_operations / small.dht_operations;
     report.at_most("lookups and writes of 60 nodes / 10 nodes", growth, MAX_GROWTH);
     Ok(())
+}
+
+/// Returns the published traffic with a relay or a DHT.
+pub(super) fn rows(setup: &Setup) -> Result<Vec<Row>> {
+    let cases = [
+        (30, Server::None, "30 nodes without servers"),
+        (30, Server::Relay, "30 nodes with a relay"),
+        (30, Server::Dht, "30 nodes with the DHT"),
+        (1, Server::Dht, "a lone node with the DHT"),
+    ];
+    nodes::side_by_side(&cases, |(n_nodes, server, name)| {
+        let rate = run(setup, *n_nodes, *server)?.costs.kb_per_s;
+        Ok([format!("{name}: traffic per node, kB/s"), runs([rate], 2), String::new()])
+    })
 }
 
 fn run(setup: &Setup, n_nodes: usize, server: Server) -> Result<Measured> {

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use id_harness::{Program, forget_settings, poll};
 use id_testbed::{
+    figures::{Row, runs},
     logs::Log,
     project::{Project, capture},
     swarm::{Node, Swarm},
@@ -60,17 +61,26 @@ pub(super) struct Large {
 type Figure = (String, f64, Option<f64>);
 
 impl Large {
-    pub(super) fn run(&self, project: &Project, write: bool) -> Result<()> {
+    pub(super) fn run(&self, project: &Project) -> Result<()> {
         let is_wanted = |case: &Case| self.only.is_none_or(|only| only == case.n_members);
         let cases: Vec<_> = CASES.into_iter().filter(is_wanted).collect();
         ensure!(!cases.is_empty(), "--only: expected 1000, 2000 or 50000");
-        self.options.run("large", project, write, |setup, report| {
+        self.options.run(project, |setup, report| {
             let busy = Mutex::new(());
             let measured = nodes::side_by_side(&cases, |case| Run::measure(setup, *case, &busy))?;
             cases.iter().zip(measured).for_each(|(case, figures)| print(case, figures, report));
             Ok(())
         })
     }
+}
+
+/// Returns the published figures of the largest network.
+pub(super) fn rows(setup: &Setup) -> Result<Vec<Row>> {
+    const PUBLISHED: [&str; 6] =
+        ["nine nodes", "traffic at rest", "private", "id-cli", "a join", "processor at rest"];
+    let figures = Run::measure(setup, Case { churn: None, ..CASES[2] }, &Mutex::default())?;
+    let figures = figures.into_iter().filter(|it| PUBLISHED.iter().any(|p| it.0.starts_with(p)));
+    Ok(figures.map(|(name, value, _)| [name, runs([value], 2), String::new()]).collect())
 }
 
 fn print(case: &Case, figures: Vec<Figure>, report: &mut Report) {
@@ -149,7 +159,7 @@ impl<'a> Run<'a> {
         let met = Instant::now();
         let mut run = Self { setup, swarm, crowd, n_members, n_counts: 0, figures: Vec::new() };
         run.await_tables()?;
-        run.add("nine nodes meet them: tables complete after, s", secs(met), None);
+        run.add("nine nodes fetch the table at once, s", secs(met), None);
         Ok(run)
     }
 
@@ -245,7 +255,7 @@ impl<'a> Run<'a> {
         let n_received: f64 = received.iter().map(|name| nodes::sum(&metrics, name)).sum();
         let n_sent = nodes::sum(&metrics, "id_announcements_sent_total");
         let took = self.time_to_hold(n_entries)?;
-        self.add("a join: table complete after, s", took, None);
+        self.add("a joining node fetches the table, s", took, None);
         self.add("  entries received / entries", n_received / n_entries as f64, Some(1.2));
         self.add("  all its traffic, MB", join_kb / 1000.0, None);
         self.add("  that / the bytes of the entries", join_kb * 1000.0 / table_bytes, None);

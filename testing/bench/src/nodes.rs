@@ -6,14 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use id_testbed::{
     project::{Binaries, Project, capture, pass},
     swarm::{self, Node, Swarm},
 };
 
-use super::record::{self, Report};
+use super::Report;
 
 #[derive(Debug, Args)]
 pub(super) struct Options {
@@ -35,19 +35,14 @@ pub(super) struct Setup {
 }
 
 impl Options {
-    /// Runs the benchmark `name`; fails if a figure misses its target.
+    /// Runs a benchmark; fails if a figure misses its target.
     pub(super) fn run(
         &self,
-        name: &'static str,
         project: &Project,
-        write: bool,
         measure: impl FnOnce(&Setup, &mut Report) -> Result<()>,
     ) -> Result<()> {
         if let Some(obstacle) = swarm::no_loopback() {
             bail!("can't run the benchmark: {obstacle}");
-        }
-        if write {
-            record::ensure_marks(project, name)?;
         }
         let (dir, lab_dir) = match &self.programs {
             Some(dir) => (dir.clone(), dir.clone()),
@@ -56,13 +51,10 @@ impl Options {
         let lab = lab_dir.join("id-lab").canonicalize().context("there is no id-lab")?;
         let window = Duration::from_secs(self.window);
         let setup = Setup { binaries: Binaries::in_dir(&dir)?, lab, window };
-        let setting = write.then(|| record::setting(project)).transpose()?;
-        let mut report = Report::begin(name).of_programs(&dir);
+        let mut report = Report::default();
         report.line(&format!("traffic is measured over {} s", self.window));
         measure(&setup, &mut report)?;
-        setting.map(|setting| report.write_with_setting(project, &setting)).transpose()?;
-        ensure!(report.n_missed() == 0, "{} figures miss their targets", report.n_missed());
-        Ok(())
+        report.finish()
     }
 }
 
@@ -72,11 +64,14 @@ fn build(project: &Project) -> Result<(PathBuf, PathBuf)> {
     Ok((build_dist(project)?, project.target_dir().join("debug")))
 }
 
-/// Builds the programs as they are installed, and returns their directory.
+/// Installs the programs by the README's commands, and returns their directory.
 pub(super) fn build_dist(project: &Project) -> Result<PathBuf> {
-    let mut dist = project.cargo(["build", "--locked", "--profile", "dist"]);
-    pass(dist.args(["--package", "id-node", "--package", "id-cli"]))?;
-    Ok(project.target_dir().join("dist"))
+    let root = project.target_dir().join("measured");
+    for path in ["crates/id-node", "crates/id-cli"] {
+        let mut install = project.cargo(["install", "--locked", "--profile=dist", "--path", path]);
+        pass(install.arg("--root").arg(&root))?;
+    }
+    Ok(root.join("bin"))
 }
 
 impl Setup {

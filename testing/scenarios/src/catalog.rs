@@ -288,8 +288,7 @@ const SINGLE: &[Scenario] = &[
     s(Bench,   "service-gigabyte-nat",         2,  OPEN,          &|it| ssh::copy(it, Path::Nats, 1000), "the same between two NATs"),
     s(Bench,   "service-gigabyte-relay",       2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 1000), "the same with UDP blocked"),
     s(Bench,   "service-fleet",                21, OPEN,          &services::fleet::beside_consul,    "20 backends under steady requests, beside Consul: a crashed host is withdrawn"),
-    s(Bench,   "service-throughput",           3,  NONE,          &services::costs::throughput,       "`forward` beside dumbpipe: peers that are lost meanwhile"),
-    s(Bench,   "service-rest",                 20, NONE,          &services::costs::rest,             "10 nodes with two services each: runs in which traffic at rest grows by over 10 %"),
+    s(Bench,   "service-throughput",           2,  NONE,          &services::costs::throughput,       "`forward` beside `ssh -L`: peers that are lost meanwhile"),
 ];
 
 /// Leaks a closure for [`ALL`], which is built once.

@@ -24,10 +24,11 @@ use id_testbed::project::{Binaries, Project};
 pub use self::{
     catalog::{ALL as SCENARIOS, Scenario, Tier},
     network::{add_wire, batch, in_namespace, make_namespace, no_tap},
+    report::Finding,
     sandbox::obstacle,
 };
 use self::{
-    report::{Finding, Verdict},
+    report::Verdict,
     sandbox::{Programs, Sandbox},
     world::{Tools, World},
 };
@@ -119,14 +120,18 @@ impl Lab {
     }
 }
 
-/// Runs a scenario, and returns its note.
-pub fn look(binaries: &Binaries, name: &str) -> Result<String> {
+/// Runs a scenario with the `tested` programs and the helpers of `build`. Fails if it has no result.
+pub fn measure(build: &Binaries, tested: &Binaries, name: &str) -> Result<Finding> {
     if let Some(obstacle) = sandbox::obstacle() {
         bail!("the lab can't run here: {obstacle}");
     }
     let scenarios = catalog::named(&[name.to_owned()])?;
     let scenario = scenarios.first().context("a name is of one scenario")?;
-    Ok(run_in_sandbox(&Programs::of_build(binaries), scenario)?.note)
+    let mut programs = Programs::of_build(build);
+    programs.tested = tested.clone();
+    let finding = run_in_sandbox(&programs, scenario)?;
+    ensure!(finding.value().is_some(), "{name} has failed: {}", finding.note);
+    Ok(finding)
 }
 
 fn list() -> Result<()> {

@@ -2,18 +2,21 @@
 
 use std::{fmt, time::Duration};
 
+use id_testbed::figures::Row;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Scenario;
 
 /// The result of one run of a scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Finding {
+pub struct Finding {
     pub(crate) figure: Figure,
     /// Secondary times that exceeded their own bounds.
     overruns: Vec<String>,
     /// Details for the reader.
-    pub(crate) note: String,
+    pub note: String,
+    /// The figures that docs/benchmarks.md publishes.
+    pub rows: Vec<Row>,
 }
 
 /// The main measurement of a run.
@@ -55,7 +58,7 @@ pub(crate) enum Verdict {
 
 impl Finding {
     fn new(figure: Figure, note: impl Into<String>) -> Self {
-        Self { figure, overruns: Vec::new(), note: note.into() }
+        Self { figure, overruns: Vec::new(), note: note.into(), rows: Vec::new() }
     }
 
     /// Reports that all checks passed, and that the awaited event came after `took`.
@@ -100,8 +103,14 @@ impl Finding {
         Self { note: note.trim().to_owned(), ..self }
     }
 
+    /// Appends published figures.
+    pub(crate) fn with_rows(mut self, rows: impl IntoIterator<Item = Row>) -> Self {
+        self.rows.extend(rows);
+        self
+    }
+
     /// Returns the measured time or count.
-    pub(crate) fn value(&self) -> Option<f64> {
+    pub fn value(&self) -> Option<f64> {
         match self.figure {
             Figure::Seconds(seconds) => Some(seconds),
             Figure::Count(count) => Some(count as f64),
@@ -199,6 +208,7 @@ pub(crate) fn lines(scenario: &Scenario, findings: &[Finding], verdict: &Verdict
     let mut notes: Vec<&str> = findings.iter().map(|finding| finding.note.as_str()).collect();
     notes.dedup();
     lines.extend(notes.into_iter().flat_map(str::lines).map(str::to_owned));
+    lines.extend(findings.iter().flat_map(|it| &it.rows).map(|row| row.join(" | ")));
     lines.join("\n       ")
 }
 

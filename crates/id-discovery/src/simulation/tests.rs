@@ -397,7 +397,7 @@ fn same_seed_gives_same_history() {
     assert_ne!(history(8), history(9));
 }
 
-/// Measures one row of the table in docs/benchmarks.md, which has the command.
+/// Prints the traffic at rest and the detection times of a network of any size.
 #[test]
 #[ignore = "takes minutes; N is the number of nodes, SEED the seed"]
 fn any_number_by_hand() {

@@ -64,15 +64,6 @@ impl Case {
         self.to_possible_value().expect("no case is skipped").get_name().to_owned()
     }
 
-    /// Returns the name of the marks in docs/benchmarks/recorded.md around the case's figures.
-    pub(super) fn section(self) -> &'static str {
-        match self {
-            Self::Fastest => "faults-fastest",
-            Self::Plot => "faults-plot",
-            _ => "faults",
-        }
-    }
-
     /// Returns the case's scenarios for networks of these sizes.
     pub(super) fn scenarios(self, sizes: &[usize]) -> Vec<Scenario> {
         let fixed = |name: String, setting, phases: &[Phase]| Scenario {

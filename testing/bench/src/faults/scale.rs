@@ -2,18 +2,27 @@
 
 mod trial;
 
-use std::{env, path::PathBuf, process::Command};
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+    thread,
+    time::Duration,
+};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum, value_parser};
-use id_testbed::project::{Project, capture};
+use id_testbed::{
+    figures::{Row, runs},
+    project::{Project, capture},
+};
 use serde::{Deserialize, Serialize};
 
 use self::trial::{Figure, Outcome, Trial};
 use super::{case::System, runner::in_sandbox, versions};
 use crate::{
-    nodes::build_dist,
-    record::{self, Report},
+    Report,
+    nodes::{build_dist, side_by_side},
 };
 
 /// Options of the benchmark.
@@ -38,9 +47,12 @@ pub(crate) struct Scale {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 enum Case {
-    /// 100 members rest
+    /// 100 members rest for ten minutes, of which the last five count
     Idle,
-    /// 150 members start, ten a second
+    /// 100 members start, ten a second
+    #[value(name = "form-100")]
+    Form100,
+    /// 150 start
     #[value(name = "form-150")]
     Form150,
     /// 300 start, and ten of them crash
@@ -62,12 +74,24 @@ impl Case {
 
     fn n_members(self) -> usize {
         match self {
-            Self::Idle => 100,
+            Self::Idle | Self::Form100 => 100,
             Self::Form150 => 150,
             Self::Burst | Self::Starved => 200,
             Self::Form300 => 300,
             Self::Form500 => 500,
         }
+    }
+
+    fn run(self, system: System, programs: &Path) -> Result<Outcome> {
+        let dir = tempfile::Builder::new().prefix("id-scale-").tempdir()?;
+        let (programs, scratch) = (programs.to_owned(), dir.path().to_owned());
+        let trial = Trial { system, case: self, programs, scratch };
+        in_sandbox(&env::current_exe()?, &["scale", "--trial"], dir.path(), &trial)
+    }
+
+    fn row(self, figure: Figure, ours: &[Outcome], theirs: &[Outcome]) -> Row {
+        let name = format!("{} members: {}", self.n_members(), figure.format().0);
+        [name, cell(figure, ours), cell(figure, theirs)]
     }
 
     /// Returns the most that a figure of id may be, given Serf's best.
@@ -87,7 +111,7 @@ impl Case {
 
 impl Scale {
     /// Runs the selected cases one after another; fails if a figure misses its target.
-    pub(crate) fn run(&self, project: &Project, write: bool) -> Result<()> {
+    pub(crate) fn run(&self, project: &Project) -> Result<()> {
         if let Some(trial) = &self.trial {
             let outcome =
                 serde_json::from_str::<Trial>(trial)?.run().map_err(|it| format!("{it:#}"));
@@ -100,9 +124,7 @@ impl Scale {
         let programs =
             self.programs.clone().map_or_else(|| build_dist(project), Ok)?.canonicalize()?;
         let serf = capture(Command::new("serf").arg("version")).ok();
-        let setting = write.then(|| record::setting(project)).transpose()?;
-        let mut report = Report::with_arguments("scale", &format!("scale --runs {}", self.runs))
-            .of_programs(&programs);
+        let mut report = Report::default();
         report.line(&versions(&programs, serf.as_deref())?);
         report.line(&row("", "id", "Serf"));
         for case in Case::value_variants()
@@ -110,21 +132,7 @@ impl Scale {
             .copied()
             .filter(|it| self.only.is_empty() || self.only.contains(it))
         {
-            let run = |system| {
-                let dir = tempfile::Builder::new().prefix("id-scale-").tempdir()?;
-                let trial = Trial {
-                    system,
-                    case,
-                    programs: programs.clone(),
-                    scratch: dir.path().to_owned(),
-                };
-                in_sandbox::<Outcome>(
-                    &env::current_exe()?,
-                    &["scale", "--trial"],
-                    dir.path(),
-                    &trial,
-                )
-            };
+            let run = |system| case.run(system, &programs);
             let (mut ours, mut theirs) = (Vec::new(), Vec::new());
             for _ in 0..self.runs {
                 ours.push(run(System::Id)?);
@@ -134,10 +142,40 @@ impl Scale {
             }
             print(case, &ours, &theirs, &mut report);
         }
-        setting.map(|setting| report.write_with_setting(project, &setting)).transpose()?;
-        ensure!(report.n_missed() == 0, "{} figures miss their targets", report.n_missed());
-        Ok(())
+        report.finish()
     }
+}
+
+/// Returns the published figures of networks that form. Runs of the two systems alternate.
+pub(crate) fn forming_rows(programs: &Path) -> Result<Vec<Row>> {
+    use Figure::{Complete, Cpu, Crashes, Crawl, FalseEvents};
+    let cases: [(Case, usize, &[Figure]); 3] = [
+        (Case::Form100, 3, &[Complete, Cpu]),
+        (Case::Form300, 2, &[Complete, FalseEvents, Crashes]),
+        (Case::Form500, 1, &[Complete, FalseEvents, Crashes, Crawl]),
+    ];
+    let mut rows = Vec::new();
+    for (case, n_runs, figures) in cases {
+        let both = |_| Ok((case.run(System::Id, programs)?, case.run(System::Serf, programs)?));
+        let (ours, theirs): (Vec<_>, Vec<_>) = (0..n_runs).map(both).collect::<Result<_>>()?;
+        rows.extend(figures.iter().map(|it| case.row(*it, &ours, &theirs)));
+    }
+    Ok(rows)
+}
+
+/// Returns the published costs at rest. The networks start in turn, and rest side by side.
+pub(crate) fn rest_rows(programs: &Path) -> Result<Vec<Row>> {
+    let runs = side_by_side(&[(System::Id, 20), (System::Serf, 45)], |(system, delay)| {
+        thread::sleep(Duration::from_secs(*delay));
+        Case::Idle.run(*system, programs)
+    })?;
+    let figures = [Figure::IdleTraffic, Figure::IdleCpu, Figure::Resident, Figure::Private];
+    Ok(figures.map(|it| Case::Idle.row(it, &runs[..1], &runs[1..])).into())
+}
+
+fn cell(figure: Figure, outcomes: &[Outcome]) -> String {
+    let values = outcomes.iter().filter_map(|it| it.get(&figure));
+    runs(values.map(|it| it.unwrap_or(f64::INFINITY)), figure.format().1)
 }
 
 /// Prints all runs of a case, and judges the worst.
@@ -147,15 +185,9 @@ fn print(case: Case, ours: &[Outcome], theirs: &[Outcome], report: &mut Report) 
         ours.iter().flat_map(Outcome::keys).copied().collect();
     for figure in figures {
         let (label, digits) = figure.format();
-        let cell = |run: &Outcome| match run.get(&figure) {
-            Some(Some(value)) => format!("{value:.digits$}"),
-            Some(None) => "never".to_owned(),
-            None => "-".to_owned(),
-        };
-        let cells = |runs: &[Outcome]| runs.iter().map(cell).collect::<Vec<_>>().join(" ");
         let value = |run: &Outcome| run.get(&figure).copied().flatten();
         let target = case.target(figure, theirs.iter().filter_map(value).reduce(f64::min));
-        let line = row(label, &cells(ours), &cells(theirs))
+        let line = row(label, &cell(figure, ours), &cell(figure, theirs))
             + &target.map(|it| format!("<= {it:.digits$}")).unwrap_or_default();
         match ours.iter().all(|run| value(run).is_some_and(|it| it <= target.unwrap_or(it))) {
             true => report.line(&line),

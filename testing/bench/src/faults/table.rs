@@ -1,11 +1,13 @@
 //! The figures of each case, their targets, and their layout in the report.
 
+use id_testbed::figures::{self, runs};
+
 use super::{
-    case::{self, Case, Fault, SETTINGS, Scenario, System},
+    case::{Case, Fault, SETTINGS, Scenario, Setting, System},
     runner::Measurement,
     trial::{Figures, Outcome},
 };
-use crate::record::Report;
+use crate::Report;
 
 /// A figure of a case.
 #[derive(Debug)]
@@ -50,6 +52,32 @@ const REMOVALS: Row = Row::new("false events", 0, |it| {
     Some(it.iter().map(|figures| figures.counts.n_removals as f64).sum())
 });
 
+/// The figures of docs/benchmarks.md, with the description of their faults.
+const PUBLISHED: [(Case, &str, Row); 8] = [
+    (Case::Crash, "a crash:", DETECTION),
+    (Case::Deaf, "two members receive nothing:", DETECTION),
+    (Case::Blackout, "no packets for 8 s:", FALSE_EVENTS),
+    (Case::Loss, "50 % loss for 60 s:", FALSE_EVENTS),
+    (Case::Loss, "…", TRAFFIC),
+    (Case::LongPauses, "a quarter repeatedly stop for 6 s:", FLAPS),
+    (Case::Tags, "a tag changes every second:", TAG_MEDIAN),
+    (Case::Tags, "…", TRAFFIC),
+];
+
+pub(super) fn published_cases() -> Vec<Case> {
+    let mut cases = PUBLISHED.map(|it| it.0).to_vec();
+    cases.dedup();
+    cases
+}
+
+pub(super) fn published(measurements: &[Measurement]) -> Vec<figures::Row> {
+    let row = |(case, fault, row): &(Case, &str, Row)| {
+        let it = measurements.iter().find(|it| it.scenario.case == *case)?;
+        Some([format!("{fault} {}", row.label), row.cell(&it.id), row.cell(&it.serf)])
+    };
+    PUBLISHED.iter().filter_map(row).collect()
+}
+
 fn rows(scenario: &Scenario) -> Vec<Row> {
     let (no_false, none_at_faulty) = (FALSE_EVENTS.at_most(0.0), FALSE_AT_FAULTY.at_most(0.0));
     match scenario.case {
@@ -90,12 +118,7 @@ impl Row {
     }
 
     fn cell(&self, outcomes: &[Outcome]) -> String {
-        let text = |value: f64| match value.is_finite() {
-            true => format!("{value:.*}", self.decimals),
-            false => "never".to_owned(),
-        };
-        let texts: Vec<_> = self.values(outcomes).into_iter().map(text).collect();
-        if texts.is_empty() { "-".to_owned() } else { texts.join(" ") }
+        runs(self.values(outcomes), self.decimals)
     }
 
     /// Returns id's figure over all runs and its bound, if there are both.
@@ -129,21 +152,17 @@ pub(super) fn print(measurements: &[&Measurement], report: &mut Report) {
     }
 }
 
-/// Prints the detection time and the false events of each setting and run.
-pub(super) fn print_plot(measurements: &[&Measurement], report: &mut Report) {
-    report.line(&format!("faults: {}", case::describe_mix()));
-    report.line(columns("", "crash known, s", "false events").trim_end());
-    for system in [System::Id, System::Serf] {
-        for setting in SETTINGS {
-            let [crash, mix] = [Fault::Crash, Fault::Loss].map(|fault| {
-                let matches = |it: &Scenario| it.setting == Some(setting) && it.has(fault);
-                let found = measurements.iter().find(|it| matches(&it.scenario));
-                found.map_or(&[][..], |measurement| measurement.outcomes(system))
-            });
-            let label = setting.label(system);
-            report.line(columns(&label, &DETECTION.cell(crash), &REMOVALS.cell(mix)).trim_end());
-        }
-    }
+/// Returns the detection times and the false events of each setting.
+pub(super) fn plot(measurements: &[&Measurement]) -> Vec<figures::Row> {
+    let row = |(system, setting): (System, Setting)| {
+        let [crash, mix] = [Fault::Crash, Fault::Loss].map(|fault| {
+            let matches = |it: &Scenario| it.setting == Some(setting) && it.has(fault);
+            let found = measurements.iter().find(|it| matches(&it.scenario));
+            found.map_or(&[][..], |measurement| measurement.outcomes(system))
+        });
+        [setting.label(system), DETECTION.cell(crash), REMOVALS.cell(mix)]
+    };
+    [System::Id, System::Serf].into_iter().flat_map(|it| SETTINGS.map(|s| row((it, s)))).collect()
 }
 
 /// Prints the circumstances that limit the figures' validity: failed trials, overlapping faults
@@ -195,7 +214,7 @@ mod tests {
             serf: serf.iter().map(outcome).collect(),
             errors: Vec::new(),
         };
-        let mut report = Report::begin("faults");
+        let mut report = Report::default();
         print(&[&measurement], &mut report);
         report.n_missed()
     }

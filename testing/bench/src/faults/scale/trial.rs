@@ -30,6 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REST_RATE: u64 = 1000;
 const WINDOW: Duration = Duration::from_secs(5);
 const MINUTE: Duration = Duration::from_secs(60);
+/// The time until the costs at rest are measured, and for which they are. Origin: a new node has
+/// then verified eight peers.
+const REST_TIME: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Figure {
@@ -55,7 +58,7 @@ impl Figure {
             Self::Crashes => ("ten crashes known after, s", 1),
             Self::FalseEvents => ("false events", 0),
             Self::Crawl => ("complete crawl, s", 1),
-            Self::IdleCpu => ("processor per member, % of a core", 3),
+            Self::IdleCpu => ("processor per member, % of a core", 2),
             Self::IdleTraffic => ("traffic per member, kB/s", 2),
             Self::Resident => ("resident memory, MiB", 1),
             Self::Private => ("private memory, MiB", 1),
@@ -128,17 +131,20 @@ impl Run<'_> {
         }
         let is_complete = self.await_lists(Figure::Complete, since)?;
         self.outcome.insert(Figure::Cpu, Some(self.cpu()));
-        if !is_complete || case == Case::Form150 || !self.await_rest(since)? {
+        if !is_complete
+            || matches!(case, Case::Form100 | Case::Form150)
+            || !self.await_rest(since)?
+        {
             return Ok(());
         }
         match case {
-            Case::Idle => self.rest(),
+            Case::Idle => self.rest(since),
             Case::Starved => self.starve(),
             Case::Form500 if self.trial.system == System::Id => {
                 self.crash().and_then(|()| self.crawl())
             }
             Case::Form300 | Case::Form500 => self.crash(),
-            Case::Form150 | Case::Burst => Ok(()),
+            Case::Form100 | Case::Form150 | Case::Burst => Ok(()),
         }
     }
 
@@ -202,10 +208,11 @@ impl Run<'_> {
         Ok(took.is_some())
     }
 
-    fn rest(&mut self) -> Result<()> {
+    fn rest(&mut self, since: Instant) -> Result<()> {
+        sleep(REST_TIME.saturating_sub(since.elapsed()));
         let (cpu, bytes, n) = (self.cpu(), n_bytes()?, self.members.len() as f64);
-        sleep(MINUTE);
-        let secs = MINUTE.as_secs_f64();
+        sleep(REST_TIME);
+        let secs = REST_TIME.as_secs_f64();
         let totals = [
             (Figure::IdleCpu, (self.cpu() - cpu) / secs * 100.0),
             (Figure::IdleTraffic, (n_bytes()? - bytes) as f64 / secs / 1000.0),

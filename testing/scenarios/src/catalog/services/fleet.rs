@@ -12,7 +12,10 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use id_harness::{Program, poll};
-use id_testbed::project::capture;
+use id_testbed::{
+    figures::{Row, runs},
+    project::capture,
+};
 
 use super::{
     WEB, await_up,
@@ -45,8 +48,8 @@ enum Fault {
     Crash,
 }
 
-/// The failed and all requests of each front.
-type Counts = Arc<Mutex<[(usize, usize); 3]>>;
+/// The failed requests of each front.
+type Counts = Arc<Mutex<[usize; 3]>>;
 
 pub(crate) fn beside_consul(world: &mut World) -> Result<Finding> {
     capture(&mut world.shell(1, "command -v consul")).context("needs consul, from conda-forge")?;
@@ -57,7 +60,7 @@ pub(crate) fn beside_consul(world: &mut World) -> Result<Finding> {
     await_up(world, 1, n - 1)?;
     let _fronts = fronts(world)?;
     let (counts, mut live): (_, Vec<_>) = (load(world), (1..=n).collect());
-    let (mut note, mut worst) = (String::new(), Duration::ZERO);
+    let (mut results, mut worst) = (Vec::new(), Duration::ZERO);
     let faults = [Fault::Check, Fault::Drain, Fault::Crash].into_iter().flat_map(|it| [it; 3]);
     for (host, fault) in (2..).zip(faults) {
         live.retain(|it| fault != Fault::Crash || *it != host);
@@ -76,26 +79,33 @@ pub(crate) fn beside_consul(world: &mut World) -> Result<Finding> {
             ))?),
             Fault::Crash => world.switch_off(&[host])?,
         }
-        let (ours, consuls) = (ours()?, consuls()?);
-        note += &format!(
-            "\n{fault:?}: withdrawn after {:.2?}, by Consul after {:.2?}",
-            since(start, ours),
-            since(start, consuls)
-        );
-        if fault == Fault::Check {
-            let verdict = world.logged(host, "service_failing")?.pop().context("no verdict")?;
-            note += &format!("; {:.2?} after our verdict", since(verdict, ours));
-        }
+        let times = [since(start, ours()?), since(start, consuls()?)];
         sleep(GRACE);
         if fault == Fault::Drain {
             webs[host - 2].set_healthy(false);
             sleep(GRACE);
         }
-        worst = worst.max(since(start, ours));
-        note += &format!("; failed and all requests {:?}", counts.lock().unwrap());
+        worst = worst.max(times[0]);
+        results.push((times.map(|it| it.as_secs_f64()), *counts.lock().unwrap()));
     }
-    Ok(Finding::took(worst)
-        .noting(format!("requests by forward, HAProxy with id, HAProxy with Consul{note}")))
+    let names = [
+        "a backend responds with 503",
+        "it is drained, and fails 4 s later",
+        "its host is cut off",
+    ];
+    let rows = names.into_iter().zip(results.chunks(3)).flat_map(|(name, results)| -> [Row; 2] {
+        let time = |at: usize| runs(results.iter().map(|it| it.0[at]), 1);
+        let failed = |at: usize| runs(results.iter().map(|it| it.1[at] as f64), 0);
+        [
+            [format!("{name}: withdrawn after, s"), time(0), format!("Consul: {}", time(1))],
+            [
+                "… failed requests".to_owned(),
+                format!("`forward`: {}; HAProxy: {}", failed(0), failed(1)),
+                format!("HAProxy with Consul: {}", failed(2)),
+            ],
+        ]
+    });
+    Ok(Finding::took(worst).with_rows(rows))
 }
 
 fn consul(world: &World, host: usize) -> Result<Program> {
@@ -143,8 +153,7 @@ fn load(world: &World) -> Counts {
             while let Some(counts) = counts.upgrade() {
                 thread::spawn(move || {
                     let has_failed = dial(port, REQUEST_TIMEOUT).and_then(get).is_err();
-                    let count = &mut counts.lock().unwrap()[front];
-                    *count = (count.0 + usize::from(has_failed), count.1 + 1);
+                    counts.lock().unwrap()[front] += usize::from(has_failed);
                 });
                 sleep(REQUEST_GAP);
             }

@@ -1,6 +1,4 @@
 //! A Sybil attack on a full table, by an attacker with unlimited keys and one of five neighbours.
-//!
-//! The printed figures appear in docs/benchmarks.md.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_testbed::project::capture;
+use id_testbed::{figures, project::capture};
 
 use super::{
     super::{
@@ -81,10 +81,10 @@ pub(crate) fn throughput(world: &mut World) -> Result<Finding> {
     });
     let sent = runs.iter().map(|it| it[0] * 1e6 * SEND_TIME.as_secs_f64()).sum::<f64>();
     ensure!(counter(world, 1, "relay_bytes")? as f64 >= sent, "a direct path was used");
-    let note = format!(
-        "hub / iroh-relay {to_stock:.2}, hub / Nebula {to_nebula:.2}; MB/s of the three {runs:.0?}"
-    );
-    Ok(Finding::count(usize::from(to_stock < 0.9) + usize::from(to_nebula < 1.0)).noting(note))
+    let [ours, stock, nebula] = [0, 1, 2].map(|at| figures::runs(runs.iter().map(|it| it[at]), 0));
+    let row =
+        ["one relayed stream, MB/s".into(), ours, format!("iroh-relay: {stock}; Nebula: {nebula}")];
+    Ok(Finding::count(usize::from(to_stock < 0.9) + usize::from(to_nebula < 1.0)).with_rows([row]))
 }
 
 /// Four senders fill the hub's uplink of `megabits`, two of them towards the same receiver.
@@ -133,16 +133,18 @@ pub(crate) fn rest(world: &mut World, nats: [Nat; 2]) -> Result<Finding> {
     await_agreement(world, &world.running())?;
     await_count(world, 1, "relay_clients", n_spokes + 1)?;
     sleep(REST_WINDOW / 2);
-    let (start, before, relayed) =
-        (Instant::now(), world.network().bytes_carried(1)?, counter(world, 1, "relay_bytes")?);
+    let (start, before) = (Instant::now(), world.network().bytes_carried(1)?);
     sleep(REST_WINDOW);
-    let per_spoke = |bytes| bytes / n_spokes / start.elapsed().as_secs();
-    let all = per_spoke(world.network().bytes_carried(1)? - before);
-    let (relayed, added) =
-        (per_spoke(counter(world, 1, "relay_bytes")? - relayed), resident(world)? - alone);
-    let note = format!(
-        "{all} B/s per spoke, in and out; {relayed} B/s relayed; {alone:.1} MiB alone, {added:.1} MiB more"
-    );
-    Ok(Finding::count(usize::from(all > 1000) + usize::from(added > 15.0) + n_removed(world)?)
-        .noting(note))
+    let rate = (world.network().bytes_carried(1)? - before) / n_spokes / start.elapsed().as_secs();
+    let added = resident(world)? - alone;
+    let kind = if nats.contains(&Strict) {
+        "half of them behind strict NAT"
+    } else {
+        "behind ordinary NAT"
+    };
+    let name =
+        format!("{n_spokes} idle spokes, {kind}: the hub's traffic for each, and its added memory");
+    let row = [name, format!("{:.2} kB/s, {added:.1} MiB", rate as f64 / 1e3), String::new()];
+    let n_missed = usize::from(rate > 1000) + usize::from(added > 15.0) + n_removed(world)?;
+    Ok(Finding::count(n_missed).with_rows([row]))
 }

@@ -1,0 +1,151 @@
+//! `cargo xtask bench all`: the figures of docs/benchmarks.md, all of one build on one machine.
+
+use std::{fs, path::PathBuf, process::Command, thread, time::Duration};
+
+use anyhow::{Context, Result};
+use clap::Args;
+use id_testbed::{
+    figures::{Row, runs},
+    project::{Binaries, Project, capture},
+};
+
+use super::{
+    crawl,
+    farm::Programs,
+    faults, idle, large,
+    nodes::{self, Setup},
+};
+
+const DOCUMENT: &str = "docs/benchmarks.md";
+/// The name of the marks around the commit and the machine.
+const SETTING: &str = "setting";
+/// The name and the header of each table.
+const TABLES: [(&str, [&str; 3]); 8] = [
+    ("forming", ["figure", "id", "Serf"]),
+    ("faults", ["figure", "id", "Serf"]),
+    ("settings", ["timeout or profile", "a crash is known to all after, s", "false events"]),
+    ("rest", ["figure", "id", "Serf"]),
+    ("large", ["figure", "id", ""]),
+    ("crawl", ["figure", "`id-cli peers --json`", "bare work"]),
+    ("services", ["figure", "id", "peer"]),
+    ("hubs", ["figure", "id", "peer"]),
+];
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Takes an hour and a half, on an otherwise idle machine. Needs the lab, and \
+                        serf, consul, nebula, iroh-relay, haproxy and OpenSSH in PATH."
+)]
+pub(super) struct Published {
+    /// Measure only these tables. Those of another build or machine are emptied
+    #[arg(value_name = "TABLE", value_parser = TABLES.map(|it| it.0))]
+    only: Vec<String>,
+    /// Install nothing, and use the id-node and id-cli in this directory
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+}
+
+impl Published {
+    pub(super) fn run(&self, project: &Project) -> Result<()> {
+        let dir = self.programs.clone().map_or_else(|| nodes::build_dist(project), Ok)?;
+        let (tested, helpers) = (Binaries::in_dir(&dir)?, project.build_binaries()?);
+        let (path, setting) = (project.root.join(DOCUMENT), setting(&tested)?);
+        for (name, header) in TABLES {
+            if self.only.is_empty() || self.only.iter().any(|it| it == name) {
+                let table =
+                    table(header, &measure(name, project, &helpers, &tested).context(name)?);
+                print!("{table}");
+                fs::write(&path, updated(&fs::read_to_string(&path)?, &setting, name, &table)?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn measure(
+    table: &str,
+    project: &Project,
+    helpers: &Binaries,
+    tested: &Binaries,
+) -> Result<Vec<Row>> {
+    let dir = tested.node.parent().context("the programs have no directory")?;
+    let (binaries, lab) = (tested.clone(), helpers.node.with_file_name("id-lab"));
+    let setup = Setup { binaries, lab, window: Duration::from_secs(300) };
+    let scenario = |name| id_scenarios::measure(helpers, tested, name);
+    let rows_of = |name| scenario(name).map(|it| it.rows);
+    let times = |name, figure: &str, n_runs| -> Result<Vec<Row>> {
+        let findings = (0..n_runs).map(|_| scenario(name)).collect::<Result<Vec<_>>>()?;
+        Ok(vec![[figure.into(), runs(findings.iter().filter_map(|it| it.value()), 1), "".into()]])
+    };
+    let parts = match table {
+        "forming" => vec![faults::forming_rows(dir)?],
+        "faults" => vec![faults::fault_rows(dir)?],
+        "settings" => vec![faults::setting_rows(dir)?],
+        "rest" => nodes::side_by_side(&[true, false], |is_beside_serf| match is_beside_serf {
+            true => faults::rest_rows(dir),
+            false => idle::rows(&setup),
+        })?,
+        "large" => vec![large::rows(&Setup { window: Duration::from_secs(120), ..setup })?],
+        "crawl" => vec![crawl::rows(&Programs::build(project)?, &tested.cli)?],
+        "services" => vec![rows_of("service-throughput")?, rows_of("service-fleet")?],
+        _ => vec![
+            rows_of("relayed-throughput")?,
+            times("relayed-pairs", "first byte of a new pair, the slowest of six, s", 1)?,
+            times("relayed-direct", "two ordinary NATs have a direct path after, s", 3)?,
+            times("relayed-hub-lost", "one of two hubs dies: connections work after, s", 3)?,
+            rows_of("relayed-rest")?,
+            rows_of("relayed-rest-strict")?,
+        ],
+    };
+    Ok(parts.concat())
+}
+
+/// Returns the sentence that names the build and the machine.
+fn setting(tested: &Binaries) -> Result<String> {
+    let version = capture(Command::new(&tested.node).arg("--version"))?;
+    let commit = version.trim().rsplit_once('+').context("the version names no commit")?.1;
+    let (info, cores) = (fs::read_to_string("/proc/cpuinfo")?, thread::available_parallelism()?);
+    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let model = model.map_or("unknown", |it| it.1);
+    Ok(format!(
+        "All figures are of commit {commit}, on {cores} cores of this processor: {model}.\n"
+    ))
+}
+
+/// Formats a Markdown table, without a column whose header is empty.
+fn table(header: [&str; 3], rows: &[Row]) -> String {
+    let n_columns = header.iter().filter(|it| !it.is_empty()).count();
+    let head = [header, ["---"; 3]].map(|it| it.map(str::to_owned));
+    head.iter().chain(rows).map(|row| format!("| {} |\n", row[..n_columns].join(" | "))).collect()
+}
+
+/// Puts a table into the document. Tables of another setting are emptied, so that builds never mix.
+fn updated(document: &str, setting: &str, name: &str, table: &str) -> Result<String> {
+    let mut new = replaced(document, SETTING, setting)?;
+    if new != document {
+        new = TABLES.iter().try_fold(new, |text, it| replaced(&text, it.0, "Not measured.\n"))?;
+    }
+    replaced(&new, name, table)
+}
+
+fn replaced(document: &str, name: &str, text: &str) -> Result<String> {
+    let (begin, end) = (format!("<!-- {name} -->\n"), format!("<!-- /{name} -->"));
+    let missing = || format!("{DOCUMENT} has no marks for `{name}`");
+    let (before, rest) = document.split_once(&begin).with_context(missing)?;
+    let (_, after) = rest.split_once(&end).with_context(missing)?;
+    Ok(format!("{before}{begin}\n{text}\n{end}{after}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_of_different_builds_never_mix() {
+        let document = include_str!("../../../docs/benchmarks.md");
+        let first = updated(document, "a\n", "rest", "FIRST\n").unwrap();
+        assert!(updated(&first, "a\n", "hubs", "SECOND\n").unwrap().contains("FIRST"));
+        let other = updated(&first, "b\n", "hubs", "SECOND\n").unwrap();
+        assert!(other.contains("SECOND") && !other.contains("FIRST"));
+    }
+}
