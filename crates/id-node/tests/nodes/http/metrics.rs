@@ -33,7 +33,7 @@ fn value(answer: &str, sample: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn documented_and_served_metrics_match() {
+async fn documented_metrics_are_served_and_all_have_help() {
     lab(async |lab| {
         let host = Host::start(lab, &["web=1,check=none".to_owned()], &[]).await;
         let server = serve(&host.node, "").await;
@@ -45,10 +45,11 @@ async fn documented_and_served_metrics_match() {
             let missing: Vec<_> = named.difference(&samples).collect();
             assert_eq!(missing, [&""; 0], "{document}");
         }
-        let ours = samples.iter().filter(|name| name.starts_with("id_"));
-        let written = named(DOCUMENTS[2].1);
-        let unwritten: Vec<_> = ours.filter(|name| !written.contains(**name)).collect();
-        assert_eq!(unwritten, [&""; 0], "monitoring.md says what each is");
+        // The manual refers to these lines. They name a counter without its suffix.
+        for name in samples.iter().filter(|name| name.starts_with("id_")) {
+            let has_help = |name: &str| answer.contains(&format!("# HELP {name} "));
+            assert!(has_help(name) || has_help(name.trim_end_matches("_total")), "{name}");
+        }
     })
     .await;
 }
