@@ -24,7 +24,7 @@ pub(crate) use self::{
     access::Access,
     address_book::{AddressBook, Routes},
     admission::Evidence,
-    advertise::{Advertised, Advertiser},
+    advertise::Advertiser,
     announce::AnnounceAddrs,
     clock::Clock,
     context::{Context, KeyringHints},

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use crate::{
     core::{Counts, Role},
     net::{
-        Access, AddressBook, Advertised, AnnounceAddrs, Clock, Context, Evidence, Routes,
-        Supervisor, context::Addresses,
+        Access, AddressBook, AnnounceAddrs, Clock, Context, Evidence, Routes, Supervisor,
+        advertise::Advertised, context::Addresses,
     },
     rpc::synthetic::responder,
 };

@@ -24,7 +24,7 @@ use tracing::debug;
 
 use super::{Dht, client::Queue};
 use crate::net::{
-    Advertised, AnnounceAddrs, Context, address_book::LookupGuard, status::DhtOutcome,
+    AnnounceAddrs, Context, address_book::LookupGuard, advertise::Advertised, status::DhtOutcome,
 };
 
 /// The lookup's name in iroh's logs.
