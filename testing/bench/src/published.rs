@@ -93,8 +93,8 @@ fn measure(
             times("relayed-pairs", "first byte of a new pair, the slowest of six, s", 1)?,
             times("relayed-direct", "two ordinary NATs have a direct path after, s", 3)?,
             times("relayed-hub-lost", "one of two hubs dies: connections work after, s", 3)?,
-            rows_of("relayed-rest")?,
-            rows_of("relayed-rest-strict")?,
+            rows_of("relayed-rest-50")?,
+            rows_of("relayed-rest-strict-50")?,
         ],
     };
     Ok(parts.concat())

@@ -249,6 +249,11 @@ impl Run<'_> {
             .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
         let peers = document["peers"].as_array().into_iter().flatten();
         let n_answered = peers.filter(|it| it["status"] == "answered").count();
+        if n_answered != self.members.len() {
+            let errors = document["peers"].as_array().into_iter().flatten();
+            let errors: BTreeSet<_> = errors.filter_map(|it| it["error"].as_str()).collect();
+            eprintln!("incomplete crawl after {took:.1} s: {} {errors:?}", document["summary"]);
+        }
         self.outcome.insert(Figure::Crawl, (n_answered == self.members.len()).then_some(took));
         Ok(())
     }
