@@ -47,7 +47,7 @@ impl Membership {
 
     /// Broadcasts a suspicion of the peer.
     pub(super) fn suspect(&mut self, peer: PublicKey, now: Now) {
-        let entry = self.table.get(&peer).filter(|entry| entry.release() >= Release::Refuting);
+        let entry = self.table.get(&peer).filter(|entry| entry.release >= Release::Refuting);
         // A hub has hundreds of neighbours, and each suspicion reaches every node.
         let is_needed = !self.suspicions.is_certain(&peer);
         let Some(entry) = entry.filter(|_| is_needed && self.may_accuse(now)) else { return };
@@ -134,7 +134,7 @@ impl Membership {
             return Ok(());
         }
         // Older releases cannot refute a suspicion.
-        let held = self.table.get(&suspect).filter(|entry| entry.release() >= Release::Refuting);
+        let held = self.table.get(&suspect).filter(|entry| entry.release >= Release::Refuting);
         let Some(held) = held else { return Err(Refusal::NotNewer) };
         let held_seq = held.announcement.seq;
         let is_outdated =

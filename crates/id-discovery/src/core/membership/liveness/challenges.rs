@@ -291,7 +291,7 @@ impl Membership {
             && !self.syncs.is_partial()
             && !self.table.is_full();
         for entry in &alive {
-            let is_exempt = match entry.release() {
+            let is_exempt = match entry.release {
                 Release::Announcing => true,
                 Release::Refuting => Some(entry.heard) >= self.challenges.mass_failure,
                 Release::Watching => false,
@@ -302,7 +302,7 @@ impl Membership {
         }
         let challengers = alive
             .iter()
-            .filter(|it| it.release() == Release::Watching && graph.is_connected(prefix(it)));
+            .filter(|it| it.release == Release::Watching && graph.is_connected(prefix(it)));
         let ring: Vec<_> = challengers.map(|entry| entry.node_id()).collect();
         let mut turns = BTreeMap::new();
         for entry in self.table.iter() {
@@ -392,7 +392,7 @@ impl Membership {
             }
             self.budgets.charge(payer, Budget::Return, now.mono);
         }
-        let entry = self.table.get(&peer).filter(|it| it.release() >= Release::Refuting).cloned();
+        let entry = self.table.get(&peer).filter(|it| it.release >= Release::Refuting).cloned();
         let seq = entry.as_ref().map(|it| it.announcement.seq).or(disputed);
         let (is_heard, is_suspect) =
             (self.neighbours.is_heard(&peer), self.suspicions.is_suspect(&peer));

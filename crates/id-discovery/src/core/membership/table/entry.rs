@@ -77,15 +77,13 @@ pub struct Entry {
     pub(in crate::core::membership) timeout_millis: u32,
     /// The announced watchers, which each scan of the table needs.
     pub(in crate::core::membership) watchers: Option<Watchers>,
+    /// The author's generation, which each scan needs too.
+    pub(in crate::core::membership) release: Release,
     /// Whether the announcement has its tag set.
     pub(crate) tags: TagState,
 }
 
 impl Entry {
-    pub(in crate::core::membership) fn release(&self) -> Release {
-        if self.watchers.is_some() { Release::Watching } else { Release::of(&self.announcement) }
-    }
-
     /// Creates the entry of an unverified peer.
     pub fn new(
         announcement: SignedAnnouncement,
@@ -96,6 +94,7 @@ impl Entry {
         Self {
             timeout_millis: announcement.failure_timeout().as_millis() as u32,
             watchers: announcement.watchers(),
+            release: Release::of(&announcement),
             tags: TagState::of(&announcement),
             announcement,
             source,
