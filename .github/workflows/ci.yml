@@ -51,7 +51,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [lab, hostile, compat, own-lock-1, own-lock-2,
-          sweeps, overloads, histories-1, histories-2, histories-3, histories-4,
+          sweeps, overloads, histories-1, histories-2,
           fuzz, features, targets, examples,
           archive, debian, libraries, source, advisories]
     runs-on: ubuntu-24.04

@@ -22,8 +22,8 @@ use libtest_mimic::{Arguments, Trial};
 use crate::{features, test::SIMULATOR};
 
 const N_HISTORIES: u32 = 10_000;
-/// Each part runs two shards at once. Origin: a history takes one to two seconds of a core.
-const N_SHARDS: u32 = 8;
+/// Each part runs two shards at once. Origin: a history takes 0.4 s of a core.
+const N_SHARDS: u32 = 4;
 
 /// Files that a setup script of `.config/nextest.toml` builds before any test starts.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -126,7 +126,7 @@ pub(crate) fn all() -> Vec<Trial> {
 /// Runs one shard of the simulated histories.
 fn check_histories(project: &Project, shard: u32) -> Result<()> {
     let n_seeds = N_HISTORIES / N_SHARDS;
-    let mut cargo = project.cargo(["test"]);
+    let mut cargo = project.cargo(["test", "--profile=simulation"]);
     cargo.args(SIMULATOR).args(["--", "--ignored", "simulation::histories::histories_by_hand"]);
     cargo.env("SEED", (shard * n_seeds).to_string()).env("N", n_seeds.to_string());
     let output = String::from_utf8(cargo.stderr(Stdio::inherit()).output()?.stdout)?;

@@ -8,9 +8,9 @@ use id_testbed::project::{Project, in_dir, line, pass};
 
 /// The parts of the release tier. Each should take at most an hour on two cores, with its builds.
 #[rustfmt::skip]
-const PARTS: [&str; 19] = [
+const PARTS: [&str; 17] = [
     "lab", "hostile", "compat", "own-lock-1", "own-lock-2",
-    "sweeps", "overloads", "histories-1", "histories-2", "histories-3", "histories-4",
+    "sweeps", "overloads", "histories-1", "histories-2",
     "fuzz", "features", "targets", "examples",
     "archive", "debian", "libraries", "source",
 ];
@@ -101,7 +101,7 @@ impl Test {
 fn part(project: &Project, name: &str) -> Command {
     let mut cargo = project.cargo(["nextest", "run", "--run-ignored", "only"]);
     if let "sweeps" | "overloads" = name {
-        cargo.args(SIMULATOR).args(["--profile", name]);
+        cargo.args(SIMULATOR).args(["--cargo-profile=simulation", "--profile", name]);
     } else {
         cargo.args(["--workspace", "--all-features", "--locked", "--test", "system"]);
         cargo.args(["--profile", "release", &format!("release::{name}::")]);
