@@ -212,7 +212,7 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "roster-revoked",               3,  within(10),    &standing::revoked,                 "a revoked machine says so, and returns with one invitation"),
     s(Ci,      "revocations",                  4,  NONE,          &|it| truth::churn::revocations(it, 3), "3 revocations among 4: events about healthy members, and missing ones"),
     s(Release, "revocations-20",               4,  NONE,          &|it| truth::churn::revocations(it, 20), "the same with 20 revocations"),
-    alone(Release, "revocations-20-of-30",     30, NONE,          &|it| truth::churn::revocations(it, 20), "the same among 30; use release builds"),
+    s(Bench,   "revocations-20-of-30",         30, NONE,          &|it| truth::churn::revocations(it, 20), "the same among 30; the part `archive` runs it with optimised programs"),
     s(Ci,      "autoscaling",                  7,  NONE,          &|it| truth::churn::autoscaling(it, 10), "10 ephemeral workers vanish: no trace and no alert remains"),
     alone(Release, "autoscaling-day",          12, NONE,          &|it| truth::churn::autoscaling(it, 200), "the same with 200, in waves of 10"),
     s(Ci,      "roster-obstacles",             4,  NONE,          &standing::obstacles,               "join with a wrong clock and a stale address, and a start on a full disk"),
