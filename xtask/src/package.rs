@@ -29,8 +29,6 @@ const RESOLVING: [&str; 6] = [
     "dns-aaaa",
     "bootstrap-hosts",
 ];
-/// A scenario that needs optimised programs. Development builds saturate two cores, and time out.
-const DEMANDING: &str = "revocations-20-of-30";
 
 /// Builds this system's packages into target/packages, and installs and runs each as a user would.
 ///
@@ -88,7 +86,7 @@ impl Kind {
                 let unpacked = unpack(&find("-musl.tar.gz", 1)?[0])?;
                 debian::install_archive(dir)?;
                 let mut lab = Command::new(env::current_exe()?);
-                lab.args(["lab", "run", "readme", DEMANDING]).args(RESOLVING);
+                lab.args(["lab", "run", "readme"]).args(RESOLVING);
                 pass(lab.args(["--no-build", "--programs"]).arg(unpacked.path()))
             }
             Self::Debian => find(".deb", 2).and_then(|_| debian::install_packages(dir)),
