@@ -138,6 +138,13 @@ fn survivors_of_mass_failures_remove_the_dead() {
     check_seeds(168..169, |seed| History { steps: steps.clone(), ..History::mass_failure(seed) });
 }
 
+/// The return of one survivor makes all ask whether the dead have left. One of them suffices.
+#[test]
+#[ignore = "long"]
+fn survivors_share_the_recalls_of_the_dead() {
+    check_seeds(199..200, History::overloaded);
+}
+
 fn seeds_by_hand(n: u64) -> Range<u64> {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
     number("SEED", 0)..number("SEED", 0) + number("N", n)

@@ -16,6 +16,7 @@ use super::{GonePeer, GonePeers};
 use crate::core::{
     PeerEvent,
     membership::{Membership, Now, announce::jitter},
+    scale::LARGE,
 };
 
 /// The delay of the first recalls, and in a large network their least and greatest further delay.
@@ -40,6 +41,8 @@ pub(super) struct MissedLeaves {
     wanted: BTreeSet<PublicKey>,
     n_recalls: BTreeMap<PublicKey, u8>,
     round_at: Option<Duration>,
+    /// Whether the network was large with the wanted peers, when their rounds began.
+    was_large: bool,
 }
 
 impl MissedLeaves {
@@ -86,8 +89,9 @@ impl Membership {
         let (is_large, is_observer) = (self.is_large(), self.config.verify_gap.is_none());
         let (gone, missed) = (&self.presence.gone, &mut self.presence.missed_leaves);
         if missed.round_at.is_none() && !missed.wanted.is_empty() {
+            missed.was_large = is_large || self.table.len() + missed.wanted.len() > LARGE;
             let share = 1.0 + jitter::of_node(&self.me);
-            let spread = if is_large { SPREAD.mul_f64(share) } else { Duration::ZERO };
+            let spread = if missed.was_large { SPREAD.mul_f64(share) } else { Duration::ZERO };
             missed.round_at = Some(now.mono + FIRST_DELAY + spread);
         }
         if missed.round_at.take_if(|at| now.mono >= *at).is_none() {
@@ -101,11 +105,12 @@ impl Membership {
             self.announcer.recall(peer, gone[&peer].entry.announcement.seq, now, &mut self.out);
         }
         missed.round_at = (!missed.wanted.is_empty()).then_some(now.mono + ROUND_GAP);
+        missed.was_large &= missed.round_at.is_some();
     }
 
     /// Records another node's recall. The response is a broadcast, and serves this node too.
     pub(in crate::core::membership) fn on_recall_of_lost(&mut self, peer: PublicKey) {
-        if self.is_large() {
+        if self.is_large() || self.presence.missed_leaves.was_large {
             self.presence.missed_leaves.on_recalled(peer);
         }
     }
