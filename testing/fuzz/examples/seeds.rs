@@ -281,6 +281,19 @@ bind = "0.0.0.0:4433"
 announce-addrs = "auto"
 announce-interval = 30
 log-format = "json"
+admin = []
+dht-server = "192.0.2.7:6881"
+serve-relay = true
+relay-rate = 30
+advertise = ["hub.example.org:4433"]
+service = ["ssh=22,check=none,allow=@admins", "web=[::1]:8080,check=/healthz,interval=1s"]
+dns = "127.0.0.1:5353"
+http = "127.0.0.1:9100"
+failure-timeout = "5s"
+remember-gone = 72
+
+[tag]
+role = "db"
 "#;
 
 /// Scripts for the gate: what the first bytes mean is in `gate.rs`.

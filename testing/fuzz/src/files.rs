@@ -85,83 +85,20 @@ pub(crate) fn config(bytes: &[u8]) -> Outcome {
         }
     };
     assert!(text.len() <= MAX_CONFIG_LEN);
-    // Nothing that is written is silently dropped.
+    // Exactly the written options are set. `ConfigFile` has no field for the later settings.
     let table: toml::Table = text.parse().expect("what has been read is TOML");
-    assert_eq!(n_set(&config), table.len(), "{text}");
+    for (key, value) in config.values() {
+        let is_renamed = key == "operator" && table.contains_key("admin");
+        assert_eq!(!value.is_null(), table.contains_key(&key) || is_renamed, "{key} in {text}");
+    }
     check_values(&config);
-    Outcome::understood_if(n_set(&config) > 0)
+    Outcome::understood_if(!table.is_empty())
 }
 
 fn check_error(text: &str, error: &ConfigFileError) {
     if let ConfigFileError::Wrong { line, .. } = error {
         assert!((1..=text.lines().count() + 1).contains(line), "line {line} of {text:?}");
     }
-}
-
-fn n_set(config: &ConfigFile) -> usize {
-    let ConfigFile {
-        data_dir,
-        ephemeral,
-        name,
-        topic,
-        topic_secret,
-        topic_secret_file,
-        bootstrap,
-        deny,
-        deny_file,
-        allow,
-        allow_file,
-        operator,
-        allow_write,
-        no_blobs,
-        no_gossip,
-        no_dht,
-        dht_bootstrap,
-        no_mdns,
-        bootstrap_dns,
-        relay,
-        no_relay,
-        bind,
-        announce_addrs,
-        announce_interval,
-        http,
-        http_host,
-        log_format,
-        log_level,
-    } = config;
-    [
-        data_dir.is_some(),
-        ephemeral.is_some(),
-        name.is_some(),
-        topic.is_some(),
-        topic_secret.is_some(),
-        topic_secret_file.is_some(),
-        bootstrap.is_some(),
-        deny.is_some(),
-        deny_file.is_some(),
-        allow.is_some(),
-        allow_file.is_some(),
-        operator.is_some(),
-        allow_write.is_some(),
-        no_blobs.is_some(),
-        no_gossip.is_some(),
-        no_dht.is_some(),
-        dht_bootstrap.is_some(),
-        no_mdns.is_some(),
-        bootstrap_dns.is_some(),
-        relay.is_some(),
-        no_relay.is_some(),
-        bind.is_some(),
-        announce_addrs.is_some(),
-        announce_interval.is_some(),
-        http.is_some(),
-        http_host.is_some(),
-        log_format.is_some(),
-        log_level.is_some(),
-    ]
-    .into_iter()
-    .filter(|is_set| *is_set)
-    .count()
 }
 
 /// What the binary does with the values: each is accepted or refused, and none is a panic.
