@@ -70,10 +70,12 @@ pub(super) fn check(releases: &[Release], todays: &Binaries) -> Result<()> {
     mixed.phases(3 * mixed.sides.len() as u16)?;
     mixed.swarm.stop()?;
     join_by_address(releases, todays)?;
-    downgrade(releases.first().context("no release")?, todays)
+    let newest = releases.first().context("no release")?;
+    // The first release would start in the public network.
+    if newest.remembers_network() { downgrade(newest, todays) } else { Ok(()) }
 }
 
-/// Starts the last release on a hub's data directory, which has saved settings.
+/// Starts a release on a hub's data directory, which has saved settings.
 fn downgrade(release: &Release, todays: &Binaries) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let run = |binaries: &Binaries, words: &[&str]| {

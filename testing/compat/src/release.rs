@@ -89,6 +89,11 @@ impl Release {
         self.package("id-proto").join("src/keyring.rs").exists()
     }
 
+    /// Returns whether its nodes read their network from the data directory.
+    pub(super) fn remembers_network(&self) -> bool {
+        !RELEASES[RELEASES.len() - 1].starts_with(self.name)
+    }
+
     /// Returns its target directory.
     pub(super) fn dir(&self) -> &Path {
         &self.dir
