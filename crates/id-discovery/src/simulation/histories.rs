@@ -86,7 +86,7 @@ fn challenger_is_not_taken_for_a_witness() {
 /// These have races between mass failures, pauses and changes of the secret.
 #[test]
 fn rare_races_keep_the_guarantees() {
-    for seed in [1867, 4570, 7407, 7736] {
+    for seed in [1867, 1881, 4570, 7407, 7736] {
         check_seeds(seed..seed + 1, History::generate);
     }
 }

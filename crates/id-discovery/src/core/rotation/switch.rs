@@ -113,10 +113,11 @@ impl Switch {
     }
 }
 
-/// Returns whether broadcasts in the `new` network reach the peer. It answers dials sooner.
+/// Returns whether broadcasts in the `new` network reach the peer. It answers dials sooner. A suspect
+/// may have died before it forwarded this node's announcement, which must then be repeated.
 fn has_followed(peer: &PublicKey, new: &View) -> bool {
-    new.entry(peer)
-        .is_some_and(|it| !it.is_held() && it.announcement.watchers() != Some(Watchers::default()))
+    let entry = new.entry(peer).filter(|it| !it.is_held() && !new.is_suspected(peer));
+    entry.is_some_and(|it| it.announcement.watchers() != Some(Watchers::default()))
 }
 
 /// Returns the peers of other networks to which that of `view` should link. Its first links may lead
