@@ -34,17 +34,24 @@ const POLL_GAP: Duration = Duration::from_secs(1);
 const N_DIFFERENCES: u32 = 10;
 const N_NEWCOMERS: u32 = 1000;
 
-/// A size of network, its members' mean session, and the target for the traffic under that churn.
+/// A size of network, and the load that follows the measurements at rest.
 #[derive(Debug, Clone, Copy)]
 struct Case {
     n_members: u32,
-    churn: Option<(Duration, f64)>,
+    load: Option<Load>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Load {
+    /// The members' mean session, and the target for the traffic.
+    Churn(Duration, f64),
+    Surge,
 }
 
 const CASES: [Case; 3] = [
-    Case { n_members: 1000, churn: Some((Duration::from_secs(3600), 1.5)) },
-    Case { n_members: 2000, churn: None },
-    Case { n_members: 50_000, churn: Some((Duration::from_secs(86_400), 3.0)) },
+    Case { n_members: 1000, load: Some(Load::Churn(Duration::from_secs(3600), 1.5)) },
+    Case { n_members: 2000, load: Some(Load::Surge) },
+    Case { n_members: 50_000, load: Some(Load::Churn(Duration::from_secs(86_400), 3.0)) },
 ];
 
 #[derive(Debug, Args)]
@@ -78,7 +85,7 @@ impl Large {
 pub(super) fn rows(setup: &Setup) -> Result<Vec<Row>> {
     const PUBLISHED: [&str; 6] =
         ["nine nodes", "traffic at rest", "private", "id-cli", "a join", "processor at rest"];
-    let figures = Run::measure(setup, Case { churn: None, ..CASES[2] }, &Mutex::default())?;
+    let figures = Run::measure(setup, Case { load: None, ..CASES[2] }, &Mutex::default())?;
     let figures = figures.into_iter().filter(|it| PUBLISHED.iter().any(|p| it.0.starts_with(p)));
     Ok(figures.map(|(name, value, _)| [name, runs([value], 2), String::new()]).collect())
 }
@@ -131,9 +138,10 @@ impl<'a> Run<'a> {
         drop(listing);
         run.reconcile()?;
         let join_kb = run.join(rest)?;
-        match case.churn {
-            Some((session, bound)) => run.churn(session, join_kb, bound)?,
-            None => run.surge()?,
+        match case.load {
+            Some(Load::Churn(session, bound)) => run.churn(session, join_kb, bound)?,
+            Some(Load::Surge) => run.surge()?,
+            None => {}
         }
         // The crowd would report its lost link as an error.
         drop(run.crowd);
