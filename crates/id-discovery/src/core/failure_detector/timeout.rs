@@ -23,7 +23,7 @@ const STEPS_PER_FAILURE: f64 = 5.0;
 const STEPS_FOR_ALL: f64 = 17.5;
 
 /// The time after which a crashed node is reported lost, within [`limits::FAILURE_TIMEOUTS`]. An
-/// outage of up to four fifths of it is never reported.
+/// outage of up to four fifths of it is not reported.
 ///
 /// Two nodes treat each other by the longer of their timeouts, so a peer cannot make this node
 /// send more, or decide sooner, than its own setting allows.
