@@ -74,7 +74,7 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
         endpoint,
         interrupt,
         started: Instant::now(),
-        departures: Departures::default(),
+        departures: Departures::new(),
         absence: None,
         doubts: None,
     };
@@ -107,7 +107,7 @@ impl Watch<'_> {
         for number in 1.. {
             self.reload_secrets();
             self.follow_hubs().await?;
-            let Some(report) = self.crawl().await else { return Ok(Exit::Interrupted) };
+            let Some(report) = self.crawl().await? else { return Ok(Exit::Interrupted) };
             let reached = reached(&report);
             if number == 1 && reached == Reached::NoNode {
                 return Err(no_source(&report));
@@ -138,11 +138,21 @@ impl Watch<'_> {
         }
     }
 
-    /// Reports departures until the next round is due. Returns `false` if interrupted.
+    /// Waits until the next round is due. Returns `false` if interrupted.
     async fn await_round(&mut self) -> Result<bool> {
+        let started = self.started;
+        // A `Duration` can't overflow here, as an `Instant` could.
+        self.report_departures(async |rounds| {
+            sleep(rounds.next().saturating_sub(started.elapsed())).await;
+        })
+        .await
+    }
+
+    /// Reports departures until `work` ends, which starts again after each report and so must be
+    /// cancel safe. Returns `false` if interrupted.
+    async fn report_departures(&mut self, mut work: impl AsyncFnMut(&mut Rounds)) -> Result<bool> {
+        let is_following = self.settings.is_local && self.rounds.has_baseline();
         loop {
-            // A `Duration` can't overflow here, as an `Instant` could.
-            let pause = self.rounds.next().saturating_sub(self.started.elapsed());
             let node = &self.settings.seeds[0];
             let (secrets, client) = (self.settings.secrets.as_ref(), self.client());
             // A revocation changes the secret.
@@ -151,9 +161,9 @@ impl Watch<'_> {
                 None => client.clone(),
             };
             let absence = tokio::select! {
-                () = sleep(pause) => return Ok(true),
+                () = work(&mut self.rounds) => return Ok(true),
                 () = self.interrupt.asked() => return Ok(false),
-                absence = self.departures.changed(client, node), if self.settings.is_local => absence,
+                absence = self.departures.changed(client, node), if is_following => absence,
             };
             self.printer.news(&self.rounds.on_gone(&absence), &absence, SystemTime::now())?;
         }
@@ -189,7 +199,7 @@ impl Watch<'_> {
     }
 
     /// Runs one crawl. Returns `None` if interrupted.
-    async fn crawl(&mut self) -> Option<CrawlReport> {
+    async fn crawl(&mut self) -> Result<Option<CrawlReport>> {
         let paths = async {
             let node = self.settings.seeds.first().filter(|_| self.settings.is_local)?;
             self.client().connect(node.clone()).await.ok()?.peer_paths().await.ok()
@@ -204,15 +214,13 @@ impl Watch<'_> {
             .past(self.rounds.begin(self.started.elapsed()))
             .keep_answers(MAX_NAMED)
             .start();
-        loop {
-            tokio::select! {
-                event = crawl.next() => match event {
-                    Some(event) => self.rounds.on_event(&event, |peer| crawl.take_answer(peer)),
-                    None => return Some(crawl.finish().await),
-                },
-                () = self.interrupt.asked() => return None,
+        // A crawl that dials a crashed peer lasts longer than the node needs to detect the crash.
+        let ended = self.report_departures(async |rounds| {
+            while let Some(event) = crawl.next().await {
+                rounds.on_event(&event, |peer| crawl.take_answer(peer));
             }
-        }
+        });
+        Ok(if ended.await? { Some(crawl.finish().await) } else { None })
     }
 
     /// Processes a round, and prints its changes.

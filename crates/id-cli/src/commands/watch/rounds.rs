@@ -43,6 +43,8 @@ impl Rounds {
 
     /// Starts a round, and returns the cached responses that it may use.
     pub(super) fn begin(&mut self, now: Duration) -> Past {
+        let outdated = self.view.take_outdated();
+        self.schedule.invalidate(&outdated.iter().filter_map(|id| id.parse().ok()).collect());
         self.tally = Tally { began: now, ..Tally::default() };
         self.schedule.past(now)
     }
@@ -84,14 +86,16 @@ impl Rounds {
         extent.map(|extent| self.view.on_round(document, extras, extent)).unwrap_or_default()
     }
 
-    /// Takes the gone peers of the first seed between two rounds, and returns the changes.
+    /// Takes the gone peers of the first seed, during or between rounds, and returns the changes.
     pub(super) fn on_gone(&mut self, absence: &Absence) -> Vec<News> {
         let ids = absence.all().map(|peer| peer.node_id.clone());
         let went = self.view.on_absent(ids.collect());
-        for id in went.iter().filter_map(|peer| peer.node_id.parse().ok()) {
-            self.schedule.on_gone(&id);
-        }
         went.into_iter().map(|peer| News::Went { peer, error: None }).collect()
+    }
+
+    /// Returns whether the first round has ended, so that changes can be reported.
+    pub(super) fn has_baseline(&self) -> bool {
+        self.view.has_baseline()
     }
 
     pub(super) fn tally(&self) -> &Tally {

@@ -10,7 +10,7 @@ use std::{
 };
 
 use id_client::{
-    Answer, CrawlReport, Past, Use,
+    Answer, CrawlReport, Named, Past, Use,
     id_proto::{SignedAnnouncement, iroh_base::PublicKey},
 };
 
@@ -108,9 +108,18 @@ impl Schedule {
         }
     }
 
-    /// Drops the cached response of a peer that is gone.
-    pub(super) fn on_gone(&mut self, peer: &PublicKey) {
-        self.forget(peer);
+    /// Drops the cached responses of `peers`, and their entries in the responses of others.
+    pub(super) fn invalidate(&mut self, peers: &BTreeSet<PublicKey>) {
+        if peers.is_empty() {
+            return;
+        }
+        peers.iter().for_each(|peer| drop(self.forget(peer)));
+        let is_outdated = |named: &Named| peers.contains(&named.peer);
+        for up in self.peers.values_mut().filter(|up| up.answer.named.iter().any(is_outdated)) {
+            self.n_named -= size(&up.answer);
+            Arc::make_mut(&mut up.answer).named.retain(|named| !is_outdated(named));
+            self.n_named += size(&up.answer);
+        }
     }
 
     /// Ends the round that started at `now`.
@@ -148,7 +157,8 @@ impl Schedule {
     pub(super) fn next_round(&self, last: Duration) -> Duration {
         let missed = self.peers.values().filter(|up| up.has_missed).map(|up| up.due);
         let regular = last.saturating_add(self.every);
-        missed.min().map_or(regular, |due| due.min(regular))
+        // A retry stays overdue if the round didn't reach the peer, such as beyond the depth limit.
+        missed.filter(|due| *due > last).min().map_or(regular, |due| due.min(regular))
     }
 
     /// Returns a peer's next polling interval. Seeds are queried in each round, because they reveal

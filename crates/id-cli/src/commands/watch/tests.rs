@@ -7,11 +7,11 @@ use std::{
 
 use id_client::{
     Crawler, Depth, FailKind, Limits,
-    id_proto::Network,
+    id_proto::{Network, PeerState},
     memory::{Behaviour, MemoryNetwork},
 };
 
-use id_render::{Document, Extras, Header, samples};
+use id_render::{Absence, Document, Extras, Header, samples};
 
 use super::{
     rounds::Rounds,
@@ -25,6 +25,7 @@ const EVERY: Duration = Duration::from_secs(30);
 /// A watch from peer 0, with its virtual clock.
 struct Watcher {
     rounds: Rounds,
+    every: Duration,
     now: Duration,
     limits: Limits,
 }
@@ -37,12 +38,21 @@ struct Seen {
 
 impl Watcher {
     fn new(network: &MemoryNetwork) -> Self {
+        Self::every(EVERY, network)
+    }
+
+    fn every(every: Duration, network: &MemoryNetwork) -> Self {
         let limits = Limits { max_depth: Depth::Unlimited, ..Limits::default() };
-        Self { rounds: Rounds::new(EVERY, [network.id(0)]), now: Duration::ZERO, limits }
+        Self { rounds: Rounds::new(every, [network.id(0)]), every, now: Duration::ZERO, limits }
     }
 
     /// Runs a round, and advances the clock to the next one.
     async fn round(&mut self, network: &MemoryNetwork) -> Seen {
+        self.round_with(network, None).await
+    }
+
+    /// Runs a round at whose end peer 0 may report its `gone` peers.
+    async fn round_with(&mut self, network: &MemoryNetwork, gone: Option<&[usize]>) -> Seen {
         let n_before = network.asked().len();
         let past = self.rounds.begin(self.now);
         let crawler = Crawler::with_transport(network.clone()).seeds([network.addr(0)]);
@@ -51,17 +61,26 @@ impl Watcher {
         while let Some(event) = crawl.next().await {
             self.rounds.on_event(&event, |peer| crawl.take_answer(peer));
         }
+        let mut news = gone.map(|gone| self.report(network, gone)).unwrap_or_default();
         let report = crawl.finish().await;
         let header = Header::new(TOOL, &Network::public(), SystemTime::UNIX_EPOCH);
         let document = Document::of_crawl(header, &report);
-        let news =
+        let last =
             self.rounds.end(&report, (&document, &Extras::of_crawl(&report)), reached(&report));
-        self.now = self.rounds.next();
+        news.extend(last.iter().map(|news| short(network, news)));
+        let began = std::mem::replace(&mut self.now, self.rounds.next());
+        assert!(self.now >= began + RETRY_AFTER.min(self.every), "the next round is too early");
         let asked = network.asked().split_off(n_before);
-        Seen {
-            news: news.iter().map(|news| short(network, news)).collect(),
-            asked: asked.iter().map(|id| network.index_of(id).unwrap()).collect(),
+        Seen { news, asked: asked.iter().map(|id| network.index_of(id).unwrap()).collect() }
+    }
+
+    /// Takes the `gone` peers of peer 0.
+    fn report(&mut self, network: &MemoryNetwork, gone: &[usize]) -> Vec<String> {
+        let (mut absence, now) = (Absence::default(), SystemTime::UNIX_EPOCH);
+        for peer in gone {
+            absence.add(network.announcement(*peer), PeerState::Lost, Duration::ZERO, now);
         }
+        self.rounds.on_gone(&absence).iter().map(|news| short(network, news)).collect()
     }
 }
 
@@ -116,8 +135,7 @@ async fn interval_grows_up_to_its_limit() {
 #[tokio::test]
 async fn huge_interval_does_not_overflow() {
     let network = MemoryNetwork::star(3);
-    let mut watcher = Watcher::new(&network);
-    watcher.rounds = Rounds::new(Duration::MAX, [network.id(0)]);
+    let mut watcher = Watcher::every(Duration::MAX, &network);
     watcher.now = Duration::from_secs(1);
     watcher.round(&network).await;
     assert_eq!(watcher.now, Duration::MAX);
@@ -177,6 +195,65 @@ async fn unlisted_peer_is_removed_despite_cache() {
         news.extend(watcher.round(&left).await.news);
     }
     assert_eq!(news, ["~2 depth", "-2 refused"]);
+}
+
+/// When `watch` learns of a change of the gone peers of its start node.
+#[derive(Debug, Clone, Copy)]
+enum Told {
+    /// The node is on another machine.
+    Never,
+    BetweenRounds,
+    DuringRound,
+}
+
+#[tokio::test]
+async fn crashed_peer_goes_once_and_returns_once() {
+    for told in [Told::Never, Told::BetweenRounds, Told::DuringRound] {
+        for (every, depth) in
+            [(EVERY, Depth::Hops(1)), (EVERY, Depth::Unlimited), (RETRY_AFTER / 2, Depth::Hops(1))]
+        {
+            for n_rounds in (0..24).map(|i| [[1, 6, 13, 21][i / 6], i % 3, [0, 2][i % 2]]) {
+                let mut watcher = Watcher::every(every, &mesh(3));
+                watcher.limits.max_depth = depth;
+                let news = crash(watcher, told, n_rounds).await;
+                assert_eq!(news, [["-2"], ["+2"]], "{:?}", (told, every, depth, n_rounds));
+            }
+        }
+    }
+}
+
+/// Returns three peers, of which the first `n` list each other.
+fn mesh(n: usize) -> MemoryNetwork {
+    MemoryNetwork::new(3, (0..n * n).map(move |i| (i / n, i % n)))
+}
+
+/// Peer 2 runs, is dead but listed, and is lost, each for a number of rounds. Then it is forgotten,
+/// and later restarts. Returns the additions and removals before and after the restart.
+async fn crash(mut watcher: Watcher, told: Told, n_rounds: [usize; 3]) -> [Vec<String>; 2] {
+    let all = mesh(3);
+    let (dead, dropped) =
+        (mesh(3).with(2, Behaviour::Refuses), mesh(2).with(2, Behaviour::Refuses));
+    let mut network = &all;
+    let mut news = Vec::new();
+    for (next, gone, n_rounds) in [
+        (&all, None, n_rounds[0]),
+        (&dead, None, n_rounds[1]),
+        (&dropped, Some(&[2][..]), n_rounds[2]),
+        (&dropped, Some(&[]), 12),
+    ] {
+        news.extend(match (told, gone) {
+            (Told::Never, _) | (_, None) => Vec::new(),
+            (Told::BetweenRounds, Some(gone)) => watcher.report(network, gone),
+            (Told::DuringRound, gone) => watcher.round_with(network, gone).await.news,
+        });
+        network = next;
+        for _ in 0..n_rounds {
+            news.extend(watcher.round(network).await.news);
+        }
+    }
+    [news, watcher.round(&all).await.news].map(|news| {
+        news.iter().filter(|it| it.starts_with(['+', '-'])).map(|it| it[..2].to_owned()).collect()
+    })
 }
 
 #[tokio::test]

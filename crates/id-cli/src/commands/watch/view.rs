@@ -12,8 +12,11 @@ pub(super) struct View {
     peers: Option<BTreeMap<String, Peer>>,
     /// Peers that stopped responding but are still listed. Disjoint from `peers`.
     gone: BTreeSet<String>,
-    /// The gone peers of the first seed. Cached responses may still list them.
+    /// The gone peers of the first seed. Other nodes may still list them.
     absent: BTreeSet<String>,
+    /// The peers that have entered or left `absent` since the round began, and are not in `peers`.
+    /// The round's responses may predate that.
+    outdated: BTreeSet<String>,
 }
 
 /// The completeness of a round.
@@ -26,10 +29,24 @@ pub(super) enum Extent {
 }
 
 impl View {
+    /// Returns whether a round has been merged.
+    pub(super) fn has_baseline(&self) -> bool {
+        self.peers.is_some()
+    }
+
+    /// Begins a round, and returns the peers about which the earlier responses may be outdated.
+    pub(super) fn take_outdated(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.outdated)
+    }
+
     /// Replaces the absent peers, and removes and returns the new ones.
     pub(super) fn on_absent(&mut self, absent: BTreeSet<String>) -> Vec<Peer> {
+        let Some(peers) = &mut self.peers else { return Vec::new() };
         let before = std::mem::replace(&mut self.absent, absent);
-        self.absent.difference(&before).filter_map(|id| self.peers.as_mut()?.remove(id)).collect()
+        let went = self.absent.difference(&before).filter_map(|id| peers.remove(id)).collect();
+        let changed = self.absent.symmetric_difference(&before);
+        self.outdated.extend(changed.filter(|id| !peers.contains_key(*id)).cloned());
+        went
     }
 
     /// Merges a round, and returns its changes. A previously responsive peer that is `failed` is
@@ -51,7 +68,9 @@ impl View {
             let answered = |before: &Peer| before.status == Status::Answered.as_str();
             let was_up = before.get(&id).is_some_and(answered) || self.gone.contains(&id);
             match peer.status {
+                _ if self.outdated.contains(&id) => continue,
                 Status::Failed | Status::NotAsked if self.absent.contains(&id) => continue,
+                Status::NotAsked if self.gone.contains(&id) => gone.insert(id),
                 Status::Failed if was_up && !extras.is_present(peer) => gone.insert(id),
                 _ => {
                     // Tags that could not be fetched in this round have not been removed.
