@@ -28,8 +28,6 @@ use crate::{
 const OBSERVER: usize = 2;
 const DATABASE: usize = 3;
 const LIBRARY: usize = 4;
-/// The flags of an invitation for ephemeral members.
-const LEASED: &[&str] = &["--reusable", "--lease", "10s"];
 
 struct Situation {
     name: &'static str,
@@ -199,7 +197,9 @@ const SITUATIONS: &[Situation] = &[
     Situation {
         name: "truth-self-expired",
         shows: "the observer is suspended for longer than its lease and its invitation last",
-        prepare: |world| office(world, &[OBSERVER, LIBRARY], &["--expires", "20s"]),
+        prepare: |world| {
+            office(world, &[OBSERVER, LIBRARY], &["--lease", "10s", "--expires", "20s"])
+        },
         happen: |world| {
             signal(Signal::SIGSTOP, &[world.pid(OBSERVER)?])?;
             world.freeze("library", true)?;
@@ -239,8 +239,10 @@ const SITUATIONS: &[Situation] = &[
     },
     Situation {
         name: "truth-lease-ends",
-        shows: "the database is ephemeral, crashes, and its lease ends",
-        prepare: |world| office(world, &[DATABASE], &[]),
+        shows: "the database is ephemeral, is lost, and then its lease ends",
+        // As little as half of the lease remains at the crash. That must outlast the detection, of
+        // about 5 s: a peer whose lease has ended is forgotten before `watch` can ask for its state.
+        prepare: |world| office(world, &[DATABASE], &["--lease", "30s"]),
         happen: crash,
         expected: Readings { explain: "unknown", ..EXCUSED },
     },
@@ -307,13 +309,14 @@ fn flags(host: usize) -> Vec<&'static str> {
     [own, &["--no-relay", "--http", "0.0.0.0:9479"]].concat()
 }
 
-/// Starts all four hosts. The `ephemeral` ones get a lease, by an invitation with `more` flags.
-fn office(world: &mut World, ephemeral: &[usize], more: &[&str]) -> Result<Vec<Program>> {
+/// Starts all four hosts. The `ephemeral` ones get a reusable invitation with these `terms`.
+fn office(world: &mut World, ephemeral: &[usize], terms: &[&str]) -> Result<Vec<Program>> {
+    let reusable = [&["--reusable"], terms].concat();
     world.start(1, &[&["init", "office"], &flags(1)[..]].concat())?;
     for host in [DATABASE, OBSERVER, LIBRARY] {
         let name = format!("n{host:02}");
-        let lease = if ephemeral.contains(&host) { [LEASED, more].concat() } else { Vec::new() };
-        let invitation = invitation(world, 1, &[&["--name", &name], &lease[..]].concat())?;
+        let lease = if ephemeral.contains(&host) { &reusable[..] } else { &[] };
+        let invitation = invitation(world, 1, &[&["--name", &name], lease].concat())?;
         match host {
             LIBRARY => {
                 let bind = format!("{}:{NODE_PORT}", addr(host));
