@@ -15,7 +15,7 @@ use id_system::{
     bindings::{js, python::Package},
     standalone,
 };
-use id_testbed::project::{Project, pass};
+use id_testbed::project::Project;
 
 pub use self::release::RELEASES;
 use self::{
@@ -79,7 +79,7 @@ pub fn check_clients(project: &Project, commit: &'static str) -> Result<()> {
     if release.has("id-ffi") {
         let package = Package::assembled(project).with_sources(release.package("id-ffi"));
         let script = project.root.join("testing/compat/src/python_api.py");
-        pass(&mut package.python([script, release.package("id-ffi")]))?;
+        package.run_tests([script, release.package("id-ffi")])?;
         package.run_examples(&examples)?;
     }
     if release.has("id-js") {

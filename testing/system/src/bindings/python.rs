@@ -30,14 +30,12 @@ pub fn check_types(project: &Project) -> Result<()> {
 
 /// Runs the package's tests and examples.
 pub fn check(project: &Project) -> Result<()> {
-    const DISCOVER: [&str; 4] = ["-m", "unittest", "discover", "--start-directory"];
     let package = Package::assembled(project);
     let tests = package.sources.join("tests");
-    pass(package.python(DISCOVER).arg(&tests))?;
-    isolated(Path::new("python3"), |python| {
-        python.args(DISCOVER).arg(&tests).args(["--pattern", "isolated_*.py"]);
-        python.envs(package.environment());
-    })?;
+    for pattern in ["test*.py", "isolated_*.py"] {
+        let options = ["-m", "unittest", "discover", "--pattern", pattern, "--start-directory"];
+        package.run_tests(options.map(OsStr::new).into_iter().chain([tests.as_os_str()]))?;
+    }
     package.run_examples(&project.target_dir().join("debug/examples"))
 }
 
@@ -119,6 +117,13 @@ impl Package {
     /// Takes tests and examples from another copy of the crate, such as a release's.
     pub fn with_sources(self, sources: PathBuf) -> Self {
         Self { sources, ..self }
+    }
+
+    /// Runs Python in a network namespace, where no other test can take the port of a killed node.
+    pub fn run_tests(&self, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<()> {
+        isolated(Path::new("python3"), |python| {
+            python.args(args).envs(self.environment());
+        })
     }
 
     /// Runs the Python examples with their Rust counterparts in `programs`, in a network namespace.
