@@ -81,7 +81,7 @@ pub mod advanced {
             MIN_ASKED_ALONE, Named, Past, RejectReason, StopReason, Summary, Told, Use, View,
         },
         endpoints::{Endpoints, MAX_DIALLED},
-        misdial::{connect, is_misdialled},
+        misdial::{connect, connect_watched, is_misdialled},
         quic::{
             compatible_crypto_provider, crypto_provider, for_questions, limited_transport,
             transport_config,

@@ -5,7 +5,7 @@
 //! so a nearby wrong node fails every dial, and iroh has no way to forget its address. The dial is
 //! therefore repeated with the intended node's id among its ALPNs, which all other nodes ignore.
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
 use iroh::{
     Endpoint, EndpointAddr, PublicKey,
@@ -23,6 +23,9 @@ const ID_LEN: usize = 4;
 /// Timeout of the second dial, after which the first error is reported. Origin: three lost packets,
 /// or a first connection to a relay.
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for [`connect_watched`]. Origin: four times the default time to detect a crash, and less
+/// than QUIC's timeout, whose error would not name the cause.
+const WATCHED_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Connects like [`Endpoint::connect_with_opts`], but redials if another node responds first at one
 /// of the peer's addresses. The redial omits the additional ALPNs of `options`.
@@ -45,6 +48,36 @@ pub async fn connect(
     }
 }
 
+/// Like [`connect`], for a caller that cancels the dial when the peer is lost.
+///
+/// Another node may have taken the address of a peer that has crashed. Its response counts as silence,
+/// even at the peer's only address, so that the caller reports the loss and not that node's refusal.
+///
+/// # Errors
+///
+/// Fails if the peer is unreachable, or does not serve `alpn`. A node that neither serves `alpn` nor
+/// applies [`is_misdialled`] cannot be told from the peer.
+pub async fn connect_watched(
+    endpoint: &Endpoint,
+    peer: EndpointAddr,
+    alpn: &[u8],
+) -> Result<Connection, ConnectError> {
+    let (id, peer) = (peer.id, crate::hubs::dialable(endpoint, peer));
+    let error = match endpoint.connect_with_opts(peer, alpn, ConnectOptions::new()).await?.await {
+        Err(error) if is_tls_failure(&error) => error,
+        result => return Ok(result?),
+    };
+    let dial = async {
+        match dial_with_hint(endpoint, id, alpn, ConnectOptions::new()).await {
+            Err(ConnectError::Connecting { source, .. }) if has_other_key(&source) => {
+                pending().await
+            }
+            result => result,
+        }
+    };
+    clock::timeout(WATCHED_TIMEOUT, dial).await.unwrap_or_else(|_| Err(error.into()))
+}
+
 /// Repeats a dial that failed with `error`, if a wrong node may be the cause.
 pub(crate) async fn redial(
     endpoint: &Endpoint,
@@ -58,9 +91,18 @@ pub(crate) async fn redial(
     {
         return Err(error.into());
     }
-    let options = options.with_additional_alpns(vec![hint(&peer)]);
-    let dial = async { Ok(endpoint.connect_with_opts(peer, alpn, options).await?.await?) };
+    let dial = dial_with_hint(endpoint, peer, alpn, options);
     clock::timeout(REDIAL_TIMEOUT, dial).await.unwrap_or_else(|_| Err(error.into()))
+}
+
+async fn dial_with_hint(
+    endpoint: &Endpoint,
+    peer: PublicKey,
+    alpn: &[u8],
+    options: ConnectOptions,
+) -> Result<Connection, ConnectError> {
+    let options = options.with_additional_alpns(vec![hint(&peer)]);
+    Ok(endpoint.connect_with_opts(peer, alpn, options).await?.await?)
 }
 
 /// Returns whether a connection attempt names a node other than `me`. Such an attempt must be
@@ -86,4 +128,13 @@ fn is_tls_failure(error: &ConnectingError) -> bool {
         _ => return false,
     };
     TLS_ALERTS.contains(&u64::from(code))
+}
+
+/// Returns whether the TLS alert was our own, which means that the responder did not prove the key.
+fn has_other_key(error: &ConnectingError) -> bool {
+    let is_local = matches!(
+        error,
+        ConnectingError::ConnectionError { source: ConnectionError::TransportError(_), .. }
+    );
+    is_local && is_tls_failure(error)
 }

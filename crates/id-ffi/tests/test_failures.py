@@ -22,6 +22,17 @@ class Tests(Case):
                 self.assertRaises(PeerLost, ash.connect, peer, ECHO)
             self.assertRaises(ConnectionClosed, recv.read)
 
+    def test_peer_is_lost_although_another_node_has_its_address(self) -> None:
+        # A successor that serves the protocol shows its key. Another refuses the protocol first.
+        for members_only, protocols in ((True, [ECHO]), (False, [])):
+            ash, bind = self.start(members_only=members_only), f"127.0.0.1:{free_port()}"
+            worker = self.script(f"node = start(name='worker', protocols={ECHO!r}, bind={bind!r}); input()", ash.ticket)
+            peer = ash.find(name="worker")
+            worker.kill()
+            self.start(bind=bind, protocols=protocols)
+            for _ in ("listed", "gone"):
+                self.assertRaises(PeerLost, ash.connect, peer, ECHO)
+
     def test_readme_server_outlives_interrupted_clients(self) -> None:
         ash = self.start("my program", secret="known only to its users")
         [code] = [block for block in readme_blocks() if ".accept()" in block]

@@ -8,18 +8,13 @@ use id_proto::{
 };
 use iroh::{
     Endpoint,
-    endpoint::{ConnectError, ConnectOptions, Connection, ConnectionError},
+    endpoint::{ConnectError, Connection, ConnectionError},
     protocol::{IncomingFilter, ProtocolHandler, RouterBuilder},
 };
 use iroh_gossip::TopicId;
 use tokio::time::Instant;
 
-use super::{
-    builder::Builder,
-    find::find,
-    invitation::Invitation,
-    loss::{self, unless_lost},
-};
+use super::{builder::Builder, find::find, invitation::Invitation, loss};
 use crate::{
     core::{AccessList, Peer, RegisterError, standing::Standing},
     gossip::{Audience, GossipError, GossipTopic},
@@ -226,10 +221,8 @@ impl Discovery {
         let (endpoint, gate) = (self.endpoint().clone(), self.0.gate.clone());
         let (peer, alpn, views): (EndpointAddr, _, _) = (peer.into(), alpn.to_vec(), self.watch());
         async move {
-            let (id, dial) =
-                (peer.id, id_client::connect(&endpoint, peer, &alpn, ConnectOptions::new()));
-            let connection =
-                unless_lost(views, id, dial).await.ok_or(ConnectMemberError::Lost)??;
+            let connected = loss::connect_unless_lost(views, &endpoint, peer, &alpn).await;
+            let connection = connected.ok_or(ConnectMemberError::Lost)??;
             gate.admit(&connection).await.then_some(connection).ok_or(ConnectMemberError::NotMember)
         }
     }
@@ -258,9 +251,7 @@ impl Discovery {
         peer: EndpointAddr,
         alpn: &[u8],
     ) -> Option<Result<Connection, ConnectError>> {
-        let (id, dial) =
-            (peer.id, id_client::connect(self.endpoint(), peer, alpn, ConnectOptions::new()));
-        unless_lost(self.watch(), id, dial).await
+        loss::connect_unless_lost(self.watch(), self.endpoint(), peer, alpn).await
     }
 
     /// Closes `connection` with [`PEER_LOST`](crate::PEER_LOST) when its peer is lost, so that

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
-use iroh::endpoint::{Connection, VarInt};
+use iroh::{
+    Endpoint, EndpointAddr,
+    endpoint::{ConnectError, ConnectOptions, Connection, VarInt},
+};
 use tokio::{sync::watch, time::sleep};
 
 use crate::core::View;
@@ -39,17 +42,29 @@ async fn stays_gone(mut views: Views, peer: PublicKey) -> Option<()> {
     }
 }
 
-/// Runs a dial of `peer`. Returns `None` if the peer is lost first.
-pub(super) async fn unless_lost<T>(
+/// Connects to `peer`. Returns `None` if the peer is lost first.
+pub(super) async fn connect_unless_lost(
     views: Views,
-    peer: PublicKey,
-    dial: impl Future<Output = T>,
-) -> Option<T> {
+    endpoint: &Endpoint,
+    peer: EndpointAddr,
+    alpn: &[u8],
+) -> Option<Result<Connection, ConnectError>> {
+    let id = peer.id;
+    let is_known = {
+        let view = views.borrow();
+        view.entry(&id).is_some() || view.gone_entry(&id).is_some()
+    };
+    let dial = async {
+        match is_known {
+            true => id_client::advanced::connect_watched(endpoint, peer, alpn).await,
+            false => id_client::connect(endpoint, peer, alpn, ConnectOptions::new()).await,
+        }
+    };
     tokio::select! {
         biased;
         result = dial => Some(result),
-        Some(()) = lost(views.clone(), peer) => None,
-        Some(()) = stays_gone(views, peer) => None,
+        Some(()) = lost(views.clone(), id) => None,
+        Some(()) = stays_gone(views, id) => None,
     }
 }
 

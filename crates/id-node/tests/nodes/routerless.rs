@@ -1,5 +1,6 @@
 //! Applications without an iroh router.
 
+use id_discovery::ConnectMemberError;
 use id_node::{
     Connections, Discovery, PeerEvent, RegisterError,
     id_client::{Client, FailKind, connect, id_proto::Network},
@@ -75,6 +76,38 @@ async fn dropped_discovery_is_reported_as_lost() {
         let (dialled, accepted) =
             awaited("a connection", async { tokio::join!(dialled, connections.next()) }).await;
         assert!(dialled.is_ok() && accepted.is_some());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn peer_is_lost_although_a_plain_endpoint_has_its_address() {
+    lab(async |lab| {
+        let network = private("greetings");
+        let (ash, _connections) = program(lab, &network, &[]).await;
+        let (birch, _others) = program(lab, &network, &[&ash]).await;
+        let peer = awaited("birch is found", ash.find(|peer| peer.id == birch.id())).await;
+        // Unlike a node, it also responds to a dial that names another target.
+        let plain = lab.endpoint().await;
+        plain.set_alpns(vec![GREET.to_vec()]);
+        let taken = EndpointAddr::from_parts(peer.id, plain.addr().addrs);
+        birch.endpoint().close().await;
+        drop(birch);
+        let responses = async {
+            while let Some(incoming) = plain.accept().await {
+                assert!(incoming.await.is_err());
+            }
+        };
+        let dials = async {
+            for state in ["listed", "gone"] {
+                let dialled = ash.connect_member(taken.clone(), GREET).await;
+                assert!(matches!(dialled, Err(ConnectMemberError::Lost)), "{state}: {dialled:?}");
+            }
+        };
+        tokio::select! {
+            () = awaited("the dials", dials) => {}
+            () = responses => panic!("the endpoint is closed"),
+        }
     })
     .await;
 }
