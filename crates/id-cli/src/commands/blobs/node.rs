@@ -8,7 +8,7 @@ use std::{
 use anyhow::Result;
 use futures::{FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt, future::ready, stream};
 use id_client::{
-    AskError, Client, FailKind, Hubs, PathKind, Session,
+    AskError, Client, FailKind, Hubs, Session,
     id_proto::{
         BlobHash, BlobKey, BlobName, FileMode, IfTaken, NameChange, NamedBlob, NamedFile, Network,
         iroh_base::{EndpointAddr, PublicKey},
@@ -63,13 +63,16 @@ impl BlobNode {
             let connecting = client.connect(node.clone());
             async move { connecting.await.map(|session| (session, node)) }
         };
-        let (session, addr) = ask_first(nodes, reached).await?;
-        if let Some(hubs) = Hubs::of(&endpoint).filter(|_| session.route().path != PathKind::Direct)
-        {
-            // The transfer starts on the hub, and moves to a direct path if the NATs allow one.
+        let local = ask.relay.hubs.as_ref().and_then(|it| it.local);
+        let is_remote = nodes.iter().any(|it| Some(it.id) != local);
+        if let Some(hubs) = Hubs::of(&endpoint).filter(|_| is_remote) {
+            // A direct path through NATs needs our outer address. The request for it takes fewer round
+            // trips than a dial through a hub, and must end first: iroh 1.4 never offers an address
+            // that is added just as the peer's addresses arrive.
             let endpoint = endpoint.clone();
             tokio::spawn(async move { hubs.observe(&endpoint).await });
         }
+        let (session, addr) = ask_first(nodes, reached).await?;
         let peer = Peer::new(endpoint, addr, ask.timeout);
         Ok(Self { peer, client, session: Mutex::new(session), me })
     }
