@@ -89,22 +89,32 @@ fn generate(seed: u64) -> [Script; 2] {
     scripts
 }
 
-async fn play(script: &Script, mut socket: TcpStream, data: &[u8]) -> Observation {
-    let (peer_finished, (mut input, mut output)) = (SetOnce::new(), socket.split());
+/// Runs one end. The two cells are set once this end, and its peer, have stopped reading.
+async fn play(
+    script: &Script,
+    mut socket: TcpStream,
+    data: &[u8],
+    [has_read, peer_has_read]: [&SetOnce<()>; 2],
+) -> Observation {
+    let (mut input, mut output) = socket.split();
     let read = async {
         let result = read(script, &mut input, data).await;
-        peer_finished.set(()).unwrap();
+        has_read.set(()).unwrap();
         result
     };
     let write = async {
         if script.responds {
-            peer_finished.wait().await;
+            has_read.wait().await;
         }
         write(script, &mut output, data).await
     };
     let ((n_read, read), written) = tokio::join!(read, write);
     if let Some(Abort { is_implicit, .. }) = script.abort {
         read.and(written).unwrap();
+        // A reset discards an unsent FIN, so even a direct connection could end either way.
+        if script.half_closes {
+            peer_has_read.wait().await;
+        }
         match is_implicit {
             true => assert_eq!(socket.peek(&mut [0]).await.unwrap(), 1),
             false => SockRef::from(&socket).set_linger(Some(Duration::ZERO)).unwrap(),
@@ -172,8 +182,10 @@ async fn compare(seeds: Range<u64>) {
         let run = async |seed, addr| {
             let ([one, other], [client, server]) =
                 (generate(seed), pair(addr, &*backend.lock().await).await);
-            let both =
-                async { tokio::join!(play(&one, client, &data), play(&other, server, &data)) };
+            let [a, b] = &[SetOnce::new(), SetOnce::new()];
+            let both = async {
+                tokio::join!(play(&one, client, &data, [a, b]), play(&other, server, &data, [b, a]))
+            };
             awaited(&format!("seed {seed}"), both).await
         };
         let check = async |seed| {
