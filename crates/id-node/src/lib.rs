@@ -11,6 +11,9 @@
 
 #[cfg(feature = "settings")]
 pub mod config_file;
+#[cfg(feature = "settings")]
+#[doc(hidden)]
+pub mod duration;
 pub mod endpoint;
 #[cfg(feature = "http")]
 pub mod http;
