@@ -23,7 +23,10 @@ use id_proto::{
 };
 
 use self::state::State;
-pub(crate) use self::{changes::JoinRefusal, names::ReservedNames};
+pub(crate) use self::{
+    changes::JoinRefusal,
+    names::{ReservedNames, with_id},
+};
 pub use self::{
     changes::RosterRefusal,
     names::name_key,
@@ -187,10 +190,11 @@ impl Roster {
     }
 
     /// Returns the name by which access rules may denote a member: its name, unless it has chosen
-    /// one that reads as another node's id.
+    /// one that reads as another node's id, or that an open invitation holds for another machine.
     pub fn unambiguous_name(&self, node: &PublicKey, now: u64) -> Option<&str> {
         let member = self.member(node, now).filter(|_| !self.0.state.lookalikes.contains(node));
-        member?.name.as_deref()
+        let held_until = self.0.state.held_names.get(node);
+        member?.name.as_deref().filter(|_| held_until.is_none_or(|expires| now > *expires))
     }
 
     /// Returns the key of the invitation by which a member joined, also if it was renamed since.

@@ -8,7 +8,7 @@ use id_proto::{
     roster::{Admission, RecordAction, RosterChange, SignedRecord},
 };
 
-use super::{InviteState, Roster, name_key, retention};
+use super::{Invite, InviteState, Roster, name_key, retention};
 
 /// The size above which only removals are added. Origin: a quarter holds 30,000 revocations.
 const MAX_GROWTH: usize = MAX_ROSTER_LEN / 4 * 3;
@@ -68,6 +68,8 @@ pub(crate) enum JoinRefusal {
     Clock,
     #[error("the roster is full")]
     Full,
+    #[error("this machine's name is reserved for another: join with another name")]
+    NameTaken,
 }
 
 impl Roster {
@@ -254,7 +256,7 @@ impl Roster {
     /// Adds the join of a node that is not a member yet. Other members accept the record without
     /// these checks, because they cannot know when it was made.
     pub(crate) fn sponsor(&mut self, record: SignedRecord, now: u64) -> Result<(), JoinRefusal> {
-        let RecordAction::Join { voucher, .. } = &record.action else {
+        let RecordAction::Join { voucher, name } = &record.action else {
             return Err(JoinRefusal::Unknown);
         };
         let node = record.author;
@@ -282,8 +284,23 @@ impl Roster {
         if self.is_full() {
             return Err(JoinRefusal::Full);
         }
+        let is_self_named = invite.name.is_none() && invite.lease_secs.is_none();
+        if is_self_named && name.as_ref().is_some_and(|it| self.would_take(it, invite, now)) {
+            return Err(JoinRefusal::NameTaken);
+        }
         self.merge(vec![record], now);
         Ok(())
+    }
+
+    /// Returns whether a machine that calls itself `name` would get that name by `invite`, although an
+    /// open invitation or a member has it. Among members that have chosen one name, the older invitation
+    /// wins.
+    fn would_take(&self, name: &str, invite: &Invite, now: u64) -> bool {
+        let Some(holder) = self.holder_of(name, now) else { return false };
+        self.member(&holder, now).is_none_or(|member| {
+            let own = member.invitation.and_then(|key| self.invitations().get(&key));
+            own.is_some_and(|it| it.name.is_none() && it.created >= invite.created)
+        })
     }
 
     /// Returns when an ephemeral member should renew its lease: after half of it. A lapsed lease is

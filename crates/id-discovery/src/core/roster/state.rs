@@ -151,6 +151,9 @@ pub(super) struct State {
     pub(super) joined_at: BTreeMap<PublicKey, u64>,
     /// The members that have chosen the start of another node's id as their name.
     pub(super) lookalikes: BTreeSet<PublicKey>,
+    /// The members that have chosen the name of an unused invitation, each with the Unix time at which
+    /// that expires. They keep the name, because earlier releases assign it to them too.
+    pub(super) held_names: BTreeMap<PublicKey, u64>,
     pub(super) exclusions: BTreeSet<PublicKey>,
     pub(super) next_expiry: Option<u64>,
 }
@@ -168,6 +171,7 @@ impl State {
             first_invitations: BTreeMap::new(),
             joined_at: BTreeMap::new(),
             lookalikes: BTreeSet::new(),
+            held_names: BTreeMap::new(),
             exclusions: BTreeSet::new(),
             next_expiry: None,
         };
@@ -184,6 +188,7 @@ impl State {
         state.add_operators(records[&origin.id.0].time);
         state.remove_revoked();
         state.assign_names(&self_named);
+        state.find_held_names(&self_named);
         state.lookalikes = self_named.into_iter().filter(|it| state.is_lookalike(it)).collect();
         by_time.iter().for_each(|it| state.add_dispute(it));
         state.exclusions = state.exclusions();
@@ -298,6 +303,19 @@ impl State {
             self.members.entry(node).and_modify(|it| it.name = Some(name));
         }
         self.names = names;
+    }
+
+    fn find_held_names(&mut self, self_named: &BTreeSet<PublicKey>) {
+        let is_unused = |it: &&Invite| it.state(it.expires) == InviteState::Open;
+        let unused =
+            self.invitations.values().filter(|it| it.lease_secs.is_none()).filter(is_unused);
+        for invite in unused {
+            let owner = invite.name.as_deref().and_then(|name| self.names.owner(name));
+            if let Some(node) = owner.filter(|it| self_named.contains(*it)) {
+                let until = self.held_names.entry(*node).or_default();
+                *until = invite.expires.max(*until);
+            }
+        }
     }
 
     fn is_lookalike(&self, node: &PublicKey) -> bool {

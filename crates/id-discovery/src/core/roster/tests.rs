@@ -328,3 +328,50 @@ fn lapsed_lease_is_renewed_only_while_its_invitation_is_open() {
         assert_eq!(roster.member(&id(9), now).is_some(), is_renewed);
     }
 }
+
+/// Each history has three machines with unnamed invitations that all call themselves `db`, and one
+/// invitation with that name. A release before 0.1.4 sponsors some of the joins.
+#[test]
+fn name_in_a_rule_never_moves_to_a_guest() {
+    for seed in 0..200 {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let (mut roster, mut steps) = (office(), [5, 5, 6, 6, 7, 7, 8, 8]);
+        steps.shuffle(&mut rng);
+        let (mut meant, has_old_sponsor) = (None, seed % 2 == 0);
+        for (now, node) in (NOW..).zip(steps) {
+            let (invitation, is_named) = (node + 50, node == 5);
+            if !roster.invitations().contains_key(&id(invitation)) {
+                let change = invite(invitation, is_named.then_some("DB"), None);
+                if roster.apply(&change, &key(1), now).is_ok() && is_named {
+                    meant = Some(node);
+                }
+                continue;
+            }
+            let record = join_record(&roster, invitation, node, "db", now);
+            let is_invited = meant == Some(5);
+            if has_old_sponsor && is_invited {
+                roster.merge(vec![record], now);
+            } else if roster.sponsor(record, now) == Err(JoinRefusal::NameTaken) {
+                let other = join_record(&roster, invitation, node, &with_id("db", &id(node)), now);
+                roster.sponsor(other, now).unwrap();
+            }
+            let is_db = |node: &u8| {
+                roster.unambiguous_name(&id(*node), now).is_some_and(|it| name_key(it) == "db")
+            };
+            let denoted = (5..=8).find(is_db);
+            meant = meant.or(denoted);
+            let has_joined = |node: &u8| roster.member(&id(*node), now).is_some();
+            assert_eq!(denoted, meant.filter(has_joined), "seed {seed}: {steps:?}");
+        }
+    }
+}
+
+/// Earlier releases assign the name to that member, and refuse announcements with any other owner.
+#[test]
+fn member_keeps_a_name_that_an_open_invitation_holds() {
+    let mut roster = after(&office(), 1, &invite(50, Some("db"), None));
+    roster = after(&roster, 1, &invite(51, None, None));
+    roster.merge(vec![join_record(&roster, 51, 5, "db", NOW)], NOW);
+    assert_eq!((name(&roster, 5), roster.unambiguous_name(&id(5), NOW)), ("db", None));
+    assert_eq!(after(&roster, 1, &revoke(50)).unambiguous_name(&id(5), NOW), Some("db"));
+}

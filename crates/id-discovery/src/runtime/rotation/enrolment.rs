@@ -7,7 +7,10 @@ use std::{
     collections::BTreeSet,
     panic::{RefUnwindSafe, UnwindSafe},
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -34,7 +37,7 @@ use super::{
 use crate::{
     core::{
         keyring::{ActiveNetworks, PersistedSecrets, Secrets, SigningKeys},
-        roster::{JoinRefusal, Roster},
+        roster::{JoinRefusal, Roster, with_id},
     },
     net::Clock,
     store::data_dir::{DataDir, DataDirError, KeptKeyring},
@@ -226,22 +229,30 @@ pub(super) async fn redeem(
     }
     let client = &Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
     let voucher = Voucher::sign(&invitation.key, invitation.roster, &endpoint.id());
-    let action = RecordAction::Join { voucher, name };
+    let is_name_taken = &AtomicBool::new(false);
     // Each request has a new timestamp, since the clock may be set meanwhile.
     let now = || Clock::start().now().unix;
     let sign = &|| {
-        SignedRecord::sign(
-            invitation.roster,
-            action.clone(),
-            now().as_secs(),
-            endpoint.secret_key(),
-        )
-        .map_err(|_| EnrolError::Name)
+        // The roster gives this form to the loser of a conflict too.
+        let name = match is_name_taken.load(Ordering::Relaxed) {
+            true => name.as_deref().map(|it| with_id(it, &endpoint.id())),
+            false => name.clone(),
+        };
+        let action = RecordAction::Join { voucher: voucher.clone(), name };
+        SignedRecord::sign(invitation.roster, action, now().as_secs(), endpoint.secret_key())
+            .map_err(|_| EnrolError::Name)
     };
     sign()?;
     let ask = |member: EndpointAddr| async move {
         let session = client.connect(member.clone()).await.map_err(failure)?;
-        let response = session.join_roster(&sign()?).await.map_err(failure)?;
+        let response = match session.join_roster(&sign()?).await {
+            Err(error) if error.message.contains(&JoinRefusal::NameTaken.to_string()) => {
+                is_name_taken.store(true, Ordering::Relaxed);
+                session.join_roster(&sign()?).await
+            }
+            response => response,
+        };
+        let response = response.map_err(failure)?;
         let secrets = accept(endpoint, dir.map(Arc::as_ref), invitation, response, now());
         Ok((member, secrets.ok_or_else(|| EnrolError::Unreachable("invalid roster".to_owned()))?))
     };
