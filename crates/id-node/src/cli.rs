@@ -10,6 +10,7 @@ pub(crate) mod hints;
 pub(crate) mod listeners;
 pub(crate) mod logging;
 pub(crate) mod owner;
+mod probe;
 pub(crate) mod reload;
 pub(crate) mod runtime_files;
 mod saved;
@@ -17,6 +18,7 @@ mod saved;
 pub(crate) mod service_manager;
 pub(crate) mod show;
 pub(crate) mod signals;
+pub(crate) mod startup;
 pub(crate) mod target;
 pub(crate) mod warnings;
 #[cfg(windows)]

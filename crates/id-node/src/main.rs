@@ -125,11 +125,22 @@ fn show(given: &Given, json: bool) -> ExitCode {
         let text = if json { report.to_json() } else { report.to_toml() };
         std::io::stdout().write_all(text.as_bytes()).context("can't print the settings")
     };
-    let of_machine = Report::is_of_machine(given).then(|| cli::target::for_config(given).ok());
-    let of_machine = of_machine.flatten();
-    match of_machine.as_ref().and_then(Report::running) {
-        Some(report) => exit_code(LogFormat::Text, print(report)),
-        None => with_settings(of_machine.as_ref().unwrap_or(given), |it| print(Report::new(it))),
+    let of_machine = Report::is_of_machine(given).then(|| cli::target::for_config(given));
+    let (of_machine, doubt) = match of_machine.transpose() {
+        Ok(given) => (given, None),
+        Err(error) => (None, Some(format!("these may not be the node's settings: {error}"))),
+    };
+    doubt.iter().for_each(|it| logging::note(&format!("warning: {it}")));
+    let Some((report, fault)) = of_machine.as_ref().and_then(Report::running) else {
+        let given = of_machine.as_ref().unwrap_or(given);
+        return with_settings(given, |it| print(Report::new(it).with_warning(doubt)));
+    };
+    match (print(report), fault) {
+        (Ok(()), Some(fault)) => {
+            logging::print_error(LogFormat::Text, &fault);
+            ExitCode::from(cli::EXIT_USAGE)
+        }
+        (printed, _) => exit_code(LogFormat::Text, printed),
     }
 }
 
@@ -155,10 +166,10 @@ fn run_tasks(settings: &Settings, logger: &Logger) -> Result<()> {
         None => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = builder.enable_all().build().context("can't start the runtime")?;
-    let outcome = runtime.block_on(run_node(settings, logger)).map_err(cli::hints::with_hint);
+    let outcome = runtime.block_on(run_node(settings, logger));
     // A system DNS lookup cannot be cancelled, and may take 30 s.
     runtime.shutdown_background();
-    outcome
+    outcome.map_err(|error| cli::hints::with_origin(error, &settings.layers))
 }
 
 async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
@@ -294,7 +305,7 @@ async fn serve_until_stopped(
     let announce = || {
         let files =
             dir.map(|dir| RuntimeFiles::create(dir, &node, http_addr, settings)).transpose()?;
-        print_startup(&node, http.as_ref(), settings).map(|()| files)
+        cli::startup::print(&node, http.as_ref(), settings).map(|()| files)
     };
     let mut files = match announce() {
         Ok(files) => files,
@@ -319,13 +330,15 @@ async fn serve_until_stopped(
             }
         }
     };
+    let reloader = Reloader::new(&node, &services, dir, logger, listening, settings.clone());
+    let reloads = reloader.watch();
     tokio::select! {
         _ = node.failed() => {}
         () = follow_networks => {}
         () = services.follow_tags(async |tags| node.set_tags(tags).await) => {}
         Some(()) = update_files => {}
-        () = handle_signals(&mut signals, Reloader::new(&node, &services, dir, logger, listening, settings.clone())) => {}
-        never = service_manager::watch(&node) => match never {},
+        () = handle_signals(&mut signals, reloader) => {}
+        never = service_manager::watch(&node, reloads) => match never {},
     }
     let supervisor = node.supervisor().clone();
     service_manager::stopping();
@@ -375,24 +388,4 @@ fn save_port(node: &Node, dir: &DataDir) {
     if let Some(Err(error)) = saved {
         tracing::warn!(%error, "can't save the UDP port: it will change at the next start");
     }
-}
-
-fn print_startup(node: &Node, http: Option<&HttpServer>, settings: &Settings) -> Result<()> {
-    let peers = match settings.gossip {
-        true => format!("gossip enabled (topic: {})", node.network().topic()),
-        false => "gossip disabled (--no-gossip)".to_owned(),
-    };
-    let http = match http {
-        Some(http) => format!("http://{}/peers", cli::listeners::local_addr(http.addr())),
-        None => "disabled (--http off)".to_owned(),
-    };
-    let (id, ticket) = (node.id(), node.ticket());
-    let network = cli::warnings::describe_network(node.network());
-    // A single write, because the reader may close the pipe after any line.
-    let lines = format!(
-        "node id: {id}\npeers: {peers}\nticket: {ticket}\nhttp: {http}\nnetwork: {network}\n"
-    );
-    let mut out = std::io::stdout().lock();
-    let printed = out.write_all(lines.as_bytes()).and_then(|()| out.flush());
-    printed.context("can't print the startup lines")
 }

@@ -11,6 +11,8 @@ mod args;
 mod change;
 mod enrolment;
 pub(crate) mod file;
+mod given;
+mod items;
 mod kinds;
 mod layer;
 mod layers;
@@ -18,11 +20,14 @@ pub mod live;
 pub(crate) mod log;
 mod network;
 mod options;
+mod owner;
+mod reapply;
 mod resolved;
 mod saved;
 mod service_list;
 mod table;
 mod tags;
+mod validated;
 
 use std::path::{Path, PathBuf};
 
@@ -35,14 +40,15 @@ use self::table::Setting;
 #[doc(hidden)]
 pub use self::{
     args::CLI_COMMANDS,
-    change::Change,
+    change::{Change, Changed},
     enrolment::{Enrolment, Join, Start},
     saved::Saved,
 };
 pub use self::{
     args::{Args, Command, Config, Show, heed_no_empty_variable},
+    given::Given,
     layer::Values,
-    layers::{Given, Layers, Origin},
+    layers::{Layers, Origin},
     options::Options,
     resolved::Settings,
     tags::{named_like_settings, with_listener},

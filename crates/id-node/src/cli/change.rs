@@ -6,11 +6,12 @@ use anyhow::{Context, Result, bail, ensure};
 use id_discovery::daemon::enrolment::Stored;
 use id_node::{
     data_dir::is_used,
-    settings::{Change, Given, Saved, Settings, reloads},
+    settings::{Change, Changed, Given, Saved, Settings, reloads},
 };
 
 use super::{
     logging::note,
+    probe,
     reload::{Response, request},
     saved::{Update, in_last_network},
     target,
@@ -42,8 +43,11 @@ impl<'a> Plan<'a> {
         super::owner::adopt(&self.dir);
         let update = Update::begin(&self.dir)?;
         let current = update.current()?;
-        let (new, keys) = self.apply(&current)?;
-        let is_changed = new.text() != current.text() && update.write(&new)?;
+        let (changed, settings) = self.apply(&current)?;
+        let (new, mut keys) = (&changed.saved, changed.keys());
+        // Rewriting the same values would only drop an editor's comments.
+        let is_needed = keys.is_empty() || !new.keys_changed_since(&current).is_empty();
+        let is_changed = is_needed && new.text() != current.text() && update.write(new)?;
         let (response, path) = (request(&self.dir)?, new.path().display());
         if is_changed && !self.is_repair(&current) {
             undo_if_refused(&update, &response)?;
@@ -53,33 +57,63 @@ impl<'a> Plan<'a> {
             Change::Set { .. } => format!("saved in {path}"),
             Change::Unset { .. } => format!("removed from {path}"),
         });
+        new.losses_since(&current).iter().chain(&changed.absent).for_each(|it| note(it));
+        let overridden = self.overridden(&changed, &response)?;
+        if !is_changed && matches!(self.change, Change::Unset { .. }) {
+            keys.retain(|key| overridden.contains(key));
+        }
+        report(&response, &keys)?;
         if matches!(response, Response::Stopped) {
-            let layers = self.given.with_file()?;
-            for (key, by) in keys.iter().filter_map(|key| Some((key, layers.overrider(key)?))) {
-                note(&format!("{key}: overridden by {by}"));
-            }
             note(match is_used(&self.dir) {
                 true => "the node is not running, and reads the settings at its next start",
                 false => "no node has run in that directory yet; --data-dir selects another one",
             });
         }
-        report(&response, &keys)
+        let warnings = settings.map(|it| probe::warnings(&it, &self.dir, &keys, &response));
+        warnings.iter().flatten().for_each(|it| note(it));
+        ensure!(
+            overridden.is_empty(),
+            "the change of {} has no effect on the node: change or remove what overrides it",
+            overridden.join(", ")
+        );
+        Ok(())
     }
 
-    /// Returns the validated new settings, and the keys that the change names.
-    fn apply(&self, current: &Saved) -> Result<(Saved, Vec<&'static str>)> {
-        let (new, keys) = self.change.apply(current)?;
-        let settings = match Settings::with_saved(&self.given, &new) {
-            Err(_) if self.is_repair(current) => return Ok((new, keys)),
+    /// Returns the keys for which a higher layer keeps the node from having what the change asks.
+    fn overridden(&self, changed: &Changed, response: &Response) -> Result<Vec<&'static str>> {
+        let mut keys = changed.keys();
+        let values = match response {
+            Response::Reloaded(_, report) => {
+                keys.retain(|key| report.overrider(key).is_some());
+                report.values()
+            }
+            Response::Stopped | Response::Unreachable(_) => {
+                let layers = self.given.with_file()?;
+                keys.retain(|key| {
+                    let overrider = layers.overrider(key);
+                    overrider.inspect(|by| note(&format!("{key}: overridden by {by}"))).is_some()
+                });
+                layers.values(&layers.options)
+            }
+        };
+        keys.retain(|key| !changed.is_in_force(key, &values));
+        Ok(keys)
+    }
+
+    /// Returns the validated change, and the node's settings after it, unless it is a repair.
+    fn apply(&self, current: &Saved) -> Result<(Changed, Option<Settings>)> {
+        let changed = self.change.apply(current)?;
+        let settings = match Settings::with_saved(&self.given, &changed.saved) {
+            Err(_) if self.is_repair(current) => return Ok((changed, None)),
             settings => settings?,
         };
-        if keys.contains(&"name") && matches!(self.change, Change::Set { .. }) {
+        if changed.keys().contains(&"name") && matches!(self.change, Change::Set { .. }) {
             let stored = Stored::read(&self.dir)?;
             let name = stored.member().and_then(|it| it.name.as_deref());
             super::warnings::ignored_name(&settings, name)
                 .map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))?;
         }
-        Ok((new, keys))
+        Ok((changed, Some(settings)))
     }
 
     /// Returns whether the change removes a setting while the settings are invalid. Several such

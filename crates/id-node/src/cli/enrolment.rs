@@ -19,13 +19,13 @@ use id_node::{
     data_dir::{self, DataDir},
     endpoint::Relay,
     roster::Roster,
-    settings::{Enrolment, Given, Settings, Start},
+    settings::{self, Enrolment, Given, Settings, Start},
     system_service, text,
 };
-use id_proto::iroh_base::EndpointAddr;
+use id_proto::{iroh_base::EndpointAddr, roster::RosterInvitation};
 
 pub(crate) use self::flags::{report_failure, save_at_start};
-use self::join::Join;
+use self::{invitation::Invitation, join::Join};
 use super::{logging, saved, target};
 
 /// A validated subcommand.
@@ -36,6 +36,8 @@ pub(crate) enum Plan {
         target: Target,
     },
     Join(Join),
+    /// `join` without an invitation, on a member.
+    Stay(Target),
     Leave {
         path: PathBuf,
         is_confirmed: bool,
@@ -60,16 +62,22 @@ pub(crate) struct Target {
 impl Plan {
     /// Validates the subcommand. An invitation with a secret is added to the bootstrap peers.
     pub(crate) fn new(command: &Enrolment, given: &mut Given) -> Result<Self> {
+        if given.is_saving() {
+            given.import_saved()?;
+        }
         match command {
             Enrolment::Init { network, start } => {
                 let topic = text::seen(network);
                 text::ambiguity(&topic).map_or(Ok(()), |why| Err(anyhow!("TOPIC: {why}")))?;
-                let target = Target::new(given, start, |roster| roster.topic() == topic)?;
+                let target = Target::new(given, start, None, |roster| roster.topic() == topic)?;
                 Ok(Self::Init { topic, target })
             }
-            Enrolment::Join(args) => {
-                Ok(Join::new(args, given)?.map_or(Self::SharedSecret, Self::Join))
-            }
+            Enrolment::Join(args) => match invitation::read(args)? {
+                Invitation::Given(text) => {
+                    Ok(Join::new(&text, args, given)?.map_or(Self::SharedSecret, Self::Join))
+                }
+                Invitation::Absent(why) => Target::of_member(given, args, &why).map(Self::Stay),
+            },
             Enrolment::Leave(args) => {
                 let chosen = target::for_leave(given)?;
                 let options = chosen.with_file()?.options;
@@ -97,6 +105,9 @@ impl Plan {
             Self::SharedSecret => {}
             Self::Init { topic, target } => init(&topic, &target)?,
             Self::Join(join) => return join.perform(),
+            Self::Stay(target) => {
+                target.finish("", &Stored::read(&target.path)?, &Transition::Stay)?
+            }
             Self::Leave { path, is_confirmed, service } => {
                 leave(&path, is_confirmed)?;
                 service.inspect(|dir| report_unchanged(dir));
@@ -200,10 +211,22 @@ fn confirm(stored: &Stored, otherwise: &str) -> Result<()> {
 
 impl Target {
     /// `is_wanted` recognises the roster of the network that the command names.
-    fn new(given: &mut Given, start: &Start, is_wanted: impl Fn(&Roster) -> bool) -> Result<Self> {
+    fn new(
+        given: &mut Given,
+        start: &Start,
+        invitation: Option<&RosterInvitation>,
+        is_wanted: impl Fn(&Roster) -> bool,
+    ) -> Result<Self> {
         // The roster keeps it, and an operator may change it there.
         given.store_elsewhere("name");
         let stored = Settings::data_dir_of(given).and_then(|dir| Stored::read(&dir).ok());
+        // Without flags, a command is a plain start or a return, unless its invitation shows that it
+        // repeats an earlier one.
+        let is_repeated =
+            stored.as_ref().zip(invitation).is_some_and(|(it, used)| join::may_have_used(it, used));
+        if given.flags_to_save().is_empty() && !is_repeated {
+            given.keep_saved();
+        }
         let roster = stored.and_then(|it| it.roster).filter(is_wanted);
         let settings = Settings::before_enrolment(given, roster.as_ref().map(Roster::topic))?;
         let path = settings.data_dir.clone();
@@ -216,6 +239,22 @@ impl Target {
             is_confirmed: start.yes,
             inherited: None,
         })
+    }
+
+    /// Returns the node of a `join` that has no invitation, for the reason `why`. Only a member needs
+    /// none.
+    fn of_member(given: &mut Given, args: &settings::Join, why: &str) -> Result<Self> {
+        let dir = Settings::data_dir_of(given);
+        let stored = dir.as_deref().map(Stored::read).transpose()?;
+        let is_member = stored.is_some_and(|it| {
+            let topic = it.network.as_ref().map(|it| it.topic());
+            it.member().is_some() && topic == it.roster.as_ref().map(Roster::topic)
+        });
+        ensure!(is_member, "{why}: make an invitation with `id-cli invite`");
+        if args.file.is_some() || args.invitation.is_some() {
+            logging::note(&format!("{why}; this machine is a member, and needs no invitation"));
+        }
+        Self::new(given, &args.start, None, |_| true)
     }
 
     /// Locks the directory for `transition`.
@@ -264,6 +303,7 @@ impl Target {
             self.save_defaults(&after)?;
         }
         let name = after.member().and_then(|it| it.name.as_deref());
+        flags::report_kept(self.settings.layers.given(), &self.path);
         if !self.starts {
             super::warnings::ignored_name(&self.settings, name).inspect(|line| logging::note(line));
             flags::save_for_later(&self.settings, &self.path)?;

@@ -3,13 +3,21 @@
 use std::io::{self, ErrorKind};
 
 use anyhow::{Error, anyhow};
-use id_node::data_dir::DataDirError;
+use id_node::{data_dir::DataDirError, settings::Layers};
 
 /// Appends a hint to errors for which one is known.
 pub(crate) fn with_hint(error: Error) -> Error {
     match hint(&error) {
         Some(advice) => anyhow!("{error:#}; {advice}"),
         None => error,
+    }
+}
+
+/// Like [`with_hint`], but also names the variable or the line that has set an unusable address.
+pub(crate) fn with_origin(error: Error, layers: &Layers) -> Error {
+    match error.is::<DataDirError>() || hint(&error).is_none() {
+        true => with_hint(error),
+        false => layers.blame(&with_hint(error)),
     }
 }
 
@@ -28,17 +36,28 @@ fn hint(error: &Error) -> Option<String> {
         let text = error.to_string();
         text.starts_with("--").then(|| text.split(':').next().unwrap_or_default().to_owned())
     });
-    error.chain().find_map(|error| bind_hint(error, flag.as_deref().unwrap_or("--bind")))
+    let kind = error.chain().find_map(|error| error.downcast_ref::<io::Error>())?.kind();
+    // Reading a file fails with that kind too.
+    let is_of_socket = error
+        .chain()
+        .map(ToString::to_string)
+        .any(|it| it.contains("can't bind") || it.contains("can't listen"));
+    let advice = bind_advice(kind, flag.as_deref().unwrap_or("--bind"));
+    advice.filter(|_| is_of_socket || kind != ErrorKind::PermissionDenied)
 }
 
-/// Returns the hint for a bind error. `flag` is the one that set the address.
-fn bind_hint(error: &(dyn std::error::Error + 'static), flag: &str) -> Option<String> {
-    match error.downcast_ref::<io::Error>()?.kind() {
+/// Returns the advice for a bind error. `flag` is the one that set the address.
+pub(super) fn bind_advice(kind: ErrorKind, flag: &str) -> Option<String> {
+    match kind {
         ErrorKind::AddrInUse => Some(format!(
             "the port is in use: set {flag} to another port, or to port 0 for a free one"
         )),
         ErrorKind::AddrNotAvailable => Some(format!(
             "this machine has no such address: set {flag} to a local address, or to 0.0.0.0 for all"
+        )),
+        ErrorKind::PermissionDenied if cfg!(target_os = "linux") => Some(format!(
+            "only root may use this port: set {flag} to a port from 1024, or lower the sysctl \
+             net.ipv4.ip_unprivileged_port_start"
         )),
         _ => None,
     }

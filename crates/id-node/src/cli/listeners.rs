@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use anyhow::{Context, Error, Result, anyhow};
+use anyhow::{Context, Error, Result};
 use id_node::relay;
 use id_node::settings::Settings;
 use id_node::{data_dir::DataDir, http::Listen, services, settings::with_listener};
@@ -81,7 +81,7 @@ pub(crate) async fn listen_dns(settings: &Settings) -> Result<Option<services::d
         warn!(%addr, "DNS isn't on loopback: any client can look up the addresses of members and services");
     }
     let sockets = services::dns::Sockets::bind(addr).await;
-    sockets.map(Some).map_err(|error| anyhow!("--dns: can't listen on {addr}: {error}"))
+    sockets.map(Some).with_context(|| format!("--dns: can't listen on {addr}"))
 }
 
 /// Binds the HTTP listener. Returns `None` if HTTP is off.

@@ -18,6 +18,7 @@ use id_node::{
 use id_proto::Network;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 pub(crate) use self::request::{Response, request};
@@ -63,6 +64,8 @@ pub(crate) struct Reloader<'a> {
     /// The last valid settings.
     last: Settings,
     outcome: Outcome,
+    /// The outcome of the last reload that has ended.
+    published: watch::Sender<Outcome>,
 }
 
 impl<'a> Reloader<'a> {
@@ -84,7 +87,13 @@ impl<'a> Reloader<'a> {
             started,
             last: settings,
             outcome: Outcome::default(),
+            published: watch::Sender::default(),
         }
+    }
+
+    /// Returns a receiver of the outcomes.
+    pub(crate) fn watch(&self) -> watch::Receiver<Outcome> {
+        self.published.subscribe()
     }
 
     /// Returns whether the saved settings have changed since they were read.
@@ -124,8 +133,9 @@ impl<'a> Reloader<'a> {
         }
     }
 
-    /// Writes `settings.json`.
+    /// Publishes the outcome, and writes `settings.json`.
     async fn record(&self) {
+        self.published.send_replace(self.outcome.clone());
         let json = Report::to_record(&self.last, self.outcome.clone());
         if let Some(Err(error)) = self.in_dir(move |dir| dir.write_settings(&json)).await {
             warn!(%error, "SIGHUP: can't update settings.json: local clients still see the old settings");
@@ -166,6 +176,9 @@ impl<'a> Reloader<'a> {
         changed.extend(secrets.into_iter().filter(|key| !stale.contains(key)));
         cli::warnings::warn_of_misplaced(&new.tags());
         cli::warnings::warn_of_ignored(&new);
+        for loss in new.losses_since(&self.last) {
+            warn!(event = "setting_replaced", "SIGHUP: {loss}");
+        }
         if !stale.is_empty() {
             let settings = stale.join(", ");
             warn!(

@@ -79,6 +79,8 @@ fn report_set_aside(old: Option<&Saved>, copy: &Path) {
         "the saved settings of the previous network{keys} no longer apply, and are kept in {}",
         copy.display()
     ));
+    let losses = old.map(|old| Saved::none(old.data_dir()).losses_since(old));
+    losses.iter().flatten().for_each(|it| note(it));
 }
 
 fn lock(dir: &Path) -> Result<SavedSettingsFile> {

@@ -4,8 +4,13 @@ use std::{convert::Infallible, time::Duration};
 
 use id_node::{Node, membership::View};
 use sd_notify::NotifyState;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::{
+    sync::watch::Receiver,
+    time::{MissedTickBehavior, interval, sleep},
+};
 use tracing::warn;
+
+use super::reload::Outcome;
 
 /// Minimum interval between status lines. Origin: a guess; people read them.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,26 +34,30 @@ pub(crate) fn stopping() {
 }
 
 /// Sends status lines and watchdog keep-alives. Cancel safe.
-pub(crate) async fn watch(node: &Node) -> Infallible {
+pub(crate) async fn watch(node: &Node, reloads: Receiver<Outcome>) -> Infallible {
     tokio::select! {
-        never = report_status(node) => never,
+        never = report_status(node, reloads) => never,
         never = feed_watchdog(node) => never,
     }
 }
 
-async fn report_status(node: &Node) -> Infallible {
+async fn report_status(node: &Node, mut reloads: Receiver<Outcome>) -> Infallible {
     let (mut views, mut last) = (node.watch(), String::new());
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
     loop {
-        let now = status(&views.borrow_and_update());
+        let now = status(&views.borrow_and_update()) + &reload_status(&reloads.borrow_and_update());
         if now != last {
             notify(&[NotifyState::Status(&now)]);
             last = now;
         }
         sleep(STATUS_INTERVAL).await;
-        if views.changed().await.is_err() {
+        let changed = tokio::select! {
+            changed = views.changed() => changed,
+            changed = reloads.changed() => changed,
+        };
+        if changed.is_err() {
             return std::future::pending().await;
         }
     }
@@ -77,6 +86,21 @@ fn status(view: &View) -> String {
         0 if view.isolated => format!("{peers}, no neighbour"),
         0 => peers,
         n => format!("{peers}, {}", counted(n, "neighbour")),
+    }
+}
+
+/// Returns the end of the status line if the node does not have the settings in its files.
+fn reload_status(outcome: &Outcome) -> String {
+    match (&outcome.error, outcome.restart_needed.join(", ")) {
+        // A line end would begin another variable of the protocol.
+        (Some(error), _) => {
+            format!(
+                "; reload failed, the old settings stay: {}",
+                error.replace(char::is_control, " ")
+            )
+        }
+        (None, keys) if keys.is_empty() => String::new(),
+        (None, keys) => format!("; restart to apply {keys}"),
     }
 }
 

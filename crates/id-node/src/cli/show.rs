@@ -5,19 +5,22 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use anyhow::{Error, Result, anyhow};
+use id_discovery::daemon::enrolment::Stored;
 use id_node::{
     data_dir::{is_locked, last_network, running_settings},
-    settings::{Given, Options, Origin, Settings, named_like_settings, opposite},
+    settings::{Given, Options, Origin, Saved, Settings, Values, named_like_settings, opposite},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{logging::filter_by_variable, reload::Outcome};
+use super::{logging::filter_by_variable, reload::Outcome, saved::in_last_network};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
 const FORMAT_VERSION: &str = "1.3";
 /// The origin of a saved setting.
 const SAVED: &str = "saved";
+const DEFAULT: &str = "default";
 /// The column at which origin comments start, unless the value is longer.
 const COLUMN: usize = 40;
 
@@ -36,6 +39,9 @@ pub(crate) struct Report {
     /// Only in `settings.json`, and not in that of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reload: Option<Outcome>,
+    /// The digest of the files that these settings were read from. Only in `settings.json`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    files: Option<String>,
     /// The data directory, if these are the settings of a running node.
     #[serde(skip)]
     node: Option<PathBuf>,
@@ -58,13 +64,60 @@ struct Line {
 
 impl Report {
     pub(crate) fn new(settings: &Settings) -> Self {
-        Self::of(settings, None)
+        let report = Self::of(settings, None);
+        settings.data_dir.iter().fold(report, |report, dir| report.with_member_name(dir))
+    }
+
+    pub(crate) fn with_warning(mut self, warning: Option<String>) -> Self {
+        self.warnings.extend(warning);
+        self
+    }
+
+    /// Shows the name that the roster gives the node, which overrides all settings.
+    fn with_member_name(mut self, dir: &Path) -> Self {
+        let Ok(stored) = Stored::read(dir) else { return self };
+        let topic = stored.roster.as_ref().map(|it| it.topic());
+        let is_in_force = self.is_private && self.value("topic").and_then(Value::as_str) == topic;
+        let name = stored.member().and_then(|it| it.name.clone()).filter(|_| is_in_force);
+        let Some((name, old)) = name.zip(self.line("name")).filter(|(it, old)| old.value != **it)
+        else {
+            return self;
+        };
+        if old.origin != DEFAULT {
+            self.warnings.push(format!("the roster's name {name} hides the name {}", old.value));
+        }
+        let (origin, file) = ("file".to_owned(), Some(dir.join("roster").display().to_string()));
+        let line =
+            Line { value: name.into(), hidden: false, origin, variable: None, file, line: Some(1) };
+        self.settings["name"] = serde_json::to_value(line).expect("a line is an object");
+        self
+    }
+
+    fn line(&self, key: &str) -> Option<Line> {
+        Line::deserialize(self.settings.get(key)?).ok()
+    }
+
+    fn value(&self, key: &str) -> Option<&Value> {
+        self.settings.get(key)?.get("value")
+    }
+
+    /// Returns the effective values.
+    pub(crate) fn values(&self) -> Values {
+        let value = |key: &String| Some((key.clone(), self.value(key)?.clone()));
+        self.settings.keys().filter_map(value).collect()
     }
 
     /// Returns the content of `settings.json`. Its paths are absolute, for readers in another working
     /// directory.
     pub(crate) fn to_record(settings: &Settings, outcome: Outcome) -> String {
-        Self { reload: Some(outcome), ..Self::of(settings, Some(Path::new(""))) }.to_json()
+        let config = settings.layers.file().and_then(|it| std::path::absolute(it).ok());
+        let report = Self {
+            config: config.map(|it| it.display().to_string()),
+            reload: Some(outcome),
+            files: Some(settings.layers.digest()),
+            ..Self::of(settings, Some(Path::new("")))
+        };
+        report.to_json()
     }
 
     /// Reads `settings.json`, which outlives a killed node.
@@ -86,8 +139,10 @@ impl Report {
             network_tag: settings.network.tag().to_string(),
             is_private: settings.network.is_private(),
             settings: values.iter().map(line).collect(),
-            warnings: [&misplaced(settings), settings.layers.ignored()].concat(),
+            warnings: [&misplaced(settings), settings.layers.ignored(), &settings.hidden()]
+                .concat(),
             reload: None,
+            files: None,
             node: None,
         }
     }
@@ -100,22 +155,55 @@ impl Report {
         })
     }
 
-    /// Returns the settings of the node that runs in the data directory, if any.
-    pub(crate) fn running(given: &Given) -> Option<Self> {
+    /// Returns the settings of the node that runs in the data directory, if any, and the reason why
+    /// it could not start again.
+    pub(crate) fn running(given: &Given) -> Option<(Self, Option<Error>)> {
         let dir = Settings::data_dir_of(given).filter(|dir| is_locked(dir))?;
         let (mut report, outcome) = Self::recorded(&dir)?;
         // The secret may have been rotated since the settings were written.
         if let Some(network) = last_network(&dir).ok().flatten().and_then(|it| it.network().ok()) {
             report.network_tag = network.tag().to_string();
         }
-        let pending = outcome.into_iter().flat_map(|it| it.restart_needed);
-        report.warnings.extend(pending.map(|key| format!("`{key}` takes effect after a restart")));
-        Some(Self { node: Some(dir), ..report })
+        let Outcome { restart_needed, error, .. } = outcome.unwrap_or_default();
+        let pending =
+            restart_needed.iter().map(|key| format!("`{key}` takes effect after a restart"));
+        report.warnings.extend(pending);
+        let fault = match report.check_files(given, &dir) {
+            Err(error) => Some(anyhow!("the node cannot reload or start again: {error:#}")),
+            Ok(are_read) => {
+                let unread = "the files have changed since the node read them: reload it";
+                report.warnings.extend((!are_read).then(|| unread.to_owned()));
+                let error = error.filter(|_| are_read);
+                error.map(|it| {
+                    anyhow!("the last reload has failed; repeat it when this is fixed: {it}")
+                })
+            }
+        };
+        report.warnings.extend(fault.as_ref().map(Error::to_string));
+        Some((
+            Self { files: None, node: Some(dir.clone()), ..report.with_member_name(&dir) },
+            fault,
+        ))
+    }
+
+    /// Returns whether the running node has read the present settings in its files. Others are
+    /// validated, though without the node's flags and variables.
+    fn check_files(&self, given: &Given, dir: &Path) -> Result<bool> {
+        let mut given = given.for_service(dir.to_owned(), None);
+        // The file may be visible only in the node's container.
+        given.args.config = self.config.as_ref().map(PathBuf::from);
+        let is_visible = given.args.config.as_ref().is_none_or(|it| it.exists());
+        let saved = in_last_network(&Saved::read(dir)?)?;
+        let Some(digest) = self.files.as_ref().filter(|_| is_visible) else { return Ok(true) };
+        match given.with_file()?.digest_with(&saved) == *digest {
+            true => Ok(true),
+            false => Settings::with_saved(&given, &saved).map(|_| false),
+        }
     }
 
     /// Returns the flag, the variable or the line that overrides a saved value of `key`.
     pub(crate) fn overrider(&self, key: &str) -> Option<String> {
-        let line = |key: &str| Line::deserialize(self.settings.get(key)?).ok();
+        let line = |key: &str| self.line(key);
         let source = |key: &str| match line(key)? {
             Line { origin, .. } if origin == "flag" => Some(format!("the node's flag --{key}")),
             Line { variable: Some(variable), .. } => Some(variable),
@@ -153,12 +241,16 @@ impl Report {
             text += "# RUST_LOG is set, and overrides log-level.\n";
         }
         for warning in &self.warnings {
-            let _ = writeln!(text, "# Warning: {warning}");
+            let _ = writeln!(text, "# Warning: {}", warning.replace(char::is_control, " "));
         }
-        for (key, line) in &self.settings {
-            if let Ok(line) = Line::deserialize(line) {
-                let _ = writeln!(text, "{}", line.text(key));
-            }
+        // In JSON, this pair of values stands for a network's hubs.
+        let uses_hubs = self.value("relay").is_some_and(|it| it == "disabled")
+            && self.value("no-relay").is_some_and(|it| it == false);
+        for (key, line) in self.settings.keys().filter_map(|key| Some((key, self.line(key)?))) {
+            let _ = match key == "relay" && uses_hubs {
+                true => writeln!(text, "# relay is not set: the node uses the hubs of its network"),
+                false => writeln!(text, "{}", line.text(key)),
+            };
         }
         text
     }
@@ -215,7 +307,7 @@ fn name(origin: &Origin) -> &'static str {
         Origin::File(..) => "file",
         Origin::Manager(_) => "service manager",
         Origin::Ticket => "ticket",
-        Origin::Default => "default",
+        Origin::Default => DEFAULT,
     }
 }
 

@@ -10,20 +10,35 @@ use id_node::{
     system_service,
 };
 
-/// Returns the settings of the node that `config` means: a running one, else one that was set up.
-/// The user's own comes first, as for `id-cli`.
+/// Returns the settings of the node that `config` means: a running one, else the only one that was
+/// set up. The user's own comes first, as for `id-cli`.
+///
+/// # Errors
+///
+/// Fails if the user's node is stopped and the machine also has a service. The user's directory is then
+/// often the copy that a move to the service has left behind.
 pub(crate) fn for_config(given: &Given) -> Result<Given> {
-    let Some(own) = default_dir(given) else { return Ok(given.clone()) };
+    let Some(own) = default_dir(given) else {
+        return Ok(match Settings::data_dir_of(given).filter(|dir| is_service(dir)) {
+            Some(dir) => given.for_service(dir, service_config()),
+            None => given.clone(),
+        });
+    };
+    if is_locked(&own) {
+        return Ok(given.clone());
+    }
     let services = services(given);
     let find = |fits: fn(&Path) -> bool| services.iter().find(|(dir, _)| fits(dir));
-    let service =
-        find(is_locked).or_else(|| find(system_service::is_set_up).filter(|_| !is_used(&own)));
-    match service {
-        Some((_, service)) if !is_locked(&own) => Ok(service.clone()),
-        None if !system_service::is_set_up(&own) => {
-            ensure_no_other_service().map(|()| given.clone())
-        }
-        _ => Ok(given.clone()),
+    match (find(is_locked), find(system_service::is_set_up)) {
+        (Some((_, service)), _) => Ok(service.clone()),
+        (None, Some((dir, _))) if is_used(&own) && *dir != own => bail!(
+            "this machine has two stopped nodes: name the service with --data-dir {}, or your own with \
+             --data-dir {}",
+            dir.display(),
+            own.display()
+        ),
+        (None, Some((_, service))) => Ok(service.clone()),
+        (None, None) => ensure_no_other_service().map(|()| given.clone()),
     }
 }
 

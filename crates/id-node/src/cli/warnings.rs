@@ -49,10 +49,13 @@ pub(crate) fn warn_of_misplaced(tags: &Tags) {
     }
 }
 
-/// Warns of saved settings that have no effect.
+/// Warns of settings that have no effect.
 pub(crate) fn warn_of_ignored(settings: &Settings) {
     for warning in settings.layers.ignored() {
         warn!(event = "saved_settings_ignored", "{warning}");
+    }
+    for warning in settings.hidden() {
+        warn!(event = "setting_hidden", "{warning}");
     }
 }
 

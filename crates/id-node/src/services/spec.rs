@@ -93,11 +93,11 @@ impl Spec {
                 self.check = Check::Http(path.context(expected)?);
             }
             ("interval", time) => {
-                let time = humantime::parse_duration(time).ok().filter(|it| INTERVALS.contains(it));
+                let time = crate::duration::parse(time).filter(|it| INTERVALS.contains(it));
                 self.interval = time.context("interval: expected 100ms to 1h, such as 2s")?;
             }
             ("timeout", time) => {
-                let time = humantime::parse_duration(time).ok().filter(|it| TIMEOUTS.contains(it));
+                let time = crate::duration::parse(time).filter(|it| TIMEOUTS.contains(it));
                 self.timeout = time.context("timeout: expected 100ms to 1m, such as 5s")?;
             }
             ("status", range) => {

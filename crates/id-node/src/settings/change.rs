@@ -1,14 +1,15 @@
 //! The subcommands `config set` and `config unset`, and their effect on a layer.
 //! [`Config`](super::Config) is exhaustive and public, so it cannot gain variants.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{ArgMatches, FromArgMatches, Subcommand};
-use id_proto::Tags;
 
 use super::{
     SERVICE, TAG,
+    items::{Item, Shape},
+    layer::Values,
     saved::Saved,
     service_list::{ServiceList, name_of},
     table::{Layer, SavedBy, Setting},
@@ -20,14 +21,17 @@ Examples:
   id-node config set tag.role=db tag.zone=eu
   id-node config set service ssh=22,check=none,allow=laptop
   id-node config set relay=default
+  id-node config set bootstrap+=seed.example.org:4433
 
 Keys are named like the flags. A tag or a service is added to the saved ones, in place of one with
-the same name. Flags, variables and the configuration file override saved settings.";
+the same name. KEY+=VALUE adds to a list such as deny, and KEY=VALUE replaces it. Flags, variables
+and the configuration file override saved settings; the command then exits with 1.";
 
 const UNSET_EXAMPLES: &str = "\
 Examples:
   id-node config unset tag.role
   id-node config unset service ssh
+  id-node config unset bootstrap seed.example.org:4433
   id-node config unset relay";
 
 /// A change of the saved settings.
@@ -36,18 +40,45 @@ pub enum Change {
     /// Save settings in the data directory, and have the running node apply them
     #[command(after_long_help = SET_EXAMPLES)]
     Set {
-        /// Each is KEY=VALUE, or KEY followed by VALUE
+        /// Each is KEY=VALUE, KEY+=VALUE, or KEY followed by VALUE
         #[arg(value_name = "KEY=VALUE", required = true)]
         words: Vec<String>,
     },
-    /// Remove a saved setting, tag or service
+    /// Remove a saved setting, or one of its tags, services or entries
     #[command(after_long_help = UNSET_EXAMPLES)]
     Unset {
         /// Key of the setting
         key: String,
-        /// Name of one tag or service; without it, all of them are removed
+        /// Name of one tag or service, or an entry of a list; without it, all are removed
         item: Option<String>,
     },
+}
+
+/// The result of a [`Change`].
+#[derive(Debug)]
+pub struct Changed {
+    /// The new saved settings.
+    pub saved: Saved,
+    /// A sentence for each item to remove that was not saved.
+    pub absent: Vec<String>,
+    goals: Vec<Goal>,
+}
+
+/// What one word of a command asks of a setting.
+struct Goal {
+    setting: &'static Setting,
+    items: Vec<Item>,
+    wish: Wish,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wish {
+    /// The setting has the items, and no others.
+    Exactly,
+    Including,
+    /// The setting has none of the items.
+    Without,
+    Unset,
 }
 
 impl Change {
@@ -55,13 +86,14 @@ impl Change {
         Self::from_arg_matches(matches.subcommand_matches("config")?).ok()
     }
 
-    /// Returns the changed settings, and the keys that the change names.
+    /// Applies the change to `saved`.
     ///
     /// # Errors
     ///
-    /// Fails if a key cannot be saved, or a value has the wrong syntax.
-    pub fn apply(&self, saved: &Saved) -> Result<(Saved, Vec<&'static str>)> {
-        let (mut layer, mut keys) = (saved.document().layer.clone(), Vec::new());
+    /// Fails if a key cannot be saved, a value has the wrong syntax, or two values conflict.
+    pub fn apply(&self, saved: &Saved) -> Result<Changed> {
+        let (mut layer, mut goals) = (saved.document().layer.clone(), Vec::new());
+        let mut absent = Vec::new();
         match self {
             Self::Set { words } => {
                 let mut words = words.iter();
@@ -70,29 +102,98 @@ impl Change {
                         Some((key, value)) => (key, Some(value)),
                         None => (word.as_str(), words.next().map(String::as_str)),
                     };
-                    let (setting, item) = find(key)?;
                     let value = value.with_context(|| format!("expected {key}=VALUE"))?;
-                    layer = set(&layer, setting, item, value).context(setting.key)?;
-                    keys.extend(Some(setting.key).filter(|key| !keys.contains(key)));
+                    goals.push(set(&mut layer, key, value)?);
                 }
+                goals.iter().try_for_each(|it| it.check_kept(&layer))?;
             }
             Self::Unset { key, item: None } if saved.document().unknown.contains(key) => {
-                return Ok((saved.without_unknown(key)?, keys));
+                return Ok(Changed { saved: saved.without_unknown(key)?, absent, goals });
             }
             Self::Unset { key, item } => {
                 let key = item.iter().fold(key.clone(), |key, item| format!("{key}.{item}"));
-                let (setting, item) = find(&key)?;
-                layer = unset(layer, setting, item)?;
-                keys.push(setting.key);
+                let goal = unset(&mut layer, &key)?;
+                absent.extend(goal.describe_absent(saved));
+                goals.push(goal);
             }
         }
-        Ok((saved.with_layer(&layer)?, keys))
+        Ok(Changed { saved: saved.with_layer(&layer)?, absent, goals })
     }
 }
 
-/// Returns the setting that `key` names, and the tag or service after the dot.
+impl Changed {
+    /// Returns the keys that the change names.
+    pub fn keys(&self) -> Vec<&'static str> {
+        let mut keys = Vec::new();
+        for key in self.goals.iter().map(|it| it.setting.key) {
+            keys.extend(Some(key).filter(|key| !keys.contains(key)));
+        }
+        keys
+    }
+
+    /// Returns whether a node with these effective values has what the change asks of `key`.
+    pub fn is_in_force(&self, key: &str, values: &Values) -> bool {
+        let layer = Layer::of_values(values);
+        self.goals.iter().filter(|it| it.setting.key == key).all(|it| it.is_met(&layer))
+    }
+}
+
+impl Goal {
+    fn is_met(&self, layer: &Layer) -> bool {
+        let actual = self.setting.valid_items(layer);
+        match self.wish {
+            Wish::Exactly => self.is_included(&actual) && actual.len() == self.items.len(),
+            Wish::Including => self.is_included(&actual),
+            Wish::Without if self.setting.shape == Shape::Single => actual != self.items,
+            Wish::Without => self.items.iter().all(|it| it.namesake(&actual).is_none()),
+            Wish::Unset => actual.is_empty(),
+        }
+    }
+
+    fn is_included(&self, actual: &[Item]) -> bool {
+        self.items.iter().all(|it| self.setting.is_among(it, actual))
+    }
+
+    /// Fails if a later word of the same command has replaced the value.
+    fn check_kept(&self, layer: &Layer) -> Result<()> {
+        let key = self.setting.name();
+        let advice = match self.setting.shape {
+            Shape::List => format!("write {key}=FIRST,SECOND, or add with {key}+=VALUE"),
+            _ => "keep one".to_owned(),
+        };
+        let is_kept = self.is_included(&self.setting.valid_items(layer));
+        ensure!(is_kept, "{key}: a later value in this command would replace the first: {advice}");
+        Ok(())
+    }
+
+    /// Returns a sentence if `saved` lacks an item that is to be removed.
+    fn describe_absent(&self, saved: &Saved) -> Option<String> {
+        let present = self.setting.valid_items(&saved.document().layer);
+        let absent = self.items.iter().filter(|it| it.namesake(&present).is_none());
+        let describe = |items: &[Item]| self.setting.describe(items, saved.network().as_ref());
+        let absent = Some(absent.cloned().collect::<Vec<_>>()).filter(|it| !it.is_empty())?;
+        let present = if present.is_empty() { "none".to_owned() } else { describe(&present) };
+        Some(format!(
+            "{}: {} is not saved; saved: {present}",
+            self.setting.name(),
+            describe(&absent)
+        ))
+    }
+}
+
+/// Omits the items: the path of a service's check may contain a token.
+impl fmt::Debug for Goal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.setting.key)
+    }
+}
+
+/// Returns the setting that `key` names, and the item after the dot.
 fn find(key: &str) -> Result<(&'static Setting, Option<&str>)> {
     let (key, item) = key.split_once('.').map_or((key, None), |(key, item)| (key, Some(item)));
+    if let Some(list) = key.strip_suffix('-').and_then(Setting::named) {
+        bail!("to remove an entry, run `id-node config unset {} ENTRY`", list.name());
+    }
     let setting = Setting::named(key);
     let setting =
         setting.with_context(|| format!("unknown key {key:?}: {}", Setting::suggest(key)))?;
@@ -100,74 +201,86 @@ fn find(key: &str) -> Result<(&'static Setting, Option<&str>)> {
         setting.traits.saved != SavedBy::None,
         "{key} cannot be saved: give it as a flag, as a variable or in the configuration file"
     );
-    ensure!(
-        item.is_none() || [TAG, SERVICE].contains(&key),
-        "{key} is changed as a whole: only tags and services have names"
-    );
     Ok((setting, item))
 }
 
-fn set(layer: &Layer, setting: &Setting, item: Option<&str>, value: &str) -> Result<Layer> {
-    let mut new = Layer::default();
-    match setting.key {
-        TAG => {
-            let added = item.map_or_else(|| value.parse(), |it| Tags::new([(it, value.trim())]))?;
-            ensure!(!added.is_empty(), "expected KEY=VALUE, such as role=db");
-            let mut tags = tags(layer)?;
-            tags.extend(added.iter().map(|(key, value)| (key.to_owned(), value.to_owned())));
-            new.tag = tag_list(&tags);
-        }
-        SERVICE => {
-            let text = item.map_or_else(|| value.to_owned(), |name| format!("{name}={value}"));
-            let added = ServiceList::new(vec![text]);
-            ensure!(!added.specs()?.is_empty(), "expected NAME=PORT, such as ssh=22");
-            let mut services = services(layer)?;
-            for text in added.declarations()? {
-                match services.iter_mut().find(|it| name_of(it) == name_of(&text)) {
-                    Some(old) => *old = text,
-                    None => services.push(text),
-                }
-            }
-            new.service = Some(ServiceList::new(services));
-        }
-        key => {
+fn ensure_has_items(setting: &Setting) -> Result<()> {
+    let key = setting.name();
+    ensure!(setting.shape != Shape::Single, "{key} is changed as a whole: it is not a list");
+    Ok(())
+}
+
+fn set(layer: &mut Layer, key: &str, value: &str) -> Result<Goal> {
+    let added = key.strip_suffix('+');
+    let (setting, name) = find(added.unwrap_or(key))?;
+    let key = setting.name();
+    ensure!(
+        name.is_none() || setting.shape == Shape::Map,
+        "{key}: only tags and services have names"
+    );
+    let new = parse(setting, name, value).context(key)?;
+    let items = (setting.items)(&new).context(key)?;
+    if added.is_none() && setting.shape != Shape::Map {
+        *layer = new.or(layer);
+        return Ok(Goal { setting, items, wish: Wish::Exactly });
+    }
+    ensure_has_items(setting)?;
+    let example = match key {
+        TAG => "KEY=VALUE, such as role=db",
+        SERVICE => "NAME=PORT, such as ssh=22",
+        _ => "an entry",
+    };
+    ensure!(!items.is_empty(), "{key}: expected {example}");
+    let (mut all, mut extended) = ((setting.items)(layer).context(key)?, Layer::default());
+    items.iter().cloned().for_each(|it| it.put_into(&mut all));
+    (setting.set_items)(&mut extended, &all);
+    *layer = extended.or(layer);
+    Ok(Goal { setting, items, wish: Wish::Including })
+}
+
+fn unset(layer: &mut Layer, key: &str) -> Result<Goal> {
+    let (setting, name) = find(key)?;
+    let Some(name) = name else {
+        let items = setting.valid_items(layer);
+        (setting.copy)(layer, &Layer::default());
+        let wish = if items.is_empty() { Wish::Unset } else { Wish::Without };
+        return Ok(Goal { setting, items, wish });
+    };
+    ensure_has_items(setting)?;
+    let named = |name: String| vec![Item { text: name.clone(), name }];
+    let items = match setting.key {
+        TAG => named(name.split('=').next().unwrap_or(name).trim().to_owned()),
+        SERVICE => named(name_of(name)),
+        _ => (setting.items)(&parse(setting, None, name)?)?,
+    };
+    let mut all = (setting.items)(layer).context(setting.name())?;
+    let n_before = all.len();
+    all.retain(|it| it.namesake(&items).is_none());
+    ensure!(
+        setting.key != "allow" || !all.is_empty() || n_before == 0 || layer.allow_file.is_some(),
+        "allow: without its last entry, all nodes would be allowed: add another first, or run \
+         `id-node config unset allow`"
+    );
+    (setting.set_items)(layer, &all);
+    Ok(Goal { setting, items, wish: Wish::Without })
+}
+
+/// Returns a layer that has only this value of `setting`, or of its item `name`.
+fn parse(setting: &Setting, name: Option<&str>, value: &str) -> Result<Layer> {
+    let mut layer = Layer::default();
+    match (setting.key, name) {
+        (TAG, Some(key)) => layer.tag = Some(TagList::Items(vec![format!("{key}={value}")])),
+        (_, Some(name)) => layer.service = Some(ServiceList::new(vec![format!("{name}={value}")])),
+        (key, None) => {
             let command = clap::Command::new("").no_binary_name(true).arg(setting.flag());
             let matches = command.try_get_matches_from([format!("--{key}={value}")]);
-            (setting.read_matches)(&mut new, &matches.map_err(|error| one_line(&error))?);
+            (setting.read_matches)(&mut layer, &matches.map_err(|error| one_line(&error))?);
         }
     }
-    Ok(new.or(layer))
-}
-
-fn unset(mut layer: Layer, setting: &Setting, item: Option<&str>) -> Result<Layer> {
-    match (setting.key, item) {
-        (_, None) => (setting.copy)(&mut layer, &Layer::default()),
-        (TAG, Some(key)) => {
-            let mut tags = tags(&layer)?;
-            tags.remove(key);
-            layer.tag = tag_list(&tags);
-        }
-        (_, Some(name)) => {
-            let mut services = services(&layer)?;
-            services.retain(|it| name_of(it) != name_of(name));
-            layer.service = (!services.is_empty()).then(|| ServiceList::new(services));
-        }
+    if let Some(first) = layer.tag.iter().flat_map(TagList::replaced).next() {
+        bail!("{:?} has two values: keep one", first.name);
     }
     Ok(layer)
-}
-
-fn tags(layer: &Layer) -> Result<BTreeMap<String, String>> {
-    let tags = layer.tag.as_ref().map(TagList::parse).transpose()?.unwrap_or_default();
-    Ok(tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
-}
-
-fn tag_list(tags: &BTreeMap<String, String>) -> Option<TagList> {
-    let items = tags.iter().map(|(key, value)| format!("{key}={value}"));
-    (!tags.is_empty()).then(|| TagList::Items(items.collect()))
-}
-
-fn services(layer: &Layer) -> Result<Vec<String>> {
-    layer.service.clone().unwrap_or_default().declarations()
 }
 
 /// Returns the first paragraph of clap's error.
@@ -195,7 +308,7 @@ mod tests {
         for command in commands {
             let words = ["id-node", "config"].into_iter().chain(command.split(' '));
             let matches = crate::settings::Args::command_line().try_get_matches_from(words)?;
-            saved = Change::of(&matches).unwrap().apply(&saved)?.0;
+            saved = Change::of(&matches).unwrap().apply(&saved)?.saved;
         }
         let lines = saved.text().unwrap_or_default().lines();
         Ok(lines.filter(|it| !it.starts_with('#')).map(str::to_owned).collect())
@@ -216,6 +329,19 @@ mod tests {
     }
 
     #[test]
+    fn lists_gain_and_lose_single_entries() {
+        let commands =
+            ["set http-host=a.b http-host+=c,A.b", "set http-host+=d", "unset http-host a.B"];
+        assert_eq!(after(&commands).unwrap(), [r#"http-host = "c,d""#]);
+    }
+
+    #[test]
+    fn last_allowed_node_is_not_removed_singly() {
+        let error = after(&["set allow=a,b", "unset allow a", "unset allow b"]).unwrap_err();
+        assert!(error.to_string().contains("all nodes would be allowed"), "{error}");
+    }
+
+    #[test]
     fn value_and_its_switch_replace_each_other() {
         let [on, off] = ["set relay=default", "set no-relay=true"];
         assert_eq!(after(&[on, off]).unwrap(), ["no-relay = true"]);
@@ -232,7 +358,14 @@ mod tests {
             ("set log-level=loud", "warn, info"),
             ("set tag role", "expected KEY=VALUE"),
             ("set service ssh", "expected NAME=PORT"),
-            ("unset deny abc", "as a whole"),
+            ("unset bind abc", "as a whole"),
+            ("set bind+=127.0.0.1:1", "as a whole"),
+            ("set deny-=a", "config unset deny ENTRY"),
+            ("set deny=a deny=b", "deny+=VALUE"),
+            ("set relay=default no-relay=true", "would replace the first"),
+            ("set tag.a=1 tag.a=2", "would replace the first"),
+            ("set tag a=1,a=2", "two values"),
+            ("set service web=80,check=/up;ssh=22", "ambiguous"),
         ] {
             let error = format!("{:#}", after(&[command]).unwrap_err());
             assert!(error.contains(cause) && !error.contains("hunter2"), "{command}: {error}");

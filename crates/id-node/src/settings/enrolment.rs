@@ -5,21 +5,24 @@ use std::{fmt, path::PathBuf};
 
 use clap::{ArgMatches, Args, FromArgMatches, Subcommand};
 
+use super::kinds::Seconds;
+
 const INIT_EXAMPLES: &str = "\
 Examples:
   id-node init office --name cellar --bind 0.0.0.0:4433
 
 Generates the secret, and makes this machine the operator of the network's roster. The flags are
-saved, so later starts need neither them nor the subcommand, but may repeat both. Add machines with
-`id-cli invite`.";
+saved, so later starts need only `id-node`. A repeated `init` applies the flags that were added,
+changed or removed since its previous run. Add machines with `id-cli invite`.";
 
 const JOIN_EXAMPLES: &str = "\
 Examples:
   id-node join idticket…
   id-node join --file invitation
 
-Without an invitation, it fails instead of joining the public network. The flags are saved, so later
-starts need neither them nor the subcommand, but may repeat both.";
+Only a member starts without an invitation; any other machine fails instead of joining the public
+network. The flags are saved, so later starts need only `id-node`. A repeated `join` applies the
+flags that were added, changed or removed since its previous run.";
 
 const LEAVE_EXAMPLES: &str = "\
 Examples:
@@ -65,9 +68,9 @@ pub struct Join {
     /// Read the invitation from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Seconds to wait for a member
-    #[arg(long, value_name = "SECS", default_value = "60", value_parser = clap::value_parser!(u16).range(1..))]
-    pub timeout: u16,
+    /// Time to wait for a member; a bare number means seconds
+    #[arg(long, value_name = "TIME", default_value = "60", value_parser = timeout)]
+    pub timeout: u32,
     #[command(flatten)]
     pub start: Start,
 }
@@ -100,6 +103,10 @@ impl Enrolment {
         let all = Join::augment_args(clap::Command::new(""));
         all.get_arguments().filter(|arg| !arg.is_positional()).cloned().collect()
     }
+}
+
+fn timeout(text: &str) -> Result<u32, &'static str> {
+    Some(Seconds::parse(text)?).filter(|secs| *secs > 0).ok_or("expected at least 1s")
 }
 
 /// Omits the invitation.

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt, io, ops::Range, path::Path};
 use super::{
     kinds::InvalidValue,
     options::Options as ConfigFile,
+    service_list::ServiceList,
     table::{Layer, Setting},
 };
 use crate::text;
@@ -12,6 +13,9 @@ use crate::text;
 /// Maximum size of a configuration file, in bytes. Origin: fits 1,000 listed peers with long
 /// comments, and keeps the parser below 128 MiB for any input.
 pub const MAX_CONFIG_LEN: usize = 128 * 1024;
+
+/// The start of every file of saved settings.
+pub(super) const SAVED_MARK: &str = "# Saved by `id-node init`";
 
 /// The 1-based line number of each key in a file. Nested keys are dotted: `tag.role`.
 pub type KeyLines = BTreeMap<String, usize>;
@@ -83,6 +87,16 @@ pub(super) struct Document {
     pub(super) lines: KeyLines,
     /// The keys that are not settings.
     pub(super) unknown: Vec<String>,
+    /// Whether `id-node` has written the text as saved settings.
+    pub(super) is_saved: bool,
+}
+
+impl Document {
+    /// Marks the content as saved settings, in which each service has a text of its own.
+    pub(super) fn into_saved(mut self) -> Self {
+        self.layer.service = self.layer.service.map(ServiceList::into_saved);
+        Self { is_saved: true, ..self }
+    }
 }
 
 pub(super) fn read(path: &Path) -> Result<Document, ConfigFileError> {
@@ -118,7 +132,7 @@ pub(super) fn parse_known(text: &str) -> Result<Document, ConfigFileError> {
             None => document.unknown.push(key.into_owned()),
         }
     }
-    Ok(document)
+    Ok(if text.starts_with(SAVED_MARK) { document.into_saved() } else { document })
 }
 
 /// Locates an error, at `otherwise` if it has no offset of its own.

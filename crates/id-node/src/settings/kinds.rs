@@ -1,8 +1,10 @@
 //! The kinds of settings: the syntax of a value in a flag, in a file and in `config show`.
 
 use std::{
+    collections::BTreeSet,
     fmt::Display,
     marker::PhantomData,
+    net::SocketAddr,
     path::{Path, PathBuf},
     str::FromStr,
     time::Duration,
@@ -14,7 +16,7 @@ use clap::{
     builder::{PossibleValuesParser, TypedValueParser},
     value_parser,
 };
-use id_proto::{PeerRef, Ticket, limits::FAILURE_TIMEOUTS};
+use id_proto::{PeerRef, Ticket, iroh_base::PublicKey, limits::FAILURE_TIMEOUTS};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IntoDeserializer},
@@ -22,7 +24,11 @@ use serde::{
 use serde_json::Value;
 use toml::{Spanned, de::DeValue};
 
-use super::log::{LogFormat, LogLevel};
+use super::{
+    items::{Item, Shape},
+    log::{LogFormat, LogLevel},
+};
+use crate::duration;
 
 pub(super) type TomlValue<'a> = Spanned<DeValue<'a>>;
 
@@ -49,6 +55,8 @@ impl From<toml::de::Error> for InvalidValue {
 pub(super) trait Kind {
     type Value: Clone + Send + Sync + 'static;
 
+    const SHAPE: Shape = Shape::Single;
+
     /// Sets how clap parses the flag.
     fn configure(arg: Arg) -> Arg {
         arg
@@ -70,6 +78,30 @@ pub(super) trait Kind {
 
     /// Makes a relative path start at `base`.
     fn anchor(_: &mut Self::Value, _base: &Path) {}
+
+    /// Divides the value into its items, as they would be saved.
+    fn items(value: &Self::Value) -> anyhow::Result<Vec<Item>> {
+        let text = match Self::to_saved(value)? {
+            Value::String(text) => text,
+            other => other.to_string(),
+        };
+        Ok(vec![Item { name: String::new(), text }])
+    }
+
+    /// Joins at least one item into a value. Returns `None` for [`Shape::Single`].
+    fn from_items(_: &[Item]) -> Option<Self::Value> {
+        None
+    }
+
+    /// Returns the item that replaces `saved` when a flag changes from `previous` to `new`.
+    fn merge(_previous: Option<&Item>, new: &Item, _saved: &Item) -> Item {
+        new.clone()
+    }
+
+    /// Returns the text of an item for a message or a log.
+    fn redact(item: &Item) -> String {
+        item.text.clone()
+    }
 }
 
 /// A flag whose value is optional, and `true` or `false`.
@@ -121,6 +153,10 @@ impl Kind for Secret {
         deserialize(value).map_err(|_| InvalidValue::new("expected a string"))
     }
 
+    fn redact(_: &Item) -> String {
+        "a secret".to_owned()
+    }
+
     fn to_json(value: &String) -> Value {
         value.as_str().into()
     }
@@ -159,6 +195,16 @@ pub(super) struct List;
 impl Kind for List {
     type Value = String;
 
+    const SHAPE: Shape = Shape::List;
+
+    fn items(value: &String) -> anyhow::Result<Vec<Item>> {
+        Ok(distinct(entries(value)))
+    }
+
+    fn from_items(items: &[Item]) -> Option<String> {
+        Some(items.iter().map(|it| it.text.as_str()).collect::<Vec<_>>().join(","))
+    }
+
     fn from_toml(value: TomlValue<'_>) -> Result<String, InvalidValue> {
         items_of(value).map(|items| items.join(","))
     }
@@ -173,6 +219,16 @@ pub(super) struct Repeatable;
 
 impl Kind for Repeatable {
     type Value = String;
+
+    const SHAPE: Shape = Shape::List;
+
+    fn items(value: &String) -> anyhow::Result<Vec<Item>> {
+        List::items(value)
+    }
+
+    fn from_items(items: &[Item]) -> Option<String> {
+        List::from_items(items)
+    }
 
     fn configure(arg: Arg) -> Arg {
         arg.action(ArgAction::Append)
@@ -197,6 +253,30 @@ pub(super) struct Peers;
 impl Kind for Peers {
     type Value = String;
 
+    const SHAPE: Shape = Shape::List;
+
+    /// The addresses after `id@ip:port` belong to that peer.
+    fn items(value: &String) -> anyhow::Result<Vec<Item>> {
+        let (shown, mut peers) = (Self::to_json(value), Vec::<String>::new());
+        let is_by_id = |peer: &str| {
+            matches!(peer.split(',').next().unwrap_or_default().parse(), Ok(PeerRef::Addr(_)))
+        };
+        for entry in entries(shown.as_str().unwrap_or_default()) {
+            match peers.last_mut().filter(|last| is_address(entry) && is_by_id(last)) {
+                Some(last) => last.extend([",", entry]),
+                None => peers.push(entry.to_owned()),
+            }
+        }
+        Ok(distinct(peers.iter().map(String::as_str)))
+    }
+
+    /// Bare addresses come first, so that none becomes part of the peer before it.
+    fn from_items(items: &[Item]) -> Option<String> {
+        let mut items = items.to_vec();
+        items.sort_by_key(|it| !is_address(&it.text));
+        List::from_items(&items)
+    }
+
     fn from_toml(value: TomlValue<'_>) -> Result<String, InvalidValue> {
         List::from_toml(value)
     }
@@ -208,6 +288,26 @@ impl Kind for Peers {
         };
         value.split(',').map(without_secret).collect::<Vec<_>>().join(",").into()
     }
+}
+
+fn is_address(entry: &str) -> bool {
+    entry.parse::<SocketAddr>().is_ok()
+}
+
+fn entries(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|it| !it.is_empty())
+}
+
+/// Returns the first entry of each name. Host names ignore case, and node ids have two encodings.
+fn distinct<'a>(entries: impl Iterator<Item = &'a str>) -> Vec<Item> {
+    let item = |text: &str| {
+        let is_hex = text.bytes().all(|it| it.is_ascii_hexdigit());
+        let id = (!is_hex).then(|| text.parse::<PublicKey>().ok()).flatten();
+        let name = id.map_or_else(|| text.to_lowercase(), |id| id.to_string());
+        Item { name, text: text.to_owned() }
+    };
+    let mut names = BTreeSet::new();
+    entries.map(item).filter(|it| names.insert(it.name.clone())).collect()
 }
 
 /// A value that has the same text in a flag and in a file.
@@ -283,9 +383,7 @@ pub(super) struct Time;
 
 impl Time {
     pub(super) fn parse(text: &str) -> anyhow::Result<Duration> {
-        let secs = text.trim().parse().ok().and_then(|it| Duration::try_from_secs_f64(it).ok());
-        let timeout = secs.or_else(|| humantime::parse_duration(text).ok());
-        timeout.filter(|it| FAILURE_TIMEOUTS.contains(it)).with_context(|| {
+        duration::parse(text).filter(|it| FAILURE_TIMEOUTS.contains(it)).with_context(|| {
             format!("invalid time {text:?}: expected 1s to 10m, such as 1500ms, 30s or 2m")
         })
     }
@@ -304,6 +402,73 @@ impl Kind for Time {
 
     fn to_json(value: &String) -> Value {
         Self::parse(value).map_or_else(|_| value.clone(), Self::format).into()
+    }
+}
+
+/// A time in whole seconds.
+pub(super) struct Seconds;
+
+impl Seconds {
+    pub(super) fn parse<T: TryFrom<u64>>(text: &str) -> Result<T, &'static str> {
+        let time = duration::parse(text).filter(|it| it.subsec_nanos() == 0);
+        let time = time.ok_or("expected whole seconds, such as 90, 90s or 5m")?;
+        time.as_secs().try_into().map_err(|_| "the time is too long")
+    }
+}
+
+impl Kind for Seconds {
+    type Value = u32;
+
+    fn configure(arg: Arg) -> Arg {
+        arg.value_parser(Self::parse::<u32>)
+    }
+
+    fn from_toml(value: TomlValue<'_>) -> Result<u32, InvalidValue> {
+        deserialize(value.clone())
+            .or_else(|_| Self::parse(&text_of(value)?).map_err(InvalidValue::new))
+    }
+
+    fn to_json(value: &u32) -> Value {
+        (*value).into()
+    }
+}
+
+/// A time of which a bare number means hours.
+pub(super) struct Hours;
+
+impl Hours {
+    const HOUR: Duration = Duration::from_secs(3600);
+    /// Origin: the largest number that earlier releases accept.
+    const MAX: Duration = Self::of(u16::MAX);
+
+    pub(super) const fn of(hours: u16) -> Duration {
+        Self::HOUR.saturating_mul(hours as u32)
+    }
+
+    fn parse(text: &str) -> Result<Duration, &'static str> {
+        let time = duration::parse_in(text, Self::HOUR).filter(|it| *it <= Self::MAX);
+        time.ok_or("expected up to 65535 hours, or a time such as 90m or 3d")
+    }
+}
+
+impl Kind for Hours {
+    type Value = Duration;
+
+    fn configure(arg: Arg) -> Arg {
+        arg.value_parser(Self::parse)
+    }
+
+    fn from_toml(value: TomlValue<'_>) -> Result<Duration, InvalidValue> {
+        let hours = deserialize(value.clone()).map(Self::of);
+        hours.or_else(|_| Self::parse(&text_of(value)?).map_err(InvalidValue::new))
+    }
+
+    /// Returns whole hours as a number, which earlier releases read.
+    fn to_json(value: &Duration) -> Value {
+        match value.as_nanos().is_multiple_of(Self::HOUR.as_nanos()) {
+            true => (value.as_secs() / Self::HOUR.as_secs()).into(),
+            false => Time::format(*value).into(),
+        }
     }
 }
 
@@ -338,6 +503,33 @@ fn deserialize<'a, T: Deserialize<'a>>(value: TomlValue<'a>) -> Result<T, Invali
 mod tests {
     use super::*;
     use crate::settings::file::parse;
+
+    #[test]
+    fn times_take_units_and_keep_the_unit_of_bare_numbers() {
+        let shown = |key: &str, value: &str| {
+            parse(&format!("{key} = {value}")).ok().map(|it| it.layer.values()[key].to_string())
+        };
+        for (key, value, expected) in [
+            ("remember-gone", "90", Some("90")),
+            ("remember-gone", "'1d'", Some("24")),
+            ("remember-gone", "'90s'", Some("\"1m 30s\"")),
+            ("remember-gone", "65536", None),
+            ("announce-interval", "90", Some("90")),
+            ("announce-interval", "'5m'", Some("300")),
+            ("announce-interval", "'1500ms'", None),
+        ] {
+            assert_eq!(shown(key, value).as_deref(), expected, "{key} = {value}");
+        }
+    }
+
+    #[test]
+    fn added_address_does_not_extend_the_peer_before_it() {
+        let id = id_proto::iroh_base::SecretKey::from_bytes(&[1; 32]).public();
+        let peer = format!("{id}@10.0.0.1:1,10.0.0.2:1");
+        let items = [&peer, "10.0.0.3:1"].map(|it| Peers::items(&it.to_owned()).unwrap()).concat();
+        assert_eq!(items.len(), 2);
+        assert_eq!(Peers::from_items(&items), Some(format!("10.0.0.3:1,{peer}")));
+    }
 
     #[test]
     fn failure_timeout_takes_units_or_seconds_within_its_range() {

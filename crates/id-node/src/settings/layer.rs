@@ -1,11 +1,14 @@
 //! Operations on all settings of the table: their flags, and the merging of two layers.
 
-use std::{fmt, path::Path};
+use std::{ffi::OsString, fmt, path::Path};
 
 use clap::{Arg, ArgMatches};
 use serde_json::Value;
 
-use super::table::{Layer, SETTINGS, Setting};
+use super::{
+    file,
+    table::{Layer, SETTINGS, Setting},
+};
 
 /// Option values by key, with `null` for unset ones.
 pub type Values = serde_json::Map<String, Value>;
@@ -38,10 +41,24 @@ impl Setting {
 
     /// Returns the variable. That of a former name counts only if no other is set.
     pub(super) fn variable(&self) -> String {
-        let [new, old] = [self.name(), self.key]
-            .map(|name| format!("ID_NODE_{}", name.to_uppercase().replace('-', "_")));
-        let is_set = |name| std::env::var_os(name).is_some_and(|it| !it.is_empty());
-        if is_set(&old) && !is_set(&new) { old } else { new }
+        let [(new, new_value), (old, old_value)] = self.variables();
+        if old_value.is_some() && new_value.is_none() { old } else { new }
+    }
+
+    /// Returns a warning if the variable of the former name has another value than the one in force.
+    pub(super) fn hidden_variable(&self) -> Option<String> {
+        let [(new, new_value), (old, old_value)] = self.variables();
+        let hidden = old_value.filter(|old| new_value.is_some_and(|new| new != *old))?;
+        Some(format!("{new} hides {} of {old}", hidden.display()))
+    }
+
+    /// Returns the variables of the current and the former name, with their values.
+    fn variables(&self) -> [(String, Option<OsString>); 2] {
+        [self.name(), self.key].map(|name| {
+            let variable = format!("ID_NODE_{}", name.to_uppercase().replace('-', "_"));
+            let value = std::env::var_os(&variable).filter(|it| !it.is_empty());
+            (variable, value)
+        })
     }
 
     /// Returns the flag, without its variable.
@@ -76,6 +93,18 @@ impl Layer {
     pub(super) fn of(matches: &ArgMatches) -> Self {
         let mut layer = Self::default();
         SETTINGS.iter().for_each(|it| (it.read_matches)(&mut layer, matches));
+        layer
+    }
+
+    /// Reverses [`Self::values`]. Skips the keys and values that this release does not know.
+    pub(super) fn of_values(values: &Values) -> Self {
+        let read = |(key, value)| {
+            file::parse(&format!("{key} = {}", toml::Value::try_from(value).ok()?)).ok()
+        };
+        let mut layer = Self::default();
+        for one in values.iter().filter_map(read).map(|it| it.layer) {
+            one.settings().for_each(|it| (it.copy)(&mut layer, &one));
+        }
         layer
     }
 

@@ -1,56 +1,26 @@
-//! The layers of settings (flags, variables, configuration file, saved settings) and the origin of
-//! each value.
+//! The stack of layers (flags, variables, configuration file, saved settings): the merged values, the
+//! origin of each, and the values that a higher layer hides.
 
 use std::{
-    collections::BTreeSet,
-    ffi::OsString,
-    net::SocketAddrV4,
-    num::NonZeroU32,
+    fs::File,
+    io,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
-use clap::{
-    ArgAction, Args as _,
-    builder::{OsStr, Resettable},
-};
-use id_discovery::daemon::MAX_ADVERTISED;
-use id_proto::{HostPort, Network, Tags, iroh_base::PublicKey};
+use anyhow::{Context, Result};
+use id_proto::Network;
 
 use super::{
-    ACCEPT_SECRET_FILE,
-    args::{Args, Show, exit_with},
-    change::Change,
-    enrolment::Enrolment,
-    file::{self, Document},
-    kinds::Time,
+    file::{Document, KeyLines},
+    given::{Given, Saving},
+    items::losses,
     layer::Values,
     options::Options,
+    owner,
     saved::Saved,
-    table::{Layer, SavedBy, Setting},
-    tags::{self, TagList},
+    table::{Layer, SETTINGS, Setting},
 };
-use crate::{
-    access::parse_ids,
-    data_dir::{as_created, default_data_dir},
-    services,
-    text::without_line_end,
-};
-
-/// The flags and environment variables, which are fixed for the life of the process.
-#[derive(Debug, Clone)]
-pub struct Given {
-    pub args: Args,
-    flags: Layer,
-    variables: Layer,
-    enrolment: Option<Enrolment>,
-    change: Option<Change>,
-    /// The data directory if no setting names one, in place of the user's.
-    default_dir: Option<PathBuf>,
-    /// The keys of the flags that `init` or `join` stores in other files than the saved settings.
-    stored_elsewhere: Vec<&'static str>,
-}
+use crate::data_dir::{as_created, default_data_dir};
 
 /// The origin of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,142 +37,6 @@ pub enum Origin {
     Default,
 }
 
-impl Given {
-    /// Parses the process's arguments and environment. Exits after a usage error, `--help` or
-    /// `--version`.
-    pub fn read() -> Self {
-        // This pass includes the variables, so that their errors are reported too.
-        let line = std::env::args_os().map(without_line_end);
-        if let Err(usage) = Args::command_line().try_get_matches_from(line) {
-            exit_with(&usage);
-        }
-        Self::of(std::env::args_os())
-    }
-
-    /// Wraps options that another program has parsed. Their origins are unknown.
-    pub fn of_options(config: Option<PathBuf>, options: Options) -> Self {
-        Self {
-            args: Args { config, options, verbose: 0, command: None },
-            flags: Layer::default(),
-            variables: Layer::default(),
-            enrolment: None,
-            change: None,
-            default_dir: None,
-            stored_elsewhere: Vec::new(),
-        }
-    }
-
-    /// Parses flags and variables as separate layers.
-    fn of(line: impl IntoIterator<Item = OsString>) -> Self {
-        let matches = |command: clap::Command, line| {
-            command.try_get_matches_from(line).unwrap_or_else(|usage| exit_with(&usage))
-        };
-        let settings = |command, line| {
-            let matches = matches(command, line);
-            let args = Args::of(&matches);
-            (Layer::of(&matches).with_options(&args.options), args)
-        };
-        let reset = Resettable::<OsStr>::Reset;
-        let without_variables = Args::command_line()
-            .mut_args(|arg| arg.env(reset.clone()).default_value(reset.clone()));
-        let line = line.into_iter().map(without_line_end).collect::<Vec<_>>();
-        let (flags, args) = settings(flattened(&without_variables), line.clone());
-        let (variables, Args { config, .. }) =
-            settings(Args::command_line(), vec!["id-node".into()]);
-        let subcommands = matches(without_variables, line);
-        let change = Change::of(&subcommands);
-        let args = Args {
-            config: args.config.or(config),
-            options: flags.or(&variables).options(),
-            command: change.is_none().then(|| Args::of(&subcommands).command).flatten(),
-            ..args
-        };
-        let enrolment = Enrolment::of(&subcommands);
-        Self {
-            args,
-            flags,
-            variables,
-            enrolment,
-            change,
-            default_dir: None,
-            stored_elsewhere: Vec::new(),
-        }
-    }
-
-    /// Returns the subcommand `init` or `join`, if one is given.
-    #[doc(hidden)]
-    pub fn enrolment(&self) -> Option<&Enrolment> {
-        self.enrolment.as_ref()
-    }
-
-    /// Returns the subcommand `config set` or `config unset`, if one is given.
-    #[doc(hidden)]
-    pub fn change(&self) -> Option<&Change> {
-        self.change.as_ref()
-    }
-
-    /// Returns the same settings for a service, with its directory and its file as defaults.
-    #[doc(hidden)]
-    pub fn for_service(&self, data_dir: PathBuf, config: Option<PathBuf>) -> Self {
-        let args = Args { config: self.args.config.clone().or(config), ..self.args.clone() };
-        Self { args, default_dir: Some(data_dir), ..self.clone() }
-    }
-
-    /// Records that another file than the saved settings keeps the value of this flag.
-    #[doc(hidden)]
-    pub fn store_elsewhere(&mut self, key: &'static str) {
-        self.stored_elsewhere.push(key);
-    }
-
-    /// Returns the keys of the flags that `init` and `join` save.
-    #[doc(hidden)]
-    pub fn flags_to_save(&self) -> Vec<&'static str> {
-        self.flags.settings().filter(|it| self.saves(it)).map(|it| it.key).collect()
-    }
-
-    fn saves(&self, setting: &Setting) -> bool {
-        setting.traits.saved == SavedBy::All && !self.stored_elsewhere.contains(&setting.key)
-    }
-
-    /// Returns the variables and flags of `init` or `join` that a later start would miss.
-    #[doc(hidden)]
-    pub fn unsaved(&self) -> Vec<String> {
-        let variables = self.variables.settings().filter(|it| !self.flags.overrides(it));
-        let flag =
-            self.flags.accept_secret_file.as_ref().map(|_| format!("--{ACCEPT_SECRET_FILE}"));
-        variables.filter(|it| self.saves(it)).map(Setting::variable).chain(flag).collect()
-    }
-
-    /// Returns the flags with these keys.
-    pub(super) fn flags(&self, keys: &[&str]) -> Layer {
-        self.flags.only(|it| keys.contains(&it.key))
-    }
-
-    /// Returns the flags on top of the variables. A caller may have changed `args`.
-    fn layer(&self) -> Layer {
-        self.flags.or(&self.variables).with_options(&self.args.options)
-    }
-
-    /// Reads the configuration file and adds it as the lowest layer. [`Settings`](super::Settings)
-    /// adds the saved settings below it, once the network is known.
-    pub fn with_file(&self) -> Result<Layers> {
-        let read = |path: &Path| {
-            let document = file::read(path).with_context(|| format!("--config {}", path.display()));
-            document.map(|it| (path.to_owned(), it))
-        };
-        Ok(Layers::new(self.clone(), self.args.config.as_deref().map(read).transpose()?, None))
-    }
-}
-
-/// Returns a parser that skips the subcommand. With subcommands, clap lets a repeated flag such as
-/// `--tag` after the subcommand replace the occurrences before it.
-fn flattened(command: &clap::Command) -> clap::Command {
-    let words = clap::Arg::new("words").num_args(0..).action(ArgAction::Append);
-    let flat = clap::Command::new("id-node").args(command.get_arguments()).args_override_self(true);
-    Show::augment_args(flat.args(Enrolment::flags()))
-        .arg(words.value_parser(clap::value_parser!(OsString)))
-}
-
 /// The merged flags, variables, configuration file and saved settings.
 #[derive(Debug, Clone)]
 pub struct Layers {
@@ -210,75 +44,229 @@ pub struct Layers {
     /// The value of each option from the highest layer that sets it.
     pub options: Options,
     pub(super) merged: Layer,
-    file: Option<(PathBuf, Document)>,
-    /// The saved settings, if they apply.
+    /// The layers, the highest first.
+    sources: Vec<Source>,
+    /// The saved settings, if they apply. They include the flags that are about to be saved.
     saved: Option<Saved>,
+    /// The keys of the saved settings that those flags change.
+    pending: Vec<&'static str>,
     /// Saved settings that have no effect, one sentence each.
     ignored: Vec<String>,
 }
 
+#[derive(Debug, Clone)]
+struct Source {
+    place: Place,
+    layer: Layer,
+    lines: KeyLines,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Place {
+    Flags,
+    Variables,
+    /// `is_saved` marks a copy of saved settings.
+    File {
+        path: PathBuf,
+        is_saved: bool,
+    },
+    Saved(PathBuf),
+}
+
+impl Source {
+    fn of_file(place: Place, document: &Document) -> Self {
+        Self { place, layer: document.layer.clone(), lines: document.lines.clone() }
+    }
+
+    fn of_saved(saved: &Saved) -> Self {
+        Self::of_file(Place::Saved(saved.path().to_owned()), saved.document())
+    }
+
+    /// Returns the origin of `key`, which is that of `setting` or of one of its tags.
+    fn origin(&self, setting: &Setting, key: &str) -> Origin {
+        let path = match &self.place {
+            Place::Flags => return Origin::Flag,
+            Place::Variables => return Origin::Variable(setting.variable()),
+            Place::File { path, .. } | Place::Saved(path) => path,
+        };
+        let line = [key, setting.name(), setting.key].iter().find_map(|it| self.lines.get(*it));
+        line.map_or(Origin::Default, |line| Origin::File(path.clone(), *line))
+    }
+
+    /// Returns the flag, the variable or the line by which this layer overrides `setting`.
+    fn name_of(&self, setting: &Setting) -> String {
+        let overrides = |it: &&Setting| self.layer.only(|one| one.key == it.key).overrides(setting);
+        let setting = self.layer.settings().find(overrides).unwrap_or(setting);
+        self.origin(setting, setting.key).describe(&format!("--{}", setting.name()))
+    }
+}
+
+impl Origin {
+    /// Returns `flag`, or the variable or the line that stands in its place.
+    fn describe(self, flag: &str) -> String {
+        match self {
+            Self::Variable(name) => name,
+            Self::File(path, line) => {
+                format!("{} ({}, line {line})", flag.trim_start_matches('-'), path.display())
+            }
+            _ => flag.replacen('.', " ", 1),
+        }
+    }
+}
+
 impl Layers {
-    fn new(given: Given, file: Option<(PathBuf, Document)>, saved: Option<Saved>) -> Self {
-        let below = file.iter().map(|(_, it)| it).chain(saved.iter().map(Saved::document));
-        let merged = below.fold(given.layer(), |above, it| above.or(&it.layer));
-        let ignored = saved.iter().flat_map(Saved::unknown_keys).collect();
-        Self { given, options: merged.options(), merged, file, saved, ignored }
+    pub(super) fn new(given: Given, file: Option<(PathBuf, Document)>) -> Self {
+        let typed = [Place::Flags, Place::Variables].into_iter().zip(given.layers());
+        let typed = typed.map(|(place, layer)| Source { place, layer, lines: KeyLines::new() });
+        let file = file.map(|(path, document)| {
+            Source::of_file(Place::File { path, is_saved: document.is_saved }, &document)
+        });
+        let layers = Self {
+            given,
+            options: Options::default(),
+            merged: Layer::default(),
+            sources: typed.chain(file).collect(),
+            saved: None,
+            pending: Vec::new(),
+            ignored: Vec::new(),
+        };
+        layers.merge()
+    }
+
+    fn merge(self) -> Self {
+        let merged = self.sources.iter().fold(Layer::default(), |above, it| above.or(&it.layer));
+        Self { options: merged.options(), merged, ..self }
+    }
+
+    /// Ignores the topic of a configuration file that is a copy of saved settings. It names the
+    /// network that they were saved for.
+    pub(super) fn without_saved_topic(mut self) -> Self {
+        let is_copy = |it: &&mut Source| matches!(it.place, Place::File { is_saved: true, .. });
+        self.sources.iter_mut().filter(is_copy).for_each(|it| it.layer.topic = None);
+        self.merge()
     }
 
     /// Adds the data directory's saved settings, unless they are for another network than `topic`.
     pub(super) fn with_saved_for(self, topic: Option<&str>) -> Result<Self> {
         let Some(dir) = self.data_dir()? else { return Ok(self) };
         let saved = Saved::read(&dir)?;
-        Ok(match saved.is_for(topic) {
-            true => self.with_saved(saved),
-            false => Self { ignored: saved.of_other_network().into_iter().collect(), ..self },
-        })
+        match saved.is_for(topic) {
+            true => self.with_saved(&saved),
+            false => Ok(Self { ignored: saved.of_other_network().into_iter().collect(), ..self }),
+        }
     }
 
-    pub(super) fn with_saved(self, saved: Saved) -> Self {
-        Self::new(self.given, self.file, Some(saved))
+    /// Adds the saved settings as the lowest layer.
+    ///
+    /// The flags of `init` and `join` are part of that layer, so that `config set` can change them. Such
+    /// a flag also stays on top if it overrides a variable or the configuration file.
+    pub(super) fn with_saved(mut self, stored: &Saved) -> Result<Self> {
+        let saved = stored.with_flags(&self.given)?;
+        self.pending = saved.keys_changed_since(stored);
+        let is_saved = |it: &Setting| {
+            self.given.saving != Saving::Never
+                && self.given.saves(it)
+                && !self.given.is_edited(it)
+                && self.source_below_flags(it).is_none()
+        };
+        let flags = self.sources[0].layer.only(|it| !is_saved(it));
+        self.sources[0].layer = flags;
+        self.sources.retain(|it| !matches!(it.place, Place::Saved(_)));
+        self.sources.push(Source::of_saved(&saved));
+        Ok(Self { ignored: saved.unknown_keys().collect(), saved: Some(saved), ..self }.merge())
     }
 
     /// Returns the layers with `saved` as the highest, so that all its values can be validated.
-    pub(super) fn with_saved_on_top(mut self, saved: Saved) -> Self {
-        let is_kept = |it: &Setting| !saved.document().layer.overrides(it);
-        self.given.args.options = self.given.layer().only(is_kept).options();
-        self.given.flags = self.given.flags.only(is_kept);
-        self.given.variables = self.given.variables.only(is_kept);
-        self.file.iter_mut().for_each(|(_, it)| it.layer = it.layer.only(is_kept));
-        self.with_saved(saved)
+    pub(super) fn with_saved_on_top(mut self, saved: &Saved) -> Self {
+        self.sources.insert(0, Source::of_saved(saved));
+        self.merge()
     }
 
-    /// Replaces the flags with these keys by `saved`, which contains them, so that `config set` can
-    /// change them. A flag stays if it overrides a variable or the configuration file.
+    /// Returns the layers after the flags were written to `saved`. A reload then reads them from there.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a saved value is invalid.
     #[doc(hidden)]
-    pub fn with_flags_saved(mut self, keys: &[&str], saved: Saved) -> Self {
-        let (top, between) = (self.given.layer(), self.between());
-        let is_moved = |it: &Setting| {
-            keys.contains(&it.key)
-                && !between.overrides(it)
-                && (it.to_json)(&top) == (it.to_json)(&self.given.flags)
-        };
-        let (flags, top) =
-            (self.given.flags.only(|it| !is_moved(it)), top.only(|it| !is_moved(it)));
-        (self.given.flags, self.given.args.options) = (flags, top.options());
+    pub fn with_flags_saved(mut self, saved: &Saved) -> Result<Self> {
+        self.given.saving = Saving::Done;
         self.with_saved(saved)
     }
 
-    /// Returns the layers between the flags and the saved settings.
-    fn between(&self) -> Layer {
-        self.file.iter().fold(self.given.variables.clone(), |above, (_, it)| above.or(&it.layer))
+    /// Returns the variables or the configuration file, if one of them overrides `setting`.
+    fn source_below_flags(&self, setting: &Setting) -> Option<&Source> {
+        let is_between = |it: &&Source| matches!(it.place, Place::Variables | Place::File { .. });
+        self.sources.iter().filter(is_between).find(|it| it.layer.overrides(setting))
     }
 
     /// Returns the variable or the file's key that overrides a saved setting in a start without flags.
     #[doc(hidden)]
     pub fn overrider(&self, key: &str) -> Option<String> {
-        let (between, setting) = (self.between(), Setting::named(key)?);
-        let winner = if (setting.is_set)(&between) { setting } else { setting.opposite()? };
-        let mut given = Given { flags: Layer::default(), ..self.given.clone() };
-        given.args.options = given.variables.options();
-        let name = Self::new(given, self.file.clone(), None).source_name(winner.key);
-        between.overrides(setting).then_some(name)
+        let setting = Setting::named(key)?;
+        Some(self.source_below_flags(setting)?.name_of(setting))
+    }
+
+    /// Returns a sentence for each value that is set, but has no effect because of another one.
+    pub(super) fn hidden(&self, network: &Network) -> Vec<String> {
+        let mut sentences = Vec::new();
+        for (at, source) in self.sources.iter().enumerate() {
+            for setting in source.layer.settings() {
+                let lost = setting.lost(&source.layer, &self.merged);
+                // A switch that is off asks for nothing that its opposite would hide.
+                let is_off = (setting.to_json)(&source.layer) == false;
+                let is_hidden = !lost.is_empty() && (!is_off || (setting.is_set)(&self.merged));
+                let winner = self.sources[..at].iter().find(|it| it.layer.overrides(setting));
+                sentences.extend(winner.filter(|_| is_hidden).map(|winner| {
+                    let (winner, loser) = (winner.name_of(setting), source.name_of(setting));
+                    format!("{winner} hides {} of {loser}", setting.describe(&lost, Some(network)))
+                }));
+            }
+        }
+        let tag = Setting::named(super::TAG).expect("it is in the table");
+        let replaced = self.merged.tag.iter().flat_map(|it| it.replaced());
+        sentences.extend(replaced.map(|it| {
+            format!("a later tag with the same key hides {}", tag.describe(&[it], Some(network)))
+        }));
+        sentences.extend(SETTINGS.iter().filter_map(Setting::hidden_variable));
+        sentences
+    }
+
+    /// Returns a sentence for each value of `old` that these layers have removed or replaced.
+    pub(super) fn losses_since(&self, old: &Self, network: &Network) -> Vec<String> {
+        losses(&old.merged, &self.merged, Some(network))
+    }
+
+    /// Returns a digest of the values in the configuration file and the saved settings.
+    #[doc(hidden)]
+    pub fn digest(&self) -> String {
+        self.digest_of(
+            &self.saved.as_ref().map(|it| it.document().layer.clone()).unwrap_or_default(),
+        )
+    }
+
+    /// Like [`Self::digest`], but with these saved settings.
+    #[doc(hidden)]
+    pub fn digest_with(&self, saved: &Saved) -> String {
+        self.digest_of(&saved.document().layer)
+    }
+
+    /// Omits the secret, which a digest would let others guess, and the topic of a copy.
+    fn digest_of(&self, saved: &Layer) -> String {
+        let file = self.sources.iter().find(|it| matches!(it.place, Place::File { .. }));
+        let layers = file.map(|it| &it.layer).into_iter().chain([saved]);
+        let values =
+            layers.map(|it| Layer { topic: None, topic_secret: None, ..it.clone() }.values());
+        blake3::hash(values.collect::<serde_json::Value>().to_string().as_bytes()).to_string()
+    }
+
+    /// Opens the file that the setting `key` names.
+    pub(super) fn open(&self, key: &str, file: &Path) -> io::Result<File> {
+        match Setting::named(key).and_then(|it| self.source_of(it)).map(|it| &it.place) {
+            Some(Place::Saved(path) | Place::File { path, is_saved: true }) => {
+                owner::open(file, path)
+            }
+            _ => File::open(file),
+        }
     }
 
     /// Returns the data directory, or `None` for an ephemeral node.
@@ -313,95 +301,17 @@ impl Layers {
         self.merged.with_options(options).values()
     }
 
-    /// Returns the validated tags.
-    pub(super) fn tags(&self, network: &Network) -> Result<Tags> {
-        let tags = self.merged.tag.as_ref().map(TagList::parse).transpose().context("--tag")?;
-        let tags = tags.unwrap_or_default();
-        tags::check_secrets(&tags, network)?;
-        Ok(tags)
-    }
-
-    /// Returns the validated services, with the configured tags.
-    pub(super) fn services(&self, network: &Network) -> Result<services::Config> {
-        let (Layer { service, service_user, dns, .. }, tags) = (&self.merged, self.tags(network)?);
-        let specs = service.clone().unwrap_or_default().specs().context("--service")?;
-        services::check_room(&specs, &tags).context("--service")?;
-        let users =
-            parse_ids(service_user.as_deref().unwrap_or_default()).context("--service-user")?;
-        ensure!(dns.is_none_or(|it| it.port() != 0), "--dns: expected a fixed port, such as 8600");
-        let unset = [
-            ("service", specs.is_empty()),
-            ("service-user", users.is_empty()),
-            ("dns", dns.is_none()),
-        ];
-        for (key, is_unset) in unset {
-            ensure!(
-                is_unset || network.is_private(),
-                "--{key} requires a private network: `id-node init NAME` starts one"
-            );
-        }
-        Ok(services::Config { specs, users, tags })
-    }
-
-    /// Returns the address of the DNS server, if one is configured.
-    pub fn dns(&self) -> Option<std::net::SocketAddr> {
-        self.merged.dns
-    }
-
-    pub(super) fn failure_timeout(&self) -> Result<Duration> {
-        Time::parse(&self.merged.failure_timeout()).context("--failure-timeout")
-    }
-
-    /// Returns the rate of the node's relay, if it has one.
-    pub(super) fn relay_rate(&self, network: &Network) -> Result<Option<NonZeroU32>> {
-        let rate = NonZeroU32::new(self.merged.relay_rate())
-            .context("--relay-rate: expected at least 1")?;
-        ensure!(
-            !self.merged.serve_relay() || network.is_private(),
-            "--serve-relay requires a private network: `id-node init NAME` starts one"
-        );
-        Ok(self.merged.serve_relay().then_some(rate))
-    }
-
-    /// Returns the advertised addresses.
-    pub(super) fn advertise(&self) -> Result<Vec<HostPort>> {
-        let list = self.merged.advertise.as_deref().unwrap_or_default();
-        let hosts = HostPort::parse_list(list).context("--advertise")?;
-        ensure!(
-            hosts.len() <= MAX_ADVERTISED,
-            "--advertise: expected at most {MAX_ADVERTISED} addresses"
-        );
-        Ok(hosts)
-    }
-
-    /// Returns the address of the DHT server, if one is configured.
-    pub fn dht_server(&self) -> Option<SocketAddrV4> {
-        self.merged.dht_server
-    }
-
-    /// Returns the file with an additional accepted secret.
-    pub fn accept_secret_file(&self) -> Option<&Path> {
-        self.merged.accept_secret_file.as_deref()
-    }
-
-    /// Returns the node ids that may rotate the secret, besides the data directory's operator key.
-    pub(super) fn secret_operators(&self) -> Result<BTreeSet<PublicKey>> {
-        let ids = self.merged.secret_operator.as_deref().map(parse_ids).transpose();
-        Ok(ids.context("--secret-operator")?.unwrap_or_default())
-    }
-
-    /// Returns how long gone peers are remembered.
-    pub fn remember_gone(&self) -> Duration {
-        Duration::from_secs(3600 * u64::from(self.merged.remember_gone()))
-    }
-
     /// Returns the path of the configuration file, if any.
     pub fn file(&self) -> Option<&Path> {
-        self.file.as_ref().map(|(path, _)| path.as_path())
+        self.sources.iter().find_map(|it| match &it.place {
+            Place::File { path, .. } => Some(path.as_path()),
+            _ => None,
+        })
     }
 
     /// Replaces each flag in `error` with the variable or the file's key that set the option.
-    pub(super) fn blame(&self, error: &anyhow::Error) -> anyhow::Error {
+    #[doc(hidden)]
+    pub fn blame(&self, error: &anyhow::Error) -> anyhow::Error {
         let text = format!("{error:#}");
         let (mut blamed, mut rest) = (String::new(), text.as_str());
         while let Some(at) = rest.find("--") {
@@ -410,46 +320,37 @@ impl Layers {
             let end = from.find(|c| !is_of_flag(c)).unwrap_or(from.len());
             let (flag, after) = from.split_at(from[..end].trim_end_matches('.').len());
             blamed += before;
-            blamed += &self.source_name(flag);
+            blamed += &self.origin(flag.trim_start_matches('-')).describe(flag);
             rest = after;
         }
         anyhow::anyhow!(blamed + rest)
     }
 
-    fn source_name(&self, flag: &str) -> String {
-        let key = flag.trim_start_matches('-');
-        match self.origin(key) {
-            Origin::Variable(name) => name,
-            Origin::File(path, line) => format!("{key} ({}, line {line})", path.display()),
-            _ => flag.replacen('.', " ", 1),
+    /// Returns the origin of an option, or of a nested key such as `tag.role`.
+    pub fn origin(&self, key: &str) -> Origin {
+        let setting = Setting::named(key.split('.').next().unwrap_or(key));
+        match setting.and_then(|it| Some((it, self.source_of(it)?))) {
+            Some((setting, Source { place: Place::Saved(_), .. }))
+                if self.pending.contains(&setting.key) =>
+            {
+                Origin::Flag
+            }
+            Some((setting, source)) => source.origin(setting, key),
+            None => Origin::Default,
         }
     }
 
-    /// Returns the origin of an option, or of a nested key such as `tag.role`.
-    pub fn origin(&self, key: &str) -> Origin {
-        let option = key.split('.').next().unwrap_or(key);
-        let Some(setting) = Setting::named(option) else { return Origin::Default };
-        if (setting.is_set)(&self.given.layer()) {
-            let Given { flags, variables, .. } = &self.given;
-            return match (setting.is_set)(variables) && !(setting.is_set)(flags) {
-                true => Origin::Variable(setting.variable()),
-                false => Origin::Flag,
-            };
-        }
-        let saved = self.saved.iter().filter(|_| (setting.is_set)(&self.merged));
-        let files = self.file.iter().map(|(path, it)| (path.as_path(), it));
-        let mut files = files.chain(saved.map(|it| (it.path(), it.document())));
-        let file = files.find(|(_, it)| (setting.is_set)(&it.layer));
-        let names = setting.traits.renamed.map_or([key; 2], |name| [name, setting.key]);
-        let line = file.and_then(|(path, it)| {
-            Some(Origin::File(path.into(), *names.iter().find_map(|name| it.lines.get(*name))?))
-        });
-        line.unwrap_or(Origin::Default)
+    /// Returns the layer whose value of `setting` is in force.
+    fn source_of(&self, setting: &Setting) -> Option<&Source> {
+        let source = self.sources.iter().find(|it| (setting.is_set)(&it.layer));
+        source.filter(|_| (setting.is_set)(&self.merged))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use id_proto::HostPort;
+
     use super::*;
 
     fn given(args: &[&str]) -> Given {
@@ -479,7 +380,8 @@ mod tests {
         let flags =
             ["--config=c", "--data-dir=d", "--no-dht", "--tag=a=1", "-v", "--tag=b=2", "-v"];
         let summary = |given: Given| {
-            (given.args.config.clone(), given.layer().values(), given.flags.values())
+            let [flags, _] = given.layers();
+            (given.args.config.clone(), flags.values(), given.args.options.values())
         };
         let expected = summary(given(&flags));
         assert_eq!(expected.1["tag"], "a=1,b=2");

@@ -1,6 +1,11 @@
 //! The settings that a reload can change.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use id_proto::{
@@ -11,7 +16,7 @@ use id_proto::{
 use super::{log::LogLevel, options::Options, parse_bootstrap};
 use crate::{
     AccessList,
-    access::{parse_ids, read_list},
+    access::{MAX_LIST_LEN, parse_ids, parse_list},
     config::check_name,
     data_dir::{DataDir, DataDirError},
 };
@@ -29,6 +34,8 @@ pub const KEYS: [&str; 9] = [
     "log-level",
 ];
 
+type Open<'a> = &'a dyn Fn(&str, &Path) -> io::Result<File>;
+
 /// The settings that a running node applies on reload.
 #[derive(Debug, Clone)]
 pub struct Live {
@@ -40,9 +47,14 @@ pub struct Live {
 
 impl Live {
     pub fn new(options: &Options, network: &Network) -> Result<Self> {
+        Self::read(options, network, &|_, file| File::open(file))
+    }
+
+    /// Like [`Self::new`], but `open` opens the file that a key names.
+    pub(super) fn read(options: &Options, network: &Network, open: Open<'_>) -> Result<Self> {
         let bootstrap = parse_bootstrap(options.bootstrap.as_deref())?;
         Ok(Self {
-            access: access(options)?,
+            access: access(options, open)?,
             name: name(options.name.clone(), network)?,
             bootstrap: bootstrap.iter().flat_map(|peer| peer.addrs()).cloned().collect(),
             log_level: options.layer().log_level(),
@@ -84,14 +96,14 @@ fn machine_name() -> Option<String> {
     Some(name).filter(|name| check_name(name).is_ok() && name != "localhost")
 }
 
-fn access(options: &Options) -> Result<AccessList> {
+fn access(options: &Options, open: Open<'_>) -> Result<AccessList> {
     let deny = [
         options.deny.as_deref().map(|ids| listed("--deny", ids)),
-        options.deny_file.as_deref().map(|file| in_file("--deny-file", file)),
+        options.deny_file.as_deref().map(|file| in_file("deny-file", file, open)),
     ];
     let allow = [
         options.allow.as_deref().map(|ids| listed("--allow", ids)),
-        options.allow_file.as_deref().map(|file| in_file("--allow-file", file)),
+        options.allow_file.as_deref().map(|file| in_file("allow-file", file, open)),
     ];
     if let Some(Ok(allow)) = &allow[0] {
         // An empty list is easily mistaken for "allow all".
@@ -113,8 +125,13 @@ fn listed(flag: &str, ids: &str) -> Result<BTreeSet<PublicKey>> {
     parse_ids(ids).with_context(|| flag.to_owned())
 }
 
-fn in_file(flag: &str, file: &Path) -> Result<BTreeSet<PublicKey>> {
-    read_list(file).with_context(|| format!("{flag} {}", file.display()))
+fn in_file(key: &str, file: &Path, open: Open<'_>) -> Result<BTreeSet<PublicKey>> {
+    let read = || {
+        let mut bytes = Vec::new();
+        open(key, file)?.take(MAX_LIST_LEN + 1).read_to_end(&mut bytes)?;
+        parse_list(&bytes)
+    };
+    read().with_context(|| format!("--{key} {}", file.display()))
 }
 
 /// Returns the union of the lists, or `None` if there is no list.

@@ -12,8 +12,9 @@ use id_proto::{DEFAULT_TOPIC, Network, PeerRef, Tags, limits::INTERVAL_SECS};
 
 use super::{
     bootstrap_list, check_admitted,
+    given::Given,
     layer::Values,
-    layers::{Given, Layers, Origin},
+    layers::{Layers, Origin},
     live::Live,
     log::LogFormat,
     network::{CREDENTIALS_DIRECTORY, accepted, check_tickets, credential, invites, network},
@@ -59,7 +60,7 @@ pub struct Settings {
 
 impl Settings {
     pub fn new(given: &Given) -> Result<Self> {
-        let layers = given.with_file()?;
+        let layers = read_layers(given)?;
         let network = select_network(&layers).map_err(|error| layers.blame(&error))?;
         let settings = Self::in_network(layers, network)?;
         settings.check_bootstrap()?;
@@ -69,7 +70,7 @@ impl Settings {
     /// Resolves the settings again for a reload. Keeps `network`, and does not check the bootstrap
     /// peers against the access lists.
     pub fn again(given: &Given, network: Network) -> Result<Self> {
-        Self::in_network(given.with_file()?, network)
+        Self::in_network(read_layers(given)?, network)
     }
 
     fn in_network(layers: Layers, network: Network) -> Result<Self> {
@@ -104,7 +105,7 @@ impl Settings {
     /// Fails if the node could not start with them, or if a higher layer hides an invalid value.
     #[doc(hidden)]
     pub fn with_saved(given: &Given, saved: &Saved) -> Result<Self> {
-        let (layers, dir) = (given.with_file()?, saved.data_dir());
+        let (layers, dir) = (read_layers(given)?, saved.data_dir());
         // The secret that the settings lack may be a credential of the service.
         let network = match select_network(&layers) {
             Ok(network) => Some(network),
@@ -116,13 +117,12 @@ impl Settings {
         };
         let is_known = network.is_some();
         let network = network.map_or_else(some_private_network, Ok)?;
-        let on_top =
-            Self::blamed(layers.clone().with_saved_on_top(saved.clone()), network.clone())?;
+        let on_top = Self::blamed(layers.clone().with_saved_on_top(saved), network.clone())?;
         on_top.layers.secret_operators().map_err(|error| on_top.layers.blame(&error))?;
         if is_known && saved.document().layer.bootstrap.is_some() {
             on_top.check_tickets()?;
         }
-        let settings = Self::blamed(layers.with_saved(saved.clone()), network)?;
+        let settings = Self::blamed(layers.with_saved(saved)?, network)?;
         settings.check_bootstrap().map(|()| settings)
     }
 
@@ -207,7 +207,7 @@ impl Settings {
             http: options.http,
             http_host: http_host(options.http_host.as_deref())?,
             log_format: layers.merged.log_format(),
-            live: Live::new(options, &network)?,
+            live: Live::read(options, &network, &|key, file| layers.open(key, file))?,
             network,
             layers,
         })
@@ -240,6 +240,18 @@ impl Settings {
     pub fn values(&self, base: Option<&Path>) -> Values {
         let layer = self.layers.merged.with_options(&self.in_force()).or(&Layer::defaults());
         base.into_iter().fold(layer, Layer::anchored).values()
+    }
+
+    /// Returns a sentence for each value that is set, but hidden by another one.
+    #[doc(hidden)]
+    pub fn hidden(&self) -> Vec<String> {
+        self.layers.hidden(&self.network)
+    }
+
+    /// Returns a sentence for each value of `old` that these settings have removed or replaced.
+    #[doc(hidden)]
+    pub fn losses_since(&self, old: &Self) -> Vec<String> {
+        self.layers.losses_since(&old.layers, &self.network)
     }
 
     /// Returns the configured tags.
@@ -354,6 +366,17 @@ fn has_credential() -> bool {
 
 fn is_set(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+/// Reads the layers above the saved settings. If the configuration file is a copy of those, the node
+/// stays in its private network, unless the settings have the secret of another.
+fn read_layers(given: &Given) -> Result<Layers> {
+    let layers = given.with_file()?;
+    let Options { topic_secret, topic_secret_file, .. } = &layers.options;
+    let has_secret = topic_secret.is_some() || topic_secret_file.is_some() || has_credential();
+    let last = layers.data_dir().ok().flatten().and_then(|dir| last_network(&dir).ok()?);
+    let is_private = last.and_then(|it| it.network().ok()).is_some_and(|it| it.is_private());
+    Ok(if is_private && !has_secret { layers.without_saved_topic() } else { layers })
 }
 
 /// Returns the network that the layers select. Saved settings have no part in that.

@@ -14,9 +14,10 @@ use id_proto::limits::DEFAULT_FAILURE_TIMEOUT;
 use serde_json::Value;
 
 use super::{
+    items::{Item, Shape},
     kinds::{
-        FilePath, Formats, InvalidValue, Kind, Levels, List, Number, Parsed, Peers, Repeatable,
-        Secret, Switch, Text, Time, TomlValue,
+        FilePath, Formats, Hours, InvalidValue, Kind, Levels, List, Number, Parsed, Peers,
+        Repeatable, Seconds, Secret, Switch, Text, Time, TomlValue,
     },
     log::{LogFormat, LogLevel},
     service_list::ServiceList,
@@ -40,6 +41,12 @@ pub(super) struct Setting {
     pub(super) anchor: fn(&mut Layer, &Path),
     pub(super) to_json: fn(&Layer) -> Value,
     pub(super) to_saved: fn(&Layer) -> anyhow::Result<Value>,
+    pub(super) shape: Shape,
+    pub(super) items: fn(&Layer) -> anyhow::Result<Vec<Item>>,
+    /// Replaces the items of a list or a map. Without any, the setting is unset.
+    pub(super) set_items: fn(&mut Layer, &[Item]),
+    pub(super) merge: fn(Option<&Item>, &Item, &Item) -> Item,
+    pub(super) redact: fn(&Item) -> String,
 }
 
 pub(super) struct Traits {
@@ -144,6 +151,11 @@ macro_rules! table {
             anchor: |it, base| it.$field.iter_mut().for_each(|it| <$kind>::anchor(it, base)),
             to_json: |it| it.$field.as_ref().map_or(Value::Null, <$kind>::to_json),
             to_saved: |it| it.$field.as_ref().map_or(Ok(Value::Null), <$kind>::to_saved),
+            shape: <$kind>::SHAPE,
+            items: |it| it.$field.as_ref().map_or(Ok(Vec::new()), <$kind>::items),
+            set_items: |it, all| it.$field = all.first().and_then(|_| <$kind>::from_items(all)),
+            merge: <$kind>::merge,
+            redact: <$kind>::redact,
         },)+];
     };
 }
@@ -222,9 +234,9 @@ table! {
     "announce-addrs" => announce_addrs: Parsed<AnnounceAddrs> = AnnounceAddrs::default(),
         value("WHICH"), under(DISCOVERY);
 
-    /// Seconds between announcements
+    /// Time between announcements; a bare number means seconds
     /// Peers probe a node that is silent for four intervals.
-    "announce-interval" => announce_interval: Number<u32> = 30, value("SECS"), under(DISCOVERY);
+    "announce-interval" => announce_interval: Seconds = 30, value("TIME"), under(DISCOVERY);
 
     /// Relay servers: disabled, default, or up to 4 URLs
     /// `disabled` contacts no third party; `default` uses n0's relays and lookup services.
@@ -274,7 +286,7 @@ table! {
     "secret-operator" => secret_operator: List, value("NODE,…"), under(ACCESS), reloads();
 
     /// Offer a TCP port to members, such as web=8080; repeatable
-    /// Options follow after commas, as in web=8080,check=/healthz: check=tcp|none|/PATH (default tcp), interval=TIME (5s), allow=MEMBER|@INVITATION (repeatable; all members), forward=false (only list it). Needs a private network.
+    /// Options follow after commas, as in web=8080,check=/healthz: check=tcp|none|/PATH (default tcp), interval=TIME (5s), timeout=TIME (2s), allow=MEMBER|@INVITATION (repeatable; all members), forward=false (only list it). An HTTP check also takes status=CODE[-CODE] (repeatable; 200-299), host=NAME and tls=true. Needs a private network.
     "service" => service: ServiceList, value("NAME=PORT"), under(SERVICES), common(), reloads();
 
     /// Let local users with these keys connect to services as this member (id-cli --key)
@@ -296,8 +308,9 @@ table! {
     "failure-timeout" => failure_timeout: Time = Time::format(DEFAULT_FAILURE_TIMEOUT),
         value("TIME"), under(MONITORING), reloads();
 
-    /// Hours for which gone peers stay listed; 0 forgets them at once
-    "remember-gone" => remember_gone: Number<u16> = 72, value("HOURS"), under(MONITORING), reloads();
+    /// Time for which gone peers stay listed; a bare number means hours, and 0 forgets them at once
+    "remember-gone" => remember_gone: Hours = Hours::of(72),
+        value("TIME"), under(MONITORING), reloads();
 
     /// Log format; `auto` is text, coloured on a terminal
     "log-format" => log_format: Formats = LogFormat::default(),

@@ -11,6 +11,7 @@ use serde_json::Value;
 use toml::de::DeValue;
 
 use super::{
+    items::{Item, Shape},
     kinds::{InvalidValue, Kind, Repeatable, TomlValue, text_of},
     table::SETTINGS,
 };
@@ -38,10 +39,48 @@ impl TagList {
             }
         }
     }
+
+    /// Returns the tags that a later one with the same key replaces.
+    pub(super) fn replaced(&self) -> Vec<Item> {
+        let (Ok(tags), mut replaced) = (self.parse(), Vec::new()) else { return Vec::new() };
+        let written: Vec<_> = match self {
+            Self::Text(text) => text.split(',').collect(),
+            Self::Items(items) => items.iter().map(String::as_str).collect(),
+        };
+        let pairs: Vec<_> = written.iter().filter_map(|it| it.split_once('=')).collect();
+        for (at, (key, value)) in pairs.iter().map(|(k, v)| (k.trim(), v.trim())).enumerate() {
+            let is_repeated = pairs[at + 1..].iter().any(|(later, _)| later.trim() == key);
+            if is_repeated && tags.get(key) != Some(value) {
+                replaced.push(item((key, value)));
+            }
+        }
+        replaced
+    }
+}
+
+fn item((key, value): (&str, &str)) -> Item {
+    Item { name: key.to_owned(), text: format!("{key}={value}") }
 }
 
 impl Kind for TagList {
     type Value = Self;
+
+    const SHAPE: Shape = Shape::Map;
+
+    fn items(value: &Self) -> Result<Vec<Item>> {
+        Ok(value.parse()?.iter().map(item).collect())
+    }
+
+    fn from_items(items: &[Item]) -> Option<Self> {
+        Some(Self::Items(items.iter().map(|it| it.text.clone()).collect()))
+    }
+
+    fn redact(item: &Item) -> String {
+        match is_setting(&item.name, "topic-secret") {
+            true => format!("{}=…", item.name),
+            false => item.text.clone(),
+        }
+    }
 
     fn configure(arg: Arg) -> Arg {
         Repeatable::configure(arg)

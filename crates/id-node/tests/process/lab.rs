@@ -221,7 +221,12 @@ impl Ended {
     /// Asserts success, and that stderr contains all `mentions`.
     #[track_caller]
     pub(crate) fn assert_says(&self, mentions: &[&str]) {
-        self.assert_code(0);
+        self.assert_code(0).assert_mentions(mentions);
+    }
+
+    /// Asserts that stderr contains all `mentions`.
+    #[track_caller]
+    pub(crate) fn assert_mentions(&self, mentions: &[&str]) {
         for mention in mentions {
             assert!(self.stderr.contains(mention), "{mention}: {self}");
         }

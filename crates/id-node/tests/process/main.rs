@@ -4,9 +4,12 @@
 
 #[cfg(feature = "blobs")]
 mod blob_store;
+mod changes;
 mod config_show;
 mod error_hints;
 mod help;
+#[cfg(target_os = "linux")]
+mod histories;
 mod http;
 mod lab;
 mod networks;

@@ -12,28 +12,28 @@ use tempfile::{TempDir, tempdir};
 
 use crate::lab::{Ended, IdNode, asking_in, at, ephemeral, eventually, id_node, node_json, read};
 
-const FILE: &str = "saved.toml";
+pub(crate) const FILE: &str = "saved.toml";
 const OFFICE: [&str; 4] = ["--topic", "office", "--topic-secret", "hunter2-hunter2"];
 
 /// Returns `id-node` with no flag but the directory. It stays on loopback only by its saved settings.
-fn plain(dir: &Path) -> IdNode {
+pub(crate) fn plain(dir: &Path) -> IdNode {
     id_node().args(["--data-dir", dir.to_str().unwrap()])
 }
 
-fn with(node: IdNode, words: &str) -> IdNode {
+pub(crate) fn with(node: IdNode, words: &str) -> IdNode {
     words.split(' ').fold(node, IdNode::arg)
 }
 
-async fn config(dir: &Path, words: &str) -> Ended {
+pub(crate) async fn config(dir: &Path, words: &str) -> Ended {
     with(plain(dir).arg("config"), words).run().await
 }
 
-async fn value(dir: &Path, key: &str) -> Value {
+pub(crate) async fn value(dir: &Path, key: &str) -> Value {
     plain(dir).shown().await["settings"][key]["value"].clone()
 }
 
 /// Returns the directory of a stopped founder.
-async fn founded(flags: &str) -> TempDir {
+pub(crate) async fn founded(flags: &str) -> TempDir {
     let home = tempdir().unwrap();
     with(at(home.path()), &format!("init office --no-start {flags}")).run().await.assert_code(0);
     home
@@ -49,7 +49,9 @@ async fn init_saves_flags_and_a_repetition_updates_them() {
     let prepared = format!("prepared the data directory {}", dir.display());
     let says = ["saved --tag, ", "--service in ", "not saved: ID_NODE_HTTP", &prepared];
     init.current_dir(cwd.path()).run().await.assert_says(&says);
-    with(plain(dir), "init office --no-start --tag role=web").run().await.assert_code(0);
+    let init = "init office --no-start --tag role=web --service ssh=22 --deny-file denied";
+    let ended = with(at(dir), init).current_dir(cwd.path()).run().await;
+    ended.assert_says(&["saved --tag in ", "tag: replaced role=db by role=web"]);
 
     let shown = plain(dir).shown().await["settings"].clone();
     let denied = cwd.path().canonicalize().unwrap().join("denied");
@@ -61,7 +63,8 @@ async fn init_saves_flags_and_a_repetition_updates_them() {
     ] {
         assert_eq!((&shown[key]["value"], &shown[key]["origin"]), (&value, &json!("saved")));
     }
-    for key in ["name", "log-level", "http"] {
+    assert!(shown["name"]["file"].as_str().unwrap().ends_with("roster"), "{shown}");
+    for key in ["log-level", "http"] {
         assert_eq!(shown[key]["origin"], "default", "{key}");
     }
 
@@ -75,12 +78,15 @@ async fn failed_commands_change_nothing() {
     let home = founded("--tag role=db").await;
     let (dir, before) = (home.path(), read(home.path(), FILE));
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let taken = format!("init office --tag a=b --bind {}", socket.local_addr().unwrap());
+    let taken = format!(
+        "init office --no-dht --no-relay --tag a=b --bind {}",
+        socket.local_addr().unwrap()
+    );
     let secret = DataDir::open(dir).unwrap().network().unwrap().unwrap().invitation().secret;
     for (words, code, says) in [
         (taken.as_str(), 1, "not saved: --tag, --bind"),
         ("init home --no-start --tag a=b", 1, "id-node leave"),
-        ("join --file missing --tag a=b", 2, "missing"),
+        ("join --file / --tag a=b", 2, "--file /"),
         ("config set tag.a=b failure-timeout=1h", 2, "1s to 10m"),
         ("config set deny-file=/no/such/file", 2, "/no/such/file"),
         ("config set secret-operator=abc", 2, "secret-operator"),
@@ -140,15 +146,17 @@ async fn running_node_reports_the_effect_of_each_key() {
     let node = plain(dir).args(["--config", file.to_str().unwrap(), "--tag", "a=b"]);
     let _node = node.env("ID_NODE_FAILURE_TIMEOUT", "9").start().await;
     let set = "set tag.c=d failure-timeout=8 remember-gone=2 http=off log-level=info";
-    config(dir, set).await.assert_says(&[
+    config(dir, set).await.assert_code(1).assert_mentions(&[
         "tag: overridden by the node's flag --tag",
         "failure-timeout: overridden by ID_NODE_FAILURE_TIMEOUT",
         "node.toml, line 2)",
         "http: restart",
         "log-level: applied",
+        "the change of tag, failure-timeout, remember-gone has no effect",
     ]);
     let warnings = plain(dir).shown().await["warnings"].clone();
-    assert_eq!(warnings, json!(["`http` takes effect after a restart"]));
+    assert_eq!(warnings[3], "`http` takes effect after a restart", "{warnings}");
+    config(dir, "set failure-timeout=9s").await.assert_says(&["overridden by"]);
     config(dir, "unset http").await.assert_says(&["removed from", "http: applied"]);
 
     // Only the node reads its configuration file.
@@ -164,7 +172,9 @@ async fn stopped_node_reports_a_higher_layer() {
     let home = founded("--tag role=db").await;
     let set = with(plain(home.path()), "config set relay=default tag.zone=eu");
     let ended = set.env("ID_NODE_NO_RELAY", "true").run().await;
-    ended.assert_says(&["relay: overridden by ID_NODE_NO_RELAY", "at its next start"]);
+    ended
+        .assert_code(1)
+        .assert_mentions(&["relay: overridden by ID_NODE_NO_RELAY", "at its next start"]);
     assert!(!ended.stderr.contains("tag: "), "{ended}");
 }
 

@@ -148,3 +148,19 @@ async fn failed_startup_does_not_notify_ready() {
     assert_eq!(refused.status.signal(), None);
     assert_eq!(manager.drain_count("READY=1"), 0);
 }
+
+#[tokio::test]
+async fn status_has_a_failed_reload_until_one_succeeds() {
+    let manager = Manager::new();
+    let file = manager.dir.path().join("node.toml");
+    fs::write(&file, "").unwrap();
+    let node = manager.of(ephemeral()).args(["--config", file.to_str().unwrap()]).start().await;
+    manager.wait_for("STATUS=0 peers, no neighbour").await;
+    fs::write(&file, "nmae = 1").unwrap();
+    node.signal("HUP");
+    let is_failure = |it: &String| it.starts_with("STATUS=") && it.contains("reload failed");
+    while !manager.recv().await.iter().any(|it| is_failure(it) && it.contains("nmae")) {}
+    fs::write(&file, "no-gossip = true").unwrap();
+    node.signal("HUP");
+    manager.wait_for("STATUS=0 peers, no neighbour; restart to apply no-gossip").await;
+}

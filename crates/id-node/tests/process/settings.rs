@@ -257,11 +257,16 @@ async fn systemds_credentials_and_state_directory_are_used() {
 #[tokio::test]
 async fn semicolon_in_a_check_path_keeps_the_allow_list() {
     const GUARDED: &str = "web=7001,check=/up;v=2,allow=ash";
-    let (_dir, config) = file(&format!("service = [{GUARDED:?}]"));
+    let escaped = GUARDED.replace(';', "\\;");
+    let (_dir, config) = file(&format!("service = [{escaped:?}]"));
     let node = || ephemeral().args(["--topic", "t", "--topic-secret", SECRET]);
-    for flags in [["--service", GUARDED], ["--config", config.to_str().unwrap()]] {
+    for flags in [["--service", &escaped], ["--config", config.to_str().unwrap()]] {
         let shown = node().args(flags).shown().await;
-        assert_eq!(shown["settings"]["service"]["value"], serde_json::json!([GUARDED]));
+        assert_eq!(shown["settings"]["service"]["value"], serde_json::json!([escaped]));
+    }
+    for text in [GUARDED, "web=80,check=/up;ssh=22"] {
+        let ended = node().args(["--service", text]).run().await;
+        ended.assert_code(2).assert_one_line(&["--service", "ambiguous"]);
     }
     let ended = node().env("ID_NODE_SERVICE", GUARDED).run().await;
     ended.assert_code(2).assert_one_line(&["ID_NODE_SERVICE", "ambiguous"]);

@@ -90,6 +90,18 @@ id-node config set service ssh=22 2>&1 | grep -q 'service: applied'; is "it appl
 eventually is_listed svc.ssh; is "which its peer sees" $?
 echo '# nobody' > /root/denied
 ! id-node config set deny-file=/root/denied; is "it refuses a file that only root can read" $?
+own() { as_user env HOME=/tmp/ash id-node "$@"; }
+own init copy --no-start --service ssh=22
+! own config unset service ssh 2> /stage/out/user && grep -q /var/lib/id-node /stage/out/user
+is "a user's stopped copy isn't changed in its place" $?
+own config show | grep -q "Warning.*/var/lib/id-node"; is "nor shown as the node" $?
+id-node config set http=127.0.0.1:443 2>&1 | grep -q 'only root'; is "it warns of a privileged port" $?
+id-node config unset http
+echo 'nmae = 1' > /etc/id-node/id-node.toml
+systemctl reload id-node
+eventually has_status "reload failed.*nmae"; is "a failed reload is in its status" $?
+! id-node config show; is "and fails config show" $?
+: > /etc/id-node/id-node.toml
 has_tags() { id-cli status | grep -q '^tags: role=db, svc.ssh'; }
 systemctl restart id-node
 eventually has_tags; is "and keeps its settings across a restart" $?

@@ -19,8 +19,8 @@ use id_proto::{
 use iroh::Endpoint;
 use tokio::time::timeout;
 
-use super::{Target, invitation};
-use crate::cli::logging::note;
+use super::Target;
+use crate::cli::{hints, logging::note};
 
 /// Timeout for closing an endpoint. Origin: a round trip between continents.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -38,9 +38,13 @@ pub(crate) struct Join {
 
 impl Join {
     /// Returns `None` for an invitation with a secret, which is added to the bootstrap peers.
-    pub(super) fn new(args: &settings::Join, given: &mut Given) -> Result<Option<Self>> {
-        let (text, starts) = (invitation::read(args)?, !args.start.no_start);
-        let (invitation, hosts) = match (RosterInvitation::parse_with_hosts(&text), text.parse()) {
+    pub(super) fn new(
+        text: &str,
+        args: &settings::Join,
+        given: &mut Given,
+    ) -> Result<Option<Self>> {
+        let starts = !args.start.no_start;
+        let (invitation, hosts) = match (RosterInvitation::parse_with_hosts(text), text.parse()) {
             (Ok(parsed), _) => parsed,
             (_, Ok(PeerRef::Ticket(ticket @ Ticket { invitation: Some(_), .. }))) => {
                 ensure!(starts, "--no-start needs an invitation from `id-cli invite`");
@@ -64,7 +68,8 @@ impl Join {
         if !Settings::data_dir_of(given).is_some_and(|dir| data_dir::is_locked(&dir)) {
             given.store_elsewhere("bootstrap");
         }
-        let mut target = Target::new(given, &args.start, |it| it.id() == invitation.roster)?;
+        let mut target =
+            Target::new(given, &args.start, Some(&invitation), |it| it.id() == invitation.roster)?;
         let roster = Stored::read(&target.path).ok().and_then(|it| it.roster);
         if target.settings.uses_hubs() && roster.is_none_or(|it| it.id() != invitation.roster) {
             target.inherited = invitation.peers.first().and_then(Relay::of_inviter);
@@ -90,7 +95,12 @@ impl Join {
     }
 
     /// Prepares the data directory. Returns peers to join through.
-    pub(super) fn perform(mut self) -> Result<Vec<EndpointAddr>> {
+    pub(super) fn perform(self) -> Result<Vec<EndpointAddr>> {
+        let layers = self.target.settings.layers.clone();
+        self.enrol().map_err(|error| hints::with_origin(error, &layers))
+    }
+
+    fn enrol(mut self) -> Result<Vec<EndpointAddr>> {
         let before = Stored::read(&self.target.path)?;
         let mut transition = before.transition(Request::Join(&self.invitation));
         self.search.peers.retain(|peer| Some(peer.id) != before.me);
@@ -102,7 +112,7 @@ impl Join {
             if self.is_revoked(&dir, &before)? {
                 // A service would otherwise undo its revocation at each restart.
                 ensure!(
-                    !self.may_have_used(&before),
+                    !may_have_used(&before, &self.invitation),
                     "this machine was revoked: get a new invitation from an operator's `id-cli invite`"
                 );
                 let kept = dir.set_aside(false)?;
@@ -114,28 +124,17 @@ impl Join {
             }
             self.redeem(&dir)?;
         }
-        if transition == Transition::Stay && !self.may_have_used(&before) {
+        if transition == Transition::Stay && !may_have_used(&before, &self.invitation) {
             note("the invitation was not needed, and is not used");
         }
         self.target.finish("joined", &before, &transition)?;
         Ok(self.search.peers)
     }
 
-    /// Returns whether the node may have joined with this invitation. A lapsed lease leaves no record.
-    fn may_have_used(&self, stored: &Stored) -> bool {
-        let roster = stored.roster.as_ref();
-        roster.and_then(|it| it.invitations().get(&self.invitation.key.public())).is_some_and(
-            |it| {
-                stored.me.is_some_and(|me| it.users.contains(&me))
-                    || (it.lease_secs.is_some() && stored.member().is_none())
-            },
-        )
-    }
-
     /// Asks the members whether the node was revoked. A restart must not depend on them.
     fn is_revoked(&self, dir: &DataDir, stored: &Stored) -> Result<bool> {
         let roster = stored.roster.as_ref().filter(|it| it.id() == self.invitation.roster);
-        let (is_repeated, starts) = (self.may_have_used(stored), self.target.starts);
+        let (is_repeated, starts) = (may_have_used(stored, &self.invitation), self.target.starts);
         // A node that starts finds out by itself.
         let Some(roster) = roster.filter(|_| !(is_repeated && starts)) else { return Ok(false) };
         let is_optional = is_repeated || starts || stored.member().is_none();
@@ -198,6 +197,15 @@ impl Join {
             None => Ok(()),
         }
     }
+}
+
+/// Returns whether the node may have joined with `invitation`. A lapsed lease leaves no record.
+pub(super) fn may_have_used(stored: &Stored, invitation: &RosterInvitation) -> bool {
+    let roster = stored.roster.as_ref();
+    roster.and_then(|it| it.invitations().get(&invitation.key.public())).is_some_and(|it| {
+        stored.me.is_some_and(|me| it.users.contains(&me))
+            || (it.lease_secs.is_some() && stored.member().is_none())
+    })
 }
 
 fn with_advice(error: EnrolError) -> anyhow::Error {

@@ -87,7 +87,10 @@ pub(super) fn is_stopping() -> bool {
 }
 
 /// Rotates the service's log. Cancel safe.
-pub(crate) async fn watch(_: &Node) -> Infallible {
+pub(crate) async fn watch(
+    _: &Node,
+    _: tokio::sync::watch::Receiver<crate::cli::reload::Outcome>,
+) -> Infallible {
     match HANDLE.get() {
         Some(_) => log::rotate_periodically().await,
         None => std::future::pending().await,

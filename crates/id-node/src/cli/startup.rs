@@ -1,0 +1,35 @@
+//! The lines that a node prints when it has started.
+
+use std::io::{IsTerminal, Write};
+
+use anyhow::{Context, Result};
+use id_node::{Node, http::HttpServer, settings::Settings};
+
+use super::{listeners::local_addr, warnings::describe_network};
+
+/// Prints the lines. Scripts parse them, so only a terminal gets those for a roster's member: its
+/// ticket admits no machine, but looks like an invitation.
+pub(crate) fn print(node: &Node, http: Option<&HttpServer>, settings: &Settings) -> Result<()> {
+    let peers = match settings.gossip {
+        true => format!("gossip enabled (topic: {})", node.network().topic()),
+        false => "gossip disabled (--no-gossip)".to_owned(),
+    };
+    let http = match http {
+        Some(http) => format!("http://{}/peers", local_addr(http.addr())),
+        None => "disabled (--http off)".to_owned(),
+    };
+    let mut out = std::io::stdout().lock();
+    let (ticket, network) = match node.roster().filter(|_| out.is_terminal()) {
+        Some(roster) if roster.operators().contains(&node.id()) => {
+            (String::new(), "private (to add a machine, run `id-cli invite --name NAME` here)")
+        }
+        Some(_) => (String::new(), "private (an operator adds machines with `id-cli invite`)"),
+        None => (format!("ticket: {}\n", node.ticket()), describe_network(node.network())),
+    };
+    // A single write, because the reader may close the pipe after any line.
+    let id = node.id();
+    let lines =
+        format!("node id: {id}\npeers: {peers}\n{ticket}http: {http}\nnetwork: {network}\n");
+    let printed = out.write_all(lines.as_bytes()).and_then(|()| out.flush());
+    printed.context("can't print the startup lines")
+}
