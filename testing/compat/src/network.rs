@@ -70,6 +70,10 @@ pub(super) fn check(releases: &[Release], todays: &Binaries) -> Result<()> {
     mixed.phases(3 * mixed.sides.len() as u16)?;
     mixed.swarm.stop()?;
     join_by_address(releases, todays)?;
+    releases
+        .iter()
+        .filter(|it| it.has_services())
+        .try_for_each(|it| export_settings(it, todays))?;
     let newest = releases.first().context("no release")?;
     // The first release would start in the public network.
     if newest.remembers_network() { downgrade(newest, todays) } else { Ok(()) }
@@ -93,6 +97,43 @@ fn downgrade(release: &Release, todays: &Binaries) -> Result<()> {
     ensure!(run(&release.binaries, &[])? == before, "{} starts as another node", release.name);
     ensure!(run(todays, &[])? == before && fs::read(dir.path().join("saved.toml"))? == saved);
     println!("  {} starts on a directory with saved settings, and keeps them", release.name);
+    Ok(())
+}
+
+/// Follows the manual's recipe for a downgrade, and checks that the release has the access rules.
+fn export_settings(release: &Release, todays: &Binaries) -> Result<()> {
+    const MANUAL: &str = include_str!("../../../docs/upgrades.md");
+    const RULES: [&str; 2] =
+        ["ssh=22,allow=attic", "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c"];
+    let home = tempfile::tempdir()?;
+    let run = |binaries: &Binaries, line: &str| {
+        let mut shell = Command::new("sh");
+        forget_settings(shell.args(["-ec", &format!("id_node() {{ \"$0\" \"$@\"; }}; {line}")]));
+        shell
+            .arg(&binaries.node)
+            .current_dir(&home)
+            .env("ID_NODE_DATA_DIR", home.path().join("data"));
+        capture(&mut shell)
+    };
+    let step = |start: &str| {
+        let line = MANUAL
+            .lines()
+            .find_map(|it| it.strip_prefix("id-node ").filter(|it| it.starts_with(start)));
+        let line = line.context("the recipe has changed")?;
+        anyhow::Ok(format!("id_node {}", line.split("  #").next().unwrap_or(line)))
+    };
+    let [service, denied] = RULES;
+    run(todays, &format!("id_node init office --no-start --service {service} --deny {denied}"))?;
+    run(todays, &step("config show")?)?;
+    // The flag alone would let a later release read the saved settings.
+    fs::remove_file(home.path().join("data/saved.toml"))?;
+    let shown = run(&release.binaries, &format!("{} config show", step("--config")?))?;
+    ensure!(
+        RULES.iter().all(|it| shown.contains(it)),
+        "{} has lost a rule:\n{shown}",
+        release.name
+    );
+    println!("  {} reads the settings that the manual's recipe exports", release.name);
     Ok(())
 }
 

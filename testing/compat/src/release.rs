@@ -12,7 +12,8 @@ use id_testbed::project::{Binaries, Project, capture, cargo, pass};
 use super::features;
 
 /// Commits of all releases, newest first. Their fixtures are in `crates/*/tests/released`.
-pub const RELEASES: [&str; 5] = [
+pub const RELEASES: [&str; 6] = [
+    "ccebd70404e28d40666e942ac09fc30897edf212",
     "a0b5ffeea107e3e1b838934fb579908e2cc3793b",
     "a39e9ff6c7d479ef4e00b0814bad88fcd858ad37",
     "ec6c41ba85f1320223f10c5812e3e37919041570",
@@ -87,6 +88,11 @@ impl Release {
     /// Returns whether its nodes support secret rotation.
     pub(super) fn has_keyring(&self) -> bool {
         self.package("id-proto").join("src/keyring.rs").exists()
+    }
+
+    /// Returns whether its nodes offer services.
+    pub(super) fn has_services(&self) -> bool {
+        self.package("id-node").join("src/services.rs").exists()
     }
 
     /// Returns whether its nodes read their network from the data directory.

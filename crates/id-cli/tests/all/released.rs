@@ -25,7 +25,7 @@ struct Release {
     addr: &'static str,
 }
 
-const RELEASES: [Release; 5] = [
+const RELEASES: [Release; 6] = [
     Release {
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/9d15a8b"),
         cellar: "c3c9e4b07a52c795fe48b432270a49f90b124ffae2de1d33aa0953ae22c66b6a",
@@ -50,6 +50,11 @@ const RELEASES: [Release; 5] = [
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/a0b5ffe"),
         cellar: "6d3c4a9c5d4c40228973d684e1a686c221ba035f9f385add8ee37bac825d5468",
         addr: "127.0.0.1:43734",
+    },
+    Release {
+        dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/ccebd70"),
+        cellar: "135d10812519d44fb26e8c01e54c9cf6e808ad233378d44b5f399dc0627b2160",
+        addr: "127.0.0.1:36430",
     },
 ];
 
@@ -162,6 +167,9 @@ fn released_roster_invitation_keeps_roster_and_inviter() {
     assert!(invitation.peers[0].id.to_string().starts_with("44495d7ad3"));
     let with_hosts: RosterInvitation = RELEASES[4].read("roster-invitation").parse().unwrap();
     assert!(with_hosts.peers[0].id.to_string().starts_with("da383dd53f"));
+    let with_hubs: RosterInvitation = RELEASES[5].read("roster-invitation").parse().unwrap();
+    let hubs: Vec<_> = with_hubs.peers.iter().flat_map(id_proto::hub::Hub::all_in).collect();
+    assert!(hubs[0].id.to_string().starts_with("ef71cbc207"), "{hubs:?}");
 }
 
 /// Each line is a command line that the release accepted. `--help` fails after an invalid argument.

@@ -17,10 +17,10 @@ use id_node::{
     id_client::id_proto::{Network, iroh_base::PublicKey},
 };
 use iroh_blobs::{Hash, store::mem::MemStore};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::lab::{Running, asking_in, at, ephemeral, eventually, id_node};
+use crate::lab::{Running, asking_in, at, ephemeral, eventually, id_node, read};
 
 /// The fixtures of a release.
 struct Release {
@@ -35,7 +35,7 @@ struct Release {
     peers: &'static [&'static str],
 }
 
-const RELEASES: [Release; 5] = [
+const RELEASES: [Release; 6] = [
     Release {
         dir: "tests/released/9d15a8b",
         network: Network::public,
@@ -59,7 +59,19 @@ const RELEASES: [Release; 5] = [
     EC6C41B,
     A39E9FF,
     A0B5FFE,
+    CCEBD70,
 ];
+
+const CCEBD70: Release = Release {
+    dir: "tests/released/ccebd70",
+    network: || Network::derive("office", "hubbed").unwrap(),
+    cellar: "ef71cbc2071ae1249b6bd221452619faa74290a8d50f92257a2b157ce74850c7",
+    seq: 1798790537623,
+    peers: &[
+        "63d8c6fd46435574a423c5dc2efd7faf149c2c46acb47cf7d5c1f2c721335aa0",
+        "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c",
+    ],
+};
 
 const A0B5FFE: Release = Release {
     dir: "tests/released/a0b5ffe",
@@ -191,9 +203,8 @@ async fn check_data_dir(release: &Release) {
     ];
     expected.extend((release.network)().is_private().then_some("keyring"));
     let was_written = |file: &&str| Path::new(release.dir).join("cellar").join(file).exists();
-    expected.extend(
-        ["roster", "targets", "drained", "hosts", "previous-1"].into_iter().filter(was_written),
-    );
+    let optional = "roster targets drained hosts previous-1 hubs saved.toml saved.previous.toml";
+    expected.extend(optional.split(' ').filter(was_written));
     expected.sort_unstable();
     assert_eq!(files(home.path()), expected);
 }
@@ -240,6 +251,31 @@ async fn released_services_roster_and_previous_network_survive_a_run() {
     assert!(previous.id().to_string().starts_with("6dc7697455"));
     assert!(previous.said("peers").contains("lab"));
     previous.terminate().await.assert_code(0);
+}
+
+/// That release did not record the flags of `init`, so the first repetition cannot tell what has changed.
+#[tokio::test]
+async fn released_saved_settings_survive_a_run_and_a_repeated_command() {
+    const WEB: &str = "web=8080,check=/up\\;v=2,allow=attic";
+    let home = CCEBD70.data_dir();
+    let (dir, saved) = (home.path(), CCEBD70.read("cellar/saved.toml"));
+    at(dir).start().await.terminate().await.assert_code(0);
+    assert_eq!(read(dir, "saved.toml"), saved);
+
+    let before = at(dir).shown().await["settings"].clone();
+    assert_eq!(before["service"]["value"], json!(["ssh=22,check=none,allow=attic", WEB]));
+    assert_eq!(before["tag"]["value"], json!(["role=store", "zone=eu"]));
+    assert_eq!(
+        [&before["remember-gone"]["value"], &before["serve-relay"]["value"]],
+        [&json!(48), &json!(true)]
+    );
+    let init = ["init", "office", "--no-start", "--tag", "role=store"];
+    let init = at(dir).args(init).args(["--service", "ssh=22,check=none", "--service", WEB]);
+    init.run().await.assert_says(&["stays: ssh=22,check=none,allow=attic"]);
+    let after = at(dir).shown().await["settings"].clone();
+    for key in ["service", "tag", "deny", "serve-relay"] {
+        assert_eq!(after[key]["value"], before[key]["value"], "{key}");
+    }
 }
 
 #[tokio::test]
@@ -321,7 +357,7 @@ async fn released_settings_work_as_flag_variable_and_file() {
             let node = id_node().env("HOME", home.path().to_str().unwrap());
             match *key {
                 // Only a private network has a second secret, or services.
-                "accept-secret-file" | "service" | "service-user" | "dns" => {
+                "accept-secret-file" | "service" | "service-user" | "dns" | "serve-relay" => {
                     node.env("ID_NODE_TOPIC_SECRET", "hunter2")
                 }
                 _ => node,

@@ -17,6 +17,7 @@ const EXEMPT: &[[&str; 4]] = &[
     ["deployment", RESTORE.heading,      "sudo systemctl",          "needs systemd; see the test service::systemd"],
     ["networking", RELAY.heading,        "cargo install",           "needs the internet"],
     ["networking", RELAY.heading,        "IROH_RELAY_ACCESS_TOKEN", "needs iroh-relay; the lab's relay replaces it"],
+    ["upgrades",   "Downgrade",          "",                        "executed by the test compat::network"],
 ];
 
 /// Declares the executed sections. The compiler warns of one that no scenario uses.
