@@ -13,6 +13,8 @@ mod accept;
 mod clients;
 mod outer_addr;
 mod queue;
+mod refusals;
+mod request;
 mod socket;
 
 use std::{io, net::SocketAddr, num::NonZeroU32, sync::Arc, thread};

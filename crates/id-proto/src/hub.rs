@@ -30,7 +30,7 @@ impl Hub {
         format!("{PATH}{id}/")
     }
 
-    /// Returns the relay URL. iroh ignores its path, which tells a hub from other relays.
+    /// Returns the relay URL. Its path tells a hub from other relays.
     pub fn url(&self) -> RelayUrl {
         let addr = SocketAddr::new(self.addr.ip().to_canonical(), self.addr.port());
         format!("http://{addr}{}", Self::path(&self.id)).parse().expect("a valid URL")

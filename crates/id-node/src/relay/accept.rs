@@ -8,15 +8,11 @@ use std::{
     time::Duration,
 };
 
+use anyhow::{Context, Result, ensure};
 use futures::future::select_all;
-use hyper::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
-use id_proto::{hub::Hub, iroh_base::PublicKey};
-use iroh_relay::{
-    MAX_PACKET_SIZE,
-    http::{ProtocolVersion, RELAY_PATH, RELAY_PROBE_PATH},
-    protos::handshake,
-    server::Access,
-};
+use hyper::header::SEC_WEBSOCKET_PROTOCOL;
+use id_proto::iroh_base::PublicKey;
+use iroh_relay::{MAX_PACKET_SIZE, http::ProtocolVersion, protos::handshake, server::Access};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -26,7 +22,12 @@ use tokio::{
 use tokio_websockets::{Limits, ServerBuilder};
 use tracing::debug;
 
-use super::{clients::Clients, socket::Socket};
+use super::{
+    clients::Clients,
+    refusals::Refusal,
+    request::{Route, route},
+    socket::Socket,
+};
 
 /// Maximum number of connections that have proved nothing yet. Origin: 1,000 members reconnect
 /// within a second at a round trip of 80 ms.
@@ -54,10 +55,11 @@ pub(super) async fn run(listeners: Vec<TcpListener>, me: PublicKey, clients: Arc
         };
         pending.retain(|(_, task)| !task.is_finished());
         if pending.len() >= MAX_HANDSHAKES {
-            pending.remove(victim(pending.iter().map(|it| it.0))).1.abort();
-            clients.count_refusal();
+            let (from, task) = pending.remove(victim(pending.iter().map(|it| it.0)));
+            task.abort();
+            clients.refuse(from, Refusal::Handshakes);
         }
-        let greeting = timeout(HANDSHAKE_TIMEOUT, greet(stream, me, clients.clone()));
+        let greeting = greet(stream, addr.ip(), me, clients.clone());
         pending.push((source(addr.ip()), tokio::spawn(greeting).abort_handle()));
     }
 }
@@ -80,45 +82,75 @@ fn source(ip: IpAddr) -> IpAddr {
     }
 }
 
-async fn greet(mut stream: TcpStream, me: PublicKey, clients: Arc<Clients>) -> Option<()> {
-    let mut request = Vec::new();
-    while !request.ends_with(b"\r\n\r\n") {
-        let room = MAX_REQUEST_LEN - request.len();
-        (&mut stream).take(room as u64).read_buf(&mut request).await.ok().filter(|n| *n > 0)?;
-    }
-    let path = request.strip_prefix(b"GET ").and_then(|it| it.split(|c| *c == b' ').next());
-    let status = match path.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default() {
-        RELAY_PATH => return upgrade(stream, request, &clients).await,
-        path if path == RELAY_PROBE_PATH || path == Hub::path(&me) => "200 OK",
-        _ => "404 Not Found",
+/// Serves a connection until it is a client, or has ended.
+async fn greet(stream: TcpStream, from: IpAddr, me: PublicKey, clients: Arc<Clients>) {
+    let error = match timeout(HANDSHAKE_TIMEOUT, respond(stream, from, me, &clients)).await {
+        Ok(result) => result.err(),
+        Err(elapsed) => Some(elapsed.into()),
     };
-    let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-    stream.write_all(response.as_bytes()).await.ok()
+    error.inspect(|error| debug!(%from, "a handshake with the relay has failed: {error:#}"));
 }
 
-async fn upgrade(stream: TcpStream, request: Vec<u8>, clients: &Arc<Clients>) -> Option<()> {
-    stream.set_nodelay(true).ok()?;
+async fn respond(
+    mut stream: TcpStream,
+    from: IpAddr,
+    me: PublicKey,
+    clients: &Arc<Clients>,
+) -> Result<()> {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        let room = MAX_REQUEST_LEN - head.len();
+        let len = (&mut stream).take(room as u64).read_buf(&mut head).await?;
+        ensure!(len > 0, "the request is incomplete or too long");
+    }
+    let status = match route(str::from_utf8(&head).unwrap_or_default(), &me) {
+        Route::Relay { token } => {
+            let token = token.to_owned();
+            return upgrade(stream, head, &token, from, clients).await;
+        }
+        Route::Unsupported => {
+            clients.refuse(from, Refusal::NoUpgrade);
+            "400 Bad Request"
+        }
+        Route::Probe => "200 OK",
+        Route::NotFound => "404 Not Found",
+    };
+    let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    Ok(stream.write_all(response.as_bytes()).await?)
+}
+
+async fn upgrade(
+    stream: TcpStream,
+    head: Vec<u8>,
+    token: &str,
+    from: IpAddr,
+    clients: &Arc<Clients>,
+) -> Result<()> {
+    stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]
-    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT).ok()?;
+    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT)?;
     let (read, write) = stream.into_split();
+    let limits = Limits::default().max_payload_len(Some(MAX_PACKET_SIZE));
+    let server = ServerBuilder::new().limits(limits);
     let server =
-        ServerBuilder::new().limits(Limits::default().max_payload_len(Some(MAX_PACKET_SIZE)));
-    let server =
-        server.add_header(SEC_WEBSOCKET_PROTOCOL, ProtocolVersion::V2.to_header_value()).ok()?;
-    let (request, socket) =
-        server.accept(tokio::io::join(Cursor::new(request).chain(read), write)).await.ok()?;
-    let header = request.headers().get(AUTHORIZATION).and_then(|it| it.to_str().ok());
-    let token = header.and_then(|it| it.strip_prefix("Bearer ")).unwrap_or_default();
+        server.add_header(SEC_WEBSOCKET_PROTOCOL, ProtocolVersion::V2.to_header_value())?;
+    let accepted = server.accept(tokio::io::join(Cursor::new(head).chain(read), write)).await;
+    let (_, socket) = accepted.inspect_err(|error| {
+        if matches!(error, tokio_websockets::Error::Upgrade(_)) {
+            clients.refuse(from, Refusal::NoUpgrade);
+        }
+    })?;
     let mut socket = Socket(socket);
-    let proven = handshake::serverside(&mut socket, None).await.ok()?;
-    let client = clients.admit(proven.client_key, token);
+    let proven = handshake::serverside(&mut socket, None).await.context("no proof of a key")?;
+    let client =
+        clients.admit(proven.client_key, token).inspect_err(|it| clients.refuse(from, *it));
     let access = match &client {
         Ok(_) => Access::Allow,
-        Err(reason) => Access::Deny { reason: Some((*reason).to_owned()) },
+        Err(refusal) => Access::Deny { reason: Some(refusal.to_string()) },
     };
-    proven.authorize_if(access, &mut socket).await.ok()?;
-    tokio::spawn(client.ok()?.serve(socket));
-    Some(())
+    proven.authorize_if(access, &mut socket).await?;
+    tokio::spawn(client?.serve(socket));
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The admitted clients, and the forwarding between them.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
+    net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Admission, Status,
     queue::{FairQueue, RateLimit},
+    refusals::{Refusal, RefusalLog},
     socket::Socket,
 };
 
@@ -40,6 +42,9 @@ const SILENCE: Duration = Duration::from_secs(20);
 /// Maximum number of connections with one key. Origin: a guess; concurrent runs of `id-cli` may share
 /// a key, and a connection from a former address lingers.
 const MAX_PER_KEY: usize = 4;
+/// Maximum number of waiting reports of absent receivers. Origin: a guess; the next packet repeats a
+/// dropped one.
+const MAX_ABSENT: usize = 16;
 /// The bytes that are queued for one client. Origin: 8 ms at a gigabit per second.
 const MAX_QUEUED: usize = 1 << 20;
 /// The bytes in all queues, above which each is limited to [`MIN_QUEUED`]. Origin: a guess.
@@ -58,6 +63,7 @@ pub(super) struct Clients {
     /// The bytes in all queues.
     n_queued: AtomicUsize,
     keys: KeyCache,
+    refusals: Mutex<RefusalLog>,
 }
 
 /// One connection of a client.
@@ -66,6 +72,8 @@ struct Link {
     queue: Mutex<FairQueue<PublicKey, Datagrams>>,
     /// The next ping or pong, which bypasses the queue.
     control: Mutex<Option<RelayToClientMsg>>,
+    /// The receivers that the client has addressed in vain, and has yet to be told of.
+    absent: Mutex<VecDeque<PublicKey>>,
     has_output: Notify,
     was_heard: AtomicBool,
     closed: CancellationToken,
@@ -95,32 +103,32 @@ impl Clients {
             n_guests: AtomicUsize::new(0),
             n_queued: AtomicUsize::new(0),
             keys: KeyCache::new(1024),
+            refusals: Mutex::new(RefusalLog::new(Instant::now())),
         })
     }
 
-    pub(super) fn count_refusal(&self) {
+    /// Counts and logs a refused connection.
+    pub(super) fn refuse(&self, from: IpAddr, refusal: Refusal) {
         self.counts.refused.fetch_add(1, Relaxed);
+        lock(&self.refusals).record(from, refusal, Instant::now());
     }
 
     /// Adds a client that has proved its key, or returns the reason for its refusal. Any member can
     /// make keys for guests, so these get a quarter of the places.
-    pub(super) fn admit(
-        self: &Arc<Self>,
-        id: PublicKey,
-        token: &str,
-    ) -> Result<Client, &'static str> {
+    pub(super) fn admit(self: &Arc<Self>, id: PublicKey, token: &str) -> Result<Client, Refusal> {
         let is_full = |status: Status| {
             self.counts.clients.load(Relaxed) >= self.max_clients as u64
                 || status == Status::Guest && self.n_guests.load(Relaxed) >= self.max_clients / 4
         };
-        let status = self.admission.current()(&id, token).ok_or("not a member");
-        let status =
-            status.and_then(|it| if is_full(it) { Err("too many clients") } else { Ok(it) });
-        let status = status.inspect_err(|_| self.count_refusal())?;
+        let status = self.admission.current()(&id, token).ok_or(Refusal::NotMember(id))?;
+        if is_full(status) {
+            return Err(Refusal::Full(id));
+        }
         let link = Arc::new(Link {
             token: token.to_owned(),
             queue: Mutex::default(),
             control: Mutex::default(),
+            absent: Mutex::default(),
             has_output: Notify::new(),
             was_heard: AtomicBool::new(true),
             closed: CancellationToken::new(),
@@ -151,8 +159,16 @@ impl Clients {
     }
 
     /// Queues `datagrams` on all connections of `to`. QUIC discards the packets of other connections.
-    fn forward(&self, from: PublicKey, to: &PublicKey, datagrams: &Datagrams, now: Instant) {
-        for link in lock(&self.links).get(to).into_iter().flatten() {
+    /// Returns whether `to` has any.
+    fn forward(
+        &self,
+        from: PublicKey,
+        to: &PublicKey,
+        datagrams: &Datagrams,
+        now: Instant,
+    ) -> bool {
+        let links = lock(&self.links);
+        for link in links.get(to).into_iter().flatten() {
             // A copy, because a slice would keep the sender's whole read buffer.
             let copy =
                 Datagrams { contents: Bytes::copy_from_slice(&datagrams.contents), ..*datagrams };
@@ -161,6 +177,7 @@ impl Clients {
             self.change(link, |queue| queue.push(from, datagrams.contents.len(), copy, limit, now));
             link.has_output.notify_one();
         }
+        links.contains_key(to)
     }
 
     /// Changes a queue, and updates the totals.
@@ -200,9 +217,10 @@ impl Client {
                     // Delaying the excess would also delay this client's probes. iroh's codec refuses
                     // to send an empty frame, and that would end the receiver's connection.
                     let (len, now) = (datagrams.contents.len(), Instant::now());
-                    match len > 0 && limit.admits(len, now) {
-                        true => self.clients.forward(self.id, &dst_endpoint_id, &datagrams, now),
-                        false => _ = self.clients.counts.dropped.fetch_add(1, Relaxed),
+                    if len == 0 || !limit.admits(len, now) {
+                        self.clients.counts.dropped.fetch_add(1, Relaxed);
+                    } else if !self.clients.forward(self.id, &dst_endpoint_id, &datagrams, now) {
+                        self.link.report_absent(dst_endpoint_id);
                     }
                     n_bytes += len;
                 }
@@ -227,7 +245,9 @@ impl Client {
     }
 
     fn next(&self) -> Option<RelayToClientMsg> {
-        lock(&self.link.control).take().or_else(|| {
+        let gone = || lock(&self.link.absent).pop_front().map(RelayToClientMsg::EndpointGone);
+        let control = lock(&self.link.control).take();
+        control.or_else(gone).or_else(|| {
             let (remote_endpoint_id, datagrams) =
                 self.clients.change(&self.link, |it| it.pop(Instant::now()))?;
             self.clients.counts.bytes.fetch_add(datagrams.contents.len() as u64, Relaxed);
@@ -265,6 +285,16 @@ impl Drop for Client {
 }
 
 impl Link {
+    /// Tells the client that `receiver` is not here. iroh would otherwise divert the packets for other
+    /// relays to this one, if it has heard the receiver here before.
+    fn report_absent(&self, receiver: PublicKey) {
+        let mut absent = lock(&self.absent);
+        if absent.len() < MAX_ABSENT && !absent.contains(&receiver) {
+            absent.push_back(receiver);
+            self.has_output.notify_one();
+        }
+    }
+
     fn send(&self, control: RelayToClientMsg) {
         *lock(&self.control) = Some(control);
         self.has_output.notify_one();

@@ -23,9 +23,14 @@ pub(super) struct Socket(pub(super) WebSocketStream<Rewound>);
 impl Stream for Socket {
     type Item = Result<Bytes, StreamError>;
 
-    /// Ends at any message that is not binary. iroh's client sends none but the close.
+    /// Ends at a close, an error or a text. The WebSocket responds to pings itself.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let message = ready!(self.0.poll_next_unpin(cx)).and_then(Result::ok);
+        if message.as_ref().is_some_and(|it| it.is_ping() || it.is_pong()) {
+            // Yields, so that a flood of pings cannot starve other clients.
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         Poll::Ready(message.filter(Message::is_binary).map(|it| Ok(it.into_payload().into())))
     }
 }

@@ -101,6 +101,47 @@ async fn only_holders_of_the_secret_are_admitted_and_forwarded() {
     }
     sender.send(ClientToRelayMsg::Ping([7; 8])).await.unwrap();
     assert_eq!(next(&mut sender).await, Some(RelayToClientMsg::Pong([7; 8])));
+    let absent = SecretKey::generate();
+    send(&mut sender, &absent, b"hello").await;
+    assert_eq!(next(&mut sender).await, Some(RelayToClientMsg::EndpointGone(absent.public())));
+    founder
+        .node
+        .logged(&format!("not a member event=\"relay_refused\" peer=\"{}\"", a.public()))
+        .await;
+}
+
+/// iroh-relay 1.5 and later keep the path of the URL, and offer a newer protocol first.
+#[tokio::test]
+async fn later_clients_are_upgraded_and_may_ping() {
+    /// A masked, empty ping, and its response.
+    const PING: [u8; 6] = [0x89, 0x80, 0, 0, 0, 0];
+    const PONG: [u8; 2] = [0x8a, 0];
+    let founder = Founder::start().await;
+    let path = Hub::path(&founder.hub.id);
+    let probe = format!("GET {path}ping HTTP/1.1\r\n\r\n");
+    assert!(founder.request(probe.as_bytes()).await.starts_with("HTTP/1.1 200"));
+
+    let mut stream = TcpStream::connect(founder.hub.addr).await.unwrap();
+    let upgrade = format!(
+        "GET {path}relay HTTP/1.1\r\nHost: hub\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
+         Sec-WebSocket-Protocol: iroh-relay-v3, iroh-relay-v2\r\n\r\n"
+    );
+    stream.write_all(upgrade.as_bytes()).await.unwrap();
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(timeout(PATIENCE, stream.read_u8()).await.unwrap().unwrap());
+    }
+    let head = String::from_utf8(head).unwrap();
+    assert!(head.starts_with("HTTP/1.1 101") && head.contains(": iroh-relay-v2\r\n"), "{head}");
+    let mut header = [0; 2];
+    stream.read_exact(&mut header).await.unwrap();
+    stream.read_exact(&mut vec![0; header[1].into()]).await.expect("the challenge");
+    for _ in 0..2 {
+        stream.write_all(&PING).await.unwrap();
+        timeout(PATIENCE, stream.read_exact(&mut header)).await.unwrap().unwrap();
+        assert_eq!(header, PONG);
+    }
 }
 
 #[tokio::test]
