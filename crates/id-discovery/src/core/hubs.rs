@@ -4,8 +4,11 @@
 //! |---|---|---|
 //! | `Unchecked` | was just listed, or is remembered from the last run | at once |
 //! | `Up` | has proved its key at an address, and serves its relay there | each minute; each second while it is in doubt |
-//! | `PortClosed` | responds by UDP only | with backoff, or when something changes |
+//! | `Faulty` | does not relay at an address where it has proved its key | with backoff, or when something changes |
 //! | `Unreachable` | does not respond | the same |
+//!
+//! Dropping a hub closes the connections through it. A failed check may be the fault of this node's own
+//! line, so a hub is dropped only if another one then responds, and it fails again after that.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -32,10 +35,34 @@ pub(crate) enum HubState {
     Unchecked,
     /// Its relay responds at this address.
     Up(SocketAddr),
-    /// It responds at this address by UDP, but not by TCP.
-    PortClosed(SocketAddr),
+    /// It has proved its key at this address, but does not relay there.
+    Faulty(SocketAddr, Fault),
     /// It responds at none of its addresses.
     Unreachable,
+}
+
+/// The result of a request to a hub's TCP port that shows no working relay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    PortClosed,
+    /// A server responds that is not this hub, such as the same machine with a new key.
+    OtherServer,
+    /// The hub responds, but a proxy in front of it passes no WebSocket.
+    NoWebSocket,
+}
+
+/// The evidence that a hub has failed, and not this node's line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Failure {
+    None,
+    /// Its last check has failed.
+    Unconfirmed,
+    /// Another hub has responded since.
+    Witnessed,
+    /// A check has started after that.
+    Confirming,
+    /// That check has failed too.
+    Confirmed,
 }
 
 /// A member that announces itself as a hub.
@@ -56,6 +83,9 @@ pub(crate) struct Known {
     pub(crate) state: HubState,
     /// The last address at which it was up. This needs no new proof, so it works without UDP.
     pub(crate) proven: Option<SocketAddr>,
+    /// Whether it has denied this node's last login.
+    pub(crate) is_refusing: bool,
+    failure: Failure,
     /// `None` while a check runs.
     due: Option<Duration>,
     interval: Duration,
@@ -114,9 +144,19 @@ impl HubTable {
 
     /// Returns the hubs to check now.
     pub(crate) fn start_checks(&mut self, now: Duration) -> Vec<Known> {
-        let due =
-            self.0.iter_mut().filter_map(|it| it.due.take_if(|at| now >= *at).map(|_| it.clone()));
-        due.collect()
+        let start = |hub: &mut Known| {
+            hub.due.take_if(|at| now >= *at)?;
+            if hub.failure == Failure::Witnessed {
+                hub.failure = Failure::Confirming;
+            }
+            Some(hub.clone())
+        };
+        self.0.iter_mut().filter_map(start).collect()
+    }
+
+    /// Records which hub, if any, has denied this node's last login.
+    pub(crate) fn on_login(&mut self, denied_by: Option<PublicKey>) {
+        self.0.iter_mut().for_each(|it| it.is_refusing = Some(it.candidate.id) == denied_by);
     }
 
     pub(crate) fn on_checked(&mut self, id: PublicKey, state: HubState, now: Duration) {
@@ -132,7 +172,39 @@ impl HubTable {
                 std::mem::replace(&mut known.interval, next)
             }
         };
-        known.due = Some(now + wait);
+        let before = known.failure;
+        known.failure = match (state, before) {
+            (HubState::Up(_), _) => Failure::None,
+            (_, Failure::None) if known.proven.is_some() => Failure::Unconfirmed,
+            (_, Failure::Confirming) => Failure::Confirmed,
+            (_, unchanged) => unchanged,
+        };
+        known.due = Some(if known.failure == Failure::Witnessed { now } else { now + wait });
+        match (before, known.failure) {
+            _ if matches!(state, HubState::Up(_)) => self.on_witness(now),
+            (Failure::None, Failure::Unconfirmed) => self.seek_witness(now),
+            _ => {}
+        }
+    }
+
+    /// Checks the failed hubs again, since this node's line works.
+    fn on_witness(&mut self, now: Duration) {
+        for hub in self.0.iter_mut().filter(|it| it.failure == Failure::Unconfirmed) {
+            hub.failure = Failure::Witnessed;
+            hub.hurry(now);
+        }
+    }
+
+    /// Checks the working hubs after one has failed. The line may be down again, which voids the
+    /// evidence against the others.
+    fn seek_witness(&mut self, now: Duration) {
+        for hub in &mut self.0 {
+            match hub.failure {
+                Failure::None if hub.is_up() => hub.hurry(now),
+                Failure::Witnessed | Failure::Confirming => hub.failure = Failure::Unconfirmed,
+                _ => {}
+            }
+        }
     }
 
     /// Returns the hubs that have been up, best first.
@@ -142,9 +214,8 @@ impl HubTable {
 
     /// Returns the hubs to use. If none is up, this node may be the one that is offline, so all stay.
     pub(crate) fn usable(&self) -> Vec<Hub> {
-        let has_spare = self.0.iter().any(|it| matches!(it.state, HubState::Up(_)));
-        let works = |it: &&Known| matches!(it.state, HubState::Up(_) | HubState::Unchecked);
-        let usable = self.0.iter().filter(|it| works(it) || !has_spare);
+        let has_spare = self.0.iter().any(Known::is_up);
+        let usable = self.0.iter().filter(|it| it.failure != Failure::Confirmed || !has_spare);
         usable.filter_map(Known::hub).take(MAX_HUBS).collect()
     }
 }
@@ -152,7 +223,30 @@ impl HubTable {
 impl Known {
     fn new(candidate: Candidate) -> Self {
         let (state, due) = (HubState::Unchecked, Some(Duration::ZERO));
-        Self { candidate, state, proven: None, due, interval: MIN_INTERVAL }
+        let failure = Failure::None;
+        Self {
+            candidate,
+            state,
+            proven: None,
+            is_refusing: false,
+            failure,
+            due,
+            interval: MIN_INTERVAL,
+        }
+    }
+
+    fn is_up(&self) -> bool {
+        matches!(self.state, HubState::Up(_))
+    }
+
+    /// Returns whether the hub relays for this node.
+    pub(crate) fn relays(&self) -> bool {
+        self.is_up() && !self.is_refusing
+    }
+
+    /// Returns whether its running check only confirms a failure, and so may be brief.
+    pub(crate) fn is_confirming(&self) -> bool {
+        self.failure == Failure::Confirming
     }
 
     fn hub(&self) -> Option<Hub> {
@@ -195,76 +289,4 @@ pub(crate) fn listed(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::id;
-
-    const T: Duration = Duration::from_secs(1000);
-
-    fn hub(seed: u16) -> Hub {
-        Hub { id: id(seed), addr: ([44, 1, 0, seed as u8], 4433).into() }
-    }
-
-    fn candidate(seed: u16) -> Candidate {
-        Candidate { id: id(seed), name: None, addrs: vec![hub(seed).addr], is_in_doubt: false }
-    }
-
-    fn checked(results: &[(u16, bool)]) -> HubTable {
-        let mut table = HubTable::default();
-        table.update(results.iter().map(|it| candidate(it.0)).collect(), |_| true, T);
-        assert_eq!((table.usable(), table.start_checks(T).len()), (Vec::new(), results.len()));
-        for (seed, is_up) in results {
-            let state = if *is_up { HubState::Up(hub(*seed).addr) } else { HubState::Unreachable };
-            table.on_checked(id(*seed), state, T);
-        }
-        table
-    }
-
-    #[test]
-    fn first_four_working_hubs_are_used() {
-        let table = checked(&[(1, false), (2, true), (3, true), (4, true), (5, true), (6, true)]);
-        assert_eq!(table.usable(), [2, 3, 4, 5].map(hub));
-    }
-
-    #[test]
-    fn failed_hub_is_dropped_only_beside_a_working_one() {
-        let mut table = checked(&[(1, true), (2, true)]);
-        table.on_checked(id(1), HubState::Unreachable, T);
-        assert_eq!(table.usable(), [hub(2)]);
-        table.on_checked(id(2), HubState::Unreachable, T);
-        assert_eq!(table.usable(), [hub(1), hub(2)]);
-    }
-
-    #[test]
-    fn doubt_triggers_a_check_each_second() {
-        let mut table = checked(&[(1, true)]);
-        assert_eq!(table.due(), Some(T + MAX_INTERVAL));
-        table.update(vec![Candidate { is_in_doubt: true, ..candidate(1) }], |_| true, T);
-        assert_eq!((table.start_checks(T).len(), table.due()), (1, None));
-        table.on_checked(id(1), HubState::Up(hub(1).addr), T);
-        assert_eq!(table.due(), Some(T + MIN_INTERVAL));
-    }
-
-    #[test]
-    fn failed_checks_back_off_until_a_change() {
-        let (mut table, mut now, mut waits) = (checked(&[(1, false)]), T, Vec::new());
-        for _ in 0..8 {
-            let due = table.due().unwrap();
-            waits.push((due - std::mem::replace(&mut now, due)).as_secs());
-            table.start_checks(now);
-            table.on_checked(id(1), HubState::Unreachable, now);
-        }
-        assert_eq!(waits, [1, 2, 4, 8, 16, 32, 60, 60]);
-        table.hurry(now);
-        assert_eq!(table.due(), Some(now));
-    }
-
-    #[test]
-    fn remembered_hub_is_used_at_once_and_until_it_cannot_return() {
-        let mut table = HubTable::new([hub(1)]);
-        table.update(Vec::new(), |_| true, T);
-        assert_eq!(table.usable(), [hub(1)]);
-        table.update(Vec::new(), |_| false, T);
-        assert_eq!((table.usable(), table.proven()), (Vec::new(), Vec::new()));
-    }
-}
+mod tests;

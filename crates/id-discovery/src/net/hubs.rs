@@ -1,11 +1,13 @@
 //! The state of an endpoint's hubs and of its own relay, which status, metrics and advice format.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64, atomic::Ordering};
+use std::sync::{
+    Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicU64, atomic::Ordering,
+};
 
 use id_client::{AddressPolicy, Hubs};
 use id_proto::iroh_base::EndpointAddr;
 
-use crate::core::hubs::{HubState, Known};
+use crate::core::hubs::{Fault, HubState, Known};
 
 /// The name of the status line about the hubs.
 pub const HUBS_CHANNEL: &str = "hubs";
@@ -33,11 +35,13 @@ pub struct HubConfig {
     /// The counters of the node's relay, if it has one.
     pub relay: Option<Arc<RelayCounts>>,
     known: Arc<Mutex<Vec<Known>>>,
+    /// The reason why the node has no relay, although its settings ask for one.
+    relay_error: Arc<OnceLock<String>>,
 }
 
 impl HubConfig {
     pub(crate) fn new(endpoint: &iroh::Endpoint, relay: Option<Arc<RelayCounts>>) -> Self {
-        Self { hubs: Hubs::of(endpoint), relay, known: Arc::default() }
+        Self { hubs: Hubs::of(endpoint), relay, ..Self::default() }
     }
 
     /// Forbids announced relays if the endpoint has a relay transport only for its hubs.
@@ -60,10 +64,15 @@ impl HubConfig {
         *self.lock() = known.to_vec();
     }
 
+    /// Records why the node's own relay has not started.
+    pub fn report_relay_error(&self, error: String) {
+        self.relay_error.get_or_init(|| error);
+    }
+
     /// Returns the number of hubs that are up, and of the others.
     pub fn n_hubs(&self) -> (u64, u64) {
         let known = self.lock();
-        let n_up = known.iter().filter(|it| matches!(it.state, HubState::Up(_))).count();
+        let n_up = known.iter().filter(|it| it.relays()).count();
         (n_up as u64, (known.len() - n_up) as u64)
     }
 
@@ -85,12 +94,13 @@ impl HubConfig {
 
     /// Returns the status lines.
     pub(crate) fn channels(&self) -> Vec<(String, String)> {
-        let mut lines = Vec::new();
+        let (mut lines, error) = (Vec::new(), self.relay_error.get().map(String::as_str));
+        lines.extend(error.map(|error| ("relaying", format!("no: {error}"))));
         if self.hubs.is_some() {
             let known = self.lock();
             let hubs = known.iter().map(describe).collect::<Vec<_>>().join("; ");
             lines.push((HUBS_CHANNEL, if known.is_empty() { "none".to_owned() } else { hubs }));
-            lines.extend(advice(&known).map(|it| (HUB_ADVICE_CHANNEL, it)));
+            lines.extend(advice(&known, error).map(|it| (HUB_ADVICE_CHANNEL, it)));
         }
         if let Some(relay) = &self.relay {
             let [clients, bytes] =
@@ -112,34 +122,62 @@ fn name(hub: &Known) -> String {
 }
 
 pub(crate) fn describe(hub: &Known) -> String {
-    match hub.state {
-        HubState::Unchecked => format!("{} is being checked", name(hub)),
-        HubState::Up(addr) => format!("{} is up at {addr}", name(hub)),
-        HubState::PortClosed(addr) => {
-            format!("{} has TCP port {} closed at {}", name(hub), addr.port(), addr.ip())
+    let state = match hub.state {
+        HubState::Unchecked => "is being checked".to_owned(),
+        HubState::Up(addr) if hub.is_refusing => format!("refuses this node at {addr}"),
+        HubState::Up(addr) => format!("is up at {addr}"),
+        HubState::Faulty(addr, Fault::PortClosed) => {
+            format!("has TCP port {} closed at {}", addr.port(), addr.ip())
         }
-        HubState::Unreachable => format!("{} is unreachable", name(hub)),
-    }
+        HubState::Faulty(addr, Fault::OtherServer) => format!("is not the server at {addr}"),
+        HubState::Faulty(addr, Fault::NoWebSocket) => format!("accepts no WebSocket at {addr}"),
+        HubState::Unreachable => "is unreachable".to_owned(),
+    };
+    format!("{} {state}", name(hub))
 }
 
-/// Returns how to get a working hub, unless there is one.
-fn advice(known: &[Known]) -> Option<String> {
+/// Returns how to get a working hub, unless there is one. `own_error` tells why this node is none.
+fn advice(known: &[Known], own_error: Option<&str>) -> Option<String> {
     const ANOTHER: &str = "run `id-node config set serve-relay=true` on a member with a public \
                            address, restart it, and open its port for UDP and TCP";
-    if known.iter().any(|it| matches!(it.state, HubState::Up(_) | HubState::Unchecked)) {
+    if known.iter().any(|it| it.relays() || it.state == HubState::Unchecked) {
         return None;
     }
-    let closed = known.iter().find_map(|hub| match hub.state {
-        HubState::PortClosed(addr) => Some((name(hub), addr.port())),
-        _ => None,
-    });
-    Some(match (closed, known.first().map(name)) {
-        (Some((hub, port)), _) => {
-            format!("open TCP port {port} of the hub {hub}, in its firewall and its router")
-        }
-        (None, Some(hub)) => format!(
-            "the hub {hub} is unreachable: start it and open its port for UDP and TCP, or {ANOTHER}"
+    if let Some(error) = own_error {
+        return Some(format!(
+            "this node cannot be a hub ({error}): free that port or set another, and restart it"
+        ));
+    }
+    // A hub that responds at all has the more precise cause.
+    let Some(hub) = known.iter().min_by_key(|it| it.state == HubState::Unreachable) else {
+        return Some(format!("the network has no hub: {ANOTHER}"));
+    };
+    let name = name(hub);
+    Some(match hub.state {
+        HubState::Up(_) => format!(
+            "the hub {name} refuses this node: its log has the reason (`relay_refused`), such as a \
+             revocation or a deny list"
         ),
-        (None, None) => format!("the network has no hub: {ANOTHER}"),
+        HubState::Faulty(addr, Fault::PortClosed) => {
+            format!(
+                "open TCP port {} of the hub {name}, in its firewall and its router",
+                addr.port()
+            )
+        }
+        HubState::Faulty(addr, Fault::OtherServer) => format!(
+            "another server than the hub {name} responds at {addr}: correct the port's forwarding, or \
+             restore the hub's data directory if it has lost its key"
+        ),
+        HubState::Faulty(addr, Fault::NoWebSocket) => format!(
+            "let the proxy at {addr} pass the headers Upgrade and Connection to the hub {name}"
+        ),
+        _ if !hub.candidate.is_in_doubt => format!(
+            "the hub {name} is unreachable from here, although other members reach it: this network \
+             may block its port, or the hub may lack --advertise; otherwise {ANOTHER}"
+        ),
+        _ => format!(
+            "the hub {name} is unreachable: start it and open its port for UDP and TCP, check that this \
+             network does not block that port, or {ANOTHER}"
+        ),
     })
 }

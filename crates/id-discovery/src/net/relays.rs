@@ -65,7 +65,11 @@ pub(crate) async fn keep_connected(
 fn warn_if_denied(statuses: &[RelayStatus]) -> bool {
     let denied = statuses.iter().find(|status| status.auth_denied_reason().is_some());
     let Some(relay) = denied.map(RelayStatus::url) else { return false };
-    warn!(event = "relay_denied", %relay, "the relay denies access: check the relay token");
+    let advice = match id_proto::hub::Hub::of_url(relay) {
+        Some(_) => "the hub's log has the reason",
+        None => "check the relay token",
+    };
+    warn!(event = "relay_denied", %relay, "the relay denies access: {advice}");
     true
 }
 

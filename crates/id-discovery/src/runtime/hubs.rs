@@ -1,36 +1,28 @@
 //! The task that keeps an endpoint connected to the hubs of its network.
 
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+mod check;
+
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use id_client::{AddressPolicy, Hubs};
+use id_client::Hubs;
 use id_proto::{NetworkTag, hub::Hub, iroh_base::PublicKey};
-use iroh::{Endpoint, Watcher, endpoint::RelayStatus};
+use iroh::{Watcher, endpoint::RelayStatus};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
     sync::watch,
     task::spawn_blocking,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep_until, timeout},
 };
 use tracing::{info, warn};
 
+use self::check::{CHECK_TIMEOUT, check};
 use crate::{
-    core::hubs::{HubState, HubTable, Known, listed},
-    net::{Context, hubs::describe, plain_quic::responds_at},
+    core::hubs::{HubState, HubTable, listed},
+    net::{Context, hubs::describe},
     rpc::SecretsHandle,
     store::data_dir::{self, DataDir},
 };
 
-/// Timeout of a proof, and of a request to the relay. Origin: both retransmit after a second.
-const CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
-/// The head start of global addresses, which are valid in tickets everywhere. Origin: a proof and a
-/// request take four round trips.
-const HEAD_START: Duration = Duration::from_millis(400);
 /// Pause between two scans of the table, per entry. Origin: they take under 1 % of a core.
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
 /// Interval between requests for the outer address, if the NAT has changed the port. Origin: such a
@@ -100,6 +92,11 @@ impl HubTask {
                 },
                 Some(statuses) = statuses.next() => {
                     let is_connected = statuses.iter().any(RelayStatus::is_connected);
+                    // Between two attempts, the status has no reason.
+                    let denied = statuses.iter().find(|it| it.auth_denied_reason().is_some());
+                    if is_connected || denied.is_some() {
+                        table.on_login(denied.and_then(|it| Some(Hub::of_url(it.url())?.id)));
+                    }
                     if std::mem::replace(&mut was_connected, is_connected) != is_connected {
                         table.hurry(clock.now().mono);
                         // A new connection may come from a new outer address.
@@ -190,64 +187,9 @@ fn on_checked(table: &mut HubTable, id: PublicKey, state: HubState, now: Duratio
     table.on_checked(id, state, now);
     match (find(table).filter(|_| before != Some(state)), state) {
         (None, _) => {}
-        (Some(hub), HubState::PortClosed(_)) => {
+        (Some(hub), HubState::Faulty(..)) => {
             warn!(event = "hub_closed", peer = %id, "the hub {}", describe(&hub));
         }
         (Some(hub), _) => info!(event = "hub_changed", peer = %id, "the hub {}", describe(&hub)),
-    }
-}
-
-/// Finds an address at which the hub serves its relay. An announcement can name any host, so the hub
-/// first proves its key there by UDP.
-async fn check(endpoint: Endpoint, hub: Known) -> (PublicKey, HubState) {
-    let id = hub.candidate.id;
-    let is_own = id == endpoint.id();
-    let proven = if is_own { endpoint.bound_sockets().first().map(local) } else { hub.proven };
-    let is_global = |addr: &SocketAddr| AddressPolicy::is_global(addr.ip());
-    let has_preferred = proven.is_some() || hub.candidate.addrs.iter().any(is_global);
-    let attempt = async |addr: SocketAddr, is_proven: bool| {
-        if !is_proven {
-            let n_behind =
-                u32::from(proven.is_some()) + u32::from(has_preferred && !is_global(&addr));
-            sleep(HEAD_START * n_behind).await;
-            timeout(CHECK_TIMEOUT, responds_at(&endpoint, id, addr)).await.ok().filter(|it| *it)?;
-        }
-        // A proven address has its own attempt.
-        let is_served = (is_proven || Some(addr) != proven) && serves(Hub { id, addr }).await;
-        is_served
-            .then_some(HubState::Up(addr))
-            .or((!is_proven).then_some(HubState::PortClosed(addr)))
-    };
-    let announced = hub.candidate.addrs.iter().filter(|_| !is_own).map(|addr| (*addr, false));
-    let all = proven.map(|addr| (addr, true)).into_iter().chain(announced);
-    let mut attempts: FuturesUnordered<_> = all.map(|(addr, it)| attempt(addr, it)).collect();
-    let mut state = HubState::Unreachable;
-    while let Some(result) = attempts.next().await {
-        match result {
-            Some(up @ HubState::Up(_)) => return (id, up),
-            Some(closed) if state == HubState::Unreachable => state = closed,
-            _ => {}
-        }
-    }
-    (id, state)
-}
-
-/// Returns whether the relay at the hub's address is that hub's.
-async fn serves(hub: Hub) -> bool {
-    let request = format!("GET {} HTTP/1.1\r\nHost: {}\r\n\r\n", Hub::path(&hub.id), hub.addr);
-    let status = async {
-        let (mut stream, mut status) = (TcpStream::connect(hub.addr).await.ok()?, [0; 12]);
-        stream.write_all(request.as_bytes()).await.ok()?;
-        stream.read_exact(&mut status).await.ok().map(|_| status)
-    };
-    timeout(CHECK_TIMEOUT, status).await == Ok(Some(*b"HTTP/1.1 200"))
-}
-
-/// Returns the address at which this machine reaches a bound socket.
-fn local(bound: &SocketAddr) -> SocketAddr {
-    match bound.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => (Ipv4Addr::LOCALHOST, bound.port()).into(),
-        IpAddr::V6(ip) if ip.is_unspecified() => (Ipv6Addr::LOCALHOST, bound.port()).into(),
-        _ => *bound,
     }
 }

@@ -1,0 +1,154 @@
+//! The check of one hub: finds an address at which it relays, or the reason why it does not.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use id_client::AddressPolicy;
+use id_proto::{hub::Hub, iroh_base::PublicKey};
+use iroh::Endpoint;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    core::hubs::{Fault, HubState, Known},
+    net::plain_quic::responds_at,
+};
+
+/// Timeout of a proof, and of a request to the relay. Origin: both retransmit after a second.
+pub(super) const CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The head start of global addresses, which are valid in tickets everywhere. Origin: a proof and a
+/// request take four round trips.
+const HEAD_START: Duration = Duration::from_millis(400);
+/// Timeout of a check that confirms a failure. Origin: one retransmission, and two round trips.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1300);
+/// The headers of an upgrade to iroh's relay protocol. The key has no function in a check.
+const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                       Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
+                       Sec-WebSocket-Protocol: iroh-relay-v2\r\n";
+
+/// Returns the hub's id and its new state.
+pub(super) async fn check(endpoint: Endpoint, hub: Known) -> (PublicKey, HubState) {
+    let state = match hub.is_confirming() {
+        true => timeout(CONFIRM_TIMEOUT, search(&endpoint, &hub)).await.unwrap_or(hub.state),
+        false => search(&endpoint, &hub).await,
+    };
+    (hub.candidate.id, state)
+}
+
+/// Tries the hub's addresses. An announcement can name any host, so the hub first proves its key there
+/// by UDP.
+async fn search(endpoint: &Endpoint, hub: &Known) -> HubState {
+    let id = hub.candidate.id;
+    let is_own = id == endpoint.id();
+    let proven = if is_own { endpoint.bound_sockets().first().map(local) } else { hub.proven };
+    let is_global = |addr: &SocketAddr| AddressPolicy::is_global(addr.ip());
+    let has_preferred = proven.is_some() || hub.candidate.addrs.iter().any(is_global);
+    let attempt = async |addr: SocketAddr, is_proven: bool| {
+        if !is_proven {
+            let n_behind =
+                u32::from(proven.is_some()) + u32::from(has_preferred && !is_global(&addr));
+            sleep(HEAD_START * n_behind).await;
+            timeout(CHECK_TIMEOUT, responds_at(endpoint, id, addr)).await.ok().filter(|it| *it)?;
+        }
+        // A proven address has its own attempt, which reports all other results.
+        let has_own_attempt = !is_proven && Some(addr) == proven;
+        let result = if has_own_attempt { Err(Fault::PortClosed) } else { request(id, addr).await };
+        match result {
+            Ok(()) => Some(HubState::Up(addr)),
+            // Without a response by UDP either, the whole machine may be gone.
+            Err(Fault::PortClosed) if is_proven => None,
+            Err(fault) => Some(HubState::Faulty(addr, fault)),
+        }
+    };
+    let announced = hub.candidate.addrs.iter().filter(|_| !is_own).map(|addr| (*addr, false));
+    let all = proven.map(|addr| (addr, true)).into_iter().chain(announced);
+    let mut attempts: FuturesUnordered<_> = all.map(|(addr, it)| attempt(addr, it)).collect();
+    let mut state = HubState::Unreachable;
+    while let Some(result) = attempts.next().await {
+        state = match (result, state) {
+            (Some(up @ HubState::Up(_)), _) => return up,
+            (Some(HubState::Faulty(_, Fault::PortClosed)), HubState::Faulty(..)) => state,
+            (Some(new), HubState::Unreachable | HubState::Faulty(_, Fault::PortClosed)) => new,
+            _ => state,
+        };
+    }
+    state
+}
+
+/// Checks that the server at `addr` is the hub `id`, and that it accepts a WebSocket.
+async fn request(id: PublicKey, addr: SocketAddr) -> Result<(), Fault> {
+    // Hubs of 0.1.3 upgrade only at the root, where the response does not depend on their id.
+    let path = Hub::path(&id);
+    match tokio::join!(status(addr, &path, ""), status(addr, "/relay", UPGRADE)) {
+        (Some(200), Some(101)) => Ok(()),
+        (Some(200), Some(_)) => Err(Fault::NoWebSocket),
+        (Some(200) | None, _) => Err(Fault::PortClosed),
+        (Some(_), _) => Err(Fault::OtherServer),
+    }
+}
+
+/// Returns the status code of a request, 0 if the response is not HTTP, or `None` if there is none.
+async fn status(addr: SocketAddr, path: &str, headers: &str) -> Option<u16> {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\n{headers}\r\n");
+    let exchange = async {
+        let (mut stream, mut line) = (TcpStream::connect(addr).await.ok()?, [0; 12]);
+        stream.write_all(request.as_bytes()).await.ok()?;
+        stream.read_exact(&mut line).await.ok().map(|_| line)
+    };
+    let line = timeout(CHECK_TIMEOUT, exchange).await.ok()??;
+    let code = line.strip_prefix(b"HTTP/1.1 ").and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+    Some(code.unwrap_or(0))
+}
+
+/// Returns the address at which this machine reaches a bound socket.
+fn local(bound: &SocketAddr) -> SocketAddr {
+    match bound.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => (Ipv4Addr::LOCALHOST, bound.port()).into(),
+        IpAddr::V6(ip) if ip.is_unspecified() => (Ipv6Addr::LOCALHOST, bound.port()).into(),
+        _ => *bound,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::testing::id;
+
+    /// Returns the result of a check at a server that responds to the two requests with these lines.
+    async fn checked_at([to_id, to_upgrade]: [&'static str; 2]) -> Result<(), Fault> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        let serve = async {
+            for _ in 0..2 {
+                let (mut stream, mut head) = (listener.accept().await.unwrap().0, Vec::new());
+                while !head.ends_with(b"\r\n\r\n") {
+                    head.push(stream.read_u8().await.unwrap());
+                }
+                let line = if head.starts_with(b"GET /relay ") { to_upgrade } else { to_id };
+                stream.write_all(line.as_bytes()).await.unwrap();
+            }
+        };
+        tokio::join!(request(id(1), addr), serve).0
+    }
+
+    #[tokio::test]
+    async fn faults_are_told_apart() {
+        for (responses, expected) in [
+            (["HTTP/1.1 200 OK", "HTTP/1.1 101 Switching"], Ok(())),
+            (["HTTP/1.1 200 OK", "HTTP/1.1 400 Bad"], Err(Fault::NoWebSocket)),
+            (["HTTP/1.1 404 Not Found", "HTTP/1.1 101 Switching"], Err(Fault::OtherServer)),
+            (["SSH-2.0-OpenSSH_9.2"; 2], Err(Fault::OtherServer)),
+            (["", ""], Err(Fault::PortClosed)),
+        ] {
+            assert_eq!(checked_at(responses).await, expected, "{responses:?}");
+        }
+    }
+}
