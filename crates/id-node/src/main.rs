@@ -202,9 +202,8 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     let listener = cli::listeners::listen_http(settings.http, data_dir.as_deref()).await?;
     #[cfg(feature = "dht")]
     let _dht_server = cli::dht_server::start(settings).await.context("--dht-server")?;
-    let endpoint =
-        endpoint::bind_with_hubs(options, settings.uses_hubs().then(Hubs::default)).await;
-    let endpoint = endpoint.context("can't bind the endpoint")?;
+    let hubs = settings.uses_hubs().then(Hubs::default);
+    let endpoint = cli::listeners::bind_endpoint(settings, options, hubs).await?;
 
     let stopped =
         serve(endpoint.clone(), listener, (settings, secrets), logger, data_dir, signals).await;
@@ -248,15 +247,17 @@ async fn serve(
         ..NodeConfig::new(settings.network.clone())
     };
     let http = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-    let (relay, dns) = (
-        cli::listeners::listen_relay(settings, &endpoint),
-        cli::listeners::listen_dns(settings).await?,
-    );
+    let (relay, relay_error) = match cli::listeners::listen_relay(settings, &endpoint) {
+        Ok(relay) => (relay, None),
+        Err(error) => (None, Some(error)),
+    };
+    let dns = cli::listeners::listen_dns(settings).await?;
     let listening = Listening { http, is_hub: relay.is_some() };
     let announced = (cli::listeners::announced(settings, listening), relay);
     let settings = &cli::enrolment::save_at_start(settings)?;
     let (node, services) =
         Node::spawn_with_relay(endpoint, config, announced, secrets, settings.hosts()).await?;
+    relay_error.inspect(|error| node.report_relay_error(error));
     let _dns = dns.map(|sockets| services.serve_dns(sockets));
     node.set_failure_timeout(settings.failure_timeout()).await?;
     cli::warnings::warn_if_weak(node.network());

@@ -152,6 +152,13 @@ impl Node {
         Ok((Self { _relay: relaying, ..node }, services))
     }
 
+    /// Has the status say why the node is no hub.
+    #[cfg(feature = "program")]
+    #[doc(hidden)]
+    pub fn report_relay_error(&self, error: &std::io::Error) {
+        self.discovery.reader().responder().hubs.report_relay_error(error.to_string());
+    }
+
     async fn start(
         endpoint: Endpoint,
         config: NodeConfig,

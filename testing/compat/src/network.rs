@@ -123,7 +123,12 @@ fn export_settings(release: &Release, todays: &Binaries) -> Result<()> {
         anyhow::Ok(format!("id_node {}", line.split("  #").next().unwrap_or(line)))
     };
     let [service, denied] = RULES;
-    run(todays, &format!("id_node init office --no-start --service {service} --deny {denied}"))?;
+    run(
+        todays,
+        &format!(
+            "id_node init office --no-start --listen-port 4433 --service {service} --deny {denied}"
+        ),
+    )?;
     run(todays, &step("config show")?)?;
     // The flag alone would let a later release read the saved settings.
     fs::remove_file(home.path().join("data/saved.toml"))?;

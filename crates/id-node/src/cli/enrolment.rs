@@ -5,6 +5,7 @@
 mod flags;
 mod invitation;
 mod join;
+mod relay;
 
 use std::{
     io::{IsTerminal, Write, stderr, stdin},

@@ -49,6 +49,9 @@ fn hint(error: &Error) -> Option<String> {
 /// Returns the advice for a bind error. `flag` is the one that set the address.
 pub(super) fn bind_advice(kind: ErrorKind, flag: &str) -> Option<String> {
     match kind {
+        ErrorKind::AddrInUse if flag.ends_with("port") => {
+            Some(format!("the port is in use: set {flag} to another one"))
+        }
         ErrorKind::AddrInUse => Some(format!(
             "the port is in use: set {flag} to another port, or to port 0 for a free one"
         )),

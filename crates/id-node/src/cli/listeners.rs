@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::{Context, Error, Result};
+use id_node::endpoint::{self, EndpointOptions, Hubs};
 use id_node::relay;
 use id_node::settings::Settings;
 use id_node::{data_dir::DataDir, http::Listen, services, settings::with_listener};
@@ -31,21 +32,38 @@ pub(crate) struct Listening {
     pub(crate) is_hub: bool,
 }
 
-/// Binds the relay's ports, if the node is to be a hub and they are free.
+/// Binds the relay's ports, if the node is to be a hub. A taken port is logged, and the node runs on.
 pub(crate) fn listen_relay(
     settings: &Settings,
     endpoint: &iroh::Endpoint,
-) -> Option<relay::Listener> {
-    let bound = relay::Listener::bind(endpoint, settings.relay_rate()?);
-    bound
-        .inspect_err(|error| {
-            warn!(
-                event = "relay_not_served",
-                %error,
-                "this node is no hub: free that port, or set --bind to another"
-            );
-        })
-        .ok()
+) -> std::io::Result<Option<relay::Listener>> {
+    let bound = settings.relay_rate().map(|rate| relay::Listener::bind(endpoint, rate));
+    bound.transpose().inspect_err(|error| {
+        warn!(
+            event = "relay_not_served",
+            %error,
+            "this node is no hub: free that port, or set --listen-port or --bind to another"
+        );
+    })
+}
+
+/// Binds the node's endpoint. Unlike the port of the previous run, `--listen-port` has no fallback.
+pub(crate) async fn bind_endpoint(
+    settings: &Settings,
+    options: EndpointOptions,
+    hubs: Option<Hubs>,
+) -> Result<iroh::Endpoint> {
+    let port = settings.layers.listen_port();
+    let options = EndpointOptions { preferred_port: port.or(options.preferred_port), ..options };
+    let endpoint =
+        endpoint::bind_with_hubs(options, hubs).await.context("can't bind the endpoint")?;
+    let bound = endpoint.bound_sockets().first().map(SocketAddr::port);
+    let Some(port) = port.filter(|it| Some(*it) != bound) else { return Ok(endpoint) };
+    // The endpoint has taken another port. A plain socket meets the same error.
+    endpoint.close().await;
+    let error = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).err();
+    let error = error.unwrap_or_else(|| std::io::ErrorKind::AddrInUse.into());
+    Err(error).context(format!("--listen-port: can't listen on UDP port {port}"))
 }
 
 /// Returns the services and tags. These include the hub's tag, and the HTTP address for `/targets` if

@@ -47,14 +47,16 @@ pub(super) fn warnings(
             return None;
         }
         let (subject, flag) = match key {
-            "serve-relay" => ("the node will be no hub", "bind"),
+            "serve-relay" => ("the node will be no hub", "listen-port or bind"),
             _ => ("the node will fail to start", key),
         };
         let advice = bind_advice(error.kind(), flag).unwrap_or_else(|| error.to_string());
         Some(format!("warning: {subject}, because it cannot listen on {addr}: {advice}"))
     };
-    let is_named =
-        |key: &str| keys.contains(&key) || key == "serve-relay" && keys.contains(&"bind");
+    let is_named = |key: &str| {
+        keys.contains(&key)
+            || key == "serve-relay" && keys.iter().any(|it| ["bind", "listen-port"].contains(it))
+    };
     let mut warnings = Vec::new();
     for socket in sockets(settings).into_iter().filter(|(key, ..)| is_named(key)) {
         // A node that cannot start needs no second warning about its relay.
@@ -73,9 +75,11 @@ fn sockets(settings: &Settings) -> Vec<(&'static str, SocketAddr, &'static [Prot
         Some(Listen::At(addr)) => Some(addr),
         _ => None,
     };
-    let all: [(_, _, &'static [Protocol]); 5] = [
+    let on_all = settings.layers.listen_port().map(|port| SocketAddr::from(([0; 4], port)));
+    let all: [(_, _, &'static [Protocol]); 6] = [
+        ("listen-port", on_all, &[Udp]),
         ("bind", settings.bind, &[Udp]),
-        ("serve-relay", settings.relay_rate().and(settings.bind), &[Tcp]),
+        ("serve-relay", settings.relay_rate().and(settings.bind.or(on_all)), &[Tcp]),
         ("http", http, &[Tcp]),
         ("dns", settings.layers.dns(), &[Udp, Tcp]),
         ("dht-server", settings.layers.dht_server().map(SocketAddr::V4), &[Udp]),

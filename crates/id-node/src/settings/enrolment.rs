@@ -9,7 +9,7 @@ use super::kinds::Seconds;
 
 const INIT_EXAMPLES: &str = "\
 Examples:
-  id-node init office --name cellar --bind 0.0.0.0:4433
+  id-node init office --name cellar --listen-port 4433
 
 Generates the secret, and makes this machine the operator of the network's roster. The flags are
 saved, so later starts need only `id-node`. A repeated `init` applies the flags that were added,

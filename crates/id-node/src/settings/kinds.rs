@@ -18,7 +18,7 @@ use clap::{
 };
 use id_proto::{PeerRef, Ticket, iroh_base::PublicKey, limits::FAILURE_TIMEOUTS};
 use serde::{
-    Deserialize,
+    Deserialize, Serialize,
     de::{DeserializeOwned, IntoDeserializer},
 };
 use serde_json::Value;
@@ -360,7 +360,7 @@ pub(super) struct Number<T>(PhantomData<T>);
 
 impl<T> Kind for Number<T>
 where
-    T: FromStr<Err: Display> + Display + DeserializeOwned + Into<Value>,
+    T: FromStr<Err: Display> + Display + DeserializeOwned + Serialize,
     T: Copy + Send + Sync + 'static,
 {
     type Value = T;
@@ -374,7 +374,7 @@ where
     }
 
     fn to_json(value: &T) -> Value {
-        (*value).into()
+        serde_json::json!(value)
     }
 }
 

@@ -185,6 +185,10 @@ impl Settings {
         let options = &layers.options;
         layers.services(&network)?;
         layers.advertise()?;
+        ensure!(
+            layers.listen_port().and(options.bind).is_none(),
+            "--listen-port cannot be used with --bind"
+        );
         layers.relay_rate(&network)?;
         layers.failure_timeout()?;
         let data_dir = layers.data_dir()?;
@@ -293,7 +297,11 @@ impl Settings {
         HostConfig {
             advertise: self.layers.advertise().expect("validated on construction"),
             seeds: bootstrap.expect("validated on construction").seeds,
-            default_port: self.bind.map(|addr| addr.port()).filter(|port| *port != 0),
+            default_port: self
+                .bind
+                .map(|addr| addr.port())
+                .filter(|port| *port != 0)
+                .or(self.layers.listen_port()),
             uses_system_dns: true,
             relay: None,
         }

@@ -6,6 +6,7 @@
 
 use std::{
     net::{SocketAddr, SocketAddrV4},
+    num::NonZeroU16,
     path::Path,
 };
 
@@ -57,7 +58,7 @@ pub(super) struct Traits {
     /// Whether a running node applies a change. `cli/reload.rs` does that.
     pub(super) reloads: bool,
     pub(super) saved: SavedBy,
-    /// The switch that disables this setting. The two are merged as one.
+    /// The switch or the alternative that disables this setting. The two are merged as one.
     pub(super) disabled_by: Option<&'static str>,
     /// The name that has replaced the key. The key stays valid, and `config show` keeps it.
     pub(super) renamed: Option<&'static str>,
@@ -254,9 +255,13 @@ table! {
     /// Megabits per second that a hub relays for each sender
     "relay-rate" => relay_rate: Number<u32> = 2000, value("MBIT"), under(CONNECTIONS);
 
-    /// Listen on this UDP address only
+    /// Listen on this UDP port, for IPv4 and IPv6
+    /// [default: a free port]
+    "listen-port" => listen_port: Number<NonZeroU16>, value("PORT"), under(CONNECTIONS), common(), disabled_by("bind");
+
+    /// Listen on this UDP address only, in place of --listen-port
     /// [default: all addresses, on a free port]
-    "bind" => bind: Parsed<SocketAddr>, value("ADDR:PORT"), under(CONNECTIONS), common();
+    "bind" => bind: Parsed<SocketAddr>, value("ADDR:PORT"), under(CONNECTIONS);
 
     /// Addresses at which peers reach this node; announced first
     /// For a published container port or a cloud's public IP. The port defaults to the bound one.

@@ -46,6 +46,12 @@ impl Layers {
         Ok(services::Config { specs, users, tags })
     }
 
+    /// Returns the UDP port on which the node must listen, on all addresses.
+    #[doc(hidden)]
+    pub fn listen_port(&self) -> Option<u16> {
+        self.merged.listen_port.map(Into::into)
+    }
+
     /// Returns the address of the DNS server, if one is configured.
     pub fn dns(&self) -> Option<std::net::SocketAddr> {
         self.merged.dns

@@ -19,7 +19,7 @@ use id_proto::{
 use iroh::Endpoint;
 use tokio::time::timeout;
 
-use super::Target;
+use super::{Target, relay};
 use crate::cli::{hints, logging::note};
 
 /// Timeout for closing an endpoint. Origin: a round trip between continents.
@@ -123,6 +123,7 @@ impl Join {
                 transition = Transition::Enter;
             }
             self.redeem(&dir)?;
+            self.target.inherited.take_if(|relay| relay::is_of_hub(relay, &dir.load_peers()));
         }
         if transition == Transition::Stay && !may_have_used(&before, &self.invitation) {
             note("the invitation was not needed, and is not used");
@@ -169,7 +170,7 @@ impl Join {
         Ok(EndpointOptions {
             secret_key: Some(dir.identity()?),
             bind: self.target.settings.bind,
-            preferred_port: dir.last_port(),
+            preferred_port: self.target.settings.layers.listen_port().or(dir.last_port()),
             relay: self
                 .target
                 .inherited

@@ -20,7 +20,7 @@ use crate::{report::Finding, world::World};
 
 const OUTAGE: Duration = Duration::from_secs(120);
 /// Drops a host's traffic, also at a site, to which [`World::heal`] would not return it.
-const CUT: &str = "nft 'add table inet cut
+pub(super) const CUT: &str = "nft 'add table inet cut
     add chain inet cut i { type filter hook input priority 0; iifname != lo drop; }
     add chain inet cut o { type filter hook output priority 0; oifname != lo drop; }'";
 

@@ -35,7 +35,7 @@ fn homes(world: &mut World, nats: &[Nat]) -> Result<()> {
 }
 
 fn found(world: &mut World, flags: &[&str]) -> Result<()> {
-    world.start(1, &[&["init", "office", "--bind", "0.0.0.0:4433"], flags].concat())
+    world.start(1, &[&["init", "office", "--listen-port", "4433"], flags].concat())
 }
 
 /// Lets `host` join, with an echo service.
@@ -225,6 +225,59 @@ pub(crate) fn hub_lost(world: &mut World) -> Result<Finding> {
     }
     world.expect(5, &["ping", "n06"], 0)?;
     Ok(Finding::took(took).noting(format!("hub {lost} was lost")))
+}
+
+/// The line of a spoke fails for 30 s, during which the checks of both hubs fail one after the other.
+pub(crate) fn outage_with_two_hubs(world: &mut World) -> Result<Finding> {
+    world.impair(0, DELAY)?;
+    homes(world, &[Strict, Strict])?;
+    found(world, &[])?;
+    (3..=4).try_for_each(|host| join(world, host, &[]))?;
+    await_up(world, 3, 2)?;
+    let _forwarder = forward(world, 3, "7000 echo --on n04")?;
+    let stream = connect(world, 3, 7000)?;
+    ping(&stream)?;
+    join(world, 2, &["--serve-relay", "--listen-port", "4433"])?;
+    (3..=4).try_for_each(|host| await_count(world, host, "hubs_up", 2))?;
+    capture(&mut world.shell(3, super::faults::CUT))?;
+    std::thread::sleep(Duration::from_secs(30));
+    capture(&mut world.shell(3, "nft delete table inet cut"))?;
+    let start = Instant::now();
+    ping(&stream).context("after the outage")?;
+    Ok(Finding::took(start.elapsed()))
+}
+
+/// Host 2 has only IPv6, and host 3 only IPv4.
+pub(crate) fn both_ip_versions(world: &mut World) -> Result<Finding> {
+    ensure!(crate::network::has_ipv6(), "the kernel has no IPv6");
+    homes(world, &[Usual])?;
+    // iroh omits the lab's unique local addresses on a host that has IPv4.
+    for host in [1, 2] {
+        capture(&mut world.shell(host, &format!("ip addr add 2a0a:44::{host}/64 dev eth0 nodad")))?;
+    }
+    capture(&mut world.shell(2, "ip -4 addr flush dev eth0"))?;
+    found(world, &[])?;
+    (2..=3).try_for_each(|host| join(world, host, &[]))?;
+    let start = Instant::now();
+    reached_after(world, start, 2, 3)?;
+    Ok(Finding::took(reached_after(world, start, 3, 2)?))
+}
+
+/// An operator names the hub by `--relay`, as a release before 0.1.3 must, and invites host 3.
+pub(crate) fn not_inherited(world: &mut World) -> Result<Finding> {
+    homes(world, &[Strict, Strict])?;
+    found(world, &[])?;
+    join(world, 2, &["--relay", &format!("http://{}:4433", crate::network::addr(1))])?;
+    world.expect(1, &["operators", "add", "n02"], 0)?;
+    let mut invitation = String::new();
+    until("host 2 can invite", || {
+        invitation = capture(&mut world.shell(2, "id-cli invite --name n03")).unwrap_or_default();
+        Ok(!invitation.is_empty())
+    })?;
+    let start = Instant::now();
+    world.start(3, &["join", invitation.trim()])?;
+    await_count(world, 3, "hubs_up", 1)?;
+    Ok(Finding::took(reached_after(world, start, 3, 2)?))
 }
 
 /// Host 3 moves to the network of host 4, which runs no node.
