@@ -136,12 +136,31 @@ pub enum Response {
 }
 
 /// A response to [`Request::List`]. Earlier releases read only the [`Response`], and know no
-/// [`Health::Unreachable`], so the health follows it.
+/// [`Health::Unreachable`], so the health and its reason follow it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listed(Response, #[serde(deserialize_with = "if_present")] Option<Health>);
+pub struct Listed(
+    Response,
+    #[serde(deserialize_with = "if_present")] Option<Health>,
+    #[serde(deserialize_with = "if_present")] Option<String>,
+);
 
-fn if_present<'de, D: serde::Deserializer<'de>>(rest: D) -> Result<Option<Health>, D::Error> {
+fn if_present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    rest: D,
+) -> Result<Option<T>, D::Error> {
     Ok(Option::deserialize(rest).unwrap_or(None))
+}
+
+impl Listed {
+    /// Sets the reason why the instance is not up.
+    #[must_use]
+    pub fn with_reason(self, reason: Option<String>) -> Self {
+        Self(self.0, self.1, reason)
+    }
+
+    /// Returns the reason why the instance is not up, if the node knows it. The text is for people.
+    pub fn reason(&self) -> Option<&str> {
+        self.2.as_deref()
+    }
 }
 
 impl From<Instance> for Listed {
@@ -150,12 +169,12 @@ impl From<Instance> for Listed {
         if health == Health::Unreachable {
             instance.offer.health = Health::Failing;
         }
-        Self(Response::Instance(instance), Some(health))
+        Self(Response::Instance(instance), Some(health), None)
     }
 }
 
 impl From<Listed> for Response {
-    fn from(Listed(mut response, health): Listed) -> Self {
+    fn from(Listed(mut response, health, _): Listed) -> Self {
         if let (Self::Instance(instance), Some(health)) = (&mut response, health) {
             instance.offer.health = health;
         }
@@ -189,8 +208,11 @@ mod tests {
             invitation: None,
         };
         let read = |bytes: &[u8]| Response::from(decode::<Listed>(&bytes[2..]).unwrap());
-        let new = encode(&Listed::from(instance(Health::Unreachable))).unwrap();
-        assert_eq!(new[new.len() - 2..], [1, 3]);
+        let listed = Listed::from(instance(Health::Unreachable));
+        let new = encode(&listed.clone().with_reason(Some("a".into()))).unwrap();
+        assert_eq!(new[new.len() - 5..], [1, 3, 1, 1, b'a']);
+        assert_eq!(decode::<Listed>(&new[2..]).unwrap().reason(), Some("a"));
+        assert_eq!(decode(&new[2..new.len() - 3]), Some(listed), "0.1.3 sends no reason");
         assert_eq!(read(&new), Response::Instance(instance(Health::Unreachable)));
         assert_eq!(decode(&new[2..]), Some(Response::Instance(instance(Health::Failing))));
         for old in [Response::Instance(instance(Health::Up)), Response::Done] {
