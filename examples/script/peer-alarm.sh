@@ -20,7 +20,7 @@ peer=${1:0:10}
 shift
 
 # One line per change: the time, a sign, the first ten digits of the id, and the rest.
-exec 3< <(exec id-cli watch --every "${EVERY-30}")
+exec 3< <(exec id-cli watch --local --every "${EVERY-30}")
 watch=$!
 trap 'kill "$watch" 2>/dev/null || true' EXIT
 trap 'exit 130' INT TERM

@@ -9,7 +9,7 @@
 set -eu
 if [ "${1:-}" = --services ]; then
     shift
-    services=$(id-cli services --json "$@")
+    services=$(id-cli services --local --json "$@")
     printf '%s\n' "$services" | jq -r '
         [.services[] | select(.service == "ssh" and (.member // "" | test("\\A[A-Za-z0-9][A-Za-z0-9.-]*\\z")))]
         | group_by(.member | ascii_downcase)[] | select(length == 1)[0]

@@ -4,6 +4,7 @@ mod difference;
 mod document;
 
 use id_render::model;
+use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
     difference::{Change, Difference, EdgeDifference, doubts},
@@ -28,4 +29,15 @@ pub(crate) enum News {
         peer: Peer,
         changes: Vec<Change>,
     },
+    Service(ServiceHealth),
+}
+
+/// The new health of a service, with the fields of a node's `service` event.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ServiceHealth {
+    pub(crate) node_id: String,
+    /// The name of its host.
+    pub(crate) name: Option<String>,
+    pub(crate) service: String,
+    pub(crate) health: String,
 }

@@ -28,7 +28,7 @@ pub(crate) use self::blobs::{
     AtArgs, BlobCommand, CatArgs, CpArgs, FindArgs, From, FromTo, GetArgs, LsArgs, MvArgs, PutArgs,
     RmArgs, StoreArgs,
 };
-use self::common::parse_secs;
+use self::common::parse_duration;
 pub(crate) use self::{
     common::{At, DnsNames, NetworkArgs},
     crawl::CrawlArgs,
@@ -46,6 +46,7 @@ pub(crate) use self::{
 const AFTER_HELP: &str = "\
 NODE and PEER: a node id, [id@]host:port, id@ip:port[,ip:port], a ticket, or the name or id prefix
 of a peer of this machine's node.
+TIME: seconds, or a number with a unit: 90, 90s, 5m, 1d.
 Options work before or after the subcommand. A flag takes precedence over its environment variable.
 Exit codes: 0 success, 1 failure, 2 usage error, 3 condition not met, 4 stopped at a limit,
 5 no node reached, 130 interrupted. With 4 and 130, partial results are printed.

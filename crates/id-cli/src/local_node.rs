@@ -16,6 +16,7 @@ use id_client::id_proto::{
 };
 
 use id_node::{
+    beacon,
     config::read_secret,
     data_dir::{
         DataDirError, RuntimeFile, RuntimeFileError, SecretHistory, as_created, cli_key,
@@ -216,6 +217,32 @@ impl LocalNode {
         Some(error.with_hint(format!(
             "run `id-node join` or `id-node init NAME`; --topic {DEFAULT_TOPIC} is the public network"
         )))
+    }
+
+    /// Returns an error if no node has used the data directory, which the caller has named.
+    pub(crate) fn unused_dir(&self) -> Option<CliError> {
+        let dir = self.data_dir.as_deref().filter(|_| !self.runs() && self.network().is_none())?;
+        let message = format!("{}, and that directory has no node's data", self.missing());
+        (!system_service::is_set_up(dir)).then(|| {
+            CliError::no_source(message).with_hint(format!(
+                "check --data-dir and ID_CLI_DATA_DIR, or run `id-node init NAME` or `id-node \
+                 join`; --topic {DEFAULT_TOPIC} is the public network"
+            ))
+        })
+    }
+
+    /// Returns the error for a private node that runs on this machine, but was not found.
+    pub(crate) fn foreign() -> Option<CliError> {
+        beacon::is_any_lit().then(|| {
+            CliError::no_source(
+                "this machine's node is in a private network, but belongs to another user or data \
+                 directory",
+            )
+            .with_hint(format!(
+                "run this as that user, or give its --data-dir; --topic {DEFAULT_TOPIC} is the \
+                 public network"
+            ))
+        })
     }
 
     /// Returns whether the keyring, if readable, revokes `peer`.

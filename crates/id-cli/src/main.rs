@@ -25,6 +25,7 @@ mod stderr;
 #[cfg(feature = "blobs")]
 mod transfer;
 mod usage;
+mod wrap;
 
 use std::{process::ExitCode, time::Duration};
 

@@ -90,6 +90,8 @@ pub(crate) struct PeersSettings {
     pub(crate) expected: Vec<String>,
     /// Whether to compare views.
     pub(crate) check: bool,
+    /// Whether to test the addresses of the printed peers.
+    pub(crate) probe: bool,
     /// Whether edges are printed.
     pub(crate) shows_edges: bool,
     /// The journal file of `--resume`.
@@ -133,12 +135,21 @@ impl PeersSettings {
             Ok(local)
         };
         let handover = handover::handover(&args, &network)?;
-        let asks = args.check || args.resume.is_some();
+        if args.probe && format != Format::Json {
+            return Err(CliError::usage("--probe: only --json has `direct_ip`").into());
+        }
+        let asks = args.check || args.probe || args.resume.is_some();
         let wanted = if asks { Wanted::Rpc } else { wanted };
         let shows_edges = shows_edges(format, args.edges)?;
+        let source = Source::choose(wanted, node.as_deref(), more, local, &network)?;
+        let NetworkArgs { topic, data_dir, .. } = &args.network;
+        let is_chosen = topic.is_some() || data_dir.is_some() || args.bootstrap_dns.is_some();
+        if source == Source::Gossip(Vec::new()) && !network.is_private() && !is_chosen {
+            LocalNode::foreign().map_or(Ok(()), Err)?;
+        }
         Ok(Self {
             wanted,
-            source: Source::choose(wanted, node.as_deref(), more, local, &network)?,
+            source,
             key,
             relay,
             network,
@@ -154,6 +165,7 @@ impl PeersSettings {
             min_peers: args.min_peers,
             expected: args.expect,
             check: args.check,
+            probe: args.probe,
             shows_edges,
             resume: args.resume,
             handover,
@@ -399,7 +411,12 @@ fn depth(depth: i32) -> Depth {
 fn network<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Result<Network> {
     let peers: Vec<&PeerRef> = peers.collect();
     let network = names(args, peers.iter().copied())?.network().map_err(CliError::usage)?;
-    let network = LocalNode::find(args.data_dir.as_deref())?.with_other_secrets(network);
+    let local = LocalNode::find(args.data_dir.as_deref())?;
+    let network = local.with_other_secrets(network);
+    if args.local {
+        let hint = "start `id-node`, run this as its user, or give its --data-dir";
+        local.in_network(&network)?.ok_or_else(|| local.missing().with_hint(hint))?;
+    }
     let mut tickets = peers.into_iter().filter_map(ticket);
     match tickets.find(|ticket| !network.tags().contains(&ticket.network_tag)) {
         Some(other) => {
@@ -432,6 +449,8 @@ fn names<'a>(args: &NetworkArgs, peers: impl Iterator<Item = &'a PeerRef>) -> Re
     if args.topic.is_none() && secret.is_none() && !is_invited {
         let local = LocalNode::find(args.data_dir.as_deref())?;
         local.unenrolled().filter(|_| peers.is_empty()).map_or(Ok(()), Err)?;
+        let is_named = args.data_dir.is_some() && peers.is_empty();
+        local.unused_dir().filter(|_| is_named).map_or(Ok(()), Err)?;
         match local.network() {
             Some(network) if concerns(&local, &network, &peers) => return Ok(network),
             None if peers.is_empty() => local.hidden_network().map_or(Ok(()), Err)?,

@@ -14,7 +14,10 @@ use id_node::{
 };
 use id_render::sanitize;
 
-use crate::exit::{CliError, Exit, is_closed_pipe};
+use crate::{
+    exit::{CliError, Exit, is_closed_pipe},
+    wrap,
+};
 
 /// Log filters by verbosity. The network stack logs routine events, such as a dead peer, as errors,
 /// so the default shows only our crates and the relay's rate limit warning.
@@ -85,9 +88,12 @@ pub(crate) fn hint(text: &str) {
     line("hint", text);
 }
 
-/// Prints a line, with tickets redacted and control characters replaced.
+/// Prints a line, with tickets redacted and control characters replaced. On a terminal, wraps it
+/// between words.
 pub(crate) fn note(text: &str) {
-    let _ = writeln!(stderr(), "{}", sanitize::text(&without_tickets(text)));
+    let text = sanitize::text(&without_tickets(text)).into_owned();
+    let wrapped = wrap::stderr_width().map(|width| wrap::message(&text, width));
+    let _ = writeln!(stderr(), "{}", wrapped.unwrap_or(text));
 }
 
 /// Prints a usage error, or the requested help.

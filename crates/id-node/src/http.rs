@@ -11,7 +11,7 @@ mod metrics;
 mod page;
 mod targets;
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -25,12 +25,11 @@ use id_discovery::{
     Discovery,
     daemon::{Reader, Responder, Supervisor},
 };
+use id_proto::services::ServiceName;
 use iroh::Endpoint;
 use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-#[cfg(feature = "program")]
-pub(crate) use self::targets::may_probe;
 use self::{events::Journal, guard::guard, targets::Targets};
 use crate::data_dir::DataDir;
 pub use crate::http_address::{HostNames, Listen, ParseHostError};
@@ -91,8 +90,8 @@ pub(crate) struct ServerState {
 impl ServerState {
     pub(crate) fn of(node: &Discovery, data_dir: Option<Arc<DataDir>>) -> Self {
         let served = Self::new(node.reader(), node.endpoint().clone());
-        let following =
-            Some(node.supervisor().spawn("events", served.journal.clone().follow(node.events())));
+        let follow = served.journal.clone().follow(node.events(), served.responder());
+        let following = Some(node.supervisor().spawn("events", follow));
         Self { targets: Targets::new(data_dir), _journal_task: following, ..served }
     }
 
@@ -112,6 +111,15 @@ impl ServerState {
     /// Returns the state of the current network.
     fn responder(&self) -> Arc<Responder> {
         self.reader.responder()
+    }
+
+    /// Returns each failing service of this node with the error of its last check.
+    fn check_errors(&self) -> BTreeMap<ServiceName, String> {
+        #[cfg(feature = "program")]
+        if let Some(services) = self.services.get() {
+            return services.errors();
+        }
+        BTreeMap::new()
     }
 
     /// Returns whether the membership actors respond.

@@ -10,6 +10,9 @@
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "settings")]
+#[doc(hidden)]
+pub mod beacon;
+#[cfg(feature = "settings")]
 pub mod config_file;
 #[cfg(feature = "settings")]
 #[doc(hidden)]
@@ -17,6 +20,9 @@ pub mod duration;
 pub mod endpoint;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(any(feature = "http", feature = "settings"))]
+#[doc(hidden)]
+pub mod probe;
 #[cfg(feature = "program")]
 #[doc(hidden)]
 pub mod relay;

@@ -303,6 +303,7 @@ async fn serve_until_stopped(
     mut signals: Signals,
 ) -> Result<Stopped> {
     let http_addr = http.as_ref().map(HttpServer::addr);
+    let _beacon = node.network().is_private().then(|| id_node::beacon::Beacon::new(node.id()));
     let announce = || {
         let files =
             dir.map(|dir| RuntimeFiles::create(dir, &node, http_addr, settings)).transpose()?;

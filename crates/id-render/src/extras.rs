@@ -39,6 +39,8 @@ pub struct Extras {
     pub(crate) n_selected: Option<usize>,
     /// The addresses that replace [`Peer::shown_address`], by node id.
     pub(crate) ips: BTreeMap<String, IpAddr>,
+    /// The addresses that lead to the peers themselves, by node id.
+    pub(crate) direct_ips: BTreeMap<String, IpAddr>,
 }
 
 impl Extras {
@@ -112,7 +114,12 @@ impl Extras {
 
     /// Returns the JSON `summary` object of `document`.
     pub fn counts<'a>(&self, document: &'a Document) -> Counts<'a> {
-        let reach = self.reach.unwrap_or_else(|| document.reach());
+        let reach = self.reach.unwrap_or_else(|| {
+            // A node may hear peers that a crawl cannot dial, as when their hub is down.
+            let is_heard = |peer: &Peer| peer.depth != Some(0) && self.is_present(peer);
+            let reach = document.reach();
+            Reach { isolated: reach.isolated && !document.peers.iter().any(is_heard), ..reach }
+        });
         Counts {
             summary: &document.summary,
             reach,
@@ -132,16 +139,18 @@ impl Extras {
         Tagged {
             peer,
             ip: self.ip_of(peer),
+            direct_ip: None,
             tags,
             tags_incomplete: self.lacks_tags(peer),
             state: None,
         }
     }
 
-    /// Attaches the peer's tags and its state, which is only known at the end of a crawl.
+    /// Attaches the peer's tags, and its state and direct address, which are only known at the end
+    /// of a crawl.
     pub(crate) fn with_state<'a>(&'a self, peer: &'a Peer) -> Tagged<'a> {
         let state = self.absence.as_ref().map(|absence| absence.state_of(peer));
-        Tagged { state, ..self.with(peer) }
+        Tagged { state, direct_ip: Some(self.direct_ip_of(peer)), ..self.with(peer) }
     }
 }
 
@@ -219,6 +228,9 @@ pub(crate) struct Tagged<'a> {
     #[serde(flatten)]
     peer: &'a Peer,
     ip: Option<IpAddr>,
+    /// `null` if no address is known to lead to the peer itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    direct_ip: Option<Option<IpAddr>>,
     /// `null` without a verified announcement.
     #[serde(skip_serializing_if = "Option::is_none")]
     tags: Option<Option<&'a BTreeMap<String, String>>>,
@@ -244,5 +256,17 @@ mod tests {
         let large = [("a", &*long), ("role", "db"), ("url", &long), ("z", "1"), (PORT_TAG, "80")];
         assert_eq!(summary(&large), "role=db,z=1 (+2)");
         assert_eq!(summary(&[("url", &longer)]), "(+1)");
+    }
+
+    #[test]
+    fn node_that_hears_undialable_peers_is_not_isolated() {
+        let mut document = crate::samples::complete();
+        let others = document.peers.iter_mut().filter(|peer| peer.depth != Some(0));
+        others.for_each(|peer| peer.status = crate::Status::Failed);
+        assert!(Extras::default().counts(&document).reach.isolated);
+        let mut heard = Extras { absence: Some(Absence::default()), ..Extras::default() };
+        assert!(!heard.counts(&document).reach.isolated);
+        heard.distrust(&mut document, "isolated");
+        assert!(heard.counts(&document).reach.isolated);
     }
 }

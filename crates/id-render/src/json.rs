@@ -258,7 +258,7 @@ mod tests {
     fn failed_peers_are_not_reachable() {
         let reach = |document: &Document| {
             let shown: Value =
-                serde_json::from_str(&samples::rendered(with_tags, document)).unwrap();
+                serde_json::from_str(&samples::rendered(super::render, document)).unwrap();
             let summary = &shown["summary"];
             (summary["reachable"].as_u64().unwrap(), summary["isolated"].as_bool().unwrap())
         };

@@ -168,9 +168,11 @@ mod tests {
                 lines(&samples::rendered(|d, out| jsonl::render_with(d, &extras, out), &sample));
             let json = samples::rendered(|d, out| json::render_with(d, &extras, out), &sample);
             let mut json: Value = serde_json::from_str(&json).unwrap();
-            // The state is not yet known when a peer's line is written.
+            // These are not yet known when a peer's line is written.
             for peer in json["peers"].as_array_mut().unwrap() {
-                assert!(peer.as_object_mut().unwrap().remove("state").is_some());
+                for key in ["state", "direct_ip"] {
+                    assert!(peer.as_object_mut().unwrap().remove(key).is_some());
+                }
             }
             assert_eq!(document(lines), json, "{name}");
         }
@@ -181,7 +183,7 @@ mod tests {
         let lines = lines(&samples::rendered(jsonl::render, &samples::partial()));
         let types: Vec<_> = lines.iter().map(|line| line["type"].as_str().unwrap()).collect();
         assert_eq!(types, ["version", "peer", "peer", "peer", "peer", "summary"]);
-        assert_eq!(lines[0]["format_version"], "1.6");
+        assert_eq!(lines[0]["format_version"], "1.7");
     }
 
     #[test]

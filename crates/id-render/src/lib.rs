@@ -23,6 +23,7 @@ pub mod text;
 pub mod xml;
 
 mod agreement;
+mod direct;
 mod extras;
 mod gone;
 mod handed;
@@ -39,4 +40,4 @@ pub use gone::{Absence, GonePeer};
 pub use handed::{Handed, HandedOver};
 pub use model::{Document, Header, Peer, Status, Tool};
 pub use presence::PresenceCounts;
-pub use services::health_symbol;
+pub use services::{add_last_hosts, health_symbol};

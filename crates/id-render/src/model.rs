@@ -21,7 +21,7 @@ pub use crate::agreement::thousandths;
 use crate::{agreement::Check, handed::HandedOver};
 
 /// Version of the JSON format. Minor versions add fields; major versions break readers.
-pub const FORMAT_VERSION: &str = "1.6";
+pub const FORMAT_VERSION: &str = "1.7";
 
 /// The depth of an unlimited crawl, as on the command line.
 const UNLIMITED_DEPTH: i64 = -1;

@@ -79,6 +79,8 @@ impl Extras {
             let mut announced: Vec<_> = peer.addrs.iter().flatten().filter_map(ip).collect();
             announced.sort_by_key(|addr| counts[addr]);
             let carried = peer.carried().filter_map(ip);
+            let proved = carried.clone().chain(paths.get(&peer.node_id).copied());
+            self.note_local_path(peer, &announced, proved, &subnets);
             let has_ipv4 =
                 announced.iter().any(|ip| ip.is_ipv4() && !ip.is_loopback() && counts[ip] == 1);
             let all = carried.chain(paths.get(&peer.node_id).copied()).chain(announced.clone());
@@ -203,7 +205,7 @@ fn address<'a>(addrs: impl Iterator<Item = &'a String> + Clone) -> Option<String
 }
 
 /// Returns the /16 or /48 of an address, which [`AddressPolicy`] takes for one site.
-fn subnet(ip: IpAddr) -> Vec<u8> {
+pub(crate) fn subnet(ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => ip.octets()[..2].to_vec(),
         IpAddr::V6(ip) => ip.octets()[..6].to_vec(),

@@ -1,10 +1,10 @@
 //! The services in a peer's tags, with the health that follows from the peer's state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use id_client::id_proto::{
     PeerState, TagFilter, hub,
-    services::{Health, Offer},
+    services::{Health, Offer, ServiceName},
 };
 
 use crate::{extras::Extras, gone::GonePeer, model::Peer};
@@ -40,10 +40,27 @@ impl GonePeer {
         if self.is_missing() { offers(&self.tags, PeerState::Lost) } else { Vec::new() }
     }
 
+    /// Returns the last services of a peer that has left, for [`add_last_hosts`].
+    pub fn left_services(&self) -> Vec<Offer> {
+        let has_left = self.state == PeerState::Left.as_str();
+        if has_left { offers(&self.tags, PeerState::Left) } else { Vec::new() }
+    }
+
     /// Returns whether the peer was a hub.
     pub fn is_hub(&self) -> bool {
         self.tags.contains_key(hub::TAG)
     }
+}
+
+/// Adds the instances on hosts that have `left`, for each service that has no other instance. Such
+/// a service is down, whereas one that has merely been scaled down lacks nothing.
+pub fn add_last_hosts<T>(
+    instances: &mut Vec<T>,
+    left: impl IntoIterator<Item = T>,
+    service: impl Fn(&T) -> &ServiceName,
+) {
+    let listed: BTreeSet<_> = instances.iter().map(|it| service(it).clone()).collect();
+    instances.extend(left.into_iter().filter(|it| !listed.contains(service(it))));
 }
 
 /// Returns the symbol by which tables show a service's health.

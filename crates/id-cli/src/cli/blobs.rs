@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf, str::FromStr, time::Duration};
 use clap::{Args, Subcommand};
 use id_client::id_proto::{BlobName, ParsePeerError, PeerRef};
 
-use super::{NetworkArgs, ReplArgs, parse_secs};
+use super::{NetworkArgs, ReplArgs, parse_duration};
 use crate::progress::ProgressMode;
 
 const PUT_EXAMPLES: &str = "\
@@ -310,8 +310,8 @@ pub(crate) struct StoreArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
 
-    /// Response timeout, in seconds
-    #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
+    /// Response timeout
+    #[arg(long, value_name = "TIME", default_value = "10", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     #[command(flatten)]

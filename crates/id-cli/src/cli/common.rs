@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, str::FromStr, time::Duration};
 
-use clap::Args;
+use clap::{Args, builder::BoolishValueParser};
 use id_client::id_proto::{ParsePeerError, PeerRef};
 use id_node::{config::parse_dns_names, endpoint::Relay};
 
@@ -43,6 +43,12 @@ pub(crate) struct NetworkArgs {
     /// Defaults to $STATE_DIRECTORY, else the user's data directory, else that of the service.
     #[arg(long, value_name = "DIR", env = "ID_CLI_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
+
+    /// Fail unless this machine's node runs, and use no other network
+    ///
+    /// For scripts, which could otherwise get the public network when they run as another user.
+    #[arg(long, env = "ID_CLI_LOCAL", hide_env_values = true, value_parser = BoolishValueParser::new())]
+    pub(crate) local: bool,
 }
 
 /// The node to query.
@@ -77,8 +83,7 @@ impl FromStr for DnsNames {
     }
 }
 
-pub(super) fn parse_secs(text: &str) -> Result<Duration, String> {
-    let secs: f64 = text.parse().map_err(|_| "expected a number of seconds".to_owned())?;
-    let duration = Duration::try_from_secs_f64(secs).ok().filter(|duration| !duration.is_zero());
-    duration.ok_or_else(|| "expected more than 0 seconds".to_owned())
+pub(super) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    let duration = id_node::duration::parse(text).filter(|duration| !duration.is_zero());
+    duration.ok_or("expected a time above 0, such as 90, 90s, 5m or 1d")
 }

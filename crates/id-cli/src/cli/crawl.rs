@@ -5,7 +5,7 @@ use std::{num::NonZeroUsize, time::Duration};
 use clap::{Args, builder::RangedI64ValueParser};
 use id_client::id_proto::BootstrapList;
 
-use super::parse_secs;
+use super::parse_duration;
 
 /// Limits and additional start nodes of a crawl.
 #[derive(Debug, Clone, Args)]
@@ -19,8 +19,8 @@ pub(crate) struct CrawlArgs {
     #[arg(long, value_name = "N", default_value = "1000")]
     pub(crate) max_peers: NonZeroUsize,
 
-    /// Timeout of the whole crawl, in seconds
-    #[arg(long, value_name = "SECS", default_value = "30", value_parser = parse_secs)]
+    /// Timeout of the whole crawl
+    #[arg(long, value_name = "TIME", default_value = "30", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     /// Number of concurrent queries [default: 64, growing to 256 while that is faster]

@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroUsize, time::Duration};
 
-use super::{At, NetworkArgs, parse_secs};
+use super::{At, NetworkArgs, parse_duration};
 use clap::Args;
 use id_client::id_proto::PeerRef;
 
@@ -50,8 +50,8 @@ pub(crate) struct StatusArgs {
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// Response timeout, in seconds
-    #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
+    /// Response timeout
+    #[arg(long, value_name = "TIME", default_value = "10", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     #[command(flatten)]
@@ -73,8 +73,8 @@ pub(crate) struct ExplainArgs {
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// Response timeout, in seconds
-    #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
+    /// Response timeout
+    #[arg(long, value_name = "TIME", default_value = "10", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     #[command(flatten)]
@@ -88,8 +88,8 @@ pub(crate) struct ForgetArgs {
     /// Peer to forget
     pub(crate) node: PeerRef,
 
-    /// Response timeout, in seconds
-    #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
+    /// Response timeout
+    #[arg(long, value_name = "TIME", default_value = "10", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     #[command(flatten)]
@@ -107,8 +107,8 @@ pub(crate) struct PingArgs {
     #[arg(short, long, value_name = "N", default_value = "1")]
     pub(crate) count: NonZeroUsize,
 
-    /// Timeout of each ping, in seconds
-    #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
+    /// Timeout of each ping
+    #[arg(long, value_name = "TIME", default_value = "10", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     #[command(flatten)]
@@ -126,8 +126,8 @@ pub(crate) struct TicketArgs {
     #[arg(long)]
     pub(crate) with_secret: bool,
 
-    /// Response timeout, in seconds
-    #[arg(long, value_name = "SECS", default_value = "10", value_parser = parse_secs)]
+    /// Response timeout
+    #[arg(long, value_name = "TIME", default_value = "10", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     #[command(flatten)]

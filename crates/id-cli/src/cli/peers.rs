@@ -122,6 +122,13 @@ pub(crate) struct PeersArgs {
     #[arg(long, value_name = "TAG")]
     pub(crate) tag: Vec<TagFilter>,
 
+    /// With --json: test which address leads to each peer itself, for `direct_ip`
+    ///
+    /// Without it, `direct_ip` is only set for peers that were reached on the local network.
+    /// Reach a peer that has none, as behind NAT, with `id-cli forward`.
+    #[arg(long, conflicts_with = "gossip", hide_short_help = true)]
+    pub(crate) probe: bool,
+
     /// In json and jsonl, include which node listed which peer, and how long ago
     ///
     /// dot, graphml and svg always include these edges.

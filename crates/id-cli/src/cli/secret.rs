@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use id_client::id_proto::{PeerRef, iroh_base::PublicKey};
 
-use super::{NetworkArgs, parse_secs};
+use super::{NetworkArgs, parse_duration};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -137,8 +137,8 @@ pub(crate) struct SecretExcludeArgs {
 /// Arguments of every subcommand.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SecretStepArgs {
-    /// How long to wait for the other nodes, in seconds
-    #[arg(long, value_name = "SECS", default_value = "20", value_parser = parse_secs)]
+    /// How long to wait for the other nodes
+    #[arg(long, value_name = "TIME", default_value = "20", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 
     #[command(flatten)]

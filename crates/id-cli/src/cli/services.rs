@@ -9,11 +9,11 @@ use std::{
 use clap::{Args, Subcommand};
 use id_client::id_proto::services::{Principal, ServiceName};
 
-use super::parse_secs;
+use super::parse_duration;
 
 const SERVICES_EXAMPLES: &str = "\
 Examples:
-  id-cli services                              all services of live members
+  id-cli services                              all services, and why one is not up
   id-cli services web --json                   exits with 3 unless one instance is up";
 
 const CONNECT_EXAMPLES: &str = "\
@@ -85,7 +85,7 @@ pub(crate) enum ServiceCommand {
         /// Name of the service
         service: ServiceName,
         /// Wait this long for forwarded connections to end; exit with 4 if some remain
-        #[arg(long, value_name = "SECS", value_parser = parse_secs)]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         wait: Option<Duration>,
         /// Take new connections again
         #[arg(long, conflicts_with = "wait")]
@@ -101,6 +101,10 @@ pub(crate) struct LocalArgs {
     /// Data directory of this machine's node
     #[arg(long, value_name = "DIR", env = "ID_CLI_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
+
+    /// Fail unless this machine's node runs, as this command always does
+    #[arg(long = "local", hide_short_help = true)]
+    _local: bool,
 
     /// Key that the node's --service-user names [default: the one in its data directory]
     #[arg(long, value_name = "FILE", env = "ID_CLI_KEY", hide_env_values = true)]

@@ -158,3 +158,28 @@ fn conflicting_flags_are_rejected() {
     assert!(peers(&["--relay", "default", "--no-relay"]).is_err());
     assert!(peers(&["--topic-secret", "a", "--topic-secret-file", "b"]).is_err());
 }
+
+#[test]
+fn every_time_takes_seconds_and_units() {
+    let root = command();
+    let mut n_flags = 0;
+    for path in subcommand_paths(&root) {
+        let command = path.iter().fold(&root, |it, name| it.find_subcommand(name).unwrap());
+        let is_time = |arg: &&clap::Arg| arg.get_value_names().is_some_and(|it| it[0] == "TIME");
+        // Those of `doctor` are the node's settings.
+        for arg in command.get_arguments().filter(is_time).filter(|_| path[0] != "doctor") {
+            let flag = clap::Arg::new("time").value_parser(arg.get_value_parser().clone());
+            let alone = clap::Command::new("").no_binary_name(true).arg(flag);
+            for (text, secs) in [("90", 90), ("90s", 90), ("5m", 300), ("1d", 86_400)] {
+                let matches = alone.clone().try_get_matches_from([text]).unwrap();
+                let parsed = match matches.try_get_one::<Duration>("time") {
+                    Ok(time) => time.unwrap().as_secs(),
+                    Err(_) => (*matches.get_one::<u32>("time").unwrap()).into(),
+                };
+                assert_eq!(parsed, secs, "{path:?} {arg} {text}");
+            }
+            n_flags += 1;
+        }
+    }
+    assert!(n_flags > 20, "{n_flags}");
+}

@@ -5,7 +5,7 @@ use std::{num::NonZeroU64, time::Duration};
 use clap::Args;
 use id_client::id_proto::PeerRef;
 
-use super::{CrawlArgs, NetworkArgs, parse_secs};
+use super::{CrawlArgs, NetworkArgs, parse_duration};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -26,10 +26,10 @@ pub(crate) struct WatchArgs {
     /// Node to start from [default: this machine's node]
     pub(crate) node: Option<PeerRef>,
 
-    /// Seconds between rounds
+    /// Time between rounds
     ///
     /// A peer that failed to respond is retried sooner.
-    #[arg(long, value_name = "SECS", default_value = "30", value_parser = parse_secs)]
+    #[arg(long, value_name = "TIME", default_value = "30", value_parser = parse_duration)]
     pub(crate) every: Duration,
 
     /// Stop after this many rounds [default: until interrupted]
@@ -39,9 +39,10 @@ pub(crate) struct WatchArgs {
     /// Run this command for each event of this machine's node
     ///
     /// It runs as soon as the node notices the event. The event is passed as JSON on stdin, and in
-    /// $ID_EVENT (up, changed, suspect, back, left, lost), $ID_STATE, $ID_PEER, $ID_PEER_ID,
-    /// $ID_PEER_ADDRS and $ID_PEER_TAGS. If $ID_EVENT is `missed`, events were dropped: check
-    /// `id-cli peers`. The command keeps running for each event after stdout is closed.
+    /// $ID_EVENT (up, changed, suspect, back, left, lost, service), $ID_STATE, $ID_PEER,
+    /// $ID_PEER_ID, $ID_PEER_ADDRS, $ID_PEER_TAGS, $ID_SERVICE and $ID_HEALTH. If $ID_EVENT is
+    /// `disconnected`, the node has stopped. If it is `missed`, events were dropped, and
+    /// those that lead to the current list follow. The command keeps running for each event after stdout is closed.
     #[arg(long, value_name = "CMD", conflicts_with_all = [
         "node", "every", "times", "depth", "max_peers", "timeout", "concurrency", "bootstrap"
     ])]

@@ -8,10 +8,10 @@ use std::{
 
 use id_client::{
     AskError, Client, Session,
-    id_proto::{StatusReport, iroh_base::EndpointAddr},
+    id_proto::{PeerState, StatusReport, iroh_base::EndpointAddr},
 };
 use id_node::{Standing, StandingState};
-use id_render::{Absence, sanitize};
+use id_render::{Absence, GonePeer, sanitize, text};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -83,9 +83,11 @@ pub(super) async fn await_join(node: &Session, deadline: Instant, prints_notes: 
     last
 }
 
-/// Adds what this machine's node knows about its standing or hubs to the error of a dial that got no response.
-pub(super) async fn with_hub_advice(
+/// Adds to the error of a dial that got no response what this machine's node knows about its own
+/// standing, the gone peers that match `is_target`, or its hubs.
+pub(super) async fn with_dial_advice(
     error: CliError,
+    is_target: impl Fn(&GonePeer) -> bool,
     data_dir: Option<&Path>,
     ctx: &CommandContext,
 ) -> CliError {
@@ -94,13 +96,27 @@ pub(super) async fn with_hub_advice(
         let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
         let client = client.with_network(local.network()?.network().ok()?).with_timeout(QUIET_TIME);
         let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;
+        let absence = absence(client, local.addr()?).await.unwrap_or_default();
+        let gone = absence.gone.iter().filter(|it| is_target(it));
+        let gone = gone.min_by(|a, b| a.gone_secs.total_cmp(&b.gone_secs)).and_then(departure);
         let advice = hub_advice(&status.channels.iter().cloned().collect::<BTreeMap<_, _>>());
         let advice =
             advice.map(|it| format!("if it is up and behind NAT: {}", sanitize::text(&it)));
-        lost_membership(status).or(advice)
+        lost_membership(status).or(gone).or(advice)
     };
     match hint.await {
         Some(hint) => error.with_hint(hint),
         None => error,
+    }
+}
+
+/// Describes a peer that is known to be down.
+fn departure(peer: &GonePeer) -> Option<String> {
+    let name = peer.name.as_deref().unwrap_or(text::short_id(&peer.node_id));
+    let age = text::age(Some(peer.gone_secs));
+    match PeerState::from_name(peer.state)? {
+        PeerState::Left => Some(format!("{name} left {age} ago: its node was stopped")),
+        PeerState::Lost => Some(format!("{name} was lost {age} ago: check that its node runs")),
+        _ => None,
     }
 }

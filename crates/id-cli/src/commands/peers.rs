@@ -5,6 +5,7 @@
 
 mod gossip;
 mod handover;
+mod probe;
 mod resume;
 pub(super) mod rpc;
 mod verdict;
@@ -27,7 +28,7 @@ use crate::{
     relays::Relays,
     settings::PeersSettings,
     source::{Source, Wanted},
-    stderr,
+    stderr, wrap,
 };
 use id_render::{Document, Extras, Header};
 
@@ -55,7 +56,8 @@ pub(crate) async fn run(mut args: PeersArgs, ctx: &CommandContext) -> Result<Exi
     let detail = if ctx.is_verbose { Detail::All } else { Detail::Usual };
     let mut search = Search {
         endpoint: endpoint(&settings, ctx).await?,
-        printer: Printer::start(stdout(), settings.format, settings.only.clone(), detail, &header)?,
+        printer: Printer::start(stdout(), settings.format, settings.only.clone(), detail, &header)?
+            .with_max_width(wrap::stdout_width()),
         progress: Progress::start(settings.progress),
         settings: &settings,
         interrupt,

@@ -4,10 +4,11 @@ use std::io::{Write, stdout};
 
 use anyhow::Result;
 use id_client::{AskError, Client, FailKind, Pong};
+use id_render::GonePeer;
 
 use crate::{
     cli::PingArgs,
-    commands::{ask_first, node_state::with_hub_advice},
+    commands::{ask_first, node_state::with_dial_advice},
     context::CommandContext,
     exit::Exit,
     output::short_id,
@@ -30,16 +31,21 @@ pub(crate) async fn run(args: PingArgs, ctx: &CommandContext) -> Result<Exit> {
             };
             async move { pong.await.inspect_err(is_silence).map(|pong| (id, pong)) }
         };
-        let (node_id, pong) =
-            match ask_first(&settings.nodes, ping).await.map_err(|it| it.downcast()) {
-                Ok(answer) => answer,
-                Err(Ok(error)) if is_silent.get() && settings.relay.hubs.is_some() => {
-                    return Err(with_hub_advice(error, args.network.data_dir.as_deref(), ctx)
-                        .await
-                        .into());
-                }
-                Err(error) => return Err(error.map_or_else(|it| it, Into::into)),
-            };
+        let (node_id, pong) = match ask_first(&settings.nodes, ping)
+            .await
+            .map_err(|it| it.downcast())
+        {
+            Ok(answer) => answer,
+            Err(Ok(error)) if is_silent.get() && settings.relay.hubs.is_some() => {
+                let is_it = |it: &GonePeer| {
+                    settings.nodes.iter().any(|node| node.id.to_string() == it.node_id)
+                };
+                return Err(with_dial_advice(error, is_it, args.network.data_dir.as_deref(), ctx)
+                    .await
+                    .into());
+            }
+            Err(error) => return Err(error.map_or_else(|it| it, Into::into)),
+        };
         writeln!(stdout(), "{}", line(&node_id, &pong))?;
     }
     Ok(Exit::Ok)

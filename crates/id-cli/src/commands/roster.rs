@@ -3,6 +3,7 @@
 mod adopt;
 mod invite;
 mod listing;
+mod presence;
 mod revoke;
 
 use std::io::{Write, stdout};
@@ -12,7 +13,7 @@ use id_client::id_proto::roster::RosterChange;
 use id_node::roster::name_key;
 use id_render::sanitize;
 
-use self::listing::Listing;
+use self::{listing::Listing, presence::Presence};
 use super::operator::{Operator, ids};
 use crate::{
     cli::{AdmitArgs, MembersChange, OperatorsChange, RosterCommand},
@@ -44,12 +45,13 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
         RosterCommand::Revoke(args) => revoke::run(operator, &args).await,
         RosterCommand::Members(args) => match args.change {
             None => {
-                let secrets = operator.ask().await?;
-                let listing = Listing::new(operator.roster()?, &secrets);
+                let (presence, secrets) = (Presence::of(operator).await, operator.ask().await?);
+                let listing = Listing::new(operator.roster()?, &secrets, &presence);
                 let text = if args.json { listing.members_json()? } else { listing.members() };
                 stdout().write_all(text.as_bytes())?;
                 listing.warn_of_only_operator();
-                Ok(listing.report_unfinished())
+                let unfinished = listing.report_unfinished();
+                Ok(presence.report_doubt().unwrap_or(unfinished))
             }
             Some(MembersChange::Adopt(args)) => {
                 adopt::run(operator, &ids(&args.except), args.yes).await
@@ -58,12 +60,12 @@ async fn perform(command: RosterCommand, operator: &mut Operator) -> Result<Exit
         },
         RosterCommand::Operators(args) => match args.change {
             None => {
-                let secrets = operator.ask().await?;
-                let listing = Listing::new(operator.roster()?, &secrets);
+                let (presence, secrets) = (Presence::of(operator).await, operator.ask().await?);
+                let listing = Listing::new(operator.roster()?, &secrets, &presence);
                 let text = if args.json { listing.operators_json()? } else { listing.operators() };
                 stdout().write_all(text.as_bytes())?;
                 listing.warn_of_only_operator();
-                Ok(Exit::Ok)
+                Ok(presence.report_doubt().unwrap_or(Exit::Ok))
             }
             Some(OperatorsChange::Add(args)) => {
                 let node = only_one(&args.member)?;

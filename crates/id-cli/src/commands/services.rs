@@ -20,16 +20,17 @@ use id_node::{
     data_dir::read_key,
     services::{self, Stream},
 };
-use id_render::sanitize;
+use id_render::{GonePeer, sanitize};
 use tokio::time::timeout;
 
 use crate::{
     cli::{LocalArgs, ServiceCommand},
-    commands::node_state::with_hub_advice,
+    commands::node_state::with_dial_advice,
     context::CommandContext,
     exit::{CliError, Exit},
+    known::is_called,
     local_node::LocalNode,
-    output,
+    output::{self, services::Item},
     relays::Relays,
     stderr,
 };
@@ -52,15 +53,15 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
         }
         ServiceCommand::Connect { host, service, local } => {
             let subject = format!("{service} on {}", sanitize::text(&host));
-            let request = Request::Connect { member: host, service };
+            let request = Request::Connect { member: host.clone(), service };
             let mut call = Call::start(ctx, &local, &subject, request).await?;
             match call.next().await? {
                 Response::Done => {}
                 Response::Refused(Refusal::Unreachable) => {
                     let error = call.refused(Refusal::Unreachable);
-                    return Err(with_hub_advice(error, local.data_dir.as_deref(), ctx)
-                        .await
-                        .into());
+                    let is_it = |it: &GonePeer| is_called(&it.node_id, it.name.as_deref(), &host);
+                    let data_dir = local.data_dir.as_deref();
+                    return Err(with_dial_advice(error, is_it, data_dir, ctx).await.into());
                 }
                 other => return Err(call.unexpected(other)),
             }
@@ -93,22 +94,31 @@ async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> 
 async fn list(mut call: Call, only: Option<ServiceName>, is_json: bool) -> Result<Exit> {
     let mut instances = Vec::new();
     let last = loop {
-        match call.read::<Listed>().await?.into() {
-            Response::Instance(it) => instances.push(it),
+        let listed: Listed = call.read().await?;
+        let reason = listed.reason().map(str::to_owned);
+        match listed.into() {
+            Response::Instance(it) => instances.push((it, reason)),
             Response::Refused(refusal) => return Err(call.refused(refusal).into()),
             last => break last,
         }
     };
-    instances.retain(|it| only.as_ref().is_none_or(|name| *name == it.offer.name));
-    instances.sort_by_cached_key(|it| (it.offer.name.clone(), it.member.clone(), it.node));
+    instances.retain(|(it, _)| only.as_ref().is_none_or(|name| *name == it.offer.name));
+    instances.sort_by_cached_key(|(it, _)| (it.offer.name.clone(), it.member.clone(), it.node));
     let render = if is_json { output::services::json } else { output::services::table };
     stdout().write_all(render(&instances).as_bytes())?;
+    let is_not_up = |(it, _): &Item| it.offer.health != Health::Up;
     let unmet = match only {
         _ if last != Response::Done => format!("{}; the list is incomplete", call.unexpected(last)),
-        Some(name) if instances.iter().all(|it| it.offer.health != Health::Up) => {
+        Some(name) if instances.iter().all(is_not_up) => {
             format!("no instance of {name} is up")
         }
-        _ => return Ok(Exit::Ok),
+        _ => {
+            let services = instances.chunk_by(|(a, _), (b, _)| a.offer.name == b.offer.name);
+            for down in services.filter(|it| it.iter().all(is_not_up)) {
+                stderr::warning(&format!("{} is down: no instance is up", down[0].0.offer.name));
+            }
+            return Ok(Exit::Ok);
+        }
     };
     stderr::failure(&unmet);
     Ok(Exit::Unmet)
@@ -201,7 +211,7 @@ impl Call {
                 (Exit::Usage, "`id-cli services` lists them")
             }
             Refusal::AmbiguousMember | Refusal::NoRoster => (Exit::Usage, "use a node id"),
-            Refusal::Failing => (Exit::Unmet, "the log of its node has the check's result"),
+            Refusal::Failing => (Exit::Unmet, "`id-cli services` on its machine shows why"),
             Refusal::Draining => (Exit::Unmet, "`id-cli drain --undo` on its machine ends that"),
             Refusal::Unreachable => (
                 Exit::NoSource,

@@ -2,8 +2,11 @@
 //!
 //! [`rounds`] decides, without I/O, which peers to query and which changes to report.
 
+mod catch_up;
 mod departures;
+mod events;
 mod exec;
+mod healths;
 mod process_group;
 mod rounds;
 mod schedule;
@@ -22,6 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use self::{
     departures::Departures,
+    events::{Events, Missed, Notice, http_addr},
     rounds::{Rounds, Tally},
     schedule::MAX_NAMED,
 };
@@ -65,7 +69,11 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
     let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
     let header = Header::new(TOOL, &settings.network, SystemTime::now());
     let seeds = settings.seeds.iter().map(|seed| seed.id);
+    let data_dir = &args.network.data_dir;
+    let has_events = settings.is_local && http_addr(data_dir.as_deref()).is_ok();
     let watch = Watch {
+        events: has_events.then(|| Events::follow(data_dir.clone(), Missed::Report)),
+        is_disconnected: false,
         printer: Printer::start(settings.json, &header)?,
         rounds: Rounds::new(settings.every, seeds),
         settings: &settings,
@@ -92,6 +100,9 @@ struct Watch<'a> {
     printer: Printer,
     rounds: Rounds,
     departures: Departures,
+    /// The events of the first seed, if it is this machine's node and serves them.
+    events: Option<Events>,
+    is_disconnected: bool,
     started: Instant,
     /// The gone peers that the first seed has last reported.
     absence: Option<Absence>,
@@ -117,7 +128,7 @@ impl Watch<'_> {
             if self.settings.times.is_some_and(|times| times.get() <= number) {
                 return Ok(ended(&report, reached, doubt.as_ref()));
             }
-            if !self.await_round().await? {
+            if !self.await_round().await? || self.rounds.is_behind() && !self.await_join().await {
                 return Ok(Exit::Interrupted);
             }
         }
@@ -142,15 +153,15 @@ impl Watch<'_> {
     async fn await_round(&mut self) -> Result<bool> {
         let started = self.started;
         // A `Duration` can't overflow here, as an `Instant` could.
-        self.report_departures(async |rounds| {
+        self.report_changes(async |rounds| {
             sleep(rounds.next().saturating_sub(started.elapsed())).await;
         })
         .await
     }
 
-    /// Reports departures until `work` ends, which starts again after each report and so must be
-    /// cancel safe. Returns `false` if interrupted.
-    async fn report_departures(&mut self, mut work: impl AsyncFnMut(&mut Rounds)) -> Result<bool> {
+    /// Reports departures and services until `work` ends, which starts again after each report and
+    /// so must be cancel safe. Returns `false` if interrupted.
+    async fn report_changes(&mut self, mut work: impl AsyncFnMut(&mut Rounds)) -> Result<bool> {
         let is_following = self.settings.is_local && self.rounds.has_baseline();
         loop {
             let node = &self.settings.seeds[0];
@@ -164,9 +175,33 @@ impl Watch<'_> {
                 () = work(&mut self.rounds) => return Ok(true),
                 () = self.interrupt.asked() => return Ok(false),
                 absence = self.departures.changed(client, node), if is_following => absence,
+                Some(notice) = next_notice(&mut self.events), if is_following => {
+                    self.on_notice(notice)?;
+                    continue;
+                }
             };
             self.printer.news(&self.rounds.on_gone(&absence), &absence, SystemTime::now())?;
         }
+    }
+
+    fn on_notice(&mut self, notice: Notice) -> Result<()> {
+        match notice {
+            Notice::Disconnected(warning) => {
+                stderr::warning(&warning);
+                self.is_disconnected = true;
+            }
+            Notice::Connected if std::mem::take(&mut self.is_disconnected) => {
+                stderr::note("this machine's node is back");
+            }
+            Notice::Connected => {}
+            Notice::Event(_, event) if event["event"] == "missed" => self.rounds.on_missed(),
+            Notice::Event(_, event) => {
+                let Ok(event) = serde_json::from_value(event) else { return Ok(()) };
+                let news = self.rounds.on_service(event, self.started.elapsed());
+                self.printer.news(news.as_slice(), &Absence::default(), SystemTime::now())?;
+            }
+        }
+        Ok(())
     }
 
     fn client(&self) -> Client {
@@ -215,7 +250,7 @@ impl Watch<'_> {
             .keep_answers(MAX_NAMED)
             .start();
         // A crawl that dials a crashed peer lasts longer than the node needs to detect the crash.
-        let ended = self.report_departures(async |rounds| {
+        let ended = self.report_changes(async |rounds| {
             while let Some(event) = crawl.next().await {
                 rounds.on_event(&event, |peer| crawl.take_answer(peer));
             }
@@ -300,6 +335,16 @@ impl Watch<'_> {
             doubts.iter().for_each(|doubt| stderr::warning(doubt));
         }
         self.doubts = doubts;
+    }
+}
+
+/// Returns the next notice, other than an event that the rounds and departures cover. Cancel safe.
+async fn next_notice(events: &mut Option<Events>) -> Option<Notice> {
+    loop {
+        match events.as_mut()?.next().await {
+            Notice::Event(_, it) if it["event"] != "service" && it["event"] != "missed" => {}
+            notice => return Some(notice),
+        }
     }
 }
 

@@ -1,14 +1,145 @@
-//! A table without borders or fitting.
+//! A table without borders, which can be fitted to a terminal without breaking a word.
 
-use comfy_table::{ContentArrangement, Table, presets};
+use std::ops::Range;
 
+use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
+
+use crate::wrap;
+
+/// Spaces between two columns, and before the further lines of a row.
+const GAP: usize = 2;
+
+/// Renders a table with one line per row.
 pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_content_arrangement(ContentArrangement::Disabled)
-        .set_header(header)
-        .add_rows(rows);
-    table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
-    table.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
+    Grid::new(header, rows).text(None)
+}
+
+/// The cells of a table.
+#[derive(Debug)]
+pub(crate) struct Grid {
+    /// The header, and then the rows.
+    rows: Vec<Vec<String>>,
+    /// The indices of the right-aligned columns.
+    pub(crate) numbers: Vec<usize>,
+}
+
+impl Grid {
+    pub(crate) fn new(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Self {
+        let header = header.iter().map(|it| (*it).to_owned()).collect();
+        Self { rows: [header].into_iter().chain(rows).collect(), numbers: Vec::new() }
+    }
+
+    /// Returns the width of the table, with one line per row.
+    pub(crate) fn width(&self) -> usize {
+        self.widths().iter().map(|it| it + GAP).sum::<usize>() - GAP
+    }
+
+    /// Renders the table. The columns beyond `max_width` continue on indented lines, of which a
+    /// row omits those that are empty.
+    pub(crate) fn text(&self, max_width: Option<usize>) -> String {
+        let (max_width, mut text) = (max_width.unwrap_or(usize::MAX), String::new());
+        let bands = self.bands(max_width);
+        let lines: Vec<Vec<_>> =
+            bands.iter().map(|it| self.aligned(it.0.clone()).lines().collect()).collect();
+        for (at, row) in self.rows.iter().enumerate() {
+            for ((columns, last_start), lines) in bands.iter().zip(&lines) {
+                let is_first = columns.start == 0;
+                if is_first || row.iter().take(columns.end).skip(columns.start).any(|it| it != "-")
+                {
+                    let line = " ".repeat(if is_first { 0 } else { GAP }) + lines[at].trim_end();
+                    text += &wrap::lines(words(&line), *last_start, max_width);
+                    text += "\n";
+                }
+            }
+        }
+        text
+    }
+
+    /// Divides the columns into lines, each with the position of its last column.
+    fn bands(&self, max_width: usize) -> Vec<(Range<usize>, usize)> {
+        /// The least room in which the last column wraps in place. Origin: a tag, or two words.
+        const MIN_ROOM: usize = 12;
+        let (widths, mut bands, mut start) = (self.widths(), vec![(0..0, 0)], 0);
+        for (at, width) in widths.iter().enumerate() {
+            let cells = self.rows.iter().filter_map(|row| row.get(at));
+            let needed = match at + 1 == widths.len() {
+                true => {
+                    let words =
+                        cells.flat_map(|it| words(it)).map(|it| it.trim_end().chars().count());
+                    words.fold(MIN_ROOM, usize::max).min(*width)
+                }
+                false => *width,
+            };
+            if at > 0 && start + needed > max_width {
+                start = GAP;
+                bands.push((at..at, start));
+            }
+            let (columns, last_start) = bands.last_mut().expect("there is a first band");
+            (columns.end, *last_start) = (at + 1, start);
+            start += width + GAP;
+        }
+        bands
+    }
+
+    fn widths(&self) -> Vec<usize> {
+        let width = |at| {
+            self.rows
+                .iter()
+                .filter_map(|row| row.get(at))
+                .map(|it: &String| it.chars().count())
+                .max()
+        };
+        (0..self.rows[0].len()).map(|at| width(at).unwrap_or(0)).collect()
+    }
+
+    fn aligned(&self, columns: Range<usize>) -> Table {
+        let mut table = Table::new();
+        let cell = |row: &Vec<String>, at| row.get(at).cloned().unwrap_or_default();
+        let cells = |row| columns.clone().map(|at| cell(row, at)).collect::<Vec<String>>();
+        table
+            .load_style(presets::NOTHING)
+            .set_content_arrangement(ContentArrangement::Disabled)
+            .add_rows(self.rows.iter().map(cells));
+        for (at, column) in columns.zip(table.column_iter_mut()) {
+            column.set_padding((0, GAP as u16));
+            if self.numbers.contains(&at) {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        table
+    }
+}
+
+/// Splits a line where it may break: between words, and between tags.
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split_inclusive([' ', ','])
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    fn sorted_words(text: &str) -> Vec<&str> {
+        let mut words: Vec<_> = text.split([' ', ',', '\n']).filter(|it| !it.is_empty()).collect();
+        words.sort_unstable();
+        words
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn fitted_table_has_every_word_whole(
+            rows in vec(vec("[a-z]{1,24}([ ,][a-z]{1,24}){0,4}", 5), 0..4),
+            width in 30..130_usize,
+        ) {
+            let grid = Grid::new(&["A", "B", "C", "D", "E"], rows);
+            let (plain, fitted) = (grid.text(None), grid.text(Some(width)));
+            prop_assert!(fitted.lines().all(|line| line.len() <= width), "{fitted}");
+            prop_assert_eq!(sorted_words(&fitted), sorted_words(&plain));
+            prop_assert!(grid.width() > width || fitted == plain);
+        }
+    }
 }

@@ -2,6 +2,8 @@
 
 use std::io::{self, IsTerminal, Write, stdout};
 
+use crate::wrap;
+
 /// The maximum line width. Origin: the usual width of a terminal.
 const WIDTH: usize = 80;
 
@@ -29,19 +31,7 @@ pub(crate) fn value_column(line: &str) -> usize {
 
 /// Wraps a line between words. An overlong word, such as an id, stays whole.
 fn fit(line: &str, indent: usize) -> String {
-    let (mut fitted, mut width) = (String::new(), 0);
-    for word in line.split_inclusive(' ') {
-        let len = word.trim_end().chars().count();
-        if width + len > WIDTH && width > indent {
-            fitted.truncate(fitted.trim_end().len());
-            fitted += "\n";
-            fitted += &" ".repeat(indent);
-            width = indent;
-        }
-        fitted += word;
-        width += word.chars().count();
-    }
-    fitted
+    wrap::lines(line.split_inclusive(' '), indent, WIDTH)
 }
 
 #[cfg(test)]

@@ -77,6 +77,8 @@ pub(crate) struct Printer<W = Stdout> {
     how: How<W>,
     only: PeerFilter,
     detail: Detail,
+    /// The width of the terminal, to which a table is fitted.
+    max_width: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -100,7 +102,11 @@ impl<W: Write> Printer<W> {
             Format::Jsonl => How::Lines(jsonl::Lines::start(out, header)?),
             other => How::AtEnd(other, out),
         };
-        Ok(Self { how, only, detail })
+        Ok(Self { how, only, detail, max_width: None })
+    }
+
+    pub(crate) fn with_max_width(self, max_width: Option<usize>) -> Self {
+        Self { max_width, ..self }
     }
 
     /// Prints a peer whose query has finished, if the format streams.
@@ -118,9 +124,13 @@ impl<W: Write> Printer<W> {
         let some = (self.only != PeerFilter::default()).then(|| self.select(document, extras));
         let (document, extras) = some.as_ref().map_or((document, extras), |it| (&it.0, &it.1));
         match self.how {
-            How::AtEnd(format, out) => {
-                render(format, document, extras, self.detail, &mut BufWriter::new(out))
-            }
+            How::AtEnd(format, out) => render(
+                format,
+                document,
+                extras,
+                (self.detail, self.max_width),
+                &mut BufWriter::new(out),
+            ),
             How::Lines(lines) => lines.finish_with(document, extras),
         }
     }
@@ -143,11 +153,11 @@ fn render(
     format: Format,
     document: &Document,
     extras: &Extras,
-    detail: Detail,
+    layout: (Detail, Option<usize>),
     out: &mut impl Write,
 ) -> io::Result<()> {
     match format {
-        Format::Table => table::render(document, extras, detail, out),
+        Format::Table => table::render(document, extras, layout, out),
         Format::Tsv => tsv::render(document, out),
         Format::Json => json::render_with(document, extras, out),
         Format::Jsonl => jsonl::render_with(document, extras, out),

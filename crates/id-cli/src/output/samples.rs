@@ -6,6 +6,6 @@ use super::{Detail, Document, Extras, Format, render};
 
 pub(crate) fn rendered(format: Format, document: &Document) -> String {
     let mut out = Vec::new();
-    render(format, document, &Extras::default(), Detail::Usual, &mut out).unwrap();
+    render(format, document, &Extras::default(), (Detail::Usual, None), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }

@@ -1,14 +1,13 @@
-//! The `peers` table: plain text that is never wrapped or coloured. Only large tags are abridged.
+//! The `peers` table: plain text that is never coloured, and wrapped only for a terminal. Only
+//! large tags are abridged.
 
 use std::io::{self, Write};
-
-use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
 use id_client::id_proto::services::{Health, Offer};
 use id_render::{Document, Extras, GonePeer, Peer, health_symbol, text};
 
-/// Spaces between two columns.
-const GAP: u16 = 2;
+use super::columns::Grid;
+
 /// Width beyond which the default table omits commits from VERSION.
 const WIDTH: usize = 80;
 /// The columns that are omitted if all their cells are empty.
@@ -31,11 +30,11 @@ struct Column<'a> {
     gone: Box<dyn Fn(&GonePeer) -> String + 'a>,
 }
 
-/// Writes the table, sorted by name, with gone peers last.
+/// Writes the table, sorted by name, with gone peers last. `max_width` is that of the terminal.
 pub(crate) fn render(
     document: &Document,
     extras: &Extras,
-    detail: Detail,
+    (detail, max_width): (Detail, Option<usize>),
     out: &mut impl Write,
 ) -> io::Result<()> {
     let mut peers = document.peers.clone();
@@ -46,38 +45,35 @@ pub(crate) fn render(
         (Some(absence), Detail::All) => absence.all().collect(),
     };
     gone.sort_by_cached_key(|peer| sort_key(&peer.name, &peer.node_id));
-    let mut table = lines(&peers, &gone, columns(extras, detail, true));
-    if detail == Detail::Usual && table.iter().any(|line| line.chars().count() > WIDTH) {
-        table = lines(&peers, &gone, columns(extras, detail, false));
+    let mut table = grid(&peers, &gone, columns(extras, detail, true));
+    let is_wider = |table: &Grid, max| detail == Detail::Usual && table.width() > max;
+    if is_wider(&table, max_width.map_or(WIDTH, |it| it.min(WIDTH))) {
+        table = grid(&peers, &gone, columns(extras, detail, false));
     }
-    table.iter().try_for_each(|line| writeln!(out, "{line}"))
+    let versions = peers.iter().map(Peer::shown_version);
+    let mut versions = versions.chain(gone.iter().map(|it| it.shown_version())).map(release);
+    let first = versions.next();
+    if max_width.is_some_and(|max| is_wider(&table, max)) && versions.all(|it| Some(it) == first) {
+        let mut columns = columns(extras, detail, false);
+        columns.retain(|it| it.title != "VERSION");
+        table = grid(&peers, &gone, columns);
+    }
+    out.write_all(table.text(max_width).as_bytes())
 }
 
-fn lines(peers: &[Peer], gone: &[&GonePeer], mut columns: Vec<Column<'_>>) -> Vec<String> {
+fn grid(peers: &[Peer], gone: &[&GonePeer], mut columns: Vec<Column<'_>>) -> Grid {
     let empty = text::string(None);
     columns.retain(|it| {
         !OPTIONAL.contains(&it.title)
             || peers.iter().any(|peer| (it.peer)(peer) != empty)
             || gone.iter().any(|peer| (it.gone)(peer) != empty)
     });
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_content_arrangement(ContentArrangement::Disabled)
-        .set_header(columns.iter().map(|column| column.title))
-        .add_rows(
-            peers.iter().map(|peer| columns.iter().map(|it| (it.peer)(peer)).collect::<Vec<_>>()),
-        )
-        .add_rows(
-            gone.iter().map(|peer| columns.iter().map(|it| (it.gone)(peer)).collect::<Vec<_>>()),
-        );
-    for (column, cells) in columns.iter().zip(table.column_iter_mut()) {
-        cells.set_padding((0, GAP));
-        if column.is_number {
-            cells.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table.lines().map(|line| line.trim_end().to_owned()).collect()
+    let header: Vec<_> = columns.iter().map(|column| column.title).collect();
+    let peers = peers.iter().map(|peer| columns.iter().map(|it| (it.peer)(peer)).collect());
+    let gone = gone.iter().map(|peer| columns.iter().map(|it| (it.gone)(peer)).collect());
+    let mut grid = Grid::new(&header, peers.chain(gone));
+    grid.numbers = (0..columns.len()).filter(|at| columns[*at].is_number).collect();
+    grid
 }
 
 fn address(peer: &Peer, extras: &Extras) -> String {
@@ -198,7 +194,7 @@ mod tests {
     fn shown(document: &Document, detail: Detail) -> String {
         let extras = samples::extras();
         let mut out = Vec::new();
-        render(document, &extras, detail, &mut out).unwrap();
+        render(document, &extras, (detail, None), &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -209,7 +205,7 @@ mod tests {
         absence.replaced.push(GonePeer { state: "replaced", ..absence.gone[0].clone() });
         let is_shown = |detail| {
             let mut out = Vec::new();
-            render(&samples::partial(), &extras, detail, &mut out).unwrap();
+            render(&samples::partial(), &extras, (detail, None), &mut out).unwrap();
             String::from_utf8(out).unwrap().contains("replaced")
         };
         assert_eq!([Detail::Usual, Detail::All].map(is_shown), [false, true]);
@@ -241,7 +237,7 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
         extras.absence.as_mut().unwrap().gone[0].tags = tags.into();
         let last_line = |detail| {
             let mut out = Vec::new();
-            render(&samples::partial(), &extras, detail, &mut out).unwrap();
+            render(&samples::partial(), &extras, (detail, None), &mut out).unwrap();
             String::from_utf8(out).unwrap().lines().last().unwrap().to_owned()
         };
         let usual = last_line(Detail::Usual);
@@ -259,6 +255,36 @@ cellar�     192.0.2.9  lost             1h00m  0.1.0    -
         assert!(shown(&document, Detail::All).contains(" 0.1.1+05d117e "));
         document.peers.truncate(1);
         assert!(shown(&document, Detail::Usual).contains(" 0.1.1+05d117e "));
+    }
+
+    #[test]
+    fn terminal_gets_further_lines_instead_of_broken_words() {
+        let mut extras = samples::extras();
+        let mut tags = vec![("rack".to_owned(), "basement-left".to_owned())];
+        for name in ["postgres", "redis", "ssh", "web"] {
+            tags.extend([
+                (format!("svc.{name}"), "up".into()),
+                (format!("svc.{name}.port"), "1".into()),
+            ]);
+        }
+        extras.absence.as_mut().unwrap().gone[0].tags = tags.into_iter().collect();
+        let (mut document, mut out) = (samples::partial(), Vec::new());
+        document.peers.truncate(2);
+        render(&document, &extras, (Detail::Usual, Some(80)), &mut out).unwrap();
+        snapbox::assert_data_eq!(
+            String::from_utf8(out).unwrap(),
+            snapbox::str![[r#"
+NAME     ADDRESS    STATUS  SEEN   SERVICES
+  TAGS
+ash      192.0.2.1  up      now    -
+  role=db,version=1.2
+birch    192.0.2.2  up      now    -
+  note=<b>"&�
+cellar�  192.0.2.9  lost    1h00m  ○postgres ○redis ○ssh ○web
+  rack=basement-left
+
+"#]]
+        );
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! The output of `watch`: one line per change.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Stdout, Write, stdout},
     time::SystemTime,
 };
 
+use id_client::id_proto::services::{Offer, is_offer_tag};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -17,7 +18,7 @@ use id_render::{
 };
 
 use crate::{
-    changes::{self, News},
+    changes::{self, Change, News, ServiceHealth},
     output::diff::{Ends, change, ends, named},
 };
 
@@ -67,6 +68,11 @@ enum Line<'a> {
         name: Option<&'a str>,
         status: &'a str,
         changes: BTreeMap<&'static str, Ends>,
+    },
+    Service {
+        at: &'a str,
+        #[serde(flatten)]
+        service: &'a ServiceHealth,
     },
     Round {
         at: &'a str,
@@ -137,6 +143,7 @@ pub(crate) fn print_event(event: &Value, out: &mut impl Write) -> io::Result<()>
         _ => '~',
     };
     let kind = match &*text("state") {
+        _ if kind == "service" => &format!("service {}: {}", text("service"), text("health")),
         "revoked" => "revoked",
         "out_of_reach" => "lost (out of reach)",
         _ => &kind,
@@ -162,16 +169,46 @@ fn text(news: &News, absence: &Absence, at: &str, out: &mut impl Write) -> io::R
             writeln!(out, "{at} - {}  {why}", named(peer))
         }
         News::Changed { peer, changes } => {
-            let changes: Vec<_> = changes.iter().map(change).collect();
-            writeln!(out, "{at} ~ {}  {}", named(peer), changes.join(", "))
+            let describe =
+                |it: &Change| if it.field == "tags" { tags(it) } else { vec![change(it)] };
+            match changes.iter().flat_map(describe).collect::<Vec<_>>() {
+                changes if changes.is_empty() => Ok(()),
+                changes => writeln!(out, "{at} ~ {}  {}", named(peer), changes.join(", ")),
+            }
+        }
+        News::Service(ServiceHealth { node_id, name, service, health }) => {
+            let (id, name) = (short_id(node_id), name.as_deref().unwrap_or("-"));
+            let line = format!("{at} ~ {id}  {name}  service {service}: {health}");
+            writeln!(out, "{}", sanitize::text(&line))
         }
     }
+}
+
+/// Describes each changed tag, except those that the lines of services stand for.
+fn tags(Change { from, to, .. }: &Change) -> Vec<String> {
+    let [from, to] = [from, to].map(|tags| {
+        let tags = tags.as_object().into_iter().flatten();
+        tags.filter_map(|(key, value)| Some((&**key, value.as_str()?))).collect::<BTreeMap<_, _>>()
+    });
+    let offers = [&from, &to].map(|tags| Offer::all(&Vec::from_iter(tags.clone()))).concat();
+    let keys: BTreeSet<_> = from.keys().chain(to.keys()).collect();
+    let describe = |key: &&str| {
+        let ends = (from.get(key), to.get(key));
+        let is_new_port = key.ends_with(".port") && ends.0.and(ends.1).is_some();
+        (ends.0 != ends.1 && (is_new_port || !is_offer_tag(key, &offers))).then(|| {
+            let text =
+                format!("tag {key}: {} -> {}", ends.0.unwrap_or(&"-"), ends.1.unwrap_or(&"-"));
+            sanitize::text(&text).into_owned()
+        })
+    };
+    keys.into_iter().filter_map(describe).collect()
 }
 
 fn line<'a>(news: &'a News, absence: &Absence, at: &'a str) -> Line<'a> {
     match news {
         News::Known(peer) => Line::Peer(peer),
         News::Came(peer) => Line::Came { at, peer },
+        News::Service(service) => Line::Service { at, service },
         News::Went { peer, error } => {
             let state = absence.how_gone(&peer.node_id);
             let (node_id, name) = (&peer.node_id, peer.name.as_deref());
@@ -249,7 +286,7 @@ mod tests {
             printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let types: Vec<_> = lines.iter().map(|line| line["type"].as_str().unwrap()).collect();
         assert_eq!(types, ["version", "peer", "went", "went", "came", "changed", "round"]);
-        assert_eq!(lines[0]["format_version"], "1.6");
+        assert_eq!(lines[0]["format_version"], "1.7");
         let id = lines[1]["node_id"].clone();
         let at = "2025-11-20T10:00:00Z";
         let went = json!({
@@ -271,8 +308,18 @@ mod tests {
     #[test]
     fn every_type_of_line_is_documented() {
         const MANUAL: &str = include_str!("../../docs/json.md");
-        for kind in ["version", "peer", "came", "went", "changed", "round"] {
+        for kind in ["version", "peer", "came", "went", "changed", "service", "round"] {
             assert!(MANUAL.contains(&format!("\n| `{kind}` | ")), "{kind}");
         }
+    }
+
+    #[test]
+    fn changed_tags_are_named_without_the_health_of_services() {
+        let from = json!({"role": "db", "zone": "eu", "svc.web": "up", "svc.web.port": "80"});
+        let to = json!({"role": "db", "rack": "a", "svc.web": "failing", "svc.web.port": "81"});
+        assert_eq!(
+            tags(&Change { field: "tags", from, to }),
+            ["tag rack: - -> a", "tag svc.web.port: 80 -> 81", "tag zone: eu -> -"]
+        );
     }
 }

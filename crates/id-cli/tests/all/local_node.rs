@@ -3,9 +3,13 @@
 use std::{fs, path::Path};
 
 use id_node::data_dir::{SavedSettingsFile, begin_enrolment};
+use id_proto::Network;
 use serde_json::Value;
 
-use crate::support::{Ended, id_cli, run};
+use crate::{
+    nodes::Nodes,
+    support::{Ended, id_cli, run},
+};
 
 fn on(dir: &Path, args: &[&str]) -> Ended {
     let mut command = id_cli(dir, args);
@@ -56,4 +60,34 @@ fn doctor_runs_after_a_failed_join_with_the_saved_settings() {
     for expected in ["failed to join", "the relay http://127.0.0.1:9"] {
         assert!(ended.out.contains(expected), "{expected}: {}", ended.out);
     }
+}
+
+#[test]
+fn data_dir_without_a_node_is_an_error() {
+    let home = tempfile::tempdir().unwrap();
+    for dir in [home.path().to_owned(), home.path().join("mistyped")] {
+        // With --rpc, a regression cannot make the test listen in the public network.
+        let ended = on(&dir, &["peers", "--rpc", "--json"]);
+        assert_eq!((ended.code, &*ended.out), (Some(5), ""));
+        assert!(ended.err.contains("has no node's data"), "{}", ended.err);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn local_pins_a_command_to_the_running_node() {
+    let nodes = Nodes::start(1, &Network::public()).await;
+    let node = format!("{}@{}", nodes.nodes[0].id(), nodes.nodes[0].endpoint().bound_sockets()[0]);
+    assert_eq!(nodes.id_cli(&["--local", "peers"]).code, Some(0));
+    assert_eq!(nodes.id_cli(&["peers", &node, "--local", "--topic", "other"]).code, Some(2));
+
+    let other_user = tempfile::tempdir().unwrap();
+    let code = |flags: &[&str], variable: &str| {
+        let mut command =
+            id_cli(other_user.path(), [&["peers", &node, "--no-relay"], flags].concat());
+        command.env("ID_CLI_LOCAL", variable);
+        run(command).code
+    };
+    assert_eq!(code(&[], "false"), Some(0));
+    assert_eq!([code(&["--local"], ""), code(&[], "1"), code(&[], "true")], [Some(5); 3]);
+    nodes.stop().await;
 }

@@ -58,23 +58,13 @@ fn excerpt<'a>(page: &'a str, first: &str, last: &str) -> &'a str {
     &rest[..rest.find(last).expect("the recipe ends") + last.len()]
 }
 
-fn peer(name: &str, announced: &[&str], reached: Option<&str>) -> Value {
-    let with_port = |ip: &str| match ip.contains(':') {
-        true => format!("[{ip}]:4433"),
-        false => format!("{ip}:4433"),
-    };
-    let ips = announced.iter().map(|ip| with_port(ip));
-    let addrs: Vec<_> = ["https://relay.example/".to_owned()].into_iter().chain(ips).collect();
-    let dialled = reached.map(|ip| json!({"addr": with_port(ip), "outcome": "carried"}));
-    json!({
-        "node_id": "ab".repeat(32), "name": name, "verified": true, "addrs": addrs,
-        "dialled": Vec::from_iter(dialled),
-    })
+fn peer(name: &str, ip: &str) -> Value {
+    json!({"node_id": "ab".repeat(32), "name": name, "verified": true, "ip": ip, "direct_ip": ip})
 }
 
 /// Returns peers with these names, and the addresses 192.0.2.1, 192.0.2.2 and so on.
 fn named(names: &[&str]) -> Value {
-    let peers = names.iter().zip(1..).map(|(name, n)| peer(name, &[&format!("192.0.2.{n}")], None));
+    let peers = names.iter().zip(1..).map(|(name, n)| peer(name, &format!("192.0.2.{n}")));
     json!({"peers": peers.collect::<Vec<_>>()})
 }
 
@@ -108,7 +98,7 @@ fn hosts_skips_invalid_names() {
 fn hosts_skips_every_duplicate() {
     let mut document = named(&["db.lan", "DB.lan", "web", "web", "mail"]);
     // A namesake counts even without an address.
-    document["peers"][3]["addrs"] = json!([]);
+    document["peers"][3]["direct_ip"] = Value::Null;
     let shell = Shell::listing(&document, 0);
     let ended = shell.run("sh hosts.sh");
     assert_eq!(ended.out, "192.0.2.5 mail.id\n");
@@ -117,28 +107,12 @@ fn hosts_skips_every_duplicate() {
 
 #[test]
 #[ignore = "needs jq"]
-fn hosts_avoids_shared_addresses() {
-    let peers = [
-        peer("a-reached", &["10.9.0.2", "10.8.0.1", "192.0.2.1"], Some("192.0.2.1")),
-        peer("b-firewalled", &["10.9.0.2", "172.17.0.1", "fe80::2", "2001:db8::2"], None),
-        peer("c-local", &["10.9.0.2", "192.0.2.3"], Some("127.0.0.1")),
-        peer("d-same-machine", &["10.9.0.2", "192.0.2.4"], Some("192.0.2.4")),
-        peer("e-same-machine", &["10.9.0.2", "192.0.2.4"], Some("192.0.2.4")),
-        peer("f-nat", &["10.9.0.2", "198.51.100.1"], Some("198.51.100.1")),
-        peer("g-nat", &["10.0.2.15", "198.51.100.1"], Some("198.51.100.1")),
-        peer("h-remote-loopback", &["127.0.0.2"], None),
-    ];
-    let shell = Shell::listing(&json!({"peers": peers}), 0);
-    let ended = shell.run("sh hosts.sh");
-    let expected = [
-        "192.0.2.1 a-reached.id",
-        "2001:db8::2 b-firewalled.id",
-        "192.0.2.3 c-local.id",
-        "192.0.2.4 d-same-machine.id",
-        "192.0.2.4 e-same-machine.id",
-    ];
-    assert_eq!(ended.out.lines().collect::<Vec<_>>(), expected);
-    assert_eq!(ended.err.matches("no address of its own").count(), 3, "{}", ended.err);
+fn hosts_skips_a_peer_behind_nat() {
+    let mut document = named(&["db", "laptop"]);
+    document["peers"][1]["direct_ip"] = Value::Null;
+    let ended = Shell::listing(&document, 0).run("sh hosts.sh");
+    assert_eq!(ended.out, "192.0.2.1 db.id\n");
+    assert!(ended.err.contains("laptop") && ended.err.contains("id-cli forward"), "{}", ended.err);
 }
 
 #[test]
@@ -161,24 +135,16 @@ fn ssh_config_has_the_same_hosts() {
 }
 
 #[test]
-#[ignore = "needs jq"]
-fn event_handler_recovers_missed_crashes() {
-    let gone = json!({"gone": [
-        {"node_id": "ab".repeat(32), "name": "db", "state": "lost"},
-        {"node_id": "cd".repeat(32), "name": null, "state": "lost"},
-        {"node_id": "ef".repeat(32), "name": "web", "state": "left"},
-    ]});
-    let handler = excerpt(MONITORING, "#!/bin/sh", "\nesac");
-    for (variables, exit_code, logged) in [
-        ("ID_EVENT=lost ID_STATE=lost ID_PEER=db", 0, "db is down\n"),
-        ("ID_EVENT=lost ID_STATE=out_of_reach ID_PEER=db", 0, "db is out of reach\n"),
-        ("ID_EVENT=lost ID_STATE=revoked ID_PEER=db", 0, ""),
-        ("ID_EVENT=missed ID_STATE=", 3, "db is down\ncdcdcdcdcd is down\n"),
-        ("ID_EVENT=missed ID_STATE=", 0, "db is down\ncdcdcdcdcd is down\n"),
-        ("ID_EVENT=missed ID_STATE=", 5, "events were missed, and peers can't be listed\n"),
+fn event_handler_logs_crashes_and_services() {
+    let (shell, handler) = (Shell::new(""), excerpt(MONITORING, "#!/bin/sh", "\nesac"));
+    for (variables, logged) in [
+        ("ID_EVENT=lost ID_STATE=lost", "db is down\n"),
+        ("ID_EVENT=lost ID_STATE=out_of_reach", "db is out of reach\n"),
+        ("ID_EVENT=lost ID_STATE=revoked", ""),
+        ("ID_EVENT=service ID_SERVICE=web ID_HEALTH=failing", "web on db is failing\n"),
+        ("ID_EVENT=disconnected", "this machine's node has stopped\n"),
     ] {
-        let shell = Shell::listing(&gone, exit_code);
-        let script = format!("logger() {{ echo \"$2\"; }}; {variables}\n{handler}");
+        let script = format!("logger() {{ echo \"$2\"; }}; ID_PEER=db {variables}\n{handler}");
         assert_eq!(shell.run(&script).out, logged, "{variables}");
     }
 }

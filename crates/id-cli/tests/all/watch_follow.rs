@@ -1,4 +1,5 @@
-//! `id-cli watch` outlives a closed output and a change of the network's secret.
+//! `id-cli watch` outlives a closed output, its node and a change of the network's secret, and
+//! reports services at once.
 
 use std::{path::Path, process::Stdio, sync::Arc, time::Duration};
 
@@ -6,6 +7,7 @@ use id_node::{
     AccessList, Node, NodeConfig, SecretSettings,
     data_dir::{DataDir, RuntimeFile},
     endpoint::{self, EndpointOptions},
+    http::HttpServer,
 };
 use id_proto::{Network, Tags};
 use tempfile::TempDir;
@@ -59,6 +61,14 @@ impl Local {
         }
     }
 
+    async fn serve_http(&self) -> HttpServer {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = self.node.serve_http(listener, Default::default()).unwrap();
+        let runtime = RuntimeFile { http: Some(server.addr()), ..self.runtime_file() };
+        self.dir.write_runtime_file(&runtime).unwrap();
+        server
+    }
+
     /// Replaces the secret by `new`, and waits until the node has left the old network.
     async fn change_secret(&self) {
         let file = self.home.path().join("new");
@@ -108,10 +118,7 @@ async fn read_until(lines: &mut Lines<BufReader<impl AsyncRead + Unpin>>, text: 
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_runs_after_outputs_close() {
     let local = Local::start().await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = local.node.serve_http(listener, Default::default()).unwrap();
-    let runtime = RuntimeFile { http: Some(server.addr()), ..local.runtime_file() };
-    local.dir.write_runtime_file(&runtime).unwrap();
+    let _server = local.serve_http().await;
 
     // SIGPIPE would end this command before it records the event.
     let command = r#"echo out; echo err >&2; echo "$ID_EVENT $ID_PEER" >>"$HOME/events""#;
@@ -158,4 +165,35 @@ async fn watch_follows_secret_change() {
     for child in &mut watches[..2] {
         read_until(&mut lines(child.stdout.take()), "newcomer").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watchers_report_services_and_the_absence_of_their_node() {
+    let local = Local::start().await;
+    let (server, peer) = (local.serve_http().await, local.add_peer("db", "old").await);
+    let handler = r#"echo "handler: $ID_EVENT $ID_SERVICE $ID_HEALTH""#;
+    // No further round could report anything.
+    let mut watches =
+        [["--every", "1d"], ["--exec", handler]].map(|it| watch(local.home.path(), &it));
+    let [mut plain, mut exec] = watches.each_mut().map(|child| lines(child.stdout.take()));
+    let mut logs = watches.each_mut().map(|child| lines(child.stderr.take()));
+    read_until(&mut logs[0], "watching for changes").await;
+    read_until(&mut logs[1], "ready").await;
+
+    for (host, health) in [(&peer, "up"), (&peer, "failing"), (&local.node, "draining")] {
+        host.set_tags(Tags::new([("svc.web", health), ("svc.web.port", "80")]).unwrap()).await;
+        read_until(&mut plain, &format!("service web: {health}")).await;
+        read_until(&mut exec, &format!("handler: service web {health}")).await;
+    }
+
+    server.shutdown().await;
+    for log in &mut logs {
+        read_until(log, "no events until this machine's node is back").await;
+    }
+    read_until(&mut exec, "handler: disconnected").await;
+    peer.shutdown().await;
+    let _server = local.serve_http().await;
+    read_until(&mut logs[0], "node is back").await;
+    read_until(&mut plain, "service web: unreachable").await;
+    read_until(&mut exec, "handler: left").await;
 }

@@ -145,6 +145,7 @@ pub(in crate::http) fn listing(node: &ServerState) -> (Document, Extras) {
     let mut extras = Extras::of_announcements(announcements.chain([&view.own]));
     extras.reach = Some(document.reach_of_node(false));
     extras.absence = Some(Absence::of(stated(&view, now), SystemTime::now()));
+    extras.own = Some(view.own.node_id.to_string());
     extras.choose_ips(&document, &responder.routes.direct());
     if let Some(doubt) = responder.doubt() {
         extras.distrust(&mut document, doubt.state.as_str());

@@ -3,6 +3,7 @@
 //! The format is JSON Lines, or server-sent events if the client accepts them. A client can resume
 //! after any event id that is still in the journal.
 
+mod health;
 mod slots;
 
 use std::{
@@ -23,7 +24,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::stream;
-use id_discovery::{Peer, PeerEvent, PeerEvents};
+use id_discovery::{Peer, PeerEvent, PeerEvents, daemon::Responder};
+use id_proto::{PeerState, SignedAnnouncement};
 use id_render::{
     model::{addr_text, generated_at},
     sanitize,
@@ -32,7 +34,10 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::slots::{Route, Slots};
+use self::{
+    health::{Change, Healths},
+    slots::{Route, Slots},
+};
 use super::{ServerState, connections::Streaming};
 
 /// Silence after which a heartbeat is sent. Origin: the HTML standard suggests 15 s; nginx closes
@@ -48,7 +53,7 @@ const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real
 /// Number of events kept for resuming. Origin: the capacity of a subscriber's queue; about 0.5 MB,
 /// or 5 MB with the largest tags.
 const MAX_KEPT: usize = 1024;
-const FORMAT_VERSION: &str = "1.2";
+const FORMAT_VERSION: &str = "1.3";
 
 /// A ring buffer of recent events, shared by all streams.
 #[derive(Debug)]
@@ -93,6 +98,8 @@ struct About<'a> {
     tags: BTreeMap<&'a str, &'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     tags_incomplete: bool,
+    #[serde(flatten)]
+    change: Option<Change>,
 }
 
 /// An event of one peer, for its page.
@@ -100,6 +107,8 @@ struct About<'a> {
 pub(super) struct PastEvent {
     pub(super) at: String,
     pub(super) event: String,
+    pub(super) service: Option<String>,
+    pub(super) health: Option<String>,
     node_id: String,
 }
 
@@ -115,10 +124,32 @@ impl Default for Journal {
 }
 
 impl Journal {
-    /// Records events until they end.
-    pub(super) async fn follow(self: Arc<Self>, mut events: PeerEvents) {
-        while let Some(event) = events.next().await {
-            self.record(&event);
+    /// Records events until they end, and in a private network the changes of all services.
+    pub(super) async fn follow(self: Arc<Self>, mut events: PeerEvents, node: Arc<Responder>) {
+        let (mut view, has_services) = (node.view.clone(), node.network.is_private());
+        drop(node);
+        let (mut healths, mut own_seq) = (Healths::default(), None);
+        view.mark_changed();
+        loop {
+            tokio::select! {
+                event = events.next() => {
+                    let Some(event) = event else { return };
+                    // Incomplete tags may lack a service that is still there.
+                    let is_known = |it: &&Peer| it.has_all_tags() || !it.state().is_present();
+                    if let Some(peer) = self.record(&event).filter(is_known).filter(|_| has_services) {
+                        let changes = healths.update(peer.id, peer.state(), &peer.tags());
+                        self.record_services(changes, || About::new(peer));
+                    }
+                }
+                Ok(()) = view.changed(), if has_services => {
+                    let view = view.borrow_and_update().clone();
+                    let own = &view.own;
+                    if own_seq.replace(own.seq) != Some(own.seq) {
+                        let changes = healths.update(own.node_id, PeerState::Here, &own.tags());
+                        self.record_services(changes, || About::own(own));
+                    }
+                }
+            }
         }
     }
 
@@ -135,7 +166,8 @@ impl Journal {
         events.filter(|it| it.node_id == node_id).take(n).collect()
     }
 
-    fn record(&self, event: &PeerEvent) {
+    /// Records an event, and returns the peer that it is about.
+    fn record<'a>(&self, event: &'a PeerEvent) -> Option<&'a Peer> {
         let (name, peer, missed) = match event {
             PeerEvent::Up(peer) => ("up", Some(peer), None),
             PeerEvent::Changed(peer) => ("changed", Some(peer), None),
@@ -144,11 +176,22 @@ impl Journal {
             PeerEvent::Left(peer) => ("left", Some(peer), None),
             PeerEvent::Lost(peer) => ("lost", Some(peer), None),
             PeerEvent::Missed(n) => ("missed", None, Some(Some(*n))),
-            _ => return,
+            _ => return None,
         };
+        self.push(name, peer.map(About::new), missed);
+        peer
+    }
+
+    fn record_services<'a>(&self, changes: Vec<Change>, host: impl Fn() -> About<'a>) {
+        for change in changes {
+            self.push("service", Some(About { change: Some(change), ..host() }), None);
+        }
+    }
+
+    fn push(&self, event: &'static str, about: Option<About<'_>>, missed: Option<Option<u64>>) {
         let mut kept = self.lock();
         let number = kept.first + kept.lines.len() as u64 + 1;
-        let line = self.line(number, name, peer.map(About::new), missed);
+        let line = self.line(number, event, about, missed);
         kept.lines.push_back(line);
         if kept.lines.len() > MAX_KEPT {
             kept.lines.pop_front();
@@ -214,6 +257,20 @@ impl<'a> About<'a> {
             agent: peer.agent(),
             tags: peer.tags().into_iter().collect(),
             tags_incomplete: !peer.has_all_tags(),
+            change: None,
+        }
+    }
+
+    fn own(own: &'a SignedAnnouncement) -> Self {
+        Self {
+            node_id: own.node_id.to_string(),
+            name: own.name.as_deref(),
+            state: PeerState::Here.as_str(),
+            addrs: own.addrs.iter().map(addr_text).collect(),
+            agent: &own.agent,
+            tags: own.tags().into_iter().collect(),
+            tags_incomplete: false,
+            change: None,
         }
     }
 }
@@ -407,7 +464,7 @@ mod tests {
     #[test]
     fn reader_resumes_or_gets_missed_count() {
         let journal = Journal::default();
-        (0..MAX_KEPT + 3).for_each(|_| journal.record(&PeerEvent::Missed(1)));
+        (0..MAX_KEPT + 3).for_each(|_| _ = journal.record(&PeerEvent::Missed(1)));
         let n = MAX_KEPT as u64 + 3;
         assert_eq!(*journal.newest.borrow(), n);
         assert_eq!(numbers(&journal, n - 2), [n - 1, n]);

@@ -145,8 +145,9 @@ fn peers(cx: &Context<'_>) -> Markup {
                 (View::Services, _) => (cx.services.render(&cx.query.search)),
                 (View::Members, Some(members)) => (members.render(cx)),
                 _ => {
-                    (rows::gone(cx, &found))
+                    @if found.is_gone_first { (rows::gone(cx, &found)) }
                     (rows::present(cx, &found))
+                    @if !found.is_gone_first { (rows::gone(cx, &found)) }
                     (hint(cx, &found))
                     (rows::pages(&found))
                 }

@@ -32,8 +32,6 @@ use tokio::{
 use tracing::warn;
 
 pub(super) use self::probe::ID_HEADER;
-#[cfg(feature = "program")]
-pub(crate) use self::probe::may_probe;
 use self::{
     book::{Book, Check},
     listener::Listener,

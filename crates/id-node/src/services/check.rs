@@ -1,4 +1,5 @@
-//! Runs the TCP or HTTP check of one service. Its output goes to the log, and is never announced.
+//! Runs the TCP or HTTP check of one service. Its error is shown on this node, and is never
+//! announced.
 
 mod http;
 
@@ -77,7 +78,7 @@ pub(super) async fn once(
     let result = timeout(spec.timeout, check(connector, spec)).await;
     let (result, mut outcome) = (result.ok().context("timed out").flatten(), Outcome::Unchanged);
     registry.send_if_modified(|registry| {
-        outcome = registry.record(spec, result.is_ok());
+        outcome = registry.record(spec, result.as_ref().copied().map_err(ToString::to_string));
         outcome == Outcome::Changed
     });
     let service = spec.name.to_string();

@@ -11,6 +11,7 @@ use id_proto::{
         wire::{Instance, Refusal},
     },
 };
+use id_render::add_last_hosts;
 
 use super::access::{self, Identity, is_same};
 use crate::membership::View;
@@ -95,18 +96,23 @@ impl Directory {
         }
     }
 
-    /// Returns the services of live members, and those of missing ones as unreachable.
-    pub(super) fn instances(&self) -> impl Iterator<Item = Instance> {
+    /// Returns the services of live members, and as unreachable those of missing members and of the
+    /// last hosts that have left. Each comes with the state of its host.
+    pub(super) fn instances(&self) -> impl Iterator<Item = (Instance, PeerState)> {
         let offers = |it: &SignedAnnouncement, host: PeerState| {
             let (node, offers) = (it.node_id, Offer::all(&it.tags()).into_iter());
-            offers.map(move |it| (node, Offer { health: it.health.on_host(host), ..it }))
+            offers.map(move |it| (node, Offer { health: it.health.on_host(host), ..it }, host))
+        };
+        let gone = |is_wanted: fn(PeerState) -> bool| {
+            let gone = stated(&self.view, self.mono).filter(move |it| is_wanted(it.state));
+            gone.flat_map(move |it| offers(&it.entry.announcement, it.state))
         };
         let live = self.live().flat_map(move |it| offers(it, PeerState::Here));
-        let missing = stated(&self.view, self.mono).filter(|it| it.state.is_missing());
-        let missing = missing.flat_map(move |it| offers(&it.entry.announcement, it.state));
-        live.chain(missing).map(|(node, offer)| {
+        let mut all = live.chain(gone(PeerState::is_missing)).collect();
+        add_last_hosts(&mut all, gone(|it| it == PeerState::Left), |it| &it.1.name);
+        all.into_iter().map(|(node, offer, host)| {
             let Identity { name, invitation, .. } = self.identity(node);
-            Instance { offer, node, member: name, invitation }
+            (Instance { offer, node, member: name, invitation }, host)
         })
     }
 

@@ -4,6 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use id_proto::{
+    PeerState,
     iroh_base::{PublicKey, TransportAddr},
     services::{
         Offer, ServiceName,
@@ -163,8 +164,18 @@ impl Handler {
         // The reason for a failure follows the list.
         let _ = self.await_table().await;
         let instances: Vec<_> = self.shared.directory().instances().collect();
-        for instance in instances {
-            write_message(output, &Listed::from(instance)).await?;
+        let mut errors = self.shared.registry.borrow().errors();
+        for (instance, host) in instances {
+            let reason = match host {
+                _ if instance.node == self.shared.endpoint.id() => {
+                    errors.remove(&instance.offer.name)
+                }
+                PeerState::Left => Some("its host has left".to_owned()),
+                PeerState::Lost => Some("its host is lost".to_owned()),
+                PeerState::OutOfReach => Some("its host is out of reach".to_owned()),
+                _ => None,
+            };
+            write_message(output, &Listed::from(instance).with_reason(reason)).await?;
         }
         if let Some(standing) = self.shared.reader.responder().doubt() {
             bail!("this machine's node is {standing}");

@@ -1,11 +1,14 @@
 //! The metrics of services. Labels name only the services that this node's operator has declared.
 
-use std::sync::{
-    Arc, Weak,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
-use id_proto::services::{Health, wire::Refusal};
+use id_proto::services::{Health, ServiceName, wire::Refusal};
 use iroh_metrics::{Counter, EncodeLabelSet, Family, Gauge, MetricsGroup, Registry};
 
 use super::Shared;
@@ -93,6 +96,11 @@ impl Metrics {
         if let Some(shared) = self.0.upgrade() {
             registry.register(Arc::new(ServiceMetrics::of(&shared)));
         }
+    }
+
+    /// Returns each failing service of this node with the error of its last check.
+    pub(crate) fn errors(&self) -> BTreeMap<ServiceName, String> {
+        self.0.upgrade().map(|shared| shared.registry.borrow().errors()).unwrap_or_default()
     }
 }
 

@@ -21,6 +21,9 @@ use super::{
     spec::{Check, Spec},
 };
 
+/// Maximum number of characters of a check's error that are kept. Origin: two lines of a terminal.
+const MAX_ERROR_LEN: usize = 160;
+
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     services: BTreeMap<ServiceName, Service>,
@@ -35,6 +38,8 @@ struct Service {
     /// The first result, or the last one that two consecutive checks have agreed on.
     verdict: Option<bool>,
     last: Option<bool>,
+    /// The error of the last failed check.
+    error: Option<String>,
     /// Whether the service was declared at the node's start. It may then have been up before, and is
     /// not announced without a verdict.
     is_initial: bool,
@@ -67,7 +72,9 @@ impl Registry {
             let is_initial = same.is_some_and(|it| it.is_initial);
             let (counters, trigger) =
                 old.map(|it| (it.counters.clone(), it.trigger.clone())).unwrap_or_default();
-            let service = Service { spec, verdict, last: None, is_initial, counters, trigger };
+            let error = same.and_then(|it| it.error.clone());
+            let service =
+                Service { spec, verdict, last: None, error, is_initial, counters, trigger };
             (service.spec.name.clone(), service)
         };
         self.services = specs.into_iter().map(service).collect();
@@ -80,6 +87,12 @@ impl Registry {
 
     pub(super) fn is_failing(&self, name: &ServiceName) -> bool {
         self.services.get(name).is_some_and(|it| self.health(it) == Health::Failing)
+    }
+
+    /// Returns each failing service with the error of its last check.
+    pub(super) fn errors(&self) -> BTreeMap<ServiceName, String> {
+        let failing = self.services.iter().filter(|it| self.health(it.1) == Health::Failing);
+        failing.filter_map(|(name, it)| Some((name.clone(), it.error.clone()?))).collect()
     }
 
     pub(super) fn trigger(&self, name: &ServiceName) -> Option<Arc<Trigger>> {
@@ -106,10 +119,14 @@ impl Registry {
     }
 
     /// Records the result of a check of `spec`, unless that was replaced.
-    pub(super) fn record(&mut self, spec: &Spec, has_passed: bool) -> Outcome {
+    pub(super) fn record(&mut self, spec: &Spec, result: Result<(), String>) -> Outcome {
         let Some(service) = self.services.get_mut(&spec.name).filter(|it| it.spec == *spec) else {
             return Outcome::Unchanged;
         };
+        let has_passed = result.is_ok();
+        if let Err(error) = result {
+            service.error = Some(error.chars().take(MAX_ERROR_LEN).collect());
+        }
         let is_confirmed =
             service.last.replace(has_passed) == Some(has_passed) || service.verdict.is_none();
         match (service.verdict == Some(has_passed), is_confirmed) {
@@ -216,10 +233,11 @@ mod tests {
             let mut registry = Registry::default();
             let spec = declare(&mut registry, "web=80");
             for (n, result) in results.iter().enumerate() {
-                registry.record(&spec, *result);
+                registry.record(&spec, if *result { Ok(()) } else { Err("refused".into()) });
                 let is_up =
                     results[..=n].windows(2).rfind(|it| it[0] == it[1]).unwrap_or(&results)[0];
                 assert_eq!(registry.tags().get("svc.web") == Some("up"), is_up, "{results:?}");
+                assert_eq!(registry.errors().is_empty(), is_up, "{results:?}");
                 assert_eq!(registry.admit(&spec.name, &member(1, "ash", "")).is_ok(), is_up);
             }
         }
@@ -229,7 +247,7 @@ mod tests {
     fn reload_keeps_the_health_only_of_the_same_check() {
         let mut registry = Registry::default();
         let old = declare(&mut registry, "web=80");
-        let pass_twice = |it: &mut Registry| [it.record(&old, true), it.record(&old, true)];
+        let pass_twice = |it: &mut Registry| [it.record(&old, Ok(())), it.record(&old, Ok(()))];
         assert_eq!(pass_twice(&mut registry), [Outcome::Changed, Outcome::Unchanged]);
         declare(&mut registry, "web=80,allow=ash,interval=1s");
         assert_eq!(registry.tags().get("svc.web"), Some("up"));
@@ -244,7 +262,7 @@ mod tests {
         let mut registry = Registry::new(BTreeSet::new(), config);
         let spec = declare(&mut registry, "web=80");
         assert_eq!(registry.tags(), Tags::default());
-        registry.record(&spec, true);
+        registry.record(&spec, Ok(()));
         assert_eq!(registry.tags().get("svc.web"), Some("up"));
     }
 

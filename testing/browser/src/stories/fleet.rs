@@ -95,6 +95,13 @@ pub(super) async fn tell(stage: &Stage) -> Result<String> {
          3 services degraded: ○ redis 2/3 up, ✕ web 3/4 up, ◐ api 2/3 up.'"
     );
     browser.until("the first line names all trouble", &is_broken).await?;
+    browser.resize(Window::Narrow).await?;
+    let row = "document.querySelector('#present tbody tr')";
+    let is_first = &format!(
+        "{row}.innerText.startsWith('web-2') && {row}.getBoundingClientRect().bottom < innerHeight"
+    );
+    browser.expect("a phone's first screen has the failing host", is_first).await?;
+    browser.resize(Window::Wide).await?;
     let is_compact = "[...document.querySelectorAll('tbody tr')].every((row) => row.offsetHeight < 30 \
         && row.getBoundingClientRect().bottom < innerHeight) && !document.body.innerText.includes('svc.')";
     browser.expect("each machine takes one line of the first screen", is_compact).await?;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::{manual::Section, roster::until};
 use crate::{report::Finding, world::World};
 
-fn commands<const N: usize>(heading: &'static str) -> Result<[String; N]> {
+pub(super) fn commands<const N: usize>(heading: &'static str) -> Result<[String; N]> {
     Section { page: "README", text: include_str!("../../../../README.md"), heading }.commands()
 }
 

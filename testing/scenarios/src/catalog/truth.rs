@@ -20,7 +20,7 @@ use super::{
     standing::{await_standing, invitation},
 };
 use crate::{
-    network::{NODE_PORT, addr, addr6},
+    network::{NODE_PORT, Nat, addr, addr6},
     report::Finding,
     world::World,
 };
@@ -45,9 +45,13 @@ const HEALTHY: Readings = Readings {
     exit_code: "0",
     service_filter: "selected",
     hosts_script: "listed, exit 0",
+    addresses: "10.77.0.3 exit 0",
+    wrong_user: "5 5 another user",
+    members: "up exit 0",
     diff: "",
     watch: "",
     handler: "",
+    health: "",
     services: "up, exit 0",
     dns: "NOERROR aa 1",
     peers_json: "10.77.0.3 here, complete",
@@ -63,21 +67,25 @@ const HEALTHY: Readings = Readings {
 /// A node that is cut off or revoked knows nothing of the database, and says so.
 const CUT_OFF: Readings = Readings {
     table: "10.77.0.3 out of reach Ns ○db",
-    json: "out_of_reach, incomplete isolated, 0 selected",
+    json: "out_of_reach, incomplete isolated, cut off, 0 selected",
     tsv: "",
     exit_code: "3",
     service_filter: "",
     hosts_script: "exit 3",
+    addresses: "exit 3",
+    wrong_user: HEALTHY.wrong_user,
+    members: "out of reach exit 3",
     diff: "-",
     watch: "- out of reach",
     handler: "n03 is out of reach",
+    health: "unreachable unreachable",
     services: "unreachable, exit 3",
     dns: "SERVFAIL 0",
-    peers_json: "out_of_reach, incomplete isolated",
+    peers_json: "out_of_reach, incomplete isolated, cut off",
     targets: "out_of_reach",
     events: "lost out_of_reach",
     alerts: "IdNodeDown IdNodeIsolated IdNodeLosesPeers",
-    page: "This node is isolated; n03 (out of reach); ○ db 0/1 up",
+    page: "This node is isolated; service out of reach; ○ db 0/1 up",
     doctor: "gossip",
     explain: "out_of_reach",
     library: "lost out_of_reach, isolated",
@@ -90,16 +98,20 @@ const CRASHED: Readings = Readings {
     exit_code: "0",
     service_filter: "",
     hosts_script: "exit 0",
+    addresses: "exit 0",
+    wrong_user: HEALTHY.wrong_user,
+    members: "lost exit 0",
     diff: "-",
     watch: "- lost",
     handler: "n03 is down",
+    health: "unreachable unreachable",
     services: "unreachable, exit 0",
     dns: "NOERROR aa 0",
     peers_json: "lost, complete",
     targets: "lost",
     events: "lost lost",
     alerts: "IdNodeDown",
-    page: "n03 (lost); ○ db 0/1 up",
+    page: "n03 (lost); service down; ○ db 0/1 up",
     doctor: "no fault",
     explain: "lost",
     library: "lost lost, member",
@@ -109,6 +121,7 @@ const CRASHED: Readings = Readings {
 const EXCUSED: Readings = Readings {
     table: "",
     json: "complete, 0 selected",
+    members: "exit 0",
     services: "exit 0",
     dns: "NXDOMAIN aa 0",
     peers_json: "complete",
@@ -118,17 +131,34 @@ const EXCUSED: Readings = Readings {
     ..CRASHED
 };
 
+/// The database has left, and its service stays down until the host is forgotten.
 const LEFT: Readings = Readings {
     table: "10.77.0.3 left Ns",
     json: "left, complete, 0 selected",
+    members: "left exit 0",
     watch: "- left",
     handler: "",
+    services: "unreachable, exit 0",
+    page: "service down; ○ db 0/1 up",
     dns: "NOERROR aa 0",
     peers_json: "left, complete",
     events: "left left",
     explain: "left",
     library: "left left, member",
     ..EXCUSED
+};
+
+/// The nodes have punched a hole, through which no other program gets.
+const BEHIND_NAT: Readings = Readings {
+    table: "192.168.3.2 up now ●db",
+    json: "192.168.3.2 here, complete, 1 selected",
+    peers_json: "192.168.3.2 here, complete",
+    hosts_script: "exit 0",
+    addresses: "id-cli forward exit 0",
+    dns: "NOERROR aa 0",
+    targets: "",
+    library: "not running",
+    ..HEALTHY
 };
 
 const SITUATIONS: &[Situation] = &[
@@ -140,6 +170,7 @@ const SITUATIONS: &[Situation] = &[
         expected: Readings {
             table: "10.78.0.3 up now ●db",
             json: "10.78.0.3 here, complete, 1 selected",
+            addresses: "10.78.0.3 exit 0",
             peers_json: "10.78.0.3 here, complete",
             ..HEALTHY
         },
@@ -156,6 +187,79 @@ const SITUATIONS: &[Situation] = &[
         },
         // DNS clients would connect directly, which the node cannot do either.
         expected: Readings { dns: "NOERROR aa 0", ..HEALTHY },
+    },
+    Situation {
+        name: "truth-nat",
+        shows: "the database and the observer are behind two NATs",
+        prepare: homes,
+        happen: |_| Ok(()),
+        expected: BEHIND_NAT,
+    },
+    Situation {
+        name: "truth-hub-down",
+        shows: "their hub crashes, and only the nodes' own connection remains",
+        prepare: homes,
+        happen: |world| {
+            world.kill(&[1]);
+            Ok(())
+        },
+        expected: Readings { alerts: "IdNodeDown", page: "", doctor: "peers", ..BEHIND_NAT },
+    },
+    Situation {
+        name: "truth-backend-fails",
+        shows: "the database's backend fails its check",
+        prepare: |world| office(world, &[], &[]),
+        happen: |world| {
+            ensure!(
+                world.run_node(DATABASE, &["config", "set", "service", "db=5432"])?.0 == Some(0)
+            );
+            let page = "curl -s 127.0.0.1:9479/peers | grep -c 'db 0/1 up[^(]*(here: <bdi>Connection refused' || :";
+            until("its own host says why", || {
+                let [services, _] = world.expect(DATABASE, &["services"], 0)?;
+                Ok(services.contains("Connection refused")
+                    && read(world.shell(DATABASE, page))? == "1")
+            })
+        },
+        expected: Readings {
+            table: "10.77.0.3 up now ✕db:failing",
+            service_filter: "",
+            health: "failing failing",
+            services: "failing, exit 0",
+            dns: "NOERROR aa 0",
+            page: "service down; ✕ db 0/1 up",
+            ..HEALTHY
+        },
+    },
+    Situation {
+        name: "truth-shutdown",
+        shows: "the only host of the service shuts down",
+        prepare: |world| office(world, &[], &[]),
+        happen: |world| {
+            world.stop(&[DATABASE])?;
+            until("`connect` says that the host has left", || {
+                Ok(script(world, "id-cli connect n03 db 2>&1 </dev/null | grep -c 'n03 left'")?
+                    == "1")
+            })
+        },
+        expected: LEFT,
+    },
+    Situation {
+        name: "truth-node-stopped",
+        shows: "the database crashes while the observer's node is stopped",
+        prepare: |world| office(world, &[], &[]),
+        happen: |world| {
+            world.stop(&[OBSERVER])?;
+            until("both watchers and the handler say that they are blind", || {
+                let said =
+                    "cat watch.log handler syslog | grep -cE 'no events until|node has stopped'";
+                Ok(script(world, said)? == "3")
+            })?;
+            ensure!(script(world, "sh addresses.sh 2>/dev/null; echo $?")? == "5");
+            crash(world)?;
+            world.start(OBSERVER, &[])
+        },
+        // curl does not reconnect.
+        expected: Readings { events: "", ..CRASHED },
     },
     Situation {
         name: "truth-crash",
@@ -185,10 +289,10 @@ const SITUATIONS: &[Situation] = &[
         prepare: |world| office(world, &[], &[]),
         happen: |world| world.expect(1, &["revoke", "n02", "n04"], 0).map(drop),
         expected: Readings {
-            json: "out_of_reach, incomplete revoked, 0 selected",
-            peers_json: "out_of_reach, incomplete revoked",
+            json: "out_of_reach, incomplete revoked, cut off, 0 selected",
+            peers_json: "out_of_reach, incomplete revoked, cut off",
             alerts: "IdNodeIsolated IdNodeLosesPeers IdNodeNotMember",
-            page: "This node is revoked; n03 (out of reach); ○ db 0/1 up",
+            page: "This node is revoked; service out of reach; ○ db 0/1 up",
             doctor: "standing",
             library: "lost out_of_reach, revoked",
             ..CUT_OFF
@@ -214,6 +318,8 @@ const SITUATIONS: &[Situation] = &[
             json: "10.77.0.3 here, incomplete expired, 1 selected",
             exit_code: "3",
             hosts_script: "exit 3",
+            addresses: "exit 3",
+            members: "up exit 3",
             services: "up, exit 3",
             peers_json: "10.77.0.3 here, incomplete expired",
             alerts: "IdNodeNotMember",
@@ -229,7 +335,9 @@ const SITUATIONS: &[Situation] = &[
         prepare: |world| office(world, &[], &[]),
         happen: |world| world.expect(1, &["revoke", "n03"], 0).map(drop),
         expected: Readings {
+            members: "revoked exit 0",
             watch: "- revoked",
+            health: "removed removed",
             handler: "",
             events: "lost revoked",
             explain: "revoked",
@@ -275,7 +383,10 @@ const SITUATIONS: &[Situation] = &[
         expected: Readings {
             table: "",
             json: "complete, 0 selected",
+            members: "offline exit 0",
             watch: "- nobody names it",
+            services: "exit 0",
+            page: "All is well",
             dns: "NXDOMAIN aa 0",
             peers_json: "complete",
             explain: "unknown",
@@ -338,6 +449,23 @@ fn pair(world: &mut World, more: &[&str]) -> Result<Vec<Program>> {
     let invitation = invitation(world, OBSERVER, &["--name", "n03"])?;
     world.start(DATABASE, &[&["join", &invitation], &flags(DATABASE)[..]].concat())?;
     await_agreement(world, &[OBSERVER, DATABASE]).map(|()| Vec::new())
+}
+
+/// Starts a hub, and the observer and the database behind a NAT each, with a direct path.
+fn homes(world: &mut World) -> Result<Vec<Program>> {
+    let with_hub = |host| flags(host).into_iter().filter(|it| *it != "--no-relay").collect();
+    world.mute_mdns()?;
+    world.start(1, &[vec!["init", "office"], with_hub(1)].concat())?;
+    for host in [DATABASE, OBSERVER] {
+        world.move_home(host, Nat::Usual)?;
+        let invitation = invitation(world, 1, &["--name", &format!("n{host:02}")])?;
+        world.start(host, &[vec!["join", &invitation], with_hub(host)].concat())?;
+    }
+    await_agreement(world, &[1, OBSERVER, DATABASE])?;
+    until("a hole is punched", || {
+        Ok(script(world, r#"web /peers.json | jq -r ".peers[] | $N03 | .path""#)? == "direct")
+    })?;
+    Ok(Vec::new())
 }
 
 fn two_cards(world: &mut World) -> Result<Vec<Program>> {

@@ -126,9 +126,18 @@ impl Search<'_> {
         let mut document = Document::of_crawl(header, &report);
         let mut extras = Extras::of_crawl(&report);
         extras.absence = absence.map(|absence| absence.beside(&document));
-        extras.choose_ips(&document, &seed.paths);
         extras.own = seeds.first().filter(|_| settings.is_local).map(|it| it.id.to_string());
+        extras.choose_ips(&document, &seed.paths);
         journal.map(|journal| journal.finish(&document)).transpose()?;
+        if settings.probe && report.stopped_by != Some(StopReason::Interrupted) {
+            let time = limits.timeout.saturating_sub(started.elapsed());
+            let stopped_by = self.probe(&document, &mut extras, (seeds, &seed.paths), time).await;
+            if let (None, Some(reason)) = (report.stopped_by, stopped_by) {
+                report.stopped_by = Some(reason);
+                (document.crawl.complete, document.crawl.stopped_by) =
+                    (false, Some(reason.as_str()));
+            }
+        }
         let standing = doubt.as_ref().map(|it| it.state);
         if let Some(standing) = standing.or(is_joining.then_some(StandingState::Joining)) {
             extras.distrust(&mut document, standing.as_str());

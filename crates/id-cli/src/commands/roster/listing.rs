@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
-use id_client::id_proto::iroh_base::PublicKey;
+use id_client::id_proto::{PeerState, iroh_base::PublicKey};
 use id_node::roster::{Invite, InviteState, Roster};
 use id_render::{
     model::{Tool, generated_at},
@@ -11,6 +11,7 @@ use id_render::{
 };
 use serde::Serialize;
 
+use super::presence::Presence;
 use crate::{
     clock::unix_now,
     commands::operator::Secrets,
@@ -19,12 +20,13 @@ use crate::{
     stderr,
 };
 
-const FORMAT_VERSION: &str = "1.0";
+const FORMAT_VERSION: &str = "1.1";
 
 /// A roster, with the local node's view of its members.
 pub(super) struct Listing<'a> {
     roster: &'a Roster,
     secrets: &'a Secrets,
+    presence: &'a Presence,
     now: u64,
 }
 
@@ -88,8 +90,8 @@ struct InvitationInfo<'a> {
 }
 
 impl<'a> Listing<'a> {
-    pub(super) fn new(roster: &'a Roster, secrets: &'a Secrets) -> Self {
-        Self { roster, secrets, now: unix_now() }
+    pub(super) fn new(roster: &'a Roster, secrets: &'a Secrets, presence: &'a Presence) -> Self {
+        Self { roster, secrets, presence, now: unix_now() }
     }
 
     pub(super) fn members(&self) -> String {
@@ -185,7 +187,11 @@ impl<'a> Listing<'a> {
     fn member(&self, id: &PublicKey) -> Option<MemberInfo<'a>> {
         let member = self.roster.member(id, self.now)?;
         let is_live = self.secrets.members.get(id).is_some_and(|it| it.is_live());
-        let state = if is_live { "up" } else { "offline" };
+        let state = match self.presence.state(id) {
+            _ if is_live => "up",
+            Some(state) if state == PeerState::OutOfReach.as_str() => state,
+            _ => "offline",
+        };
         Some(MemberInfo {
             node: NodeInfo { node_id: id.to_string(), name: member.name.as_deref(), state },
             is_operator: self.roster.operators().contains(id),
@@ -209,7 +215,9 @@ impl<'a> Listing<'a> {
             Some(_) => format!("by {by}, renewed {age} ago"),
             None => format!("{age} ago by {by}"),
         };
-        row(&info.node, role, time)
+        // JSON keeps its word for a member that is lost or has left.
+        let state = self.presence.state(id).filter(|_| info.node.state != "up");
+        row(&NodeInfo { state: state.unwrap_or(info.node.state), ..info.node }, role, time)
     }
 
     fn former(&self) -> Vec<NodeInfo<'a>> {

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::Call;
 use crate::{
     cli::LocalArgs,
-    commands::node_state::with_hub_advice,
+    commands::node_state::with_dial_advice,
     context::CommandContext,
     exit::{CliError, Exit},
     local_node::LocalNode,
@@ -89,7 +89,7 @@ async fn print_warnings(
         } else if last.is_none_or(|(it, at)| it != refusal || at.elapsed() >= REPEAT_AFTER) {
             let mut error = CliError { hint: None, ..call.refused(refusal) };
             if refusal == Refusal::Unreachable {
-                error = with_hub_advice(error, local.data_dir.as_deref(), ctx).await;
+                error = with_dial_advice(error, |_| false, local.data_dir.as_deref(), ctx).await;
             }
             let hint = error.hint.map(|it| format!("; {it}")).unwrap_or_default();
             stderr::warning(&format!("{}{hint}", error.message));

@@ -3,44 +3,28 @@
 //! Peer-supplied text reaches the command only through stdin and variables, never its command line.
 
 use std::{
-    future::poll_fn,
     io::{self, Write},
-    net::SocketAddr,
-    pin::Pin,
     process::Stdio,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use hyper::{
-    Request,
-    body::{Body, Bytes, Incoming},
-    client::conn::http1,
-};
-use hyper_util::rt::TokioIo;
-use id_render::sanitize;
-use serde_json::Value;
-use tokio::{
-    io::AsyncWriteExt,
-    net::TcpStream,
-    process::Command,
-    time::{sleep, timeout},
-};
+use id_render::{model::generated_at, sanitize};
+use serde_json::{Value, json};
+use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
-use super::process_group::Group;
+use super::{
+    events::{Events, Missed, Notice, http_addr},
+    process_group::Group,
+};
 use crate::{
     cli::WatchArgs,
     context::CommandContext,
-    exit::{CliError, Exit},
-    local_node::LocalNode,
+    exit::Exit,
     output::{short_id, watch::print_event},
     stderr,
 };
 
-/// Interval for reconnecting to a stopped node. Origin: the service restarts after two seconds.
-const RETRY_GAP: Duration = Duration::from_secs(1);
-/// Maximum event size. Origin: ten times the largest that a node writes.
-const MAX_LINE_LEN: usize = 64 * 1024;
 /// Timeout of a command. Origin: a guess; later events wait meanwhile.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -48,19 +32,24 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> {
     let mut interrupt = ctx.interrupts.listen()?;
     // A node that is down at the start is an error; later it is assumed to be restarting.
-    let mut http = node(args)?;
-    let mut follower = Follower { command, json: args.json, last: None, has_warned: false };
+    http_addr(args.network.data_dir.as_deref())?;
+    let mut events = Events::follow(args.network.data_dir.clone(), Missed::CatchUp);
+    let mut handler = Handler { command, json: args.json, has_warned: false };
     let following = async {
         loop {
-            if let Some(http) = http
-                && let Err(error) = follower.follow(http).await
-            {
-                stderr::warning(&format!(
-                    "can't read the events of this machine's node: {error:#}"
-                ));
+            match events.next().await {
+                // Scripts wait for this line before they cause an event.
+                Notice::Connected => {
+                    stderr::note("ready: waiting for events of this machine's node")
+                }
+                Notice::Event(line, event) => handler.handle(&line, &event).await,
+                Notice::Disconnected(warning) => {
+                    stderr::warning(&warning);
+                    let event =
+                        json!({"at": generated_at(SystemTime::now()), "event": "disconnected"});
+                    handler.handle(format!("{event}\n").as_bytes(), &event).await;
+                }
             }
-            sleep(RETRY_GAP).await;
-            http = node(args).ok().flatten();
         }
     };
     tokio::select! {
@@ -69,63 +58,19 @@ pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -
     }
 }
 
-/// Returns the local node's HTTP address.
-fn node(args: &WatchArgs) -> Result<Option<SocketAddr>> {
-    let local = LocalNode::find(args.network.data_dir.as_deref())?;
-    if !local.runs() {
-        return Err(local.missing().into());
-    }
-    let off =
-        || CliError::usage("this machine's node serves no HTTP, which --exec needs for events");
-    Ok(Some(local.http().ok_or_else(|| off().with_hint("start it without --http off"))?))
-}
-
-struct Follower<'a> {
+struct Handler<'a> {
     command: &'a str,
     json: bool,
-    /// The id of the last event that was handled.
-    last: Option<String>,
     /// Whether a failure to print was reported.
     has_warned: bool,
 }
 
-impl Follower<'_> {
-    /// Handles events until the node closes the stream.
-    async fn follow(&mut self, http: SocketAddr) -> Result<()> {
-        let stream = TcpStream::connect(http).await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let _connection = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(connection));
-        let after = self.last.as_deref().unwrap_or_default();
-        let request =
-            Request::get(format!("/events?after={after}")).header("host", http.to_string());
-        let response = sender.send_request(request.body(String::new())?).await?;
-        ensure!(response.status().is_success(), "HTTP status {}", response.status());
-        let mut body = response.into_body();
-        let mut rest = Vec::new();
-        while let Some(piece) = next(&mut body).await? {
-            rest.extend_from_slice(&piece);
-            while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = rest.drain(..=end).collect();
-                self.handle(&line).await?;
-            }
-            ensure!(rest.len() <= MAX_LINE_LEN, "event too long");
+impl Handler<'_> {
+    async fn handle(&mut self, line: &[u8], event: &Value) {
+        self.print(line, event);
+        if let Err(error) = run_command(self.command, line, event).await {
+            stderr::warning(&format!("the command for an event failed: {error:#}"));
         }
-        Ok(())
-    }
-
-    async fn handle(&mut self, line: &[u8]) -> Result<()> {
-        let event: Value = serde_json::from_slice(line).context("invalid event")?;
-        if event["event"] == "start" {
-            // Scripts wait for this line before they cause an event.
-            stderr::note("ready: waiting for events of this machine's node");
-        } else {
-            self.print(line, &event);
-            if let Err(error) = run_command(self.command, line, &event).await {
-                stderr::warning(&format!("the command for an event failed: {error:#}"));
-            }
-        }
-        self.last = event["id"].as_str().map(str::to_owned);
-        Ok(())
     }
 
     /// Prints an event. A failure is only reported, because the command must still run.
@@ -138,15 +83,6 @@ impl Follower<'_> {
             stderr::warning(&format!("can't print events: {error}; the command still runs"));
         }
     }
-}
-
-async fn next(body: &mut Incoming) -> Result<Option<Bytes>> {
-    while let Some(frame) = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await {
-        if let Ok(data) = frame?.into_data() {
-            return Ok(Some(data));
-        }
-    }
-    Ok(None)
 }
 
 async fn run_command(command: &str, line: &[u8], event: &Value) -> Result<()> {
@@ -226,13 +162,13 @@ fn variables(event: &Value) -> Vec<(&'static str, String)> {
         ("ID_PEER_ID", id),
         ("ID_PEER_ADDRS", joined(addrs.map(str::to_owned).collect())),
         ("ID_PEER_TAGS", joined(tags.collect())),
+        ("ID_SERVICE", text("service")),
+        ("ID_HEALTH", text("health")),
     ]
 }
 
 #[cfg(all(test, unix))]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[tokio::test]

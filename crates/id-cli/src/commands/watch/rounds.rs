@@ -9,17 +9,24 @@ use id_client::{
 use id_render::{Absence, Document, Extras};
 
 use super::{
+    healths::Healths,
     schedule::{Failures, Schedule},
     view::{Extent, View},
 };
-use crate::{changes::News, commands::peers::Reached};
+use crate::{
+    changes::{News, ServiceHealth},
+    commands::peers::Reached,
+};
 
 /// The state kept between rounds. Times are relative to the start.
 #[derive(Debug)]
 pub(super) struct Rounds {
     schedule: Schedule,
     view: View,
+    healths: Healths,
     tally: Tally,
+    /// Whether events were missed since the round began.
+    is_behind: bool,
 }
 
 /// The counts of the current round.
@@ -37,7 +44,9 @@ impl Rounds {
         Self {
             schedule: Schedule::new(every, seeds),
             view: View::default(),
+            healths: Healths::default(),
             tally: Tally::default(),
+            is_behind: false,
         }
     }
 
@@ -46,6 +55,7 @@ impl Rounds {
         let outdated = self.view.take_outdated();
         self.schedule.invalidate(&outdated.iter().filter_map(|id| id.parse().ok()).collect());
         self.tally = Tally { began: now, ..Tally::default() };
+        self.is_behind = false;
         self.schedule.past(now)
     }
 
@@ -83,7 +93,27 @@ impl Rounds {
         };
         let Tally { began, failed, .. } = &self.tally;
         self.schedule.on_round(report, failed, failures, *began);
-        extent.map(|extent| self.view.on_round(document, extras, extent)).unwrap_or_default()
+        let Some(extent) = extent else { return Vec::new() };
+        let had_baseline = self.view.has_baseline();
+        let mut news = self.view.on_round(document, extras, extent);
+        if let Some(peers) = self.view.peers().filter(|_| document.header.network.private) {
+            news.extend(self.healths.on_round(peers, *began).into_iter().filter(|_| had_baseline));
+        }
+        news
+    }
+
+    /// Takes a `service` event of the first seed, and returns it if it is new.
+    pub(super) fn on_service(&mut self, event: ServiceHealth, now: Duration) -> Option<News> {
+        self.healths.on_event(event, now)
+    }
+
+    /// Makes the next round due, because events of the first seed were missed.
+    pub(super) fn on_missed(&mut self) {
+        self.is_behind = true;
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind
     }
 
     /// Takes the gone peers of the first seed, during or between rounds, and returns the changes.
@@ -104,6 +134,6 @@ impl Rounds {
 
     /// Returns the start time of the next round.
     pub(super) fn next(&self) -> Duration {
-        self.schedule.next_round(self.tally.began)
+        if self.is_behind { self.tally.began } else { self.schedule.next_round(self.tally.began) }
     }
 }

@@ -92,6 +92,7 @@ fn short(network: &MemoryNetwork, news: &News) -> String {
         News::Went { peer, error } => {
             format!("-{} {}", number(&peer.node_id), error.unwrap_or("unnamed"))
         }
+        News::Service(it) => format!("~{} {}", number(&it.node_id), it.health),
         News::Changed { peer, changes } => {
             let fields: Vec<_> = changes.iter().map(|change| change.field).collect();
             format!("~{} {}", number(&peer.node_id), fields.join(","))

@@ -34,6 +34,11 @@ impl View {
         self.peers.is_some()
     }
 
+    /// Returns the present peers, once a round has been merged.
+    pub(super) fn peers(&self) -> Option<&BTreeMap<String, Peer>> {
+        self.peers.as_ref()
+    }
+
     /// Begins a round, and returns the peers about which the earlier responses may be outdated.
     pub(super) fn take_outdated(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.outdated)

@@ -30,7 +30,10 @@ pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Mar
                 @if let Some(members) = cx.members { dt { "kind" } dd { (members.kind(node_id)) } }
                 @if !machine.services.is_empty() { dt { "services" } }
                 @for offer in &machine.services {
-                    dd { (mark(offer.health, &html! { (offer.name) })) ", port " (offer.port) ", " (offer.health.as_str()) }
+                    dd { (mark(offer.health, &html! { (offer.name) })) ", port " (offer.port) ", " (offer.health.as_str())
+                        @let service = cx.services.all().iter().find(|it| it.name == offer.name && node_id == cx.own);
+                        @if let Some(error) = service.and_then(|it| it.error()) { ": " bdi { (error) } }
+                    }
                 }
                 dt { "node" } dd { code { (node_id) } (rows::copy(node_id)) }
                 dt { "version" } dd { bdi { (machine.version.as_deref().unwrap_or("-")) } }
@@ -47,7 +50,10 @@ pub(super) fn page(cx: &Context<'_>, node_id: &str, events: &[PastEvent]) -> Mar
             @if peer.is_some_and(|it| cx.extras.lacks_tags(it)) { p.hint { "Some tags have not been fetched." } }
             h3 { "recent events" }
             @if events.is_empty() { p.hint { "none" } } @else {
-                dl { @for event in events { dt { time { (event.at) } } dd { (event.event) } } }
+                dl { @for event in events { dt { time { (event.at) } } dd {
+                    (event.event)
+                    @if let (Some(service), Some(health)) = (&event.service, &event.health) { " " (service) ": " (health) }
+                } } }
             }
             (back)
         }

@@ -99,13 +99,14 @@ async fn render_page(
         if let Some(members) = &members {
             members.add_absent(&view, &document, &mut extras);
         }
+        let own = &responder.me.to_string();
         let cx = Context {
             document: &document,
             extras: &extras,
-            services: &Services::of(&document, &extras),
+            services: &Services::of(&document, &extras).with_errors(own, node.check_errors()),
             members: members.as_ref(),
             standing: &responder.standing(),
-            own: &responder.me.to_string(),
+            own,
             query: &query,
             version: &version,
         };

@@ -15,12 +15,15 @@ use crate::{Standing, StandingState};
 
 /// Machines and services that are named; the rest is counted. Origin: a line of 1,280 pixels.
 const N_NAMED: usize = 5;
+const OUT_OF_REACH: &str = "out of reach";
 
 /// What is not well.
 #[derive(Debug)]
 pub(super) struct Trouble<'a> {
     /// This node's standing, unless it is a member or rightly alone.
     standing: Option<&'a Standing>,
+    /// Whether this node cannot tell if its peers are up.
+    is_cut_off: bool,
     /// The machines that are missing or don't respond.
     machines: Vec<Machine<'a>>,
     /// The services with an instance that is not up, the worst first.
@@ -31,12 +34,21 @@ impl<'a> Trouble<'a> {
     pub(super) fn of(cx: &Context<'a>) -> Self {
         let Context { document, extras, .. } = *cx;
         let gone = extras.absence.iter().flat_map(|it| &it.gone);
-        let gone = gone.map(|it| Machine::gone(it, extras)).filter(|it| it.kind == Kind::Missing);
+        let gone = gone.filter(|it| it.is_missing()).map(|it| Machine::gone(it, extras));
         let silent = document.peers.iter().filter(|it| !it.is_up(extras));
         let is_well = matches!(cx.standing.state, StandingState::Member | StandingState::Alone);
+        let mut machines: Vec<_> =
+            gone.chain(silent.map(|it| Machine::present(it, extras))).collect();
+        let is_cut_off =
+            matches!(cx.standing.state, StandingState::Isolated | StandingState::Revoked)
+                || machines.iter().any(|it| it.kind == Kind::OutOfReach);
+        if is_cut_off {
+            machines.sort_by(|a, b| a.label().cmp(b.label()));
+        }
         Self {
             standing: (!is_well).then_some(cx.standing),
-            machines: gone.chain(silent.map(|it| Machine::present(it, extras))).collect(),
+            is_cut_off,
+            machines,
             services: cx.services.all().iter().filter(|it| it.worst() != Health::Up).collect(),
         }
     }
@@ -49,11 +61,15 @@ impl<'a> Trouble<'a> {
     }
 
     pub(super) fn render(&self, cx: &Context<'_>) -> Markup {
-        let Self { standing, machines, services } = self;
+        let Self { standing, is_cut_off, machines, services } = self;
+        let verdict = |service: &Service<'_>| match service.is_down() {
+            _ if *is_cut_off && service.has_unreachable() => OUT_OF_REACH,
+            true => "down",
+            false => "degraded",
+        };
         let is_well = standing.is_none() && machines.is_empty() && services.is_empty();
-        let rest = |n: usize| html! { @if n > N_NAMED { " and " (n - N_NAMED) " more" } };
         html! {
-            div #health .fault[self.is_fault()] .well[is_well] {
+            div #health .fault[self.is_fault()] .well[is_well] .cut-off[*is_cut_off] {
                 @if is_well {
                     p {
                         strong { "All is well:" } " " (count(cx.document.peers.len(), "machine"))
@@ -62,32 +78,61 @@ impl<'a> Trouble<'a> {
                     }
                 }
                 @if let Some(standing) = standing {
-                    p #standing { strong { "This node is " } bdi { (sanitize::text(&standing.to_string())) } ". " }
+                    p #standing {
+                        strong { "This node is " (standing.state.as_str()) ":" } " " (with_code(&standing.cause))
+                        @if let Some(advice) = &standing.advice { "; " (with_code(advice)) }
+                        ". "
+                    }
                 }
                 @if !machines.is_empty() {
-                    p {
-                        strong { (count(machines.len(), "machine")) " down:" }
+                    p.unknown[*is_cut_off] {
+                        strong { (count(machines.len(), "machine")) " " (if *is_cut_off { OUT_OF_REACH } else { "down" }) ":" }
                         @for (i, machine) in machines.iter().take(N_NAMED).enumerate() {
                             @if i > 0 { "," } " "
                             a #{ "down-" (i) } href=(rows::details_url(machine.node_id)) { bdi { (machine.label()) } }
-                            " (" (machine.status) ")"
+                            @if machine.kind != Kind::OutOfReach { " (" (machine.status) ")" }
                         }
                         (rest(machines.len())) ". "
                     }
                 }
-                @if !services.is_empty() {
-                    p {
-                        strong { a #degraded href=(View::Services.url()) { (count(services.len(), "service")) " degraded" } ":" }
-                        @for (i, service) in services.iter().take(N_NAMED).enumerate() {
-                            @if i > 0 { "," } " "
-                            (mark(service.worst(), &html! { (service.name) " " (service.n_up()) "/" (service.n_all()) " up" }))
-                        }
-                        (rest(services.len())) "."
-                    }
+                @for word in ["down", "degraded", OUT_OF_REACH] {
+                    (group(word, &services.iter().copied().filter(|it| verdict(it) == word).collect::<Vec<_>>()))
                 }
             }
         }
     }
+}
+
+/// Renders the services of which `word` is true, unless there are none.
+fn group(word: &str, services: &[&Service<'_>]) -> Markup {
+    html! {
+        @if !services.is_empty() {
+            p.unknown[word == OUT_OF_REACH] {
+                strong { a #(word.replace(' ', "-")) href=(View::Services.url()) { (count(services.len(), "service")) " " (word) } ":" }
+                @for (i, service) in services.iter().take(N_NAMED).enumerate() {
+                    @if i > 0 { "," } " "
+                    (mark(service.worst(), &html! { (service.name) " " (service.n_up()) "/" (service.n_all()) " up" }))
+                    @if let Some(error) = service.error() { " (here: " bdi { (error) } ")" }
+                }
+                (rest(services.len())) ". "
+            }
+        }
+    }
+}
+
+/// Renders a message, with the commands that it has in backticks as code.
+pub(super) fn with_code(text: &str) -> Markup {
+    html! {
+        bdi {
+            @for (i, part) in sanitize::text(text).split('`').enumerate() {
+                @if i % 2 == 1 { code { (part) } } @else { (part) }
+            }
+        }
+    }
+}
+
+fn rest(n: usize) -> Markup {
+    html! { @if n > N_NAMED { " and " (n - N_NAMED) " more" } }
 }
 
 fn count(n: usize, noun: &str) -> String {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use id_proto::services::Offer;
+use id_proto::{PeerState, services::Offer};
 use id_render::{Extras, GonePeer, Peer, sanitize, text::short_id};
 
 /// A peer's fields for a table row and for the search.
@@ -32,6 +32,8 @@ pub(super) struct Machine<'a> {
 pub(super) enum Kind {
     Up,
     NotReached,
+    /// Unknown, because this node is cut off.
+    OutOfReach,
     /// Gone without a reason.
     Missing,
     /// Gone for a reason, such as a leave or a revocation.
@@ -62,7 +64,11 @@ impl<'a> Machine<'a> {
             name: name(peer.name.as_deref()),
             address: peer.shown_address(),
             status: peer.presence().into(),
-            kind: if peer.is_missing() { Kind::Missing } else { Kind::Left },
+            kind: match peer.is_missing() {
+                _ if peer.state == PeerState::OutOfReach.as_str() => Kind::OutOfReach,
+                true => Kind::Missing,
+                false => Kind::Left,
+            },
             seen: peer.seen(extras),
             is_hub: peer.is_hub(),
             services: peer.services(),
@@ -84,7 +90,7 @@ impl Kind {
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Up => "up",
-            Self::NotReached => "not_reached",
+            Self::NotReached | Self::OutOfReach => "not_reached",
             Self::Missing => "gone",
             Self::Left => "left",
         }

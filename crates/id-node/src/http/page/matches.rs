@@ -1,8 +1,11 @@
 //! The peers that match a search, and their pagination.
 
+use id_proto::services::Health;
 use id_render::{GonePeer, Peer};
 
-use super::{Context, MAX_ROWS, duplicates::NameCounts, machine::Machine, query::Query};
+use super::{
+    Context, MAX_ROWS, duplicates::NameCounts, machine::Machine, order::Sort, query::Query,
+};
 
 /// Number of gone peers shown by default. Origin: a guess; half a screen.
 const N_GONE: usize = 10;
@@ -12,6 +15,8 @@ const N_GONE: usize = 10;
 pub(super) struct Matches<'a> {
     present: Vec<&'a Peer>,
     gone: Vec<&'a GonePeer>,
+    /// Whether the gone peers precede the live ones. Those that have left yield to a failing host.
+    pub(super) is_gone_first: bool,
     /// The names of all live peers, including those that don't match.
     pub(super) names: NameCounts,
     /// The query, with its page number clamped to the last page.
@@ -28,17 +33,28 @@ impl<'a> Matches<'a> {
         let is_all = !query.search.is_on();
         let present = document.peers.iter();
         let present = present.filter(|peer| is_all || finds(Machine::present(peer, extras)));
-        let present = query.sort.sorted(present, extras);
+        let mut present = query.sort.sorted(present, extras);
+        let is_failing =
+            |peer: &Peer| extras.services_of(peer).iter().any(|it| it.health == Health::Failing);
+        // A phone's first screen has only a few rows.
+        if query.sort == Sort::default() {
+            present.sort_by_cached_key(|peer| !is_failing(peer));
+        }
         let gone = extras.absence.iter().flat_map(|absence| &absence.gone);
         let mut gone: Vec<_> =
             gone.filter(|peer| is_all || finds(Machine::gone(peer, extras))).collect();
-        // Graceful departures are least interesting, and come last.
+        // Graceful departures are least interesting, and come last. The times at which peers went
+        // out of reach differ only by chance.
+        let age = |it: &GonePeer| if it.state == "out_of_reach" { 0.0 } else { it.gone_secs };
         gone.sort_by(|a, b| {
-            (a.state == "left").cmp(&(b.state == "left")).then(a.gone_secs.total_cmp(&b.gone_secs))
+            let by_state = (a.state == "left").cmp(&(b.state == "left"));
+            by_state.then(age(a).total_cmp(&age(b))).then_with(|| a.name.cmp(&b.name))
         });
+        let is_gone_first = gone.first().is_some_and(|it| it.is_missing())
+            || !present.first().is_some_and(|it| is_failing(it));
         let page = query.page.min(present.len().saturating_sub(1) / MAX_ROWS);
         let names = NameCounts::of(&document.peers);
-        Self { present, gone, names, query: Query { page, ..(*query).clone() } }
+        Self { present, gone, is_gone_first, names, query: Query { page, ..(*query).clone() } }
     }
 
     /// Returns the number of matches on all pages.

@@ -11,6 +11,7 @@ use maud::{Markup, html};
 
 use super::{
     Context, MAX_ROWS,
+    health::with_code,
     machine::{Kind, Machine},
     rows::{self, UNKNOWN},
 };
@@ -88,7 +89,7 @@ impl Members {
         let rows = found.iter().take(MAX_ROWS).map(|it| self.row(it));
         html! {
             @if let Some(advice) = advice.filter(|_| cx.standing.state == StandingState::Member) {
-                p.hint { "Note: " (advice) "." }
+                p.hint { "Note: " (with_code(advice)) "." }
             }
             @if !open.is_empty() {
                 (rows::table("invitations", "Open invitations", &rows::headings(&["invitation", "kind", "status", "expires", "id"]), open))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use id_proto::services::{Health, Offer, ServiceName};
-use id_render::{Document, Extras, health_symbol};
+use id_render::{Document, Extras, add_last_hosts, health_symbol, sanitize};
 use maud::{Markup, html};
 
 use super::{rows, search::Search};
@@ -33,31 +33,54 @@ struct Instance<'a> {
     host: Option<&'a str>,
     port: u16,
     health: Health,
+    /// The error of its check, which only its own node knows.
+    error: Option<String>,
 }
 
 impl<'a> Services<'a> {
-    /// Collects the services of live and missing machines, as `id-cli services` lists them.
+    /// Collects the services of live and gone machines, as `id-cli services` lists them.
     pub(super) fn of(document: &'a Document, extras: &'a Extras) -> Self {
         if !document.header.network.private {
             return Self::default();
         }
-        let live = document.peers.iter().map(|it| (&it.node_id, &it.name, extras.services_of(it)));
-        let gone = extras.absence.iter().flat_map(|it| &it.gone);
-        let missing = gone.map(|it| (&it.node_id, &it.name, it.services()));
+        let on = |node_id: &'a str, host: &'a Option<String>, offers: Vec<Offer>| {
+            offers.into_iter().map(move |Offer { name, port, health }| {
+                (name, Instance { node_id, host: host.as_deref(), port, health, error: None })
+            })
+        };
+        let live =
+            document.peers.iter().flat_map(|it| on(&it.node_id, &it.name, extras.services_of(it)));
+        let gone = || extras.absence.iter().flat_map(|it| &it.gone);
+        let missing = gone().flat_map(|it| on(&it.node_id, &it.name, it.services()));
+        let left = gone().flat_map(|it| on(&it.node_id, &it.name, it.left_services()));
+        let mut all = live.chain(missing).collect();
+        add_last_hosts(&mut all, left, |it| &it.0);
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
-        for (node_id, host, offers) in live.chain(missing) {
-            for Offer { name, port, health } in offers {
-                let instance = Instance { node_id, host: host.as_deref(), port, health };
-                by_name.entry(name).or_default().push(instance);
-            }
+        for (name, instance) in all {
+            by_name.entry(name).or_default().push(instance);
         }
         let service = |(name, mut instances): (_, Vec<Instance<'a>>)| {
             instances.sort_by_key(|it| (rank(it.health), it.host));
             Service { name, instances }
         };
         let mut services: Vec<_> = by_name.into_iter().map(service).collect();
-        services.sort_by_key(|it| rank(it.worst()));
+        services.sort_by_key(|it| (!it.is_down(), rank(it.worst())));
         Self(services)
+    }
+
+    /// Adds the errors of the checks of this node, whose id is `own`.
+    pub(super) fn with_errors(
+        mut self,
+        own: &str,
+        mut errors: BTreeMap<ServiceName, String>,
+    ) -> Self {
+        for Service { name, instances } in &mut self.0 {
+            let is_it = |it: &&mut Instance<'_>| it.node_id == own && it.health == Health::Failing;
+            if let Some(instance) = instances.iter_mut().find(is_it) {
+                instance.error = errors.remove(name).map(|it| sanitize::text(&it).into_owned());
+            }
+        }
+        self
     }
 
     pub(super) fn all(&self) -> &[Service<'a>] {
@@ -86,6 +109,20 @@ impl Service<'_> {
         self.instances[0].health
     }
 
+    pub(super) fn is_down(&self) -> bool {
+        self.n_up() == 0
+    }
+
+    /// Returns whether the host of an instance is gone.
+    pub(super) fn has_unreachable(&self) -> bool {
+        self.instances.iter().any(|it| it.health == Health::Unreachable)
+    }
+
+    /// Returns the error of this node's check, if that fails.
+    pub(super) fn error(&self) -> Option<&str> {
+        self.instances.iter().find_map(|it| it.error.as_deref())
+    }
+
     pub(super) fn n_up(&self) -> usize {
         self.instances.iter().filter(|it| it.health == Health::Up).count()
     }
@@ -107,11 +144,12 @@ impl Service<'_> {
                 th scope="row" role="rowheader" { (mark(self.worst(), &html! { (self.name) })) }
                 td role="cell" { (self.n_up()) " of " (self.n_all()) }
                 td.marks role="cell" {
-                    @for Instance { node_id, host, port, health } in self.instances.iter().take(N_NAMED) {
+                    @for Instance { node_id, host, port, health, error } in self.instances.iter().take(N_NAMED) {
                         (mark(*health, &html! {
                             (rows::name_link(node_id, *host)) @if *port != 0 { ":" (port) }
                             @if *health != Health::Up { span aria-hidden="true" { " " (health.as_str()) } }
                         }))
+                        @if let Some(error) = error { " (" bdi { (error) } ")" }
                         " "
                     }
                     @if self.n_all() > N_NAMED { "and " (self.n_all() - N_NAMED) " more" }

@@ -169,7 +169,7 @@ fn services_are_counted_with_those_of_missing_hosts() {
         let cx = Context { extras: &extras, services, query: parse(query), ..context(&document) };
         part(&cx).into_string()
     };
-    assert!(health(&page("")).ends_with("(lost). 1 service degraded: ○ web 0/1 up."));
+    assert!(health(&page("")).ends_with("(lost). 1 service down: ○ web 0/1 up. "));
     assert!(!page("").contains("svc."));
     let html = page("view=services");
     assert!(html.contains(">0 of 1<") && html.contains(">id-cli forward 10080 web<"), "{html}");
@@ -300,4 +300,41 @@ fn details_show_all_addresses_and_tags_as_text() {
     assert!(html.contains(&format!("&lt;script&gt;{}", "x".repeat(500))), "{html}");
     assert!(gone.addrs.iter().all(|it| html.contains(&format!("<code>{it}</code>"))), "{html}");
     assert!(details::page(&cx, "00", &[]).into_string().contains("no such machine"));
+}
+
+/// Returns a private network of one live peer, and a gone one in `state` that has offered `web`.
+fn with_gone_host(state: &'static str) -> (Document, Extras) {
+    let (mut document, mut extras) = (crowd(1), samples::extras());
+    document.header.network.private = true;
+    let gone = &mut extras.absence.as_mut().unwrap().gone[0];
+    (gone.state, gone.name) = (state, Some("attic".to_owned()));
+    gone.tags =
+        [("svc.web", "up"), ("svc.web.port", "80")].map(|(k, v)| (k.into(), v.into())).into();
+    (document, extras)
+}
+
+#[test]
+fn service_whose_last_host_has_left_is_down() {
+    let (document, extras) = with_gone_host("left");
+    let services = &Services::of(&document, &extras);
+    let html = part(&Context { extras: &extras, services, ..context(&document) }).into_string();
+    assert_eq!(health(&html), "1 service down: ○ web 0/1 up. ");
+    assert!(html.contains("<title>✕"), "{html}");
+}
+
+#[test]
+fn cut_off_node_calls_nothing_down() {
+    let (document, extras) = with_gone_host("out_of_reach");
+    let (services, mut standing) =
+        (&Services::of(&document, &extras), standing("isolated").clone());
+    standing.advice = Some("run `id-cli doctor`".into());
+    let cx = Context { extras: &extras, services, standing: &standing, ..context(&document) };
+    let html = part(&cx).into_string();
+    assert_eq!(
+        health(&html),
+        "This node is isolated: &lt;a cause&gt;; run id-cli doctor. 1 machine out of reach: attic. \
+         1 service out of reach: ○ web 0/1 up. "
+    );
+    assert!(html.contains("<strong>This node is isolated:</strong>"), "{html}");
+    assert!(html.contains("<code>id-cli doctor</code>") && !html.contains("status gone"), "{html}");
 }

@@ -25,6 +25,7 @@ use super::{
     book::{Check, Found},
     listener::ip_of,
 };
+use crate::probe::{may_probe, responds_at};
 
 /// The header of `/livez` that names the node.
 pub(in crate::http) const ID_HEADER: &str = "id-node-id";
@@ -70,34 +71,53 @@ impl Prober {
         if let Some(addr) = search.best_of(announced.collect()).await {
             return Some(Found::Http(addr));
         }
-        let proven: Vec<_> = self.quic_ips(check).await.into_iter().map(at).collect();
+        let (ips, paths) = self.quic_ips(check).await;
+        let proven: Vec<_> = ips.into_iter().map(at).collect();
         if let Some(addr) = search.best_of(proven.clone()).await {
             return Some(Found::Http(addr));
         }
         let is_plausible =
             |addr: &SocketAddr| listener.covers(addr.ip()) && !search.foreign.contains(addr);
-        proven.into_iter().find(is_plausible).map(Found::Quic)
+        for addr in proven.into_iter().filter(is_plausible) {
+            if self.is_direct(check, addr.ip(), &paths).await {
+                return Some(Found::Quic(addr));
+            }
+        }
+        None
     }
 
-    /// Returns the IP addresses at which the peer is known to respond by QUIC.
-    async fn quic_ips(&self, Check { peer, listener, .. }: &Check) -> Vec<IpAddr> {
+    /// Returns whether `ip` is more than a router through which the nodes have punched a hole.
+    async fn is_direct(&self, check: &Check, ip: IpAddr, paths: &[SocketAddr]) -> bool {
+        // A peer behind NAT announces an inner address, and that before its router's.
+        let inner = check.listener.announced.iter().find(|it| !AddressPolicy::is_global(**it));
+        let is_first = check.listener.announced.first() == Some(&ip);
+        if check.peer == self.endpoint.id() || inner.is_none_or(|it| is_first && *it == ip) {
+            return true;
+        }
+        let Some(path) = paths.iter().find(|it| it.ip().to_canonical() == ip) else { return false };
+        timeout(TIMEOUT, responds_at(&self.endpoint, check.peer, *path)).await == Ok(true)
+    }
+
+    /// Returns the IP addresses at which the peer is known to respond by QUIC, and the current paths.
+    async fn quic_ips(
+        &self,
+        Check { peer, listener, .. }: &Check,
+    ) -> (Vec<IpAddr>, Vec<SocketAddr>) {
         if *peer == self.endpoint.id() {
             let bound = self.endpoint.addr();
             let own = listener.candidates().chain(bound.addrs.iter().filter_map(ip_of));
-            return own.filter(|ip| !ip.is_loopback()).collect();
+            return (own.filter(|ip| !ip.is_loopback()).collect(), Vec::new());
         }
         let client = Client::new(self.endpoint.clone()).with_timeout(TIMEOUT);
         let paths = client.connect((*peer).into()).await.map(|it| it.paths()).unwrap_or_default();
         let place = self.places.get(peer).filter(|ip| listener.announced.contains(ip));
-        paths.iter().filter_map(ip_of).chain(place.copied()).collect()
+        let socket = |path: &TransportAddr| match path {
+            TransportAddr::Ip(addr) => Some(*addr),
+            _ => None,
+        };
+        let ips = paths.iter().filter_map(ip_of).chain(place.copied());
+        (ips.collect(), paths.iter().filter_map(socket).collect())
     }
-}
-
-/// Returns whether an announced address may be probed. Clouds serve credentials at a link-local
-/// one.
-pub(crate) fn may_probe(policy: &AddressPolicy, addr: SocketAddr) -> bool {
-    let is_link_local = matches!(addr.ip().to_canonical(), IpAddr::V4(ip) if ip.is_link_local());
-    !is_link_local && policy.allows(&TransportAddr::Ip(addr))
 }
 
 /// The addresses tried for one peer.

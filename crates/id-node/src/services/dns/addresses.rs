@@ -13,7 +13,6 @@ use std::{
 
 use futures::future::join_all;
 use id_client::AddressPolicy;
-use id_discovery::daemon::responds_at;
 use id_proto::iroh_base::{PublicKey, TransportAddr};
 use tokio::{
     sync::{Semaphore, SetOnce},
@@ -21,12 +20,10 @@ use tokio::{
 };
 
 use crate::{
-    http::may_probe,
+    probe::{PROBE_TIMEOUT, may_probe, responds_at},
     services::{Shared, directory::Directory, lock},
 };
 
-/// Timeout of a handshake. Origin: QUIC retransmits after one second.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long queries wait for the first probe of an address. Origin: below HAProxy's timeout of 1 s.
 const FIRST_WAIT: Duration = Duration::from_millis(800);
 /// The least and the most time between probes of a silent address. Origin: like `/targets`.

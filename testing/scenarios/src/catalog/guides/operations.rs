@@ -16,7 +16,7 @@ pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
     let [serve] = manual::HTTP.commands()?;
     cellar.run("id-node init office --no-start")?;
     let mut node = cellar.start_node(&serve)?;
-    let (mut victim, _db) = (cellar.invite(backup)?, cellar.invite(db)?);
+    let (mut victim, mut second) = (cellar.invite(backup)?, cellar.invite(db)?);
     for (name, status) in [("id-node", "200"), ("id-node.example.org", "200"), ("other", "421")] {
         let get = format!("curl --silent --head -H 'Host: {name}' http://{}:9479/peers", addr(1));
         db.expect(&get, 0, &["HTTP/", status])?;
@@ -38,11 +38,12 @@ pub(crate) fn monitoring(world: &mut World) -> Result<Finding> {
     cellar.eventually("cat syslog", &["backup is down"])?;
     cellar.expect(&job, 3, &["backup"])?;
 
-    // After a restart, the handler gets `missed` and reports the crash again.
+    // After a restart, the handler catches up. No peer is left that could confirm a crash.
     node.stop(Signal::SIGTERM)?;
-    cellar.run("rm syslog")?;
+    cellar.eventually("cat syslog", &["node has stopped"])?;
+    second.kill();
     let _node = cellar.start_node(&serve)?;
-    cellar.eventually("cat syslog", &["backup is down"])?;
+    cellar.eventually("cat syslog", &["db-1 is "])?;
     Ok(Finding::count(0))
 }
 

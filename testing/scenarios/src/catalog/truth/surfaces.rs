@@ -10,9 +10,10 @@ use anyhow::Result;
 use id_harness::{Program, poll};
 use id_testbed::swarm::REST;
 
-use super::{OBSERVER, read};
+use super::{DATABASE, OBSERVER, read};
 use crate::{
-    catalog::{PATIENCE, manual, roster::until},
+    catalog::{PATIENCE, manual, readme, roster::until},
+    network::addr,
     world::World,
 };
 
@@ -26,6 +27,7 @@ web() { curl -s "127.0.0.1:9479$1"; }
 N03='select(.name // "" | startswith("n03"))'
 DOCUMENT="[(.peers[] | $N03 | .ip + \" \" + .state), (.gone[]? | $N03 | .state),
   if .crawl.complete then \"complete\" else \"incomplete \" + .summary.standing end,
+  (select(.summary.isolated) | \"cut off\"),
   (.summary.selected // empty | \"\(.) selected\")] | join(\", \")"
 "#;
 
@@ -58,17 +60,24 @@ surfaces! {
     exit_code: Script("peers --tag role=db >/dev/null; echo $?"),
     service_filter: Script(r#"peers --tag svc.db=up | grep -q ^n03 && echo selected"#),
     hosts_script: Script("sh hosts.sh >hosts 2>/dev/null; code=$?; grep -q n03 hosts && echo listed,; echo exit $code"),
+    addresses: Script("sh addresses.sh 2>log; code=$?; grep -o 'id-cli forward' log; echo exit $code"),
+    wrong_user: Script(r#"ID_CLI_DATA_DIR=mistyped peers --timeout 1 --json; echo $?
+        unset ID_CLI_DATA_DIR XDG_DATA_HOME; export HOME=$PWD/other
+        sh addresses.sh 2>/dev/null; echo $?; id-cli peers --timeout 1 2>&1 | grep -o 'another user'"#),
+    members: Script(r#"id-cli members >members 2>/dev/null; code=$?
+        sed -En '/^$/q; s/^n03[^ ]* +[0-9a-f]+ +(([a-z]+ )+) .*/\1/p' members; echo exit $code"#),
     diff: Script("peers --json >today; id-cli diff yesterday today 2>&1 | grep -E '^[-+].*n03|^error' | cut -d' ' -f1"),
     watch: Script(r"sed -En 's/^[^ ]+ ([-+]) [^ ]+  n03[^ ]*/\1/p' watch | tail -1"),
     handler: Script(r"sed -En 's/^n03[^ ]*/n03/p' syslog"),
+    health: Script(r"sed -n 's/.* service db: //p' watch | tail -1; sed -n 's/^db on n03[^ ]* is //p' syslog | tail -1"),
     services: Script(r#"id-cli services --json >services 2>/dev/null; code=$?; jq -r '.services[].health + ","' services; echo exit $code"#),
     dns: Script(r"dig @127.0.0.1 -p 8600 db.service.office.internal | sed -En 's/.*status: ([A-Z]+).*/\1/p; s/^;; flags: qr( aa)?.*ANSWER: ([0-9]+).*/\1 \2/p'"),
     peers_json: Script(r#"web /peers.json | jq -r "$DOCUMENT""#),
     targets: Script(r#"web /targets | jq -r '.[].labels | select(.__meta_id_name | startswith("n03")).__meta_id_state'"#),
-    events: Script(r#"jq -r "$N03"' | select(.event != "changed") | .event + " " + .state' events | tail -1"#),
+    events: Script(r#"jq -r "$N03"' | select(.event != "changed" and .event != "service") | .event + " " + .state' events | tail -1"#),
     alerts: Function(Surfaces::alerts),
     page: Script(r#"web /peers | sed -E 's/.*id="health"//; s/id="summary".*//; s/<[^>]*>//g; s/n03-[0-9a-f]+/n03/' |
-        grep -oE 'All is well|This node is [a-z]+|n03 \([a-z ]+\)|[^ ]+ db [0-9/]+ up' | sed '$!s/$/;/'"#),
+        grep -oE 'All is well|This node is [a-z]+|n03 \([a-z ]+\)|services? (down|degraded|out of reach)|[^ ]+ db [0-9/]+ up' | sed '$!s/$/;/'"#),
     doctor: Script(r#"id-cli doctor --json 2>/dev/null | jq -r '.fault // "no fault"'"#),
     explain: Script(r#"id-cli explain "$(jq -r ".peers[] | $N03 | .node_id" yesterday)" --json 2>/dev/null | jq -r '.state // "unknown"'"#),
     library: Function(Surfaces::library),
@@ -84,11 +93,14 @@ pub(super) struct Surfaces {
 impl Surfaces {
     pub(super) fn watch(world: &World) -> Result<Self> {
         fs::write(world.file("hosts.sh"), HOSTS_SCRIPT)?;
+        let [addresses, _, _] = readme::commands("In a script")?;
+        fs::write(world.file("addresses.sh"), addresses)?;
         fs::write(world.file("on-event.sh"), manual::WATCH.recipe("#!/bin/sh")?)?;
         // Lost peers stay targets only at an address that the node has confirmed.
+        let is_behind_nat = world.network().addrs(DATABASE).0 != addr(DATABASE);
         until("the database is healthy", || {
-            let both = "web /targets | grep -q n03 && peers --tag svc.db=up | grep -c ^n03";
-            Ok(script(world, both)? == "1")
+            let is_target = is_behind_nat || script(world, "web /targets | grep -c n03")? == "1";
+            Ok(is_target && script(world, "peers --tag svc.db=up | grep -c ^n03")? == "1")
         })?;
         let logger = r#"mkdir bin; echo 'echo "$2" >>syslog' >bin/logger; chmod +x bin/logger; touch syslog"#;
         script(world, &format!("{logger}; peers --json >yesterday"))?;

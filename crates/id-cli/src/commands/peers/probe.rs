@@ -1,0 +1,135 @@
+//! `--probe`: finds the address at which other programs of this machine can connect to each peer.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+use id_client::{
+    AddressPolicy, StopReason,
+    id_proto::iroh_base::{EndpointAddr, PublicKey},
+    iroh::Endpoint,
+};
+use id_node::probe::{PROBE_TIMEOUT, may_probe, responds_at};
+use id_render::{Document, Extras, Peer};
+use tokio::time::timeout;
+
+use super::Search;
+use crate::{output::short_id, stderr};
+
+/// Maximum number of peers that are probed at once, and of addresses of each. Origin: each probe
+/// takes a socket, and macOS allows 256.
+const MAX_PEERS: usize = 48;
+const MAX_ADDRS: usize = 4;
+/// Maximum number of peers named in the warning. Origin: readability.
+const MAX_NAMED: usize = 5;
+
+impl Search<'_> {
+    /// Probes the selected peers for at most `time`, and returns the reason if it stops early.
+    pub(super) async fn probe(
+        &mut self,
+        document: &Document,
+        extras: &mut Extras,
+        (seeds, paths): (&[EndpointAddr], &BTreeMap<PublicKey, SocketAddr>),
+        time: Duration,
+    ) -> Option<StopReason> {
+        let (endpoint, settings) = (&self.endpoint, self.settings);
+        let mut policy = AddressPolicy::of_crawl(&settings.network, &endpoint.addr(), seeds);
+        if settings.is_local {
+            policy = seeds.iter().take(1).fold(policy, AddressPolicy::open);
+        }
+        let is_selected = |peer: &&Peer| settings.only.is_of(peer, extras);
+        let peers: Vec<_> = document.peers.iter().filter(is_selected).collect();
+        let probes = stream::iter(peers.iter().copied()).map(async |peer| {
+            let id = peer.node_id.parse().ok()?;
+            let addrs = candidates(peer, paths.get(&id), &policy);
+            Some((peer.node_id.clone(), first_responding(endpoint, id, addrs).await?))
+        });
+        let all = probes.buffer_unordered(MAX_PEERS).for_each(|found| {
+            found.into_iter().for_each(|(node_id, ip)| extras.set_direct_ip(node_id, ip));
+            async {}
+        });
+        let stopped_by = tokio::select! {
+            ended = timeout(time, all) => ended.err().map(|_| StopReason::Timeout),
+            () = self.interrupt.asked() => Some(StopReason::Interrupted),
+        };
+        if stopped_by.is_none() {
+            self.progress
+                .aside(|| warn(peers.into_iter().filter(|it| extras.direct_ip_of(it).is_none())));
+        }
+        stopped_by
+    }
+}
+
+/// Returns the addresses to probe, the best first. An inner address precedes an outer one, at
+/// which a router may forward only the node's port.
+fn candidates(peer: &Peer, path: Option<&SocketAddr>, policy: &AddressPolicy) -> Vec<SocketAddr> {
+    let announced: Vec<SocketAddr> =
+        peer.addrs.iter().flatten().filter_map(|addr| addr.parse().ok()).collect();
+    let carried = peer.dialled.iter().filter(|it| it.outcome == "carried");
+    let paths = carried.filter_map(|it| it.addr.parse().ok()).chain(path.copied());
+    // A public node announces no inner address. Any other that a peer omits is a router's.
+    let is_private = |addr: &SocketAddr| !AddressPolicy::is_global(addr.ip());
+    let has_inner = announced.iter().any(is_private);
+    let mut addrs = announced;
+    for addr in paths.filter(|addr| !has_inner && is_private(addr)) {
+        if !addrs.contains(&addr) {
+            addrs.push(addr);
+        }
+    }
+    addrs.retain(|addr| may_probe(policy, *addr));
+    addrs.sort_by_key(|addr| (addr.ip().is_loopback(), addr.is_ipv6(), !is_private(addr)));
+    addrs
+}
+
+async fn first_responding(
+    endpoint: &Endpoint,
+    peer: PublicKey,
+    addrs: Vec<SocketAddr>,
+) -> Option<IpAddr> {
+    let probe = async |addr: SocketAddr| {
+        let responds = timeout(PROBE_TIMEOUT, responds_at(endpoint, peer, addr)).await;
+        (responds == Ok(true)).then(|| addr.ip().to_canonical())
+    };
+    let results = stream::iter(addrs).map(probe).buffered(MAX_ADDRS);
+    results.filter_map(std::future::ready).next().await
+}
+
+fn warn<'a>(peers: impl Iterator<Item = &'a Peer>) {
+    let mut names: Vec<_> =
+        peers.map(|it| it.name.as_deref().unwrap_or(short_id(&it.node_id))).collect();
+    if names.is_empty() {
+        return;
+    }
+    names.sort_unstable();
+    let n_more = names.split_off(names.len().min(MAX_NAMED)).len();
+    let more = if n_more > 0 { format!(" and {n_more} more") } else { String::new() };
+    stderr::warning(&format!("no address leads from this machine to {}{more}", names.join(", ")));
+    stderr::hint("behind NAT, reach a service with `id-cli forward PORT SERVICE`");
+}
+
+#[cfg(test)]
+mod tests {
+    use id_client::id_proto::Network;
+
+    use super::*;
+
+    fn probed(announced: &[&str], path: &str) -> Vec<String> {
+        let addrs = Some(announced.iter().map(|ip| format!("{ip}:1")).collect());
+        let template = id_render::samples::complete().peers.remove(0);
+        let peer = Peer { addrs, dialled: Vec::new(), ..template };
+        let policy = AddressPolicy::new(&Network::derive("office", "secret").unwrap());
+        let addrs = candidates(&peer, Some(&format!("{path}:1").parse().unwrap()), &policy);
+        addrs.iter().map(|it| it.ip().to_string()).collect()
+    }
+
+    #[test]
+    fn inner_addresses_come_first_and_forbidden_ones_never() {
+        let announced = ["8.8.8.8", "[fd00::2]", "10.0.0.2", "169.254.169.254", "127.0.0.1"];
+        assert_eq!(probed(&announced, "8.8.8.8"), ["10.0.0.2", "8.8.8.8", "fd00::2"]);
+        assert_eq!(probed(&["10.0.0.2"], "192.168.1.9"), ["10.0.0.2"], "that is its router");
+        assert_eq!(probed(&["8.8.8.8"], "10.0.0.2"), ["10.0.0.2", "8.8.8.8"]);
+    }
+}
