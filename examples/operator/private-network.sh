@@ -47,7 +47,7 @@ start() { # NAME
 }
 
 # Points id-cli at the network and at the first node.
-export ID_CLI_TOPIC=office ID_CLI_TOPIC_SECRET_FILE=$PWD/secret ID_CLI_DATA_DIR=$PWD/cellar/data
+export ID_CLI_LOCAL=true ID_CLI_TOPIC=office ID_CLI_TOPIC_SECRET_FILE=$PWD/secret ID_CLI_DATA_DIR=$PWD/cellar/data
 
 # Retries a command for up to 20 seconds.
 soon() {

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use self::{
     departures::Departures,
-    events::{Events, Missed, Notice, http_addr},
+    events::{Events, Notice, http_addr},
     rounds::{Rounds, Tally},
     schedule::MAX_NAMED,
 };
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: &WatchArgs, ctx: &CommandContext) -> Result<Exit> 
     let data_dir = &args.network.data_dir;
     let has_events = settings.is_local && http_addr(data_dir.as_deref()).is_ok();
     let watch = Watch {
-        events: has_events.then(|| Events::follow(data_dir.clone(), Missed::Report)),
+        events: has_events.then(|| Events::follow(data_dir.clone())),
         is_disconnected: false,
         printer: Printer::start(settings.json, &header)?,
         rounds: Rounds::new(settings.every, seeds),
@@ -114,6 +114,11 @@ impl Watch<'_> {
     async fn run(mut self, header: &Header) -> Result<Exit> {
         if !self.await_join().await {
             return Ok(Exit::Interrupted);
+        }
+        // No change may fall between the first round and the first event.
+        tokio::select! {
+            notice = next_notice(&mut self.events) => notice.map_or(Ok(()), |it| self.on_notice(it))?,
+            () = self.interrupt.asked() => return Ok(Exit::Interrupted),
         }
         for number in 1.. {
             self.reload_secrets();

@@ -256,6 +256,9 @@ const SITUATIONS: &[Situation] = &[
             })?;
             ensure!(script(world, "sh addresses.sh 2>/dev/null; echo $?")? == "5");
             crash(world)?;
+            until("the crash is past, and causes no more events", || {
+                Ok(world.document(1, &["explain", "n03"])?["state"] == "lost")
+            })?;
             world.start(OBSERVER, &[])
         },
         // curl does not reconnect.

@@ -43,19 +43,11 @@ const MAX_LISTING_LEN: usize = 128 << 20;
 /// twice the time for which a starting node searches.
 const MAX_CATCH_UPS: u32 = 30;
 
-/// What follows a `missed` event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Missed {
-    /// Nothing: the subscriber catches up by itself.
-    Report,
-    /// The events that lead to the node's current list.
-    CatchUp,
-}
-
 /// An event, or a change of the connection to the node.
 #[derive(Debug)]
 pub(super) enum Notice {
-    /// Events arrive from now on. After a restart of the node, the first is `missed`.
+    /// Events arrive from now on. After a restart of the node, the first is `missed`, and those
+    /// that lead to its current list follow.
     Connected,
     /// An event, as received and as parsed.
     Event(Vec<u8>, Value),
@@ -71,13 +63,12 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn follow(data_dir: Option<PathBuf>, missed: Missed) -> Self {
+    pub(super) fn follow(data_dir: Option<PathBuf>) -> Self {
         // The node keeps the events for a reader that is behind.
         let (sender, notices) = mpsc::channel(1);
         let follower = Follower {
             data_dir,
             sender,
-            missed,
             last: String::new(),
             is_connected: None,
             told: None,
@@ -110,7 +101,6 @@ pub(super) fn http_addr(data_dir: Option<&Path>) -> Result<SocketAddr> {
 struct Follower {
     data_dir: Option<PathBuf>,
     sender: mpsc::Sender<Notice>,
-    missed: Missed,
     /// The id of the last event.
     last: String,
     /// The state that was last reported.
@@ -138,7 +128,7 @@ impl Follower {
     async fn read(&mut self) -> Result<()> {
         let http = http_addr(self.data_dir.as_deref())?;
         let (mut body, _connection) = get(http, &format!("/events?after={}", self.last)).await?;
-        if self.missed == Missed::CatchUp && self.told.is_none() {
+        if self.told.is_none() {
             // A failure must not keep events from the handler, which still gets `missed`.
             self.told = listing(http).await.ok().map(|it| Told::of(&it));
         }

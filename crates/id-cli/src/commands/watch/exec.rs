@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
 use super::{
-    events::{Events, Missed, Notice, http_addr},
+    events::{Events, Notice, http_addr},
     process_group::Group,
 };
 use crate::{
@@ -33,7 +33,7 @@ pub(super) async fn run(command: &str, args: &WatchArgs, ctx: &CommandContext) -
     let mut interrupt = ctx.interrupts.listen()?;
     // A node that is down at the start is an error; later it is assumed to be restarting.
     http_addr(args.network.data_dir.as_deref())?;
-    let mut events = Events::follow(args.network.data_dir.clone(), Missed::CatchUp);
+    let mut events = Events::follow(args.network.data_dir.clone());
     let mut handler = Handler { command, json: args.json, has_warned: false };
     let following = async {
         loop {

@@ -85,7 +85,8 @@ impl Rounds {
         (document, extras): (&Document, &Extras),
         reached: Reached,
     ) -> Vec<News> {
-        let is_cut_short = report.stopped_by == Some(StopReason::Timeout);
+        // The document also says so if the node is still joining after a restart.
+        let is_cut_short = document.crawl.stopped_by == Some(StopReason::Timeout.as_str());
         let (failures, extent) = match (reached, is_cut_short) {
             (Reached::NoNode, _) => (Failures::Inconclusive, None),
             (Reached::SomeNode, true) => (Failures::Inconclusive, Some(Extent::CutShort)),
