@@ -7,7 +7,7 @@ use id_proto::{
     SecretChange, SignedKeyring, SyncRequest,
     iroh_base::PublicKey,
     limits::{MAX_KEYRING_LEN, MAX_ROSTER_LEN},
-    roster::{RosterChange, SignedRecord, SyncReader, SyncResponse},
+    roster::{RecordHash, RosterChange, SignedRecord, SyncReader, SyncResponse},
 };
 
 use crate::{
@@ -65,7 +65,17 @@ impl Session {
         &self,
         request: SyncRequest,
     ) -> impl Future<Output = Result<SyncResponse, AskError>> + Send + 'static + use<> {
-        self.clone().request_sync(RpcRequest::Sync(request))
+        self.clone().request_sync(RpcRequest::Sync(request), |_| false)
+    }
+
+    /// Makes the request of [`Self::sync_roster`], and omits the records that the caller `has`. Their
+    /// signatures are not verified again.
+    pub fn sync_new_records<F: Fn(&RecordHash) -> bool + Send + 'static>(
+        &self,
+        request: SyncRequest,
+        has: F,
+    ) -> impl Future<Output = Result<SyncResponse, AskError>> + Send + 'static + use<F> {
+        self.clone().request_sync(RpcRequest::Sync(request), has)
     }
 
     /// Submits the caller's [`Join`](id_proto::roster::RecordAction::Join) record, and returns the
@@ -78,7 +88,7 @@ impl Session {
         record: &SignedRecord,
     ) -> impl Future<Output = Result<SyncResponse, AskError>> + Send + 'static + use<> {
         let request = JoinRequest { proof: None, record: record.bytes().to_vec().into() };
-        self.clone().request_sync(RpcRequest::Join(request))
+        self.clone().request_sync(RpcRequest::Join(request), |_| false)
     }
 
     /// Changes the roster of the peer's network.
@@ -90,15 +100,19 @@ impl Session {
         change: &RosterChange,
     ) -> impl Future<Output = Result<SyncResponse, AskError>> + Send + 'static + use<> {
         let request = ChangeRosterRequest { proof: None, change: change.encode().into() };
-        self.clone().request_sync(RpcRequest::ChangeRoster(request))
+        self.clone().request_sync(RpcRequest::ChangeRoster(request), |_| false)
     }
 
-    async fn request_sync(self, request: RpcRequest) -> Result<SyncResponse, AskError> {
+    async fn request_sync(
+        self,
+        request: RpcRequest,
+        has: impl Fn(&RecordHash) -> bool,
+    ) -> Result<SyncResponse, AskError> {
         let response = self.with_deadline(self.send_request(request)).await?;
         let mut pages = Pages::<_, PeersPage>::new(response, MAX_SYNC_ITEMS);
         let mut reader = SyncReader::default();
         while let Some(page) = self.with_deadline(pages.next()).await? {
-            page.items().try_for_each(|item| reader.push(item?))?;
+            page.items().try_for_each(|item| reader.push_new(item?, &has))?;
         }
         Ok(reader.finish()?)
     }

@@ -142,6 +142,10 @@ impl Roster {
         self.0.records.values()
     }
 
+    pub(crate) fn contains(&self, hash: &RecordHash) -> bool {
+        self.0.records.contains_key(hash)
+    }
+
     /// Returns the size of all records, in bytes.
     pub fn size(&self) -> usize {
         self.records().map(|it| it.bytes().len()).sum()

@@ -317,7 +317,12 @@ impl SignedRecord {
     }
 
     fn new(bytes: &[u8], record: Record) -> Self {
-        Self(Arc::new(Inner { bytes: bytes.into(), hash: blake3::hash(bytes).into(), record }))
+        Self(Arc::new(Inner { bytes: bytes.into(), hash: Self::hash_of(bytes), record }))
+    }
+
+    /// Returns the hash of an encoded record, without decoding it.
+    pub fn hash_of(bytes: &[u8]) -> RecordHash {
+        blake3::hash(bytes).into()
     }
 
     /// Returns the original bytes: signature and body.

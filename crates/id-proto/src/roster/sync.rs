@@ -183,17 +183,31 @@ impl SyncReader {
 
     /// Decodes the next item. Items and records of later releases are skipped.
     pub fn push(&mut self, item: &[u8]) -> Result<(), DecodeError> {
+        self.push_new(item, |_| false)
+    }
+
+    /// Decodes the next item like [`Self::push`], but drops a record unverified if the caller
+    /// `has` its hash.
+    pub fn push_new(
+        &mut self,
+        item: &[u8],
+        has: impl Fn(&RecordHash) -> bool,
+    ) -> Result<(), DecodeError> {
         self.len += item.len();
         if self.len > Self::MAX_LEN {
             return Err(DecodeError::TooLong { len: self.len, max: Self::MAX_LEN });
         }
-        match self.push_known(item) {
+        match self.push_known(item, has) {
             Err(DecodeError::UnknownVersion { .. }) => Ok(()),
             result => result,
         }
     }
 
-    fn push_known(&mut self, item: &[u8]) -> Result<(), DecodeError> {
+    fn push_known(
+        &mut self,
+        item: &[u8],
+        has: impl Fn(&RecordHash) -> bool,
+    ) -> Result<(), DecodeError> {
         let out_of_bounds = |field| DecodeError::OutOfBounds { field };
         match (wire::decode(item, MAX_RESPONSE_LEN, 3)?, &mut self.response) {
             (SyncItem::Header { summary, operators, unfinished }, None) => {
@@ -207,7 +221,9 @@ impl SyncReader {
             }
             (SyncItem::Record(bytes), Some(response)) => {
                 let roster = response.summary.roster.ok_or(out_of_bounds("roster"))?;
-                response.records.push(SignedRecord::decode(roster, bytes)?);
+                if !has(&SignedRecord::hash_of(bytes)) {
+                    response.records.push(SignedRecord::decode(roster, bytes)?);
+                }
             }
             (SyncItem::Keyring { chunk, is_last }, Some(response)) => {
                 let is_full = response.keyrings.len() == MAX_SYNC_KEYRINGS;
@@ -251,6 +267,26 @@ mod tests {
             assert!(BucketDigests::new(&more).differing(&more).is_empty());
             assert_eq!(BucketDigests::default().differing(&more).len(), more.len());
         }
+    }
+
+    #[test]
+    fn reader_verifies_only_new_records() {
+        let key = iroh_base::SecretKey::from_bytes(&[1; 32]);
+        let sign = |roster| {
+            let action = crate::roster::RecordAction::AddOperator { node: key.public() };
+            SignedRecord::sign(RosterId([roster; 32]), action, 1, &key).unwrap()
+        };
+        let (valid, foreign) = (sign(7), sign(8));
+        let summary = Summary { roster: Some(RosterId([7; 32])), ..Summary::default() };
+        let records = vec![valid.clone(), foreign.clone()];
+        let response = SyncResponse { summary, records, ..SyncResponse::default() };
+        let read = |known: &SignedRecord| {
+            let mut reader = SyncReader::default();
+            response.items().try_for_each(|it| reader.push_new(&it, |it| *it == known.hash()))?;
+            reader.finish().map(|it| it.records)
+        };
+        assert_eq!(read(&foreign), Ok(vec![valid.clone()]));
+        assert!(read(&valid).is_err());
     }
 
     #[test]

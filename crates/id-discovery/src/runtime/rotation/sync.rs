@@ -14,6 +14,7 @@ use tokio::{task::JoinSet, time::timeout};
 use super::task::Parts;
 use crate::core::{
     KeyringHint, Role,
+    roster::Roster,
     rotation::Syncer,
     sync_queue::{SyncJob, SyncKind},
 };
@@ -110,14 +111,15 @@ impl SyncDriver {
         let roster = secrets.roster().filter(|_| job.kind == SyncKind::Pull).cloned();
         drop(secrets);
         let (key, now) = (self.parts.host.endpoint.secret_key().clone(), self.parts.unix());
-        let renewal = move || roster?.renewal(&key, now);
+        let own = roster.clone();
+        let renewal = move || own?.renewal(&key, now);
         let view = self.parts.handle.view.borrow().clone();
         if let Some(entry) = view.entry(&job.peer.id).or_else(|| view.gone_entry(&job.peer.id)) {
             let announced = entry.announcement.endpoint_addr();
             job.peer.addrs.extend(self.parts.policy(&wanted.used).select(announced).addrs);
         }
         let client = Client::new(self.parts.host.endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
-        self.in_flight.spawn(perform(client, job, request, renewal, fallback));
+        self.in_flight.spawn(perform(client, job, request, roster, renewal, fallback));
     }
 }
 
@@ -127,12 +129,14 @@ async fn perform(
     client: Client,
     job: SyncJob,
     request: SyncRequest,
+    roster: Option<Roster>,
     renewal: impl FnOnce() -> Option<SignedRecord>,
     fallback: Option<(Vec<Network>, u64)>,
 ) -> Outcome {
     let result = async {
         let session = client.connect(job.peer.clone()).await?;
-        match session.sync_roster(request).await {
+        let has = move |hash: &_| roster.as_ref().is_some_and(|it| it.contains(hash));
+        match session.sync_new_records(request, has).await {
             // The lease has lapsed in the peer's roster, and the secret has changed since.
             Err(error) if error.kind == FailKind::NotMember => {
                 session.join_roster(&renewal().ok_or(error)?).await
