@@ -292,9 +292,15 @@ impl Secrets {
         self.is_unsaved
     }
 
-    /// Records whether the state is on disk.
-    pub(crate) fn set_saved(&mut self, is_saved: bool) {
-        (self.is_unsaved, self.has_save_failed) = (!is_saved, !is_saved);
+    /// Records that a copy of the state is being written.
+    pub(crate) fn begin_save(&mut self) {
+        self.is_unsaved = false;
+    }
+
+    /// Records whether that copy is on disk.
+    pub(crate) fn end_save(&mut self, is_saved: bool) {
+        self.is_unsaved |= !is_saved;
+        self.has_save_failed = !is_saved;
     }
 
     /// Has the state saved again.

@@ -127,6 +127,8 @@ pub(crate) struct Actor {
     pub(crate) data_dir: Option<Arc<DataDir>>,
     pub(crate) published_at: Duration,
     pub(crate) save_at: Duration,
+    /// The save of the peers that is being written, if any.
+    pub(crate) saves: JoinSet<()>,
     /// The sequence number to reserve on disk before the next broadcast.
     pub(crate) unreserved: Option<u64>,
     pub(crate) tasks: JoinSet<Outcome>,
@@ -197,6 +199,7 @@ impl Actor {
                 Some(found) = sources.found.recv() => self.step(found),
                 Some(ended) = self.tasks.join_next() => self.on_task_ended(ended),
                 Some(Ok(import)) = self.imports.join_next() => self.finish_import(import),
+                Some(_) = self.saves.join_next() => {}
                 Some(addr) = addrs.next() => self.on_addr(&addr),
                 () = sleep_until(deadline) => self.step(Event::Tick),
             }
@@ -209,7 +212,7 @@ impl Actor {
         let publish_view =
             (self.members().news() != News::Nothing).then_some(self.published_at + self.view_gap());
         let next = self.core.next_deadline();
-        let save = self.data_dir.is_some().then_some(self.save_at);
+        let save = (self.data_dir.is_some() && self.saves.is_empty()).then_some(self.save_at);
         [publish_view, save].into_iter().flatten().fold(next, Duration::min)
     }
 
@@ -264,7 +267,7 @@ impl Actor {
 
     /// Closes connections first, so that no message of a denied peer is processed afterwards.
     async fn set_access(&mut self, list: Arc<AccessList>) {
-        // Every reload sets the lists, and should not wait for the disk if they are the same.
+        // Every reload sets the lists, and should write nothing if they are the same.
         if list != self.context.access.list() {
             self.save_at = Duration::ZERO;
         }
@@ -434,8 +437,10 @@ impl Actor {
         self.tasks.shutdown().await;
         self.imports.shutdown().await;
         self.publish_view(self.context.clock.now().mono);
+        self.saves.join_next().await;
         self.save_at = Duration::ZERO;
         self.write_due().await;
+        self.saves.join_next().await;
         self.step(Event::Leaving);
         self.write_due().await;
         if let Some(mut topic) = self.topic.take() {

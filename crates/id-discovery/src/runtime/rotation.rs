@@ -7,7 +7,7 @@
 //! 1. [`sync`] fetches it, with the roster's records, from a peer that has sent a notice or
 //!    announces a newer version.
 //! 2. [`crate::core::keyring`] validates it, and decides which callers may fetch it.
-//! 3. The [`task`] saves it by [`storage`], and applies its revocations.
+//! 3. The [`task`] saves it by the [`saver`], and applies its revocations.
 //! 4. [`switch`] joins and leaves networks: an old one only once the new one is joined.
 //! 5. [`merged_view`] combines the views and events of all networks.
 //!
@@ -17,6 +17,7 @@
 pub mod enrolment;
 mod merged_view;
 mod reader;
+mod saver;
 mod settings;
 mod standing_log;
 mod start;

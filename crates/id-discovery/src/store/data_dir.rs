@@ -94,6 +94,8 @@ pub use crate::core::keyring::history::SecretHistory;
 pub struct DataDir {
     path: PathBuf,
     peer_cache: Mutex<PeerCache>,
+    /// Orders the writes of the cache. Its own lock is never held during one: the runtime takes it.
+    peer_writes: Mutex<()>,
     /// The highest sequence number reserved in this run.
     reserved_seq: Mutex<u64>,
     /// Whether a running network stores its secrets here.
@@ -138,6 +140,7 @@ impl DataDir {
         Ok(Self {
             path,
             peer_cache: Mutex::default(),
+            peer_writes: Mutex::default(),
             reserved_seq: Mutex::default(),
             has_secrets_owner: AtomicBool::new(false),
             _lock: lock,

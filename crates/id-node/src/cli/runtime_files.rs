@@ -1,12 +1,12 @@
 //! The files by which local programs find the running node.
 
-use std::{io::ErrorKind, net::SocketAddr, time::Duration};
+use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
 
 use id_node::{
     Node,
     data_dir::{DataDir, DataDirError, RuntimeFile},
 };
-use tokio::time::sleep;
+use tokio::{task::spawn_blocking, time::sleep};
 use tracing::warn;
 
 use super::{
@@ -21,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The writer of `node.json` and `settings.json`.
 pub(crate) struct RuntimeFiles<'a> {
-    dir: &'a DataDir,
+    dir: &'a Arc<DataDir>,
     http: Option<SocketAddr>,
     /// The settings, until they are written.
     settings: Option<String>,
@@ -31,14 +31,14 @@ pub(crate) struct RuntimeFiles<'a> {
 impl<'a> RuntimeFiles<'a> {
     /// Writes the files. A full disk is no error, since the node can serve its network without them.
     pub(crate) fn create(
-        dir: &'a DataDir,
+        dir: &'a Arc<DataDir>,
         node: &Node,
         http: Option<SocketAddr>,
         settings: &Settings,
     ) -> Result<Self, DataDirError> {
         let settings = Some(Report::to_record(settings, Outcome::default()));
         let mut files = Self { dir, http, settings, is_written: false };
-        match files.write(node) {
+        match files.writing(node)().inspect(|()| files.on_written()) {
             Err(DataDirError::Io { why, .. })
                 if matches!(why.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
             {
@@ -58,15 +58,18 @@ impl<'a> RuntimeFiles<'a> {
                 changed = changes.next() => if changed.is_none() { return },
                 () = sleep(RETRY_DELAY), if !was_written => {}
             }
-            if let Err(error) = self.write(node)
-                && was_written
-            {
-                warn!(%error, "can't update node.json: local clients still see the previous network");
+            match spawn_blocking(self.writing(node)).await {
+                Ok(Ok(())) => self.on_written(),
+                Ok(Err(error)) if was_written => {
+                    warn!(%error, "can't update node.json: local clients still see the previous network");
+                }
+                _ => {}
             }
         }
     }
 
-    fn write(&mut self, node: &Node) -> Result<(), DataDirError> {
+    /// Returns the blocking work that writes the files.
+    fn writing(&mut self, node: &Node) -> impl FnOnce() -> Result<(), DataDirError> + use<> {
         let network = &node.networks()[0];
         let runtime = RuntimeFile {
             node_id: node.id(),
@@ -76,13 +79,17 @@ impl<'a> RuntimeFiles<'a> {
             network_tag: network.tag().to_string(),
             http: self.http.map(local_addr),
         };
-        publish(&runtime);
         self.is_written = false;
-        self.settings.iter().try_for_each(|json| self.dir.write_settings(json))?;
-        self.settings = None;
-        self.dir.write_runtime_file(&runtime)?;
-        self.is_written = true;
-        Ok(())
+        let (dir, settings) = (self.dir.clone(), self.settings.clone());
+        move || {
+            publish(&runtime);
+            settings.iter().try_for_each(|json| dir.write_settings(json))?;
+            dir.write_runtime_file(&runtime)
+        }
+    }
+
+    fn on_written(&mut self) {
+        (self.settings, self.is_written) = (None, true);
     }
 }
 

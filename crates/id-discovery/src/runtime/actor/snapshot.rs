@@ -73,7 +73,7 @@ impl Actor {
     }
 
     /// Writes what is due to the data directory. A slow disk must not delay acknowledgements, so
-    /// this runs on another thread.
+    /// this runs on another thread. It waits only for the sequence numbers.
     pub(super) async fn write_due(&mut self) {
         if let Some(seq) = self.unreserved.take()
             && let Some(dir) = self.data_dir.clone()
@@ -82,10 +82,10 @@ impl Actor {
             warn!(%error, "cannot reserve sequence numbers: if the clock steps back, peers may ignore this node after a restart");
         }
         let now = self.context.clock.now().mono;
-        if now >= self.save_at {
+        if now >= self.save_at && self.saves.is_empty() {
             self.save_at = now + SAVE_INTERVAL;
             if let Some(save) = self.saving() {
-                let _ = spawn_blocking(save).await;
+                self.saves.spawn_blocking(save);
             }
         }
     }

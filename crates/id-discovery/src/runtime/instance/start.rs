@@ -188,6 +188,7 @@ impl Instance {
             pending_events: Vec::new(),
             data_dir: config.data_dir,
             published_at: clock.now().mono,
+            saves: JoinSet::new(),
             unreserved: None,
             save_at: clock.now().mono + FIRST_SAVE,
             tasks: JoinSet::new(),

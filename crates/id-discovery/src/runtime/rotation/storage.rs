@@ -1,9 +1,8 @@
-//! Loads and saves a node's secrets and roster, and retries failed writes.
+//! Loads and saves a node's secrets and roster.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_proto::{Network, iroh_base::PublicKey, roster::Digest};
-use tracing::{info, warn};
 
 use crate::{
     core::{
@@ -12,9 +11,6 @@ use crate::{
     },
     store::data_dir::{DataDir, DataDirError, KeptKeyring},
 };
-
-/// Delay before retrying a failed write. Origin: a guess; a write to a full disk fails at once.
-const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Returns the state of the previous run, and its `keyring` file. `now` is the Unix time.
 pub(super) fn load(dir: &DataDir, now: Duration) -> (PersistedSecrets, KeptKeyring) {
@@ -73,8 +69,6 @@ pub(super) struct Storage {
     dir: Option<Arc<DataDir>>,
     roster: Option<Digest>,
     kept: KeptKeyring,
-    /// The time to retry a failed write.
-    pub(super) retry_at: Option<Duration>,
 }
 
 impl Storage {
@@ -83,28 +77,19 @@ impl Storage {
         roster: Option<&Roster>,
         kept: KeptKeyring,
     ) -> Self {
-        Self { dir, roster: roster.map(Roster::digest), kept, retry_at: None }
+        Self { dir, roster: roster.map(Roster::digest), kept }
     }
 
-    /// Saves the state, and returns whether that succeeded. Otherwise schedules another attempt.
-    pub(super) fn save(&mut self, snapshot: &Snapshot, now: Duration) -> bool {
+    /// Writes the state, and marks the directory if a revocation is missing from it afterwards.
+    pub(super) fn save(&mut self, snapshot: &Snapshot) -> Result<(), DataDirError> {
         let result = self.write(snapshot);
-        let had_failed = self.retry_at.is_some();
-        self.retry_at = result.is_err().then_some(now + RETRY_DELAY);
-        match result {
-            Ok(()) if had_failed => info!(event = "secrets_saved", "saved the secrets"),
-            Err(error) if !had_failed => {
-                warn!(event = "secrets_unsaved", %error, "cannot save the secrets; retrying");
-            }
-            _ => {}
-        }
         let excluded = |kept: &KeptKeyring| kept.keyring.as_ref().map(|it| it.excluded.clone());
         let [saved, known] =
             [&self.kept, &snapshot.kept].map(|it| excluded(it).unwrap_or_default());
         if let Some(dir) = self.dir.as_ref().filter(|_| !known.is_subset(&saved)) {
             dir.mark_behind(&self.kept);
         }
-        self.retry_at.is_none()
+        result
     }
 
     /// Writes the roster first: a node must not hold a secret without the revocations before it.

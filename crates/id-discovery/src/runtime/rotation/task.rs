@@ -10,13 +10,14 @@ use id_proto::{
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::sleep_until,
+    time::{sleep_until, timeout},
 };
 use tracing::{info, warn};
 
 use super::{
     SecretSettings, fresh_secret,
     merged_view::Networks,
+    saver::{Response, Saver},
     settings::Settings,
     standing_log::StandingLog,
     storage::{Snapshot, Storage},
@@ -40,6 +41,9 @@ use crate::{
 /// the clock be set, or the machine suspended.
 const MIN_WAIT: Duration = Duration::from_millis(100);
 const MAX_WAIT: Duration = Duration::from_secs(60);
+/// How long a switch of networks waits for the disk. Origin: a guess, far below the time for which
+/// the other members wait.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request to the task.
 #[derive(Debug)]
@@ -78,7 +82,7 @@ pub(super) struct RotationTask {
     parts: Parts,
     switch: SwitchDriver,
     syncer: SyncDriver,
-    storage: Storage,
+    saver: Saver,
     keys: SigningKeys,
     settings: SecretSettings,
     /// The operators that inviters have named.
@@ -136,7 +140,7 @@ impl RotationTask {
             syncer: SyncDriver::new(parts.clone()),
             applied: Applied::of(&parts.handle),
             parts,
-            storage,
+            saver: Saver::new(storage),
             keys,
             settings,
             kept_trust,
@@ -157,11 +161,12 @@ impl RotationTask {
         self.syncer.restart().await;
         self.switch.follow(None, false).await;
         self.commit(None).await;
+        let clock = self.parts.host.clock;
         loop {
             self.forget_expired().await;
             self.log_standing();
             let due = self.due();
-            let at = self.parts.host.clock.instant(due.unwrap_or_default());
+            let at = clock.instant(due.unwrap_or_default());
             tokio::select! {
                 request = requests.recv() => match request {
                     Some(Request::Stop) | None => break,
@@ -170,10 +175,8 @@ impl RotationTask {
                         let _ = done.send(());
                     }
                 },
-                Some((change, done)) = changes.recv() => {
-                    // An error means that the caller has disconnected.
-                    let _ = done.send(self.on_change(change).await);
-                }
+                Some(request) = changes.recv(), if self.saver.has_room() => self.on_request(request).await,
+                Some(is_saved) = self.saver.finish(|| clock.now().mono) => self.on_saved(is_saved),
                 Some(hint) = hints.recv() => self.syncer.on_hint(hint),
                 Some(ended) = self.syncer.in_flight.join_next() => if let Ok(outcome) = ended {
                     self.on_outcome(outcome).await;
@@ -187,9 +190,7 @@ impl RotationTask {
             }
             self.run_due().await;
         }
-        if self.storage.retry_at.is_some() {
-            self.save();
-        }
+        self.flush().await;
         // These tasks hold the data directory.
         self.syncer.in_flight.shutdown().await;
         self.switch.leaving.shutdown().await;
@@ -221,7 +222,7 @@ impl RotationTask {
         let own = self.parts.handle.lock().next_due(now.unix);
         let own = own.into_iter().chain(self.lease_end).min();
         let own = own.map(|at| now.mono + at.saturating_sub(now.unix).clamp(MIN_WAIT, MAX_WAIT));
-        [own, self.standing.due, self.syncer.due(), self.switch.due(), self.storage.retry_at]
+        [own, self.standing.due, self.syncer.due(), self.switch.due(), self.saver.due()]
             .into_iter()
             .flatten()
             .min()
@@ -239,9 +240,8 @@ impl RotationTask {
 
     async fn run_due(&mut self) {
         self.settle_due().await;
-        let now = self.parts.now();
-        if self.storage.retry_at.is_some_and(|at| now.mono >= at) {
-            self.save();
+        if self.saver.due().is_some_and(|at| self.parts.now().mono >= at) {
+            self.start_save();
         }
         self.syncer.run_due().await;
         self.switch.run_due().await;
@@ -263,7 +263,7 @@ impl RotationTask {
         if self.settings.inviters.contains(&peer.id) && self.kept_trust.is_empty() {
             self.kept_trust = response.operators.iter().copied().take(MAX_TRUSTED).collect();
             self.trust();
-            self.save();
+            self.saver.request();
         }
         let offered = response.keyrings.first().map(|it| (it.operator, it.version));
         let theirs = response.summary.roster;
@@ -321,10 +321,23 @@ impl RotationTask {
         self.warned_of.len() < MAX_TRUSTED && self.warned_of.insert(of)
     }
 
+    /// Makes a change, and responds once it is saved.
+    async fn on_request(&mut self, (change, to): ChangeRequest) {
+        let if_unsaved = match change {
+            // After a crash, the node would hold the secret without being a member.
+            SecretsChange::Join(..) => Err(Refusal::Unsaved),
+            _ => Ok(()),
+        };
+        match self.on_change(change).await {
+            Ok(()) => self.saver.respond_after(Response { to, if_unsaved }),
+            // An error means that the caller has disconnected.
+            refused => _ = to.send(refused),
+        }
+    }
+
     async fn on_change(&mut self, change: SecretsChange) -> Result<(), Refusal> {
         self.settle_due().await;
         let (keys, now) = (&self.keys, self.parts.now().unix);
-        let is_join = matches!(change, SecretsChange::Join(..));
         let networks = self.switch.networks.borrow().clone();
         let known = |network: &Network| known_in(&networks, network);
         match (change, &mut *self.parts.handle.lock()) {
@@ -339,11 +352,7 @@ impl RotationTask {
             }
         }?;
         self.commit(None).await;
-        // After a crash, the node would hold the secret without being a member.
-        match is_join && self.storage.retry_at.is_some() {
-            true => Err(Refusal::Unsaved),
-            false => Ok(()),
-        }
+        Ok(())
     }
 
     async fn configure(&mut self, settings: SecretSettings) {
@@ -357,6 +366,7 @@ impl RotationTask {
         self.syncer.restart().await;
         self.parts.handle.lock().require_save();
         self.commit(None).await;
+        let _ = timeout(SAVE_TIMEOUT, self.flush()).await;
     }
 
     fn trust(&self) {
@@ -364,8 +374,8 @@ impl RotationTask {
         self.parts.handle.lock().trust(&self.settings.operators | &self.kept_trust, own_key);
     }
 
-    /// Completes and applies a change, which came from `source` unless this node made it. It is
-    /// saved before the node switches networks, so that the node can rejoin after a crash.
+    /// Completes and applies a change, which came from `source` unless this node made it. Unless
+    /// the disk is slow, it is saved before the node switches networks, where local programs follow.
     async fn commit(&mut self, source: Option<&EndpointAddr>) {
         let now = self.parts.now().unix;
         let has_settled = self.parts.handle.lock().settle(&self.keys, fresh_secret, now);
@@ -385,9 +395,10 @@ impl RotationTask {
             self.parts.host.passes.withdraw();
         }
         if self.parts.handle.lock().is_unsaved() {
-            self.save();
+            self.saver.request();
         }
         if (&before.keyring, &before.wanted) != (&self.applied.keyring, &self.applied.wanted) {
+            let _ = timeout(SAVE_TIMEOUT, self.flush()).await;
             let version = self.applied.keyring.as_ref().map_or(0, |it| it.version);
             let (n_accepted, network) = (self.applied.wanted.len() - 1, self.applied.wanted[0]);
             info!(event = "secrets_changed", version, %network, n_accepted, "secrets changed");
@@ -405,10 +416,31 @@ impl RotationTask {
         }
     }
 
-    fn save(&mut self) {
-        let snapshot = Snapshot::of(&self.parts.handle.lock(), &self.kept_trust);
-        let is_saved = self.storage.save(&snapshot, self.parts.now().mono);
-        self.parts.handle.lock().set_saved(is_saved);
+    fn start_save(&mut self) {
+        let mut secrets = self.parts.handle.lock();
+        secrets.begin_save();
+        self.saver.start(Snapshot::of(&secrets, &self.kept_trust));
+    }
+
+    fn on_saved(&mut self, is_saved: bool) {
+        self.parts.handle.lock().end_save(is_saved);
+        self.saver.respond();
+    }
+
+    /// Waits for the current write, and for one more if the disk is still behind. Cancel safe.
+    async fn flush(&mut self) {
+        self.finish_save().await;
+        if self.saver.due().is_some() {
+            self.start_save();
+            self.finish_save().await;
+        }
+    }
+
+    async fn finish_save(&mut self) {
+        let clock = self.parts.host.clock;
+        if let Some(is_saved) = self.saver.finish(|| clock.now().mono).await {
+            self.on_saved(is_saved);
+        }
     }
 }
 

@@ -31,10 +31,12 @@ impl DataDir {
     ) -> Result<(), DataDirError> {
         peers.truncate(files::MAX_PEERS);
         peers.shrink_to_fit();
+        let _writing = self.peer_writes.lock().unwrap_or_else(PoisonError::into_inner);
         let mut peer_cache = self.peer_cache();
         peer_cache.peers.insert(tag, peers);
         let peers: Vec<_> =
             interleave(peer_cache.peers.values()).take(files::MAX_PEERS).cloned().collect();
+        drop(peer_cache);
         self.save_peers(&peers)
     }
 
@@ -55,13 +57,16 @@ impl DataDir {
     ) -> Result<(), DataDirError> {
         let known = known.take(known::MAX_KNOWN);
         let known = known.map(|(peer, state, since)| (peer.clone(), state, since)).collect();
+        let _writing = self.peer_writes.lock().unwrap_or_else(PoisonError::into_inner);
         let mut peer_cache = self.peer_cache();
         peer_cache.known.insert(tag, known);
         let lists = peer_cache.known.iter().map(|(tag, known)| {
             known.iter().map(|(peer, state, since)| (*tag, (peer, *state, *since))).collect()
         });
         let lists: Vec<Vec<_>> = lists.collect();
-        self.write(KNOWN, &known::encode_saved(interleave(lists.iter()).copied()))
+        let bytes = known::encode_saved(interleave(lists.iter()).copied());
+        drop(peer_cache);
+        self.write(KNOWN, &bytes)
     }
 
     /// Omits a network that the node has left from later saves.

@@ -275,7 +275,8 @@ impl World {
             disk.is_behind &= disk.keyring.as_ref() == secrets.keyring();
             (disk.keyring, disk.roster) = (secrets.keyring().cloned(), secrets.roster().cloned());
             disk.history = secrets.history().clone();
-            secrets.set_saved(true);
+            secrets.begin_save();
+            secrets.end_save(true);
             if backups.is_empty() || self.rng.random_ratio(1, 4) {
                 backups.push(disk.clone());
             }
