@@ -18,6 +18,7 @@ pub(crate) mod rate_limit;
 pub(crate) mod reconcile;
 pub(crate) mod reconnect;
 pub(crate) mod roster;
+pub(crate) mod roster_links;
 pub(crate) mod rotation;
 pub(crate) mod scale;
 pub(crate) mod standing;

@@ -109,6 +109,8 @@ pub(crate) struct Secrets {
     finish_at: Option<Duration>,
     /// Whether the roster or the keyring has changed since it was saved.
     is_unsaved: bool,
+    /// The Unix time in seconds at which pushed records have to be saved.
+    save_at: Option<u64>,
     /// Whether the last attempt to save has failed. A save that is merely pending is no fault.
     has_save_failed: bool,
     /// Whether the previous run failed to save a revocation.
@@ -154,6 +156,7 @@ impl Secrets {
             rivals: Vec::new(),
             finish_at: None,
             is_unsaved: false,
+            save_at: None,
             has_save_failed: false,
             is_behind,
         };
@@ -292,9 +295,14 @@ impl Secrets {
         self.is_unsaved
     }
 
+    /// Returns whether the state has records whose save can wait.
+    pub(crate) fn has_deferred_save(&self) -> bool {
+        self.save_at.is_some()
+    }
+
     /// Records that a copy of the state is being written.
     pub(crate) fn begin_save(&mut self) {
-        self.is_unsaved = false;
+        (self.is_unsaved, self.save_at) = (false, None);
     }
 
     /// Records whether that copy is on disk.

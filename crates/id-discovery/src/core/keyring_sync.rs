@@ -15,7 +15,7 @@ use id_proto::{
     roster::Summary,
 };
 
-use crate::core::{make_room, with_jitter};
+use crate::core::{make_room, roster_links::RosterUpdate, with_jitter};
 
 /// A hint that a peer may have a newer keyring.
 #[derive(Debug)]
@@ -26,6 +26,8 @@ pub(crate) enum KeyringHint {
     Elsewhere(EndpointAddr),
     /// The peer has sent a notice with this summary.
     Notice(PublicKey, Summary),
+    /// The neighbour has sent this update.
+    Update(PublicKey, RosterUpdate),
 }
 
 /// Maximum number of tracked peers with a newer version. Origin: a guess; one is enough.

@@ -4,6 +4,7 @@
 //! records agree regardless of their order of arrival. [`authority`] decides which records
 //! count, [`state`] derives the members from them, and [`retention`] bounds the set.
 
+mod admissions;
 mod authority;
 mod changes;
 mod names;

@@ -1,8 +1,7 @@
 //! Schedules the `Sync` requests that spread a roster and its keyring. Sans-IO.
 //!
-//! A node whose state has changed sends each neighbour a notice, and a neighbour with another state
-//! pulls the difference. Changes thus flood the overlay, but only over connections that the receiver
-//! opened, and without the rate limit of announcements. New neighbours pull from each other.
+//! A node pulls from a peer that has told it of another state, by an
+//! [update](super::roster_links) or by a notice. Notices are for the peers that get no updates.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,7 +60,6 @@ impl SyncJob {
 
 #[derive(Debug, Default)]
 pub(crate) struct SyncQueue {
-    neighbours: BTreeSet<PublicKey>,
     /// The requests, and when each is due.
     jobs: BTreeMap<(SyncKind, PublicKey), (Duration, SyncJob)>,
     next_pull: Duration,
@@ -74,19 +72,22 @@ pub(crate) struct SyncQueue {
 }
 
 impl SyncQueue {
-    /// Records the current neighbours, and pulls from the new ones if this node `has_state`.
-    pub(crate) fn set_neighbours(&mut self, all: &[PublicKey], has_state: bool, now: Duration) {
-        let before = std::mem::replace(&mut self.neighbours, all.iter().copied().collect());
-        for peer in all.iter().filter(|peer| has_state && !before.contains(*peer)) {
-            self.push(SyncJob::new((*peer).into(), SyncKind::Pull), now);
+    /// Queues a pull from a peer whose state is unknown.
+    pub(crate) fn pull(&mut self, peer: PublicKey, at: Duration) {
+        if !self.jobs.contains_key(&(SyncKind::Pull, peer)) {
+            self.push(SyncJob::new(peer.into(), SyncKind::Pull), at);
         }
     }
 
-    /// Notifies the neighbours of a change, except the one that it came from.
-    pub(crate) fn on_change(&mut self, source: Option<PublicKey>, now: Duration) {
-        for peer in self.neighbours.clone().into_iter().filter(|peer| Some(*peer) != source) {
-            self.push(SyncJob::new(peer.into(), SyncKind::Notice), now);
-        }
+    /// Queues a notice, unless an earlier one is queued.
+    pub(crate) fn notify(&mut self, peer: EndpointAddr, at: Duration) {
+        let queued = self.jobs.get(&(SyncKind::Notice, peer.id)).map_or(at, |it| it.0);
+        self.push(SyncJob::new(peer, SyncKind::Notice), at.min(queued));
+    }
+
+    /// Drops the queued requests to a peer that has turned out to exchange updates.
+    pub(crate) fn cancel(&mut self, peer: &PublicKey) {
+        self.jobs.retain(|(_, of), (_, job)| of != peer || job.noticed.is_some());
     }
 
     /// Handles the notice of an authorized peer.
@@ -102,9 +103,9 @@ impl SyncQueue {
         }
     }
 
-    /// Records a merged pull. If the summaries still differ, the peer lacks something of ours.
-    pub(crate) fn on_pulled(&mut self, job: SyncJob, [theirs, own]: [Summary; 2], now: Duration) {
-        self.on_ended(&job);
+    /// Records a merged pull.
+    pub(crate) fn on_pulled(&mut self, job: &SyncJob, [theirs, own]: [Summary; 2], now: Duration) {
+        self.on_ended(job);
         self.next_pull = now;
         if theirs == own {
             self.differences.remove(&job.peer.id);
@@ -112,7 +113,6 @@ impl SyncQueue {
         }
         make_room(&mut self.differences, MAX_PEERS, &job.peer.id, |it| it.0);
         self.differences.insert(job.peer.id, (now, [theirs, own]));
-        self.push(SyncJob::new(job.peer, SyncKind::Notice), now);
     }
 
     /// Schedules another attempt of a request that may succeed later.
@@ -194,21 +194,12 @@ mod tests {
     }
 
     #[test]
-    fn change_is_sent_to_all_neighbours_but_its_source() {
-        let mut queue = SyncQueue::default();
-        queue.set_neighbours(&[id(1), id(2)], false, T);
-        assert_eq!(queue.due(), None, "a network without a keyring has no traffic");
-        queue.on_change(Some(id(1)), T);
-        assert_eq!(drain(&mut queue, 1, T), [(SyncKind::Notice, id(2))]);
-    }
-
-    #[test]
     fn equal_notices_cause_one_pull() {
         let mut queue = SyncQueue::default();
         (1..=5).for_each(|peer| queue.on_notice(id(peer), [2, 1].map(summary), T));
         let pull = queue.poll(summary(1), T).unwrap();
         assert_eq!(drain(&mut queue, 1, T), []);
-        queue.on_pulled(pull, [2, 2].map(summary), T);
+        queue.on_pulled(&pull, [2, 2].map(summary), T);
         assert_eq!((drain(&mut queue, 2, T), queue.due()), (Vec::new(), None));
     }
 
@@ -227,7 +218,7 @@ mod tests {
         let pull = queue.poll(summary(1), T).unwrap();
         queue.on_notice(id(1), [3, 1].map(summary), T);
         assert_eq!(queue.due(), None);
-        queue.on_pulled(pull, [2, 2].map(summary), T);
+        queue.on_pulled(&pull, [2, 2].map(summary), T);
         assert_eq!(drain(&mut queue, 2, T), [(SyncKind::Pull, id(1))]);
     }
 
@@ -236,8 +227,7 @@ mod tests {
         let mut queue = SyncQueue::default();
         queue.on_notice(id(1), [2, 1].map(summary), T);
         let pull = queue.poll(summary(1), T).unwrap();
-        queue.on_pulled(pull, [2, 1].map(summary), T);
-        assert_eq!(drain(&mut queue, 1, T), [(SyncKind::Notice, id(1))]);
+        queue.on_pulled(&pull, [2, 1].map(summary), T);
         queue.on_notice(id(1), [2, 1].map(summary), T);
         assert_eq!(queue.due(), None);
         queue.on_notice(id(1), [3, 1].map(summary), T);
@@ -247,7 +237,7 @@ mod tests {
     #[test]
     fn failed_request_is_retried_a_few_times() {
         let (mut queue, mut n_attempts) = (SyncQueue::default(), 0);
-        queue.set_neighbours(&[id(1)], true, T);
+        queue.pull(id(1), T);
         while let Some(now) = queue.due() {
             let job = queue.poll(summary(1), now).unwrap();
             queue.on_failed(job, now);

@@ -9,12 +9,20 @@ use id_proto::iroh_base::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::wire::PING;
-use crate::core::membership::TableStatus;
+use crate::core::{
+    membership::TableStatus,
+    roster_links::{MAX_RECORDS, RosterUpdate},
+};
 
 /// Maximum number of peers in a referral. Origin: a node needs three neighbours.
 pub(super) const MAX_REFERRALS: usize = 3;
 /// Maximum number of bytes that are decoded. Origin: the longest referral.
 const MAX_LEN: usize = 2 + MAX_REFERRALS * PublicKey::LENGTH;
+/// The first byte of [`Notice::Roster`], which may fill its frame.
+const ROSTER: u8 = 7;
+/// The cost of a notice whose queue all neighbours share, and in which one must not displace the
+/// news of its own revocation. Origin: 40 a second, twice the rate limit of `Sync`.
+const SHARED_QUEUE_COST: u32 = 100;
 
 /// A message for one neighbour. Append only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +41,8 @@ pub(crate) enum Notice {
     Digest(TableStatus),
     /// The sender passes the receiver's join on in a large network, and may soon close this link.
     Forwarded,
+    /// The sender's roster and keyrings.
+    Roster(RosterUpdate),
 }
 
 /// The size of a neighbour set, coarse enough to change rarely. Append only.
@@ -47,28 +57,50 @@ pub(crate) enum Degree {
 }
 
 impl Notice {
+    /// Returns the cost for the link's rate limit, in messages.
+    pub(super) fn cost(&self) -> u32 {
+        if matches!(self, Self::Roster(_)) { SHARED_QUEUE_COST } else { 1 }
+    }
+
     pub(crate) fn to_frame(&self) -> Vec<u8> {
         postcard::to_extend(self, PING.to_vec()).expect("writing to a Vec cannot fail")
     }
 
     pub(super) fn from_frame(frame: &[u8]) -> Option<Self> {
         let bytes = frame.strip_prefix(&PING)?;
-        postcard::from_bytes(&bytes[..bytes.len().min(MAX_LEN)]).ok()
+        let len =
+            if bytes.first() == Some(&ROSTER) { bytes.len() } else { bytes.len().min(MAX_LEN) };
+        let notice = postcard::from_bytes(&bytes[..len]).ok();
+        notice.filter(|it| !matches!(it, Self::Roster(it) if it.records.len() > MAX_RECORDS))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use id_proto::iroh_base::SecretKey;
+    use id_proto::{
+        iroh_base::SecretKey,
+        limits::MAX_NAME_LEN,
+        roster::{RecordAction, RosterId, SignedRecord, Summary, Voucher},
+    };
     use proptest::prelude::*;
 
     use super::*;
-    use crate::gossip::wire::Message;
+    use crate::{
+        core::roster_links::UpdateKind,
+        gossip::wire::{FrameRules, MAX_FRAME, Message, decode},
+    };
+
+    fn update(kind: UpdateKind, records: Vec<Vec<u8>>) -> Notice {
+        let summary =
+            Summary { roster: Some(RosterId([4; 32])), records: [5; 8], keyrings: [6; 8] };
+        Notice::Roster(RosterUpdate { kind, summary, n_records: 300, records })
+    }
 
     #[test]
     fn bytes_are_pinned_and_read_as_a_ping_by_iroh_gossip() {
         let peer = SecretKey::from_bytes(&[1; 32]).public();
         let observed = Notice::Observed { addr: ([10, 0, 0, 7], 4433).into(), was_dialled: true };
+        let state = [&[1][..], &[4; 32], &[5; 8], &[6; 8], &[0xac, 2]].concat();
         for (notice, bytes) in [
             (Notice::Degree(Degree::Few), vec![0, 0]),
             (Notice::Degree(Degree::Enough), vec![0, 1]),
@@ -78,6 +110,12 @@ mod tests {
             (observed, vec![3, 0, 10, 0, 0, 7, 0xd1, 0x22, 1]),
             (Notice::Pace { is_slow: true }, vec![4, 1]),
             (Notice::Forwarded, vec![6]),
+            (
+                update(UpdateKind::Complete, vec![vec![9, 9]]),
+                [&[7, 0][..], &state, &[1, 2, 9, 9]].concat(),
+            ),
+            (update(UpdateKind::Partial, Vec::new()), [&[7, 1][..], &state, &[0]].concat()),
+            (update(UpdateKind::Greeting, Vec::new()), [&[7, 2][..], &state, &[0]].concat()),
         ] {
             let frame = [&[1, 3, 0][..], &bytes].concat();
             assert_eq!(notice.to_frame(), frame);
@@ -95,9 +133,24 @@ mod tests {
         assert_eq!(Notice::from_frame(&referral(MAX_REFERRALS + 1).to_frame()), None);
     }
 
+    #[test]
+    fn full_update_fits_a_frame_and_longer_one_is_ignored() {
+        let (key, roster) = (SecretKey::from_bytes(&[1; 32]), RosterId([4; 32]));
+        let (voucher, name) =
+            (Voucher::sign(&key, roster, &key.public()), "n".repeat(MAX_NAME_LEN));
+        let join = RecordAction::Join { voucher, name: Some(name) };
+        let join = SignedRecord::sign(roster, join, u64::MAX, &key).unwrap().bytes().to_vec();
+        let frame = |n| update(UpdateKind::Complete, vec![join.clone(); n]).to_frame();
+        assert!(frame(MAX_RECORDS).len() <= MAX_FRAME);
+        let rules = FrameRules { topic: [7; 32].into(), max_len: 0 };
+        assert_eq!(decode(rules, &frame(0)).unwrap().1, SHARED_QUEUE_COST);
+        assert!(Notice::from_frame(&frame(MAX_RECORDS)).is_some());
+        assert_eq!(Notice::from_frame(&frame(MAX_RECORDS + 1)), None);
+    }
+
     proptest! {
         #[test]
-        fn decoded_notice_round_trips(tail in prop::collection::vec(0_u8..5, 0..200)) {
+        fn decoded_notice_round_trips(tail in prop::collection::vec(0_u8..9, 0..200)) {
             if let Some(notice) = Notice::from_frame(&[&PING[..], &tail].concat()) {
                 prop_assert_eq!(Notice::from_frame(&notice.to_frame()), Some(notice));
             }

@@ -70,7 +70,7 @@ pub(crate) struct Malformed;
 pub(crate) fn decode(rules: FrameRules, frame: &[u8]) -> Result<(InboundFrame, u32), Malformed> {
     let FrameRules { topic, max_len } = rules;
     let (wire, _) = postcard::take_from_bytes::<Wire<'_>>(frame).map_err(|_| Malformed)?;
-    let cost = wire.cost();
+    let mut cost = wire.cost();
     let inbound = match wire {
         Wire::Gossip(Broadcast::Gossip { content, .. }) if content.len() > max_len => {
             InboundFrame::TooLong(content.to_vec())
@@ -83,7 +83,10 @@ pub(crate) fn decode(rules: FrameRules, frame: &[u8]) -> Result<(InboundFrame, u
             InboundFrame::Statement { message: read(topic, frame)?, author }
         }
         Wire::Gossip(_) => match Notice::from_frame(frame) {
-            Some(notice) => InboundFrame::Notice(notice),
+            Some(notice) => {
+                cost = notice.cost();
+                InboundFrame::Notice(notice)
+            }
             None => InboundFrame::Message(read(topic, frame)?),
         },
         Wire::Swarm(Swarm::Disconnect { .. }) => InboundFrame::Disconnect(read(topic, frame)?),

@@ -32,7 +32,7 @@ use crate::{
         membership::{self, Entry, Event, News, OwnFacts},
         overlay::{Core, Input, Output, Source},
     },
-    gossip::{self, Events, Topic},
+    gossip::{self, Events, Notice, Topic, TopicCommand},
     net::{Context, KeyringHints},
     rpc::{
         networks::Networks,
@@ -59,6 +59,8 @@ pub(crate) enum Command {
     Core(Box<Input<'static>>),
     /// Try to join through peers from another of the node's networks.
     Introduce(Vec<EndpointAddr>),
+    /// Send a notice to a neighbour.
+    Notify(PublicKey, Notice),
     /// Forget a gone peer. The response is whether it was known.
     Forget(PublicKey, oneshot::Sender<bool>),
     /// Replace the access list.
@@ -236,6 +238,11 @@ impl Actor {
                 for peer in peers {
                     self.context.addresses.found.note(peer.clone());
                     self.step(Input::Found { peer, source: Source::Remembered });
+                }
+            }
+            Command::Notify(peer, notice) => {
+                if let Some(topic) = &mut self.topic {
+                    topic.command(TopicCommand::Notify(peer, notice));
                 }
             }
             Command::Forget(peer, done) => {
@@ -427,8 +434,10 @@ impl Actor {
     }
 
     fn note_keyring(&self, note: KeyringHint) {
-        if let Some(notes) = &self.keyrings {
-            // If the queue is full, the hints in it are enough.
+        let Some(notes) = &self.keyrings else { return };
+        // Every announcement is a hint, and must leave room for those that come only once.
+        if !matches!(note, KeyringHint::Has(..)) || notes.capacity() > notes.max_capacity() / 4 * 3
+        {
             let _ = notes.try_send(note);
         }
     }

@@ -51,6 +51,20 @@ impl Secrets {
         (self.summary(), self.revoking.is_some()) != before
     }
 
+    /// Merges the admissions that a neighbour has pushed. Returns whether the roster changed.
+    pub(crate) fn merge_admissions(&mut self, encoded: &[Vec<u8>], now: u64) -> bool {
+        let Some(roster) = &mut self.roster else { return false };
+        let records = roster.verify_admissions(encoded);
+        let deadline = records.iter().map(|it| roster.save_deadline(it, now)).min();
+        if !roster.merge(records, now) {
+            return false;
+        }
+        self.save_at = self.save_at.into_iter().chain(deadline).min();
+        self.review_rivals();
+        self.review_revocation(Vec::new(), now);
+        true
+    }
+
     /// Accepts a roster that a trusted operator has founded in this network.
     fn offer_roster(
         &mut self,

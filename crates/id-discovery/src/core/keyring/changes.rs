@@ -154,6 +154,7 @@ impl Secrets {
         now: Duration,
     ) -> bool {
         let before = self.summary();
+        self.is_unsaved |= self.save_at.take_if(|at| now.as_secs() >= *at).is_some();
         if let Some(roster) = &mut self.roster {
             self.is_unsaved |= roster.renew(&keys.identity, now.as_secs());
             self.is_unsaved |= roster.expire(now.as_secs());
@@ -185,7 +186,8 @@ impl Secrets {
     pub(crate) fn next_due(&self, now: Duration) -> Option<Duration> {
         let roster = self.roster.as_ref();
         let renewal = roster.and_then(|it| it.renewal_due(&self.me, now.as_secs()));
-        let others = [renewal, roster.and_then(Roster::next_expiry)].into_iter().flatten();
+        let others = [renewal, roster.and_then(Roster::next_expiry), self.save_at];
+        let others = others.into_iter().flatten();
         others.map(Duration::from_secs).chain(self.finish_at).min()
     }
 

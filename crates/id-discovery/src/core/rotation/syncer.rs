@@ -9,17 +9,23 @@ use id_proto::{
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use crate::core::{
-    KeyringHint, View,
+    KeyringHint, Now, View,
     keyring::Secrets,
     keyring_sync::{Company, KeyringSync, MAX_POLLED},
+    roster_links::{RosterLinks, RosterUpdate},
     scale::LARGE,
     sync_queue::{SyncJob, SyncKind, SyncQueue},
 };
+
+/// How long a node of a large network expects a newer keyring from its neighbours, before it asks a
+/// peer that announces it. All would ask the first. Origin: a guess; ten slow hops.
+const NEIGHBOURS_FIRST: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Syncer {
     schedule: KeyringSync,
     queue: SyncQueue,
+    links: RosterLinks,
     /// The requests that bypass the queue, until [`Self::take_jobs`].
     unqueued: Vec<EndpointAddr>,
     /// The peers of the previous run.
@@ -32,44 +38,47 @@ pub(crate) struct Syncer {
 impl Syncer {
     pub(crate) fn new(remembered: Vec<EndpointAddr>, seed: u64, now: Duration) -> Self {
         let (schedule, rng) = (KeyringSync::new(now), StdRng::seed_from_u64(seed));
-        let (queue, unqueued, linked) = Default::default();
-        Self { schedule, queue, unqueued, remembered, linked, rng }
+        let (queue, links, unqueued, linked) = Default::default();
+        Self { schedule, queue, links, unqueued, remembered, linked, rng }
     }
 
     pub(crate) fn due(&self) -> Option<Duration> {
-        self.schedule.due().into_iter().chain(self.queue.due()).min()
+        [self.schedule.due(), self.queue.due(), self.links.due()].into_iter().flatten().min()
     }
 
+    /// Handles a hint. Returns its sender if it has changed the roster.
     pub(crate) fn on_hint(
         &mut self,
         hint: KeyringHint,
-        secrets: &Secrets,
+        secrets: &mut Secrets,
         view: &View,
-        now: Duration,
-    ) {
+        Now { mono: now, unix }: Now,
+    ) -> Option<PublicKey> {
         match hint {
             KeyringHint::Has(peer, version) if version > secrets.version() => {
-                self.schedule.note(peer, version, view.entries.len(), now, self.rng.random());
+                let can_wait = view.entries.len() > LARGE && self.links.has_updates();
+                let from = if can_wait { now + NEIGHBOURS_FIRST } else { now };
+                self.schedule.note(peer, version, view.entries.len(), from, self.rng.random());
             }
             KeyringHint::Has(..) => {}
             KeyringHint::Notice(peer, theirs) => {
                 self.queue.on_notice(peer, [theirs, secrets.summary()], now);
             }
+            KeyringHint::Update(peer, update) => {
+                let (queue, now) = (&mut self.queue, (now, unix.as_secs()));
+                return self.links.on_update(peer, update, secrets, queue, now).then_some(peer);
+            }
             KeyringHint::Elsewhere(_) if secrets.revoking_roster().is_some() => {}
             // No backoff is needed: the dial that produced this hint was rate limited.
             KeyringHint::Elsewhere(peer) => self.unqueued.push(peer),
         }
+        None
     }
 
     /// Spreads a change, which came from `source` unless this node made it.
-    pub(crate) fn on_change(
-        &mut self,
-        source: Option<PublicKey>,
-        secrets: &Secrets,
-        now: Duration,
-    ) {
+    pub(crate) fn on_change(&mut self, source: Option<PublicKey>, secrets: &Secrets, now: Now) {
         self.schedule.adopted(secrets.version());
-        self.queue.on_change(source, now);
+        self.links.on_change(source, secrets, &mut self.queue, (now.mono, now.unix.as_secs()));
     }
 
     /// Records a merged response. Earlier releases send no summary.
@@ -89,9 +98,13 @@ impl Syncer {
         if !has_changed {
             self.on_no_change(&job, now);
         }
-        match theirs.filter(|_| job.kind == SyncKind::Pull) {
-            Some(theirs) => self.queue.on_pulled(job, [theirs, secrets.summary()], now),
-            None => self.queue.on_ended(&job),
+        let Some(theirs) = theirs.filter(|_| job.kind == SyncKind::Pull) else {
+            return self.queue.on_ended(&job);
+        };
+        self.queue.on_pulled(&job, [theirs, secrets.summary()], now);
+        // The peer lacks something of this node's.
+        if theirs != secrets.summary() && !self.links.notify(&job.peer.id) {
+            self.queue.notify(job.peer, now);
         }
     }
 
@@ -126,7 +139,7 @@ impl Syncer {
             self.poll_known(n, secrets, view, bootstrap);
         }
         let has_roster = secrets.roster().is_some();
-        self.queue.set_neighbours(&view.neighbours, has_roster || secrets.keyring().is_some(), now);
+        self.links.set_neighbours(&view.neighbours, secrets, &mut self.queue, now);
         if self.queue.take_due_repair(has_roster, now, self.rng.random()) {
             self.unqueued.extend(known(view).choose(&mut self.rng));
         }
@@ -146,6 +159,20 @@ impl Syncer {
             self.unqueued.extend(is_due.then(|| EndpointAddr::from(*peer)));
             is_linked || !is_due && view.entry(peer).is_some()
         });
+    }
+
+    /// Returns the updates to send now. Call it before [`Self::take_jobs`].
+    pub(crate) fn take_updates(
+        &mut self,
+        secrets: &Secrets,
+        now: Duration,
+    ) -> Vec<(PublicKey, RosterUpdate)> {
+        self.links.poll(secrets, &mut self.queue, now)
+    }
+
+    /// Returns whether `peer` is a neighbour that sends updates, and proofs of new secrets.
+    pub(crate) fn has_updates_of(&self, peer: &PublicKey) -> bool {
+        self.links.has_updates_of(peer)
     }
 
     /// Returns the requests to start now.

@@ -9,6 +9,7 @@ use tracing::info;
 use super::{Actor, by_id};
 use crate::{
     core::{
+        KeyringHint,
         membership::{Event, OwnFacts},
         overlay::{Input, Output},
     },
@@ -52,6 +53,7 @@ impl Actor {
             Notice::Observed { addr, was_dialled } => {
                 self.step(Input::Observed { by, addr, was_dialled })
             }
+            Notice::Roster(update) => self.note_keyring(KeyringHint::Update(by, update)),
             Notice::Degree(_) | Notice::Pace { .. } => {}
         }
     }

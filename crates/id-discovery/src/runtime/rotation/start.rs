@@ -41,8 +41,8 @@ const MAX_REQUESTS: usize = 16;
 /// Maximum number of subscriptions that wait to start; further ones start when they are first read.
 /// Origin: a guess; each takes a pointer.
 const MAX_SUBSCRIBING: usize = 4096;
-/// Capacity of the queue of keyring hints. Origin: a guess; one hint is enough.
-const MAX_HINTS: usize = 64;
+/// Capacity of the queue of keyring hints. Origin: an update from each neighbour of a hub; 2 MB.
+const MAX_HINTS: usize = 512;
 
 /// The configured secrets of a network, and the keys that may change them.
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! Makes the requests that fetch keyrings and roster records, as the core's schedules demand.
+//! Sends the updates and requests that spread keyrings and roster records, as the core's schedules demand.
 
 use std::time::Duration;
 
@@ -9,14 +9,18 @@ use id_proto::{
     roster::{SignedRecord, SyncResponse},
 };
 use rand::random;
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{sync::watch, task::JoinSet, time::timeout};
 
-use super::task::Parts;
-use crate::core::{
-    KeyringHint, Role,
-    roster::Roster,
-    rotation::Syncer,
-    sync_queue::{SyncJob, SyncKind},
+use super::{merged_view::Networks, task::Parts};
+use crate::{
+    core::{
+        KeyringHint, Role,
+        roster::Roster,
+        rotation::Syncer,
+        sync_queue::{SyncJob, SyncKind},
+    },
+    gossip::Notice,
+    runtime::Command,
 };
 
 /// Timeout of each step of a request. Origin: a few satellite round trips.
@@ -36,14 +40,15 @@ pub(super) struct Outcome {
 
 pub(super) struct SyncDriver {
     parts: Parts,
+    networks: watch::Receiver<Networks>,
     syncer: Syncer,
     pub(super) in_flight: JoinSet<Outcome>,
 }
 
 impl SyncDriver {
-    pub(super) fn new(parts: Parts) -> Self {
+    pub(super) fn new(parts: Parts, networks: watch::Receiver<Networks>) -> Self {
         let syncer = Syncer::new(Vec::new(), random(), parts.now().mono);
-        Self { parts, syncer, in_flight: JoinSet::new() }
+        Self { parts, networks, syncer, in_flight: JoinSet::new() }
     }
 
     /// Polls all known peers again, at the start and whenever the trusted operators may differ.
@@ -65,17 +70,17 @@ impl SyncDriver {
         self.syncer.due().filter(|_| self.may_request())
     }
 
-    pub(super) fn on_hint(&mut self, hint: KeyringHint) {
-        if self.may_request() {
-            let (now, view) = (self.parts.now().mono, self.parts.handle.view.borrow().clone());
-            self.syncer.on_hint(hint, &self.parts.handle.lock(), &view, now);
-        }
+    /// Handles a hint. Returns its sender if it has changed the roster.
+    pub(super) fn on_hint(&mut self, hint: KeyringHint) -> Option<PublicKey> {
+        self.may_request().then_some(())?;
+        let view = self.parts.handle.view.borrow().clone();
+        self.syncer.on_hint(hint, &mut self.parts.handle.lock(), &view, self.parts.now())
     }
 
     /// Spreads a change, which came from `source` unless this node made it.
-    pub(super) fn on_change(&mut self, source: Option<PublicKey>) {
-        self.syncer.on_change(source, &self.parts.handle.lock(), self.parts.now().mono);
-        self.start_jobs();
+    pub(super) async fn on_change(&mut self, source: Option<PublicKey>) {
+        self.syncer.on_change(source, &self.parts.handle.lock(), self.parts.now());
+        self.send_due().await;
     }
 
     /// Records the end of a request, after its response was merged.
@@ -93,11 +98,23 @@ impl SyncDriver {
             let bootstrap = self.parts.live.bootstrap().await;
             let (now, view) = (self.parts.now().mono, self.parts.handle.view.borrow().clone());
             self.syncer.poll(&self.parts.handle.lock(), &view, &bootstrap, now);
-            self.start_jobs();
+            self.send_due().await;
         }
     }
 
-    fn start_jobs(&mut self) {
+    pub(super) fn has_updates_of(&self, peer: &PublicKey) -> bool {
+        self.syncer.has_updates_of(peer)
+    }
+
+    async fn send_due(&mut self) {
+        let updates = self.syncer.take_updates(&self.parts.handle.lock(), self.parts.now().mono);
+        for (peer, update) in updates {
+            let networks = self.networks.borrow().clone();
+            // The link in one network may be about to close.
+            for network in networks.iter().filter(|it| it.view().neighbours.contains(&peer)) {
+                network.send(Command::Notify(peer, Notice::Roster(update.clone()))).await;
+            }
+        }
         let jobs = self.syncer.take_jobs(&self.parts.handle.lock(), self.parts.now().mono);
         jobs.into_iter().for_each(|job| self.start(job));
     }

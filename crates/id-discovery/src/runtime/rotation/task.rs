@@ -136,8 +136,8 @@ impl RotationTask {
         kept_trust: BTreeSet<PublicKey>,
     ) -> Self {
         Self {
+            syncer: SyncDriver::new(parts.clone(), networks.subscribe()),
             switch: SwitchDriver::new(parts.clone(), networks),
-            syncer: SyncDriver::new(parts.clone()),
             applied: Applied::of(&parts.handle),
             parts,
             saver: Saver::new(storage),
@@ -177,7 +177,7 @@ impl RotationTask {
                 },
                 Some(request) = changes.recv(), if self.saver.has_room() => self.on_request(request).await,
                 Some(is_saved) = self.saver.finish(|| clock.now().mono) => self.on_saved(is_saved),
-                Some(hint) = hints.recv() => self.syncer.on_hint(hint),
+                Some(hint) = hints.recv() => self.on_hint(hint).await,
                 Some(ended) = self.syncer.in_flight.join_next() => if let Ok(outcome) = ended {
                     self.on_outcome(outcome).await;
                 },
@@ -189,6 +189,9 @@ impl RotationTask {
                 () = sleep_until(at.into()), if due.is_some() => {}
             }
             self.run_due().await;
+        }
+        if self.parts.handle.lock().has_deferred_save() {
+            self.saver.request();
         }
         self.flush().await;
         // These tasks hold the data directory.
@@ -245,6 +248,13 @@ impl RotationTask {
         }
         self.syncer.run_due().await;
         self.switch.run_due().await;
+    }
+
+    async fn on_hint(&mut self, hint: KeyringHint) {
+        self.settle_due().await;
+        if let Some(source) = self.syncer.on_hint(hint) {
+            self.commit(Some(&source.into())).await;
+        }
     }
 
     async fn on_outcome(&mut self, mut outcome: Outcome) {
@@ -381,9 +391,6 @@ impl RotationTask {
         let has_settled = self.parts.handle.lock().settle(&self.keys, fresh_secret, now);
         let source = source.filter(|_| !has_settled);
         let before = std::mem::replace(&mut self.applied, Applied::of(&self.parts.handle));
-        if before.summary != self.applied.summary {
-            self.syncer.on_change(source.map(|it| it.id));
-        }
         if before.summary.roster.is_none() {
             self.warn_of_dropped_exclusions(&before);
         }
@@ -393,6 +400,9 @@ impl RotationTask {
             || (self.applied.lacks_exclusion && !before.lacks_exclusion)
         {
             self.parts.host.passes.withdraw();
+        }
+        if before.summary != self.applied.summary {
+            self.syncer.on_change(source.map(|it| it.id)).await;
         }
         if self.parts.handle.lock().is_unsaved() {
             self.saver.request();

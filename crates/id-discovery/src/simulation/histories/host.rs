@@ -19,6 +19,7 @@ use crate::{
         rotation::{Merger, Switch, SwitchStep, Syncer, inheritance, likely_members},
         sync_queue::SyncJob,
     },
+    gossip::Notice,
     simulation::{Id, NodeParams, Release},
 };
 
@@ -144,7 +145,7 @@ impl Host {
     pub(super) fn commit(&mut self, source: Option<PublicKey>, networks: &mut Networks) {
         let now = self.params.clock(networks.now);
         self.secrets.settle(&self.keys, || networks.fresh_secret(), now.unix);
-        self.process.iter_mut().for_each(|it| it.syncer.on_change(source, &self.secrets, now.mono));
+        self.process.iter_mut().for_each(|it| it.syncer.on_change(source, &self.secrets, now));
         for index in self.networks() {
             let access = Arc::new(self.access(&networks.all[index].keys, now));
             networks.all[index].with(self.id, |node, world| {
@@ -209,11 +210,28 @@ impl Host {
         if !networks.all[0].is_private || !has_news && !process.syncer.due().is_some_and(is_due) {
             return Vec::new();
         }
-        for hint in process.hints.drain(..) {
-            process.syncer.on_hint(hint, &self.secrets, view, now.mono);
+        let view = view.clone();
+        for hint in std::mem::take(&mut process.hints) {
+            let syncer = &mut self.process.as_mut().expect("the host runs").syncer;
+            if let Some(source) = syncer.on_hint(hint, &mut self.secrets, &view, now) {
+                self.commit(Some(source), networks);
+            }
         }
-        process.syncer.poll(&self.secrets, view, &self.bootstrap, now.mono);
-        process.syncer.take_jobs(&self.secrets, now.mono)
+        let syncer = &mut self.process.as_mut().expect("the host runs").syncer;
+        syncer.poll(&self.secrets, &view, &self.bootstrap, now.mono);
+        let updates = syncer.take_updates(&self.secrets, now.mono);
+        let jobs = syncer.take_jobs(&self.secrets, now.mono);
+        for (peer, update) in updates {
+            self.notify(peer, &Notice::Roster(update), networks);
+        }
+        jobs
+    }
+
+    /// Sends a notice in each network in which the peer is a neighbour.
+    fn notify(&self, peer: PublicKey, notice: &Notice, networks: &mut Networks) {
+        for index in self.networks() {
+            networks.all[index].with(self.id, |node, world| node.notify(peer, notice, world));
+        }
     }
 
     fn switch(&mut self, now: Now, networks: &mut Networks) {

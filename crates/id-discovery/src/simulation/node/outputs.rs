@@ -116,6 +116,9 @@ impl Node {
                 mesh::Output::Notice(peer, Notice::Forwarded) => {
                     self.step(Input::Forwarded(peer), world)
                 }
+                mesh::Output::Notice(peer, Notice::Roster(update)) => {
+                    self.hint(|| Some(KeyringHint::Update(peer, update)))
+                }
                 mesh::Output::LimitReached => self.step(Input::LimitReached(self.key), world),
                 mesh::Output::PeerAddrs(..) | mesh::Output::Notice(..) => {}
             }
@@ -141,6 +144,18 @@ impl Node {
                 world.counts().deliveries += 1;
                 self.step(Event::Gossip { message: &it.content, from: it.delivered_from }, world);
             }
+        }
+    }
+
+    /// Sends a notice if the peer is a neighbour.
+    pub(in crate::simulation) fn notify(
+        &mut self,
+        peer: PublicKey,
+        notice: &Notice,
+        world: &mut World<'_>,
+    ) {
+        if self.inner().topic.neighbours().contains(&peer) {
+            self.send(peer, notice.to_frame(), world);
         }
     }
 

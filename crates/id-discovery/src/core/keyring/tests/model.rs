@@ -1,4 +1,5 @@
-//! A seeded model test: random histories of the production `Secrets`, `KeyringSync` and `SyncQueue`.
+//! A seeded model test: random histories of the production `Secrets`, `KeyringSync`, `RosterLinks`
+//! and `SyncQueue`.
 //!
 //! A history has two operators, partitions, crashes, full disks, restored backups, and revoked
 //! machines that keep running and issue commands. Three in four have a roster. Safety is checked

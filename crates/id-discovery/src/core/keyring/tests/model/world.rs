@@ -18,6 +18,7 @@ use crate::core::{
     },
     keyring_sync::{Company, KeyringSync},
     roster::Roster,
+    roster_links::RosterLinks,
     sync_queue::{SyncJob, SyncKind, SyncQueue},
 };
 
@@ -42,6 +43,7 @@ struct Node {
     secrets: Secrets,
     schedule: KeyringSync,
     queue: SyncQueue,
+    links: RosterLinks,
     /// Its networks, and which machines each admits.
     networks: Vec<(NetworkTag, [bool; N_MACHINES])>,
     redial_at: Duration,
@@ -145,6 +147,7 @@ impl World {
             secrets,
             schedule: KeyringSync::new(self.now),
             queue: SyncQueue::default(),
+            links: RosterLinks::default(),
             networks: Vec::new(),
             redial_at: self.now + REDIAL,
         });
@@ -243,7 +246,8 @@ impl World {
         let has_settled = node.secrets.settle(keys, || fresh, now);
         if node.secrets.summary() != before {
             node.schedule.adopted(node.secrets.version());
-            node.queue.on_change(source.filter(|_| !has_settled).map(|it| ids[it]), now);
+            let source = source.filter(|_| !has_settled).map(|it| ids[it]);
+            node.links.on_change(source, &node.secrets, &mut node.queue, (now, now.as_secs()));
         }
         let (wanted, restrictions) =
             (node.secrets.wanted(), node.secrets.restrictions(&[], now.as_secs()));
@@ -310,6 +314,7 @@ impl World {
                 [
                     node.schedule.due(),
                     node.queue.due(),
+                    node.links.due(),
                     node.secrets.next_due(self.now),
                     Some(node.redial_at),
                 ]
@@ -334,7 +339,8 @@ impl World {
         let after = present.partition_point(|peer| *peer < at);
         let ring = [after, after + present.len().saturating_sub(1)]
             .map(|n| present.get(n % present.len().max(1)));
-        let neighbours: Vec<_> = ring.into_iter().flatten().map(|it| self.ids[*it]).collect();
+        let mut neighbours: Vec<_> = ring.into_iter().flatten().map(|it| self.ids[*it]).collect();
+        neighbours.sort();
         let Machine { node: Some(node), known, .. } = &mut self.machines[at] else { return false };
         known.extend(&present);
         let is_absent =
@@ -342,8 +348,7 @@ impl World {
         let absent: Vec<_> = known.iter().copied().filter(is_absent).collect();
         let company = Company { n_present: present.len(), n_absent: absent.len() };
         node.schedule.observe(company, now, self.rng.random());
-        let has_state = before.roster.is_some() || node.secrets.keyring().is_some();
-        node.queue.set_neighbours(&neighbours, has_state, now);
+        node.links.set_neighbours(&neighbours, &node.secrets, &mut node.queue, now);
         let mut n_polled = node.schedule.take_due_poll(now).unwrap_or(0);
         if now >= node.redial_at {
             (node.redial_at, n_polled) = (now + REDIAL, n_polled + 1);
@@ -358,6 +363,7 @@ impl World {
         };
         polled.extend(present.iter().find(is_newer).filter(|_| now.subsec_millis() < 500));
         polled.into_iter().for_each(|peer| self.perform(at, SyncJob::once(self.ids[peer].into())));
+        self.send_updates(at);
         while let Some(job) = {
             let node = self.node(at);
             node.queue.poll(node.secrets.summary(), now)
@@ -365,6 +371,18 @@ impl World {
             self.perform(at, job);
         }
         self.node(at).secrets.summary() != before
+    }
+
+    fn send_updates(&mut self, at: usize) {
+        let (me, now, node) = (self.id(at), self.now, self.node(at));
+        for (peer, update) in node.links.poll(&node.secrets, &mut node.queue, now) {
+            let peer = self.index(&peer);
+            let Node { secrets, queue, links, .. } = self.node(peer);
+            let before = secrets.summary();
+            if links.on_update(me, update, secrets, queue, (now, now.as_secs())) {
+                self.commit(peer, Some(at), before);
+            }
+        }
     }
 
     fn perform(&mut self, at: usize, job: SyncJob) {
@@ -389,6 +407,9 @@ impl World {
             self.commit(at, Some(peer), request.summary);
         }
         let node = self.node(at);
-        node.queue.on_pulled(job, [theirs, node.secrets.summary()], now);
+        node.queue.on_pulled(&job, [theirs, node.secrets.summary()], now);
+        if theirs != node.secrets.summary() && !node.links.notify(&job.peer.id) {
+            node.queue.notify(job.peer, now);
+        }
     }
 }

@@ -1,0 +1,303 @@
+//! Spreads changes of the roster over the gossip links. Sans-IO.
+//!
+//! After each change, a node sends its neighbours a [`RosterUpdate`] with its summary. Admissions
+//! are included, in batches, so a join or a renewal opens no connection. Any other change is
+//! signalled at once, and the neighbour pulls it: secrets travel only in responses.
+//!
+//! A difference that outlasts the batches is repaired by a pull. Neighbours that send no updates
+//! run earlier releases, and get the requests of the [`SyncQueue`] instead.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use id_proto::{
+    iroh_base::PublicKey,
+    roster::{SignedRecord, Summary},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::core::{Bucket, Rate, keyring::Secrets, roster::Roster, sync_queue::SyncQueue};
+
+/// Maximum number of records in an update. Origin: that many of the longest joins fit into a frame.
+pub(crate) const MAX_RECORDS: usize = 14;
+/// The rate of batches. Origin: an invitation and its use pass at once, and ten joins a second fill
+/// a third of a batch.
+const BATCHES: Rate = Rate { burst: 3, gap: Duration::from_millis(500) };
+/// The rate at which a neighbour's batches are verified. Origin: twice [`BATCHES`].
+const VERIFIED: Rate = Rate { burst: 8, gap: Duration::from_millis(250) };
+/// How long a new neighbour may take to send an update. Origin: a satellite round trip.
+const GREETING_TIME: Duration = Duration::from_secs(1);
+/// The gap between notices of admissions to an earlier release. Origin: each takes two connections.
+const NOTICE_GAP: Duration = Duration::from_secs(2);
+/// How long a neighbour may have more records before they are pulled. Origin: two batches.
+const LAG: Duration = Duration::from_secs(1);
+/// Any other difference is pulled after this time without a change, or at the latest after
+/// [`MAX_DIFFERENCE`]. Origin: a neighbour that lags has caught up by then.
+const QUIET: Duration = Duration::from_secs(4);
+const MAX_DIFFERENCE: Duration = Duration::from_secs(30);
+/// Number of former summaries that are recognised. Origin: the changes of a few seconds in a surge.
+const MAX_FORMER: usize = 32;
+
+/// A node's roster and keyrings, as told to a neighbour.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RosterUpdate {
+    pub(crate) kind: UpdateKind,
+    pub(crate) summary: Summary,
+    pub(crate) n_records: u32,
+    /// The new admissions, unverified.
+    pub(crate) records: Vec<Vec<u8>>,
+}
+
+/// What the receiver of an update should do. Append only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum UpdateKind {
+    /// Merge the records, which are the whole change.
+    Complete,
+    /// Pull the change.
+    Partial,
+    /// Respond with an update, since the link is new.
+    Greeting,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct RosterLinks {
+    links: BTreeMap<PublicKey, Link>,
+    /// The state at the last change.
+    own: Option<(Summary, Option<Roster>)>,
+    changed_at: Duration,
+    /// The states before that, the newest first. A neighbour in one of them has nothing new.
+    former: VecDeque<Summary>,
+    batches: Bucket,
+    /// When a difference last caused a pull.
+    repaired_at: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Link {
+    /// Whether the neighbour has sent an update.
+    has_updates: bool,
+    is_greeted: bool,
+    /// The next update, and whether it bypasses the batches.
+    owed: Option<UpdateKind>,
+    is_urgent: bool,
+    records: Vec<SignedRecord>,
+    /// The time of the last notice by request, which may be in the future.
+    notice_at: Duration,
+    verified: Bucket,
+    difference: Option<Difference>,
+}
+
+/// A neighbour's state that this node has never had.
+#[derive(Debug)]
+struct Difference {
+    summary: Summary,
+    n_records: u32,
+    since: Duration,
+    updated_at: Duration,
+}
+
+impl Link {
+    fn owe(&mut self, kind: UpdateKind, is_urgent: bool) {
+        self.owed = self.owed.max(Some(kind));
+        self.is_urgent |= is_urgent;
+    }
+
+    fn greet(&mut self, now: Duration) {
+        if !std::mem::replace(&mut self.is_greeted, true) {
+            self.owe(UpdateKind::Greeting, true);
+            self.notice_at = now + GREETING_TIME;
+        }
+    }
+}
+
+impl RosterLinks {
+    /// Records the current neighbours. A network without a keyring has no traffic.
+    pub(crate) fn set_neighbours(
+        &mut self,
+        all: &[PublicKey],
+        secrets: &Secrets,
+        queue: &mut SyncQueue,
+        now: Duration,
+    ) {
+        self.own.get_or_insert_with(|| (secrets.summary(), secrets.roster().cloned()));
+        self.links.retain(|peer, _| all.binary_search(peer).is_ok());
+        let has_state = secrets.roster().is_some() || secrets.keyring().is_some();
+        for peer in all {
+            let link = self.links.entry(*peer).or_default();
+            if has_state && !link.is_greeted {
+                link.greet(now);
+                queue.pull(*peer, now + GREETING_TIME);
+            }
+        }
+    }
+
+    /// Returns whether `peer` is a neighbour that sends updates.
+    pub(crate) fn has_updates_of(&self, peer: &PublicKey) -> bool {
+        self.links.get(peer).is_some_and(|it| it.has_updates)
+    }
+
+    pub(crate) fn has_updates(&self) -> bool {
+        self.links.values().any(|it| it.has_updates)
+    }
+
+    /// Spreads a change, which came from `source` unless this node made it. `unix` is in seconds.
+    pub(crate) fn on_change(
+        &mut self,
+        source: Option<PublicKey>,
+        secrets: &Secrets,
+        queue: &mut SyncQueue,
+        (now, unix): (Duration, u64),
+    ) {
+        let own = secrets.summary();
+        let before = self.own.replace((own, secrets.roster().cloned()));
+        let admissions = before.as_ref().and_then(|(summary, roster)| {
+            let admissions = secrets.roster()?.admissions_since(roster.as_ref()?);
+            admissions.filter(|_| summary.keyrings == own.keyrings)
+        });
+        self.former.truncate(MAX_FORMER - 1);
+        before.into_iter().for_each(|(summary, _)| self.former.push_front(summary));
+        self.changed_at = now;
+        for (peer, link) in &mut self.links {
+            let is_source = Some(*peer) == source;
+            link.greet(now);
+            link.difference.take_if(|it| it.summary == own);
+            match &admissions {
+                None => link.owe(UpdateKind::Partial, true),
+                Some(_) if is_source => link.owe(UpdateKind::Complete, false),
+                // Others have to be authorized for a pull.
+                Some(new)
+                    if secrets.is_listed(peer, unix)
+                        && link.records.len() + new.len() <= MAX_RECORDS =>
+                {
+                    link.records.extend(new.iter().cloned());
+                    link.owe(UpdateKind::Complete, false);
+                }
+                Some(_) => link.owe(UpdateKind::Partial, false),
+            }
+            if !link.has_updates && !is_source {
+                if link.notice_at < now {
+                    link.notice_at = now.max(link.notice_at + NOTICE_GAP);
+                }
+                queue.notify((*peer).into(), admissions.as_ref().map_or(now, |_| link.notice_at));
+            }
+        }
+    }
+
+    /// Sends a neighbour this node's summary, for it to pull. Returns `false` if it needs a request.
+    pub(crate) fn notify(&mut self, peer: &PublicKey) -> bool {
+        let link = self.links.get_mut(peer).filter(|it| it.has_updates);
+        link.map(|it| it.owe(UpdateKind::Partial, false)).is_some()
+    }
+
+    /// Handles a neighbour's update, and returns whether its records have changed the roster.
+    pub(crate) fn on_update(
+        &mut self,
+        peer: PublicKey,
+        update: RosterUpdate,
+        secrets: &mut Secrets,
+        queue: &mut SyncQueue,
+        (now, unix): (Duration, u64),
+    ) -> bool {
+        // A revoked operator could deliver records that contest its removal.
+        if secrets.is_revoked(&peer) {
+            return false;
+        }
+        let RosterUpdate { kind, summary: theirs, n_records, records } = update;
+        let link = self.links.entry(peer).or_default();
+        if !std::mem::replace(&mut link.has_updates, true) {
+            queue.cancel(&peer);
+        }
+        // The neighbour may have missed this node's greeting.
+        if kind == UpdateKind::Greeting || !link.is_greeted {
+            link.owe(UpdateKind::Complete, true);
+            link.is_greeted = true;
+        }
+        let hashes: Vec<_> = records.iter().map(|it| SignedRecord::hash_of(it)).collect();
+        link.records.retain(|it| !hashes.contains(&it.hash()));
+        let has_changed = theirs.roster == secrets.summary().roster
+            && !records.is_empty()
+            && link.verified.take(VERIFIED, now)
+            && secrets.merge_admissions(&records, unix);
+        let own = secrets.summary();
+        if theirs == own {
+            link.records.clear();
+        }
+        let since = link.difference.take().map_or(now, |it| it.since);
+        if theirs == own || self.former.contains(&theirs) {
+            return has_changed;
+        }
+        if kind == UpdateKind::Partial
+            || (theirs.roster, theirs.keyrings) != (own.roster, own.keyrings)
+        {
+            queue.on_notice(peer, [theirs, own], now);
+        } else {
+            link.difference =
+                Some(Difference { summary: theirs, n_records, since, updated_at: now });
+        }
+        has_changed
+    }
+
+    /// Returns when [`Self::poll`] has work to do.
+    pub(crate) fn due(&self) -> Option<Duration> {
+        let updates = self.links.values().filter_map(|it| self.update_due(it));
+        updates.chain(self.links.values().filter_map(|it| self.repair_due(it))).min()
+    }
+
+    fn update_due(&self, link: &Link) -> Option<Duration> {
+        let batch_at = self.batches.next_in(BATCHES, Duration::ZERO);
+        link.owed.map(|_| if link.is_urgent { Duration::ZERO } else { batch_at })
+    }
+
+    fn repair_due(&self, link: &Link) -> Option<Duration> {
+        let (difference, (_, roster)) = link.difference.as_ref().zip(self.own.as_ref())?;
+        // One pull usually removes the differences to all neighbours.
+        let since = difference.since.max(self.repaired_at);
+        let quiet_since = difference.updated_at.max(self.changed_at).max(since);
+        Some(match difference.n_records > n_records(roster.as_ref()) {
+            true => since + LAG,
+            false => (quiet_since + QUIET).min(since + MAX_DIFFERENCE),
+        })
+    }
+
+    /// Queues a pull if a difference has lasted, and returns the updates to send now.
+    pub(crate) fn poll(
+        &mut self,
+        secrets: &Secrets,
+        queue: &mut SyncQueue,
+        now: Duration,
+    ) -> Vec<(PublicKey, RosterUpdate)> {
+        if self.due().is_none_or(|due| now < due) {
+            return Vec::new();
+        }
+        let (summary, n_records) = (secrets.summary(), n_records(secrets.roster()));
+        let is_due = |due: Option<Duration>| due.is_some_and(|at| now >= at);
+        let lasting = self.links.iter().filter(|(_, it)| is_due(self.repair_due(it)));
+        let oldest = lasting.min_by_key(|(_, it)| it.difference.as_ref().map(|it| it.since));
+        if let Some(peer) = oldest.map(|(peer, _)| *peer)
+            && let Some(theirs) = self.links.get_mut(&peer).and_then(|it| it.difference.take())
+        {
+            queue.on_notice(peer, [theirs.summary, summary], now);
+            self.repaired_at = now;
+        }
+        let has_batch = self.links.values().any(|it| it.owed.is_some() && !it.is_urgent)
+            && self.batches.take(BATCHES, now);
+        let due = self.links.iter_mut().filter(|(_, it)| has_batch || it.is_urgent);
+        let updates = due.filter_map(|(peer, link)| {
+            link.is_urgent = false;
+            let (kind, records) = (link.owed.take()?, std::mem::take(&mut link.records));
+            let records = records.iter().map(|it| it.bytes().to_vec()).collect();
+            let update = RosterUpdate { kind, summary, n_records, records };
+            (!secrets.is_revoked(peer)).then_some((*peer, update))
+        });
+        updates.collect()
+    }
+}
+
+fn n_records(roster: Option<&Roster>) -> u32 {
+    roster.map_or(0, |it| it.records().len() as u32)
+}

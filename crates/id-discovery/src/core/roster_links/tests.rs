@@ -1,0 +1,227 @@
+use id_proto::{
+    Network,
+    iroh_base::SecretKey,
+    roster::{RecordAction, RosterChange, Voucher},
+};
+
+use super::*;
+use crate::core::{
+    keyring::{ActiveNetworks, SigningKeys},
+    sync_queue::SyncKind,
+};
+
+const UNIX: u64 = 1_800_000_000;
+const T: Duration = Duration::from_secs(1000);
+const LEASE: u32 = 86_400;
+
+fn key(seed: u8) -> SecretKey {
+    SecretKey::from_bytes(&[seed; 32])
+}
+
+fn id(seed: u8) -> PublicKey {
+    key(seed).public()
+}
+
+struct Node {
+    seed: u8,
+    secrets: Secrets,
+    links: RosterLinks,
+    queue: SyncQueue,
+}
+
+impl Node {
+    fn new(seed: u8) -> Self {
+        let used = Network::derive("office", "first").unwrap();
+        let networks = ActiveNetworks { used, accepted: Vec::new() };
+        let secrets = Secrets::new(id(seed), networks, [id(100)].into(), Default::default());
+        Self { seed, secrets, links: RosterLinks::default(), queue: SyncQueue::default() }
+    }
+
+    fn link(&mut self, seeds: &[u8], now: Duration) {
+        let mut all: Vec<_> = seeds.iter().copied().map(id).collect();
+        all.sort();
+        self.links.set_neighbours(&all, &self.secrets, &mut self.queue, now);
+    }
+
+    fn change(&mut self, change: RosterChange, now: Duration) {
+        let keys = SigningKeys { identity: key(self.seed), operator: Some(key(100)) };
+        let unix = Duration::from_secs(UNIX);
+        self.secrets.change_roster(&change, &keys, "second".to_owned(), unix).unwrap();
+        self.links.on_change(None, &self.secrets, &mut self.queue, (now, UNIX));
+    }
+
+    fn admit(&mut self, seed: u8, now: Duration) {
+        self.change(RosterChange::Admit(vec![(id(seed), None)]), now);
+    }
+
+    fn revoke(&mut self, seed: u8, now: Duration) {
+        self.change(RosterChange::Revoke { keys: vec![id(seed)], with_members: false }, now);
+    }
+
+    fn updates(&mut self, now: Duration) -> BTreeMap<PublicKey, RosterUpdate> {
+        self.links.poll(&self.secrets, &mut self.queue, now).into_iter().collect()
+    }
+
+    fn receive(&mut self, from: u8, update: RosterUpdate, now: Duration) -> bool {
+        let (secrets, queue) = (&mut self.secrets, &mut self.queue);
+        let has_changed = self.links.on_update(id(from), update, secrets, queue, (now, UNIX));
+        if has_changed {
+            self.links.on_change(Some(id(from)), secrets, queue, (now, UNIX));
+        }
+        has_changed
+    }
+
+    fn send(&mut self, to: &mut Self, now: Duration) {
+        self.updates(now).remove(&id(to.seed)).map(|it| to.receive(self.seed, it, now));
+    }
+
+    fn requests(&mut self, now: Duration) -> Vec<SyncKind> {
+        self.updates(now);
+        std::iter::from_fn(|| self.queue.poll(self.secrets.summary(), now))
+            .map(|it| it.kind)
+            .collect()
+    }
+}
+
+/// Returns the operator 1 and the member 2, which have greeted each other. 3 is a member too.
+fn pair() -> (Node, Node) {
+    let (mut operator, mut member, at) = (Node::new(1), Node::new(2), Duration::ZERO);
+    operator.change(RosterChange::Adopt([1, 2, 3].map(|it| (id(it), None)).into()), at);
+    let lease_secs = Some(LEASE);
+    operator
+        .change(RosterChange::Invite { key: id(50), name: None, valid_secs: 60, lease_secs }, at);
+    member.secrets.merge(operator.secrets.difference(&member.secrets.request(&id(1), true)), UNIX);
+    operator.link(&[2], at);
+    member.link(&[1], at);
+    operator.send(&mut member, at);
+    member.send(&mut operator, at);
+    operator.send(&mut member, at);
+    assert_eq!([operator.requests(T), member.requests(T)], [[], []]);
+    (operator, member)
+}
+
+/// Returns an update of the operator with a record that it does not have.
+fn pushing(operator: &Node, author: u8, action: RecordAction, time: u64) -> RosterUpdate {
+    let summary = operator.secrets.summary();
+    let record = SignedRecord::sign(summary.roster.unwrap(), action, time, &key(author)).unwrap();
+    RosterUpdate {
+        kind: UpdateKind::Complete,
+        summary,
+        n_records: 0,
+        records: vec![record.bytes().to_vec()],
+    }
+}
+
+#[test]
+fn network_without_a_keyring_has_no_traffic() {
+    let mut node = Node::new(1);
+    node.link(&[2, 3], T);
+    assert_eq!((node.links.due(), node.queue.due()), (None, None));
+}
+
+#[test]
+fn admissions_travel_in_batches_without_a_request() {
+    let ((mut operator, mut member), mut n_updates) = (pair(), 0);
+    for n in 0..60 {
+        let now = T + Duration::from_millis(100) * u32::from(n);
+        if n < 50 {
+            operator.admit(110 + n, now);
+        }
+        for update in operator.updates(now).into_values() {
+            n_updates += u32::from(member.receive(1, update, now));
+        }
+        member.send(&mut operator, now);
+    }
+    assert_eq!(member.secrets.summary(), operator.secrets.summary());
+    assert!(n_updates <= 14, "{n_updates}");
+    assert_eq!([operator.requests(2 * T), member.requests(2 * T)], [[], []]);
+}
+
+#[test]
+fn revocation_bypasses_the_batches_and_is_pulled() {
+    let (mut operator, mut member) = pair();
+    for seed in 10..20 {
+        operator.admit(seed, T);
+        operator.send(&mut member, T);
+    }
+    assert!(operator.links.due() > Some(T));
+    operator.revoke(3, T);
+    operator.send(&mut member, T);
+    assert!(!member.secrets.is_revoked(&id(3)), "it comes with its keyring");
+    assert_eq!(member.requests(T), [SyncKind::Pull]);
+}
+
+#[test]
+fn only_members_get_records() {
+    let (mut operator, _) = pair();
+    operator.link(&[2, 3, 9], T);
+    operator.admit(10, T);
+    operator.revoke(3, T);
+    let updates = operator.updates(T);
+    let n_records = |seed| Some(updates.get(&id(seed))?.records.len());
+    assert_eq!([2, 3, 9].map(n_records), [Some(1), None, Some(0)]);
+}
+
+#[test]
+fn forged_records_removals_and_revoked_senders_are_ignored() {
+    let (mut operator, member) = pair();
+    operator.revoke(3, T);
+    let admission = pushing(&member, 1, RecordAction::Admit { node: id(9), name: None }, UNIX);
+    let removal = pushing(&member, 1, RecordAction::Revoke { key: id(2), kept: Vec::new() }, UNIX);
+    let mut forged = admission.clone();
+    forged.records[0][0] ^= 1;
+    assert!(!operator.receive(2, forged, T) && !operator.receive(2, removal, T));
+    assert!(!operator.receive(3, admission.clone(), T));
+    assert!(operator.receive(2, admission, T));
+}
+
+#[test]
+fn flood_of_batches_is_not_verified() {
+    let (operator, mut member) = pair();
+    let admission =
+        |seed| pushing(&operator, 1, RecordAction::Admit { node: id(seed), name: None }, UNIX);
+    let n_merged = (10..40).filter(|seed| member.receive(1, admission(*seed), T)).count();
+    assert_eq!(n_merged, VERIFIED.burst as usize);
+}
+
+#[test]
+fn lost_batch_is_pulled_by_the_node_that_lacks_it() {
+    let (mut operator, mut member) = pair();
+    operator.admit(10, T);
+    operator.updates(T);
+    operator.admit(11, T);
+    operator.send(&mut member, T);
+    member.send(&mut operator, T);
+    assert_eq!(member.requests(T), []);
+    assert_eq!(member.requests(T + LAG), [SyncKind::Pull]);
+    assert_eq!(operator.requests(T + LAG), []);
+}
+
+#[test]
+fn earlier_release_gets_spaced_notices_but_revocations_at_once() {
+    let (mut operator, _) = pair();
+    operator.link(&[2, 3], T);
+    assert_eq!(operator.requests(T + GREETING_TIME), [SyncKind::Pull]);
+    let now = 2 * T;
+    operator.admit(10, now);
+    assert_eq!(operator.requests(now), [SyncKind::Notice]);
+    let soon = now + NOTICE_GAP / 4;
+    (11..15).for_each(|seed| operator.admit(seed, soon));
+    assert_eq!(operator.requests(soon), []);
+    assert_eq!(operator.requests(now + NOTICE_GAP), [SyncKind::Notice]);
+    operator.revoke(10, now + NOTICE_GAP);
+    assert_eq!(operator.requests(now + NOTICE_GAP), [SyncKind::Notice]);
+}
+
+#[test]
+fn join_is_saved_at_once_and_its_renewal_later() {
+    let (operator, mut member) = pair();
+    let voucher = Voucher::sign(&key(50), operator.secrets.summary().roster.unwrap(), &id(9));
+    let join = RecordAction::Join { voucher, name: None };
+    for (time, delay) in [(UNIX - 1000, 0), (UNIX, 600)] {
+        member.secrets.begin_save();
+        assert!(member.receive(1, pushing(&operator, 9, join.clone(), time), T));
+        let due = member.secrets.next_due(Duration::from_secs(UNIX));
+        assert_eq!(due, Some(Duration::from_secs(UNIX + delay)));
+    }
+}
