@@ -40,7 +40,7 @@ use crate::core::{
     failure_detector::LinkCounters,
     membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason},
     reconnect::{Candidates, Connectivity},
-    scale::MeshPolicy,
+    scale::{LARGE, MeshPolicy},
 };
 
 /// The size of HyParView's active view. Origin: iroh-gossip's, from the HyParView paper, p. 9.
@@ -90,10 +90,15 @@ pub(crate) struct Core {
 
 impl Core {
     pub(crate) fn new(membership: Membership, seed: u64, now: Duration) -> Self {
+        let mut candidates = Candidates::default();
+        // The peers that a sponsor has just listed are alive, and each join disturbs the overlay.
+        if membership.is_first_run() && membership.lost().count() > LARGE {
+            candidates.join_singly(now);
+        }
         Self {
             membership,
             rng: StdRng::seed_from_u64(seed),
-            candidates: Candidates::default(),
+            candidates,
             isolated: Backoff::new(now),
             search: NeighbourSearch::default(),
             observed: ObservedAddrs::default(),

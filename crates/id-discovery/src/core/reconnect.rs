@@ -212,6 +212,11 @@ impl Candidates {
         self.pending_join.is_some()
     }
 
+    /// Lets an isolated node begin with one join instead of a burst.
+    pub(crate) fn join_singly(&mut self, now: Duration) {
+        (1..ISOLATED.burst).for_each(|_| _ = self.joins.take(ISOLATED, now));
+    }
+
     /// Resets the backoff of all candidates, which makes them due.
     pub(crate) fn restart(&mut self, now: Duration) {
         for candidate in self.peers.values_mut() {

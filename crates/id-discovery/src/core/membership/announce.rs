@@ -335,7 +335,8 @@ impl Membership {
     /// Delays a newcomer's announcement until it has other neighbours than `by`. A node that has
     /// restarted may be a suspect, and cannot wait.
     pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
-        let is_new = self.lost().next().is_none() && self.announcer.schedule.last_sent().is_none();
+        let has_run = self.lost().next().is_some() && !self.is_first_run();
+        let is_new = !has_run && self.announcer.schedule.last_sent().is_none();
         if is_new && self.announcer.forwarder.is_none() {
             self.announcer.forwarder = Some(by);
             self.syncs.surge.on_own_join(now);

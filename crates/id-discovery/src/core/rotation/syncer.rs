@@ -30,6 +30,7 @@ pub(crate) struct Syncer {
     unqueued: Vec<EndpointAddr>,
     /// The peers of the previous run.
     remembered: Vec<EndpointAddr>,
+    has_polled: bool,
     /// The present peers that are or were neighbours, until they are asked as suspects.
     linked: BTreeSet<PublicKey>,
     rng: StdRng,
@@ -39,7 +40,7 @@ impl Syncer {
     pub(crate) fn new(remembered: Vec<EndpointAddr>, seed: u64, now: Duration) -> Self {
         let (schedule, rng) = (KeyringSync::new(now), StdRng::seed_from_u64(seed));
         let (queue, links, unqueued, linked) = Default::default();
-        Self { schedule, queue, links, unqueued, remembered, linked, rng }
+        Self { schedule, queue, links, unqueued, remembered, has_polled: false, linked, rng }
     }
 
     pub(crate) fn due(&self) -> Option<Duration> {
@@ -194,7 +195,13 @@ impl Syncer {
     /// Polls `n` of the bootstrap peers and formerly known peers. While the node hears some peers,
     /// it prefers the others.
     fn poll_known(&mut self, n: usize, secrets: &Secrets, view: &View, bootstrap: &[EndpointAddr]) {
-        let named = bootstrap.iter().chain(&self.remembered).cloned();
+        // A newcomer's saved peers are those of its sponsor, whose keyring it has just received.
+        let is_newcomer = self.remembered.len() > LARGE
+            && view.n_absent() == 0
+            && view.awaited().next().is_none();
+        let may_be_outdated = std::mem::replace(&mut self.has_polled, true) && view.isolated;
+        let remembered = self.remembered.iter().filter(|_| !is_newcomer || may_be_outdated);
+        let named = bootstrap.iter().chain(remembered).cloned();
         let mut peers: Vec<_> = named.chain(known(view)).collect();
         let mut seen = BTreeSet::from([view.own.node_id]);
         peers.retain(|peer| seen.insert(peer.id) && !secrets.is_revoked(&peer.id));

@@ -267,9 +267,12 @@ pub(super) async fn redeem(
     }
     let network = state.network().clone();
     // The invitation's members may be gone by the next start.
-    let listed = client.clone().with_network(network.clone()).list_peers(sponsor);
+    let (sponsor_id, listed) =
+        (sponsor.id, client.clone().with_network(network.clone()).list_peers(sponsor));
     let listed = listed.take(MAX_SAVED).map_ok(|entry| entry.announcement);
-    let peers = listed.try_collect::<Vec<_>>().await.unwrap_or_default();
+    let mut peers = listed.try_collect::<Vec<_>>().await.unwrap_or_default();
+    // The node joins through the first, and the sponsor is known to be within its reach.
+    peers.sort_by_key(|it| it.node_id != sponsor_id);
     let Some(dir) = dir else {
         warn_if_used_up(&secrets, &endpoint.id(), now().as_secs());
         return Ok(Enrolled { network, unsaved: Some(state), peers, hosts: hosts.to_vec() });

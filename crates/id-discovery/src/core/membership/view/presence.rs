@@ -456,6 +456,13 @@ impl Membership {
         self.access.denies(&self.me)
     }
 
+    /// Returns whether the node has never had a peer in this private network. Its saved peers, if
+    /// any, are then those that its sponsor has listed.
+    pub(crate) fn is_first_run(&self) -> bool {
+        let Presence { earlier, gone, has_ever_synced, .. } = &self.presence;
+        self.is_private() && earlier.is_empty() && gone.is_empty() && !has_ever_synced
+    }
+
     /// Returns whether the network has a secret.
     pub(crate) fn is_private(&self) -> bool {
         self.presence.trusts_claims
