@@ -14,7 +14,7 @@ use id_proto::{
 use super::{
     PeerEvent,
     failure_detector::{FailureTimeout, LinkCounters},
-    membership::{Effect, Event, Stats, SyncEnd, TableStatus, TagRequest},
+    membership::{Effect, Event, Stats, SyncEnd, TableStatus, TagRequest, Tenure},
     reconnect::Source,
     roster::ReservedNames,
     scale::MeshPolicy,
@@ -51,6 +51,12 @@ pub(crate) enum Input<'a> {
     TagRequestEnded(u64, SyncEnd),
     /// Sets this node's keyring version, and whether it is the first node to have it.
     Keyring(Option<u64>, bool),
+    /// The network takes over from a large one with this many peers. It precedes all other inputs.
+    TakeOver(usize),
+    /// A neighbour in another of the node's networks is in this one too.
+    Link(PublicKey),
+    /// Sets whether the network's secret was removed.
+    Tenure(Tenure),
     /// Replaces the names that the roster reserves.
     ReservedNames(ReservedNames),
     /// The peers of the network whose secret was replaced, with their states and the time since

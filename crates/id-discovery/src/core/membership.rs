@@ -13,6 +13,7 @@
 //! | `sync` | when a neighbour's table is fetched |
 //! | `dials` | when a dial starts, and which budget pays |
 //! | `tags` | which large tags are fetched and held |
+//! | `handover` | which of these rest while a large network changes its secret |
 //! | `view` | which state is shown for each peer |
 //!
 //! [`Membership`] connects them: `topology` handles changes of the `neighbours`, and `facade` the
@@ -24,6 +25,7 @@ mod config;
 mod dials;
 mod event;
 mod facade;
+mod handover;
 mod liveness;
 mod neighbours;
 mod outbox;
@@ -54,6 +56,7 @@ pub(crate) use self::{
     announce::floor_without_record,
     dials::DialReason,
     event::ProbeResult,
+    handover::{LINK_TIME, Tenure},
     sync::digests::TableStatus,
     table::ById,
     tags::{TagRequest, TagState},
@@ -63,6 +66,7 @@ use self::{
     announce::{Announcer, Audience, jitter},
     dials::{Dials, configured::ConfiguredPeers, verifier::Verifier},
     event::Removal,
+    handover::Takeover,
     liveness::{
         challenges::Challenges,
         healer::{PartitionHealer, RetryPriority},
@@ -114,6 +118,10 @@ pub struct Membership {
     budgets: Budgets,
     audits: Audits,
     tags: TagSets,
+    takeover: Option<Takeover>,
+    tenure: Tenure,
+    /// Whether a neighbour has gone since the secret was removed.
+    is_emptying: bool,
     out: Outbox,
     /// From the start of this node's last stall until its buffers are drained.
     stall: Range<Duration>,
@@ -162,6 +170,9 @@ impl Membership {
             budgets: Budgets::new(config.max_entries),
             audits: Audits::new(audit_seed.into()),
             tags: TagSets::new(me),
+            takeover: None,
+            tenure: Tenure::Wanted,
+            is_emptying: false,
             out,
             last_event: now.mono,
             config,
@@ -196,6 +207,7 @@ impl Membership {
             Event::AccessChanged(access) => self.on_access_changed(access, now),
             Event::ConfiguredChanged(peers) => self.on_configured_changed(peers),
             Event::Tick => {}
+            Event::Leaving if self.tenure == Tenure::Vacated => self.announcer.fall_silent(),
             Event::Leaving => self.announcer.leave(now, &mut self.out),
         }
         self.run_due(now);
@@ -228,6 +240,7 @@ impl Membership {
         let others =
             [sync, dial, verification, doubt, self.presence.due(), self.tags.next_expiry()];
         let next = sweep.min(self.announcer.next_due());
+        let next = self.takeover.as_ref().map_or(next, |it| next.min(it.until));
         others.into_iter().flatten().fold(next, Duration::min)
     }
 
@@ -242,6 +255,7 @@ impl Membership {
         if self.announcer.is_leaving() {
             return;
         }
+        self.review_takeover(now.mono);
         // An isolated node judges no peer.
         if self.neighbours.hears_any() {
             self.resolve_suspicions(now);
@@ -269,7 +283,8 @@ impl Membership {
     fn next_sync(&self) -> Option<(Duration, PublicKey)> {
         let optional_at =
             self.presence.has_synced().then(|| self.detector.health().optional_dial_at());
-        self.syncs.next(&self.neighbours, &self.table, optional_at.unwrap_or_default())
+        let next = self.syncs.next(&self.neighbours, &self.table, optional_at.unwrap_or_default());
+        next.map(|(due, source)| (due.max(self.syncs_from()), source))
     }
 
     fn audience(&self) -> Audience {
@@ -310,6 +325,7 @@ impl Membership {
         let suspects = self.suspicions.suspects().filter_map(in_doubt);
         Knowledge {
             is_private: self.is_private(),
+            is_superseded: self.tenure != Tenure::Wanted,
             suspicions: self.out.suspicions,
             presence: self.presence.snapshot(&self.table, suspects),
             tags: self.tags.snapshot(),

@@ -141,6 +141,10 @@ impl Core {
             Input::Event(event @ (Event::NeighbourUp(_) | Event::Synced { .. })) => {
                 self.membership.take_in(event, now);
                 self.send_digests(&[], now.mono);
+                // The first link begins a surge.
+                if self.policy.is_in_handover {
+                    self.send_policy(now.mono);
+                }
             }
             Input::Event(event) => self.membership.take_in(event, now),
             Input::Links(_, links) => self.on_links(&links, now),
@@ -160,6 +164,15 @@ impl Core {
             Input::TagSets(id, sets) => self.membership.on_tag_sets(id, &sets, now),
             Input::TagRequestEnded(id, end) => self.membership.on_tag_request_ended(id, end, now),
             Input::Keyring(version, is_news) => self.membership.set_keyring(version, is_news, now),
+            Input::TakeOver(n_peers) => {
+                self.membership.take_over(n_peers, now);
+                self.send_policy(now.mono);
+            }
+            Input::Link(peer) => self.outputs.push(Output::RequestNeighbour(peer, Priority::High)),
+            Input::Tenure(tenure) => {
+                self.membership.set_tenure(tenure);
+                self.send_policy(now.mono);
+            }
             Input::ReservedNames(names) => self.membership.reserve_names(names, now),
             Input::Inherited(known, counted) => self.membership.inherit(known, &counted, now),
             Input::RememberGone(time) => self.membership.remember_gone(time, now),
@@ -195,8 +208,10 @@ impl Core {
     /// Returns when [`Event::Tick`] is due, unless another input comes first.
     pub(crate) fn next_deadline(&self) -> Duration {
         let is_in_use = self.membership.is_in_topic();
-        let due = [self.candidates.due(), self.isolated.due(), self.search.due(), self.polls.due()];
-        let due = due.into_iter().flatten().filter(|_| is_in_use);
+        let searches = [self.candidates.due(), self.isolated.due(), self.search.due()];
+        let searches =
+            searches.into_iter().flatten().map(|at| at.max(self.membership.searches_from()));
+        let due = searches.chain(self.polls.due()).filter(|_| is_in_use);
         let due = due.chain(self.membership.tag_request_due());
         due.fold(self.membership.next_deadline(), Duration::min)
     }
@@ -310,6 +325,9 @@ impl Core {
             self.restart(now);
         }
         self.check_for_island(now);
+        if now < self.membership.searches_from() {
+            return;
+        }
         self.try_candidates(connectivity, now);
         if self.isolated.due().is_some_and(|due| now >= due) {
             self.isolated.attempted(now, self.rng.random());

@@ -8,6 +8,6 @@ mod syncer;
 pub(crate) use self::{
     leases::Leases,
     merger::Merger,
-    switch::{Switch, SwitchStep, inheritance, likely_members},
+    switch::{Switch, SwitchStep, inheritance, likely_members, opens_link, takeover_size},
     syncer::Syncer,
 };

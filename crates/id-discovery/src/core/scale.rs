@@ -32,6 +32,8 @@ pub(crate) const JOIN_TIME: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MeshPolicy {
     pub(crate) is_large: bool,
+    /// Whether the network changes its secret, so that lost neighbours are not replaced.
+    pub(crate) is_in_handover: bool,
     /// How long newcomers' announcements may wait for a packet to share. Zero outside a surge.
     pub(crate) batch_time: Duration,
     /// The neighbours whose links an announcement names. Closing one costs a broadcast.
@@ -70,13 +72,18 @@ impl Surge {
     pub(crate) fn on_new_peer(&mut self, n_peers: usize, now: Duration) {
         let time = batch_time(n_peers);
         if !self.arrivals.take(Rate { burst: 3, gap: MIN_BATCH_TIME.max(time / 2) }, now) {
-            self.until = now + spread_time(time);
+            self.until = self.until.max(now + spread_time(time));
         }
     }
 
     /// Assumes a surge while this node joins, since it has not seen the recent arrivals.
     pub(crate) fn on_own_join(&mut self, now: Duration) {
         self.until = self.until.max(now + JOIN_TIME);
+    }
+
+    /// Assumes a surge until the announcements of `n_peers` that are made `at` this time have spread.
+    pub(crate) fn expect(&mut self, n_peers: usize, at: Duration) {
+        self.until = self.until.max(at + spread_time(batch_time(n_peers)));
     }
 
     /// Returns when the last surge ends, unless more peers join.

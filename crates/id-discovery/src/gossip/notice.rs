@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 
-use id_proto::iroh_base::PublicKey;
+use id_proto::{MembershipProof, iroh_base::PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::wire::PING;
@@ -43,6 +43,8 @@ pub(crate) enum Notice {
     Forwarded,
     /// The sender's roster and keyrings.
     Roster(RosterUpdate),
+    /// The sender has entered the network of another secret, which it proves.
+    Entered(MembershipProof),
 }
 
 /// The size of a neighbour set, coarse enough to change rarely. Append only.
@@ -59,7 +61,7 @@ pub(crate) enum Degree {
 impl Notice {
     /// Returns the cost for the link's rate limit, in messages.
     pub(super) fn cost(&self) -> u32 {
-        if matches!(self, Self::Roster(_)) { SHARED_QUEUE_COST } else { 1 }
+        if matches!(self, Self::Roster(_) | Self::Entered(_)) { SHARED_QUEUE_COST } else { 1 }
     }
 
     pub(crate) fn to_frame(&self) -> Vec<u8> {
@@ -116,6 +118,7 @@ mod tests {
             ),
             (update(UpdateKind::Partial, Vec::new()), [&[7, 1][..], &state, &[0]].concat()),
             (update(UpdateKind::Greeting, Vec::new()), [&[7, 2][..], &state, &[0]].concat()),
+            (Notice::Entered([3; 32]), [&[8][..], &[3; 32]].concat()),
         ] {
             let frame = [&[1, 3, 0][..], &bytes].concat();
             assert_eq!(notice.to_frame(), frame);

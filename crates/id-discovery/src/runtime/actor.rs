@@ -148,14 +148,16 @@ pub(crate) struct Actor {
 
 impl Actor {
     /// Runs until [`Command::Leave`], or until the handle is dropped. The `remembered` peers of the
-    /// last run are joined like bootstrap peers.
+    /// last run are joined like bootstrap peers. `takes_over` is the size of a network to take over from.
     pub(crate) async fn run(
         mut self,
         first: Vec<membership::Effect>,
         remembered: Vec<EndpointAddr>,
+        takes_over: Option<usize>,
         sources: Sources,
     ) {
         self.perform_all(first.into_iter().map(Output::Effect).collect());
+        takes_over.into_iter().for_each(|n_peers| self.step(Input::TakeOver(n_peers)));
         self.step(Input::Configured(self.configured.clone()));
         for peer in remembered {
             self.step(Input::Found { peer, source: Source::Remembered });

@@ -7,6 +7,7 @@ mod checker;
 mod cluster;
 mod history;
 mod host;
+mod rosters;
 
 use std::{ops::Range, time::Duration};
 

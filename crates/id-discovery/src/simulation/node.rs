@@ -67,6 +67,8 @@ pub(super) struct NodeParams {
     pub(super) seq_floor: u64,
     pub(super) remembered: Vec<SignedAnnouncement>,
     pub(super) known: Vec<(SignedAnnouncement, PeerState, Duration)>,
+    /// The size of the large network from which the node takes over.
+    pub(super) takes_over: Option<usize>,
     /// Whether the node keeps its [`Reports`].
     pub(super) has_reader: bool,
 }
@@ -132,6 +134,7 @@ impl Node {
         membership.begin_with_tags(params.tags, now);
         membership.remember(params.remembered, now);
         membership.begin_with_known(params.known, all.is_private, now);
+        params.takes_over.into_iter().for_each(|n_peers| membership.take_over(n_peers, now));
         let mut rng = StdRng::seed_from_u64(seed);
         let first = (release == Release::First).then(|| First::new(rng.random()));
         let mut mesh = mesh::Config::new(network.gossip_topic().into(), all.is_private);

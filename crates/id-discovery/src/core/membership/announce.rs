@@ -125,6 +125,13 @@ impl Announcer {
         self.forwarder
     }
 
+    /// Postpones the first broadcast until `at`.
+    pub(super) fn defer_first(&mut self, at: Duration) {
+        if self.schedule.last_sent().is_none() {
+            self.schedule.defer(at);
+        }
+    }
+
     /// Ends that wait by `at`.
     pub(super) fn stop_waiting(&mut self, at: Duration) {
         self.schedule.resume_by(at);
@@ -265,6 +272,11 @@ impl Announcer {
         Suspicion { node_id, timestamp_secs, suspect, suspect_seq, seq: 0, network_tag }
     }
 
+    /// Stops announcing, without a leave.
+    pub(super) fn fall_silent(&mut self) {
+        self.is_leaving = true;
+    }
+
     /// Broadcasts a leave.
     pub(super) fn leave(&mut self, now: Now, out: &mut Outbox) {
         self.is_leaving = true;
@@ -337,7 +349,7 @@ impl Membership {
     pub(crate) fn on_forwarded(&mut self, by: PublicKey, now: Duration) {
         let has_run = self.lost().next().is_some() && !self.is_first_run();
         let is_new = !has_run && self.announcer.schedule.last_sent().is_none();
-        if is_new && self.announcer.forwarder.is_none() {
+        if is_new && self.announcer.forwarder.is_none() && self.takeover.is_none() {
             self.announcer.forwarder = Some(by);
             self.syncs.surge.on_own_join(now);
             self.announcer.schedule.defer(now + 2 * JOIN_TIME);

@@ -76,7 +76,7 @@ impl Membership {
 
     /// Returns whether the rules for [large networks](crate::core::scale) apply.
     pub(crate) fn is_large(&self) -> bool {
-        self.table.len() > LARGE || self.announcer.forwarder().is_some()
+        self.table.len() > LARGE || self.announcer.forwarder().is_some() || self.takeover.is_some()
     }
 
     pub(crate) fn mesh_policy(&self, now: Duration) -> MeshPolicy {
@@ -89,6 +89,7 @@ impl Membership {
             self.neighbours().iter().copied().filter(|it| is_large && is_named(it)).collect();
         MeshPolicy {
             is_large,
+            is_in_handover: self.takeover.is_some() || self.is_retiring(),
             batch_time: self.syncs.surge.batch_time(self.table.len(), now),
             pinned,
         }

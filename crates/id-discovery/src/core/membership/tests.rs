@@ -13,6 +13,7 @@ mod expiry;
 mod explanation;
 mod fixture;
 mod forgeries;
+mod handover;
 mod import;
 mod leave;
 mod missed_leaves;

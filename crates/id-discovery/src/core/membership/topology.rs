@@ -25,6 +25,7 @@ impl Membership {
             self.announcer.on_first_neighbour(&peer, now);
             self.syncs.want();
         }
+        self.on_takeover_link(&peer, now.mono);
         // The peer's first announcement may arrive before this event.
         let is_new = self.table.get(&peer).is_some_and(|entry| {
             entry.is_self_introduced()
@@ -49,6 +50,7 @@ impl Membership {
     }
 
     pub(super) fn on_neighbour_down(&mut self, peer: PublicKey, now: Now) {
+        self.note_departure(&peer);
         if self.neighbours.answered_at(&peer).is_some() {
             self.out.push(Effect::Join(peer));
         }

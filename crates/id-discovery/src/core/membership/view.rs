@@ -159,6 +159,8 @@ impl View {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Knowledge {
     pub(super) is_private: bool,
+    /// Whether the network's secret was removed.
+    pub(super) is_superseded: bool,
     pub(super) configured: ConfiguredPeers,
     pub(super) budgets: Budgets,
     pub(super) n_introducers: usize,

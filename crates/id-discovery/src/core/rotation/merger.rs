@@ -7,7 +7,7 @@ use std::sync::Arc;
 use id_proto::{NetworkTag, PeerState, iroh_base::PublicKey};
 
 use self::present::Present;
-use crate::core::{Now, Peer, PeerEvent, View};
+use crate::core::{Now, Peer, PeerEvent, View, membership::Entry};
 
 #[derive(Debug)]
 pub(crate) struct Merger {
@@ -16,11 +16,13 @@ pub(crate) struct Merger {
     view: Arc<View>,
     /// The peers that subscribers know as present. The view is ahead of the events.
     here: Present,
+    /// The peers that have gone from an old network, and stay listed while the new one awaits them.
+    in_transit: Vec<Arc<Entry>>,
 }
 
 impl Merger {
     pub(crate) fn new(view: Arc<View>) -> Self {
-        Self { parts: vec![view.clone()], view, here: Present::default() }
+        Self { parts: vec![view.clone()], view, here: Present::default(), in_transit: Vec::new() }
     }
 
     pub(crate) fn view(&self) -> &Arc<View> {
@@ -38,14 +40,19 @@ impl Merger {
         let Some((first, others)) = parts.split_first().filter(|_| !is_same) else {
             return Vec::new();
         };
-        self.view = first.united(others);
+        let in_transit = self.find_in_transit(first, others);
+        self.view = first.united(others, &in_transit);
+        let was_in_transit = std::mem::replace(&mut self.in_transit, in_transit);
         self.here.refresh(&self.view.entries);
         let before = std::mem::replace(&mut self.parts, parts);
-        if before.iter().map(tag).eq(self.parts.iter().map(tag)) {
-            return Vec::new();
-        }
-        // The last events of a network that was left never arrive.
-        let missing = self.here.peers().filter(|peer| self.shown(&peer.id).is_none());
+        // The events of a peer in transit were dropped, and the last ones of a network that was
+        // left never arrive.
+        let unreported: Vec<_> = match before.iter().map(tag).eq(self.parts.iter().map(tag)) {
+            true if was_in_transit.is_empty() => return Vec::new(),
+            true => was_in_transit.iter().filter_map(|it| self.here.get(&it.node_id())).collect(),
+            false => self.here.peers().collect(),
+        };
+        let missing = unreported.into_iter().filter(|peer| self.shown(&peer.id).is_none());
         let departure = |peer: Peer| {
             let views = before.iter().chain(&self.parts);
             let mut states = views.filter_map(|view| Some(view.absent(&peer.id)?.state));
@@ -60,6 +67,16 @@ impl Merger {
         };
         let changes = self.view.visible().flat_map(|it| self.changes(self.view.peer(it), false));
         self.emit(missing.map(departure).chain(changes).collect())
+    }
+
+    /// Returns the listed peers that no network lists any more, but that may be on their way.
+    fn find_in_transit(&self, new: &View, others: &[Arc<View>]) -> Vec<Arc<Entry>> {
+        let gone = others.iter().flat_map(|old| {
+            let peers = old.gone_unsorted().map(|it| it.entry.node_id());
+            peers.filter(|peer| old.is_in_transit(peer, new))
+        });
+        let gone = gone.filter(|peer| others.iter().all(|it| it.entry(peer).is_none()));
+        gone.filter_map(|peer| self.view.entry(&peer).cloned()).collect()
     }
 
     /// Handles an event of the network `of`, whose view must be at least as new.

@@ -12,6 +12,8 @@ use crate::core::{
     Now, View,
     backoff::{Backoff, FIRST},
     keyring::Secrets,
+    membership::{LINK_TIME, Tenure},
+    scale::LARGE,
 };
 
 /// Number of peers through which a network is joined. Origin: HyParView's passive view.
@@ -29,6 +31,10 @@ const LINGER: Duration = Duration::from_secs(3);
 /// a revocation they fetch the secret hop by hop, perhaps under loss.
 const CONFINED_FOR: Duration = Duration::from_secs(40);
 
+/// How long a large network is given for the next member to follow. Origin: a surge delays a sync
+/// by up to 15 s.
+const PATIENCE_IF_LARGE: Duration = Duration::from_secs(20);
+
 /// An action on the network at this index.
 #[derive(Debug)]
 pub(crate) enum SwitchStep {
@@ -36,8 +42,8 @@ pub(crate) enum SwitchStep {
     Introduce(usize, Vec<EndpointAddr>),
     /// Announce this node, for the members that joined later.
     Announce(usize),
-    /// Pass its [`inheritance`] to the network in use, and leave it.
-    Leave(usize),
+    /// Pass its [`inheritance`] to the network in use, and leave it with this tenure.
+    Leave(usize, Tenure),
 }
 
 #[derive(Debug, Default)]
@@ -47,6 +53,10 @@ pub(crate) struct Switch {
     /// Since when the network in use lists all members of the old ones.
     ready_since: Option<Duration>,
     introductions: Backoff,
+    /// The fewest members so far that were only in an old network, and that were not in the new one.
+    fewest: Option<[usize; 2]>,
+    /// When one of these numbers last fell.
+    progressed_at: Option<Duration>,
 }
 
 impl Switch {
@@ -72,20 +82,39 @@ impl Switch {
         let kept = views.iter().enumerate().filter(|(_, it)| wanted.has(it.own.network_tag));
         let missing = kept.map(|(at, view)| (at, introductions(view, views, secrets, rng, now)));
         let missing: Vec<_> = missing.filter(|(_, peers)| !peers.is_empty()).collect();
-        self.introductions.observe(!missing.is_empty(), now.mono, FIRST);
+        let is_large = views.iter().any(|it| it.entries.len() > LARGE);
+        let delay = if is_large { LINK_TIME } else { FIRST };
+        self.introductions.observe(!missing.is_empty(), now.mono, delay);
         let mut steps = Vec::new();
         if self.introductions.due().is_some_and(|due| now.mono >= due) {
             self.introductions.attempted(now.mono, rng.random());
             steps.extend(missing.into_iter().map(|(at, peers)| SwitchStep::Introduce(at, peers)));
         }
         let was_ready = self.ready_since.is_some();
-        steps.extend(self.take_unwanted(secrets, views, now).into_iter().map(SwitchStep::Leave));
-        steps.extend((self.ready_since.is_some() && !was_ready).then_some(SwitchStep::Announce(0)));
+        let patience = if is_large { PATIENCE_IF_LARGE } else { LEAVE_AFTER };
+        for at in self.take_unwanted(secrets, views, patience, now) {
+            let is_vacated = is_large
+                && views[at].entries.iter().all(|it| has_followed(&it.node_id(), &views[0]));
+            steps.push(SwitchStep::Leave(
+                at,
+                if is_vacated { Tenure::Vacated } else { Tenure::Superseded },
+            ));
+        }
+        // In a large network, digests repair the gaps at less cost.
+        let is_newly_ready = self.ready_since.is_some() && !was_ready;
+        steps.extend((is_newly_ready && !is_large).then_some(SwitchStep::Announce(0)));
         steps
     }
 
-    /// Returns the networks to leave now. They are kept until the network in use has started.
-    fn take_unwanted(&mut self, secrets: &Secrets, views: &[Arc<View>], now: Now) -> Vec<usize> {
+    /// Returns the networks to leave now. They are kept until the network in use has started, and
+    /// while members keep following it at intervals below `patience`.
+    fn take_unwanted(
+        &mut self,
+        secrets: &Secrets,
+        views: &[Arc<View>],
+        patience: Duration,
+        now: Now,
+    ) -> Vec<usize> {
         let (wanted, new) = (secrets.wanted(), &views[0]);
         let unwanted = (1..views.len()).filter(|at| !wanted.has(views[*at].own.network_tag));
         let unwanted: Vec<_> = unwanted.collect();
@@ -93,24 +122,52 @@ impl Switch {
             self.leave_at = None;
             return Vec::new();
         }
-        let is_waiting = unwanted.iter().any(|at| {
-            let old = &views[*at];
+        let is_listed = |peer: &PublicKey| secrets.is_listed(peer, now.unix.as_secs());
+        let (mut n_behind, mut n_in_transit) = (0, 0);
+        for old in unwanted.iter().map(|at| &views[*at]) {
             // An isolated node would keep its suspects for as long as it stays.
             let peers = old.entries.iter().map(|it| it.node_id());
-            let mut peers = peers.filter(|peer| !(old.isolated && old.is_suspected(peer)));
-            peers.any(|peer| {
-                !has_followed(&peer, new) && secrets.is_listed(&peer, now.unix.as_secs())
-            })
-        });
-        let is_ready = new.has_joined() && !is_waiting;
+            let peers = peers.filter(|peer| !(old.isolated && old.is_suspected(peer)));
+            n_behind += peers.filter(|peer| !has_followed(peer, new) && is_listed(peer)).count();
+            let gone = old
+                .gone_unsorted()
+                .filter(|it| it.since.age(now.mono) + self.changed_at <= now.mono);
+            let gone = gone.map(|it| it.entry.node_id());
+            n_in_transit +=
+                gone.filter(|peer| old.is_in_transit(peer, new) && is_listed(peer)).count();
+        }
+        self.note_progress([n_behind, n_behind + n_in_transit], now.mono);
+        let is_waiting = n_behind > 0;
+        let is_ready = new.has_joined() && !is_waiting && n_in_transit == 0;
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(now.mono));
         // After a revocation, every unwanted network is confined to members.
         let may_wait = secrets.was_compromised() && (is_waiting || is_ready);
         let deadline = self.changed_at + if may_wait { CONFINED_FOR } else { LEAVE_AFTER };
+        let deadline = self.progressed_at.map_or(deadline, |at| deadline.max(at + patience));
         let leave_at = self.ready_since.map_or(deadline, |since| deadline.min(since + LINGER));
         self.leave_at = (now.mono < leave_at).then_some(leave_at);
         if self.leave_at.is_some() { Vec::new() } else { unwanted }
     }
+
+    fn note_progress(&mut self, counts: [usize; 2], now: Duration) {
+        for (fewest, count) in self.fewest.get_or_insert(counts).iter_mut().zip(counts) {
+            if count < *fewest {
+                (*fewest, self.progressed_at) = (count, Some(now));
+            }
+        }
+    }
+}
+
+/// Returns the number of peers from which a new network takes over, if the [rules for
+/// that](crate::core::membership) apply.
+pub(crate) fn takeover_size(view: &View) -> Option<usize> {
+    Some(view.entries.len()).filter(|n| *n > LARGE && view.has_joined())
+}
+
+/// Returns whether `me` opens the link to a neighbour that has proved a new secret. Otherwise it
+/// responds with its own proof, which the neighbour may have been unable to verify before.
+pub(crate) fn opens_link(me: &PublicKey, neighbour: &PublicKey) -> bool {
+    me < neighbour
 }
 
 /// Returns whether broadcasts in the `new` network reach the peer. It answers dials sooner. A suspect

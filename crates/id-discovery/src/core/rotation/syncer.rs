@@ -61,7 +61,7 @@ impl Syncer {
                 let from = if can_wait { now + NEIGHBOURS_FIRST } else { now };
                 self.schedule.note(peer, version, view.entries.len(), from, self.rng.random());
             }
-            KeyringHint::Has(..) => {}
+            KeyringHint::Has(..) | KeyringHint::Entered(..) => {}
             KeyringHint::Notice(peer, theirs) => {
                 self.queue.on_notice(peer, [theirs, secrets.summary()], now);
             }

@@ -24,7 +24,8 @@ impl Mesh {
     }
 
     pub(super) fn skip_needless_refill(&mut self) {
-        if self.policy.is_large && !self.refill.is_worthwhile(self.neighbours.len(), self.now) {
+        let is_worthwhile = self.refill.is_worthwhile(self.neighbours.len(), self.now);
+        if self.policy.is_in_handover || self.policy.is_large && !is_worthwhile {
             self.withdraw_request();
         }
     }

@@ -166,7 +166,12 @@ fn idle_node_requests_no_link_after_shuffle() {
 fn large(n: u8, is_surging: bool, pinned: Vec<PublicKey>) -> Mesh {
     let mut mesh = hub(n);
     let batch_time = if is_surging { BATCH_TIME } else { Duration::ZERO };
-    mesh.input(Input::Policy(MeshPolicy { is_large: true, batch_time, pinned }));
+    mesh.input(Input::Policy(MeshPolicy {
+        is_large: true,
+        is_in_handover: false,
+        batch_time,
+        pinned,
+    }));
     mesh
 }
 

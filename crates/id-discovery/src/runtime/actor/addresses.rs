@@ -54,6 +54,7 @@ impl Actor {
                 self.step(Input::Observed { by, addr, was_dialled })
             }
             Notice::Roster(update) => self.note_keyring(KeyringHint::Update(by, update)),
+            Notice::Entered(proof) => self.note_keyring(KeyringHint::Entered(by, proof)),
             Notice::Degree(_) | Notice::Pace { .. } => {}
         }
     }

@@ -58,6 +58,9 @@ pub(crate) struct StartOptions {
     pub(crate) keyrings: Option<KeyringHints>,
     /// Peers to join through, besides the saved ones.
     pub(crate) through: Vec<EndpointAddr>,
+    /// The number of peers in the large network from which this one takes over. That network's
+    /// peers are more recent than the saved ones, which are not loaded then.
+    pub(crate) takes_over: Option<usize>,
 }
 
 impl StartOptions {
@@ -207,7 +210,7 @@ impl Instance {
             found,
             topic: topic_events,
         };
-        let acting = actor.run(first, remembered_addrs, sources);
+        let acting = actor.run(first, remembered_addrs, options.takes_over, sources);
         info!(event = "serving", node_id = %endpoint.id(), network = %context.network.tag(), "serving");
         let (relays, configured_relays) = watch::channel(Vec::new());
         let (supervisor, view) = (&host.supervisor, context.view.clone());
@@ -253,7 +256,8 @@ const MAX_REMEMBERED: usize = 30;
 /// Returns the saved peers of the last run, the most reliable first.
 fn remembered_peers(config: &NodeConfig, options: &StartOptions) -> Vec<SignedAnnouncement> {
     let tags = options.tags(&config.network);
-    let remembered = config.data_dir.iter().flat_map(|dir| dir.peers_of(&tags));
+    let dir = config.data_dir.iter().filter(|_| options.takes_over.is_none());
+    let remembered = dir.flat_map(|dir| dir.peers_of(&tags));
     let remembered = remembered.filter(|peer| config.membership.access.admits(&peer.node_id));
     remembered.take(MAX_REMEMBERED).collect()
 }
@@ -265,7 +269,8 @@ fn known_peers(
     unix: Duration,
 ) -> Vec<(SignedAnnouncement, PeerState, Duration)> {
     let tags = options.tags(&config.network);
-    let known = config.data_dir.iter().flat_map(|dir| dir.known_of(&tags));
+    let dir = config.data_dir.iter().filter(|_| options.takes_over.is_none());
+    let known = dir.flat_map(|dir| dir.known_of(&tags));
     known.map(|(peer, state, since)| (peer, state, unix.saturating_sub(since))).collect()
 }
 

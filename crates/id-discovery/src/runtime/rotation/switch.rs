@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use id_proto::{Network, NetworkTag, PeerState, SignedAnnouncement, iroh_base::EndpointAddr};
+use id_proto::{
+    MembershipProof, Network, NetworkTag, PeerState, SignedAnnouncement,
+    iroh_base::{EndpointAddr, PublicKey},
+};
 use tokio::{sync::watch, task::JoinSet};
 use tracing::{info, warn};
 
@@ -10,14 +13,25 @@ use super::{merged_view::Networks, settings::start_options, task::Parts};
 use crate::{
     core::{
         View,
+        membership::Tenure,
         overlay::Input,
-        rotation::{Switch, SwitchStep, inheritance, likely_members},
+        rotation::{Switch, SwitchStep, inheritance, likely_members, opens_link, takeover_size},
     },
-    runtime::{Command, Instance},
+    gossip::Notice,
+    runtime::{Command, Instance, StartOptions},
 };
 
 /// Delay before retrying a failed join. Origin: the timeout for leaving a network.
 const JOIN_RETRY_DELAY: Duration = Duration::from_secs(3);
+
+/// The peer from which a keyring came.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    pub(super) addr: &'a EndpointAddr,
+    /// Whether it is a neighbour that will prove the new secret by itself.
+    pub(super) sends_proofs: bool,
+}
+
 pub(super) struct SwitchDriver {
     parts: Parts,
     pub(super) networks: watch::Sender<Networks>,
@@ -48,15 +62,44 @@ impl SwitchDriver {
     pub(super) async fn restrict(&mut self) {
         let joined: Vec<NetworkTag> =
             self.networks.borrow().iter().map(|it| it.network().tag()).collect();
+        // First, so that an old network does not react to the revocation with a sync.
+        let (wanted, networks) =
+            (self.parts.handle.lock().wanted(), self.networks.borrow().clone());
+        for network in networks.iter().filter(|it| !wanted.has(it.network().tag())) {
+            network.send(Input::Tenure(Tenure::Superseded)).await;
+        }
         let restrictions = self.parts.handle.lock().restrictions(&joined, self.parts.unix());
         self.parts.live.restrict(restrictions, &self.networks.subscribe()).await;
     }
 
     /// Follows a new keyring, which `source` has. `is_news` is whether it originates at this node.
-    pub(super) async fn follow(&mut self, source: Option<&EndpointAddr>, is_news: bool) {
+    pub(super) async fn follow(&mut self, source: Option<Source<'_>>, is_news: bool) {
         self.switch.on_change(self.parts.now().mono);
         self.join(source, is_news).await;
         self.perform_steps().await;
+    }
+
+    /// Handles a neighbour's proof that it has entered another network.
+    pub(super) async fn on_entered(&self, peer: PublicKey, proof: &MembershipProof) {
+        let (me, networks) = (self.parts.host.endpoint.id(), self.networks.borrow().clone());
+        let is_proved = |it: &&Arc<Instance>| {
+            it.network().is_private() && it.network().admits(&peer, &me, Some(proof))
+        };
+        let Some(entered) = networks.iter().find(is_proved) else { return };
+        entered.context.evidence.note_proof(peer);
+        match opens_link(&me, &peer) {
+            true => entered.send(Input::Link(peer)).await,
+            false => self.prove(entered.network(), peer).await,
+        }
+    }
+
+    /// Tells a neighbour in the other networks that this node has entered `network`.
+    async fn prove(&self, network: &Network, peer: PublicKey) {
+        let proof = network.prove(&self.parts.host.endpoint.id(), &peer);
+        let networks = self.networks.borrow().clone();
+        for other in networks.iter().filter(|it| it.network().tag() != network.tag()) {
+            other.send(Command::Notify(peer, Notice::Entered(proof))).await;
+        }
     }
 
     async fn perform_steps(&mut self) {
@@ -72,13 +115,16 @@ impl SwitchDriver {
                     networks[at].send(Command::Introduce(peers)).await;
                 }
                 SwitchStep::Announce(at) => networks[at].send(Input::Announce).await,
-                SwitchStep::Leave(at) => self.leave(networks[at].clone(), &networks[0]).await,
+                SwitchStep::Leave(at, tenure) => {
+                    networks[at].send(Input::Tenure(tenure)).await;
+                    self.leave(networks[at].clone(), &networks[0]).await;
+                }
             }
         }
     }
 
     /// Joins the missing networks.
-    async fn join(&mut self, source: Option<&EndpointAddr>, is_news: bool) {
+    async fn join(&mut self, source: Option<Source<'_>>, is_news: bool) {
         let (wanted, version, is_confined) = {
             let secrets = self.parts.handle.lock();
             (secrets.wanted(), secrets.keyring().map(|it| it.version), secrets.was_compromised())
@@ -91,20 +137,31 @@ impl SwitchDriver {
             }
             // Other peers may not be in the network yet, or only in an island of it.
             let through =
-                source.map_or_else(|| self.through(network, version), |it| vec![it.clone()]);
+                source.map_or_else(|| self.through(network, version), |it| vec![it.addr.clone()]);
+            let view = self.parts.handle.view.borrow().clone();
+            let takes_over = takeover_size(&view);
             let options =
                 start_options(&self.parts.handle.lock(), through, self.parts.handle.hints.clone());
+            let options = StartOptions { takes_over, ..options };
             let Parts { host, live, .. } = &self.parts;
             if let Err(error) = live.join(host, network.clone(), options, &self.networks).await {
                 warn!(%error, "cannot join the network of another secret; retrying");
                 self.join_at = Some(self.parts.now().mono + JOIN_RETRY_DELAY);
                 continue;
             }
-            let gone = self.known(&self.parts.handle.view.borrow().clone());
+            let gone = self.known(&view);
             let gone = gone.into_iter().filter(|(_, state, _)| !state.is_present()).collect();
             let joined = self.networks.borrow().last().cloned();
             if let Some(joined) = joined {
                 joined.send(Input::Inherited(gone, Box::default())).await;
+                if let Some(source) = source.filter(|it| takes_over.is_some() && !it.sends_proofs) {
+                    joined.send(Input::Link(source.addr.id)).await;
+                }
+            }
+            let is_admitted = |peer: &&PublicKey| !self.parts.handle.lock().is_revoked(peer);
+            for peer in view.neighbours.iter().filter(|_| takes_over.is_some()).filter(is_admitted)
+            {
+                self.prove(network, *peer).await;
             }
         }
         self.networks.send_if_modified(|networks| {
@@ -119,6 +176,9 @@ impl SwitchDriver {
         let retires = !is_confined && all[0].network().tag() == wanted.used.tag();
         for network in all {
             network.context.evidence.set_retired(retires && !wanted.has(network.network().tag()));
+            if wanted.has(network.network().tag()) {
+                network.send(Input::Tenure(Tenure::Wanted)).await;
+            }
             network.send(Input::Keyring(version, is_news)).await;
         }
     }

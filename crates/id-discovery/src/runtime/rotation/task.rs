@@ -21,7 +21,7 @@ use super::{
     settings::Settings,
     standing_log::StandingLog,
     storage::{Snapshot, Storage},
-    switch::SwitchDriver,
+    switch::{Source, SwitchDriver},
     sync::{Outcome, SyncDriver},
 };
 use crate::{
@@ -251,6 +251,9 @@ impl RotationTask {
     }
 
     async fn on_hint(&mut self, hint: KeyringHint) {
+        if let KeyringHint::Entered(peer, proof) = &hint {
+            return self.switch.on_entered(*peer, proof).await;
+        }
         self.settle_due().await;
         if let Some(source) = self.syncer.on_hint(hint) {
             self.commit(Some(&source.into())).await;
@@ -413,6 +416,8 @@ impl RotationTask {
             let (n_accepted, network) = (self.applied.wanted.len() - 1, self.applied.wanted[0]);
             info!(event = "secrets_changed", version, %network, n_accepted, "secrets changed");
             let is_news = source.is_none() && before.keyring != self.applied.keyring;
+            let source = source
+                .map(|addr| Source { addr, sends_proofs: self.syncer.has_updates_of(&addr.id) });
             self.switch.follow(source, is_news).await;
         }
     }

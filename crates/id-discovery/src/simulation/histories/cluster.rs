@@ -96,6 +96,7 @@ impl<'a> Cluster<'a> {
                     [operator.public()].into(),
                     Default::default(),
                 ),
+                is_earlier: history.layout.earlier.contains(&id),
                 process: None,
             }
         };
@@ -260,6 +261,7 @@ impl<'a> Cluster<'a> {
             let mut world = World { network: &mut self.networks.all[index.unwrap_or(0)], me: id };
             let took = world.handshake(peer, 4, REQUEST_TIMEOUT);
             world.counts().bytes += took.map_or(0, |_| REQUEST_BYTES);
+            world.counts().connections += u64::from(took.is_some());
             for network in self.networks.all.iter_mut().filter(|_| took.is_some()) {
                 network.mappings.insert((peer, id), now + REQUEST_TIMEOUT);
             }

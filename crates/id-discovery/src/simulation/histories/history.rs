@@ -84,6 +84,8 @@ pub(super) struct Layout {
     sites: Vec<usize>,
     pub(super) bootstrap: Vec<Vec<Id>>,
     pub(super) undialable: HashSet<(Id, Id)>,
+    /// The hosts that neither send nor understand roster updates, and hand no overlay over.
+    pub(super) earlier: Vec<Id>,
 }
 
 impl Layout {
@@ -94,6 +96,7 @@ impl Layout {
             sites: (0..n).map(|id| id * 3 / n).collect(),
             bootstrap: (0..n).map(|id| [0][..id.min(1)].to_vec()).collect(),
             undialable: HashSet::new(),
+            earlier: Vec::new(),
         }
     }
 
@@ -117,6 +120,7 @@ impl Layout {
             sites: topology.hosts.iter().map(|host| host.site).collect(),
             bootstrap: topology.hosts.iter().map(|host| host.bootstrap.clone()).collect(),
             undialable: pairs.filter(|(from, to)| !topology.can_dial(*from, *to)).collect(),
+            earlier: Vec::new(),
         }
     }
 
@@ -191,7 +195,7 @@ impl History {
         Self { steps: vec![crash], ..history }
     }
 
-    fn of_size(seed: u64, is_large: bool) -> Self {
+    pub(super) fn of_size(seed: u64, is_large: bool) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
         let rules = [Rules::Public, Rules::Secret, Rules::Roster][rng.random_range(0..3)];
         let mut history =

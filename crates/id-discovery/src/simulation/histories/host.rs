@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use id_proto::{
-    Network as NetworkKeys,
+    MembershipProof, Network as NetworkKeys,
     iroh_base::{EndpointAddr, PublicKey},
 };
 use rand::RngExt;
@@ -14,9 +14,12 @@ use crate::{
     core::{
         AccessList, KeyringHint, Now, PeerEvent, View,
         keyring::{Secrets, SigningKeys},
-        membership::{Event, News, floor_without_record},
+        membership::{Event, News, Tenure, floor_without_record},
         overlay::{Input, Source},
-        rotation::{Merger, Switch, SwitchStep, Syncer, inheritance, likely_members},
+        rotation::{
+            Merger, Switch, SwitchStep, Syncer, inheritance, likely_members, opens_link,
+            takeover_size,
+        },
         sync_queue::SyncJob,
     },
     gossip::Notice,
@@ -32,6 +35,8 @@ pub(super) struct Host {
     pub(super) bootstrap: Vec<EndpointAddr>,
     pub(super) params: NodeParams,
     pub(super) secrets: Secrets,
+    /// Whether it models a release without roster updates and handovers.
+    pub(super) is_earlier: bool,
     pub(super) process: Option<Process>,
 }
 
@@ -128,10 +133,15 @@ impl Host {
     ) -> (usize, Arc<View>) {
         let (index, now) = (networks.index_of(keys), self.params.clock(networks.now));
         let (access, seq_floor) = (self.access(keys, now), floor_without_record(now.unix));
-        let params = NodeParams { access, seq_floor, ..self.params.clone() };
+        let takes_over = self.view().and_then(|it| takeover_size(it)).filter(|_| !self.is_earlier);
+        let mut params = NodeParams { access, seq_floor, takes_over, ..self.params.clone() };
+        if takes_over.is_some() {
+            (params.remembered, params.known) = Default::default();
+        }
+        let remembered = params.remembered.iter().map(|peer| peer.endpoint_addr()).collect();
         let seeds: Vec<_> = self.bootstrap.iter().map(|peer| peer.id).collect();
         networks.all[index].launch(self.id, Release::Current, params, &seeds);
-        self.introduce(index, [self.remembered(), through].concat(), networks);
+        self.introduce(index, [remembered, through].concat(), networks);
         (index, Arc::new(networks.all[index].nodes[self.id].view()))
     }
 
@@ -147,6 +157,9 @@ impl Host {
         self.secrets.settle(&self.keys, || networks.fresh_secret(), now.unix);
         self.process.iter_mut().for_each(|it| it.syncer.on_change(source, &self.secrets, now));
         for index in self.networks() {
+            if !self.is_earlier && !self.secrets.wanted().has(networks.all[index].keys.tag()) {
+                networks.step(index, self.id, Input::Tenure(Tenure::Superseded));
+            }
             let access = Arc::new(self.access(&networks.all[index].keys, now));
             networks.all[index].with(self.id, |node, world| {
                 node.step(Event::AccessChanged(access.clone()), world);
@@ -174,6 +187,13 @@ impl Host {
             let mut gone = inheritance(&view, &self.secrets, now);
             gone.retain(|(_, state, _)| !state.is_present());
             networks.step(joined.0, self.id, Input::Inherited(gone, Box::default()));
+            if takeover_size(&view).is_some() && !self.is_earlier {
+                if let Some(source) = source.filter(|it| !self.running().syncer.has_updates_of(it))
+                {
+                    networks.step(joined.0, self.id, Input::Link(source));
+                }
+                view.neighbours.iter().for_each(|peer| self.prove(joined.0, *peer, networks));
+            }
             self.running().joined.push(joined);
         }
         let process = self.running();
@@ -212,6 +232,13 @@ impl Host {
         }
         let view = view.clone();
         for hint in std::mem::take(&mut process.hints) {
+            if self.is_earlier && matches!(hint, KeyringHint::Update(..) | KeyringHint::Entered(..))
+            {
+                continue;
+            }
+            if let KeyringHint::Entered(peer, proof) = &hint {
+                self.on_entered(*peer, proof, networks);
+            }
             let syncer = &mut self.process.as_mut().expect("the host runs").syncer;
             if let Some(source) = syncer.on_hint(hint, &mut self.secrets, &view, now) {
                 self.commit(Some(source), networks);
@@ -221,7 +248,7 @@ impl Host {
         syncer.poll(&self.secrets, &view, &self.bootstrap, now.mono);
         let updates = syncer.take_updates(&self.secrets, now.mono);
         let jobs = syncer.take_jobs(&self.secrets, now.mono);
-        for (peer, update) in updates {
+        for (peer, update) in updates.into_iter().filter(|_| !self.is_earlier) {
             self.notify(peer, &Notice::Roster(update), networks);
         }
         jobs
@@ -234,6 +261,26 @@ impl Host {
         }
     }
 
+    fn prove(&self, index: usize, peer: PublicKey, networks: &mut Networks) {
+        let notice =
+            Notice::Entered(networks.all[index].keys.prove(&self.keys.identity.public(), &peer));
+        for other in self.networks().into_iter().filter(|it| *it != index) {
+            networks.all[other].with(self.id, |node, world| node.notify(peer, &notice, world));
+        }
+    }
+
+    fn on_entered(&self, peer: PublicKey, proof: &MembershipProof, networks: &mut Networks) {
+        let me = self.keys.identity.public();
+        let is_proved = |it: &usize| networks.all[*it].keys.admits(&peer, &me, Some(proof));
+        match self.networks().into_iter().find(is_proved) {
+            Some(index) if opens_link(&me, &peer) => {
+                networks.step(index, self.id, Input::Link(peer))
+            }
+            Some(index) => self.prove(index, peer, networks),
+            None => {}
+        }
+    }
+
     fn switch(&mut self, now: Now, networks: &mut Networks) {
         let Some(process) = self.process.as_mut().filter(|it| it.joined.len() > 1) else { return };
         let joined = process.joined.clone();
@@ -241,10 +288,13 @@ impl Host {
             match step {
                 SwitchStep::Introduce(at, peers) => self.introduce(joined[at].0, peers, networks),
                 SwitchStep::Announce(at) => networks.step(joined[at].0, self.id, Input::Announce),
-                SwitchStep::Leave(at) => {
+                SwitchStep::Leave(at, tenure) => {
                     let (index, view) = &joined[at];
                     let known = inheritance(view, &self.secrets, now);
                     networks.step(joined[0].0, self.id, Input::Inherited(known, Box::default()));
+                    if !self.is_earlier {
+                        networks.step(*index, self.id, Input::Tenure(tenure));
+                    }
                     networks.all[*index].leave(self.id);
                     self.running().joined.retain(|(it, _)| it != index);
                 }

@@ -119,6 +119,9 @@ impl Node {
                 mesh::Output::Notice(peer, Notice::Roster(update)) => {
                     self.hint(|| Some(KeyringHint::Update(peer, update)))
                 }
+                mesh::Output::Notice(peer, Notice::Entered(proof)) => {
+                    self.hint(|| Some(KeyringHint::Entered(peer, proof)))
+                }
                 mesh::Output::LimitReached => self.step(Input::LimitReached(self.key), world),
                 mesh::Output::PeerAddrs(..) | mesh::Output::Notice(..) => {}
             }

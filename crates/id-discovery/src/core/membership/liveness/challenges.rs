@@ -289,7 +289,8 @@ impl Membership {
         let can_judge = self.config.verify_gap.is_some()
             && self.presence.has_synced()
             && !self.syncs.is_partial()
-            && !self.table.is_full();
+            && !self.table.is_full()
+            && !self.is_in_handover();
         for entry in &alive {
             let is_exempt = match entry.release {
                 Release::Announcing => true,
@@ -371,6 +372,9 @@ impl Membership {
         let heard: Vec<_> = heard.iter().map(IdPrefix::from).collect();
         let best = graph.choose(&heard);
         self.announcer.set_watchers(best);
+        if self.is_in_handover() {
+            return;
+        }
         if graph.reach(best) >= 2 * graph.reach(named) {
             self.announcer.refute(now);
         } else if named.iter().any(|it| graph.contains(it) && !heard.contains(&it)) {

@@ -131,7 +131,9 @@ impl Membership {
     /// path. After a local fault, it may instead have given up on this node.
     pub(crate) fn on_link_lost(&mut self, peer: PublicKey, now: Now) {
         let timeout = self.timeout_of(&peer);
-        if self.neighbours.on_silent(peer, timeout, now.mono) == Silence::Suspect {
+        if self.neighbours.on_silent(peer, timeout, now.mono) == Silence::Suspect
+            && !self.is_retiring()
+        {
             self.suspect(peer, now);
         }
     }

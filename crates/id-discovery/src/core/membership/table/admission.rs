@@ -138,7 +138,9 @@ impl Membership {
             || self.neighbours.in_join_window(now.mono) && self.table.len() >= BATCH;
         let is_merge =
             self.syncs.in_flight(&by).is_some_and(|it| it.is_merge && it.n_added <= BATCH);
-        if let Some(entry) = self.table.get(&author).filter(|_| is_merge && !is_own_join) {
+        if let Some(entry) =
+            self.table.get(&author).filter(|_| is_merge && !is_own_join && !self.is_in_handover())
+        {
             self.out.push(Effect::Broadcast(GossipMessage::announce(&entry.announcement)));
         }
     }
@@ -250,7 +252,10 @@ impl Membership {
                 self.out.outputs.push(Output::Disconnect(author))
             }
             Some(_) => {}
-            None => self.syncs.announced(&author),
+            None => {
+                self.syncs.announced(&author);
+                self.on_takeover_progress(now.mono);
+            }
         }
         if old.is_none() && matches!(via, Provenance::Gossip(_)) {
             self.syncs.on_new_peer(now.mono);

@@ -134,7 +134,7 @@ fn old_network_overrules_succession_in_the_new_one() {
     world.node.inherit(lost.clone(), &Stats::default(), world.now);
     let old_network = Arc::new(world.node.view());
     announce(&mut world, &mut Peer::new(NEW));
-    let merged = Arc::new(world.node.view()).united(&[old_network]);
+    let merged = Arc::new(world.node.view()).united(&[old_network], &[]);
     assert_eq!(merged.gone()[0].state, PeerState::Lost);
     world.node.inherit(lost, &Stats::default(), world.now);
     assert_eq!(state(&mut world, OLD), Some(PeerState::Lost));

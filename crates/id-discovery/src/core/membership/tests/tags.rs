@@ -295,7 +295,7 @@ fn new_network_shows_and_inherits_the_sets_of_the_old_one() {
     old.meet_tagged(&mut peer, 1);
     new.hear_tags(&mut peer, 1);
     let old = Arc::new(old.node.view());
-    let united = Arc::new(new.node.view()).united(std::slice::from_ref(&old));
+    let united = Arc::new(new.node.view()).united(std::slice::from_ref(&old), &[]);
     assert_eq!(united.tag_set(&peer.id(), set(1).digest()), Some(&set(1)));
     let known = (
         old.entry(&peer.id()).unwrap().announcement.clone(),

@@ -22,7 +22,7 @@ use crate::core::{
     AccessList, Peer, PeerEvent,
     failure_detector::{FailureDetector, FailureTimeout},
     make_room,
-    membership::{Entry, Membership, Moment, Now, Outbox, Removal, Stats, Table},
+    membership::{Entry, Membership, Moment, Now, Outbox, Removal, RetryPriority, Stats, Table},
 };
 
 /// How often an isolated node checks for further silent peers.
@@ -525,6 +525,11 @@ impl Membership {
             });
             if !self.table.contains(&id) && is_news {
                 let state = if peer.state.is_present() { PeerState::Lost } else { peer.state };
+                // A takeover loads no saved peers, through which a partition would heal.
+                if self.is_large() && state.is_missing() {
+                    let since = now.mono.saturating_sub(peer.since.age(now.mono));
+                    self.lose(peer.entry.clone(), RetryPriority::Member, since);
+                }
                 self.presence.remember(GonePeer { state, ..peer }, now.mono);
                 self.out.changed = true;
             }

@@ -1,0 +1,144 @@
+//! Hands a large network over to the network of a new secret.
+//!
+//! All members enter the new network within seconds. If each joined it as usual, they would form
+//! islands, merge them, and announce themselves several times. Instead:
+//!
+//! - A node links to its neighbours in the old network as they prove the secret. It looks for no
+//!   others, announces itself once, in a surge's batches, and syncs after the surge.
+//! - Until the table is complete, gaps in it cause no challenge and no rebroadcast.
+//! - A node leaves the old network without a broadcast if all have followed. Once a neighbour has
+//!   done so, that network is no longer repaired.
+//!
+//! Neighbours still suspect a silent peer, in either network.
+
+use std::time::Duration;
+
+use id_proto::iroh_base::PublicKey;
+
+use super::{Membership, Now, announce::jitter, neighbours::FEW_NEIGHBOURS};
+use crate::core::scale::JOIN_TIME;
+
+/// How long a node waits for a link from its old neighbours before it joins through other peers.
+/// Origin: a guess; a pull, a save and a dial on a busy machine.
+pub(crate) const LINK_TIME: Duration = Duration::from_secs(5);
+/// How long a takeover lasts after the last new peer. Origin: a guess; twice [`LINK_TIME`].
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The delay from the third link to the announcement. A node with fewer may be in an island, and
+/// waits for up to [`JOIN_TIME`]. Origin: a pull and a dial within a continent.
+const ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
+/// Its maximum jitter for each peer. Origin: a guess; 200 announcements a second.
+const JITTER_PER_PEER: Duration = Duration::from_millis(5);
+
+/// The future of a network whose node has several.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Tenure {
+    /// Its secret is accepted.
+    #[default]
+    Wanted,
+    /// Its secret was removed, and the node waits for the members to follow.
+    Superseded,
+    /// All peers have followed, so none needs a leave.
+    Vacated,
+}
+
+/// The start of a network that replaces a large one.
+#[derive(Debug)]
+pub(super) struct Takeover {
+    /// The number of peers in the old network.
+    pub(super) n_peers: usize,
+    started_at: Duration,
+    pub(super) until: Duration,
+}
+
+impl Membership {
+    /// Begins to take over from a network of `n_peers`.
+    pub(crate) fn take_over(&mut self, n_peers: usize, now: Now) {
+        self.takeover =
+            Some(Takeover { n_peers, started_at: now.mono, until: now.mono + PATIENCE });
+    }
+
+    pub(crate) fn set_tenure(&mut self, tenure: Tenure) {
+        if std::mem::replace(&mut self.tenure, tenure) != tenure {
+            self.out.changed = true;
+            self.challenges.on_change();
+        }
+    }
+
+    /// Returns whether neighbours may leave this network without a broadcast.
+    pub(super) fn is_retiring(&self) -> bool {
+        self.tenure != Tenure::Wanted && self.is_large()
+    }
+
+    /// Returns whether they have begun to. Until then, the new secret may need a repair of the
+    /// overlay to pass a revoked node.
+    fn is_passive(&self) -> bool {
+        self.is_retiring() && self.is_emptying
+    }
+
+    /// Records that a neighbour has gone.
+    pub(super) fn note_departure(&mut self, peer: &PublicKey) {
+        self.is_emptying |= self.is_retiring() && self.access.admits(peer);
+    }
+
+    /// Returns whether gaps in the table and the overlay are to be expected.
+    pub(super) fn is_in_handover(&self) -> bool {
+        self.takeover.is_some() || self.is_passive()
+    }
+
+    /// Returns from when the node may look for neighbours by itself.
+    pub(crate) fn searches_from(&self) -> Duration {
+        match &self.takeover {
+            _ if self.is_passive() => Duration::MAX,
+            Some(takeover) if self.is_isolated() => takeover.started_at + LINK_TIME,
+            Some(takeover) => takeover.until,
+            None => Duration::ZERO,
+        }
+    }
+
+    /// Returns from when the node may sync. Gossip brings most of a new network's table.
+    pub(super) fn syncs_from(&self) -> Duration {
+        match &self.takeover {
+            _ if self.is_retiring() => Duration::MAX,
+            Some(takeover)
+                if !self.presence.has_synced() && self.table.len() < takeover.n_peers =>
+            {
+                self.syncs.surge.until()
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Handles a new neighbour, before it is recorded.
+    pub(super) fn on_takeover_link(&mut self, peer: &PublicKey, now: Duration) {
+        let Some(takeover) = &mut self.takeover else { return };
+        takeover.until = takeover.until.max(now + JOIN_TIME);
+        let other = self.neighbours.heard().next();
+        self.announcer.set_watchers([*peer].iter().chain(&other).map(Into::into).collect());
+        let jitter = (JITTER_PER_PEER * takeover.n_peers as u32).mul_f64(jitter::of_node(&self.me));
+        match self.neighbours.n_heard() + 1 {
+            1 => {
+                self.announcer.defer_first(now + JOIN_TIME + jitter);
+                self.syncs.surge.expect(takeover.n_peers, now + JOIN_TIME);
+            }
+            FEW_NEIGHBOURS => self.announcer.stop_waiting(now + ANNOUNCE_DELAY + jitter),
+            _ => {}
+        }
+    }
+
+    /// Records a new peer in the table.
+    pub(super) fn on_takeover_progress(&mut self, now: Duration) {
+        if let Some(takeover) = self.takeover.as_mut().filter(|it| self.table.len() <= it.n_peers) {
+            takeover.until = now + PATIENCE;
+        }
+    }
+
+    /// Ends the takeover once all peers have arrived, or no more do.
+    pub(super) fn review_takeover(&mut self, now: Duration) {
+        let is_calm = self.presence.has_synced() && now >= self.syncs.surge.until();
+        let is_over =
+            |it: &mut Takeover| now >= it.until || is_calm && self.table.len() >= it.n_peers;
+        if self.takeover.take_if(is_over).is_some() {
+            self.challenges.on_change();
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Peers that move to the network of a new secret.
+
+use std::sync::Arc;
+
+use id_proto::Network;
+
+use super::fixture::{Peer, World, announced, asked_for_table, effects_of, millis, secret, secs};
+use crate::core::{
+    PeerEvent,
+    membership::{Effect, Event, Tenure},
+    rotation::Merger,
+};
+
+/// A node's old and new network.
+struct Both {
+    old: World,
+    new: World,
+    merger: Merger,
+}
+
+impl Both {
+    /// Returns a node at which `peer` has left the old network, and is unknown in the new one.
+    fn after_leave_of(peer: &mut Peer, next: &Network) -> Self {
+        let (mut old, mut new) =
+            (World::settled(), World::settled_with(|it| it.network_tag = next.tag()));
+        old.node.begin_with_known(Vec::new(), true, old.now);
+        new.node.begin_with_known(Vec::new(), true, new.now);
+        old.node.set_tenure(Tenure::Superseded);
+        let merger = Merger::new(Arc::new(old.node.view()));
+        let mut both = Self { old, new, merger };
+        both.old.hear(&peer.announce(both.old.now));
+        assert!(matches!(both.merge()[..], [PeerEvent::Up(_)]));
+        both.old.hear_leave(&peer.leave(both.old.now));
+        assert!(both.merge().is_empty() && both.merger.view().entry(&peer.id()).is_some());
+        both
+    }
+
+    fn merge(&mut self) -> Vec<PeerEvent> {
+        let views = [&mut self.new, &mut self.old].map(|it| Arc::new(it.node.view()));
+        let mut merged = self.merger.on_views(views.to_vec(), self.old.now);
+        for (world, view) in [&mut self.new, &mut self.old].into_iter().zip(views) {
+            let events = world.events.drain(..);
+            merged.extend(events.flat_map(|it| self.merger.on_event(view.own.network_tag, it)));
+        }
+        merged
+    }
+}
+
+#[test]
+fn leave_that_overtakes_the_new_announcement_is_not_reported() {
+    let (mut peer, next) = (Peer::new(1), Network::derive("office", "next").unwrap());
+    let mut both = Both::after_leave_of(&mut peer, &next);
+    peer.network = next;
+    both.new.hear(&peer.announce(both.new.now));
+    assert!(both.merge().is_empty());
+    both.new.hear_leave(&peer.leave(both.new.now));
+    assert!(matches!(both.merge()[..], [PeerEvent::Left(_)]));
+}
+
+#[test]
+fn peer_that_never_arrives_leaves_with_the_old_network() {
+    let mut both =
+        Both::after_leave_of(&mut Peer::new(1), &Network::derive("office", "next").unwrap());
+    let events = both.merger.on_views(vec![Arc::new(both.new.node.view())], both.new.now);
+    assert!(matches!(events[..], [PeerEvent::Left(_)]));
+}
+
+#[test]
+fn takeover_announces_once_and_then_syncs() {
+    let mut world = World::new();
+    world.node.take_over(100, world.now);
+    world.tick();
+    let mut effects = Vec::new();
+    for seed in 1..=4 {
+        effects.extend(world.handle(Event::NeighbourUp(secret(seed).public())));
+        effects.extend(effects_of(world.run_for(millis(100))));
+    }
+    assert!(announced(&effects).is_empty());
+    effects.extend(effects_of(world.run_for(secs(2))));
+    assert_eq!((announced(&effects).len(), asked_for_table(&effects).len()), (1, 0));
+    let later = effects_of(world.run_for(secs(5)));
+    assert_eq!((announced(&later).len(), asked_for_table(&later).len()), (0, 1));
+}
+
+#[test]
+fn only_a_vacated_network_is_left_without_a_broadcast() {
+    for (tenure, has_leave) in [(Tenure::Superseded, true), (Tenure::Vacated, false)] {
+        let mut world = World::settled();
+        world.node.set_tenure(tenure);
+        let effects = world.handle(Event::Leaving);
+        assert_eq!(effects.iter().any(|it| matches!(it, Effect::Broadcast(_))), has_leave);
+    }
+}
