@@ -64,6 +64,12 @@ impl Operator {
         let (key, timeout) = (key.public(), args.timeout);
         let mut operator = Self { client, key, node, local, network, roster: None, timeout };
         operator.fetch_roster().await?;
+        if let Some(percent) = operator.roster.as_ref().and_then(Roster::nearly_full) {
+            messages::warning(&format!(
+                "the roster is {percent} % full, and a full one admits no machine"
+            ));
+            messages::hint("use `id-cli invite --reusable`, whose members expire");
+        }
         Ok(operator)
     }
 

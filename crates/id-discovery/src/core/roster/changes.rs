@@ -138,6 +138,12 @@ impl Roster {
         })
     }
 
+    /// Returns the size as a percentage of that at which only removals are added, if it is at least
+    /// half.
+    pub fn nearly_full(&self) -> Option<usize> {
+        Some(self.size() * 100 / MAX_GROWTH).filter(|percent| *percent >= 50)
+    }
+
     /// Returns whether only removals fit. Void records don't count, since they are dropped first.
     fn is_full(&self) -> bool {
         let effective = self.records().filter(|it| !retention::is_void(it, &self.0.state));

@@ -329,6 +329,20 @@ fn lapsed_lease_is_renewed_only_while_its_invitation_is_open() {
     }
 }
 
+#[test]
+fn size_is_reported_from_half_of_the_limit() {
+    let mut roster = office();
+    let roster_id = roster.id();
+    let large = |seed| {
+        let action = RecordAction::Revoke { key: id(seed), kept: vec![[0; 32]; 1000] };
+        SignedRecord::sign(roster_id, action, NOW, &key(1)).unwrap()
+    };
+    roster.merge((10..200).map(large).collect(), NOW);
+    assert_eq!(roster.nearly_full(), None);
+    roster.merge((200..208).map(large).collect(), NOW);
+    assert_eq!(roster.nearly_full(), Some(50));
+}
+
 /// Each history has three machines with unnamed invitations that all call themselves `db`, and one
 /// invitation with that name. A release before 0.1.4 sponsors some of the joins.
 #[test]

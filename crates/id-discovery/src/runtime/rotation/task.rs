@@ -92,6 +92,8 @@ pub(super) struct RotationTask {
     standing: StandingLog,
     /// The Unix time at which the next lease of a gone peer ends.
     lease_end: Option<Duration>,
+    /// Whether the roster's size was logged.
+    has_warned_of_size: bool,
     /// The untrusted signers, foreign rosters and unlisted nodes that were logged.
     warned_of: BTreeSet<[u8; 32]>,
 }
@@ -146,6 +148,7 @@ impl RotationTask {
             kept_trust,
             standing: StandingLog::default(),
             lease_end: None,
+            has_warned_of_size: false,
             warned_of: BTreeSet::new(),
         }
     }
@@ -397,6 +400,7 @@ impl RotationTask {
         if before.summary.roster.is_none() {
             self.warn_of_dropped_exclusions(&before);
         }
+        self.warn_of_size();
         self.switch.restrict().await;
         #[cfg(feature = "blobs")]
         if before.last_compromised() != self.applied.last_compromised()
@@ -419,6 +423,18 @@ impl RotationTask {
             let source = source
                 .map(|addr| Source { addr, sends_proofs: self.syncer.has_updates_of(&addr.id) });
             self.switch.follow(source, is_news).await;
+        }
+    }
+
+    fn warn_of_size(&mut self) {
+        let percent = self.parts.handle.lock().roster().and_then(|it| it.nearly_full());
+        let has_warned = std::mem::replace(&mut self.has_warned_of_size, percent.is_some());
+        if let Some(percent) = percent.filter(|_| !has_warned) {
+            warn!(
+                event = "roster_filling",
+                percent,
+                "the roster is filling up, and a full one admits no machine: use reusable invitations, whose members expire"
+            );
         }
     }
 
