@@ -1,6 +1,7 @@
 //! Requests to the local node, as the owner of its data directory.
 
 mod members;
+mod spread;
 
 use std::{
     collections::BTreeSet,
@@ -18,7 +19,6 @@ use id_client::{
     },
 };
 use id_node::{data_dir, roster::Roster, settings::running_text};
-use tokio::time::{Instant, sleep};
 
 pub(crate) use self::members::{Secrets, only};
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
     clock::unix_now,
     commands::{hint, node_state, not_reached},
     context::CommandContext,
-    exit::{CliError, Exit},
+    exit::CliError,
     local_node::LocalNode,
     relays::{KnownHubs, Relays},
     settings::SecretSettings,
@@ -118,7 +118,7 @@ impl Operator {
         let buckets = self.roster.as_ref().map_or_else(BucketDigests::default, Roster::buckets);
         let (summary, buckets) = (Summary::default(), Some(buckets));
         let request = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets };
-        let session = self.client.connect(self.node.clone());
+        let session = self.patient().connect(self.node.clone());
         let mut response = match async { session.await?.sync_roster(request).await }.await {
             Err(error) if error.kind == FailKind::Unsupported => return Ok(()),
             response => response.map_err(|error| self.failed(&error))?,
@@ -180,41 +180,6 @@ impl Operator {
         let session = self.patient().connect(self.node.clone());
         let made = async { session.await?.change_roster(change).await };
         Ok(made.await.map_err(|error| self.failed(&error))?.unfinished)
-    }
-
-    /// Waits until all live nodes have the newest secret, and reports any node without it. If the
-    /// old secret is already removed, `before` says which nodes were live.
-    pub(crate) async fn wait_for_all(&self, before: Option<&Secrets>) -> Result<Exit> {
-        let deadline = Instant::now() + self.timeout;
-        let secrets = loop {
-            let is_over = Instant::now() >= deadline;
-            match self.ask().await.map(|secrets| secrets.expecting(before)) {
-                Ok(secrets) if is_over || secrets.lacking().is_empty() => break secrets,
-                Err(error) if is_over => {
-                    messages::note(
-                        "the secret is changed; run `id-cli secret status` later to see which \
-                         nodes have it",
-                    );
-                    return Err(error);
-                }
-                // The change is made, but may keep the node too busy to respond in time.
-                _ => sleep(POLL_INTERVAL).await,
-            }
-        };
-        let newest = secrets.newest().tag();
-        let n = secrets.members.values().filter(|it| it.networks.contains(&newest)).count();
-        let lacking = secrets.reasons(&self.client, before.unwrap_or(&secrets)).await;
-        if lacking.is_empty() {
-            messages::note(&format!("all {n} live nodes have the new secret"));
-            secrets.offline_notice().iter().for_each(|notice| messages::note(notice));
-            return Ok(if before.is_some() { secrets.report_unfinished() } else { Exit::Ok });
-        }
-        let n_lacking = secrets.lacking().len();
-        messages::failure(&format!("{n} nodes have the new secret; {n_lacking} lack it"));
-        for (id, why) in &lacking {
-            messages::note(&format!("{}: {why}", secrets.label(id)));
-        }
-        Ok(Exit::Unmet)
     }
 
     /// Returns the `members` that don't trust the local operator key. Fails if no responding member

@@ -129,9 +129,11 @@ impl Secrets {
         }
     }
 
-    /// Counts the nodes that were live `before` as live, although their network may have been left.
-    pub(crate) fn expecting(mut self, before: Option<&Self>) -> Self {
-        for (id, old) in before.iter().flat_map(|it| &it.members).filter(|(_, it)| it.is_live()) {
+    /// Counts the nodes that were live `before` as live, although their network may have been left,
+    /// unless they were `lost` since.
+    pub(crate) fn expecting(mut self, before: Option<&Self>, lost: &BTreeSet<PublicKey>) -> Self {
+        let members = before.iter().flat_map(|it| &it.members);
+        for (id, old) in members.filter(|(id, it)| it.is_live() && !lost.contains(*id)) {
             self.members.entry(*id).or_insert_with(|| old.clone()).networks.extend(&old.networks);
         }
         self
@@ -182,6 +184,11 @@ impl Secrets {
     /// Returns whether tickets carry the newest secret.
     pub(crate) fn is_newest_used(&self) -> bool {
         self.networks.last().is_some_and(|(_, state)| *state == SecretState::Used)
+    }
+
+    /// Returns the number of live nodes with the newest secret.
+    pub(crate) fn n_holders(&self) -> usize {
+        self.members.values().filter(|it| it.networks.contains(&self.newest().tag())).count()
     }
 
     /// Returns the live nodes that are entitled to the newest secret but lack it.

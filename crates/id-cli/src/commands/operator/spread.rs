@@ -1,0 +1,107 @@
+//! Waits for a new secret to reach the other nodes, and reports the ones that lack it.
+
+use std::{collections::BTreeSet, io::stderr, time::Duration};
+
+use anyhow::Result;
+use id_client::id_proto::{PeerState, iroh_base::PublicKey, roster::Unfinished};
+use id_node::terminal::takes_escapes;
+use indicatif::{ProgressBar, ProgressStyle};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::{Operator, POLL_INTERVAL, Secrets, only};
+use crate::{exit::Exit, stderr as messages};
+
+/// How long the last poll, and then the queries of the nodes without the secret, may exceed the
+/// timeout. Origin: a guess; a few requests between continents.
+const GRACE: Duration = Duration::from_secs(3);
+
+const BAR: &str = "{pos} of {len} nodes have the new secret";
+
+impl Operator {
+    /// Waits until all live nodes have the newest secret, and reports any node without it. If the
+    /// old secret is already removed, `before` says which nodes were live.
+    pub(crate) async fn wait_for_all(&self, before: Option<&Secrets>) -> Result<Exit> {
+        let Some(secrets) = self.follow(before).await else {
+            messages::failure(
+                "the secret is changed, but this machine's node does not say in time which nodes have it",
+            );
+            messages::hint("the change spreads by itself: check it with `id-cli secret status`");
+            return Ok(Exit::Unmet);
+        };
+        let (n, lacking) = (secrets.n_holders(), secrets.lacking());
+        if lacking.is_empty() {
+            messages::note(&format!("all {n} live nodes have the new secret"));
+            secrets.offline_notice().iter().for_each(|notice| messages::note(notice));
+            return Ok(if before.is_some() { secrets.report_unfinished() } else { Exit::Ok });
+        }
+        messages::failure(&format!("{n} nodes have the new secret; {} lack it", lacking.len()));
+        let client = self.client.clone().with_timeout(GRACE);
+        let reasons = secrets.reasons(&client, before.unwrap_or(&secrets)).await;
+        for (id, why) in &reasons {
+            messages::note(&format!("{}: {why}", secrets.label(id)));
+        }
+        let is_unnamed = |id: &PublicKey, _: &_| lacking[reasons.len()..].contains(id);
+        secrets
+            .names(is_unnamed)
+            .iter()
+            .for_each(|names| messages::note(&format!("also: {names}")));
+        if before.is_some() && !secrets.unfinished.contains(&Unfinished::Unsaved) {
+            messages::note(
+                "the change is signed and saved, and spreads by itself: check it with `id-cli secret status`",
+            );
+        } else if before.is_some() {
+            secrets.report_unfinished();
+        }
+        Ok(Exit::Unmet)
+    }
+
+    /// Polls the local node until no live node lacks the secret, or until the timeout. Returns the
+    /// last response.
+    async fn follow(&self, before: Option<&Secrets>) -> Option<Secrets> {
+        let (deadline, bar) = (Instant::now() + self.timeout, progress_bar());
+        let (mut last, mut lost) = (None, BTreeSet::new());
+        loop {
+            let is_over = Instant::now() >= deadline;
+            // The change is made, but may keep the node too busy to respond.
+            if let Ok(Ok(secrets)) = timeout_at(deadline + GRACE, self.ask()).await {
+                let secrets = last.insert(secrets.expecting(before, &lost));
+                let (n, n_lacking) = (secrets.n_holders(), secrets.lacking().len());
+                if n_lacking == 0 {
+                    break;
+                }
+                bar.set_length((n + n_lacking) as u64);
+                bar.set_position(n as u64);
+            }
+            if is_over || Instant::now() >= deadline + GRACE {
+                break;
+            }
+            if let Some(before) = before
+                && let Ok(Some(now)) = timeout_at(deadline, self.lost_in(before)).await
+            {
+                lost = now;
+            }
+            sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)).await;
+        }
+        bar.finish_and_clear();
+        last
+    }
+
+    /// Returns the nodes that are lost in the network of the old secret, unless the local node has
+    /// left it. Only that network can tell a crashed node from a slow one.
+    async fn lost_in(&self, before: &Secrets) -> Option<BTreeSet<PublicKey>> {
+        let client = self.client.clone().with_network(only(before.newest()));
+        let states = client.connect(self.node.clone()).await.ok()?.states().await.ok()?;
+        let lost = states.into_iter().filter(|it| it.state == PeerState::Lost);
+        Some(lost.map(|it| it.entry.announcement.node_id).collect())
+    }
+}
+
+/// Returns a line of progress, which is shown only on a terminal.
+fn progress_bar() -> ProgressBar {
+    let style = ProgressStyle::with_template(BAR).expect("the template is well formed");
+    if takes_escapes(&stderr()) {
+        ProgressBar::new(0).with_style(style)
+    } else {
+        ProgressBar::hidden()
+    }
+}
