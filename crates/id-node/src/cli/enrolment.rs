@@ -158,7 +158,6 @@ fn leave(path: &Path, is_confirmed: bool) -> Result<()> {
     }
     let (kept, topic) = (dir.set_aside(true)?, stored.topic().unwrap_or_default());
     logging::note(&format!("left {topic}; its keys and files are kept in {}", kept.display()));
-    saved::set_aside(path)?;
     if let Some(me) = stored.me.filter(|_| stored.member().is_some() && !stored.is_only_operator())
     {
         logging::note(&format!(
@@ -166,7 +165,7 @@ fn leave(path: &Path, is_confirmed: bool) -> Result<()> {
             me.fmt_short()
         ));
     }
-    Ok(())
+    saved::set_aside(path)
 }
 
 /// Fails if the service's own settings hold a secret, with which it would enter the network again.

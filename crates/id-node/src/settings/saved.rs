@@ -279,9 +279,10 @@ fn format_layer(layer: &Layer) -> Result<String> {
 
 /// Reads the recorded flags. The other lines are left empty, so that an error has the right number.
 fn parse_flags(text: &str) -> Result<Layer> {
-    let start = text.lines().position(|line| line == FLAGS_HEADER.trim()).unwrap_or(usize::MAX);
+    let all = || text.lines().map(str::trim);
+    let start = all().position(|line| line == FLAGS_HEADER.trim()).unwrap_or(usize::MAX);
     let flag = |(n, line): (usize, _)| str::strip_prefix(line, FLAG_PREFIX).filter(|_| n > start);
-    let lines: Vec<_> = text.lines().enumerate().map(|it| flag(it).unwrap_or_default()).collect();
+    let lines: Vec<_> = all().enumerate().map(|it| flag(it).unwrap_or_default()).collect();
     Ok(file::parse_known(&lines.join("\n"))?.into_saved().layer)
 }
 
