@@ -167,9 +167,15 @@ fn released_roster_invitation_keeps_roster_and_inviter() {
     assert!(invitation.peers[0].id.to_string().starts_with("44495d7ad3"));
     let with_hosts: RosterInvitation = RELEASES[4].read("roster-invitation").parse().unwrap();
     assert!(with_hosts.peers[0].id.to_string().starts_with("da383dd53f"));
-    let with_hubs: RosterInvitation = RELEASES[5].read("roster-invitation").parse().unwrap();
-    let hubs: Vec<_> = with_hubs.peers.iter().flat_map(id_proto::hub::Hub::all_in).collect();
-    assert!(hubs[0].id.to_string().starts_with("ef71cbc207"), "{hubs:?}");
+    let of_hub: RosterInvitation = RELEASES[5].read("roster-invitation").parse().unwrap();
+    assert_eq!(of_hub.peers.len(), 3);
+}
+
+#[test]
+fn released_ticket_keeps_its_hub() {
+    let ticket: PeerRef = RELEASES[5].read("hub-ticket").trim().parse().unwrap();
+    let hubs: Vec<_> = ticket.addrs().iter().flat_map(id_proto::hub::Hub::all_in).collect();
+    assert_eq!((hubs[0].id, hubs[0].addr.port()), (ticket.addrs()[0].id, 4433));
 }
 
 /// Each line is a command line that the release accepted. `--help` fails after an invalid argument.
