@@ -10,12 +10,16 @@ use std::{fs::File, io, path::Path};
 pub(super) fn open(file: &Path, saved: &Path) -> io::Result<File> {
     use std::os::unix::fs::MetadataExt;
 
-    let owners = saved.parent().into_iter().chain([saved]).filter_map(|it| it.metadata().ok());
-    let owner = owners.map(|it| (it.uid(), it.gid())).find(|(user, _)| *user != 0);
-    let Some((user, group)) = owner.filter(|_| nix::unistd::geteuid().is_root()) else {
+    if !nix::unistd::geteuid().is_root() {
+        return File::open(file);
+    }
+    let dir = saved.parent().unwrap_or(saved);
+    let owners = [dir, saved].into_iter().filter_map(|it| it.metadata().ok());
+    let mut owners = system::adopted().into_iter().chain(owners.map(|it| (it.uid(), it.gid())));
+    let Some(owner @ (user, _)) = owners.find(|(user, _)| *user != 0) else {
         return File::open(file);
     };
-    let opened = open_as(file, user, group).unwrap_or_else(|| {
+    let opened = system::open_as(file, dir, owner).unwrap_or_else(|| {
         let file = File::open(file)?;
         let is_owned = file.metadata()?.uid() == user;
         is_owned.then_some(file).ok_or_else(|| io::ErrorKind::PermissionDenied.into())
@@ -34,26 +38,57 @@ pub(super) fn open(file: &Path, _: &Path) -> io::Result<File> {
     File::open(file)
 }
 
-/// Opens `file` in a thread with that user's file system identity. Returns `None` if the process may
-/// not assume it. The process loses root's supplementary groups.
 #[cfg(target_os = "linux")]
-fn open_as(file: &Path, user: u32, group: u32) -> Option<io::Result<File>> {
-    use nix::unistd::{Uid, setfsgid, setfsuid, setgroups};
-
-    let open = || {
-        setgroups(&[]).ok()?;
-        // Only a change away from root drops the capabilities, which this thread may have raised again.
-        setfsuid(Uid::from_raw(0));
-        setfsgid(group.into());
-        setfsuid(user.into());
-        // Each call returns the previous id, and none reports a failure.
-        (setfsuid(user.into()) == user.into() && setfsgid(group.into()) == group.into())
-            .then(|| File::open(file))
+mod system {
+    use std::{
+        fs::File,
+        io,
+        os::{fd::AsRawFd, unix::fs::MetadataExt},
+        path::Path,
     };
-    std::thread::scope(|scope| scope.spawn(open).join().ok().flatten())
+
+    use nix::unistd::{Gid, Uid, setfsgid, setfsuid, setgroups};
+
+    /// Returns this thread's file system user and group. A running node has adopted those of the
+    /// directory's owner, who cannot change them by replacing the directory.
+    pub(super) fn adopted() -> Option<(u32, u32)> {
+        // With an invalid id, these calls only return the current one.
+        Some((setfsuid(Uid::from_raw(u32::MAX)).into(), setfsgid(Gid::from_raw(u32::MAX)).into()))
+    }
+
+    /// Opens `file` in a thread with the identity `owner`. Returns `None` if the process may not assume
+    /// it. The process loses root's supplementary groups.
+    pub(super) fn open_as(file: &Path, dir: &Path, owner: (u32, u32)) -> Option<io::Result<File>> {
+        let (user, group) = owner;
+        // systemd keeps a service's directory below one that only root can enter.
+        let handle =
+            File::open(dir).ok().filter(|it| it.metadata().is_ok_and(|it| it.uid() == user));
+        let in_dir = handle.as_ref().zip(file.strip_prefix(dir).ok()).map(|(handle, rest)| {
+            Path::new("/proc/self/fd").join(handle.as_raw_fd().to_string()).join(rest)
+        });
+        let open = || {
+            setgroups(&[]).ok()?;
+            // Only a change away from root drops the capabilities, which may have been raised again.
+            setfsuid(Uid::from_raw(0));
+            setfsgid(group.into());
+            setfsuid(user.into());
+            let retry = |error| in_dir.as_ref().and_then(|it| File::open(it).ok()).ok_or(error);
+            (adopted() == Some(owner)).then(|| File::open(file).or_else(retry))
+        };
+        std::thread::scope(|scope| scope.spawn(open).join().ok().flatten())
+    }
 }
 
+/// Other systems have no identity for a single thread.
 #[cfg(all(unix, not(target_os = "linux")))]
-fn open_as(_: &Path, _: u32, _: u32) -> Option<io::Result<File>> {
-    None
+mod system {
+    use std::{fs::File, io, path::Path};
+
+    pub(super) fn adopted() -> Option<(u32, u32)> {
+        None
+    }
+
+    pub(super) fn open_as(_: &Path, _: &Path, _: (u32, u32)) -> Option<io::Result<File>> {
+        None
+    }
 }

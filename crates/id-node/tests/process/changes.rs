@@ -160,4 +160,13 @@ async fn root_reads_no_file_for_the_directorys_owner() {
     of_root.arg(secret.to_str().unwrap()).shown().await;
     chown(&secret, Some(1500), None).unwrap();
     at(&dir).shown().await;
+
+    // As for a service of systemd, only root can enter the directory's parent.
+    fs::write(dir.join("denied"), FIRST).unwrap();
+    fs::set_permissions(dir.join("denied"), fs::Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(home.path(), fs::Permissions::from_mode(0o700)).unwrap();
+    fs::write(dir.join(FILE), "deny-file = 'denied'").unwrap();
+    at(&dir).shown().await;
+    fs::write(dir.join(FILE), "deny-file = '../secret'").unwrap();
+    at(&dir).run().await.assert_code(2).assert_one_line(&["may not read it"]);
 }
