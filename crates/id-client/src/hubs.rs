@@ -1,9 +1,10 @@
 //! Dials through the hubs of a private network.
 //!
-//! A peer is connected to its nearest hub, and announces none. Every dial therefore tries all hubs
+//! A peer is connected to its nearest hub, and announces none. A dial therefore tries all hubs
 //! beside the peer's own addresses, and iroh then looks for a direct path. Nothing has to be announced
 //! when a hub fails, and no announcement can name a relay.
 
+mod head_start;
 mod lookup;
 mod outer_addr;
 
@@ -28,7 +29,9 @@ use iroh::{
 };
 use n0_future::time::timeout;
 
-use self::lookup::LookupBuilder;
+pub use self::head_start::connect_direct_first;
+pub(crate) use self::lookup::with_hubs;
+use self::{head_start::HeadStarts, lookup::LookupBuilder};
 use crate::{AddressPolicy, Client, Depth, Limits, quic::crypto_provider};
 
 /// Timeout for finding the hubs before a crawl. Origin: two requests, each with a retransmission.
@@ -52,6 +55,7 @@ struct State {
     connections: Vec<WeakConnectionHandle>,
     /// The last two outer addresses, the newest last. An endpoint drops an address with a delay.
     outer: Vec<SocketAddr>,
+    head_starts: HeadStarts,
 }
 
 impl Hubs {

@@ -81,6 +81,7 @@ pub mod advanced {
             MIN_ASKED_ALONE, Named, Past, RejectReason, StopReason, Summary, Told, Use, View,
         },
         endpoints::{Endpoints, MAX_DIALLED},
+        hubs::connect_direct_first,
         misdial::{connect, connect_watched, is_misdialled},
         quic::{
             compatible_crypto_provider, crypto_provider, for_questions, limited_transport,

@@ -7,6 +7,7 @@
 
 use std::{future::pending, time::Duration};
 
+use id_proto::version::META_ALPN;
 use iroh::{
     Endpoint, EndpointAddr, PublicKey,
     endpoint::{
@@ -14,7 +15,11 @@ use iroh::{
     },
 };
 
-use crate::{client::TLS_ALERTS, clock};
+use crate::{
+    client::TLS_ALERTS,
+    clock,
+    hubs::{dialable, with_hubs},
+};
 
 const PREFIX: &[u8] = b"id/to/";
 /// Number of id bytes after [`PREFIX`]. Origin: enough to tell nodes apart; they are sent
@@ -39,7 +44,19 @@ pub async fn connect(
     alpn: &[u8],
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
-    let peer = crate::hubs::dialable(endpoint, peer.into());
+    let peer = dialable(endpoint, peer.into());
+    // A request ends before it could use a second path.
+    let peer = if alpn == META_ALPN { peer } else { with_hubs(endpoint, peer) };
+    dial(endpoint, peer, alpn, options).await
+}
+
+/// Does the work of [`connect`], for an address whose relays the endpoint may use.
+pub(crate) async fn dial(
+    endpoint: &Endpoint,
+    peer: EndpointAddr,
+    alpn: &[u8],
+    options: ConnectOptions,
+) -> Result<Connection, ConnectError> {
     let connecting = endpoint.connect_with_opts(peer, alpn, options.clone()).await?;
     let peer = connecting.remote_id();
     match connecting.await {
@@ -62,13 +79,13 @@ pub async fn connect_watched(
     peer: EndpointAddr,
     alpn: &[u8],
 ) -> Result<Connection, ConnectError> {
-    let (id, peer) = (peer.id, crate::hubs::dialable(endpoint, peer));
+    let (id, peer) = (peer.id, with_hubs(endpoint, dialable(endpoint, peer)));
     let error = match endpoint.connect_with_opts(peer, alpn, ConnectOptions::new()).await?.await {
         Err(error) if is_tls_failure(&error) => error,
         result => return Ok(result?),
     };
     let dial = async {
-        match dial_with_hint(endpoint, id, alpn, ConnectOptions::new()).await {
+        match dial_with_hint(endpoint, id.into(), alpn, ConnectOptions::new()).await {
             Err(ConnectError::Connecting { source, .. }) if has_other_key(&source) => {
                 pending().await
             }
@@ -86,8 +103,11 @@ pub(crate) async fn redial(
     options: ConnectOptions,
     error: ConnectingError,
 ) -> Result<Connection, ConnectError> {
+    // The first dial may have held the hubs back.
+    let peer = with_hubs(endpoint, peer.into());
     if !is_tls_failure(&error)
-        || endpoint.remote_info(peer).await.is_none_or(|info| info.addrs().count() < 2)
+        || peer.is_empty()
+            && endpoint.remote_info(peer.id).await.is_none_or(|info| info.addrs().count() < 2)
     {
         return Err(error.into());
     }
@@ -97,11 +117,11 @@ pub(crate) async fn redial(
 
 async fn dial_with_hint(
     endpoint: &Endpoint,
-    peer: PublicKey,
+    peer: EndpointAddr,
     alpn: &[u8],
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
-    let options = options.with_additional_alpns(vec![hint(&peer)]);
+    let options = options.with_additional_alpns(vec![hint(&peer.id)]);
     Ok(endpoint.connect_with_opts(peer, alpn, options).await?.await?)
 }
 

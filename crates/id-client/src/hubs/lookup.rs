@@ -5,10 +5,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::ready, stream};
 use id_proto::{
     hub::{self, Hub},
-    iroh_base::{PublicKey, TransportAddr},
+    iroh_base::{EndpointAddr, PublicKey, TransportAddr},
 };
 use iroh::{
     Endpoint, RelayConfig, RelayMap,
@@ -22,7 +22,7 @@ use n0_future::boxed::BoxStream;
 use super::Hubs;
 
 /// The endpoints that have this lookup. iroh offers no way to ask an endpoint for its services.
-static BOUND: Mutex<Vec<(Mark, Hubs)>> = Mutex::new(Vec::new());
+static BOUND: Mutex<Vec<Locator>> = Mutex::new(Vec::new());
 
 /// Identifies an endpoint among others with the same key: its id, and its address in memory.
 type Mark = (PublicKey, usize);
@@ -34,32 +34,38 @@ pub(super) struct LookupBuilder {
     pub(super) relays: RelayMap,
 }
 
-#[derive(Debug)]
-struct Lookup {
+/// The hubs of one endpoint.
+#[derive(Debug, Clone)]
+struct Locator {
     hubs: Hubs,
     relays: RelayMap,
     mark: Mark,
 }
+
+/// Keeps its locator in [`BOUND`].
+#[derive(Debug)]
+struct Lookup(Locator);
 
 impl AddressLookupBuilder for LookupBuilder {
     fn into_address_lookup(
         self,
         endpoint: &Endpoint,
     ) -> Result<impl AddressLookup, AddressLookupBuilderError> {
-        bound().push((mark(endpoint), self.hubs.clone()));
-        Ok(Lookup { hubs: self.hubs, relays: self.relays, mark: mark(endpoint) })
+        let locator = Locator { hubs: self.hubs, relays: self.relays, mark: mark(endpoint) };
+        bound().push(locator.clone());
+        Ok(Lookup(locator))
     }
 }
 
 impl Drop for Lookup {
     fn drop(&mut self) {
         let mut bound = bound();
-        let first = bound.iter().position(|it| it.0 == self.mark);
+        let first = bound.iter().position(|it| it.mark == self.0.mark);
         first.map(|at| bound.remove(at));
     }
 }
 
-fn bound() -> MutexGuard<'static, Vec<(Mark, Hubs)>> {
+fn bound() -> MutexGuard<'static, Vec<Locator>> {
     BOUND.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -67,25 +73,50 @@ fn mark(endpoint: &Endpoint) -> Mark {
     (endpoint.id(), ptr::from_ref(endpoint.secret_key()).addr())
 }
 
-impl AddressLookup for Lookup {
-    fn resolve(&self, peer: PublicKey) -> Option<BoxStream<Result<Item, Error>>> {
-        let is_local = self.hubs.lock().local == Some(peer);
+impl Locator {
+    fn of(endpoint: &Endpoint) -> Option<Self> {
+        let mark = mark(endpoint);
+        bound().iter().rfind(|it| it.mark == mark).cloned()
+    }
+
+    /// Returns the hubs through which `peer` is dialled, and gives the endpoint their tokens.
+    fn locate(&self, peer: &PublicKey) -> Vec<TransportAddr> {
+        let is_local = self.hubs.lock().local == Some(*peer);
         let mut urls = Vec::new();
         for config in self.hubs.configs(&self.mark.0).into_iter().filter(|_| !is_local) {
             urls.push(TransportAddr::Relay(config.url.clone()));
             self.relays.insert(config.url.clone(), config);
         }
-        let data = (!urls.is_empty()).then(|| EndpointData::new(urls))?;
-        let item = Item::new(EndpointInfo::from_parts(peer, data), "hubs", None);
-        Some(stream::iter([Ok(item)]).boxed())
+        urls
     }
+}
+
+impl AddressLookup for Lookup {
+    fn resolve(&self, peer: PublicKey) -> Option<BoxStream<Result<Item, Error>>> {
+        let urls = Some(self.0.locate(&peer)).filter(|it| !it.is_empty())?;
+        let item = Item::new(EndpointInfo::from_parts(peer, EndpointData::new(urls)), "hubs", None);
+        let head_start = self.0.hubs.lock().head_starts.of(&peer);
+        let released = async move {
+            if let Some(mut is_needed) = head_start {
+                is_needed.wait_for(|it| *it).await.ok()?;
+            }
+            Some(Ok(item))
+        };
+        Some(stream::once(released).filter_map(ready).boxed())
+    }
+}
+
+/// Adds the endpoint's hubs to the address of a peer. iroh runs no lookup for a peer that is
+/// connected, so a further connection would have no path to fall back on.
+pub(crate) fn with_hubs(endpoint: &Endpoint, mut peer: EndpointAddr) -> EndpointAddr {
+    peer.addrs.extend(Locator::of(endpoint).into_iter().flat_map(|it| it.locate(&peer.id)));
+    peer
 }
 
 impl Hubs {
     /// Returns the preset of `endpoint`, if it was bound with one.
     pub fn of(endpoint: &Endpoint) -> Option<Self> {
-        let mark = mark(endpoint);
-        bound().iter().rfind(|it| it.0 == mark).map(|it| it.1.clone())
+        Locator::of(endpoint).map(|it| it.hubs)
     }
 
     /// Has `endpoint` connect to the nearest hub now, so that peers can dial it. It stops using the

@@ -12,7 +12,7 @@ use id_proto::{
 use iroh::{Endpoint, endpoint::ConnectOptions};
 use n0_future::time::timeout;
 
-use super::Hubs;
+use super::{Hubs, connect_direct_first};
 use crate::quic::transport_config;
 
 /// Origin: a handshake through the relay, and a direct path after it.
@@ -36,7 +36,9 @@ impl Hubs {
         let first = (!requests.is_empty()).then(|| select_ok(requests))?;
         let (addr, _) = timeout(TIMEOUT, first).await.ok()?.ok()?;
         let own = self.without_own(endpoint.addr());
-        if own.ip_addrs().all(|it| *it != addr) && self.lock().outer.last() != Some(&addr) {
+        // A hub on this machine reports loopback, which no peer can use.
+        let is_outer = !addr.ip().is_loopback() && own.ip_addrs().all(|it| *it != addr);
+        if is_outer && self.lock().outer.last() != Some(&addr) {
             let before = {
                 let mut state = self.lock();
                 let before = state.outer.pop();
@@ -68,13 +70,10 @@ fn is_global(hub: &Hub) -> bool {
 async fn request(endpoint: &Endpoint, hub: Hub) -> Result<SocketAddr, ()> {
     let options = ConnectOptions::new().with_transport_config(transport_config());
     let addr = EndpointAddr::new(hub.id).with_ip_addr(hub.addr);
-    let connecting = endpoint.connect_with_opts(addr, hub::ALPN, options).await.map_err(drop)?;
-    let connection = connecting.await.map_err(drop)?;
+    let connection =
+        connect_direct_first(endpoint, addr, hub::ALPN, options).await.map_err(drop)?;
     let text = connection.accept_uni().await.map_err(drop)?.read_to_end(MAX_LEN).await;
     let addr: SocketAddr =
         str::from_utf8(&text.map_err(drop)?).map_err(drop)?.parse().map_err(drop)?;
-    // A hub on this machine reports loopback, which no peer can use.
-    let is_unicast =
-        !(addr.ip().is_loopback() || addr.ip().is_unspecified() || addr.ip().is_multicast());
-    is_unicast.then_some(addr).ok_or(())
+    (!addr.ip().is_unspecified() && !addr.ip().is_multicast()).then_some(addr).ok_or(())
 }

@@ -74,6 +74,14 @@ impl AddressBook {
         peers.announced.contains(id) || peers.others.contains_key(id)
     }
 
+    pub(crate) fn get(&self, peer: &PublicKey) -> Option<Vec<TransportAddr>> {
+        let peers = self.read();
+        match peers.announced.get(peer.as_bytes()) {
+            Some(listed) => Some(listed.entry().announcement.addrs.clone()),
+            None => peers.others.get(peer).map(|addrs| addrs.to_vec()),
+        }
+    }
+
     fn read(&self) -> RwLockReadGuard<'_, Peers> {
         self.peers.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -85,12 +93,7 @@ impl AddressBook {
 
 impl AddressLookup for AddressBook {
     fn resolve(&self, peer: PublicKey) -> Option<BoxStream<'static, Result<Item, Error>>> {
-        let peers = self.read();
-        let addrs = match peers.announced.get(peer.as_bytes()) {
-            Some(listed) => listed.entry().announcement.addrs.clone(),
-            None => peers.others.get(&peer)?.to_vec(),
-        };
-        let info = EndpointInfo::from_parts(peer, EndpointData::new(addrs));
+        let info = EndpointInfo::from_parts(peer, EndpointData::new(self.get(&peer)?));
         Some(stream::iter([Ok(Item::new(info, PROVENANCE, None))]).boxed())
     }
 }

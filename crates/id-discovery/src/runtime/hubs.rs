@@ -2,7 +2,7 @@
 
 mod check;
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use id_client::Hubs;
@@ -30,6 +30,8 @@ const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
 const MAPPING_INTERVAL: Duration = Duration::from_secs(25);
 /// The same otherwise. Origin: a guess; a provider changes the address once a day at most.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(120);
+/// The same without a NAT, where the node notices a new address by itself. Origin: a guess.
+const UNTRANSLATED_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The handles of the task.
 #[derive(Clone)]
@@ -163,8 +165,13 @@ impl HubTask {
     async fn observe(self, mut changes: watch::Receiver<()>) {
         let (endpoint, mut retry) = (self.context().endpoint, CHECK_TIMEOUT);
         let is_bound = |port| endpoint.bound_sockets().iter().any(|it| it.port() == port);
+        let is_own = |addr: SocketAddr| {
+            addr.ip().is_loopback()
+                || self.hubs.without_own(endpoint.addr()).ip_addrs().any(|it| *it == addr)
+        };
         loop {
             let wait = match self.hubs.observe(&endpoint).await {
+                Some(addr) if is_own(addr) => UNTRANSLATED_INTERVAL,
                 Some(addr) if is_bound(addr.port()) => OBSERVE_INTERVAL,
                 Some(_) => MAPPING_INTERVAL,
                 None => {

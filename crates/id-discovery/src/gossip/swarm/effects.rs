@@ -160,7 +160,7 @@ pub(super) enum DialKind {
 pub(super) async fn connect(endpoint: &Endpoint, addr: EndpointAddr) -> Option<Connection> {
     let config = gossip::congestion::transport().max_concurrent_bidi_streams(0_u32.into()).build();
     let options = ConnectOptions::new().with_transport_config(config);
-    id_client::connect(endpoint, addr, ALPN, options).await.ok()
+    id_client::advanced::connect_direct_first(endpoint, addr, ALPN, options).await.ok()
 }
 
 impl Swarm {
@@ -198,7 +198,9 @@ impl Swarm {
         let kind = self.admit_dial(&peer);
         let endpoint = self.context.endpoint.clone();
         let policy = self.context.policy_at(&endpoint.addr());
-        let addr = self.peer_addrs.get(peer, &policy);
+        let mut addr = self.peer_addrs.get(peer, &policy);
+        // The endpoint would look these up, but they also decide whether the dial needs a hub.
+        addr.addrs.extend(self.context.address_book.get(&peer).into_iter().flatten());
         let admission = self.admission(peer);
         self.dials.spawn(async move {
             let connected = match kind {

@@ -193,6 +193,25 @@ pub(crate) fn direct(world: &mut World, megabytes: usize) -> Result<Finding> {
     Ok(Finding::took(took).noting(note))
 }
 
+/// All members share the hub's LAN, until one of them loses UDP.
+pub(crate) fn lan(world: &mut World) -> Result<Finding> {
+    star(world, &[], &[])?;
+    await_up(world, 2, 3)?;
+    let (_forwarder, n_relayed) =
+        (forward(world, 2, "7000 echo --on n03")?, counter(world, 1, "relay_bytes")?);
+    // Each of the six links would take 5 kB for its handshake and its second path.
+    ensure!(n_relayed < 15_000, "the hub has relayed {n_relayed} bytes");
+    let stream = connect(world, 2, 7000)?;
+    ping(&stream)?;
+    // The second path opens after the handshake.
+    await_count(world, 1, "relay_bytes", n_relayed + 2400)?;
+    world.network().block_udp(2)?;
+    let start = Instant::now();
+    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    ping(&stream).context("without UDP")?;
+    Ok(Finding::took(start.elapsed()).noting(format!("the hub relayed {n_relayed} bytes before")))
+}
+
 /// Two hubs; the one that most spokes use loses power.
 pub(crate) fn hub_lost(world: &mut World) -> Result<Finding> {
     world.impair(0, DELAY)?;
