@@ -60,7 +60,7 @@ pub(crate) enum UpdateKind {
     Complete,
     /// Pull the change.
     Partial,
-    /// Respond with an update, since the link is new.
+    /// Merge the records, and respond with an update: the sender does not know the receiver's state.
     Greeting,
 }
 
@@ -89,6 +89,8 @@ struct Link {
     /// The time of the last notice by request, which may be in the future.
     notice_at: Duration,
     verified: Bucket,
+    /// The neighbour's last summary.
+    reported: Option<Summary>,
     difference: Option<Difference>,
 }
 
@@ -168,6 +170,7 @@ impl RosterLinks {
             link.difference.take_if(|it| it.summary == own);
             match &admissions {
                 None => link.owe(UpdateKind::Partial, true),
+                Some(_) if is_source && link.reported == Some(own) => {}
                 Some(_) if is_source => link.owe(UpdateKind::Complete, false),
                 // Others have to be authorized for a pull.
                 Some(new)
@@ -212,6 +215,7 @@ impl RosterLinks {
         if !std::mem::replace(&mut link.has_updates, true) {
             queue.cancel(&peer);
         }
+        link.reported = Some(theirs);
         // The neighbour may have missed this node's greeting.
         if kind == UpdateKind::Greeting || !link.is_greeted {
             link.owe(UpdateKind::Complete, true);
@@ -226,6 +230,7 @@ impl RosterLinks {
         let own = secrets.summary();
         if theirs == own {
             link.records.clear();
+            link.owed.take_if(|it| *it == UpdateKind::Complete && !link.is_urgent);
         }
         let since = link.difference.take().map_or(now, |it| it.since);
         if theirs == own || self.former.contains(&theirs) {
@@ -290,6 +295,13 @@ impl RosterLinks {
         let updates = due.filter_map(|(peer, link)| {
             link.is_urgent = false;
             let (kind, records) = (link.owed.take()?, std::mem::take(&mut link.records));
+            // A neighbour that catches up does not report it, so its last state would be pulled.
+            let kind = match kind {
+                UpdateKind::Complete if link.difference.is_some() && !records.is_empty() => {
+                    UpdateKind::Greeting
+                }
+                kind => kind,
+            };
             let records = records.iter().map(|it| it.bytes().to_vec()).collect();
             let update = RosterUpdate { kind, summary, n_records, records };
             (!secrets.is_revoked(peer)).then_some((*peer, update))

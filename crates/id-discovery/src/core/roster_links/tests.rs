@@ -138,6 +138,38 @@ fn admissions_travel_in_batches_without_a_request() {
 }
 
 #[test]
+fn admission_crosses_a_link_once() {
+    let (mut operator, mut member) = pair();
+    operator.admit(10, T);
+    operator.send(&mut member, T);
+    assert_eq!([operator.links.due(), member.links.due()], [None, None]);
+}
+
+#[test]
+fn concurrent_admissions_need_no_request_in_any_order() {
+    for order in 0..1 << 6 {
+        let (mut operator, mut member) = pair();
+        let record = pushing(&operator, 1, RecordAction::Admit { node: id(9), name: None }, UNIX);
+        assert!(member.receive(3, record, T));
+        member.link(&[1], T);
+        operator.admit(10, T);
+        for step in 0..6 {
+            let now = T + Duration::from_millis(100) * step;
+            match order >> step & 1 {
+                0 => operator.send(&mut member, now),
+                _ => member.send(&mut operator, now),
+            }
+        }
+        for now in [T + LAG / 10 * 9; 2] {
+            operator.send(&mut member, now);
+            member.send(&mut operator, now);
+        }
+        assert_eq!(member.secrets.summary(), operator.secrets.summary(), "{order}");
+        assert_eq!([operator.links.due(), member.links.due()], [None, None], "{order}");
+    }
+}
+
+#[test]
 fn revocation_bypasses_the_batches_and_is_pulled() {
     let (mut operator, mut member) = pair();
     for seed in 10..20 {
