@@ -5,7 +5,7 @@ mod transition;
 
 use std::{
     collections::BTreeSet,
-    panic::{RefUnwindSafe, UnwindSafe},
+    panic::{RefUnwindSafe, UnwindSafe, resume_unwind},
     path::Path,
     sync::{
         Arc,
@@ -24,6 +24,7 @@ use id_proto::{
     },
 };
 use iroh::Endpoint;
+use tokio::task::spawn_blocking;
 use tracing::warn;
 
 pub use self::{
@@ -258,14 +259,18 @@ pub(super) async fn redeem(
     };
     let (sponsor, secrets) = search.run(endpoint, ask).await?;
     let state = snapshot(&secrets);
-    if let Some((dir, stored)) = &stored {
-        if transition == Some(Transition::Replace) {
-            keep(dir, stored)?;
-        }
-        dir.save_hosts(hosts)?;
-        save(dir, &state)?;
-    }
     let network = state.network().clone();
+    if let Some((dir, stored)) = stored {
+        let (hosts, state) = (hosts.to_vec(), snapshot(&secrets));
+        let write = move |dir: &Arc<DataDir>| {
+            if transition == Some(Transition::Replace) {
+                keep(dir, &stored)?;
+            }
+            dir.save_hosts(&hosts)?;
+            save(dir, &state)
+        };
+        off_thread(dir, write).await?;
+    }
     // The invitation's members may be gone by the next start.
     let (sponsor_id, listed) =
         (sponsor.id, client.clone().with_network(network.clone()).list_peers(sponsor));
@@ -277,8 +282,18 @@ pub(super) async fn redeem(
         warn_if_used_up(&secrets, &endpoint.id(), now().as_secs());
         return Ok(Enrolled { network, unsaved: Some(state), peers, hosts: hosts.to_vec() });
     };
-    dir.save_peers_of(network.tag(), peers)?;
+    let tag = network.tag();
+    off_thread(dir, move |dir| Ok(dir.save_peers_of(tag, peers)?)).await?;
     Ok(Enrolled { network, unsaved: None, peers: Vec::new(), hosts: Vec::new() })
+}
+
+/// Writes to `dir` without blocking the runtime, which may run a program's other tasks.
+async fn off_thread(
+    dir: &Arc<DataDir>,
+    write: impl FnOnce(&Arc<DataDir>) -> Result<(), EnrolError> + Send + 'static,
+) -> Result<(), EnrolError> {
+    let dir = dir.clone();
+    spawn_blocking(move || write(&dir)).await.unwrap_or_else(|it| resume_unwind(it.into_panic()))
 }
 
 fn warn_if_used_up(secrets: &Secrets, me: &PublicKey, now: u64) {
