@@ -20,8 +20,9 @@ const DOCUMENT: &str = "docs/benchmarks.md";
 /// The name of the marks around the commit and the machine.
 const SETTING: &str = "setting";
 /// The name and the header of each table.
-const TABLES: [(&str, [&str; 3]); 8] = [
+const TABLES: [(&str, [&str; 3]); 9] = [
     ("forming", ["figure", "id", "Serf"]),
+    ("roster", ["figure", "`init` and `join`", "bare secret"]),
     ("faults", ["figure", "id", "Serf"]),
     ("settings", ["timeout or profile", "a crash is known to all after, s", "false events"]),
     ("rest", ["figure", "id", "Serf"]),
@@ -33,7 +34,7 @@ const TABLES: [(&str, [&str; 3]); 8] = [
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Takes an hour and a half, on an otherwise idle machine. Needs the lab, and \
+    after_help = "Takes two and a half hours, on an otherwise idle machine. Needs the lab, and \
                         serf, consul, nebula, iroh-relay, haproxy and OpenSSH in PATH."
 )]
 pub(super) struct Published {
@@ -79,6 +80,7 @@ fn measure(
     };
     let parts = match table {
         "forming" => vec![faults::forming_rows(dir)?],
+        "roster" => vec![faults::roster_rows(dir)?],
         "faults" => vec![faults::fault_rows(dir)?],
         "settings" => vec![faults::setting_rows(dir)?],
         "rest" => nodes::side_by_side(&[true, false], |is_beside_serf| match is_beside_serf {
@@ -93,8 +95,8 @@ fn measure(
             times("relayed-pairs", "first byte of a new pair, the slowest of six, s", 1)?,
             times("relayed-direct", "two ordinary NATs have a direct path after, s", 3)?,
             times("relayed-hub-lost", "one of two hubs dies: connections work after, s", 3)?,
-            rows_of("relayed-rest-50")?,
-            rows_of("relayed-rest-strict-50")?,
+            rows_of("relayed-rest")?,
+            rows_of("relayed-rest-strict")?,
         ],
     };
     Ok(parts.concat())

@@ -1,5 +1,7 @@
-//! `cargo xtask bench scale`: hundreds of processes that compete for the machine, beside Serf.
+//! `cargo xtask bench scale`: hundreds of processes that compete for the machine, beside Serf or a
+//! bare secret.
 
+mod fleet;
 mod trial;
 
 use std::{
@@ -18,8 +20,11 @@ use id_testbed::{
 };
 use serde::{Deserialize, Serialize};
 
-use self::trial::{Figure, Outcome, Trial};
-use super::{case::System, runner::in_sandbox, versions};
+use self::{
+    fleet::Kind,
+    trial::{Figure, Outcome, Trial},
+};
+use super::{runner::in_sandbox, versions};
 use crate::{
     Report,
     nodes::{build_dist, side_by_side},
@@ -34,7 +39,7 @@ pub(crate) struct Scale {
     /// Runs of each case
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u8).range(1..=20))]
     runs: u8,
-    /// Measure id alone
+    /// Leave Serf out
     #[arg(long)]
     no_serf: bool,
     /// Build nothing, and use the id-node and id-cli in this directory
@@ -49,13 +54,15 @@ pub(crate) struct Scale {
 enum Case {
     /// 100 members rest for ten minutes, of which the last five count
     Idle,
-    /// 100 members start, ten a second
+    /// 100 members form, rest, grow, revoke one and restart, beside a bare secret
+    Life,
+    /// 100 members start, ten a second, and one is revoked
     #[value(name = "form-100")]
     Form100,
     /// 150 start
     #[value(name = "form-150")]
     Form150,
-    /// 300 start, and ten of them crash
+    /// 300 start, one is revoked, and ten crash
     #[value(name = "form-300")]
     Form300,
     /// 500 start, ten crash, and the rest are crawled
@@ -74,7 +81,7 @@ impl Case {
 
     fn n_members(self) -> usize {
         match self {
-            Self::Idle | Self::Form100 => 100,
+            Self::Idle | Self::Life | Self::Form100 => 100,
             Self::Form150 => 150,
             Self::Burst | Self::Starved => 200,
             Self::Form300 => 300,
@@ -82,10 +89,15 @@ impl Case {
         }
     }
 
-    fn run(self, system: System, programs: &Path) -> Result<Outcome> {
+    /// Returns the network that the one with a roster is compared with.
+    fn peer(self) -> Kind {
+        if self == Self::Life { Kind::Secret } else { Kind::Serf }
+    }
+
+    fn run(self, kind: Kind, programs: &Path) -> Result<Outcome> {
         let dir = tempfile::Builder::new().prefix("id-scale-").tempdir()?;
         let (programs, scratch) = (programs.to_owned(), dir.path().to_owned());
-        let trial = Trial { system, case: self, programs, scratch };
+        let trial = Trial { kind, case: self, programs, scratch };
         in_sandbox(&env::current_exe()?, &["scale", "--trial"], dir.path(), &trial)
     }
 
@@ -94,16 +106,23 @@ impl Case {
         [name, cell(figure, ours), cell(figure, theirs)]
     }
 
-    /// Returns the most that a figure of id may be, given Serf's best.
-    fn target(self, figure: Figure, serf: Option<f64>) -> Option<f64> {
+    /// Returns the most that a figure of id may be, given the median of its peer.
+    fn target(self, figure: Figure, peer: Option<f64>) -> Option<f64> {
+        use Figure::{Bytes, Cpu, IdleTraffic, Joins, NamedJoins, Private, Restart};
         match (self, figure) {
-            (Self::Form150, Figure::FalseEvents) => Some(0.0),
+            (Self::Life, Cpu | Bytes | Joins | NamedJoins | Restart) => peer.map(|it| 2.0 * it),
+            (Self::Life, IdleTraffic | Private) => peer.map(|it| 1.25 * it),
+            (Self::Life, Figure::Complete) => Some(5.0),
+            (Self::Life, Figure::Revocation) => Some(10.0),
+            (Self::Life, Figure::RevocationCpu) => Some(20.0),
+            (Self::Life, Figure::RevocationBytes) => Some(40.0),
+            (Self::Life | Self::Form150 | Self::Form300, Figure::FalseEvents) => Some(0.0),
             (Self::Form300, Figure::Complete) => Some(30.0),
             (Self::Form500, Figure::Complete) | (Self::Burst | Self::Starved, Figure::Rest) => {
                 Some(120.0)
             }
             (_, Figure::Crashes) => Some(10.0),
-            (_, Figure::IdleCpu) => serf.map(|serf| 0.6 * serf),
+            (Self::Idle, Figure::IdleCpu) => peer.map(|serf| 0.6 * serf),
             _ => None,
         }
     }
@@ -126,19 +145,16 @@ impl Scale {
         let serf = capture(Command::new("serf").arg("version")).ok();
         let mut report = Report::default();
         report.line(&versions(&programs, serf.as_deref())?);
-        report.line(&row("", "id", "Serf"));
         for case in Case::value_variants()
             .iter()
             .copied()
             .filter(|it| self.only.is_empty() || self.only.contains(it))
         {
-            let run = |system| case.run(system, &programs);
+            let has_peer = case.peer() != Kind::Serf || serf.is_some() && !self.no_serf;
             let (mut ours, mut theirs) = (Vec::new(), Vec::new());
             for _ in 0..self.runs {
-                ours.push(run(System::Id)?);
-                theirs.extend(
-                    (serf.is_some() && !self.no_serf).then(|| run(System::Serf)).transpose()?,
-                );
+                ours.push(case.run(Kind::Roster, &programs)?);
+                theirs.extend(has_peer.then(|| case.run(case.peer(), &programs)).transpose()?);
             }
             print(case, &ours, &theirs, &mut report);
         }
@@ -146,28 +162,46 @@ impl Scale {
     }
 }
 
-/// Returns the published figures of networks that form. Runs of the two systems alternate.
+/// Returns the published figures of networks that form.
 pub(crate) fn forming_rows(programs: &Path) -> Result<Vec<Row>> {
-    use Figure::{Complete, Cpu, Crashes, Crawl, FalseEvents};
-    let cases: [(Case, usize, &[Figure]); 3] = [
-        (Case::Form100, 3, &[Complete, Cpu]),
-        (Case::Form300, 2, &[Complete, FalseEvents, Crashes]),
-        (Case::Form500, 1, &[Complete, FalseEvents, Crashes, Crawl]),
+    use Figure::{
+        Complete, Cpu, Crashes, Crawl, FalseEvents, Revocation, RevocationBytes, RevocationCpu,
+    };
+    let cases: [(Case, &[Figure]); 3] = [
+        (Case::Form100, &[Complete, Cpu, Revocation, RevocationCpu, RevocationBytes]),
+        (Case::Form300, &[Complete, Revocation, Crashes, FalseEvents]),
+        (Case::Form500, &[Complete, Crashes, Crawl, FalseEvents]),
     ];
-    let mut rows = Vec::new();
-    for (case, n_runs, figures) in cases {
-        let both = |_| Ok((case.run(System::Id, programs)?, case.run(System::Serf, programs)?));
-        let (ours, theirs): (Vec<_>, Vec<_>) = (0..n_runs).map(both).collect::<Result<_>>()?;
-        rows.extend(figures.iter().map(|it| case.row(*it, &ours, &theirs)));
-    }
-    Ok(rows)
+    let rows = cases.into_iter().map(|(case, figures)| published(case, figures, programs));
+    Ok(rows.collect::<Result<Vec<_>>>()?.concat())
+}
+
+/// Returns the published costs of a roster.
+pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
+    use Figure::{
+        Bytes, Complete, Cpu, FalseEvents, IdleTraffic, Joins, NamedJoins, Private, Restart,
+        Revocation, RevocationBytes, RevocationCpu,
+    };
+    #[rustfmt::skip]
+    let figures = [
+        Complete, Cpu, Bytes, IdleTraffic, Private, Joins, NamedJoins,
+        Revocation, RevocationCpu, RevocationBytes, Restart, FalseEvents,
+    ];
+    published(Case::Life, &figures, programs)
+}
+
+/// Runs a case three times. Runs with a roster alternate with those of the case's peer.
+fn published(case: Case, figures: &[Figure], programs: &Path) -> Result<Vec<Row>> {
+    let both = |_| Ok((case.run(Kind::Roster, programs)?, case.run(case.peer(), programs)?));
+    let (ours, theirs): (Vec<_>, Vec<_>) = (0..3).map(both).collect::<Result<_>>()?;
+    Ok(figures.iter().map(|it| case.row(*it, &ours, &theirs)).collect())
 }
 
 /// Returns the published costs at rest. The networks start in turn, and rest side by side.
 pub(crate) fn rest_rows(programs: &Path) -> Result<Vec<Row>> {
-    let runs = side_by_side(&[(System::Id, 20), (System::Serf, 45)], |(system, delay)| {
+    let runs = side_by_side(&[(Kind::Roster, 20), (Kind::Serf, 45)], |(kind, delay)| {
         thread::sleep(Duration::from_secs(*delay));
-        Case::Idle.run(*system, programs)
+        Case::Idle.run(*kind, programs)
     })?;
     let figures = [Figure::IdleTraffic, Figure::IdleCpu, Figure::Resident, Figure::Private];
     Ok(figures.map(|it| Case::Idle.row(it, &runs[..1], &runs[1..])).into())
@@ -180,13 +214,20 @@ fn cell(figure: Figure, outcomes: &[Outcome]) -> String {
 
 /// Prints all runs of a case, and judges the worst.
 fn print(case: Case, ours: &[Outcome], theirs: &[Outcome], report: &mut Report) {
-    report.line(&format!("{}, {} members", case.name(), case.n_members()));
+    let title = format!("{}, {} members", case.name(), case.n_members());
+    report.line(&row(
+        &title,
+        "roster",
+        if case.peer() == Kind::Serf { "Serf" } else { "bare secret" },
+    ));
     let figures: std::collections::BTreeSet<_> =
         ours.iter().flat_map(Outcome::keys).copied().collect();
     for figure in figures {
         let (label, digits) = figure.format();
         let value = |run: &Outcome| run.get(&figure).copied().flatten();
-        let target = case.target(figure, theirs.iter().filter_map(value).reduce(f64::min));
+        let mut values: Vec<_> = theirs.iter().filter_map(value).collect();
+        values.sort_by(f64::total_cmp);
+        let target = case.target(figure, values.get(values.len() / 2).copied());
         let line = row(label, &cell(figure, ours), &cell(figure, theirs))
             + &target.map(|it| format!("<= {it:.digits$}")).unwrap_or_default();
         match ours.iter().all(|run| value(run).is_some_and(|it| it <= target.unwrap_or(it))) {

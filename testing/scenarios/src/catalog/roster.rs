@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use id_harness::poll;
-use id_testbed::swarm::REST;
+use id_testbed::{project::capture, swarm::REST};
 use serde_json::Value;
 
 use super::{PATIENCE, since};
@@ -23,6 +23,36 @@ pub(super) fn office(world: &mut World, n: usize) -> Result<()> {
 fn invite(world: &mut World, by: usize, host: usize) -> Result<()> {
     let [invitation, _] = world.expect(by, &["invite", "--name", &format!("n{host:02}")], 0)?;
     world.start(host, &["join", &invitation])
+}
+
+/// Host 3 needs 4 s for each sync, while a member is revoked from a terminal.
+pub(crate) fn slow_disk(world: &mut World) -> Result<Finding> {
+    office(world, 4)?;
+    let (pid, attached) = (world.pid(3)?, world.file("attached"));
+    let delay = "-e trace=fsync -e inject=fsync:delay_enter=4000000";
+    let _strace =
+        world.start_shell(3, &format!("exec strace -f -o syncs {delay} -p {pid} 2>attached"))?;
+    let is_attached =
+        || Ok(fs::read_to_string(&attached).ok().filter(|it| it.contains("attached")));
+    poll(Instant::now() + PATIENCE, REST, is_attached)?.context("strace does not attach")?;
+    let mut revoke =
+        world.shell(1, "TERM=xterm script -qec 'stty cols 80; id-cli revoke n04 --yes' /dev/null");
+    let revoke = thread::spawn(move || capture(&mut revoke));
+    let mut slowest = Duration::ZERO;
+    while !revoke.is_finished() {
+        let start = Instant::now();
+        // The data directory names the old secret until the new one is saved, so this may be refused.
+        world.cli_command(3, &["ping"]).output()?;
+        slowest = slowest.max(start.elapsed());
+    }
+    let shown = revoke.join().expect("capture does not panic")?;
+    ensure!(shown.contains(" of 3 nodes have the new secret"), "no progress in {shown:?}");
+    ensure!(fs::read_to_string(world.file("syncs"))?.contains("fsync("), "no sync was delayed");
+    // Each has removed the revoked member.
+    let n_removed = |host| Ok(world.logged(host, "peer_removed")?.len().saturating_sub(1));
+    let n_lost = [1, 2].into_iter().map(n_removed).sum::<Result<usize>>()?;
+    let n_slow = usize::from(slowest > Duration::from_secs(2));
+    Ok(Finding::count(n_slow + n_lost).noting(format!("the slowest response took {slowest:.2?}")))
 }
 
 pub(super) fn await_agreement(world: &mut World, hosts: &[usize]) -> Result<()> {
