@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Arg, Args};
 use id_client::id_proto::PeerRef;
 use id_node::settings::Options;
 
@@ -17,12 +17,39 @@ Examples:
   id-cli doctor --json | jq -r '.steps[] | select(.verdict == \"fault\") | .step'
 
 Works with or without a running node, changes nothing and takes at most 15 s. Uses the settings of
-the running node unless others are given; switches such as --no-dht also take =false.
+the running node unless others are given. It takes every option and variable of `id-node --help`.
 The last line names the most likely cause. Exit codes: 0 no fault, 3 fault, 2 invalid settings.";
+
+/// The settings that affect a diagnosis, and the command's own arguments. The other settings are
+/// accepted too, so that a node's command line can be pasted.
+const LISTED: [&str; 17] = [
+    "nodes",
+    "json",
+    "config",
+    "data_dir",
+    "topic",
+    "topic_secret_file",
+    "bootstrap",
+    "bootstrap_dns",
+    "no_gossip",
+    "no_dht",
+    "dht_bootstrap",
+    "no_mdns",
+    "relay",
+    "no_relay",
+    "bind",
+    "deny",
+    "allow",
+];
+
+fn for_help(arg: Arg) -> Arg {
+    let is_listed = LISTED.contains(&arg.get_id().as_str());
+    arg.hide(!is_listed).hide_env(true)
+}
 
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
-#[command(after_long_help = EXAMPLES, mut_args = |arg| arg.hide_env_values(true))]
+#[command(after_long_help = EXAMPLES, mut_args = for_help)]
 pub(crate) struct DoctorArgs {
     /// Peers that the node should reach; checked in addition to its known peers
     pub(crate) nodes: Vec<PeerRef>,

@@ -29,40 +29,53 @@ pub(crate) fn with_plain_switches(command: Command) -> Command {
     command.mut_args(plain).mut_subcommands(with_plain_switches)
 }
 
-/// The root's commands by task.
-const GROUPS: [(&str, &[&str]); 4] = [
-    ("Peers", &["peers", "watch"]),
-    ("Private network", &["invite", "members", "revoke"]),
-    ("Services", &["services", "connect", "forward", "drain"]),
-    ("Diagnosis", &["status", "doctor", "ping", "explain"]),
+/// The root's commands by task: the common ones, and those that only `--help` describes.
+const GROUPS: [(&str, &[&str], &[&str]); 6] = [
+    ("Peers", &["peers", "watch"], &["diff", "forget"]),
+    ("Private network", &["invite", "members", "revoke"], &["operators", "secret", "ticket"]),
+    ("Services", &["services", "connect", "forward", "drain"], &[]),
+    ("Diagnosis", &["status", "doctor", "ping", "explain"], &[]),
+    ("Files", &[], &["put", "get", "cat", "ls", "rm", "mv", "cp", "find"]),
+    ("More", &[], &["repl", "completions"]),
 ];
-const FILES: [&str; 8] = ["put", "get", "cat", "ls", "rm", "mv", "cp", "find"];
 
-/// Groups the root's commands by task. The rarer ones are only named, so that its `-h` fits.
-fn summary(root: Command) -> Command {
+/// Groups the root's commands by task. The short help only names the rarer ones, so that it fits.
+fn grouped(root: Command, is_long: bool) -> Command {
     let style = *root.get_styles().get_header();
-    let mut text = "{about}\n{usage-heading} {usage}\n\n".to_owned();
-    for (heading, names) in GROUPS {
-        text += &format!("{style}{heading}:{style:#}\n");
-        for it in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            text += &format!("  {:<10}{}\n", it.get_name(), it.get_about().unwrap_or_default());
+    let find = |names: &[&str]| -> Vec<_> {
+        names.iter().filter_map(|name| root.find_subcommand(name)).collect()
+    };
+    let (mut text, mut more) = ("{about}\n{usage-heading} {usage}\n\n".to_owned(), Vec::new());
+    for (heading, common, rare) in GROUPS {
+        let (mut described, mut named) = (find(common), find(rare));
+        match (is_long, heading) {
+            (true, _) => described.append(&mut named),
+            (false, "Files") => {}
+            (false, "More") => named = [more.split_off(0), named].concat(),
+            (false, _) => more.append(&mut named),
+        }
+        if !(described.is_empty() && named.is_empty()) {
+            let names: Vec<_> = named.iter().map(|it| format!(" {}", it.get_name())).collect();
+            text += &format!("{style}{heading}:{style:#}{}\n", names.join(","));
+        }
+        let width = if is_long { 13 } else { 10 };
+        for it in described {
+            text += &format!("  {:<width$}{}\n", it.get_name(), it.get_about().unwrap_or_default());
         }
     }
-    let names = root.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name);
-    let rest = names.filter(|name| GROUPS.iter().all(|(_, names)| !names.contains(name)));
-    let (files, more): (Vec<_>, Vec<_>) = rest.partition(|name| FILES.contains(name));
-    for (heading, names) in [("Files", files), ("More", more)].iter().filter(|it| !it.1.is_empty())
-    {
-        text += &format!("{style}{heading}:{style:#} {}\n", names.join(", "));
-    }
-    root.help_template(format!("{text}\n{style}Options:{style:#}\n{{options}}"))
+    let end = if is_long { "{after-help}" } else { "" };
+    root.help_template(format!("{text}\n{style}Options:{style:#}\n{{options}}{end}"))
 }
 
 /// Parses `words`. If they request help, that help shows plain switches.
 pub(crate) fn matches(command: Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
     let is_help = |error: &clap::Error| error.kind() == ErrorKind::DisplayHelp;
     command.clone().try_get_matches_from(words).map_err(|error| {
-        let command = if words.len() == 2 && words[1] == "-h" { summary(command) } else { command };
+        let command = match words {
+            [_, word] if word == "-h" => grouped(command, false),
+            [_, word] if word == "--help" || word == "help" => grouped(command, true),
+            _ => command,
+        };
         let plain = || with_plain_switches(command).try_get_matches_from(words).err();
         is_help(&error).then(plain).flatten().filter(is_help).unwrap_or(error)
     })
@@ -89,12 +102,30 @@ mod tests {
     }
 
     #[test]
+    fn every_command_is_in_one_group() {
+        let (root, help) = (command(), help(&[], "--help"));
+        for command in root.get_subcommands().filter(|it| !it.is_hide_set()) {
+            let name = command.get_name();
+            assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}:\n{help}");
+        }
+        assert!(help.contains("Private network:") && !help.contains("Commands:"), "{help}");
+    }
+
+    #[test]
+    fn doctor_lists_only_the_settings_that_it_examines() {
+        let help = help(&["doctor".to_owned()], "--help");
+        assert!(help.contains("--bootstrap ") && !help.contains("--log-level"), "{help}");
+    }
+
+    #[test]
     fn long_help_shows_every_option_and_plain_switches() {
         let root = command();
         for path in subcommand_paths(&root).into_iter().chain([vec![]]) {
             let help = help(&path, "--help");
             let command = path.iter().fold(&root, |it, name| it.find_subcommand(name).unwrap());
-            for long in command.get_arguments().filter_map(Arg::get_long) {
+            for long in
+                command.get_arguments().filter(|it| !it.is_hide_set()).filter_map(Arg::get_long)
+            {
                 assert!(help.contains(&format!("--{long}")), "{path:?} lacks --{long}");
             }
             assert!(!help.contains("[=") && !help.contains("true, false"), "{path:?}:\n{help}");

@@ -286,12 +286,10 @@ fn every_command_has_a_manual_page_with_its_examples() {
     let names: Vec<_> =
         pages.iter().map(|page| page.file_name().unwrap().to_str().unwrap()).collect();
     let help = run(&["--help"]).out;
-    let (_, commands) = help.split_once("Commands:\n").unwrap();
-    for line in commands.lines().take_while(|line| !line.is_empty()) {
+    let (commands, _) = help.split_once("Options:\n").unwrap();
+    for line in commands.lines().filter_map(|line| line.strip_prefix("  ")) {
         let command = line.split_whitespace().next().unwrap();
-        if line.starts_with("  ") && !line.starts_with("   ") && command != "help" {
-            assert!(names.contains(&&*format!("id-cli-{command}.1")), "{command}: {names:?}");
-        }
+        assert!(names.contains(&&*format!("id-cli-{command}.1")), "{command}: {names:?}");
     }
     assert!(names.contains(&"id-cli.1") && !names.contains(&"id-cli-man.1"), "{names:?}");
     for page in &pages {

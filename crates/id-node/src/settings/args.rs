@@ -81,6 +81,9 @@ pub const CLI_COMMANDS: [&str; 19] = [
     "repl",
 ];
 
+/// The options that select the node which `leave` and `config` act on.
+const SELECTORS: [&str; 2] = ["data_dir", "config"];
+
 /// clap's rendering of a switch's optional value, which the help omits.
 const SWITCH_VALUE: &str = "[=<BOOL>]";
 
@@ -155,6 +158,23 @@ impl Args {
         });
         let command = command.about(about).long_about(None);
         heed_no_empty_variable(command.mut_args(|arg| with_help_layout(arg).global(true)))
+    }
+
+    /// Returns the definition for display: a command that starts no node lists only the options that
+    /// select one.
+    #[doc(hidden)]
+    pub fn for_help() -> clap::Command {
+        let root = Self::command_line();
+        // A command's own argument takes the place of a global one with the same id.
+        let hide = |command: clap::Command, shown: &[&str]| {
+            let others = root.get_arguments().filter(|it| !shown.contains(&it.get_id().as_str()));
+            command.args(others.map(|it| it.clone().hide(true)))
+        };
+        root.clone().mut_subcommands(|command| match command.get_name() {
+            "leave" | "config" => hide(command, &SELECTORS),
+            "completions" | "man" => hide(command, &[]),
+            _ => command,
+        })
     }
 
     pub fn of(matches: &ArgMatches) -> Self {

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use clap::{
     ArgAction, Args as _,
     builder::{OsStr, Resettable},
+    error::ErrorKind,
 };
 
 use super::{
@@ -56,9 +57,11 @@ impl Given {
     /// `--version`.
     pub fn read() -> Self {
         // This pass includes the variables, so that their errors are reported too.
-        let line = std::env::args_os().map(without_line_end);
-        if let Err(usage) = Args::command_line().try_get_matches_from(line) {
-            exit_with(&usage);
+        let line: Vec<_> = std::env::args_os().map(without_line_end).collect();
+        if let Err(usage) = Args::command_line().try_get_matches_from(&line) {
+            let is_help = usage.kind() == ErrorKind::DisplayHelp;
+            let help = is_help.then(|| Args::for_help().try_get_matches_from(line).err());
+            exit_with(&help.flatten().unwrap_or(usage));
         }
         Self::of(std::env::args_os())
     }

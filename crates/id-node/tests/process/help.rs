@@ -27,6 +27,21 @@ async fn help_has_plain_switches_and_no_orphaned_words() {
 }
 
 #[tokio::test]
+async fn command_without_a_node_lists_only_the_options_that_select_one() {
+    for command in ["leave", "config", "config set", "config unset", "config show"] {
+        let help = id_node().env("COLUMNS", "100").args(command.split(' ')).arg("--help");
+        let help = help.run().await;
+        help.assert_code(0);
+        assert!(help.stdout.lines().count() <= 50, "{help}");
+        assert!(
+            help.stdout.contains("--data-dir <") && !help.stdout.contains("--no-mdns"),
+            "{help}"
+        );
+    }
+    assert!(id_node().args(["join", "--help"]).run().await.stdout.contains("--no-mdns"));
+}
+
+#[tokio::test]
 async fn version_matches_the_announced_one() {
     let version = id_node().arg("--version").run().await.stdout;
     assert_eq!(version, format!("id-node {}\n", id_node::VERSION));
