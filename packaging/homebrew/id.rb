@@ -10,8 +10,8 @@ class Id < Formula
   depends_on "rust" => :build
 
   def install
+    system "cargo", "install", "--profile", "dist", *std_cargo_args
     %w[id-node id-cli].each do |name|
-      system "cargo", "install", "--profile", "dist", *std_cargo_args(path: "crates/#{name}")
       generate_completions_from_executable(bin/name, "completions")
       man1.mkpath
       system bin/name, "man", man1

@@ -110,7 +110,7 @@ const BANS: &[Ban] = &[
             "crates/id-discovery/src",
             "crates/id-node/src",
         ],
-        except: &["crates/id-node/src/main.rs"],
+        except: &[],
         words: &["println!", "print!", "eprintln!", "eprint!", "dbg!"],
     },
 ];

@@ -152,7 +152,7 @@ fn unpack(package: &Path) -> Result<TempDir> {
 fn install_from_git(project: &Project) -> Result<()> {
     let (prefix, url) = (tempfile::tempdir()?, format!("file://{}", project.root.display()));
     let mut install = project.cargo(["install", "--locked", "--debug", "--git", &url]);
-    install.args(["id-node", "id-cli", "--target-dir"]).arg(project.target_dir().join("installed"));
+    install.args(["id", "--target-dir"]).arg(project.target_dir().join("installed"));
     pass(install.arg("--root").arg(prefix.path()))?;
     demo::show(&Binaries::in_dir(&prefix.path().join("bin"))?)
 }

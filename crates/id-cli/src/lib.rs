@@ -40,18 +40,16 @@ use crate::{
 /// How long shutdown waits for tasks that can't be cancelled, such as system DNS lookups.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Runs on a separate thread: Windows gives the main thread 1 MiB of stack, and debug builds need
-/// more.
-#[cfg(windows)]
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process. This crate has no other API.
+#[doc(hidden)]
+pub fn main() -> ExitCode {
+    if !cfg!(windows) {
+        return parse_and_run();
+    }
+    // Windows gives the main thread 1 MiB of stack, and debug builds need more.
     const STACK: usize = 8 * 1024 * 1024;
     let thread = std::thread::Builder::new().stack_size(STACK).spawn(parse_and_run);
     thread.expect("a thread can be started").join().unwrap_or(ExitCode::FAILURE)
-}
-
-#[cfg(not(windows))]
-fn main() -> ExitCode {
-    parse_and_run()
 }
 
 fn parse_and_run() -> ExitCode {

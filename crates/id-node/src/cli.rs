@@ -1,4 +1,4 @@
-//! The parts of the binary.
+//! The parts of the program.
 
 pub(crate) mod change;
 #[cfg(feature = "dht")]
@@ -24,12 +24,11 @@ pub(crate) mod warnings;
 #[cfg(windows)]
 pub(crate) mod windows_service;
 
-pub(crate) use id_node::settings::{Args, Command, Config, Given, Settings};
-#[cfg(feature = "blobs")]
-use id_node::{BlobStore, data_dir::DataDir};
-
 #[cfg(windows)]
 pub(crate) use self::windows_service::status as service_manager;
+pub(crate) use crate::settings::{Args, Command, Config, Given, Settings};
+#[cfg(feature = "blobs")]
+use crate::{BlobStore, data_dir::DataDir};
 
 /// Exit code for a runtime failure.
 pub(crate) const EXIT_FAILURE: u8 = 1;

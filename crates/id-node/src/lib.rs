@@ -7,7 +7,7 @@
 //!
 //! The `http` feature adds the module `http`, and the `settings` feature adds `settings` and
 //! `config_file`; `program` has both. The library installs no logger and no signal handlers.
-#![forbid(unsafe_code)]
+#![cfg_attr(not(feature = "program"), forbid(unsafe_code))]
 
 #[cfg(feature = "settings")]
 #[doc(hidden)]
@@ -25,6 +25,9 @@ pub mod http;
 pub mod probe;
 #[cfg(feature = "program")]
 #[doc(hidden)]
+pub mod program;
+#[cfg(feature = "program")]
+#[doc(hidden)]
 pub mod relay;
 #[cfg(feature = "settings")]
 #[cfg_attr(not(feature = "program"), allow(dead_code, reason = "only the node hosts services"))]
@@ -38,6 +41,8 @@ pub mod system_service;
 #[cfg(feature = "test-util")]
 pub mod untrusted;
 
+#[cfg(feature = "program")]
+mod cli;
 #[cfg(any(feature = "http", feature = "settings"))]
 mod http_address;
 mod node;

@@ -1,14 +1,26 @@
-//! The `id-node` binary: runs a node until a signal stops it.
-
-mod cli;
+//! The `id-node` program: runs a node until a signal stops it.
 
 use std::{io::Write, panic::resume_unwind, process::ExitCode, sync::Arc, thread, time::Duration};
 
 use anyhow::{Context, Result};
 use futures::future::OptionFuture;
 use id_discovery::daemon::{SecretSettings, enrolment};
-use id_node::{
+use iroh::Endpoint;
+use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
+
+use crate::{
     Node, NodeConfig,
+    cli::{
+        self, Args, Command, Config, Given, Settings,
+        enrolment::Plan,
+        listeners::Listening,
+        logging::{self, Logger},
+        reload::Reloader,
+        runtime_files::RuntimeFiles,
+        service_manager,
+        show::Report,
+        signals::{Request, Signals},
+    },
     config_file::LogFormat,
     data_dir::DataDir,
     endpoint::{self, EndpointOptions, Hubs},
@@ -16,27 +28,14 @@ use id_node::{
     services::Services,
     settings::{Change, Enrolment},
 };
-use iroh::Endpoint;
-use tokio::{net::TcpListener, time::timeout};
-
-use crate::cli::{
-    Args, Command, Config, Given, Settings,
-    enrolment::Plan,
-    listeners::Listening,
-    logging::{self, Logger},
-    reload::Reloader,
-    runtime_files::RuntimeFiles,
-    service_manager,
-    show::Report,
-    signals::{Request, Signals},
-};
 
 /// Timeout for the final close of the endpoint. Origin: too short to notice.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Origin: that of the main thread on Linux.
 const STACK_SIZE: usize = 8 << 20;
 
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process.
+pub fn main() -> ExitCode {
     #[cfg(windows)]
     if let Some(code) = cli::windows_service::main(|given| with_settings(given, run)) {
         return code;
@@ -55,7 +54,7 @@ fn main() -> ExitCode {
             exit_code(LogFormat::Text, cli::generated::completions(Args::command_line(), *shell))
         }
         Some(Command::Man { dir }) => {
-            exit_code(LogFormat::Text, cli::generated::man(Args::command_line(), dir))
+            exit_code(LogFormat::Text, cli::generated::man(Args::for_help(), dir))
         }
     }
 }
@@ -278,7 +277,7 @@ async fn serve(
         )
         .await;
     };
-    save_port(&node, &dir);
+    save_port(&node, dir.clone()).await;
     let stopped = serve_until_stopped(
         node,
         services,
@@ -303,20 +302,20 @@ async fn serve_until_stopped(
     mut signals: Signals,
 ) -> Result<Stopped> {
     let http_addr = http.as_ref().map(HttpServer::addr);
-    let _beacon = node.network().is_private().then(|| id_node::beacon::Beacon::new(node.id()));
-    let announce = || {
-        let files =
-            dir.map(|dir| RuntimeFiles::create(dir, &node, http_addr, settings)).transpose()?;
+    let _beacon = node.network().is_private().then(|| crate::beacon::Beacon::new(node.id()));
+    let announce = async {
+        let files = dir.map(|dir| RuntimeFiles::create(dir, &node, http_addr, settings));
+        let files = OptionFuture::from(files).await.transpose()?;
         cli::startup::print(&node, http.as_ref(), settings).map(|()| files)
     };
-    let mut files = match announce() {
+    let mut files = match announce.await {
         Ok(files) => files,
         Err(error) => {
             node.shutdown().await;
             return Err(error);
         }
     };
-    tracing::info!(event = "started", version = id_node::VERSION, "node started");
+    tracing::info!(event = "started", version = crate::VERSION, "node started");
     service_manager::ready();
     let memory = node.supervisor().spawn_restarting("heap", cli::heap::trim_periodically);
     let update_files = OptionFuture::from(files.as_mut().map(|it| it.keep_current(&node)));
@@ -380,14 +379,10 @@ async fn handle_signals(signals: &mut Signals, mut reloader: Reloader<'_>) {
     }
 }
 
-fn save_port(node: &Node, dir: &DataDir) {
-    let bound = node.endpoint().bound_sockets();
-    let saved = bound
-        .first()
-        .map(|addr| addr.port())
-        .filter(|it| Some(*it) != dir.last_port())
-        .map(|it| dir.save_port(it));
-    if let Some(Err(error)) = saved {
+async fn save_port(node: &Node, dir: Arc<DataDir>) {
+    let port = node.endpoint().bound_sockets().first().map(|addr| addr.port());
+    let save = move || port.filter(|it| Some(*it) != dir.last_port()).map(|it| dir.save_port(it));
+    if let Ok(Some(Err(error))) = spawn_blocking(save).await {
         tracing::warn!(%error, "can't save the UDP port: it will change at the next start");
     }
 }

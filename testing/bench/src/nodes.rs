@@ -67,10 +67,9 @@ fn build(project: &Project) -> Result<(PathBuf, PathBuf)> {
 /// Installs the programs by the README's commands, and returns their directory.
 pub(super) fn build_dist(project: &Project) -> Result<PathBuf> {
     let root = project.target_dir().join("measured");
-    for path in ["crates/id-node", "crates/id-cli"] {
-        let mut install = project.cargo(["install", "--locked", "--profile=dist", "--path", path]);
-        pass(install.arg("--root").arg(&root))?;
-    }
+    let mut install =
+        project.cargo(["install", "--locked", "--profile=dist", "--path=.", "--force"]);
+    pass(install.arg("--root").arg(&root))?;
     Ok(root.join("bin"))
 }
 

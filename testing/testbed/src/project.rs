@@ -56,7 +56,9 @@ impl Project {
     /// command gives the dependencies the same features, and none is compiled twice.
     pub fn workspace(&self, command: &str) -> Command {
         let mut cargo = cargo(&self.root);
-        cargo.args(command.split(' ')).args(["--workspace", "--all-features", "--locked"]);
+        // The package `id` only repeats two binaries.
+        cargo.args(command.split(' ')).args(["--workspace", "--exclude=id"]);
+        cargo.args(["--all-features", "--locked"]);
         cargo
     }
 

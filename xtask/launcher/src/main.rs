@@ -14,7 +14,8 @@ use std::{
 };
 
 /// The whole workspace decides which features dependencies have. So each is compiled once, whatever is built first.
-const BUILD: [&str; 5] = ["build", "--quiet", "--workspace", "--all-features", "--locked"];
+const BUILD: [&str; 6] =
+    ["build", "--quiet", "--workspace", "--exclude=id", "--all-features", "--locked"];
 const SHOWN: [&str; 4] = ["--bin", "id-node", "--bin", "id-cli"];
 
 fn main() -> ExitCode {

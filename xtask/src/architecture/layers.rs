@@ -17,7 +17,6 @@ pub(super) const CLI: Layers = &[
     &["settings"],
     &["named", "transfer"],
     &["commands"],
-    &["main"],
 ];
 /// `docs/architecture.md` has the same table.
 pub(super) const DISCOVERY: Layers =
@@ -31,7 +30,10 @@ pub(super) fn violations(src: &Path, layers: Layers) -> Result<Vec<String>> {
     for path in source::rust_files(src)? {
         let name = path.strip_prefix(src)?.with_extension("");
         let module: Vec<_> = name.iter().filter_map(|part| part.to_str()).collect();
-        if module == ["lib"] || TEST_MODULES.contains(&module[0]) || module.contains(&"tests") {
+        if matches!(module[..], ["lib" | "main"])
+            || TEST_MODULES.contains(&module[0])
+            || module.contains(&"tests")
+        {
             continue;
         }
         found.extend(check_file(layers, &module, &fs::read_to_string(&path)?));

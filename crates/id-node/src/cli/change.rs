@@ -4,10 +4,6 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use id_discovery::daemon::enrolment::Stored;
-use id_node::{
-    data_dir::is_used,
-    settings::{Change, Changed, Given, Saved, Settings, reloads},
-};
 
 use super::{
     logging::note,
@@ -15,6 +11,10 @@ use super::{
     reload::{Response, request},
     saved::{Update, in_last_network},
     target,
+};
+use crate::{
+    data_dir::is_used,
+    settings::{Change, Changed, Given, Saved, Settings, reloads},
 };
 
 /// A validated change.

@@ -15,7 +15,12 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::daemon::enrolment::{self, Request, Stored, Transition};
-use id_node::{
+use id_proto::{iroh_base::EndpointAddr, roster::RosterInvitation};
+
+pub(crate) use self::flags::{report_failure, save_at_start};
+use self::{invitation::Invitation, join::Join};
+use super::{logging, saved, target};
+use crate::{
     config_file::LogFormat,
     data_dir::{self, DataDir},
     endpoint::Relay,
@@ -23,11 +28,6 @@ use id_node::{
     settings::{self, Enrolment, Given, Settings, Start},
     system_service, text,
 };
-use id_proto::{iroh_base::EndpointAddr, roster::RosterInvitation};
-
-pub(crate) use self::flags::{report_failure, save_at_start};
-use self::{invitation::Invitation, join::Join};
-use super::{logging, saved, target};
 
 /// A validated subcommand.
 #[expect(clippy::large_enum_variant, reason = "a program has one")]

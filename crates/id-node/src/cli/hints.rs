@@ -3,7 +3,8 @@
 use std::io::{self, ErrorKind};
 
 use anyhow::{Error, anyhow};
-use id_node::{data_dir::DataDirError, settings::Layers};
+
+use crate::{data_dir::DataDirError, settings::Layers};
 
 /// Appends a hint to errors for which one is known.
 pub(crate) fn with_hint(error: Error) -> Error {

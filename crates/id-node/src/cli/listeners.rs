@@ -3,14 +3,17 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::{Context, Error, Result};
-use id_node::endpoint::{self, EndpointOptions, Hubs};
-use id_node::relay;
-use id_node::settings::Settings;
-use id_node::{data_dir::DataDir, http::Listen, services, settings::with_listener};
-use id_proto::Tags;
-use id_proto::hub;
+use id_proto::{Tags, hub};
 use tokio::net::TcpListener;
 use tracing::warn;
+
+use crate::{
+    data_dir::DataDir,
+    endpoint::{self, EndpointOptions, Hubs},
+    http::Listen,
+    relay, services,
+    settings::{Settings, with_listener},
+};
 
 /// Returns the addresses at which local processes reach these bound sockets.
 pub(crate) fn local_addrs(bound: &[SocketAddr]) -> Vec<SocketAddr> {

@@ -8,18 +8,19 @@ use std::{
 };
 
 use anyhow::Result;
-use id_node::{
-    config_file::{LogFormat, LogLevel},
-    endpoint::RelayLogFilter,
-    terminal::{is_coloured, log_filter},
-    text::without_tickets,
-};
 use serde_json::json;
 use tracing_subscriber::{
     EnvFilter, Registry, fmt,
     layer::SubscriberExt,
     reload::{self, Handle},
     util::SubscriberInitExt,
+};
+
+use crate::{
+    config_file::{LogFormat, LogLevel},
+    endpoint::RelayLogFilter,
+    terminal::{is_coloured, log_filter},
+    text::without_tickets,
 };
 
 /// A handle for changing the log level.

@@ -8,13 +8,12 @@ use std::{
     path::Path,
 };
 
-use id_node::{
+use super::{hints::bind_advice, reload::Response, target};
+use crate::{
     data_dir::{RuntimeFile, is_locked},
     http::Listen,
     settings::Settings,
 };
-
-use super::{hints::bind_advice, reload::Response, target};
 
 #[derive(Clone, Copy)]
 enum Protocol {

@@ -5,16 +5,6 @@ mod request;
 use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::Result;
-use id_node::{
-    AccessList, Node, ReloadEnd,
-    data_dir::{DataDir, SavedSettingsFile},
-    services::Services,
-    settings::{
-        Args, FAILURE_TIMEOUT, REMEMBER_GONE, SERVICE, SERVICE_USER, Saved, Settings, TAG, Values,
-        reloads,
-    },
-    text::without_tickets,
-};
 use id_proto::Network;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -26,7 +16,16 @@ use super::{
     logging::{self, Logger},
     show::Report,
 };
-use crate::cli;
+use crate::{
+    AccessList, Node, ReloadEnd, cli,
+    data_dir::{DataDir, SavedSettingsFile},
+    services::Services,
+    settings::{
+        Args, FAILURE_TIMEOUT, REMEMBER_GONE, SERVICE, SERVICE_USER, Saved, Settings, TAG, Values,
+        reloads,
+    },
+    text::without_tickets,
+};
 
 /// The result of the last reload, which `settings.json` carries to `config set`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

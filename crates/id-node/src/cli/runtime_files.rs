@@ -2,10 +2,6 @@
 
 use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
 
-use id_node::{
-    Node,
-    data_dir::{DataDir, DataDirError, RuntimeFile},
-};
 use tokio::{task::spawn_blocking, time::sleep};
 use tracing::warn;
 
@@ -14,6 +10,10 @@ use super::{
     listeners::{local_addr, local_addrs},
     reload::Outcome,
     show::Report,
+};
+use crate::{
+    Node,
+    data_dir::{DataDir, DataDirError, RuntimeFile},
 };
 
 /// Delay before a failed write is retried. Origin: a guess; a write to a full disk fails at once.
@@ -30,15 +30,15 @@ pub(crate) struct RuntimeFiles<'a> {
 
 impl<'a> RuntimeFiles<'a> {
     /// Writes the files. A full disk is no error, since the node can serve its network without them.
-    pub(crate) fn create(
+    pub(crate) async fn create(
         dir: &'a Arc<DataDir>,
         node: &Node,
         http: Option<SocketAddr>,
         settings: &Settings,
-    ) -> Result<Self, DataDirError> {
+    ) -> anyhow::Result<Self> {
         let settings = Some(Report::to_record(settings, Outcome::default()));
         let mut files = Self { dir, http, settings, is_written: false };
-        match files.writing(node)().inspect(|()| files.on_written()) {
+        match spawn_blocking(files.writing(node)).await?.inspect(|()| files.on_written()) {
             Err(DataDirError::Io { why, .. })
                 if matches!(why.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
             {

@@ -7,12 +7,12 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use id_node::{
+
+use super::logging::note;
+use crate::{
     data_dir::{SavedSettingsFile, last_network},
     settings::Saved,
 };
-
-use super::logging::note;
 
 /// Timeout for the lock. Origin: each holder waits for a reload, and a playbook may start dozens.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);

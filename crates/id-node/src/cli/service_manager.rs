@@ -2,7 +2,6 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use id_node::{Node, membership::View};
 use sd_notify::NotifyState;
 use tokio::{
     sync::watch::Receiver,
@@ -11,6 +10,7 @@ use tokio::{
 use tracing::warn;
 
 use super::reload::Outcome;
+use crate::{Node, membership::View};
 
 /// Minimum interval between status lines. Origin: a guess; people read them.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);

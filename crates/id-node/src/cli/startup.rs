@@ -3,9 +3,9 @@
 use std::io::{IsTerminal, Write};
 
 use anyhow::{Context, Result};
-use id_node::{Node, http::HttpServer, settings::Settings};
 
 use super::{listeners::local_addr, warnings::describe_network};
+use crate::{Node, http::HttpServer, settings::Settings};
 
 /// Prints the lines. Scripts parse them, so only a terminal gets those for a roster's member: its
 /// ticket admits no machine, but looks like an invitation.

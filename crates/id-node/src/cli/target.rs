@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use id_discovery::daemon::enrolment::Stored;
-use id_node::{
+
+use crate::{
     data_dir::{RuntimeFile, is_locked, is_used},
     settings::{Given, Settings},
     system_service,

@@ -1,9 +1,9 @@
 //! Warnings about the network and the settings.
 
-use id_node::settings::Settings;
-use id_node::settings::named_like_settings;
 use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
 use tracing::warn;
+
+use crate::settings::{Settings, named_like_settings};
 
 /// Describes the network for the `network:` startup line, which scripts parse.
 pub(crate) fn describe_network(network: &Network) -> &'static str {
@@ -27,7 +27,7 @@ pub(crate) fn warn_if_open(network: &Network) {
 
 /// Warns if the secret in use can be guessed.
 pub(crate) fn warn_if_weak(network: &Network) {
-    if network.is_private() && id_node::config::is_weak_secret(&network.invitation().secret) {
+    if network.is_private() && crate::config::is_weak_secret(&network.invitation().secret) {
         warn!(
             event = "weak_secret",
             "the secret is weak: any ticket or mDNS packet lets an attacker guess it offline; \
@@ -72,7 +72,7 @@ pub(crate) fn ignored_name(settings: &Settings, actual: Option<&str>) -> Option<
 }
 
 /// Logs [`ignored_name`].
-pub(crate) fn warn_of_ignored_name(settings: &Settings, node: &id_node::Node) {
+pub(crate) fn warn_of_ignored_name(settings: &Settings, node: &crate::Node) {
     let roster = node.roster();
     let name = roster.as_ref().and_then(|it| it.member(&node.id(), 0)?.name.as_deref());
     if let Some(warning) = ignored_name(settings, name) {

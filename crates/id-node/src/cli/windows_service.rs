@@ -11,9 +11,9 @@ mod win32;
 use std::{env, process::ExitCode};
 
 use clap::Parser;
-use id_node::config_file::LogFormat;
 
 use super::Given;
+use crate::config_file::LogFormat;
 
 /// The first argument of these commands.
 const COMMAND: &str = "service";

@@ -3,14 +3,16 @@
 use std::path::Path;
 
 use anyhow::Result;
-use id_node::settings::{Given, Layers, Saved, Settings};
 
-use crate::cli::{
-    change::{report, undo_if_refused},
-    logging::note,
-    probe,
-    reload::request,
-    saved::{Update, in_last_network},
+use crate::{
+    cli::{
+        change::{report, undo_if_refused},
+        logging::note,
+        probe,
+        reload::request,
+        saved::{Update, in_last_network},
+    },
+    settings::{Given, Layers, Saved, Settings},
 };
 
 /// Saves the flags after `--no-start`. A node that runs already applies them.

@@ -7,9 +7,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use id_node::{settings::Join, text};
 
-use crate::cli::logging::note;
+use crate::{cli::logging::note, settings::Join, text};
 
 const VARIABLE: &str = "ID_NODE_INVITATION";
 /// Maximum length of an invitation file. Origin: a guess; a mail with its headers, in UTF-16.

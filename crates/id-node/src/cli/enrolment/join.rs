@@ -8,11 +8,6 @@ use id_discovery::{
     daemon::enrolment::{self, Request, Search, Stored, Transition},
     id_client::Client,
 };
-use id_node::{
-    data_dir::{self, DataDir, RuntimeFile},
-    endpoint::{self, EndpointOptions, Relay},
-    settings::{self, Given, Settings},
-};
 use id_proto::{
     BootstrapList, PeerRef, Seed, Ticket, iroh_base::EndpointAddr, roster::RosterInvitation,
 };
@@ -20,7 +15,12 @@ use iroh::Endpoint;
 use tokio::time::timeout;
 
 use super::{Target, relay};
-use crate::cli::{hints, logging::note};
+use crate::{
+    cli::{hints, logging::note},
+    data_dir::{self, DataDir, RuntimeFile},
+    endpoint::{self, EndpointOptions, Relay},
+    settings::{self, Given, Settings},
+};
 
 /// Timeout for closing an endpoint. Origin: a round trip between continents.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -6,12 +6,13 @@ use std::{
     time::Duration,
 };
 
-use id_node::endpoint::Relay;
 use id_proto::{
     SignedAnnouncement,
     hub::{self, Hub, MAX_HUBS},
     iroh_base::{PublicKey, RelayUrl},
 };
+
+use crate::endpoint::Relay;
 
 /// Origin: two round trips, with a retransmission.
 const TIMEOUT: Duration = Duration::from_secs(2);

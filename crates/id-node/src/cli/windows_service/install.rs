@@ -10,7 +10,6 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use id_node::system_service::{WINDOWS_NAME, WindowsDir};
 use windows_service::{
     service::{
         Service, ServiceAccess, ServiceAction, ServiceActionType, ServiceErrorControl,
@@ -26,6 +25,7 @@ use super::{
     status::{START_TIMEOUT, STOP_TIMEOUT},
     win32,
 };
+use crate::system_service::{WINDOWS_NAME, WindowsDir};
 
 const NODE: &str = "id-node.exe";
 const CLI: &str = "id-cli.exe";

@@ -9,7 +9,6 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use id_node::{Node, system_service::WINDOWS_NAME};
 use tracing::warn;
 use windows_service::{
     service::{
@@ -20,7 +19,11 @@ use windows_service::{
 };
 
 use super::log;
-use crate::cli::signals::{Request, controls::Controls};
+use crate::{
+    Node,
+    cli::signals::{Request, controls::Controls},
+    system_service::WINDOWS_NAME,
+};
 
 /// Origin: `TimeoutStartSec` of the systemd unit.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(30);
