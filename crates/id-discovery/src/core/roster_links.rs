@@ -25,17 +25,29 @@ use crate::core::{Bucket, Rate, keyring::Secrets, roster::Roster, sync_queue::Sy
 
 /// Maximum number of records in an update. Origin: that many of the longest joins fit into a frame.
 pub(crate) const MAX_RECORDS: usize = 14;
-/// The rate of batches. Origin: an invitation and its use pass at once, and ten joins a second fill
-/// a third of a batch.
-const BATCHES: Rate = Rate { burst: 3, gap: Duration::from_millis(500) };
-/// The rate at which a neighbour's batches are verified. Origin: twice [`BATCHES`].
+/// Maximum number of records that wait for a link. Origin: ten joins a second for two of the longest
+/// gaps, and half the burst of [`VERIFIED`].
+const MAX_QUEUED: usize = 4 * MAX_RECORDS;
+/// The number of batches that pass at once. Origin: an invitation and its use.
+const BATCH_BURST: u32 = 3;
+/// The gap between further batches grows by this much for each [`RECORDS_PER_GAP`], up to
+/// [`MAX_GAPS`] times. Origin: about the batches of the announcements in a surge. Each batch costs
+/// a packet on every link, and its receiver an evaluation of the whole roster.
+const BATCH_GAP: Duration = Duration::from_millis(500);
+const RECORDS_PER_GAP: u32 = 24;
+const MAX_GAPS: u32 = 4;
+/// The rate at which a neighbour's updates are verified. Origin: twice the highest rate of batches.
 const VERIFIED: Rate = Rate { burst: 8, gap: Duration::from_millis(250) };
+/// How long a neighbour may wait for its own admission to arrive, before it counts as not being on
+/// the roster. Origin: five hops with the longest gap.
+const ADMISSION_TIME: Duration = Duration::from_secs(10);
 /// How long a new neighbour may take to send an update. Origin: a satellite round trip.
 const GREETING_TIME: Duration = Duration::from_secs(1);
 /// The gap between notices of admissions to an earlier release. Origin: each takes two connections.
 const NOTICE_GAP: Duration = Duration::from_secs(2);
-/// How long a neighbour may have more records before they are pulled. Origin: two batches.
-const LAG: Duration = Duration::from_secs(1);
+/// The number of gaps between batches for which a neighbour may have more records, before they are
+/// pulled. Origin: a guess; other links usually bring them.
+const LAG_GAPS: u32 = 2;
 /// Any other difference is pulled after this time without a change, or at the latest after
 /// [`MAX_DIFFERENCE`]. Origin: a neighbour that lags has caught up by then.
 const QUIET: Duration = Duration::from_secs(4);
@@ -56,7 +68,7 @@ pub(crate) struct RosterUpdate {
 /// What the receiver of an update should do. Append only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum UpdateKind {
-    /// Merge the records, which are the whole change.
+    /// Merge the records. With those of the updates just before, they are the whole change.
     Complete,
     /// Pull the change.
     Partial,
@@ -81,7 +93,9 @@ pub(crate) struct RosterLinks {
 struct Link {
     /// Whether the neighbour has sent an update.
     has_updates: bool,
-    is_greeted: bool,
+    greeted_at: Option<Duration>,
+    /// Whether the neighbour was on the roster at the last change. Only then does it get records.
+    is_listed: bool,
     /// The next update, and whether it bypasses the batches.
     owed: Option<UpdateKind>,
     is_urgent: bool,
@@ -109,8 +123,24 @@ impl Link {
         self.is_urgent |= is_urgent;
     }
 
+    /// Returns the kind and the records of each update that the neighbour is owed.
+    fn take_owed(&mut self) -> Vec<(UpdateKind, Vec<Vec<u8>>)> {
+        self.is_urgent = false;
+        let Some(mut kind) = self.owed.take() else { return Vec::new() };
+        let records = if self.is_listed { std::mem::take(&mut self.records) } else { Vec::new() };
+        // A neighbour that catches up does not report it, so its last state would be pulled.
+        if kind == UpdateKind::Complete && self.difference.is_some() && !records.is_empty() {
+            kind = UpdateKind::Greeting;
+        }
+        let encode = |part: &[SignedRecord]| part.iter().map(|it| it.bytes().to_vec()).collect();
+        let mut parts: Vec<Vec<_>> = records.chunks(MAX_RECORDS).map(encode).collect();
+        let last = (kind, parts.pop().unwrap_or_default());
+        parts.into_iter().map(|it| (UpdateKind::Complete, it)).chain([last]).collect()
+    }
+
     fn greet(&mut self, now: Duration) {
-        if !std::mem::replace(&mut self.is_greeted, true) {
+        if self.greeted_at.is_none() {
+            self.greeted_at = Some(now);
             self.owe(UpdateKind::Greeting, true);
             self.notice_at = now + GREETING_TIME;
         }
@@ -131,7 +161,7 @@ impl RosterLinks {
         let has_state = secrets.roster().is_some() || secrets.keyring().is_some();
         for peer in all {
             let link = self.links.entry(*peer).or_default();
-            if has_state && !link.is_greeted {
+            if has_state && link.greeted_at.is_none() {
                 link.greet(now);
                 queue.pull(*peer, now + GREETING_TIME);
             }
@@ -168,19 +198,27 @@ impl RosterLinks {
             let is_source = Some(*peer) == source;
             link.greet(now);
             link.difference.take_if(|it| it.summary == own);
+            link.is_listed = secrets.is_listed(peer, unix);
+            // A newcomer often has its links before its admission has spread.
+            let is_new = link.greeted_at.is_some_and(|at| now < at + ADMISSION_TIME);
             match &admissions {
                 None => link.owe(UpdateKind::Partial, true),
                 Some(_) if is_source && link.reported == Some(own) => {}
                 Some(_) if is_source => link.owe(UpdateKind::Complete, false),
-                // Others have to be authorized for a pull.
                 Some(new)
-                    if secrets.is_listed(peer, unix)
-                        && link.records.len() + new.len() <= MAX_RECORDS =>
+                    if (link.is_listed || is_new)
+                        && link.records.len() + new.len() <= MAX_QUEUED =>
                 {
                     link.records.extend(new.iter().cloned());
-                    link.owe(UpdateKind::Complete, false);
+                    if link.is_listed {
+                        link.owe(UpdateKind::Complete, false);
+                    }
                 }
-                Some(_) => link.owe(UpdateKind::Partial, false),
+                // A node that is not on the roster has to be authorized for a pull.
+                Some(_) => {
+                    link.records.clear();
+                    link.owe(UpdateKind::Partial, false);
+                }
             }
             if !link.has_updates && !is_source {
                 if link.notice_at < now {
@@ -217,9 +255,9 @@ impl RosterLinks {
         }
         link.reported = Some(theirs);
         // The neighbour may have missed this node's greeting.
-        if kind == UpdateKind::Greeting || !link.is_greeted {
+        if kind == UpdateKind::Greeting || link.greeted_at.is_none() {
             link.owe(UpdateKind::Complete, true);
-            link.is_greeted = true;
+            link.greeted_at.get_or_insert(now);
         }
         let hashes: Vec<_> = records.iter().map(|it| SignedRecord::hash_of(it)).collect();
         link.records.retain(|it| !hashes.contains(&it.hash()));
@@ -253,8 +291,14 @@ impl RosterLinks {
         updates.chain(self.links.values().filter_map(|it| self.repair_due(it))).min()
     }
 
+    fn batch_rate(&self) -> Rate {
+        let n_records = n_records(self.own.as_ref().and_then(|(_, roster)| roster.as_ref()));
+        let gap = BATCH_GAP * (n_records / RECORDS_PER_GAP).clamp(1, MAX_GAPS);
+        Rate { burst: BATCH_BURST, gap }
+    }
+
     fn update_due(&self, link: &Link) -> Option<Duration> {
-        let batch_at = self.batches.next_in(BATCHES, Duration::ZERO);
+        let batch_at = self.batches.next_in(self.batch_rate(), Duration::ZERO);
         link.owed.map(|_| if link.is_urgent { Duration::ZERO } else { batch_at })
     }
 
@@ -264,7 +308,7 @@ impl RosterLinks {
         let since = difference.since.max(self.repaired_at);
         let quiet_since = difference.updated_at.max(self.changed_at).max(since);
         Some(match difference.n_records > n_records(roster.as_ref()) {
-            true => since + LAG,
+            true => since + LAG_GAPS * self.batch_rate().gap,
             false => (quiet_since + QUIET).min(since + MAX_DIFFERENCE),
         })
     }
@@ -289,24 +333,16 @@ impl RosterLinks {
             queue.on_notice(peer, [theirs.summary, summary], now);
             self.repaired_at = now;
         }
+        let rate = self.batch_rate();
         let has_batch = self.links.values().any(|it| it.owed.is_some() && !it.is_urgent)
-            && self.batches.take(BATCHES, now);
-        let due = self.links.iter_mut().filter(|(_, it)| has_batch || it.is_urgent);
-        let updates = due.filter_map(|(peer, link)| {
-            link.is_urgent = false;
-            let (kind, records) = (link.owed.take()?, std::mem::take(&mut link.records));
-            // A neighbour that catches up does not report it, so its last state would be pulled.
-            let kind = match kind {
-                UpdateKind::Complete if link.difference.is_some() && !records.is_empty() => {
-                    UpdateKind::Greeting
-                }
-                kind => kind,
-            };
-            let records = records.iter().map(|it| it.bytes().to_vec()).collect();
-            let update = RosterUpdate { kind, summary, n_records, records };
-            (!secrets.is_revoked(peer)).then_some((*peer, update))
-        });
-        updates.collect()
+            && self.batches.take(rate, now);
+        let mut updates = Vec::new();
+        for (peer, link) in self.links.iter_mut().filter(|(_, it)| has_batch || it.is_urgent) {
+            let parts = link.take_owed().into_iter().filter(|_| !secrets.is_revoked(peer));
+            let update = |(kind, records)| RosterUpdate { kind, summary, n_records, records };
+            updates.extend(parts.map(|it| (*peer, update(it))));
+        }
+        updates
     }
 }
 

@@ -13,6 +13,8 @@ use crate::core::{
 const UNIX: u64 = 1_800_000_000;
 const T: Duration = Duration::from_secs(1000);
 const LEASE: u32 = 86_400;
+/// How long a neighbour with a small roster may have more records.
+const LAG: Duration = BATCH_GAP.saturating_mul(LAG_GAPS);
 
 fn key(seed: u8) -> SecretKey {
     SecretKey::from_bytes(&[seed; 32])
@@ -181,6 +183,31 @@ fn revocation_bypasses_the_batches_and_is_pulled() {
     operator.send(&mut member, T);
     assert!(!member.secrets.is_revoked(&id(3)), "it comes with its keyring");
     assert_eq!(member.requests(T), [SyncKind::Pull]);
+}
+
+#[test]
+fn backlog_of_a_stalled_node_needs_no_request() {
+    let (mut operator, mut member) = pair();
+    (0..MAX_QUEUED as u8).for_each(|n| operator.admit(110 + n, T));
+    for (_, update) in operator.links.poll(&operator.secrets, &mut operator.queue, T) {
+        assert!(update.records.len() <= MAX_RECORDS && member.receive(1, update, T));
+    }
+    assert_eq!(member.secrets.summary(), operator.secrets.summary());
+    assert_eq!((member.links.due(), member.requests(2 * T)), (None, Vec::new()));
+}
+
+#[test]
+fn newcomer_gets_records_once_its_own_has_arrived() {
+    let (mut operator, _) = pair();
+    operator.link(&[2, 8, 9], T);
+    operator.updates(T);
+    operator.admit(10, T);
+    assert!(!operator.updates(T).contains_key(&id(9)));
+    operator.admit(9, T);
+    assert_eq!(operator.updates(T)[&id(9)].records.len(), 2);
+    operator.admit(11, T + ADMISSION_TIME);
+    let update = &operator.updates(T + ADMISSION_TIME)[&id(8)];
+    assert_eq!((update.kind, update.records.len()), (UpdateKind::Partial, 0));
 }
 
 #[test]
