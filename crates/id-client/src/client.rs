@@ -154,8 +154,31 @@ impl Client {
         peer: EndpointAddr,
     ) -> impl Stream<Item = Result<PeerEntry<SignedAnnouncement>, AskError>> + Send + 'static + use<>
     {
+        self.list_peers_of(self.connect(peer), MAX_ENTRIES)
+    }
+
+    /// Lists the first `max_entries` of a table over an open `session`, which may have been opened
+    /// without this client's secret.
+    #[doc(hidden)]
+    pub fn list_peers_over(
+        &self,
+        session: &Session,
+        max_entries: u32,
+    ) -> impl Stream<Item = Result<PeerEntry<SignedAnnouncement>, AskError>> + Send + 'static + use<>
+    {
+        let mut session = session.clone();
+        session.proof = self.network.prove(&self.endpoint.id(), &session.remote_id());
+        session.network_tags = self.network.tags().into();
+        self.list_peers_of(std::future::ready(Ok(session)), max_entries)
+    }
+
+    fn list_peers_of<F: Future<Output = Result<Session, AskError>> + Send + 'static>(
+        &self,
+        session: F,
+        max_entries: u32,
+    ) -> impl Stream<Item = Result<PeerEntry<SignedAnnouncement>, AskError>> + Send + 'static + use<F>
+    {
         let network_tags: Arc<[_]> = self.network.tags().into();
-        let session = self.connect(peer);
         let checker = Checker::new();
         let n_threads = checker.n_threads();
         let check = move |page| {
@@ -163,7 +186,7 @@ impl Client {
             checker.clone().run(move || check_entries(&page, tags)).map(Ok)
         };
         let pages = session.map_ok(move |session| {
-            let pages = session.list_peers(MAX_ENTRIES).map_ok(check).try_buffered(n_threads);
+            let pages = session.list_peers(max_entries).map_ok(check).try_buffered(n_threads);
             require_valid_entry(pages)
                 .and_then(move |entries| session.clone().entries_with_tags(entries).map(Ok))
         });

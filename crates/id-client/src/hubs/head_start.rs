@@ -131,7 +131,7 @@ impl Drop for Hold {
 }
 
 /// Returns the first address of the usual LAN around `addr`: a /24, or a /64.
-fn subnet(addr: &SocketAddr) -> IpAddr {
+pub(super) fn subnet(addr: &SocketAddr) -> IpAddr {
     match addr.ip().to_canonical() {
         IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() & u32::MAX << 8).into(),
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & u128::MAX << 64).into(),

@@ -12,7 +12,7 @@ use id_proto::{
 use iroh::{Endpoint, endpoint::ConnectOptions};
 use n0_future::time::timeout;
 
-use super::{Hubs, connect_direct_first};
+use super::{Hubs, connect_direct_first, head_start::subnet};
 use crate::quic::transport_config;
 
 /// Origin: a handshake through the relay, and a direct path after it.
@@ -22,12 +22,15 @@ const MAX_LEN: usize = 64;
 
 impl Hubs {
     /// Requests the endpoint's UDP address from the hubs, and offers it to peers as a direct path.
-    /// Returns `None` if no hub is reached by UDP.
+    /// Returns `None` if no hub outside the LAN is reached by UDP.
     #[doc(hidden)]
     pub async fn observe(&self, endpoint: &Endpoint) -> Option<SocketAddr> {
         let mut hubs = self.list();
-        hubs.retain(|hub| hub.id != endpoint.id());
         // A hub on the LAN would report the inner address.
+        let own = self.without_own(endpoint.addr());
+        let is_on_lan = |hub: &Hub| own.ip_addrs().any(|it| subnet(it) == subnet(&hub.addr));
+        hubs.retain(|hub| hub.id != endpoint.id() && !is_on_lan(hub));
+        // So may one with any other private address.
         if hubs.iter().any(is_global) {
             hubs.retain(is_global);
         }
@@ -35,7 +38,6 @@ impl Hubs {
             hubs.into_iter().map(|hub| Box::pin(request(endpoint, hub))).collect();
         let first = (!requests.is_empty()).then(|| select_ok(requests))?;
         let (addr, _) = timeout(TIMEOUT, first).await.ok()?.ok()?;
-        let own = self.without_own(endpoint.addr());
         // A hub on this machine reports loopback, which no peer can use.
         let is_outer = !addr.ip().is_loopback() && own.ip_addrs().all(|it| *it != addr);
         if is_outer && self.lock().outer.last() != Some(&addr) {

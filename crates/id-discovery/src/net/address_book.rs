@@ -239,9 +239,14 @@ impl Routes {
         known.worked.insert(peer, addr);
     }
 
+    /// Returns the address of the last direct handshake with `peer`.
+    pub(crate) fn last_addr(&self, peer: &PublicKey) -> Option<SocketAddr> {
+        self.lock().worked.get(peer).copied()
+    }
+
     /// Adds the address that worked last, unless there is no other: a lookup then finds newer ones.
     pub(crate) fn with_last_addr(&self, mut peer: EndpointAddr) -> EndpointAddr {
-        let worked = self.lock().worked.get(&peer.id).copied().filter(|_| !peer.is_empty());
+        let worked = self.last_addr(&peer.id).filter(|_| !peer.is_empty());
         peer.addrs.extend(worked.map(TransportAddr::Ip));
         peer
     }

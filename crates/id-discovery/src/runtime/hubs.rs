@@ -17,7 +17,10 @@ use tracing::{info, warn};
 
 use self::check::{CHECK_TIMEOUT, check};
 use crate::{
-    core::hubs::{HubState, HubTable, listed},
+    core::{
+        hubs::{HubState, HubTable, listed},
+        scale::LARGE,
+    },
     net::{Context, hubs::describe},
     rpc::SecretsHandle,
     store::data_dir::{self, DataDir},
@@ -25,6 +28,9 @@ use crate::{
 
 /// Pause between two scans of the table, per entry. Origin: they take under 1 % of a core.
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
+/// Minimum pause in a large network, whose table changes all the time in a surge. Origin: a tenth of
+/// the failure timeout.
+const LARGE_SCAN_GAP: Duration = Duration::from_millis(500);
 /// Interval between requests for the outer address, if the NAT has changed the port. Origin: such a
 /// mapping may expire after 30 s.
 const MAPPING_INTERVAL: Duration = Duration::from_secs(25);
@@ -66,7 +72,7 @@ impl HubTask {
     }
 
     async fn follow(mut self, changed: watch::Sender<()>) {
-        let Context { endpoint, clock, addresses, .. } = self.context();
+        let Context { endpoint, clock, addresses, routes, .. } = self.context();
         let (mut view, mut own_addrs) = (self.secrets.view.clone(), self.context().own_addrs());
         let mut statuses = futures::stream::select_all([endpoint.home_relay_status().stream()]);
         let (mut table, mut saved) = (HubTable::new(self.hubs.list()), self.hubs.list());
@@ -109,7 +115,8 @@ impl HubTask {
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
             }
             for hub in table.start_checks(clock.now().mono) {
-                checks.push(check(endpoint.clone(), hub).boxed());
+                let met_at = routes.last_addr(&hub.candidate.id);
+                checks.push(check(endpoint.clone(), hub, met_at).boxed());
             }
             addresses.hubs.report(table.known());
             if self.apply(&table, &mut in_use).await {
@@ -134,7 +141,8 @@ impl HubTask {
         };
         let listed = listed(&view, roster.as_ref(), &policy, now.unix.as_secs());
         table.update(listed, may_return, now.mono);
-        SCAN_GAP_PER_ENTRY * view.entries.len() as u32
+        let gap = SCAN_GAP_PER_ENTRY * view.entries.len() as u32;
+        if view.entries.len() > LARGE { gap.max(LARGE_SCAN_GAP) } else { gap }
     }
 
     /// Passes the usable hubs and the secret in use to the endpoint. Returns whether they are new.

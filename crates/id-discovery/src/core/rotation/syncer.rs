@@ -213,7 +213,9 @@ impl Syncer {
             view.entry(&peer.id).and_then(|it| it.announcement.keyring()) > Some(secrets.version())
         };
         if view.entries.len() > LARGE {
-            peers.retain(|peer| is_first(peer) || !is_heard(peer) || has_news(peer));
+            let needs_operators =
+                |peer: &EndpointAddr| is_first(peer) && secrets.roster().is_none();
+            peers.retain(|peer| needs_operators(peer) || !is_heard(peer) || has_news(peer));
         }
         peers.sort_by_cached_key(|it| (!is_first(it), is_heard(it), self.rng.random::<u32>()));
         self.unqueued.extend(peers.into_iter().take(n));

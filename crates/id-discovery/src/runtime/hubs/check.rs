@@ -32,18 +32,25 @@ const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocke
                        Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
                        Sec-WebSocket-Protocol: iroh-relay-v2\r\n";
 
-/// Returns the hub's id and its new state.
-pub(super) async fn check(endpoint: Endpoint, hub: Known) -> (PublicKey, HubState) {
+/// Returns the hub's id and its new state. `met_at` is the address of the node's last handshake with it.
+pub(super) async fn check(
+    endpoint: Endpoint,
+    hub: Known,
+    met_at: Option<SocketAddr>,
+) -> (PublicKey, HubState) {
+    // Later checks need a new proof: it also tells a closed port from a machine that is gone.
+    let is_first = hub.state == HubState::Unchecked && hub.proven.is_none();
+    let search = search(&endpoint, &hub, met_at.filter(|_| is_first));
     let state = match hub.is_confirming() {
-        true => timeout(CONFIRM_TIMEOUT, search(&endpoint, &hub)).await.unwrap_or(hub.state),
-        false => search(&endpoint, &hub).await,
+        true => timeout(CONFIRM_TIMEOUT, search).await.unwrap_or(hub.state),
+        false => search.await,
     };
     (hub.candidate.id, state)
 }
 
 /// Tries the hub's addresses. An announcement can name any host, so the hub first proves its key there
-/// by UDP.
-async fn search(endpoint: &Endpoint, hub: &Known) -> HubState {
+/// by UDP, unless it has just done so at `met_at`.
+async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) -> HubState {
     let id = hub.candidate.id;
     let is_own = id == endpoint.id();
     let proven = if is_own { endpoint.bound_sockets().first().map(local) } else { hub.proven };
@@ -54,7 +61,10 @@ async fn search(endpoint: &Endpoint, hub: &Known) -> HubState {
             let n_behind =
                 u32::from(proven.is_some()) + u32::from(has_preferred && !is_global(&addr));
             sleep(HEAD_START * n_behind).await;
-            timeout(CHECK_TIMEOUT, responds_at(endpoint, id, addr)).await.ok().filter(|it| *it)?;
+            if met_at != Some(addr) {
+                let proof = timeout(CHECK_TIMEOUT, responds_at(endpoint, id, addr));
+                proof.await.ok().filter(|it| *it)?;
+            }
         }
         // A proven address has its own attempt, which reports all other results.
         let has_own_attempt = !is_proven && Some(addr) == proven;

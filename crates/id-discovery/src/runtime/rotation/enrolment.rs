@@ -255,9 +255,11 @@ pub(super) async fn redeem(
         };
         let response = response.map_err(failure)?;
         let secrets = accept(endpoint, dir.map(Arc::as_ref), invitation, response, now());
-        Ok((member, secrets.ok_or_else(|| EnrolError::Unreachable("invalid roster".to_owned()))?))
+        let secrets =
+            secrets.ok_or_else(|| EnrolError::Unreachable("invalid roster".to_owned()))?;
+        Ok((member, session, secrets))
     };
-    let (sponsor, secrets) = search.run(endpoint, ask).await?;
+    let (sponsor, session, secrets) = search.run(endpoint, ask).await?;
     let state = snapshot(&secrets);
     let network = state.network().clone();
     if let Some((dir, stored)) = stored {
@@ -272,10 +274,16 @@ pub(super) async fn redeem(
         off_thread(dir, write).await?;
     }
     // The invitation's members may be gone by the next start.
-    let (sponsor_id, listed) =
-        (sponsor.id, client.clone().with_network(network.clone()).list_peers(sponsor));
-    let listed = listed.take(MAX_SAVED).map_ok(|entry| entry.announcement);
-    let mut peers = listed.try_collect::<Vec<_>>().await.unwrap_or_default();
+    let (sponsor_id, client) = (sponsor.id, client.clone().with_network(network.clone()));
+    let listed = client.list_peers_over(&session, MAX_SAVED as u32).try_collect::<Vec<_>>();
+    let listed = match listed.await {
+        Ok(listed) => listed,
+        // A slow disk may have outlasted the connection.
+        Err(_) => {
+            client.list_peers(sponsor).take(MAX_SAVED).try_collect().await.unwrap_or_default()
+        }
+    };
+    let mut peers: Vec<_> = listed.into_iter().map(|entry| entry.announcement).collect();
     // The node joins through the first, and the sponsor is known to be within its reach.
     peers.sort_by_key(|it| it.node_id != sponsor_id);
     let Some(dir) = dir else {

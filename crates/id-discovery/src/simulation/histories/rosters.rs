@@ -92,8 +92,13 @@ fn changes_are_cheap_among_30() {
 
 #[test]
 #[ignore = "long"]
-fn changes_are_cheap_among_100_and_300() {
+fn changes_are_cheap_among_100() {
     check_costs(100);
+}
+
+#[test]
+#[ignore = "long"]
+fn changes_are_cheap_among_300() {
     check_costs(300);
 }
 
