@@ -113,8 +113,9 @@ pub(super) fn parse_serf_event(line: &str) -> Option<(usize, Change)> {
     Some((member(rest.split(' ').next()?)?, change))
 }
 
+/// Returns the number in a member's name. A reusable invitation appends the start of the id.
 fn member(name: &str) -> Option<usize> {
-    name.strip_prefix('n')?.parse().ok()
+    name.strip_prefix('n')?.split('-').next()?.parse().ok()
 }
 
 /// Returns the last complete tag value in `text`.

@@ -180,12 +180,12 @@ pub(crate) fn forming_rows(programs: &Path) -> Result<Vec<Row>> {
 pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
     use Figure::{
         Bytes, Complete, Cpu, FalseEvents, IdleTraffic, Joins, NamedJoins, Private, Restart,
-        Revocation, RevocationBytes, RevocationCpu,
+        RestartEvents, Revocation, RevocationBytes, RevocationCpu,
     };
     #[rustfmt::skip]
     let figures = [
         Complete, Cpu, Bytes, IdleTraffic, Private, Joins, NamedJoins,
-        Revocation, RevocationCpu, RevocationBytes, Restart, FalseEvents,
+        Revocation, RevocationCpu, RevocationBytes, FalseEvents, Restart, RestartEvents,
     ];
     published(Case::Life, &figures, programs)
 }
@@ -221,7 +221,7 @@ fn print(case: Case, ours: &[Outcome], theirs: &[Outcome], report: &mut Report) 
         if case.peer() == Kind::Serf { "Serf" } else { "bare secret" },
     ));
     let figures: std::collections::BTreeSet<_> =
-        ours.iter().flat_map(Outcome::keys).copied().collect();
+        ours.iter().chain(theirs).flat_map(Outcome::keys).copied().collect();
     for figure in figures {
         let (label, digits) = figure.format();
         let value = |run: &Outcome| run.get(&figure).copied().flatten();

@@ -15,6 +15,7 @@ use anyhow::{Context, Result, bail};
 use id_harness::{Process, poll};
 use id_testbed::{project::capture, usage::Usage};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::faults::{count::Change, journal::Journal, observer};
 
@@ -45,8 +46,6 @@ pub(super) struct Fleet<'a> {
     revoked: Vec<Process>,
     /// When each former member was killed or revoked.
     removed_at: BTreeMap<usize, f64>,
-    /// The false events before the last restart.
-    n_false: usize,
 }
 
 impl<'a> Fleet<'a> {
@@ -55,8 +54,7 @@ impl<'a> Fleet<'a> {
         capture(Command::new("ip").args(["link", "set", "lo", "up"]))?;
         let (members, revoked, removed_at) = Default::default();
         let journal = Journal::new();
-        let mut fleet =
-            Self { kind, programs, scratch, journal, members, revoked, removed_at, n_false: 0 };
+        let mut fleet = Self { kind, programs, scratch, journal, members, revoked, removed_at };
         fleet.start(0, "init scale")?;
         if kind == Kind::Roster {
             let invite = || Ok(fleet.invite("--reusable", REUSABLE).ok());
@@ -94,9 +92,8 @@ impl<'a> Fleet<'a> {
         Ok(fs::write(self.scratch.join(file), invitation)?)
     }
 
-    /// Kills all members, and starts them again together.
+    /// Kills all members, and starts them again together. Their events count from then on.
     pub(super) fn restart(&mut self) -> Result<()> {
-        self.n_false = self.n_false_events()?;
         let members: Vec<_> = self.members.keys().copied().collect();
         id_harness::signal(
             id_harness::Signal::SIGKILL,
@@ -129,7 +126,10 @@ impl<'a> Fleet<'a> {
         let victim = self.victims(1)[0];
         let process = self.remove(victim);
         self.revoked.extend(process);
-        capture(&mut self.cli(0, &format!("revoke n{victim} --yes"))).map(drop)
+        let file = fs::read(self.scratch.join(format!("n{victim}/node.json")))?;
+        let node: Value = serde_json::from_slice(&file)?;
+        let id = node["node_id"].as_str().context("node.json has no id")?;
+        capture(&mut self.cli(0, &format!("revoke {id} --yes"))).map(drop)
     }
 
     fn victims(&self, n: usize) -> Vec<usize> {
@@ -206,7 +206,7 @@ impl<'a> Fleet<'a> {
         }
         let gone = self.journal.events().into_iter().filter(|it| it.change == Change::Gone);
         let early = gone.filter(|it| self.removed_at.get(&it.subject).is_none_or(|at| it.at < *at));
-        Ok(self.n_false + early.count())
+        Ok(early.count())
     }
 
     /// Returns the sum of a cost over the running processes.

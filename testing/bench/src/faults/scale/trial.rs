@@ -54,10 +54,11 @@ pub(super) enum Figure {
     Revocation,
     RevocationCpu,
     RevocationBytes,
-    Restart,
     Crashes,
     Crawl,
     FalseEvents,
+    Restart,
+    RestartEvents,
 }
 
 impl Figure {
@@ -78,6 +79,7 @@ impl Figure {
             Self::RevocationCpu => ("its processor time, s", 1),
             Self::RevocationBytes => ("its traffic, MB", 1),
             Self::Restart => ("all restart: complete after, s", 1),
+            Self::RestartEvents => ("members reported lost meanwhile", 0),
             Self::Crashes => ("ten crashes known after, s", 1),
             Self::Crawl => ("complete crawl, s", 1),
             Self::FalseEvents => ("false events", 0),
@@ -101,7 +103,9 @@ impl Trial {
         let fleet = Fleet::found(self.kind, &self.programs, &self.scratch)?;
         let mut run = Run { fleet, outcome: Outcome::new() };
         run.play(self.case, self.kind)?;
-        run.record(Figure::FalseEvents, run.fleet.n_false_events()? as f64);
+        let has_restarted = run.outcome.contains_key(&Figure::Restart);
+        let figure = if has_restarted { Figure::RestartEvents } else { Figure::FalseEvents };
+        run.record(figure, run.fleet.n_false_events()? as f64);
         Ok(run.outcome)
     }
 }
@@ -144,6 +148,7 @@ impl<'a> Run<'a> {
         if kind == Kind::Roster {
             self.revoke()?;
         }
+        self.record(Figure::FalseEvents, self.fleet.n_false_events()? as f64);
         let since = Instant::now();
         self.fleet.restart()?;
         self.await_lists(Figure::Restart, since).map(drop)
