@@ -203,17 +203,18 @@ impl Given {
     pub(super) fn layers(&self) -> [Layer; 2] {
         let (mut flags, mut variables) = (self.flags.clone(), self.variables.clone());
         let view = self.args.options.layer();
-        for setting in SETTINGS.iter().filter(|it| self.is_edited(it)) {
+        for setting in self.edited() {
             (setting.copy)(&mut flags, &view);
             (setting.copy)(&mut variables, &Layer::default());
         }
         [flags, variables]
     }
 
-    /// Returns whether the caller has changed an option in [`Self::args`].
-    pub(super) fn is_edited(&self, setting: &Setting) -> bool {
-        let parsed = || self.flags.or(&self.variables).options().values();
-        setting.is_option() && parsed()[setting.key] != self.args.options.values()[setting.key]
+    /// Returns the options that the caller has changed in [`Self::args`].
+    pub(super) fn edited(&self) -> impl Iterator<Item = &'static Setting> + use<> {
+        let parsed = self.flags.or(&self.variables).options().values();
+        let current = self.args.options.values();
+        SETTINGS.iter().filter(move |it| it.is_option() && parsed[it.key] != current[it.key])
     }
 
     /// Reads the configuration file and adds it as the lowest layer. [`Settings`](super::Settings)

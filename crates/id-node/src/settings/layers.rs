@@ -163,10 +163,11 @@ impl Layers {
     pub(super) fn with_saved(mut self, stored: &Saved) -> Result<Self> {
         let saved = stored.with_flags(&self.given)?;
         self.pending = saved.keys_changed_since(stored);
+        let edited: Vec<_> = self.given.edited().map(|it| it.key).collect();
         let is_saved = |it: &Setting| {
             self.given.saving != Saving::Never
                 && self.given.saves(it)
-                && !self.given.is_edited(it)
+                && !edited.contains(&it.key)
                 && self.source_below_flags(it).is_none()
         };
         let flags = self.sources[0].layer.only(|it| !is_saved(it));
