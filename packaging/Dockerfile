@@ -19,6 +19,7 @@ COPY xtask xtask
 ARG ID_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
+    CARGO_PROFILE_DIST_LTO=fat \
     cargo build --profile dist --locked --package id-node --package id-cli --bins \
     && install --strip --mode 755 -D --target-directory /out target/dist/id-node target/dist/id-cli
 
