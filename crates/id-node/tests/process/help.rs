@@ -29,8 +29,9 @@ async fn help_has_plain_switches_and_no_orphaned_words() {
 #[tokio::test]
 async fn command_without_a_node_lists_only_the_options_that_select_one() {
     for command in ["leave", "config", "config set", "config unset", "config show"] {
-        let help = id_node().env("COLUMNS", "100").args(command.split(' ')).arg("--help");
-        let help = help.run().await;
+        let help =
+            command.split(' ').fold(id_node().env("COLUMNS", "100"), |it, word| it.arg(word));
+        let help = help.arg("--help").run().await;
         help.assert_code(0);
         assert!(help.stdout.lines().count() <= 50, "{help}");
         assert!(
