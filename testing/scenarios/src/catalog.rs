@@ -271,7 +271,7 @@ const SINGLE: &[Scenario] = &[
     s(Ci,      "service-ssh-relay",            2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 5), "OpenSSH and rsync copy 5 MB through a relay"),
     s(Ci,      "relayed-pairs",                5,  speed(1),      &hubs::all_pairs,                   "all pairs of NATs, also without UDP, use ssh, ping, get, crawls and libraries: the slowest first byte"),
     s(Ci,      "relayed-direct",               3,  speed(3),      &|it| hubs::direct(it, 6),          "two ordinary NATs with a hub: the path is direct"),
-    s(Ci,      "relayed-lan",                  4,  OPEN,          &hubs::lan,                         "links in a LAN avoid the hub, but a session falls back to it: the session resumes"),
+    s(Release, "relayed-lan",                  4,  OPEN,          &hubs::lan,                         "links in a LAN avoid the hub, but a session falls back to it: the session resumes"),
     s(Ci,      "relayed-hub-lost",             6,  within(15),    &hubs::hub_lost,                    "one of two hubs loses power: new connections work"),
     s(Ci,      "relayed-moved",                4,  within(15),    &hubs::moved,                       "a spoke changes its network: it is reached again"),
     s(Ci,      "relayed-advice",               3,  OPEN,          &hubs::advice,                      "connect, ping and doctor name a missing hub and a closed port: the advice works"),
