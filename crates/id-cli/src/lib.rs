@@ -1,8 +1,8 @@
-//! `id-cli`: lists, queries and crawls id nodes.
+//! The program `id-cli`, which lists, queries and crawls id nodes. This crate has no API.
 //!
-//! Arguments ([`cli`]) are resolved once into [`settings`]. A command ([`commands`]) does its work
-//! through the libraries and renders one model ([`output`]); [`doctor`] holds the diagnosis logic.
-//! stdout carries data, [`stderr`] carries messages, and [`exit`] defines the exit codes.
+//! Arguments (`cli`) are resolved once into `settings`. A command (`commands`) does its work
+//! through the libraries and renders one model (`output`); `doctor` holds the diagnosis logic.
+//! stdout carries data, `stderr` carries messages, and `exit` defines the exit codes.
 
 mod changes;
 mod cli;
@@ -40,7 +40,7 @@ use crate::{
 /// How long shutdown waits for tasks that can't be cancelled, such as system DNS lookups.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Runs the program with the arguments of this process. This crate has no other API.
+/// Runs the program with the arguments of this process.
 #[doc(hidden)]
 pub fn main() -> ExitCode {
     if !cfg!(windows) {
