@@ -29,7 +29,7 @@ pub(crate) fn with_plain_switches(command: Command) -> Command {
     command.mut_args(plain).mut_subcommands(with_plain_switches)
 }
 
-/// The root's commands by task: the common ones, and those that only `--help` describes.
+/// The root's commands by task: first the common commands, then the ones only `--help` describes.
 const GROUPS: [(&str, &[&str], &[&str]); 6] = [
     ("Peers", &["peers", "watch"], &["diff", "forget"]),
     ("Private network", &["invite", "members", "revoke"], &["operators", "secret", "ticket"]),

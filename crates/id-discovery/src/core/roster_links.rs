@@ -68,7 +68,7 @@ pub(crate) struct RosterUpdate {
 /// What the receiver of an update should do. Append only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum UpdateKind {
-    /// Merge the records. With those of the updates just before, they are the whole change.
+    /// Merge the records. The updates of one batch together hold the whole change.
     Complete,
     /// Pull the change.
     Partial,

@@ -190,7 +190,7 @@ pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
     published(Case::Life, &figures, programs)
 }
 
-/// Runs a case three times. Runs with a roster alternate with those of the case's peer.
+/// Runs a case three times. Runs with a roster alternate with the runs of the case's peer.
 fn published(case: Case, figures: &[Figure], programs: &Path) -> Result<Vec<Row>> {
     let both = |_| Ok((case.run(Kind::Roster, programs)?, case.run(case.peer(), programs)?));
     let (ours, theirs): (Vec<_>, Vec<_>) = (0..3).map(both).collect::<Result<_>>()?;
