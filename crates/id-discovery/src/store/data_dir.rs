@@ -233,7 +233,7 @@ impl DataDir {
     /// Returns the peers of the last run, most reliable first. A corrupt file is renamed.
     #[cfg_attr(not(semver_check), doc(hidden))]
     pub fn load_peers(&self) -> Vec<SignedAnnouncement> {
-        files::load(&self.path.join(PEERS))
+        self.with_verified(|verified| files::load(&self.path.join(PEERS), verified))
     }
 
     /// Saves peers for the next run, most reliable first. Peers beyond the limit are dropped.

@@ -1,6 +1,7 @@
 //! Atomic writes, size-limited reads, and the format of the `peers` file.
 
 use std::{
+    collections::HashMap,
     fs::{self, DirBuilder, File},
     io::{self, Read, Write},
     path::Path,
@@ -188,8 +189,20 @@ enum PeersFile<'a> {
     V1(Vec<&'a [u8]>),
 }
 
-pub(super) fn load(path: &Path) -> Vec<SignedAnnouncement> {
-    load_list(path, MAX_LEN, decode)
+/// Announcements whose signatures are known to be valid, by their bytes.
+#[derive(Default)]
+pub(super) struct Verified<'a>(pub(super) HashMap<&'a [u8], &'a SignedAnnouncement>);
+
+impl Verified<'_> {
+    /// Decodes an announcement, unless its signature is invalid.
+    pub(super) fn decode(&self, original: &[u8]) -> Option<SignedAnnouncement> {
+        let known = self.0.get(original).map(|it| (*it).clone());
+        known.or_else(|| UnverifiedAnnouncement::decode(original).ok()?.verify().ok())
+    }
+}
+
+pub(super) fn load(path: &Path, verified: &Verified<'_>) -> Vec<SignedAnnouncement> {
+    load_list(path, MAX_LEN, |bytes| decode_with(bytes, verified))
 }
 
 /// Reads and decodes a list. A missing file is an empty list, and so is a damaged one, which is
@@ -197,7 +210,7 @@ pub(super) fn load(path: &Path) -> Vec<SignedAnnouncement> {
 pub(super) fn load_list<T>(
     path: &Path,
     max_len: u64,
-    decode: fn(&[u8]) -> Option<Vec<T>>,
+    decode: impl Fn(&[u8]) -> Option<Vec<T>>,
 ) -> Vec<T> {
     let invalid = || io::Error::new(io::ErrorKind::InvalidData, "invalid checksum or content");
     let decode = |bytes: Vec<u8>| decode(&bytes).ok_or_else(invalid);
@@ -223,12 +236,15 @@ pub(super) fn with_checksum(body: &[u8]) -> Vec<u8> {
     [blake3::hash(body).as_bytes(), body].concat()
 }
 
-/// Decodes the file, skipping peers with invalid signatures. Returns `None` if it is corrupt.
+#[cfg(any(test, feature = "test-util"))]
 pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<SignedAnnouncement>> {
-    let verified = originals(verify_checksum(bytes)?)?
-        .into_iter()
-        .filter_map(|original| UnverifiedAnnouncement::decode(original).ok()?.verify().ok());
-    Some(verified.collect())
+    decode_with(bytes, &Verified::default())
+}
+
+/// Decodes the file, skipping peers with invalid signatures. Returns `None` if it is corrupt.
+fn decode_with(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<SignedAnnouncement>> {
+    let originals = originals(verify_checksum(bytes)?)?.into_iter();
+    Some(originals.filter_map(|original| verified.decode(original)).collect())
 }
 
 /// Returns the bytes after the checksum, if it matches.

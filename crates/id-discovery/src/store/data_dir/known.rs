@@ -2,12 +2,9 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use id_proto::{
-    NetworkTag, PeerState, SignedAnnouncement, TagSet, UnverifiedAnnouncement,
-    limits::MAX_SIGNED_LEN,
-};
+use id_proto::{NetworkTag, PeerState, SignedAnnouncement, TagSet, limits::MAX_SIGNED_LEN};
 
-use super::files::{load_list, verify_checksum, with_checksum};
+use super::files::{Verified, load_list, verify_checksum, with_checksum};
 
 /// Maximum number of peers in the file. Origin: the limit of departed peers, and as many live ones.
 pub(super) const MAX_KNOWN: usize = 2048;
@@ -31,8 +28,8 @@ pub(crate) type KnownPeer = (SignedAnnouncement, PeerState, Duration);
 /// still names the old network.
 pub(super) type SavedPeer = (NetworkTag, KnownPeer);
 
-pub(super) fn load(path: &Path) -> Vec<SavedPeer> {
-    load_list(path, MAX_LEN, decode_saved)
+pub(super) fn load(path: &Path, verified: &Verified<'_>) -> Vec<SavedPeer> {
+    load_list(path, MAX_LEN, |bytes| decode_saved(bytes, verified))
 }
 
 #[cfg(any(test, feature = "test-util"))]
@@ -78,12 +75,12 @@ pub(super) fn encode_saved<'a>(
 
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<KnownPeer>> {
-    Some(decode_saved(bytes)?.into_iter().map(|(_, peer)| peer).collect())
+    Some(decode_saved(bytes, &Verified::default())?.into_iter().map(|(_, peer)| peer).collect())
 }
 
 /// Decodes the file, skipping peers with invalid signatures or unknown states. Returns `None` if it
 /// is corrupt.
-fn decode_saved(bytes: &[u8]) -> Option<Vec<SavedPeer>> {
+fn decode_saved(bytes: &[u8], verified: &Verified<'_>) -> Option<Vec<SavedPeer>> {
     let (version, mut rest) = verify_checksum(bytes)?.split_first()?;
     let (mut known, mut sets) = (Vec::<SavedPeer>::new(), BTreeMap::new());
     let (mut n_items, mut section) = (0, None);
@@ -97,8 +94,7 @@ fn decode_saved(bytes: &[u8]) -> Option<Vec<SavedPeer>> {
         if state == TAG_SET {
             sets.extend(TagSet::decode(original).map(|set| (set.digest(), set)));
         }
-        let peer = UnverifiedAnnouncement::decode(original).ok().and_then(|it| it.verify().ok());
-        if let Some((peer, state)) = peer.zip(PeerState::from_name(state)) {
+        if let Some((peer, state)) = verified.decode(original).zip(PeerState::from_name(state)) {
             let network = section.unwrap_or(peer.network_tag);
             known.push((network, (peer, state, Duration::from_secs(since))));
         }

@@ -42,7 +42,7 @@ impl DataDir {
 
     /// Loads the live and departed peers that any of `tags` has saved. A corrupt file is renamed.
     pub(crate) fn known_of(&self, tags: &[NetworkTag]) -> Vec<KnownPeer> {
-        let saved = known::load(&self.path.join(KNOWN)).into_iter();
+        let saved = self.with_verified(|it| known::load(&self.path.join(KNOWN), it)).into_iter();
         let known: Vec<_> =
             saved.filter(|(network, _)| tags.contains(network)).map(|(_, peer)| peer).collect();
         self.peer_cache().known.insert(tags[0], known.clone());
@@ -74,6 +74,15 @@ impl DataDir {
         let mut peer_cache = self.peer_cache();
         peer_cache.peers.remove(&tag);
         peer_cache.known.remove(&tag);
+    }
+
+    /// Runs `load` with the cached peers, since a start reads the same announcements three times.
+    pub(super) fn with_verified<T>(&self, load: impl FnOnce(&files::Verified<'_>) -> T) -> T {
+        // A tag set belongs to the file that holds it.
+        let is_plain = |it: &&SignedAnnouncement| it.tag_digest().is_none();
+        let peers: Vec<_> =
+            self.peer_cache().peers.values().flatten().filter(is_plain).cloned().collect();
+        load(&files::Verified(peers.iter().map(|it| (it.bytes(), it)).collect()))
     }
 
     fn peer_cache(&self) -> std::sync::MutexGuard<'_, PeerCache> {
