@@ -13,7 +13,7 @@
 //! | `sync` | when a neighbour's table is fetched |
 //! | `dials` | when a dial starts, and which budget pays |
 //! | `tags` | which large tags are fetched and held |
-//! | `handover` | which of these rest while a large network changes its secret |
+//! | `handover` | which of these rest while a large network changes its secret, or restarts |
 //! | `view` | which state is shown for each peer |
 //!
 //! [`Membership`] connects them: `topology` handles changes of the `neighbours`, and `facade` the
@@ -122,6 +122,8 @@ pub struct Membership {
     tenure: Tenure,
     /// Whether a neighbour has gone since the secret was removed.
     is_emptying: bool,
+    /// When the node was last overloaded since then.
+    lagged_at: Option<Duration>,
     out: Outbox,
     /// From the start of this node's last stall until its buffers are drained.
     stall: Range<Duration>,
@@ -173,6 +175,7 @@ impl Membership {
             takeover: None,
             tenure: Tenure::Wanted,
             is_emptying: false,
+            lagged_at: None,
             out,
             last_event: now.mono,
             config,
@@ -326,6 +329,7 @@ impl Membership {
         Knowledge {
             is_private: self.is_private(),
             is_superseded: self.tenure != Tenure::Wanted,
+            lagged_at: self.lagged_at,
             suspicions: self.out.suspicions,
             presence: self.presence.snapshot(&self.table, suspects),
             tags: self.tags.snapshot(),

@@ -95,7 +95,7 @@ impl Core {
         if membership.is_first_run() && membership.lost().count() > LARGE {
             candidates.join_singly(now);
         }
-        Self {
+        let mut core = Self {
             membership,
             rng: StdRng::seed_from_u64(seed),
             candidates,
@@ -107,7 +107,9 @@ impl Core {
             joins: Bucket::default(),
             moved_until: Duration::ZERO,
             outputs: Vec::new(),
-        }
+        };
+        core.send_policy(now);
+        core
     }
 
     pub(crate) fn membership(&self) -> &Membership {
@@ -186,6 +188,8 @@ impl Core {
             Input::Referral(peers) => {
                 peers.into_iter().for_each(|it| self.search.hint(it, now.mono))
             }
+            // The node has joined several peers of its last run, and needs no further links.
+            Input::Forwarded(_) if self.membership.is_resuming() => {}
             Input::Forwarded(by) => {
                 self.membership.on_forwarded(by, now.mono);
                 self.search.on_forwarded();

@@ -10,13 +10,16 @@
 //!   done so, that network is no longer repaired.
 //!
 //! Neighbours still suspect a silent peer, in either network.
+//!
+//! A large network whose members all restart would form islands in the same way. A restarted node
+//! therefore takes over from its last run, unless a neighbour shows that the network is running.
 
 use std::time::Duration;
 
 use id_proto::iroh_base::PublicKey;
 
 use super::{Membership, Now, announce::jitter, neighbours::FEW_NEIGHBOURS};
-use crate::core::scale::JOIN_TIME;
+use crate::core::scale::{JOIN_TIME, LARGE};
 
 /// How long a node waits for a link from its old neighbours before it joins through other peers.
 /// Origin: a guess; a pull, a save and a dial on a busy machine.
@@ -28,6 +31,10 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
 /// Its maximum jitter for each peer. Origin: a guess; 200 announcements a second.
 const JITTER_PER_PEER: Duration = Duration::from_millis(5);
+
+/// How often the view of a superseded network reports a lasting overload. Origin: half the shortest
+/// wait for members to follow.
+const LAG_REPORT_GAP: Duration = Duration::from_secs(5);
 
 /// The future of a network whose node has several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,6 +53,8 @@ pub(crate) enum Tenure {
 pub(super) struct Takeover {
     /// The number of peers in the old network.
     pub(super) n_peers: usize,
+    /// Whether that network is this node's last run, whose neighbours send no proofs.
+    is_restart: bool,
     started_at: Duration,
     pub(super) until: Duration,
 }
@@ -53,8 +62,45 @@ pub(super) struct Takeover {
 impl Membership {
     /// Begins to take over from a network of `n_peers`.
     pub(crate) fn take_over(&mut self, n_peers: usize, now: Now) {
-        self.takeover =
-            Some(Takeover { n_peers, started_at: now.mono, until: now.mono + PATIENCE });
+        let (started_at, until) = (now.mono, now.mono + PATIENCE);
+        self.takeover = Some(Takeover { n_peers, is_restart: false, started_at, until });
+    }
+
+    /// Begins to take over from a last run with `n_peers`, if that is a large private network.
+    pub(super) fn resume_run(&mut self, n_peers: usize, now: Now) {
+        let reads_digests = self.config.gossip && self.config.verify_gap.is_some();
+        if n_peers > LARGE && self.is_private() && reads_digests {
+            self.take_over(n_peers, now);
+            self.takeover.iter_mut().for_each(|it| it.is_restart = true);
+        }
+    }
+
+    /// Returns whether the node has restarted, and its whole network may have.
+    pub(crate) fn is_resuming(&self) -> bool {
+        self.takeover.as_ref().is_some_and(|it| it.is_restart)
+    }
+
+    /// Handles the size of a neighbour's table. If it has most peers of the last run and this node
+    /// has few, then only this node has restarted, and it joins without delay.
+    pub(super) fn on_neighbour_table(&mut self, n_entries: usize, now: Duration) {
+        let is_running = |it: &mut Takeover| {
+            it.is_restart && 2 * n_entries > it.n_peers && 8 * self.table.len() <= it.n_peers
+        };
+        if self.takeover.take_if(is_running).is_some() {
+            self.announcer.stop_waiting(now);
+            self.challenges.on_change();
+        }
+    }
+
+    /// Tells the readers of a superseded network that this node is overloaded. Its missing peers are
+    /// then probably in its own backlog.
+    pub(super) fn report_lag(&mut self, now: Duration) {
+        let health = self.detector.health();
+        let is_behind = health.is_lagging() || now < health.overloaded_until();
+        let is_due = self.lagged_at.is_none_or(|at| now >= at + LAG_REPORT_GAP);
+        if is_behind && is_due && self.tenure != Tenure::Wanted {
+            (self.lagged_at, self.out.changed) = (Some(now), true);
+        }
     }
 
     pub(crate) fn set_tenure(&mut self, tenure: Tenure) {
@@ -89,6 +135,7 @@ impl Membership {
     pub(crate) fn searches_from(&self) -> Duration {
         match &self.takeover {
             _ if self.is_passive() => Duration::MAX,
+            Some(takeover) if self.is_isolated() && takeover.is_restart => Duration::ZERO,
             Some(takeover) if self.is_isolated() => takeover.started_at + LINK_TIME,
             Some(takeover) => takeover.until,
             None => Duration::ZERO,

@@ -36,7 +36,8 @@ impl Membership {
             let suspects = self.suspicions.suspects().filter_map(|it| self.table.get(it));
             self.challenges.recall(suspects, now);
         }
-        let is_unknown = self.record(&peer).is_none() && !self.healer.is_missing(&peer);
+        let is_missing = self.healer.is_missing(&peer) && !self.is_resuming();
+        let is_unknown = self.record(&peer).is_none() && !is_missing;
         if (is_new || is_unknown) && self.is_large() && self.neighbours.hears_any() {
             // It is usually a joiner, whose table is a copy of this one.
             self.syncs.digests.expect(peer, now.mono + 2 * JOIN_TIME);

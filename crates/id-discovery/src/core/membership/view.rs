@@ -161,6 +161,8 @@ pub(crate) struct Knowledge {
     pub(super) is_private: bool,
     /// Whether the network's secret was removed.
     pub(super) is_superseded: bool,
+    /// When the node was last overloaded since then.
+    pub(crate) lagged_at: Option<Duration>,
     pub(super) configured: ConfiguredPeers,
     pub(super) budgets: Budgets,
     pub(super) n_introducers: usize,

@@ -12,7 +12,7 @@ use crate::core::{
     Now, View,
     backoff::{Backoff, FIRST},
     keyring::Secrets,
-    membership::{LINK_TIME, Tenure},
+    membership::{Entry, LINK_TIME, Tenure},
     scale::LARGE,
 };
 
@@ -34,6 +34,10 @@ const CONFINED_FOR: Duration = Duration::from_secs(40);
 /// How long a large network is given for the next member to follow. Origin: a surge delays a sync
 /// by up to 15 s.
 const PATIENCE_IF_LARGE: Duration = Duration::from_secs(20);
+
+/// How long the node's own overload counts as progress. The bound exists because a large old network
+/// is not repaired, and may list a peer that has died meanwhile. Origin: a guess.
+const MAX_OVERLOAD: Duration = Duration::from_secs(300);
 
 /// An action on the network at this index.
 #[derive(Debug)]
@@ -80,15 +84,22 @@ impl Switch {
     ) -> Vec<SwitchStep> {
         let wanted = secrets.wanted();
         let kept = views.iter().enumerate().filter(|(_, it)| wanted.has(it.own.network_tag));
-        let missing = kept.map(|(at, view)| (at, introductions(view, views, secrets, rng, now)));
-        let missing: Vec<_> = missing.filter(|(_, peers)| !peers.is_empty()).collect();
+        let lacks_links = |view: &View| {
+            others(view, views).any(|it| {
+                view.isolated && !it.entries.is_empty()
+                    || unlisted(view, it, secrets, now).next().is_some()
+            })
+        };
+        let missing: Vec<_> = kept.filter(|(_, view)| lacks_links(view)).collect();
         let is_large = views.iter().any(|it| it.entries.len() > LARGE);
         let delay = if is_large { LINK_TIME } else { FIRST };
         self.introductions.observe(!missing.is_empty(), now.mono, delay);
         let mut steps = Vec::new();
         if self.introductions.due().is_some_and(|due| now.mono >= due) {
             self.introductions.attempted(now.mono, rng.random());
-            steps.extend(missing.into_iter().map(|(at, peers)| SwitchStep::Introduce(at, peers)));
+            steps.extend(missing.into_iter().map(|(at, view)| {
+                SwitchStep::Introduce(at, introductions(view, views, secrets, rng, now))
+            }));
         }
         let was_ready = self.ready_since.is_some();
         let patience = if is_large { PATIENCE_IF_LARGE } else { LEAVE_AFTER };
@@ -107,7 +118,7 @@ impl Switch {
     }
 
     /// Returns the networks to leave now. They are kept until the network in use has started, and
-    /// while members keep following it at intervals below `patience`.
+    /// while members keep following it, or the node is overloaded, at intervals below `patience`.
     fn take_unwanted(
         &mut self,
         secrets: &Secrets,
@@ -143,7 +154,10 @@ impl Switch {
         // After a revocation, every unwanted network is confined to members.
         let may_wait = secrets.was_compromised() && (is_waiting || is_ready);
         let deadline = self.changed_at + if may_wait { CONFINED_FOR } else { LEAVE_AFTER };
-        let deadline = self.progressed_at.map_or(deadline, |at| deadline.max(at + patience));
+        let lagged_at = unwanted.iter().filter_map(|at| views[*at].knowledge.lagged_at).max();
+        let lagged_at = lagged_at.map(|at| at.min(self.changed_at + MAX_OVERLOAD));
+        let active_at = self.progressed_at.max(lagged_at);
+        let deadline = active_at.map_or(deadline, |at| deadline.max(at + patience));
         let leave_at = self.ready_since.map_or(deadline, |since| deadline.min(since + LINGER));
         self.leave_at = (now.mono < leave_at).then_some(leave_at);
         if self.leave_at.is_some() { Vec::new() } else { unwanted }
@@ -174,7 +188,7 @@ pub(crate) fn opens_link(me: &PublicKey, neighbour: &PublicKey) -> bool {
 /// may have died before it forwarded this node's announcement, which must then be repeated.
 fn has_followed(peer: &PublicKey, new: &View) -> bool {
     let entry = new.entry(peer).filter(|it| !it.is_held() && !new.is_suspected(peer));
-    entry.is_some_and(|it| it.announcement.watchers() != Some(Watchers::default()))
+    entry.is_some_and(|it| it.watchers != Some(Watchers::default()))
 }
 
 /// Returns the peers of other networks to which that of `view` should link. Its first links may lead
@@ -187,18 +201,31 @@ fn introductions(
     now: Now,
 ) -> Vec<EndpointAddr> {
     let mut peers = Vec::new();
-    for other in all.iter().filter(|it| !it.isolated && it.own.network_tag != view.own.network_tag)
-    {
-        let is_missing =
-            |peer: &&_| view.entry(peer).is_none() && secrets.is_listed(peer, now.unix.as_secs());
-        let missing = other.neighbours.iter().filter(is_missing).filter_map(|it| other.entry(it));
-        peers.extend(missing.map(|entry| entry.announcement.endpoint_addr()));
+    for other in others(view, all) {
+        peers.extend(unlisted(view, other, secrets, now).map(|it| it.announcement.endpoint_addr()));
         if view.isolated {
             peers.extend(likely_members(other, secrets.keyring().map(|it| it.version), rng));
         }
     }
     peers.truncate(MAX_THROUGH);
     peers
+}
+
+/// Returns the other networks in which the node has neighbours.
+fn others<'a>(view: &View, all: &'a [Arc<View>]) -> impl Iterator<Item = &'a Arc<View>> {
+    all.iter().filter(|it| !it.isolated && it.own.network_tag != view.own.network_tag)
+}
+
+/// Returns the members that are neighbours in the `other` network, and missing from `view`.
+fn unlisted<'a>(
+    view: &View,
+    other: &'a View,
+    secrets: &Secrets,
+    now: Now,
+) -> impl Iterator<Item = &'a Arc<Entry>> {
+    let is_missing =
+        move |peer: &&_| view.entry(peer).is_none() && secrets.is_listed(peer, now.unix.as_secs());
+    other.neighbours.iter().filter(is_missing).filter_map(|it| other.entry(it))
 }
 
 /// Returns the peers through which to join a network, first the ones with the keyring `version`.

@@ -30,7 +30,7 @@ pub(crate) struct Syncer {
     unqueued: Vec<EndpointAddr>,
     /// The peers of the previous run.
     remembered: Vec<EndpointAddr>,
-    has_polled: bool,
+    n_polls: u32,
     /// The present peers that are or were neighbours, until they are asked as suspects.
     linked: BTreeSet<PublicKey>,
     rng: StdRng,
@@ -40,7 +40,7 @@ impl Syncer {
     pub(crate) fn new(remembered: Vec<EndpointAddr>, seed: u64, now: Duration) -> Self {
         let (schedule, rng) = (KeyringSync::new(now), StdRng::seed_from_u64(seed));
         let (queue, links, unqueued, linked) = Default::default();
-        Self { schedule, queue, links, unqueued, remembered, has_polled: false, linked, rng }
+        Self { schedule, queue, links, unqueued, remembered, n_polls: 0, linked, rng }
     }
 
     pub(crate) fn due(&self) -> Option<Duration> {
@@ -154,6 +154,10 @@ impl Syncer {
     /// report the members as lost before they learn why.
     fn ask_unlinked_suspects(&mut self, view: &View) {
         self.linked.extend(&view.neighbours);
+        // A sponsor has been linked to most members, and this runs for each view and each request.
+        if !view.has_suspects() && self.linked.len() <= view.entries.len() {
+            return;
+        }
         self.linked.retain(|peer| {
             let is_linked = view.neighbours.contains(peer);
             let is_due = !is_linked && view.is_suspected(peer);
@@ -199,7 +203,7 @@ impl Syncer {
         let is_newcomer = self.remembered.len() > LARGE
             && view.n_absent() == 0
             && view.awaited().next().is_none();
-        let may_be_outdated = std::mem::replace(&mut self.has_polled, true) && view.isolated;
+        let may_be_outdated = self.n_polls > 0 && view.isolated;
         let remembered = self.remembered.iter().filter(|_| !is_newcomer || may_be_outdated);
         let named = bootstrap.iter().chain(remembered).cloned();
         let mut peers: Vec<_> = named.chain(known(view)).collect();
@@ -218,7 +222,14 @@ impl Syncer {
             peers.retain(|peer| needs_operators(peer) || !is_heard(peer) || has_news(peer));
         }
         peers.sort_by_cached_key(|it| (!is_first(it), is_heard(it), self.rng.random::<u32>()));
-        self.unqueued.extend(peers.into_iter().take(n));
+        // All members of a large network may be starting, and their polls would delay their links.
+        let max = match (self.remembered.len() > LARGE, view.isolated) {
+            (true, true) => 2_usize.saturating_pow(self.n_polls),
+            (true, false) if !view.has_joined() => 1,
+            _ => n,
+        };
+        self.n_polls = self.n_polls.saturating_add(1);
+        self.unqueued.extend(peers.into_iter().take(n.min(max)));
     }
 }
 

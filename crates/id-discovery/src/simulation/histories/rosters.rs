@@ -57,6 +57,10 @@ fn enrol(cluster: &mut Cluster<'_>) -> (f64, f64) {
     (invited.0 + joined.0, invited.1 + joined.1)
 }
 
+fn is_false_departure(event: &PeerEvent) -> bool {
+    matches!(event, PeerEvent::Lost(it) | PeerEvent::Left(it) if it.state() != PeerState::Revoked)
+}
+
 /// Checks the cost per host, which includes its traffic at rest.
 fn check_costs(n: usize) {
     // A revoked host that runs would add its own dials.
@@ -80,8 +84,7 @@ fn check_costs(n: usize) {
     assert!(revocation.0 <= 7.0 && revocation.1 <= 100_000.0 + 1100.0 * n as f64, "{revocation:?}");
     for host in cluster.hosts.iter_mut().filter(|it| it.id != n / 2) {
         assert_eq!((host.networks().len(), host.view().unwrap().entries.len()), (1, n - 2));
-        let is_false = |event: &PeerEvent| matches!(event, PeerEvent::Lost(it) | PeerEvent::Left(it) if it.state() != PeerState::Revoked);
-        assert!(!host.running().events.iter().any(is_false));
+        assert!(!host.running().events.iter().any(is_false_departure));
     }
 }
 
@@ -100,6 +103,67 @@ fn changes_are_cheap_among_100() {
 #[ignore = "long"]
 fn changes_are_cheap_among_300() {
     check_costs(300);
+}
+
+/// Crashes `hosts` of `n` for a second, and returns the time until all lists are complete again, and
+/// the connections per host until then.
+fn restart(n: usize, hosts: Range<usize>) -> (Duration, f64) {
+    let steps = vec![Step::new(60.0, Fault::Crash, hosts, 1.0)];
+    let history = History { seed: 1, rules: Rules::Roster, layout: Layout::open(n), steps };
+    let cluster = &mut Cluster::new(&history);
+    run(cluster, 60);
+    let (mut connections, mut took) = (run(cluster, 1).0, Duration::ZERO);
+    let is_complete = |it: &super::host::Host| it.view().unwrap().entries.len() == n - 1;
+    while !cluster.hosts.iter().all(is_complete) && took < Duration::from_secs(60) {
+        connections += run(cluster, 1).0;
+        took += Duration::from_secs(1);
+    }
+    connections += run(cluster, 20).0;
+    for host in &mut cluster.hosts {
+        assert!(!host.running().events.iter().any(|it| matches!(it, PeerEvent::Lost(_))));
+    }
+    report(&format!("{n} hosts: complete after {took:?}, with {connections:.1} connections each"));
+    (took, connections)
+}
+
+#[test]
+fn restart_of_all_takes_a_few_connections_each() {
+    let (took, connections) = restart(40, 0..40);
+    assert!(took <= Duration::from_secs(8) && connections <= 9.0, "{took:?}, {connections}");
+}
+
+#[test]
+fn restart_of_one_waits_for_no_other() {
+    assert_eq!(restart(24, 7..8).0, Duration::from_secs(1));
+}
+
+/// Starves 24 hosts, and revokes one. Returns the false departures, and how long the first host stayed
+/// in the old network.
+fn revoke_while_starved(n_sharing: u32) -> (usize, u64) {
+    let n = 24;
+    let steps = vec![
+        Step::new(50.0, Fault::Starve(n_sharing), 0..n, 150.0),
+        Step::new(70.0, Fault::Revoke, [n - 1], 0.0),
+    ];
+    let history = History { seed: 1, rules: Rules::Roster, layout: Layout::open(n), steps };
+    let (cluster, mut stayed) = (&mut Cluster::new(&history), 0);
+    for _ in 0..260 {
+        run(cluster, 1);
+        stayed += u64::from(cluster.hosts[OPERATOR].networks().len() > 1);
+    }
+    let members = &mut cluster.hosts[..n - 1];
+    assert!(members.iter().all(|it| it.view().unwrap().entries.len() == n - 2));
+    let events = members.iter_mut().flat_map(|it| std::mem::take(&mut it.running().events));
+    (events.filter(is_false_departure).count(), stayed)
+}
+
+#[test]
+#[ignore = "long"]
+fn starved_hosts_lose_no_member_to_a_revocation() {
+    let shares = std::env::var("SHARES").unwrap_or("1000".into());
+    for n_sharing in shares.split(',').map(|it| it.parse().unwrap()) {
+        report(&format!("{n_sharing}: {:?}", revoke_while_starved(n_sharing)));
+    }
 }
 
 /// Returns a history of a large network with a roster, whose secret changes during the faults. In
@@ -127,7 +191,13 @@ fn check_handovers(seeds: Range<u64>) {
 #[test]
 #[ignore = "long"]
 fn handovers_keep_the_guarantees() {
-    check_handovers(0..10);
+    check_handovers(0..2);
+}
+
+#[test]
+#[ignore = "long"]
+fn handovers_for_more_seeds() {
+    check_handovers(2..10);
 }
 
 #[test]

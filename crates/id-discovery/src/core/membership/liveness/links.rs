@@ -60,6 +60,7 @@ impl Membership {
         self.detector.on_poll(self.is_large(), now.mono);
         let findings = self.detector.poll(samples.into_iter(), now.mono);
         self.on_findings(&findings, now);
+        self.report_lag(now.mono);
         findings
     }
 
@@ -83,6 +84,7 @@ impl Membership {
     pub(crate) fn on_digest(&mut self, peer: PublicKey, digest: TableStatus, now: Duration) {
         if self.neighbours.contains(&peer) && self.config.verify_gap.is_some() {
             self.syncs.digests.on_digest(peer, digest, now);
+            self.on_neighbour_table(digest.n_entries(), now);
             // A survivor of a mass failure may have needed many dials to find this neighbour.
             if self.is_large() && self.syncs.digests.is_recovering(&peer) == Some(false) {
                 self.detector.on_unaffected_neighbour(now);

@@ -69,6 +69,12 @@ pub(crate) struct TableStatus {
     is_recovering: bool,
 }
 
+impl TableStatus {
+    pub(in crate::core::membership) fn n_entries(&self) -> usize {
+        self.digest.n_entries as usize
+    }
+}
+
 #[derive(Debug, Default)]
 pub(in crate::core::membership) struct Digests {
     own: TableDigest,

@@ -76,7 +76,7 @@ pub struct Entry {
     /// The announced failure timeout in milliseconds, as on the wire. Each poll of a link needs it.
     pub(in crate::core::membership) timeout_millis: u32,
     /// The announced watchers, which each scan of the table needs.
-    pub(in crate::core::membership) watchers: Option<Watchers>,
+    pub(in crate::core) watchers: Option<Watchers>,
     /// The author's generation, which each scan needs too.
     pub(in crate::core::membership) release: Release,
     /// Whether the announcement has its tag set.

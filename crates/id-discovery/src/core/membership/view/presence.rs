@@ -508,6 +508,7 @@ impl Membership {
                 self.presence.remember(peer, now.mono);
             }
         }
+        self.resume_run(self.presence.earlier.len(), now);
     }
 
     /// Takes over the peers and counters of the network whose secret was replaced. Peers that have

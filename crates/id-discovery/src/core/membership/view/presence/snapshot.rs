@@ -173,4 +173,8 @@ impl View {
     pub(crate) fn is_suspected(&self, peer: &PublicKey) -> bool {
         self.knowledge.presence.suspects.contains_key(peer)
     }
+
+    pub(crate) fn has_suspects(&self) -> bool {
+        !self.knowledge.presence.suspects.is_empty()
+    }
 }
