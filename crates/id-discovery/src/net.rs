@@ -11,6 +11,7 @@ pub(crate) mod context;
 pub(crate) mod hosts;
 pub(crate) mod hubs;
 pub(crate) mod interfaces;
+pub(crate) mod joins;
 pub(crate) mod knock;
 mod peer_ip;
 pub(crate) mod plain_quic;

@@ -104,6 +104,12 @@ impl KeyringCall<'_> {
                 return Err(busy());
             }
             let secrets = self.secrets(|it| it.is_signed_for_roster(&request.record))?;
+            // Strangers are refused at once, and cannot take the turns of invited nodes.
+            let unix = secrets.clock.now().unix.as_secs();
+            let is_invited = secrets.lock().is_invited(&self.caller, &request.record, unix);
+            if is_invited && !self.callers.joins.admit().await {
+                return Err(RpcResponse::error(ErrorCode::Busy, "busy with other joins"));
+            }
             let change = SecretsChange::Join(self.caller, request.record.into_vec());
             secrets.change(change).await.map_err(refused)?;
             secrets.for_new_member(&self.caller).map_err(refused)

@@ -4,11 +4,8 @@
 //! [`Router`](iroh::protocol::Router) runs MTU discovery and hole punching on each, which is more
 //! than half of their bytes. This loop defers both until a connection has lasted for a while.
 
-mod joins;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use std::{collections::BTreeMap, sync::Arc};
-
-use futures::future::OptionFuture;
 use id_client::limited_transport;
 use id_proto::version::META_ALPN;
 use iroh::{
@@ -22,16 +19,18 @@ use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{debug, error};
 
-use self::joins::Joins;
 use super::{gate::Gate, registration::Handlers};
 use crate::{
     gossip::congestion,
-    net::{Supervisor, knock, plain_quic::KEY_ALPN},
+    net::{Supervisor, joins::Joins, knock, plain_quic::KEY_ALPN},
 };
 
 /// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
 /// is 4096.
 const MAX_WAITING: usize = 1024;
+/// How long a join by address waits for its turn. Origin: its first packet is repeated after a second.
+const JOIN_WAIT: Duration = Duration::from_millis(500);
+
 /// The close reason for connections that overflow the queue.
 const BUSY: &[u8] = b"busy";
 
@@ -105,7 +104,7 @@ async fn run(
 ) {
     let filter = handlers.incoming_filter();
     let mut connections = JoinSet::new();
-    let joins = Arc::new(Joins::new());
+    let joins = Joins::new(JOIN_WAIT);
     loop {
         let incoming = tokio::select! {
             biased;
@@ -168,9 +167,10 @@ async fn answer_knock(
     filter: IncomingFilter,
     joins: Arc<Joins>,
 ) -> Result<(), AcceptError> {
-    let slot = joins.admit().await.inspect(|_| _ = filter(&incoming));
+    if joins.admit().await {
+        filter(&incoming);
+    }
     incoming.refuse();
-    OptionFuture::from(slot).await;
     Ok(())
 }
 
@@ -180,11 +180,11 @@ async fn begin_join(
     configs: Configs,
     joins: Arc<Joins>,
 ) -> Result<(), AcceptError> {
-    let Some(slot) = joins.admit().await else {
+    if !joins.admit().await {
         incoming.refuse();
         return Ok(());
-    };
-    tokio::join!(slot, accept(incoming, handlers, configs)).1
+    }
+    accept(incoming, handlers, configs).await
 }
 
 async fn accept(

@@ -68,7 +68,7 @@ pub struct Join {
     /// Read the invitation from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Time to wait for a member; a bare number means seconds
+    /// Time to wait for a member to respond; a bare number means seconds
     #[arg(long, value_name = "TIME", default_value = "60", value_parser = timeout)]
     pub timeout: u32,
     #[command(flatten)]

@@ -24,7 +24,7 @@ use id_proto::{
     },
 };
 use iroh::Endpoint;
-use tokio::task::spawn_blocking;
+use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
 use tracing::warn;
 
 pub use self::{
@@ -46,6 +46,9 @@ use crate::{
 
 /// Timeout of each step of a join request. Origin: a few satellite round trips.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of join requests on one connection while the member is busy. Origin: a handshake costs it
+/// about ten requests.
+const MAX_BUSY: usize = 10;
 /// Number of peers that are saved for the first start. Origin: HyParView's passive view.
 const MAX_SAVED: usize = 30;
 
@@ -188,7 +191,7 @@ pub async fn is_revoked(
             .then_some(is_revoked)
             .ok_or_else(|| EnrolError::Unreachable("not a known member".to_owned()))
     };
-    search.run(endpoint, ask).await
+    search.run(endpoint, &Notify::new(), ask).await
 }
 
 /// Joins the invitation's roster, and saves it and the hosts in `dir`.
@@ -244,14 +247,29 @@ pub(super) async fn redeem(
             .map_err(|_| EnrolError::Name)
     };
     sign()?;
+    let busy = &Notify::new();
     let ask = |member: EndpointAddr| async move {
         let session = client.connect(member.clone()).await.map_err(failure)?;
-        let response = match session.join_roster(&sign()?).await {
-            Err(error) if error.message.contains(&JoinRefusal::NameTaken.to_string()) => {
-                is_name_taken.store(true, Ordering::Relaxed);
-                session.join_roster(&sign()?).await
+        let mut n_busy = 0;
+        let response = loop {
+            let has_own_name = !is_name_taken.load(Ordering::Relaxed);
+            match session.join_roster(&sign()?).await {
+                Err(error)
+                    if has_own_name
+                        && error.message.contains(&JoinRefusal::NameTaken.to_string()) =>
+                {
+                    is_name_taken.store(true, Ordering::Relaxed);
+                }
+                Err(error) if error.kind == FailKind::Busy && n_busy < MAX_BUSY => {
+                    n_busy += 1;
+                    // A stranger on the local network must not be able to prolong the search.
+                    if search.peers.iter().any(|it| it.id == member.id) {
+                        busy.notify_one();
+                    }
+                    sleep(search::RETRY_DELAY).await;
+                }
+                response => break response,
             }
-            response => response,
         };
         let response = response.map_err(failure)?;
         let secrets = accept(endpoint, dir.map(Arc::as_ref), invitation, response, now());
@@ -259,7 +277,7 @@ pub(super) async fn redeem(
             secrets.ok_or_else(|| EnrolError::Unreachable("invalid roster".to_owned()))?;
         Ok((member, session, secrets))
     };
-    let (sponsor, session, secrets) = search.run(endpoint, ask).await?;
+    let (sponsor, session, secrets) = search.run(endpoint, busy, ask).await?;
     let state = snapshot(&secrets);
     let network = state.network().clone();
     if let Some((dir, stored)) = stored {

@@ -5,7 +5,10 @@ use std::time::Duration;
 use futures::{StreamExt, stream::FuturesUnordered};
 use id_proto::iroh_base::EndpointAddr;
 use iroh::Endpoint;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, sleep_until},
+};
 
 use super::EnrolError;
 use crate::{bootstrap::dns::oneshot::Location, net::HostConfig};
@@ -15,10 +18,14 @@ const STAGGER: Duration = Duration::from_millis(500);
 /// Number of head starts after which all remaining sources are tried. Origin: an invitation's peers.
 const MAX_STAGGERED: usize = 3;
 /// Delay before a source is tried again. Origin: the rate limit of join requests.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Delay of the first progress report, and interval of the others. Origin: a guess at a user's patience.
 const FIRST_REPORT: Duration = Duration::from_secs(4);
 const REPORT_INTERVAL: Duration = Duration::from_secs(20);
+/// The multiple of the timeout for which a search waits while a member is busy. Origin: ten minutes by
+/// default, in which a busy member admits at least 600 nodes.
+const MAX_TIMEOUTS: u32 = 10;
+
 pub(super) const NO_RESPONSE: &str = "no response";
 
 /// The places at which to look for members. The DHT is not among them: its keys derive from the secret.
@@ -32,7 +39,7 @@ pub struct Search {
     pub dns_names: Vec<String>,
     /// Whether to search the local network.
     pub mdns: bool,
-    /// The timeout of the whole search.
+    /// The timeout of the whole search. It starts again when one of the `peers` is busy with other joins.
     pub timeout: Duration,
     /// The recipient of progress reports.
     pub progress: fn(&str),
@@ -61,10 +68,12 @@ impl Source {
 }
 
 impl Search {
-    /// Makes `request` to each node that is found, until one succeeds.
+    /// Makes `request` to each node that is found, until one succeeds. A request signals `busy` to
+    /// restart the timeout.
     pub(super) async fn run<T, F: Future<Output = Result<T, EnrolError>>>(
         &self,
         endpoint: &Endpoint,
+        busy: &Notify,
         request: impl Fn(EndpointAddr) -> F,
     ) -> Result<T, EnrolError> {
         let (sources, request) = (&self.sources(), &request);
@@ -77,18 +86,27 @@ impl Search {
             attempts.push(attempt(n, STAGGER * n.min(MAX_STAGGERED) as u32));
         }
         let mut failures: Vec<Option<EnrolError>> = sources.iter().map(|_| None).collect();
-        let (deadline, mut report_at) =
-            (Instant::now() + self.timeout, Instant::now() + FIRST_REPORT);
+        let started_at = Instant::now();
+        let (mut deadline, mut report_at) = (started_at + self.timeout, started_at + FIRST_REPORT);
+        let mut was_busy = false;
         loop {
             let (n, failure) = tokio::select! {
                 Some((n, result)) = attempts.next() => match result {
                     Ok(value) => return Ok(value),
                     Err(failure) => (n, failure),
                 },
+                () = busy.notified() => {
+                    let waited = started_at.elapsed().min(self.timeout * (MAX_TIMEOUTS - 1));
+                    (deadline, was_busy) = (started_at + waited + self.timeout, true);
+                    continue;
+                }
                 () = sleep_until(deadline) => break,
                 () = sleep_until(report_at) => {
                     report_at += REPORT_INTERVAL;
-                    (self.progress)(&format!("still trying {}", describe(sources, &failures)));
+                    (self.progress)(&match std::mem::take(&mut was_busy) {
+                        true => "waiting for a member that is busy with other joins".to_owned(),
+                        false => format!("still trying {}", describe(sources, &failures)),
+                    });
                     continue;
                 }
             };

@@ -1,15 +1,17 @@
 //! Paces new joins by the load of this node, so that it finishes the ones that it has started.
 //!
-//! A join by address begins with a handshake that only reads the node's key. Three more connections
-//! and a table follow. If a node accepted more joins than it can serve, all would time out and retry.
+//! A join begins with a handshake that only reads the node's key, or with a request for admission to
+//! the roster. Three more connections and a table follow. If a node accepted more joins than it can
+//! serve, all would time out and retry.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use tokio::{
     sync::Semaphore,
+    task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 
@@ -27,8 +29,8 @@ const N_SAMPLES: u32 = 24;
 const HALF_LIFE: Duration = Duration::from_secs(10);
 /// The longest that a join keeps its slot. Origin: one join a second, however busy the node is.
 const MAX_HOLD: Duration = Duration::from_secs(MAX_BEGINNING as u64);
-/// How long a join waits for a slot. Origin: its first packet is repeated after a second.
-const MAX_WAIT: Duration = Duration::from_millis(500);
+/// The greatest lag that one sample counts for. Origin: a guess; a single pause is no overload.
+const MAX_SAMPLE: Duration = Duration::from_millis(250);
 /// Origin: the limit on pending handshakes.
 const MAX_WAITING: usize = 256;
 /// A node with less lag refuses no join, or a light flood could shut joiners out. Origin: twice the
@@ -38,20 +40,26 @@ const MIN_LAG: Duration = Duration::from_millis(3);
 const TIMER_RESOLUTION: Duration = Duration::from_millis(if cfg!(windows) { 16 } else { 2 });
 
 #[derive(Debug)]
-pub(super) struct Joins {
-    slots: Semaphore,
+pub(crate) struct Joins {
+    /// How long a join waits for a slot.
+    max_wait: Duration,
+    slots: Arc<Semaphore>,
     waiting: Semaphore,
+    /// The tasks that hold the slots.
+    holds: Mutex<JoinSet<()>>,
     /// The moving average of how late the samples ended, and the time of the last sample.
     lag: Mutex<(Duration, Instant)>,
 }
 
 impl Joins {
-    pub(super) fn new() -> Self {
-        Self {
-            slots: Semaphore::new(MAX_BEGINNING),
+    pub(crate) fn new(max_wait: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            max_wait,
+            slots: Arc::new(Semaphore::new(MAX_BEGINNING)),
             waiting: Semaphore::new(MAX_WAITING),
+            holds: Mutex::default(),
             lag: Mutex::new((Duration::ZERO, Instant::now())),
-        }
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, (Duration, Instant)> {
@@ -65,26 +73,29 @@ impl Joins {
     }
 
     fn record(&self, sample: Duration) -> Duration {
-        let lag = (self.lag() * (N_SAMPLES - 1) + sample.min(MAX_WAIT / 2)) / N_SAMPLES;
+        let lag = (self.lag() * (N_SAMPLES - 1) + sample.min(MAX_SAMPLE)) / N_SAMPLES;
         *self.lock() = (lag, Instant::now());
         lag
     }
 
-    /// Waits for a slot, and returns the future that frees it. The caller cannot prolong that.
-    pub(super) async fn admit(&self) -> Option<impl Future<Output = ()>> {
+    /// Waits for a slot, and returns whether the join may begin. A task of its own
+    /// holds the slot, so the joiner can neither prolong that nor cut it short.
+    pub(crate) async fn admit(self: &Arc<Self>) -> bool {
         let slot = match self.waiting.try_acquire() {
-            Ok(_waiting) => timeout(MAX_WAIT, self.slots.acquire()).await.ok(),
+            Ok(_waiting) => timeout(self.max_wait, self.slots.clone().acquire_owned()).await.ok(),
             Err(_) => None,
         };
-        if slot.is_none() && self.lag() >= MIN_LAG {
-            return None;
-        }
-        let due = Instant::now() + SAMPLE_TIME + TIMER_RESOLUTION;
-        Some(async move {
-            let Some(_slot) = slot else { return };
+        let Some(slot) = slot else { return self.lag() < MIN_LAG };
+        let (joins, due) = (Arc::downgrade(self), Instant::now() + SAMPLE_TIME + TIMER_RESOLUTION);
+        let mut holds = self.holds.lock().unwrap_or_else(PoisonError::into_inner);
+        while holds.try_join_next().is_some() {}
+        holds.spawn(async move {
             sleep(SAMPLE_TIME).await;
-            sleep(MAX_HOLD.min(self.record(due.elapsed()) * LAG_FACTOR)).await;
-        })
+            let lag = joins.upgrade().map(|it| it.record(due.elapsed())).unwrap_or_default();
+            sleep(MAX_HOLD.min(lag * LAG_FACTOR)).await;
+            drop(slot);
+        });
+        true
     }
 }
 
@@ -96,12 +107,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lagging_node_refuses_joins_until_it_has_recovered() {
-        let joins = Joins::new();
-        let join = async || {
-            joins.admit().await?.await;
-            Some(())
+        let joins = Joins::new(Duration::from_millis(500));
+        let n_admitted = async |n| {
+            let verdicts = join_all((0..n).map(|_| joins.admit())).await;
+            drop(joins.slots.acquire_many(MAX_BEGINNING as u32).await);
+            verdicts.into_iter().filter(|it| *it).count()
         };
-        let n_admitted = async |n| join_all((0..n).map(|_| join())).await.iter().flatten().count();
         assert_eq!(n_admitted(1000).await, 1000);
         (0..N_SAMPLES).for_each(|_| _ = joins.record(Duration::from_secs(1)));
         assert_eq!(n_admitted(20).await, MAX_BEGINNING);
