@@ -36,6 +36,10 @@ const BATCH_BURST: u32 = 3;
 const BATCH_GAP: Duration = Duration::from_millis(500);
 const RECORDS_PER_GAP: u32 = 24;
 const MAX_GAPS: u32 = 4;
+/// How long the end with the higher id holds a batch of a large roster back. Both ends usually get a
+/// record at about the same time, and would send it to each other. Origin: a continental round trip.
+const CROSSING_TIME: Duration = Duration::from_millis(100);
+
 /// The rate at which a neighbour's updates are verified. Origin: twice the highest rate of batches.
 const VERIFIED: Rate = Rate { burst: 8, gap: Duration::from_millis(250) };
 /// How long a neighbour may wait for its own admission to arrive, before it counts as not being on
@@ -99,6 +103,8 @@ struct Link {
     /// The next update, and whether it bypasses the batches.
     owed: Option<UpdateKind>,
     is_urgent: bool,
+    /// When to send that update, once it is part of a batch.
+    send_at: Option<Duration>,
     records: Vec<SignedRecord>,
     /// The time of the last notice by request, which may be in the future.
     notice_at: Duration,
@@ -125,7 +131,7 @@ impl Link {
 
     /// Returns the kind and the records of each update that the neighbour is owed.
     fn take_owed(&mut self) -> Vec<(UpdateKind, Vec<Vec<u8>>)> {
-        self.is_urgent = false;
+        (self.is_urgent, self.send_at) = (false, None);
         let Some(mut kind) = self.owed.take() else { return Vec::new() };
         let records = if self.is_listed { std::mem::take(&mut self.records) } else { Vec::new() };
         // A neighbour that catches up does not report it, so its last state would be pulled.
@@ -269,6 +275,7 @@ impl RosterLinks {
         if theirs == own {
             link.records.clear();
             link.owed.take_if(|it| *it == UpdateKind::Complete && !link.is_urgent);
+            link.send_at.take_if(|_| link.owed.is_none());
         }
         let since = link.difference.take().map_or(now, |it| it.since);
         if theirs == own || self.former.contains(&theirs) {
@@ -299,7 +306,8 @@ impl RosterLinks {
 
     fn update_due(&self, link: &Link) -> Option<Duration> {
         let batch_at = self.batches.next_in(self.batch_rate(), Duration::ZERO);
-        link.owed.map(|_| if link.is_urgent { Duration::ZERO } else { batch_at })
+        link.owed
+            .map(|_| if link.is_urgent { Duration::ZERO } else { link.send_at.unwrap_or(batch_at) })
     }
 
     fn repair_due(&self, link: &Link) -> Option<Duration> {
@@ -334,10 +342,17 @@ impl RosterLinks {
             self.repaired_at = now;
         }
         let rate = self.batch_rate();
-        let has_batch = self.links.values().any(|it| it.owed.is_some() && !it.is_urgent)
-            && self.batches.take(rate, now);
+        let is_waiting = |it: &Link| it.owed.is_some() && !it.is_urgent && it.send_at.is_none();
+        if self.links.values().any(is_waiting) && self.batches.take(rate, now) {
+            for (peer, link) in self.links.iter_mut().filter(|(_, it)| it.owed.is_some()) {
+                let yields = rate.gap > BATCH_GAP && secrets.me() > *peer;
+                link.send_at.get_or_insert(if yields { now + CROSSING_TIME } else { now });
+            }
+        }
         let mut updates = Vec::new();
-        for (peer, link) in self.links.iter_mut().filter(|(_, it)| has_batch || it.is_urgent) {
+        for (peer, link) in
+            self.links.iter_mut().filter(|(_, it)| it.is_urgent || is_due(it.send_at))
+        {
             let parts = link.take_owed().into_iter().filter(|_| !secrets.is_revoked(peer));
             let update = |(kind, records)| RosterUpdate { kind, summary, n_records, records };
             updates.extend(parts.map(|it| (*peer, update(it))));
