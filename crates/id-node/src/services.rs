@@ -14,6 +14,7 @@ mod access;
 mod backend;
 mod carrier;
 mod check;
+mod congestion;
 mod dial;
 mod directory;
 #[cfg(feature = "program")]

@@ -12,7 +12,7 @@ use iroh::endpoint::{
     Connection, ConnectionError, QuicTransportConfig, QuicTransportConfigBuilder, VarInt,
 };
 
-use super::lock;
+use super::{congestion, lock};
 
 /// Maximum bytes of a stream that are in transit or, without frames, unread. Origin: 25 MB/s over
 /// 100 ms.
@@ -35,6 +35,7 @@ pub(super) fn outgoing() -> QuicTransportConfigBuilder {
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into())
         .send_window(SEND_WINDOW)
+        .congestion_controller_factory(Arc::new(congestion::Factory))
 }
 
 /// Returns the settings of an incoming connection, which has room for one request until

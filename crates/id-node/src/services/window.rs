@@ -1,7 +1,8 @@
 //! The receive window of a stream, and the memory budget that all windows share. Sans-IO.
 //!
-//! A window grows while its reader keeps up, and shrinks otherwise. Each gets only a fraction of the
-//! free budget, so that some always remains for the next.
+//! A window grows while its reader keeps up, and shrinks otherwise. A reader that pauses keeps its
+//! whole window. Each therefore gets only a fraction of the free budget, so that some remains for the
+//! next.
 
 use std::{
     sync::{
@@ -23,6 +24,27 @@ const BUDGET: usize = 48 << 20;
 /// The bytes after which a stream is known to have a reader. Origin: more than the kernel buffers
 /// for a program that does not read.
 const PROVEN_AFTER: usize = 1 << 20;
+/// No window takes more than this fraction of the free budget. Origin: a guess.
+const FREE_DIVISOR: usize = 4;
+/// Streams that have a reader get [`MAX_WINDOW`] while the others hold less than this. Origin: two
+/// such windows cover a connection's send window.
+const FULL_WINDOWS_BELOW: usize = 2 * MAX_WINDOW - MIN_WINDOW * 2;
+/// After that, each gets this fraction of what the others have left. Origin: it leaves the most, 0.6
+/// MiB, to a stream that starts beside 24 paused ones.
+const PROVEN_DIVISOR: usize = 24;
+/// The part of the budget for streams that may have no reader, and the fraction of its rest that each
+/// gets. Origin: a guess; the first gets 1.5 MiB.
+const UNPROVEN_BUDGET: usize = BUDGET / 2;
+const UNPROVEN_DIVISOR: usize = 16;
+/// Credit is granted whenever this fraction of the window was read. Origin: a guess; more grants
+/// cost more packets.
+const GRANT_DIVISOR: usize = 4;
+/// The window grows by [`GROWTH`] if reading that fraction took fewer round trips than the first, and
+/// falls to its minimum from the second on. Origin: a guess; a grant takes effect after one.
+const GROW_BELOW_RTTS: f32 = 2.0;
+const SHRINK_FROM_RTTS: f32 = 8.0;
+/// Origin: a guess; the largest window is reached in four steps.
+const GROWTH: usize = 4;
 /// The least round trip that is assumed. Origin: a time slice of the scheduler.
 const MIN_RTT: Duration = Duration::from_millis(2);
 
@@ -30,6 +52,8 @@ const MIN_RTT: Duration = Duration::from_millis(2);
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     used: AtomicUsize,
+    /// The part of it that is held by streams without a proven reader.
+    unproven: AtomicUsize,
 }
 
 impl Budget {
@@ -43,11 +67,12 @@ impl Budget {
 pub(super) struct Lease {
     budget: Arc<Budget>,
     len: usize,
+    is_proven: bool,
 }
 
 impl Lease {
     pub(super) fn empty(budget: &Arc<Budget>) -> Self {
-        Self { budget: budget.clone(), len: 0 }
+        Self { budget: budget.clone(), len: 0, is_proven: true }
     }
 
     /// Returns a lease of `len` bytes, if they are free.
@@ -64,10 +89,33 @@ impl Lease {
         (BUDGET + self.len).saturating_sub(self.budget.used())
     }
 
+    /// Returns the most that a window may lease.
+    fn share(&self) -> usize {
+        let unproven = self.budget.unproven.load(Relaxed);
+        let fair = if self.is_proven {
+            match self.budget.used().saturating_sub(unproven + self.len) {
+                ..FULL_WINDOWS_BELOW => MAX_WINDOW,
+                of_others => BUDGET.saturating_sub(of_others) / PROVEN_DIVISOR,
+            }
+        } else {
+            (UNPROVEN_BUDGET + self.len).saturating_sub(unproven) / UNPROVEN_DIVISOR
+        };
+        fair.min(self.available() / FREE_DIVISOR)
+    }
+
     fn resize(&mut self, len: usize) {
         // The difference wraps around if the lease shrinks.
-        self.budget.used.fetch_add(len.wrapping_sub(self.len), Relaxed);
-        self.len = len;
+        let difference = len.wrapping_sub(std::mem::replace(&mut self.len, len));
+        self.budget.used.fetch_add(difference, Relaxed);
+        if !self.is_proven {
+            self.budget.unproven.fetch_add(difference, Relaxed);
+        }
+    }
+
+    fn prove(&mut self) {
+        if !std::mem::replace(&mut self.is_proven, true) {
+            self.budget.unproven.fetch_sub(self.len, Relaxed);
+        }
     }
 }
 
@@ -94,7 +142,8 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn new(budget: &Arc<Budget>, now: Instant) -> Self {
-        let (credit, lease) = (INITIAL_CREDIT, Lease::empty(budget));
+        let (credit, mut lease) = (INITIAL_CREDIT, Lease::empty(budget));
+        lease.is_proven = false;
         Self { credit, unread: 0, consumed: 0, since: now, total: 0, is_finished: false, lease }
     }
 
@@ -139,30 +188,28 @@ impl Window {
         rtt: impl FnOnce() -> Duration,
     ) -> usize {
         (self.unread, self.total) = (self.unread - len, self.total.saturating_add(len));
+        if self.total >= PROVEN_AFTER {
+            self.lease.prove();
+        }
         if self.is_finished {
             self.settle();
             return 0;
         }
         self.consumed += len;
-        if self.consumed < self.size() / 4 {
+        if self.consumed < self.size() / GRANT_DIVISOR {
             return 0;
         }
         let took = now - std::mem::replace(&mut self.since, now);
         self.resize(match took.div_duration_f32(rtt().max(MIN_RTT)) {
-            ..2.0 => 4 * self.size(),
-            ..8.0 => self.size(),
+            ..GROW_BELOW_RTTS => GROWTH * self.size(),
+            ..SHRINK_FROM_RTTS => self.size(),
             _ => 0,
         })
     }
 
     /// Approaches the size `wanted`, and returns the credit to grant.
     fn resize(&mut self, wanted: usize) -> usize {
-        // Streams that never had a reader leave half of the budget to the others.
-        let share = match self.total >= PROVEN_AFTER {
-            true => self.lease.available() / 4,
-            false => self.lease.available().saturating_sub(BUDGET / 2) / 16,
-        };
-        let size = wanted.min(MIN_WINDOW + share).clamp(MIN_WINDOW, MAX_WINDOW);
+        let size = wanted.min(MIN_WINDOW + self.lease.share()).clamp(MIN_WINDOW, MAX_WINDOW);
         let grant = size.saturating_sub(self.credit + self.unread);
         (self.credit, self.consumed) = (self.credit + grant, 0);
         self.settle();
@@ -219,6 +266,22 @@ mod tests {
         assert_eq!(fast.credit, MAX_WINDOW);
         drop((stalled, fast));
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn paused_downloads_leave_a_useful_window_to_the_next() {
+        let budget = Arc::default();
+        let download = |_| {
+            let mut window = opened(&budget);
+            let first = window.credit;
+            transfer(&mut window, 10, RTT);
+            (first, window.credit, window)
+        };
+        let all: Vec<_> = (0..25).map(download).collect();
+        assert_eq!([all[0].1, all[1].1], [MAX_WINDOW; 2]);
+        assert!(all[24].0 > PROVEN_AFTER && all[24].1 > 600 << 10, "{:?}", all[24]);
+        drop(all);
+        assert_eq!((budget.used(), budget.unproven.load(Relaxed)), (0, 0));
     }
 
     #[test]
