@@ -9,6 +9,7 @@ mod lookup;
 mod outer_addr;
 
 use std::{
+    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -127,6 +128,20 @@ impl Hubs {
                 connection.close(1_u32.into(), b"hub lost");
             }
         }
+    }
+
+    /// Returns the peers that have an open connection, each with whether its path is direct.
+    #[doc(hidden)]
+    pub fn paths(&self) -> BTreeMap<PublicKey, bool> {
+        let (connections, mut paths) = (self.lock().connections.clone(), BTreeMap::new());
+        let open = connections.iter().filter_map(WeakConnectionHandle::upgrade);
+        for connection in open.filter(|it| it.close_reason().is_none()) {
+            if let Some(path) = connection.paths().iter().find(|it| it.is_selected()) {
+                // A new connection may not have moved to the direct path of the others yet.
+                *paths.entry(connection.remote_id()).or_default() |= path.remote_addr().is_ip();
+            }
+        }
+        paths
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

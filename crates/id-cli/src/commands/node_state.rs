@@ -92,11 +92,8 @@ pub(super) async fn with_dial_advice(
     ctx: &CommandContext,
 ) -> CliError {
     let hint = async {
-        let local = LocalNode::find(data_dir).ok()?;
-        let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
-        let client = client.with_network(local.network()?.network().ok()?).with_timeout(QUIET_TIME);
-        let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;
-        let absence = absence(client, local.addr()?).await.unwrap_or_default();
+        let (client, node, status) = local_status(data_dir, ctx).await?;
+        let absence = absence(client, node).await.unwrap_or_default();
         let gone = absence.gone.iter().filter(|it| is_target(it));
         let gone = gone.min_by(|a, b| a.gone_secs.total_cmp(&b.gone_secs)).and_then(departure);
         let advice = hub_advice(&status.channels.iter().cloned().collect::<BTreeMap<_, _>>());
@@ -108,6 +105,28 @@ pub(super) async fn with_dial_advice(
         Some(hint) => error.with_hint(hint),
         None => error,
     }
+}
+
+/// Returns a warning if the network has hubs, and none relays for this machine's node.
+pub(super) async fn hub_warning(data_dir: Option<&Path>, ctx: &CommandContext) -> Option<String> {
+    let (.., status) = local_status(data_dir, ctx).await?;
+    let (_, advice) = status.channels.iter().find(|it| it.0 == id_node::HUB_ADVICE_CHANNEL)?;
+    (counter(&status, "hubs_down") > 0).then(|| {
+        let advice = sanitize::text(advice);
+        format!("no hub relays for this node, so hosts behind NAT may be unreachable: {advice}")
+    })
+}
+
+/// Queries this machine's node. Returns the client and the node's address too.
+async fn local_status(
+    data_dir: Option<&Path>,
+    ctx: &CommandContext,
+) -> Option<(Client, EndpointAddr, StatusReport)> {
+    let local = LocalNode::find(data_dir).ok()?;
+    let client = Client::new(ctx.endpoint(Relays::NONE, local.key()).await.ok()?);
+    let client = client.with_network(local.network()?.network().ok()?).with_timeout(QUIET_TIME);
+    let status = client.connect(local.addr()?).await.ok()?.status().await.ok()?;
+    Some((client, local.addr()?, status))
 }
 
 /// Describes a peer that is known to be down.

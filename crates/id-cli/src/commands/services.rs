@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use crate::{
     cli::{LocalArgs, ServiceCommand},
-    commands::node_state::with_dial_advice,
+    commands::node_state::{hub_warning, with_dial_advice},
     context::CommandContext,
     exit::{CliError, Exit},
     known::is_called,
@@ -49,7 +49,15 @@ pub(crate) async fn run(command: ServiceCommand, is_verbose: bool) -> Result<Exi
 async fn perform(command: ServiceCommand, ctx: &CommandContext) -> Result<Exit> {
     match command {
         ServiceCommand::Services { service, json, local } => {
-            list(Call::start(ctx, &local, "services", Request::List).await?, service, json).await
+            let call = Call::start(ctx, &local, "services", Request::List).await?;
+            let exit = list(call, service, json).await?;
+            // An incomplete list has its own message, and a node that is cut off reaches no hub.
+            if matches!(exit, Exit::Ok)
+                && let Some(warning) = hub_warning(local.data_dir.as_deref(), ctx).await
+            {
+                stderr::warning(&warning);
+            }
+            Ok(exit)
         }
         ServiceCommand::Connect { host, service, local } => {
             let subject = format!("{service} on {}", sanitize::text(&host));

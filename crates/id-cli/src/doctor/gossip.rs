@@ -71,9 +71,7 @@ fn n_unheard(own: &super::facts::OwnStatus) -> u64 {
 }
 
 fn channels(own: &super::facts::OwnStatus) -> String {
-    let said = own
-        .channels
-        .iter()
-        .filter(|(name, _)| !["access", "hubs", "hub_advice", "relaying"].contains(&name.as_str()));
+    const OTHERS: [&str; 6] = ["access", "hubs", "hub_advice", "relaying", "direct", "relayed"];
+    let said = own.channels.iter().filter(|(name, _)| !OTHERS.contains(&name.as_str()));
     said.map(|(name, what)| format!("{name}: {what}")).collect::<Vec<_>>().join("; ")
 }

@@ -294,10 +294,10 @@ impl Status {
         Some(("standing", self.standing.as_ref()?.to_string()))
     }
 
-    /// Returns the hubs, unless the network has none, and the node's own relay.
+    /// Returns the hubs, unless the network has none, the peers behind them, and the node's own relay.
     fn hubs(&self) -> Vec<(&'static str, String)> {
         let line = |name| Some((name, self.channels.get(name).filter(|it| *it != "none")?.clone()));
-        [id_node::HUBS_CHANNEL, "relaying"].into_iter().filter_map(line).collect()
+        [id_node::HUBS_CHANNEL, "relayed", "relaying"].into_iter().filter_map(line).collect()
     }
 
     /// Returns the problems that need the operator's attention.

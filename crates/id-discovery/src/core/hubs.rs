@@ -9,6 +9,9 @@
 //!
 //! Dropping a hub closes the connections through it. A failed check may be the fault of this node's own
 //! line, so a hub is dropped only if another one then responds, and it fails again after that.
+//!
+//! All members doubt an overloaded hub at the same time, and their checks would keep it overloaded. In
+//! a large network, the checks are therefore spread out, and their shortest interval grows.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -19,12 +22,19 @@ use id_proto::{
     iroh_base::PublicKey,
 };
 
-use super::{View, roster::Roster};
+use super::{View, roster::Roster, scale::LARGE};
 
 /// The first and the longest interval between checks. Origin: a fifth of the failure timeout, and a
 /// guess; a check of a working hub is one HTTP request.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
+/// In a large network, the shortest interval is this much longer for each further peer. Origin: a hub
+/// then gets ten checks a second, which take 4 % of a core.
+const INTERVAL_PER_PEER: Duration = Duration::from_millis(100);
+/// An urgent check starts at a random time within this fraction of that extra time, and of at most
+/// [`MAX_SPREAD`]. Origin: a guess; a failover among 100 takes 2 s longer.
+const SPREAD_DIVISOR: u32 = 4;
+const MAX_SPREAD: Duration = Duration::from_secs(10);
 /// Maximum number of hubs that are checked. Origin: a spare for each hub in use.
 const MAX_CHECKED: usize = 2 * MAX_HUBS;
 
@@ -74,6 +84,8 @@ pub(crate) struct Candidate {
     pub(crate) addrs: Vec<SocketAddr>,
     /// Whether it is suspected, out of reach or gone.
     pub(crate) is_in_doubt: bool,
+    /// Whether it is an operator, which is trusted to announce only its own addresses.
+    pub(crate) is_operator: bool,
 }
 
 /// A hub, and what this node knows of it.
@@ -89,6 +101,18 @@ pub(crate) struct Known {
     /// `None` while a check runs.
     due: Option<Duration>,
     interval: Duration,
+    /// The earliest time of the next check, except for the steps of a failover.
+    free_at: Duration,
+    pace: Pace,
+}
+
+/// The delays of checks in a large network.
+#[derive(Debug, Default, Clone, Copy)]
+struct Pace {
+    /// The least time from one check of a hub to the next.
+    gap: Duration,
+    /// This node's delay of an urgent check.
+    offset: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +123,13 @@ impl HubTable {
     pub(crate) fn new(remembered: impl IntoIterator<Item = Hub>) -> Self {
         let known = |Hub { id, addr }| Known {
             proven: Some(addr),
-            ..Known::new(Candidate { id, name: None, addrs: Vec::new(), is_in_doubt: true })
+            ..Known::new(Candidate {
+                id,
+                name: None,
+                addrs: Vec::new(),
+                is_in_doubt: true,
+                is_operator: false,
+            })
         };
         Self(remembered.into_iter().take(MAX_HUBS).map(known).collect())
     }
@@ -131,6 +161,13 @@ impl HubTable {
             }
             self.0.push(known);
         }
+    }
+
+    /// Adapts the checks to a network of `n_peers`. `random` is this node's constant in `0.0..1.0`.
+    pub(crate) fn set_size(&mut self, n_peers: usize, random: f64) {
+        let gap = MAX_INTERVAL.min(INTERVAL_PER_PEER * n_peers.saturating_sub(LARGE) as u32);
+        let offset = MAX_SPREAD.min(gap / SPREAD_DIVISOR).mul_f64(random);
+        self.0.iter_mut().for_each(|it| it.pace = Pace { gap, offset });
     }
 
     /// Checks all hubs soon, because this node's addresses or its relay connection have changed.
@@ -179,7 +216,9 @@ impl HubTable {
             (_, Failure::Confirming) => Failure::Confirmed,
             (_, unchanged) => unchanged,
         };
-        known.due = Some(if known.failure == Failure::Witnessed { now } else { now + wait });
+        known.free_at = now + known.pace.gap;
+        let next = known.free_at.max(now + wait);
+        known.due = Some(if known.failure == Failure::Witnessed { now } else { next });
         match (before, known.failure) {
             _ if matches!(state, HubState::Up(_)) => self.on_witness(now),
             (Failure::None, Failure::Unconfirmed) => self.seek_witness(now),
@@ -191,7 +230,7 @@ impl HubTable {
     fn on_witness(&mut self, now: Duration) {
         for hub in self.0.iter_mut().filter(|it| it.failure == Failure::Unconfirmed) {
             hub.failure = Failure::Witnessed;
-            hub.hurry(now);
+            hub.check_by(now);
         }
     }
 
@@ -200,7 +239,7 @@ impl HubTable {
     fn seek_witness(&mut self, now: Duration) {
         for hub in &mut self.0 {
             match hub.failure {
-                Failure::None if hub.is_up() => hub.hurry(now),
+                Failure::None if hub.is_up() => hub.check_by(now),
                 Failure::Witnessed | Failure::Confirming => hub.failure = Failure::Unconfirmed,
                 _ => {}
             }
@@ -232,6 +271,8 @@ impl Known {
             failure,
             due,
             interval: MIN_INTERVAL,
+            free_at: Duration::ZERO,
+            pace: Pace::default(),
         }
     }
 
@@ -253,9 +294,18 @@ impl Known {
         Some(Hub { id: self.candidate.id, addr: self.proven? })
     }
 
+    /// Returns whether many other members may be checking the hub too.
+    pub(crate) fn is_crowded(&self) -> bool {
+        !self.pace.gap.is_zero()
+    }
+
     fn hurry(&mut self, now: Duration) {
+        self.check_by(self.free_at.max(now + self.pace.offset));
+    }
+
+    fn check_by(&mut self, at: Duration) {
         self.interval = MIN_INTERVAL;
-        self.due = self.due.map(|at| at.min(now));
+        self.due = self.due.map(|due| due.min(at));
     }
 }
 
@@ -270,6 +320,7 @@ pub(crate) fn listed(
     let peers = view.visible().filter(|it| it.announcement.tag(hub::TAG).is_some());
     let peers = peers.map(|it| (&it.announcement, view.peer(it).state() != PeerState::Here));
     let own = view.own.tag(hub::TAG).map(|_| (&view.own, false));
+    let operators = roster.map_or(&[][..], Roster::operators);
     let mut all: Vec<_> = own
         .into_iter()
         .chain(peers)
@@ -279,9 +330,9 @@ pub(crate) fn listed(
             name: it.name.clone(),
             addrs: policy.select(it.endpoint_addr()).ip_addrs().copied().collect(),
             is_in_doubt,
+            is_operator: operators.contains(&it.node_id),
         })
         .collect();
-    let operators = roster.map_or(&[][..], Roster::operators);
     all.sort_by_key(|it| {
         (operators.iter().position(|id| *id == it.id).unwrap_or(usize::MAX), it.id)
     });

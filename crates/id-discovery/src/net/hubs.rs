@@ -5,14 +5,20 @@ use std::sync::{
 };
 
 use id_client::{AddressPolicy, Hubs};
-use id_proto::iroh_base::EndpointAddr;
+use id_proto::iroh_base::{EndpointAddr, PublicKey};
 
-use crate::core::hubs::{Fault, HubState, Known};
+use crate::core::{
+    View,
+    hubs::{Fault, HubState, Known},
+};
 
 /// The name of the status line about the hubs.
 pub const HUBS_CHANNEL: &str = "hubs";
 /// The name of the status line that says how to get a working hub. It exists only while there is none.
 pub const HUB_ADVICE_CHANNEL: &str = "hub_advice";
+
+/// Maximum number of peers that a status line names. Origin: the longest names then fit into it.
+const MAX_NAMED: usize = 12;
 
 /// The counters of a node's own relay.
 #[derive(Debug, Default)]
@@ -110,6 +116,33 @@ impl HubConfig {
             lines.push(("relaying", format!("{clients} {noun}, {megabytes:.1} MB relayed")));
         }
         lines.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
+    }
+
+    /// Returns the status lines that name the peers to which this node has a direct path, and a
+    /// relayed one. Only peers with an open connection have a path.
+    pub(crate) fn path_channels(&self, view: &View) -> Vec<(String, String)> {
+        let paths = self.hubs.as_ref().map(Hubs::paths).unwrap_or_default();
+        let label = |peer: &PublicKey| {
+            let name = view.entry(peer)?.announcement.name.clone();
+            Some(name.unwrap_or_else(|| peer.fmt_short().to_string()))
+        };
+        let line = |(channel, is_direct): (&str, bool)| {
+            let peers = paths.iter().filter(|it| *it.1 == is_direct);
+            let mut names: Vec<_> = peers.filter_map(|it| label(it.0)).collect();
+            names.sort();
+            if let n_more @ 1.. = names.len().saturating_sub(MAX_NAMED) {
+                names.splice(MAX_NAMED.., [format!("and {n_more} more")]);
+            }
+            (!names.is_empty()).then(|| (channel.to_owned(), names.join(", ")))
+        };
+        [("direct", true), ("relayed", false)].into_iter().filter_map(line).collect()
+    }
+
+    /// Returns how to get a working hub, if the network is meant to have one and none relays.
+    pub(crate) fn fault(&self) -> Option<String> {
+        let (known, error) = (self.lock(), self.relay_error.get().map(String::as_str));
+        let is_expected = self.hubs.is_some() && (!known.is_empty() || error.is_some());
+        advice(&known, error).filter(|_| is_expected)
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Known>> {

@@ -136,12 +136,17 @@ impl Responder {
             return not_a_member();
         }
         let view = self.view.borrow().clone();
+        let mut channels = self.channels(&view);
+        // Other members need not learn with whom this node communicates.
+        if self.access.list().own.contains(&caller) {
+            channels.extend(self.hubs.path_channels(&view));
+        }
         let report = StatusReport {
             uptime_secs: self.clock.now().mono.as_secs(),
             table_size: view.entries.len() as u64,
             neighbours: view.neighbours.clone(),
             isolated: view.isolated,
-            channels: self.channels(&view),
+            channels,
             counters: self.counters(&view),
         };
         RpcResponse::Status(report.encode())
@@ -170,6 +175,11 @@ impl Responder {
     pub fn doubt(&self) -> Option<Standing> {
         let is_isolated = self.view.borrow().isolated;
         self.standing().into_doubt(is_isolated)
+    }
+
+    /// Returns how to get a working hub, if the network has hubs and none relays for this node.
+    pub fn hub_fault(&self) -> Option<String> {
+        self.hubs.fault()
     }
 
     /// Returns the network's roster, if it has one.

@@ -28,9 +28,9 @@ use crate::{
 
 /// Pause between two scans of the table, per entry. Origin: they take under 1 % of a core.
 const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
-/// Minimum pause in a large network, whose table changes all the time in a surge. Origin: a tenth of
+/// Minimum pause in a large network, whose table changes all the time in a surge. Origin: a fifth of
 /// the failure timeout.
-const LARGE_SCAN_GAP: Duration = Duration::from_millis(500);
+const LARGE_SCAN_GAP: Duration = Duration::from_secs(1);
 /// Interval between requests for the outer address, if the NAT has changed the port. Origin: such a
 /// mapping may expire after 30 s.
 const MAPPING_INTERVAL: Duration = Duration::from_secs(25);
@@ -79,6 +79,7 @@ impl HubTask {
         let mut checks: FuturesUnordered<BoxFuture<'static, _>> = FuturesUnordered::new();
         let (mut in_use, mut scan_at, mut own, mut was_connected) =
             (None, Instant::now(), None, false);
+        let random = rand::random();
         view.mark_changed();
         loop {
             let due = table.due().map(|at| Instant::from_std(clock.instant(at)));
@@ -88,7 +89,7 @@ impl HubTask {
             };
             tokio::select! {
                 changed = scan => match changed {
-                    Ok(()) => scan_at = Instant::now() + self.scan(&mut table),
+                    Ok(()) => scan_at = Instant::now() + self.scan(&mut table, random),
                     Err(_) => return,
                 },
                 changed = self.networks.changed() => if changed.is_err() {
@@ -130,7 +131,7 @@ impl HubTask {
     }
 
     /// Adopts the hubs in the table, and returns the time until the next scan.
-    fn scan(&self, table: &mut HubTable) -> Duration {
+    fn scan(&self, table: &mut HubTable, random: f64) -> Duration {
         let (context, view) = (self.context(), self.secrets.view.borrow().clone());
         let (roster, now) = (self.secrets.lock().roster().cloned(), context.clock.now());
         let (me, policy) = (context.endpoint.id(), context.policy_at(&context.own_addr()));
@@ -141,6 +142,7 @@ impl HubTask {
         };
         let listed = listed(&view, roster.as_ref(), &policy, now.unix.as_secs());
         table.update(listed, may_return, now.mono);
+        table.set_size(view.entries.len(), random);
         let gap = SCAN_GAP_PER_ENTRY * view.entries.len() as u32;
         if view.entries.len() > LARGE { gap.max(LARGE_SCAN_GAP) } else { gap }
     }

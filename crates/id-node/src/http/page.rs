@@ -69,6 +69,8 @@ struct Context<'a> {
     members: Option<&'a Members>,
     /// This node's standing.
     standing: &'a Standing,
+    /// How to get a working hub, if the network has hubs and none relays for this node.
+    hub_fault: Option<&'a str>,
     /// The id of this node.
     own: &'a str,
     /// The view, search, sort order and page number.

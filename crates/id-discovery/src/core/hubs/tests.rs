@@ -10,7 +10,8 @@ fn hub(seed: u16) -> Hub {
 }
 
 fn candidate(seed: u16) -> Candidate {
-    Candidate { id: id(seed), name: None, addrs: vec![hub(seed).addr], is_in_doubt: false }
+    let addrs = vec![hub(seed).addr];
+    Candidate { id: id(seed), name: None, addrs, is_in_doubt: false, is_operator: false }
 }
 
 fn checked(results: &[(u16, bool)]) -> HubTable {
@@ -150,4 +151,22 @@ fn remembered_hub_is_used_at_once_and_until_it_cannot_return() {
     assert_eq!(table.usable(), [hub(1)]);
     table.update(Vec::new(), |_| false, T);
     assert_eq!((table.usable(), table.proven()), (Vec::new(), Vec::new()));
+}
+
+#[test]
+fn members_of_a_large_network_spare_a_hub_that_fails() {
+    let n_checks = |n_peers| {
+        let (mut table, mut n_checks) = (HubTable::new([hub(1)]), 0);
+        table.set_size(n_peers, 0.5);
+        for now in (0..60).map(|secs| T + Duration::from_secs(secs)) {
+            // The relay connection keeps breaking.
+            table.hurry(now);
+            for hub in table.start_checks(now) {
+                table.on_checked(hub.candidate.id, HubState::Unreachable, now);
+                n_checks += 1;
+            }
+        }
+        n_checks
+    };
+    assert_eq!([10, 116, 316].map(n_checks), [60, 6, 2]);
 }

@@ -49,7 +49,8 @@ pub(super) async fn check(
 }
 
 /// Tries the hub's addresses. An announcement can name any host, so the hub first proves its key there
-/// by UDP, unless it has just done so at `met_at`.
+/// by UDP, unless it has just done so at `met_at`. An operator's global address is tried even without
+/// a proof, since this network may block UDP.
 async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) -> HubState {
     let id = hub.candidate.id;
     let is_own = id == endpoint.id();
@@ -60,10 +61,18 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
         if !is_proven {
             let n_behind =
                 u32::from(proven.is_some()) + u32::from(has_preferred && !is_global(&addr));
-            sleep(HEAD_START * n_behind).await;
+            // The proof would only explain a failed request, and adds to the load of a slow hub.
+            let is_deferred = Some(addr) == proven && hub.is_crowded();
+            sleep(if is_deferred { CHECK_TIMEOUT } else { HEAD_START * n_behind }).await;
             if met_at != Some(addr) {
                 let proof = timeout(CHECK_TIMEOUT, responds_at(endpoint, id, addr));
-                proof.await.ok().filter(|it| *it)?;
+                match proof.await {
+                    Ok(true) => {}
+                    _ if hub.candidate.is_operator && is_global(&addr) && Some(addr) != proven => {
+                        return request(id, addr).await.ok().map(|()| HubState::Up(addr));
+                    }
+                    _ => return None,
+                }
             }
         }
         // A proven address has its own attempt, which reports all other results.

@@ -81,7 +81,8 @@ fn version(node: &ServerState) -> String {
     let (own, step) = (responder.view.borrow().own.seq, responder.clock.now().unix.as_secs());
     let roster = responder.roster().map_or(0, |it| it.size());
     let (events, standing) = (node.journal.newest(), responder.standing().state.as_str());
-    format!("{events}-{own}-{roster}-{standing}-{}", step / AGE_STEP_SECS)
+    let lacks_hub = u8::from(responder.hub_fault().is_some());
+    format!("{events}-{own}-{roster}-{standing}-{lacks_hub}-{}", step / AGE_STEP_SECS)
 }
 
 async fn render_page(
@@ -100,12 +101,14 @@ async fn render_page(
             members.add_absent(&view, &document, &mut extras);
         }
         let own = &responder.me.to_string();
+        let hub_fault = responder.hub_fault();
         let cx = Context {
             document: &document,
             extras: &extras,
             services: &Services::of(&document, &extras).with_errors(own, node.check_errors()),
             members: members.as_ref(),
             standing: &responder.standing(),
+            hub_fault: hub_fault.as_deref(),
             own,
             query: &query,
             version: &version,

@@ -337,10 +337,41 @@ pub(crate) fn advice(world: &mut World) -> Result<Finding> {
     world.start(1, &[])?;
     until("the closed port is logged", || Ok(!world.logged(2, "hub_closed")?.is_empty()))?;
     all_say(world, "open TCP port 4433 of the hub n01")?;
+    let [_, warnings] = world.expect(2, &["services"], 0)?;
+    ensure!(warnings.contains("no hub relays for this node"), "{warnings}");
+    ensure!(world.get(2, "/peers")?.contains("No hub relays for this node"));
     capture(&mut world.shell(1, "nft delete table inet f"))?;
     let took = reached_after(world, Instant::now(), 2, 3)?;
     world.expect(2, &["doctor"], 0)?;
     Ok(Finding::took(took))
+}
+
+/// A relayed download fills an uplink of 2 Mbit/s that queues for 500 ms. Returns the median echo.
+pub(crate) fn slow_line(world: &mut World) -> Result<Finding> {
+    serve(listen(world, 3, 19)?, |mut stream| {
+        loop {
+            stream.write_all(&[0; 1 << 16])?;
+        }
+    });
+    star(world, &[Strict, Strict], &["--service", "data=19,check=none"])?;
+    await_up(world, 2, 4)?;
+    let shape = "tc qdisc replace dev eth0 root tbf rate 2mbit burst 16k latency 500ms";
+    capture(&mut world.shell(3, shape))?;
+    let _forwarders =
+        [forward(world, 2, "7007 echo --on n03")?, forward(world, 2, "7019 data --on n03")?];
+    let (keys, mut download) = (connect(world, 2, 7007)?, connect(world, 2, 7019)?);
+    let mut echoes = Vec::new();
+    // A window holds 4 MiB, so the queue cannot drain while an echo is awaited.
+    for _ in 0..15 {
+        download.read_exact(&mut vec![0; 200_000])?;
+        let start = Instant::now();
+        ping(&keys)?;
+        echoes.push(start.elapsed());
+    }
+    let channels = &world.document(2, &["status"])?["status"]["channels"];
+    ensure!(channels["relayed"] == "n03", "{channels}");
+    echoes.sort();
+    Ok(Finding::took(echoes[echoes.len() / 2]))
 }
 
 /// A revoked member loses its relayed connection, and the relay itself.
