@@ -4,10 +4,10 @@
 #   docker run --name cellar --volume id-node:/var/lib/id-node --network host id-node --name cellar
 #
 # A node needs a UDP port on the host's address: --network host, or --publish 4433:4433/udp with
-# `--bind 0.0.0.0:4433 --advertise HOST`. The secret of a private network comes as a file:
+# `--bind 0.0.0.0:4433 --advertise HOST`. The invitation to a private network comes as a file:
 #
-#   docker run … --volume /etc/id/secret:/run/secrets/topic-secret:ro id-node \
-#     --topic office --topic-secret-file /run/secrets/topic-secret
+#   docker run … --volume /etc/id/invitation:/run/secrets/invitation:ro id-node \
+#     join --file /run/secrets/invitation
 
 FROM docker.io/library/rust:1.95-bookworm AS build
 WORKDIR /src

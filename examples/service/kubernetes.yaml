@@ -1,6 +1,7 @@
 # A node on each machine of a cluster. The image is that of packaging/Dockerfile.
 #
-#   kubectl create secret generic id-node --from-file=topic-secret=secret
+#   id-cli invite --reusable --expires 90d > invitation    # on an operator
+#   kubectl create secret generic id-node --from-file=invitation
 apiVersion: v1
 kind: Service
 metadata:
@@ -32,14 +33,19 @@ spec:
       containers:
         - name: id-node
           image: id-node
-          args: [--topic=office, --topic-secret-file=/run/secrets/id/topic-secret, "--bind=0.0.0.0:4433", "--http=0.0.0.0:9479", "--bootstrap-dns=id-node:4433", --no-mdns]
+          args: [join, --file=/run/secrets/id/invitation, "--bind=0.0.0.0:4433", "--http=0.0.0.0:9479", "--bootstrap-dns=id-node:4433", --no-mdns]
           env:
             - name: ID_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+          # The server starts after the join, which waits for up to ten minutes for a busy member.
+          startupProbe:
+            httpGet: { path: /livez, port: 9479 }
+            periodSeconds: 2
+            failureThreshold: 300
           livenessProbe:
             httpGet: { path: /livez, port: 9479 }
           readinessProbe:
-            # A rollout waits until the new pod has joined. In a cluster of one machine, use /readyz.
+            # A rollout waits until the new pod has joined.
             httpGet: { path: "/readyz?min_peers=1", port: 9479 }
           volumeMounts:
             - { name: data, mountPath: /var/lib/id-node }

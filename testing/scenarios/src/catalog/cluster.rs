@@ -154,20 +154,24 @@ fn publish(world: &mut World, pods: &[usize]) -> Result<()> {
     world.serve_zone(&records.collect::<Vec<_>>())
 }
 
-/// Starts nodes with the manifest's arguments; only the path of the secret differs.
+/// Starts nodes with the manifest's flags. They have a bare secret, since an invitation would lead them
+/// to each other without DNS.
 fn start_pods(world: &mut World, pods: &[usize]) -> Result<SystemTime> {
-    const SECRET_FLAG: &str = "--topic-secret-file=";
-    let secret = format!("{SECRET_FLAG}{}", world.configure(0, PRIVATE[3])?.display());
-    let args =
-        manifest_value("containers:", "args: [", ']')?.split(", ").map(|arg| arg.trim_matches('"'));
-    let args = args.map(|arg| if arg.starts_with(SECRET_FLAG) { &secret } else { arg });
-    world.start_together(pods, &args.collect::<Vec<_>>())
+    let args = manifest_args()?.split(", ").map(|arg| arg.trim_matches('"'));
+    let flags = args.filter(|arg| *arg != "join" && !arg.starts_with("--file="));
+    world.start_together(pods, &PRIVATE.into_iter().chain(flags).collect::<Vec<_>>())
 }
 
-/// Runs the manifest's readiness probe.
+pub(super) fn manifest_args() -> Result<&'static str> {
+    manifest_value("containers:", "args: [", ']')
+}
+
+pub(super) fn readiness_path() -> Result<&'static str> {
+    manifest_value("readinessProbe:", "path: \"", '"')
+}
+
 fn is_ready(world: &World, pod: usize) -> Result<bool> {
-    let path = manifest_value("readinessProbe:", "path: \"", '"')?;
-    Ok(world.get(pod, path).is_ok())
+    Ok(world.get(pod, readiness_path()?).is_ok())
 }
 
 /// Returns the text between the first `key` after `section`, and `end`.

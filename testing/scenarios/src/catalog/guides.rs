@@ -1,6 +1,7 @@
 //! The guides' commands, executed as they are written. [`super::manual`] lists the sections.
 
 pub(super) mod cli;
+pub(super) mod containers;
 pub(super) mod networking;
 pub(super) mod operations;
 pub(super) mod private;

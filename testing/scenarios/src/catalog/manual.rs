@@ -10,8 +10,8 @@ const NOT_SHELL: [&str; 8] = ["ini", "json", "python", "rust", "text", "toml", "
 const EXEMPT: &[[&str; 4]] = &[
     ["deployment", "Install",            "",                        "executed by `cargo xtask package`"],
     ["deployment", "Debian package",     "",                        "executed by `cargo xtask package`"],
-    ["deployment", "Container",          "",                        "needs Docker"],
-    ["deployment", "Kubernetes",         "",                        "needs Kubernetes"],
+    ["deployment", "Container",          "",                        "needs Docker; `guide-containers` runs its command lines"],
+    ["deployment", "Kubernetes",         "",                        "needs Kubernetes; likewise"],
     ["deployment", "Windows",            "",                        "needs Windows"],
     ["deployment", "macOS",              "",                        "needs macOS"],
     ["deployment", RESTORE.heading,      "sudo systemctl",          "needs systemd; see the test service::systemd"],
@@ -38,6 +38,7 @@ executed! {
     FILES:           "cli",               "Files",                               6;
     BACK_UP:         "deployment",        "Back up",                             1;
     RESTORE:         "deployment",        "Restore, or move to another machine", 5;
+    CONTAINER:       "deployment",        "Container",                           0;
     FAILURE_TIMEOUT: "failure-detection", "The failure timeout",                 1;
     CRONTAB:         "monitoring",        "Report a missing machine",            2;
     WATCH:           "monitoring",        "Run a command for each event",        1;

@@ -400,9 +400,12 @@ const SITUATIONS: &[Situation] = &[
 ];
 
 pub(super) fn scenarios() -> impl Iterator<Item = Scenario> {
-    SITUATIONS
-        .iter()
-        .map(|it| s(Tier::Ci, it.name, 4, NONE, leak(|world| play(world, it)), it.shows))
+    // The CI tier has one situation of each kind: a path, a service, a peer and the observer.
+    const IN_CI: [&str; 4] = ["truth-nat", "truth-backend-fails", "truth-crash", "truth-cut-off"];
+    SITUATIONS.iter().map(|it| {
+        let tier = if IN_CI.contains(&it.name) { Tier::Ci } else { Tier::Release };
+        s(tier, it.name, 4, NONE, leak(|world| play(world, it)), it.shows)
+    })
 }
 
 fn play(world: &mut World, situation: &Situation) -> Result<Finding> {

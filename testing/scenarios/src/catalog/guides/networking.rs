@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::{machines, quote, relocate};
 use crate::{
-    catalog::manual,
+    catalog::{manual, readme},
     network::{Dns, NODE_PORT, Nat, RELAY_NAME},
     report::Finding,
     world::{CERTIFY, World},
@@ -30,6 +30,15 @@ pub(crate) fn hub(world: &mut World) -> Result<Finding> {
     let nodes = [hub.start_node(&listen)?, laptop.start_node(&join)?];
     hub.await_peers(&nodes[1].value("node id")?)?;
     laptop.await_peers(&nodes[0].value("node id")?)?;
+    drop(nodes);
+
+    // The README's hub, behind the same router.
+    let [cellar, attic] = machines(world, ["cellar", "attic"]);
+    let [init, ..] = readme::commands::<5>("Three machines in a private network")?;
+    let outer = world.network().outer_addr(1).replace(&format!(":{NODE_PORT}"), "");
+    let _hub = cellar.start_node(&format!("{init} --advertise {outer}"))?;
+    let _spoke = cellar.invite(attic)?;
+    attic.eventually("id-cli status", &["hubs", "cellar", &outer])?;
     Ok(Finding::count(0))
 }
 
