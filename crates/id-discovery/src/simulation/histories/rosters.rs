@@ -137,32 +137,23 @@ fn restart_of_one_waits_for_no_other() {
     assert_eq!(restart(24, 7..8).0, Duration::from_secs(1));
 }
 
-/// Starves 24 hosts, and revokes one. Returns the false departures, and how long the first host stayed
-/// in the old network.
-fn revoke_while_starved(n_sharing: u32) -> (usize, u64) {
+/// This shows the longer wait. With other shares of the processor, a member can still be reported lost.
+#[test]
+#[ignore = "long"]
+fn starved_hosts_wait_for_each_other_after_a_revocation() {
     let n = 24;
     let steps = vec![
-        Step::new(50.0, Fault::Starve(n_sharing), 0..n, 150.0),
+        Step::new(50.0, Fault::Starve(2000), 0..n, 150.0),
         Step::new(70.0, Fault::Revoke, [n - 1], 0.0),
     ];
     let history = History { seed: 1, rules: Rules::Roster, layout: Layout::open(n), steps };
-    let (cluster, mut stayed) = (&mut Cluster::new(&history), 0);
-    for _ in 0..260 {
-        run(cluster, 1);
-        stayed += u64::from(cluster.hosts[OPERATOR].networks().len() > 1);
-    }
-    let members = &mut cluster.hosts[..n - 1];
-    assert!(members.iter().all(|it| it.view().unwrap().entries.len() == n - 2));
-    let events = members.iter_mut().flat_map(|it| std::mem::take(&mut it.running().events));
-    (events.filter(is_false_departure).count(), stayed)
-}
-
-#[test]
-#[ignore = "long"]
-fn starved_hosts_lose_no_member_to_a_revocation() {
-    let shares = std::env::var("SHARES").unwrap_or("1000".into());
-    for n_sharing in shares.split(',').map(|it| it.parse().unwrap()) {
-        report(&format!("{n_sharing}: {:?}", revoke_while_starved(n_sharing)));
+    let cluster = &mut Cluster::new(&history);
+    run(cluster, 190);
+    assert_eq!(cluster.hosts[OPERATOR].networks().len(), 2, "long after the usual 40 s");
+    run(cluster, 70);
+    for host in &mut cluster.hosts[..n - 1] {
+        assert_eq!(host.view().unwrap().entries.len(), n - 2);
+        assert!(!host.running().events.iter().any(is_false_departure));
     }
 }
 
