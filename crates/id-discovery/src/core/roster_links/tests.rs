@@ -189,7 +189,10 @@ fn revocation_bypasses_the_batches_and_is_pulled() {
 fn backlog_of_a_stalled_node_needs_no_request() {
     let (mut operator, mut member) = pair();
     (0..MAX_QUEUED as u8).for_each(|n| operator.admit(110 + n, T));
-    for (_, update) in operator.links.poll(&operator.secrets, &mut operator.queue, T) {
+    let [at_once, held] = [T, T + CROSSING_TIME]
+        .map(|at| operator.links.poll(&operator.secrets, &mut operator.queue, at));
+    assert_eq!([at_once.is_empty(), held.is_empty()], [id(1) > id(2), id(1) < id(2)]);
+    for (_, update) in at_once.into_iter().chain(held) {
         assert!(update.records.len() <= MAX_RECORDS && member.receive(1, update, T));
     }
     assert_eq!(member.secrets.summary(), operator.secrets.summary());
