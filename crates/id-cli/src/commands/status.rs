@@ -30,7 +30,13 @@ const MAX_NAMED: usize = 1000;
 
 pub(crate) async fn run(args: StatusArgs, ctx: &CommandContext) -> Result<Exit> {
     let settings = AskSettings::try_from(&args)?;
-    let endpoint = ctx.endpoint(settings.relay.clone(), settings.key.clone()).await?;
+    // A node reports its paths only to a caller with a key from its data directory.
+    let owners_key = || {
+        let local = LocalNode::find(args.network.data_dir.as_deref()).ok()?;
+        local.operator_key().ok()?.filter(|_| args.node.is_none())
+    };
+    let key = settings.key.clone().or_else(owners_key);
+    let endpoint = ctx.endpoint(settings.relay.clone(), key).await?;
     let client =
         Client::new(endpoint).with_network(settings.network.clone()).with_timeout(settings.timeout);
     let answers =
