@@ -137,7 +137,7 @@ impl Responder {
         }
         let view = self.view.borrow().clone();
         let mut channels = self.channels(&view);
-        // Other members need not learn with whom this node communicates.
+        // Other members need not learn which peers this node talks to.
         if self.access.list().own.contains(&caller) {
             channels.extend(self.hubs.path_channels(&view));
         }

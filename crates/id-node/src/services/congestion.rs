@@ -1,7 +1,7 @@
 //! Congestion control for streams: CUBIC, which also takes a long queue for congestion.
 //!
 //! A relayed path runs over TCP, and loses no packet until megabytes are queued. On a slow line, CUBIC
-//! alone would fill those buffers, and a key press would wait for seconds behind a download.
+//! alone would fill TCP's buffers, and a key press would wait for seconds behind a download.
 
 use std::{
     any::Any,
