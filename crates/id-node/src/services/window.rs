@@ -29,9 +29,10 @@ const FREE_DIVISOR: usize = 4;
 /// Streams that have a reader get [`MAX_WINDOW`] while the others hold less than this. Origin: two
 /// such windows cover a connection's send window.
 const FULL_WINDOWS_BELOW: usize = 2 * MAX_WINDOW - MIN_WINDOW * 2;
-/// After that, each gets this fraction of what the others have left. Origin: it leaves the most, 0.6
-/// MiB, to a stream that starts beside 24 paused ones.
-const PROVEN_DIVISOR: usize = 24;
+/// After that, each gets this much, or this fraction of what the others have left. Origin: the window
+/// stays the same up to 30 paused streams, and is a fifth of that at 48.
+const PROVEN_SHARE: usize = 1 << 20;
+const PROVEN_DIVISOR: usize = 12;
 /// The part of the budget for streams that may have no reader, and the fraction of its rest that each
 /// gets. Origin: a guess; the first gets 1.5 MiB.
 const UNPROVEN_BUDGET: usize = BUDGET / 2;
@@ -95,7 +96,7 @@ impl Lease {
         let fair = if self.is_proven {
             match self.budget.used().saturating_sub(unproven + self.len) {
                 ..FULL_WINDOWS_BELOW => MAX_WINDOW,
-                of_others => BUDGET.saturating_sub(of_others) / PROVEN_DIVISOR,
+                of_others => PROVEN_SHARE.min(BUDGET.saturating_sub(of_others) / PROVEN_DIVISOR),
             }
         } else {
             (UNPROVEN_BUDGET + self.len).saturating_sub(unproven) / UNPROVEN_DIVISOR
@@ -279,7 +280,7 @@ mod tests {
         };
         let all: Vec<_> = (0..25).map(download).collect();
         assert_eq!([all[0].1, all[1].1], [MAX_WINDOW; 2]);
-        assert!(all[24].0 > PROVEN_AFTER && all[24].1 > 600 << 10, "{:?}", all[24]);
+        assert!(all[24].0 > PROVEN_AFTER && all[24].1 > PROVEN_SHARE, "{:?}", all[24]);
         drop(all);
         assert_eq!((budget.used(), budget.unproven.load(Relaxed)), (0, 0));
     }
