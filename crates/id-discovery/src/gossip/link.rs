@@ -161,11 +161,11 @@ impl Link {
         total.acks += stats.frame_rx.acks + stats.frame_rx.path_acks;
         total.sent += stats.udp_tx.datagrams;
         total.lost += stats.lost_packets;
-        total.rtt = total.rtt.max(self.round_trip().unwrap_or_default());
+        total.rtt = total.rtt.max(self.route().map(|it| it.rtt).unwrap_or_default());
     }
 
-    pub(super) fn round_trip(&self) -> Option<Duration> {
-        Route::of(self.shared_connection.connection()).map(|route| route.rtt)
+    pub(super) fn route(&self) -> Option<Route> {
+        Route::of(self.shared_connection.connection())
     }
 
     /// Closes the send queue. The link ends soon after its last frame is written.

@@ -130,9 +130,9 @@ impl Links {
         total
     }
 
-    /// Returns the round-trip time of the link in use.
-    pub(super) fn round_trip(&self, peer: &PublicKey) -> Option<Duration> {
-        self.in_use(peer)?.1.round_trip()
+    /// Returns the path and the round-trip time of the link in use.
+    pub(super) fn route(&self, peer: &PublicKey) -> Option<id_client::Route> {
+        self.in_use(peer)?.1.route()
     }
 
     pub(super) fn is_empty(&self) -> bool {

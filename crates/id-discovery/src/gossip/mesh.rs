@@ -108,6 +108,8 @@ pub(crate) enum Input {
     OwnAddrs(PeerData),
     /// The round-trip times of the links to the neighbours.
     RoundTrips(Vec<Duration>),
+    /// The neighbours whose links run through a relay.
+    Relayed(Vec<PublicKey>),
     /// A peer was banned.
     PeerBanned,
     Timer(Timer),
@@ -235,6 +237,11 @@ impl Mesh {
                 self.step(InEvent::UpdatePeerData(addrs));
             }
             Input::RoundTrips(times) => self.grafts.set_round_trips(times),
+            Input::Relayed(peers) => {
+                if self.neighbours.set_relayed(&peers) {
+                    self.schedule_notices();
+                }
+            }
             Input::PeerBanned => self.alert_until = now + BAN_ALERT,
             Input::Timer(Timer::Protocol(timer)) => {
                 self.step(InEvent::TimerExpired(timer));
@@ -468,6 +475,10 @@ impl Mesh {
 
     fn on_change(&mut self) {
         self.redundancy.rearm(self.now);
+        self.schedule_notices();
+    }
+
+    fn schedule_notices(&mut self) {
         if !std::mem::replace(&mut self.are_notices_scheduled, true) {
             self.outputs.push(Output::Schedule(NOTICE_DELAY, Timer::Notices));
         }

@@ -20,6 +20,8 @@ struct Neighbour {
     is_retained: bool,
     /// Whether an announcement names the link.
     is_pinned: bool,
+    /// Whether the link runs through a relay, where a ping costs more than twice the bytes.
+    is_relayed: bool,
     /// The degree that it reports. Earlier releases report none.
     degree: Option<Degree>,
     sent_degree: Option<Degree>,
@@ -88,6 +90,14 @@ impl Neighbours {
         self.0.iter_mut().for_each(|(peer, it)| it.is_pinned = peers.contains(peer));
     }
 
+    /// Records the neighbours whose links are relayed. Returns whether that has changed.
+    pub(super) fn set_relayed(&mut self, peers: &[PublicKey]) -> bool {
+        let changes = self.0.iter_mut().map(|(peer, it)| {
+            std::mem::replace(&mut it.is_relayed, peers.contains(peer)) != it.is_relayed
+        });
+        changes.filter(|is_new| *is_new).count() > 0
+    }
+
     /// Records the degree that `peer` reports. Returns whether it has changed.
     pub(super) fn set_degree(&mut self, peer: &PublicKey, degree: Degree) -> bool {
         self.0.get_mut(peer).is_some_and(|it| it.degree.replace(degree) != Some(degree))
@@ -108,14 +118,16 @@ impl Neighbours {
     /// Returns the notices that keep one neighbour watching this node at the full rate, or all if
     /// they are few, and records them as sent.
     ///
-    /// The watcher has the closest id. That distance is symmetric, so one link often serves both ends.
+    /// The watcher has a direct link if possible, and the closest id. That distance is symmetric, so one
+    /// link often serves both ends.
     pub(super) fn take_pace_notices(&mut self, me: &PublicKey) -> Vec<(PublicKey, Notice)> {
         let distance = |peer: &PublicKey| -> [u8; 32] {
             std::array::from_fn(|at| peer.as_bytes()[at] ^ me.as_bytes()[at])
         };
         // A neighbour that reports no degree may not detect failures at all.
-        let watchers = self.0.iter().filter(|(_, it)| it.degree.is_some()).map(|(peer, _)| *peer);
-        let watcher = watchers.min_by_key(distance).filter(|_| self.len() > MIN_NEIGHBOURS);
+        let watchers = self.0.iter().filter(|(_, it)| it.degree.is_some());
+        let watcher = watchers.min_by_key(|(peer, it)| (it.is_relayed, distance(peer)));
+        let watcher = watcher.map(|(peer, _)| *peer).filter(|_| self.len() > MIN_NEIGHBOURS);
         let mut notices = Vec::new();
         for (peer, it) in &mut self.0 {
             let is_slow = watcher.is_some_and(|watcher| watcher != *peer);

@@ -134,6 +134,13 @@ fn all_links_but_the_closest_are_slow_if_both_ends_agree() {
     let mut peers = [1, 2, 3, 4].map(peer);
     peers.sort_by_key(|it| it.as_bytes()[0] ^ peer(0).as_bytes()[0]);
     assert_eq!(slow_links(&mut node), peers[1..].iter().copied().collect());
+    node.input(Input::Relayed(peers[..3].to_vec()));
+    assert_eq!(
+        slow_links(&mut node),
+        peers[..3].iter().copied().collect(),
+        "a direct link is cheaper"
+    );
+    node.input(Input::Relayed(Vec::new()));
     node.input(Input::Disconnected(peers[0]));
     assert_eq!(slow_links(&mut node), [peers[2], peers[3]].into());
     node.frame(peers[2], &Notice::Pace { is_slow: false }.to_frame());

@@ -296,8 +296,11 @@ impl Swarm {
             self.on_lists_changed();
         }
         let neighbours = self.mesh.neighbours().iter();
-        let round_trips = neighbours.filter_map(|peer| self.links.round_trip(&peer)).collect();
-        self.step(Input::RoundTrips(round_trips));
+        let routes: Vec<_> =
+            neighbours.filter_map(|peer| Some((peer, self.links.route(&peer)?))).collect();
+        self.step(Input::RoundTrips(routes.iter().map(|it| it.1.rtt).collect()));
+        let relayed = routes.iter().filter(|it| it.1.path == id_client::PathKind::Relay);
+        self.step(Input::Relayed(relayed.map(|it| it.0).collect()));
         self.prune_state();
         self.rate_limiter.expire(self.started.elapsed());
         self.backlog.expire(self.started.elapsed());
