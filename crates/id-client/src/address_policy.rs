@@ -9,8 +9,7 @@ use std::{
 };
 
 use id_proto::{
-    Network,
-    hub::Hub,
+    Network, hub,
     iroh_base::{EndpointAddr, RelayUrl, TransportAddr},
 };
 
@@ -124,7 +123,7 @@ impl AddressPolicy {
     /// Opens the scopes and relays of `addr`, which must be the local endpoint's or come from an
     /// operator.
     pub fn open(mut self, addr: &EndpointAddr) -> Self {
-        let relays = || addr.relay_urls().filter(|url| Hub::of_url(url).is_none());
+        let relays = || addr.relay_urls().filter(|url| !hub::is_hub(url));
         self.relays.extend(relays().cloned());
         if relays().next().is_none() {
             self.open.extend(addr.ip_addrs().filter_map(|socket| match reach(socket.ip()) {

@@ -213,10 +213,11 @@ impl Transport for Client {
     ) -> BoxStream<'static, Result<Reply, AskError>> {
         let sent = self.clone().dial_and_send(peer, move |proof| list_request(proof, max_entries));
         let (sent, me) = (with_deadline(self.timeout, sent), self.endpoint.id());
-        let network = self.network.clone();
+        let (network, endpoint) = (self.network.clone(), self.endpoint.clone());
         let replies = async move {
             let Sent { session, response } = sent.await?;
-            let reached = [Reply::Connected(session.route()), Reply::Paths(session.paths())];
+            let paths = crate::hubs::name_hubs(&endpoint, &session.remote_id(), session.paths());
+            let reached = [Reply::Connected(session.route()), Reply::Paths(paths)];
             let (others, reader) = (session.of_other_secrets(me, &network), session.clone());
             let pages = async move { Ok(reader.read_peer_pages(response?, max_entries)) };
             let pages =

@@ -1,11 +1,16 @@
 //! Dials through the hubs of a private network.
 //!
-//! A peer is connected to its nearest hub, and announces none. A dial therefore tries all hubs
-//! beside the peer's own addresses, and iroh then looks for a direct path. Nothing has to be announced
-//! when a hub fails, and no announcement can name a relay.
+//! A peer is connected to all hubs that it can reach, and announces none. A dial tries the hubs beside
+//! the peer's own addresses, and iroh then looks for a direct path. Nothing has to be announced when a
+//! hub fails, and no announcement can name a relay.
 
 mod head_start;
 mod lookup;
+#[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+pub(crate) mod mux;
+#[cfg(all(target_family = "wasm", target_os = "unknown"))]
+#[path = "hubs/no_mux.rs"]
+mod mux;
 mod outer_addr;
 
 use std::{
@@ -29,10 +34,11 @@ use iroh::{
     },
 };
 use n0_future::time::timeout;
+use tracing::debug;
 
-pub use self::head_start::connect_direct_first;
-pub(crate) use self::lookup::with_hubs;
-use self::{head_start::HeadStarts, lookup::LookupBuilder};
+pub(crate) use self::lookup::{name_hubs, with_hubs};
+use self::{head_start::HeadStarts, lookup::LookupBuilder, mux::Proxy};
+pub use self::{head_start::connect_direct_first, lookup::Uplinks};
 use crate::{AddressPolicy, Client, Depth, Limits, quic::crypto_provider};
 
 /// Timeout for finding the hubs before a crawl. Origin: two requests, each with a retransmission.
@@ -43,8 +49,24 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// `&Hubs` is a preset for iroh's endpoint builder. Such an endpoint has no other relay, no lookup
 /// service and no port mapping; its DNS resolver stays as it is. A node of `id-discovery` on that endpoint
 /// finds the hubs and keeps them current. Dial peers by id: iroh contacts any relay in an address.
+///
+/// The preset also sets the endpoint's HTTP proxy, to a port on loopback from which it serves the
+/// hubs. With another proxy the hubs still work, but a failed one can then block the others.
 #[derive(Debug, Clone, Default)]
 pub struct Hubs(Arc<Mutex<State>>);
+
+/// The result of an endpoint's last dial of a hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Login {
+    /// The first dial, or the first after a lost connection, has not ended.
+    Pending,
+    /// The hub relays for this endpoint.
+    Active,
+    /// The hub does not admit this endpoint's key.
+    Refused,
+    /// No hub has responded at the address.
+    Failed,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -65,12 +87,11 @@ impl Hubs {
         self.lock().hubs.clone()
     }
 
-    /// Replaces the hubs and their network. Connections through other hubs stay open.
+    /// Replaces the hubs and their network. An endpoint adopts them with its next dial.
     #[doc(hidden)]
     pub fn set(&self, network: &Network, hubs: impl IntoIterator<Item = Hub>) {
         let mut distinct: Vec<Hub> = Vec::new();
         for hub in hubs {
-            // A hub serves each client on one connection, so a second URL would displace the first.
             if distinct.len() < MAX_HUBS && distinct.iter().all(|it| it.id != hub.id) {
                 distinct.push(hub);
             }
@@ -117,19 +138,6 @@ impl Hubs {
         join_all(dials).await;
     }
 
-    /// Closes the connections that depend on `hub`. iroh would send all new handshakes with their
-    /// peers on that dead path for another 30 s.
-    #[doc(hidden)]
-    pub fn close_through(&self, hub: &Hub) {
-        let (relay, connections) =
-            (TransportAddr::Relay(hub.url()), self.lock().connections.clone());
-        for connection in connections.iter().filter_map(WeakConnectionHandle::upgrade) {
-            if connection.paths().iter().any(|it| it.is_selected() && *it.remote_addr() == relay) {
-                connection.close(1_u32.into(), b"hub lost");
-            }
-        }
-    }
-
     /// Returns the peers that have an open connection, each with whether its path is direct.
     #[doc(hidden)]
     pub fn paths(&self) -> BTreeMap<PublicKey, bool> {
@@ -142,6 +150,11 @@ impl Hubs {
             }
         }
         paths
+    }
+
+    /// Returns the token by which the endpoint `me` proves the secret.
+    fn token(&self, me: &PublicKey) -> Option<String> {
+        self.lock().network.as_ref().map(|network| hub::token(network, me))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -163,11 +176,15 @@ impl Preset for &Hubs {
         let (relays, mut probes) = (RelayMap::empty(), NetReportConfig::default());
         // That check would contact port 80.
         probes.captive_portal_check = false;
-        builder
+        let proxy =
+            Proxy::bind().inspect_err(|error| debug!(%error, "cannot listen on loopback")).ok();
+        proxy
+            .iter()
+            .fold(builder, |builder, it| it.apply(builder))
             .relay_mode(RelayMode::Custom(relays.clone()))
             .net_report_config(probes)
             .portmapper_config(PortmapperConfig::Disabled)
-            .address_lookup(LookupBuilder { hubs: self.clone(), relays })
+            .address_lookup(LookupBuilder { hubs: self.clone(), relays, proxy })
             .hooks(ConnectionTracker(self.clone()))
             .crypto_provider(crypto_provider())
     }

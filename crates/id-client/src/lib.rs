@@ -93,6 +93,14 @@ pub mod advanced {
     };
 }
 
+/// The parts of [`Hubs`] that `id-discovery` drives and simulates. They are not a stable interface.
+#[doc(hidden)]
+pub mod hub_internals {
+    #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
+    pub use crate::hubs::mux::{Effect, Link, Packet, Routes};
+    pub use crate::hubs::{Login, Uplinks};
+}
+
 /// Compiles the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

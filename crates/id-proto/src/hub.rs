@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr};
+use data_encoding::HEXLOWER;
+use iroh_base::{EndpointAddr, PublicKey, RelayUrl, SecretKey, Signature, TransportAddr};
 
 use crate::{Network, limits::MAX_ADDRS};
 
@@ -12,8 +13,13 @@ pub const TAG: &str = "id.hub";
 pub const ALPN: &[u8] = b"id/hub/1";
 /// Maximum number of hubs that a node uses. Origin: that of configured relays.
 pub const MAX_HUBS: usize = 4;
+/// The host of the relay URL that stands for all hubs inside an endpoint. It is never resolved.
+pub const ALL_HUBS_HOST: &str = "hubs.invalid";
+/// The HTTP header that carries a client's [`binding`].
+pub const BINDING_HEADER: &str = "id-hub-binding";
 
 const PATH: &str = "/hub/";
+const BINDING_DOMAIN: &[u8] = b"id-hub-binding-v1:";
 
 /// A hub, and an address at which it serves QUIC over UDP and iroh's relay protocol over TCP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,8 +74,27 @@ impl Hub {
 
 /// Removes the hubs from a ticket's address. Other relays stay.
 pub fn without_hubs(mut addr: EndpointAddr) -> EndpointAddr {
-    addr.addrs.retain(|it| !matches!(it, TransportAddr::Relay(url) if Hub::of_url(url).is_some()));
+    addr.addrs.retain(|it| !matches!(it, TransportAddr::Relay(url) if is_hub(url)));
     addr
+}
+
+/// Returns whether `url` names one hub, or all of them.
+pub fn is_hub(url: &RelayUrl) -> bool {
+    url.host_str() == Some(ALL_HUBS_HOST) || Hub::of_url(url).is_some()
+}
+
+/// Returns the proof that `client` means to log in at `hub`. iroh's challenge names no server, so a
+/// hostile hub can pass on that of another. It cannot make this proof.
+pub fn binding(client: &SecretKey, hub: &PublicKey) -> String {
+    HEXLOWER.encode(&client.sign(&[BINDING_DOMAIN, hub.as_bytes()].concat()).to_bytes())
+}
+
+/// Returns whether `text` is the [`binding`] of `client` to `hub`.
+pub fn is_valid_binding(client: &PublicKey, hub: &PublicKey, text: &str) -> bool {
+    let (mut bytes, message) = ([0; Signature::LENGTH], [BINDING_DOMAIN, hub.as_bytes()].concat());
+    text.len() == 2 * bytes.len()
+        && HEXLOWER.decode_mut(text.as_bytes(), &mut bytes).is_ok()
+        && client.verify(&message, &Signature::from_bytes(&bytes)).is_ok()
 }
 
 /// Returns the token by which `client` proves the secret of `network` to a hub. It is of no use
@@ -90,8 +115,6 @@ fn token_hash(network: &Network, client: &PublicKey) -> blake3::Hash {
 
 #[cfg(test)]
 mod tests {
-    use iroh_base::SecretKey;
-
     use super::*;
     use crate::PeerAnnouncement;
 
@@ -123,6 +146,18 @@ mod tests {
         assert!(!is_valid_token(&ours, &id(2), &valid) && !is_valid_token(&theirs, &id(1), &valid));
         let public = Network::public();
         assert!(!is_valid_token(&public, &id(1), &token(&public, &id(1))));
+    }
+
+    #[test]
+    fn binding_is_valid_at_one_hub() {
+        let text = binding(&SecretKey::from_bytes(&[1; 32]), &id(2));
+        assert!(is_valid_binding(&id(1), &id(2), &text));
+        assert!(
+            !is_valid_binding(&id(1), &id(3), &text) && !is_valid_binding(&id(3), &id(2), &text)
+        );
+        assert!(
+            !is_valid_binding(&id(1), &id(2), &text[1..]) && !is_valid_binding(&id(1), &id(2), "")
+        );
     }
 
     #[test]

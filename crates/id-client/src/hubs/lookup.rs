@@ -1,14 +1,14 @@
-//! The address lookup that locates every peer at all hubs.
+//! The address lookup that locates every peer at the hubs, and the endpoint's relays that serve them.
 
 use std::{
     ptr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
 };
 
 use futures::{StreamExt, future::ready, stream};
 use id_proto::{
-    hub::{self, Hub},
-    iroh_base::{EndpointAddr, PublicKey, TransportAddr},
+    hub::{ALL_HUBS_HOST, Hub},
+    iroh_base::{EndpointAddr, PublicKey, RelayUrl, TransportAddr},
 };
 use iroh::{
     Endpoint, RelayConfig, RelayMap,
@@ -18,8 +18,16 @@ use iroh::{
     },
 };
 use n0_future::boxed::BoxStream;
+use tokio::sync::watch;
 
-use super::Hubs;
+use super::{
+    Hubs, Login,
+    mux::{Mux, Proxy},
+};
+
+/// The URL of every endpoint's multiplexer.
+static ALL_HUBS: LazyLock<RelayUrl> =
+    LazyLock::new(|| format!("http://{ALL_HUBS_HOST}/").parse().expect("a valid URL"));
 
 /// The endpoints that have this lookup. iroh offers no way to ask an endpoint for its services.
 static BOUND: Mutex<Vec<Locator>> = Mutex::new(Vec::new());
@@ -32,6 +40,7 @@ pub(super) struct LookupBuilder {
     pub(super) hubs: Hubs,
     /// The endpoint's relay map, from which iroh takes the tokens.
     pub(super) relays: RelayMap,
+    pub(super) proxy: Option<Proxy>,
 }
 
 /// The hubs of one endpoint.
@@ -40,6 +49,8 @@ struct Locator {
     hubs: Hubs,
     relays: RelayMap,
     mark: Mark,
+    /// Without a multiplexer, iroh connects to the hubs itself.
+    mux: Option<Arc<Mux>>,
 }
 
 /// Keeps its locator in [`BOUND`].
@@ -51,7 +62,11 @@ impl AddressLookupBuilder for LookupBuilder {
         self,
         endpoint: &Endpoint,
     ) -> Result<impl AddressLookup, AddressLookupBuilderError> {
-        let locator = Locator { hubs: self.hubs, relays: self.relays, mark: mark(endpoint) };
+        let Self { hubs, relays, proxy } = self;
+        let start = |proxy| Mux::start(proxy, endpoint.secret_key().clone(), hubs.clone());
+        let mux = proxy.filter(|it| !it.is_replaced_in(endpoint)).map(start).transpose();
+        let mux = mux.map_err(|error| AddressLookupBuilderError::from_err("hubs", error))?;
+        let locator = Locator { hubs, relays, mark: mark(endpoint), mux };
         bound().push(locator.clone());
         Ok(Lookup(locator))
     }
@@ -79,15 +94,33 @@ impl Locator {
         bound().iter().rfind(|it| it.mark == mark).cloned()
     }
 
-    /// Returns the hubs through which `peer` is dialled, and gives the endpoint their tokens.
+    /// Returns the relays through which `peer` is dialled, and passes them to the endpoint.
     fn locate(&self, peer: &PublicKey) -> Vec<TransportAddr> {
-        let is_local = self.hubs.lock().local == Some(*peer);
-        let mut urls = Vec::new();
-        for config in self.hubs.configs(&self.mark.0).into_iter().filter(|_| !is_local) {
-            urls.push(TransportAddr::Relay(config.url.clone()));
-            self.relays.insert(config.url.clone(), config);
+        if self.hubs.lock().local == Some(*peer) {
+            return Vec::new();
         }
-        urls
+        let insert = |config: Arc<RelayConfig>| {
+            self.relays.insert(config.url.clone(), config.clone());
+            TransportAddr::Relay(config.url.clone())
+        };
+        self.connect().into_iter().map(insert).collect()
+    }
+
+    /// Connects the multiplexer to the current hubs, and returns the relays that iroh needs for them.
+    fn connect(&self) -> Vec<Arc<RelayConfig>> {
+        let hubs = self.hubs.list();
+        if let Some(mux) = &self.mux {
+            mux.connect(&hubs);
+            return hubs
+                .iter()
+                .take(1)
+                .map(|_| RelayConfig::new(ALL_HUBS.clone(), None).into())
+                .collect();
+        }
+        let token = self.hubs.token(&self.mark.0).unwrap_or_default();
+        hubs.iter()
+            .map(|it| RelayConfig::new(it.url(), None).with_auth_token(&token).into())
+            .collect()
     }
 }
 
@@ -113,33 +146,75 @@ pub(crate) fn with_hubs(endpoint: &Endpoint, mut peer: EndpointAddr) -> Endpoint
     peer
 }
 
+/// Replaces the multiplexer's URL among the `paths` to `peer` by the URLs of the hubs behind it.
+pub(crate) fn name_hubs(
+    endpoint: &Endpoint,
+    peer: &PublicKey,
+    mut paths: Vec<TransportAddr>,
+) -> Vec<TransportAddr> {
+    let is_mux =
+        |it: &mut TransportAddr| matches!(it, TransportAddr::Relay(url) if *url == *ALL_HUBS);
+    if paths.extract_if(.., is_mux).count() > 0 {
+        let mux = Locator::of(endpoint).and_then(|it| it.mux);
+        let hubs = mux.iter().flat_map(|it| it.carriers(peer));
+        paths.extend(hubs.map(|it| TransportAddr::Relay(it.url())));
+    }
+    paths
+}
+
 impl Hubs {
     /// Returns the preset of `endpoint`, if it was bound with one.
     pub fn of(endpoint: &Endpoint) -> Option<Self> {
         Locator::of(endpoint).map(|it| it.hubs)
     }
+}
 
-    /// Has `endpoint` connect to the nearest hub now, so that peers can dial it. It stops using the
-    /// hubs of `before` that are no longer listed.
-    #[doc(hidden)]
-    pub async fn connect(&self, endpoint: &Endpoint, before: &[Hub]) {
-        let hubs = self.list();
-        for hub in before.iter().filter(|it| !hubs.contains(it)) {
-            endpoint.remove_relay(&hub.url()).await;
+/// The connections of one endpoint to its hubs.
+#[derive(Debug)]
+pub struct Uplinks {
+    endpoint: Endpoint,
+    locator: Locator,
+    changes: Option<watch::Receiver<()>>,
+}
+
+impl Uplinks {
+    /// Returns `None` if `endpoint` was bound without [`Hubs`].
+    pub fn of(endpoint: &Endpoint) -> Option<Self> {
+        let locator = Locator::of(endpoint)?;
+        let changes = locator.mux.as_ref().map(|it| it.login_changes());
+        Some(Self { endpoint: endpoint.clone(), locator, changes })
+    }
+
+    /// Connects to the current hubs, and to no others, so that peers can dial the endpoint.
+    pub async fn connect(&self) {
+        let (configs, before): (_, Vec<RelayUrl>) =
+            (self.locator.connect(), self.locator.relays.urls());
+        for url in before.iter().filter(|url| configs.iter().all(|it| it.url != **url)) {
+            if id_proto::hub::is_hub(url) {
+                self.endpoint.remove_relay(url).await;
+            }
         }
-        for config in self.configs(&endpoint.id()) {
-            endpoint.insert_relay(config.url.clone(), config).await;
+        for config in configs {
+            self.endpoint.insert_relay(config.url.clone(), config).await;
         }
     }
 
-    fn configs(&self, me: &PublicKey) -> Vec<Arc<RelayConfig>> {
-        let state = self.lock();
-        let Some(network) = &state.network else { return Vec::new() };
-        let config = |it: &Hub| RelayConfig::new(it.url(), None);
-        state
-            .hubs
-            .iter()
-            .map(|it| config(it).with_auth_token(hub::token(network, me)).into())
-            .collect()
+    /// Dials `hub` now, if its last attempt has failed.
+    pub fn retry(&self, hub: &Hub) {
+        self.locator.mux.iter().for_each(|it| it.retry(hub));
+    }
+
+    /// Returns the state of each connection. iroh does not reveal that of its own.
+    pub fn logins(&self) -> Vec<(Hub, Login)> {
+        self.locator.mux.iter().flat_map(|it| it.logins()).collect()
+    }
+
+    /// Waits until [`Self::logins`] has changed.
+    pub async fn changed(&mut self) {
+        match &mut self.changes {
+            // The locator keeps the sender.
+            Some(changes) => _ = changes.changed().await,
+            None => std::future::pending().await,
+        }
     }
 }

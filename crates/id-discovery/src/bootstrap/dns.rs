@@ -286,6 +286,7 @@ async fn identify(
     if !context.access.admits(&id) {
         return Err(ProbeError::Denied(id));
     }
+    context.addresses.hubs.report_named(id, addr);
     probe::authenticate(&context.endpoint, &context.network, id, addr).await?;
     context.evidence.note_proof(id);
     Ok(id)

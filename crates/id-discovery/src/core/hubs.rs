@@ -3,19 +3,19 @@
 //! | state | the hub | next check |
 //! |---|---|---|
 //! | `Unchecked` | was just listed, or is remembered from the last run | at once |
-//! | `Up` | has proved its key at an address, and serves its relay there | each minute; each second while it is in doubt |
+//! | `Up` | has proved its key at an address, and serves its relay there | when something changes; each minute if it is a spare |
 //! | `Faulty` | does not relay at an address where it has proved its key | with backoff, or when something changes |
 //! | `Unreachable` | does not respond | the same |
 //!
-//! Dropping a hub closes the connections through it. A failed check may be the fault of this node's own
-//! line, so a hub is dropped only if another one then responds, and it fails again after that.
+//! A check finds a hub's address, or the reason why it has none. The endpoint's own connection shows
+//! whether the hub relays. A failed hub costs nothing but dials, so it stays unless a spare needs its place.
 //!
-//! All members doubt an overloaded hub at the same time, and their checks would keep it overloaded. In
+//! All members lose an overloaded hub at the same time, and their checks would keep it overloaded. In
 //! a large network, the checks are therefore spread out, and their shortest interval grows.
 
 use std::{net::SocketAddr, time::Duration};
 
-use id_client::AddressPolicy;
+use id_client::{AddressPolicy, hub_internals::Login};
 use id_proto::{
     PeerState,
     hub::{self, Hub, MAX_HUBS},
@@ -24,9 +24,11 @@ use id_proto::{
 
 use super::{View, roster::Roster, scale::LARGE};
 
-/// The first and the longest interval between checks. Origin: a fifth of the failure timeout, and a
-/// guess; a check of a working hub is one HTTP request.
+/// The first and the longest interval between failed checks. Origin: a fifth of the failure timeout,
+/// and the longest with which a repaired hub is used within 30 s.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(16);
+/// The interval for a working hub without a connection, and the longest of all. Origin: a guess.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// In a large network, the shortest interval is this much longer for each further peer. Origin: a hub
 /// then gets ten checks a second, which take 4 % of a core.
@@ -61,20 +63,6 @@ pub(crate) enum Fault {
     NoWebSocket,
 }
 
-/// The evidence that a hub has failed, and not this node's line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Failure {
-    None,
-    /// Its last check has failed.
-    Unconfirmed,
-    /// Another hub has responded since.
-    Witnessed,
-    /// A check has started after that.
-    Confirming,
-    /// That check has failed too.
-    Confirmed,
-}
-
 /// A member that announces itself as a hub.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Candidate {
@@ -95,13 +83,15 @@ pub(crate) struct Known {
     pub(crate) state: HubState,
     /// The last address at which it was up. This needs no new proof, so it works without UDP.
     pub(crate) proven: Option<SocketAddr>,
-    /// Whether it has denied this node's last login.
-    pub(crate) is_refusing: bool,
-    failure: Failure,
-    /// `None` while a check runs.
+    /// The address at which a host name has last led to its key, without a proof.
+    pub(crate) named: Option<SocketAddr>,
+    /// The state of this node's connection to the proven address, if it has or dials one.
+    pub(crate) login: Option<Login>,
+    is_checking: bool,
+    /// `None` while nothing calls for another check.
     due: Option<Duration>,
     interval: Duration,
-    /// The earliest time of the next check, except for the steps of a failover.
+    /// The earliest time of the next check.
     free_at: Duration,
     pace: Pace,
 }
@@ -155,8 +145,9 @@ impl HubTable {
             let old = before.iter().position(|it| it.candidate.id == candidate.id);
             let mut known =
                 old.map_or_else(|| Known::new(candidate.clone()), |at| before.remove(at));
-            if known.candidate != candidate {
-                known.candidate = candidate;
+            // The connection to a hub shows better than the table whether it works.
+            let is_news = known.candidate.addrs != candidate.addrs || !known.is_connected();
+            if std::mem::replace(&mut known.candidate, candidate) != known.candidate && is_news {
                 known.hurry(now);
             }
             self.0.push(known);
@@ -170,80 +161,76 @@ impl HubTable {
         self.0.iter_mut().for_each(|it| it.pace = Pace { gap, offset });
     }
 
-    /// Checks all hubs soon, because this node's addresses or its relay connection have changed.
+    /// Checks all hubs soon, because this node's addresses have changed.
     pub(crate) fn hurry(&mut self, now: Duration) {
         self.0.iter_mut().for_each(|it| it.hurry(now));
     }
 
     pub(crate) fn due(&self) -> Option<Duration> {
-        self.0.iter().filter_map(|it| it.due).min()
+        self.0.iter().filter(|it| !it.is_checking).filter_map(|it| it.due).min()
     }
 
     /// Returns the hubs to check now.
     pub(crate) fn start_checks(&mut self, now: Duration) -> Vec<Known> {
         let start = |hub: &mut Known| {
             hub.due.take_if(|at| now >= *at)?;
-            if hub.failure == Failure::Witnessed {
-                hub.failure = Failure::Confirming;
-            }
+            hub.is_checking = true;
             Some(hub.clone())
         };
-        self.0.iter_mut().filter_map(start).collect()
+        self.0.iter_mut().filter(|it| !it.is_checking).filter_map(start).collect()
     }
 
-    /// Records which hub, if any, has denied this node's last login.
-    pub(crate) fn on_login(&mut self, denied_by: Option<PublicKey>) {
-        self.0.iter_mut().for_each(|it| it.is_refusing = Some(it.candidate.id) == denied_by);
-    }
-
-    pub(crate) fn on_checked(&mut self, id: PublicKey, state: HubState, now: Duration) {
-        let Some(known) = self.0.iter_mut().find(|it| it.candidate.id == id) else { return };
-        known.state = state;
-        let wait = match state {
-            HubState::Up(addr) => {
-                (known.proven, known.interval) = (Some(addr), MIN_INTERVAL);
-                if known.candidate.is_in_doubt { MIN_INTERVAL } else { MAX_INTERVAL }
+    /// Records that a host name leads to the key `id` at `addr`. That reveals a hub's new address long
+    /// before gossip can: iroh sends new handshakes along the dead path of an open connection.
+    pub(crate) fn on_named(&mut self, id: PublicKey, addr: SocketAddr, now: Duration) {
+        for hub in self.0.iter_mut().filter(|it| it.candidate.id == id) {
+            let is_known = hub.proven == Some(addr) || hub.candidate.addrs.contains(&addr);
+            if !is_known && hub.named.replace(addr) != Some(addr) {
+                hub.hurry(now);
             }
-            _ => {
-                let next = MAX_INTERVAL.min(2 * known.interval);
-                std::mem::replace(&mut known.interval, next)
-            }
-        };
-        let before = known.failure;
-        known.failure = match (state, before) {
-            (HubState::Up(_), _) => Failure::None,
-            (_, Failure::None) if known.proven.is_some() => Failure::Unconfirmed,
-            (_, Failure::Confirming) => Failure::Confirmed,
-            (_, unchanged) => unchanged,
-        };
-        known.free_at = now + known.pace.gap;
-        let next = known.free_at.max(now + wait);
-        known.due = Some(if known.failure == Failure::Witnessed { now } else { next });
-        match (before, known.failure) {
-            _ if matches!(state, HubState::Up(_)) => self.on_witness(now),
-            (Failure::None, Failure::Unconfirmed) => self.seek_witness(now),
-            _ => {}
         }
     }
 
-    /// Checks the failed hubs again, since this node's line works.
-    fn on_witness(&mut self, now: Duration) {
-        for hub in self.0.iter_mut().filter(|it| it.failure == Failure::Unconfirmed) {
-            hub.failure = Failure::Witnessed;
-            hub.check_by(now);
-        }
-    }
-
-    /// Checks the working hubs after one has failed. The line may be down again, which voids the
-    /// evidence against the others.
-    fn seek_witness(&mut self, now: Duration) {
+    /// Records the states of this node's connections. Returns whether one is newly active.
+    pub(crate) fn on_logins(&mut self, logins: &[(Hub, Login)], now: Duration) -> bool {
+        let mut has_new = false;
         for hub in &mut self.0 {
-            match hub.failure {
-                Failure::None if hub.is_up() => hub.check_by(now),
-                Failure::Witnessed | Failure::Confirming => hub.failure = Failure::Unconfirmed,
-                _ => {}
+            let login = logins.iter().find(|it| Some(it.0) == hub.hub()).map(|it| it.1);
+            if std::mem::replace(&mut hub.login, login) != login {
+                has_new |= hub.is_connected();
+                // A connection needs no further check, unless the last one has failed.
+                if !(login == Some(Login::Pending) || hub.is_connected() && !hub.has_failed()) {
+                    hub.hurry(now);
+                }
             }
         }
+        has_new
+    }
+
+    /// Records the result of a check. Returns the hub if it works, and should be dialled again now.
+    pub(crate) fn on_checked(
+        &mut self,
+        id: PublicKey,
+        state: HubState,
+        now: Duration,
+    ) -> Option<Hub> {
+        let known = self.0.iter_mut().find(|it| it.candidate.id == id)?;
+        (known.state, known.is_checking, known.free_at) = (state, false, now + known.pace.gap);
+        if let HubState::Up(addr) = state
+            && known.proven.replace(addr) != Some(addr)
+        {
+            known.login = None;
+        }
+        let wait = match (known.is_up(), known.login) {
+            (true, Some(Login::Active | Login::Pending)) => None,
+            (true, None | Some(Login::Refused)) => Some(MAX_INTERVAL),
+            _ => Some(known.interval),
+        };
+        known.interval = MAX_BACKOFF.min(2 * known.interval);
+        // A change during the check has left its own time.
+        let next = known.due.into_iter().chain(wait.map(|wait| now + wait)).min();
+        known.due = next.map(|at| at.max(known.free_at));
+        known.hub().filter(|_| known.is_up() && known.login == Some(Login::Failed))
     }
 
     /// Returns the hubs that have been up, best first.
@@ -251,24 +238,26 @@ impl HubTable {
         self.0.iter().filter_map(Known::hub).take(MAX_HUBS).collect()
     }
 
-    /// Returns the hubs to use. If none is up, this node may be the one that is offline, so all stay.
+    /// Returns the hubs to use, the working ones first. If none works, this node may be offline.
     pub(crate) fn usable(&self) -> Vec<Hub> {
-        let has_spare = self.0.iter().any(Known::is_up);
-        let usable = self.0.iter().filter(|it| it.failure != Failure::Confirmed || !has_spare);
-        usable.filter_map(Known::hub).take(MAX_HUBS).collect()
+        let has_working = self.0.iter().any(Known::relays);
+        let works = |it: &&Known| it.relays() || !it.has_failed();
+        let (working, failed): (Vec<_>, Vec<_>) = self.0.iter().partition(works);
+        let failed = failed.into_iter().filter(|it| it.login.is_some() || !has_working);
+        working.into_iter().chain(failed).filter_map(Known::hub).take(MAX_HUBS).collect()
     }
 }
 
 impl Known {
     fn new(candidate: Candidate) -> Self {
         let (state, due) = (HubState::Unchecked, Some(Duration::ZERO));
-        let failure = Failure::None;
         Self {
             candidate,
             state,
             proven: None,
-            is_refusing: false,
-            failure,
+            named: None,
+            login: None,
+            is_checking: false,
             due,
             interval: MIN_INTERVAL,
             free_at: Duration::ZERO,
@@ -280,14 +269,26 @@ impl Known {
         matches!(self.state, HubState::Up(_))
     }
 
-    /// Returns whether the hub relays for this node.
-    pub(crate) fn relays(&self) -> bool {
-        self.is_up() && !self.is_refusing
+    fn has_failed(&self) -> bool {
+        matches!(self.state, HubState::Faulty(..) | HubState::Unreachable)
     }
 
-    /// Returns whether its running check only confirms a failure, and so may be brief.
-    pub(crate) fn is_confirming(&self) -> bool {
-        self.failure == Failure::Confirming
+    fn is_connected(&self) -> bool {
+        self.login == Some(Login::Active)
+    }
+
+    /// Returns whether the hub relays for this node, or would if it were in use.
+    pub(crate) fn relays(&self) -> bool {
+        match (self.login, self.state) {
+            (_, HubState::Faulty(addr, Fault::OtherServer)) if Some(addr) == self.proven => false,
+            (Some(login), _) => login == Login::Active,
+            (None, _) => self.is_up(),
+        }
+    }
+
+    /// Returns whether the first check, or the login after it, has yet to end.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.state == HubState::Unchecked || self.is_up() && self.login == Some(Login::Pending)
     }
 
     fn hub(&self) -> Option<Hub> {
@@ -300,12 +301,8 @@ impl Known {
     }
 
     fn hurry(&mut self, now: Duration) {
-        self.check_by(self.free_at.max(now + self.pace.offset));
-    }
-
-    fn check_by(&mut self, at: Duration) {
-        self.interval = MIN_INTERVAL;
-        self.due = self.due.map(|due| due.min(at));
+        let at = self.free_at.max(now + self.pace.offset);
+        (self.interval, self.due) = (MIN_INTERVAL, Some(self.due.map_or(at, |due| due.min(at))));
     }
 }
 
@@ -339,5 +336,7 @@ pub(crate) fn listed(
     all
 }
 
+#[cfg(test)]
+mod histories;
 #[cfg(test)]
 mod tests;

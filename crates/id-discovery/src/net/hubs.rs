@@ -1,11 +1,14 @@
 //! The state of an endpoint's hubs and of its own relay, which status, metrics and advice format.
 
-use std::sync::{
-    Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicU64, atomic::Ordering,
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicU64, atomic::Ordering},
 };
 
-use id_client::{AddressPolicy, Hubs};
+use id_client::{AddressPolicy, Hubs, hub_internals::Login};
 use id_proto::iroh_base::{EndpointAddr, PublicKey};
+use tokio::sync::watch;
 
 use crate::core::{
     View,
@@ -41,6 +44,8 @@ pub struct HubConfig {
     /// The counters of the node's relay, if it has one.
     pub relay: Option<Arc<RelayCounts>>,
     known: Arc<Mutex<Vec<Known>>>,
+    /// The hubs' keys that host names lead to, each with its last address.
+    pub(crate) named: watch::Sender<BTreeMap<PublicKey, SocketAddr>>,
     /// The reason why the node has no relay, although its settings ask for one.
     relay_error: Arc<OnceLock<String>>,
 }
@@ -68,6 +73,15 @@ impl HubConfig {
 
     pub(crate) fn report(&self, known: &[Known]) {
         *self.lock() = known.to_vec();
+    }
+
+    /// Records that a host name leads to the key `id` at `addr`, if that is a hub's.
+    pub(crate) fn report_named(&self, id: PublicKey, addr: SocketAddr) {
+        let known: Vec<_> = self.lock().iter().map(|it| it.candidate.id).collect();
+        self.named.send_if_modified(|named| {
+            named.retain(|id, _| known.contains(id));
+            known.contains(&id) && named.insert(id, addr) != Some(addr)
+        });
     }
 
     /// Records why the node's own relay has not started.
@@ -155,10 +169,15 @@ fn name(hub: &Known) -> String {
 }
 
 pub(crate) fn describe(hub: &Known) -> String {
+    if let Some(addr) = hub.proven.filter(|_| hub.relays()) {
+        return format!("{} is up at {addr}", name(hub));
+    }
     let state = match hub.state {
         HubState::Unchecked => "is being checked".to_owned(),
-        HubState::Up(addr) if hub.is_refusing => format!("refuses this node at {addr}"),
-        HubState::Up(addr) => format!("is up at {addr}"),
+        HubState::Up(addr) if hub.login == Some(Login::Refused) => {
+            format!("refuses this node at {addr}")
+        }
+        HubState::Up(addr) => format!("is being dialled at {addr}"),
         HubState::Faulty(addr, Fault::PortClosed) => {
             format!("has TCP port {} closed at {}", addr.port(), addr.ip())
         }
@@ -173,7 +192,7 @@ pub(crate) fn describe(hub: &Known) -> String {
 fn advice(known: &[Known], own_error: Option<&str>) -> Option<String> {
     const ANOTHER: &str = "run `id-node config set serve-relay=true` on a member with a public \
                            address, restart it, and open its port for UDP and TCP";
-    if known.iter().any(|it| it.relays() || it.state == HubState::Unchecked) {
+    if known.iter().any(|it| it.relays() || it.is_pending()) {
         return None;
     }
     if let Some(error) = own_error {
@@ -187,6 +206,10 @@ fn advice(known: &[Known], own_error: Option<&str>) -> Option<String> {
     };
     let name = name(hub);
     Some(match hub.state {
+        HubState::Up(addr) if hub.login != Some(Login::Refused) => format!(
+            "the connection to the hub {name} at {addr} has failed: if that lasts, look for a proxy or \
+             a firewall that ends WebSockets"
+        ),
         HubState::Up(_) => format!(
             "the hub {name} refuses this node: its log has the reason (`relay_refused`), such as a \
              revocation or a deny list"

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use id_proto::{
-    hub::Hub,
+    hub,
     iroh_base::{EndpointAddr, RelayUrl},
 };
 use iroh::{
@@ -56,9 +56,8 @@ impl Relay {
     /// Returns the relays that an inviter's address names, other than hubs.
     #[doc(hidden)]
     pub fn of_inviter(inviter: &EndpointAddr) -> Option<Self> {
-        let is_relay = |url: &&RelayUrl| {
-            matches!(url.scheme(), "http" | "https") && Hub::of_url(url).is_none()
-        };
+        let is_relay =
+            |url: &&RelayUrl| matches!(url.scheme(), "http" | "https") && !hub::is_hub(url);
         let urls = inviter.relay_urls().filter(is_relay).take(MAX_RELAYS);
         let (urls, n0) =
             (urls.map(|it| with_fragment(it, None)).collect::<Vec<_>>(), Self::Default.urls());
@@ -199,7 +198,7 @@ mod tests {
     #[test]
     fn inviter_passes_on_its_relays_but_no_hub() {
         let id = crate::testing::id(1);
-        let hub = Hub { id, addr: ([44, 1, 0, 10], 4433).into() }.url();
+        let hub = hub::Hub { id, addr: ([44, 1, 0, 10], 4433).into() }.url();
         let inviter = |urls: Vec<RelayUrl>| {
             let addr = EndpointAddr::new(id).with_relay_url(hub.clone());
             Relay::of_inviter(&urls.into_iter().fold(addr, EndpointAddr::with_relay_url))

@@ -5,9 +5,11 @@ mod check;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use id_client::Hubs;
+use id_client::{
+    Hubs,
+    hub_internals::{Login, Uplinks},
+};
 use id_proto::{NetworkTag, hub::Hub, iroh_base::PublicKey};
-use iroh::{Watcher, endpoint::RelayStatus};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
@@ -18,7 +20,7 @@ use tracing::{info, warn};
 use self::check::{CHECK_TIMEOUT, check};
 use crate::{
     core::{
-        hubs::{HubState, HubTable, listed},
+        hubs::{HubState, HubTable, Known, listed},
         scale::LARGE,
     },
     net::{Context, hubs::describe},
@@ -31,11 +33,15 @@ const SCAN_GAP_PER_ENTRY: Duration = Duration::from_micros(100);
 /// Minimum pause in a large network, whose table changes all the time in a surge. Origin: a fifth of
 /// the failure timeout.
 const LARGE_SCAN_GAP: Duration = Duration::from_secs(1);
-/// Interval between requests for the outer address, if the NAT has changed the port. Origin: such a
-/// mapping may expire after 30 s.
+/// The first interval between requests for the outer address, if the NAT has changed the port.
+/// Origin: such a mapping may expire after 30 s.
 const MAPPING_INTERVAL: Duration = Duration::from_secs(25);
 /// The same otherwise. Origin: a guess; a provider changes the address once a day at most.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(120);
+/// The growth of the interval while the address stays the same, and its limit. Origin: a request
+/// takes 20 kB, and a new address also ends the connections to the hubs, which triggers one.
+const STABLE_FACTOR: u32 = 4;
+const MAX_STABLE_INTERVAL: Duration = Duration::from_secs(900);
 /// The same without a NAT, where the node notices a new address by itself. Origin: a guess.
 const UNTRANSLATED_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -74,12 +80,12 @@ impl HubTask {
     async fn follow(mut self, changed: watch::Sender<()>) {
         let Context { endpoint, clock, addresses, routes, .. } = self.context();
         let (mut view, mut own_addrs) = (self.secrets.view.clone(), self.context().own_addrs());
-        let mut statuses = futures::stream::select_all([endpoint.home_relay_status().stream()]);
+        let Some(mut uplinks) = Uplinks::of(&endpoint) else { return };
         let (mut table, mut saved) = (HubTable::new(self.hubs.list()), self.hubs.list());
         let mut checks: FuturesUnordered<BoxFuture<'static, _>> = FuturesUnordered::new();
-        let (mut in_use, mut scan_at, mut own, mut was_connected) =
-            (None, Instant::now(), None, false);
-        let random = rand::random();
+        let (mut in_use, mut scan_at, mut own) = (None, Instant::now(), None);
+        let (random, mut named, mut logged) =
+            (rand::random(), addresses.hubs.named.subscribe(), Vec::new());
         view.mark_changed();
         loop {
             let due = table.due().map(|at| Instant::from_std(clock.instant(at)));
@@ -99,30 +105,27 @@ impl HubTask {
                     table.hurry(clock.now().mono);
                     changed.send_replace(());
                 },
-                Some(statuses) = statuses.next() => {
-                    let is_connected = statuses.iter().any(RelayStatus::is_connected);
-                    // Between two attempts, the status has no reason.
-                    let denied = statuses.iter().find(|it| it.auth_denied_reason().is_some());
-                    if is_connected || denied.is_some() {
-                        table.on_login(denied.and_then(|it| Some(Hub::of_url(it.url())?.id)));
-                    }
-                    if std::mem::replace(&mut was_connected, is_connected) != is_connected {
-                        table.hurry(clock.now().mono);
-                        // A new connection may come from a new outer address.
-                        changed.send_if_modified(|()| is_connected);
-                    }
+                () = uplinks.changed() => {}
+                Ok(()) = named.changed() => for (id, addr) in named.borrow().iter() {
+                    table.on_named(*id, *addr, clock.now().mono);
+                },
+                Some((id, state)) = checks.next() => {
+                    table.on_checked(id, state, clock.now().mono).inspect(|it| uplinks.retry(it));
                 }
-                Some((id, state)) = checks.next() => on_checked(&mut table, id, state, clock.now().mono),
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
             }
+            if self.apply(&table, &mut in_use) {
+                uplinks.connect().await;
+                changed.send_replace(());
+            }
+            // A new connection may come from a new outer address.
+            changed.send_if_modified(|()| table.on_logins(&uplinks.logins(), clock.now().mono));
             for hub in table.start_checks(clock.now().mono) {
                 let met_at = routes.last_addr(&hub.candidate.id);
                 checks.push(check(endpoint.clone(), hub, met_at).boxed());
             }
             addresses.hubs.report(table.known());
-            if self.apply(&table, &mut in_use).await {
-                changed.send_replace(());
-            }
+            log_changes(table.known(), &mut logged);
             if table.proven() != saved {
                 saved = table.proven();
                 self.save(saved.clone()).await;
@@ -148,17 +151,12 @@ impl HubTask {
     }
 
     /// Passes the usable hubs and the secret in use to the endpoint. Returns whether they are new.
-    async fn apply(&self, table: &HubTable, in_use: &mut Option<(Vec<Hub>, NetworkTag)>) -> bool {
+    fn apply(&self, table: &HubTable, in_use: &mut Option<(Vec<Hub>, NetworkTag)>) -> bool {
         let (usable, tag) = (table.usable(), self.networks.borrow()[0].network.tag());
         if in_use.as_ref().is_some_and(|it| (&it.0, it.1) == (&usable, tag)) {
             return false;
         }
-        let (Context { endpoint, network, .. }, before) = (self.context(), self.hubs.list());
-        self.hubs.set(&network, usable.clone());
-        for hub in before.iter().filter(|it| !usable.contains(it)) {
-            self.hubs.close_through(hub);
-        }
-        self.hubs.connect(&endpoint, &before).await;
+        self.hubs.set(&self.context().network, usable.clone());
         *in_use = Some((usable, tag));
         true
     }
@@ -179,9 +177,13 @@ impl HubTask {
             addr.ip().is_loopback()
                 || self.hubs.without_own(endpoint.addr()).ip_addrs().any(|it| *it == addr)
         };
+        let (mut last, mut wait) = (None, MAPPING_INTERVAL);
         loop {
-            let wait = match self.hubs.observe(&endpoint).await {
+            let observed = self.hubs.observe(&endpoint).await;
+            let is_stable = std::mem::replace(&mut last, observed) == observed;
+            wait = match observed {
                 Some(addr) if is_own(addr) => UNTRANSLATED_INTERVAL,
+                Some(_) if is_stable => MAX_STABLE_INTERVAL.min(STABLE_FACTOR * wait),
                 Some(addr) if is_bound(addr.port()) => OBSERVE_INTERVAL,
                 Some(_) => MAPPING_INTERVAL,
                 None => {
@@ -198,15 +200,22 @@ impl HubTask {
     }
 }
 
-fn on_checked(table: &mut HubTable, id: PublicKey, state: HubState, now: Duration) {
-    let find = |table: &HubTable| table.known().iter().find(|it| it.candidate.id == id).cloned();
-    let before = find(table).map(|it| it.state);
-    table.on_checked(id, state, now);
-    match (find(table).filter(|_| before != Some(state)), state) {
-        (None, _) => {}
-        (Some(hub), HubState::Faulty(..)) => {
-            warn!(event = "hub_closed", peer = %id, "the hub {}", describe(&hub));
+/// Logs each hub whose state differs from the `logged` one.
+fn log_changes(hubs: &[Known], logged: &mut Vec<(PublicKey, String)>) {
+    logged.retain(|(id, _)| hubs.iter().any(|it| it.candidate.id == *id));
+    for hub in hubs.iter().filter(|it| !it.is_pending()) {
+        let (peer, text) = (hub.candidate.id, describe(hub));
+        if logged.extract_if(.., |it| it.0 == peer).last().is_none_or(|it| it.1 != text) {
+            match (hub.state, hub.login) {
+                (HubState::Faulty(..), _) if !hub.relays() => {
+                    warn!(event = "hub_closed", %peer, "the hub {text}")
+                }
+                (HubState::Up(_), Some(Login::Refused)) => {
+                    warn!(event = "relay_denied", %peer, "the hub {text}")
+                }
+                _ => info!(event = "hub_changed", %peer, "the hub {text}"),
+            }
         }
-        (Some(hub), _) => info!(event = "hub_changed", peer = %id, "the hub {}", describe(&hub)),
+        logged.push((peer, text));
     }
 }

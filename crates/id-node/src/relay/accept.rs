@@ -23,9 +23,9 @@ use tokio_websockets::{Limits, ServerBuilder};
 use tracing::debug;
 
 use super::{
-    clients::Clients,
+    clients::{Clients, Credentials},
     refusals::Refusal,
-    request::{Route, route},
+    request::{Route, binding, route},
     socket::Socket,
 };
 
@@ -34,7 +34,7 @@ use super::{
 pub(super) const MAX_HANDSHAKES: usize = 256;
 /// Origin: two round trips, each with a retransmission.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Origin: iroh's request has 400 bytes.
+/// Origin: a member's request has 500 bytes.
 const MAX_REQUEST_LEN: usize = 2048;
 /// Pause after an error, which usually is a lack of file descriptors. Origin: a guess.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
@@ -103,10 +103,12 @@ async fn respond(
         let len = (&mut stream).take(room as u64).read_buf(&mut head).await?;
         ensure!(len > 0, "the request is incomplete or too long");
     }
-    let status = match route(str::from_utf8(&head).unwrap_or_default(), &me) {
+    let text = str::from_utf8(&head).unwrap_or_default();
+    let status = match route(text, &me) {
         Route::Relay { token } => {
-            let token = token.to_owned();
-            return upgrade(stream, head, &token, from, clients).await;
+            let (token, binding) = (token.to_owned(), binding(text).to_owned());
+            return upgrade(stream, head, Credentials { token, binding, hub: me }, from, clients)
+                .await;
         }
         Route::Unsupported => {
             clients.refuse(from, Refusal::NoUpgrade);
@@ -122,7 +124,7 @@ async fn respond(
 async fn upgrade(
     stream: TcpStream,
     head: Vec<u8>,
-    token: &str,
+    credentials: Credentials,
     from: IpAddr,
     clients: &Arc<Clients>,
 ) -> Result<()> {
@@ -143,7 +145,7 @@ async fn upgrade(
     let mut socket = Socket(socket);
     let proven = handshake::serverside(&mut socket, None).await.context("no proof of a key")?;
     let client =
-        clients.admit(proven.client_key, token).inspect_err(|it| clients.refuse(from, *it));
+        clients.admit(proven.client_key, credentials).inspect_err(|it| clients.refuse(from, *it));
     let access = match &client {
         Ok(_) => Access::Allow,
         Err(refusal) => Access::Deny { reason: Some(refusal.to_string()) },

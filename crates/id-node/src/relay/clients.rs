@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use futures::{Sink, SinkExt, Stream, StreamExt};
 use id_discovery::daemon::RelayCounts;
-use id_proto::iroh_base::PublicKey;
+use id_proto::{hub::is_valid_binding, iroh_base::PublicKey};
 use iroh_relay::{
     KeyCache,
     protos::relay::{ClientToRelayMsg, Datagrams, RelayToClientMsg},
@@ -66,9 +66,18 @@ pub(super) struct Clients {
     refusals: Mutex<RefusalLog>,
 }
 
+/// What a client has sent in its request to the `hub`. Neither text is verified.
+pub(super) struct Credentials {
+    pub(super) token: String,
+    pub(super) binding: String,
+    pub(super) hub: PublicKey,
+}
+
 /// One connection of a client.
 struct Link {
     token: String,
+    /// Whether the client has meant this hub. Otherwise, another hub may have passed on its login.
+    is_bound: bool,
     queue: Mutex<FairQueue<PublicKey, Datagrams>>,
     /// The next ping or pong, which bypasses the queue.
     control: Mutex<Option<RelayToClientMsg>>,
@@ -115,17 +124,23 @@ impl Clients {
 
     /// Adds a client that has proved its key, or returns the reason for its refusal. Any member can
     /// make keys for guests, so these get a quarter of the places.
-    pub(super) fn admit(self: &Arc<Self>, id: PublicKey, token: &str) -> Result<Client, Refusal> {
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        id: PublicKey,
+        credentials: Credentials,
+    ) -> Result<Client, Refusal> {
+        let Credentials { token, binding, hub } = credentials;
         let is_full = |status: Status| {
             self.counts.clients.load(Relaxed) >= self.max_clients as u64
                 || status == Status::Guest && self.n_guests.load(Relaxed) >= self.max_clients / 4
         };
-        let status = self.admission.current()(&id, token).ok_or(Refusal::NotMember(id))?;
+        let status = self.admission.current()(&id, &token).ok_or(Refusal::NotMember(id))?;
         if is_full(status) {
             return Err(Refusal::Full(id));
         }
         let link = Arc::new(Link {
-            token: token.to_owned(),
+            token,
+            is_bound: is_valid_binding(&id, &hub, &binding),
             queue: Mutex::default(),
             control: Mutex::default(),
             absent: Mutex::default(),
@@ -136,7 +151,8 @@ impl Clients {
         let mut links = lock(&self.links);
         let same = links.entry(id).or_default();
         if same.len() >= MAX_PER_KEY {
-            same.remove(0).closed.cancel();
+            let oldest = same.iter().position(|it| !it.is_bound).or(link.is_bound.then_some(0));
+            same.remove(oldest.ok_or(Refusal::Full(id))?).closed.cancel();
         }
         same.push(link.clone());
         self.counts.clients.fetch_add(1, Relaxed);

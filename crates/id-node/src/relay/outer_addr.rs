@@ -28,7 +28,11 @@ struct Handler {
 pub(super) fn protocol(admission: Admission) -> Protocol {
     let handler = Handler { admission, strangers: Semaphore::new(MAX_STRANGERS) };
     let transport = id_client::limited_transport().max_concurrent_bidi_streams(0_u32.into());
-    Protocol { alpn: hub::ALPN, transport, handler: handler.into() }
+    Protocol {
+        alpn: hub::ALPN,
+        transport: id_client::for_questions(transport),
+        handler: handler.into(),
+    }
 }
 
 impl ProtocolHandler for Handler {

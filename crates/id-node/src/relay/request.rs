@@ -1,6 +1,9 @@
 //! Routes the one HTTP request of a connection. Sans-IO.
 
-use id_proto::{hub::Hub, iroh_base::PublicKey};
+use id_proto::{
+    hub::{BINDING_HEADER, Hub},
+    iroh_base::PublicKey,
+};
 use iroh_relay::http::{ProtocolVersion, RELAY_PATH, RELAY_PROBE_PATH};
 
 /// What a request asks for.
@@ -30,6 +33,11 @@ pub(super) fn route<'a>(head: &'a str, me: &PublicKey) -> Route<'a> {
         _ if path == own => Route::Probe,
         _ => Route::NotFound,
     }
+}
+
+/// Returns the client's proof that it means to log in at this hub, or an empty text.
+pub(super) fn binding(head: &str) -> &str {
+    headers(head, BINDING_HEADER).next().unwrap_or("")
 }
 
 fn offers_version(head: &str) -> bool {

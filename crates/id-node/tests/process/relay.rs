@@ -6,14 +6,15 @@ use futures::{SinkExt, StreamExt};
 use id_node::{
     data_dir::last_network,
     id_client::{
-        crypto_provider,
+        Hubs, crypto_provider,
+        hub_internals::{Login, Uplinks},
         id_proto::{
             Network,
             hub::{self, Hub},
             iroh_base::SecretKey,
         },
     },
-    iroh::{dns::DnsResolver, tls::CaTlsConfig},
+    iroh::{Endpoint, dns::DnsResolver, tls::CaTlsConfig},
 };
 use iroh_relay::{
     client::{Client, ClientBuilder},
@@ -142,6 +143,28 @@ async fn later_clients_are_upgraded_and_may_ping() {
         timeout(PATIENCE, stream.read_exact(&mut header)).await.unwrap().unwrap();
         assert_eq!(header, PONG);
     }
+}
+
+/// A hostile hub can pass a member the challenge of another hub, and log in there with the response.
+#[tokio::test]
+async fn logins_without_a_binding_displace_no_member() {
+    let (founder, key) = (Founder::start().await, SecretKey::generate());
+    let hubs = Hubs::default();
+    hubs.set(&founder.network, [founder.hub]);
+    let member = Endpoint::builder(&hubs).secret_key(key.clone()).clear_ip_transports();
+    let member = member.bind().await.unwrap();
+    let mut uplinks = Uplinks::of(&member).unwrap();
+    uplinks.connect().await;
+    timeout(PATIENCE, uplinks.changed()).await.unwrap();
+    let mut impostors = Vec::new();
+    for _ in 0..5 {
+        impostors.push(founder.guest(&key).await);
+    }
+    // Three have room beside the member.
+    for displaced in &mut impostors[..2] {
+        assert_eq!(next(displaced).await, None);
+    }
+    assert_eq!(uplinks.logins(), [(founder.hub, Login::Active)]);
 }
 
 #[tokio::test]

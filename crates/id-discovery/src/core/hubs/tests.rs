@@ -1,5 +1,3 @@
-use rand::{RngExt, SeedableRng, rngs::StdRng};
-
 use super::*;
 use crate::testing::id;
 
@@ -31,103 +29,49 @@ fn first_four_working_hubs_are_used() {
     assert_eq!(table.usable(), [2, 3, 4, 5].map(hub));
 }
 
-/// Runs a table for four minutes beside `n_hubs` hubs, and calls `observe` after each step. A check
-/// succeeds if `responds` holds for its hub at its start or at a retransmission.
-fn simulate(
-    rng: &mut StdRng,
-    n_hubs: u16,
-    responds: impl Fn(u16, Duration) -> bool,
-    mut observe: impl FnMut(&HubTable, Duration),
-) {
-    const STEP: Duration = Duration::from_millis(50);
-    const DETECTION: Duration = Duration::from_secs(5);
-    let mut table = checked(&(1..=n_hubs).map(|it| (it, true)).collect::<Vec<_>>());
-    let hubs: Vec<_> = (1..=n_hubs).map(candidate).collect();
-    let mut running: Vec<(Duration, PublicKey, HubState)> = Vec::new();
-    for now in (0..4800).map(|n| T + STEP * n) {
-        let in_doubt = |seed| !responds(seed, now - DETECTION) && !responds(seed, now - STEP);
-        let listed = (1..)
-            .zip(&hubs)
-            .map(|(seed, it)| Candidate { is_in_doubt: in_doubt(seed), ..it.clone() });
-        table.update(listed.collect(), |_| true, now);
-        for (_, id, state) in running.extract_if(.., |it| it.0 <= now).collect::<Vec<_>>() {
-            table.on_checked(id, state, now);
-            observe(&table, now);
-        }
-        for known in table.start_checks(now) {
-            let Candidate { id, ref addrs, .. } = known.candidate;
-            let seed = (1..).zip(&hubs).find(|it| it.1.id == id).unwrap().0;
-            let round_trips = STEP * rng.random_range(1..5);
-            let success = [now, now + MIN_INTERVAL].into_iter().find(|at| responds(seed, *at));
-            let timeout = Duration::from_millis(if known.is_confirming() { 1300 } else { 3000 });
-            running.push(match success {
-                Some(at) => (at + round_trips, id, HubState::Up(addrs[0])),
-                None => (now + timeout + round_trips, id, HubState::Unreachable),
-            });
-        }
-        observe(&table, now);
+#[test]
+fn failed_hub_stays_unless_a_spare_needs_its_place() {
+    for (n_hubs, expected) in [(2, &[2, 1][..]), (5, &[2, 3, 4, 5])] {
+        let mut table = checked(&(1..=n_hubs).map(|it| (it, true)).collect::<Vec<_>>());
+        table.on_logins(&[(hub(1), Login::Failed), (hub(2), Login::Active)], T);
+        assert_eq!(table.start_checks(T).len(), 1);
+        table.on_checked(id(1), HubState::Unreachable, T);
+        assert_eq!(table.usable(), expected.iter().map(|it| hub(*it)).collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn outage_of_the_own_line_drops_no_hub() {
-    for seed in 0..100 {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let start = T + Duration::from_millis(rng.random_range(10_000..70_000));
-        let outage = start..start + Duration::from_millis(rng.random_range(1_000..120_000));
-        let n_hubs = rng.random_range(1..=3);
-        simulate(
-            &mut rng,
-            n_hubs,
-            |_, at| !outage.contains(&at),
-            |table, now| {
-                assert_eq!(
-                    table.usable().len(),
-                    usize::from(n_hubs),
-                    "seed {seed}: {now:?} in {outage:?}"
-                );
-            },
-        );
-    }
-}
-
-#[test]
-fn failed_hub_is_dropped_beside_a_working_one_until_it_is_back() {
-    const LIMIT: Duration = Duration::from_secs(11);
-    let [failing, working] = [1, 2].map(hub);
-    for seed in 0..100 {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let start = T + Duration::from_millis(rng.random_range(10_000..70_000));
-        let failure = start..start + Duration::from_millis(rng.random_range(15_000..120_000));
-        let n_hubs = rng.random_range(2..=3);
-        simulate(
-            &mut rng,
-            n_hubs,
-            |hub, at| hub != 1 || !failure.contains(&at),
-            |table, now| {
-                let is_used = table.usable().contains(&failing);
-                assert!(table.usable().contains(&working), "seed {seed}");
-                assert!(
-                    !is_used || !(failure.start + LIMIT..failure.end).contains(&now),
-                    "seed {seed}"
-                );
-                assert!(
-                    is_used || (failure.start..failure.end + LIMIT).contains(&now),
-                    "seed {seed}"
-                );
-            },
-        );
-    }
-}
-
-#[test]
-fn doubt_triggers_a_check_each_second() {
-    let mut table = checked(&[(1, true)]);
-    assert_eq!(table.due(), Some(T + MAX_INTERVAL));
-    table.update(vec![Candidate { is_in_doubt: true, ..candidate(1) }], |_| true, T);
-    assert_eq!((table.start_checks(T).len(), table.due()), (1, None));
+fn connected_hub_is_checked_only_after_a_change_of_an_address() {
+    let mut table = HubTable::new([hub(1)]);
+    table.update(vec![candidate(1)], |_| true, T);
+    table.on_logins(&[(hub(1), Login::Active)], T);
+    table.start_checks(T);
     table.on_checked(id(1), HubState::Up(hub(1).addr), T);
-    assert_eq!(table.due(), Some(T + MIN_INTERVAL));
+    table.update(vec![Candidate { is_in_doubt: true, ..candidate(1) }], |_| true, T);
+    assert_eq!(table.due(), None);
+    table.update(vec![Candidate { addrs: vec![hub(2).addr], ..candidate(1) }], |_| true, T);
+    assert_eq!(table.due(), Some(T));
+}
+
+#[test]
+fn new_address_of_a_name_triggers_one_check() {
+    let mut table = checked(&[(1, true)]);
+    for (addr, n_checks) in [(hub(1).addr, 0), (hub(2).addr, 1), (hub(2).addr, 0)] {
+        table.on_named(id(1), addr, T);
+        assert_eq!(table.start_checks(T).len(), n_checks);
+        table.on_checked(id(1), HubState::Up(hub(1).addr), T);
+    }
+}
+
+#[test]
+fn hub_relays_only_while_it_is_connected() {
+    let mut table = checked(&[(1, true)]);
+    for login in [Login::Pending, Login::Refused, Login::Active, Login::Failed] {
+        table.on_logins(&[(hub(1), login)], T);
+        assert_eq!(table.known()[0].relays(), login == Login::Active);
+    }
+    table.start_checks(T);
+    assert_eq!(table.on_checked(id(1), HubState::Up(hub(1).addr), T), Some(hub(1)));
 }
 
 #[test]
@@ -139,7 +83,7 @@ fn failed_checks_back_off_until_a_change() {
         table.start_checks(now);
         table.on_checked(id(1), HubState::Unreachable, now);
     }
-    assert_eq!(waits, [1, 2, 4, 8, 16, 32, 60, 60]);
+    assert_eq!(waits, [1, 2, 4, 8, 16, 16, 16, 16]);
     table.hurry(now);
     assert_eq!(table.due(), Some(now));
 }

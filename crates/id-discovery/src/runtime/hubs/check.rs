@@ -25,8 +25,6 @@ pub(super) const CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The head start of global addresses, which are valid in tickets everywhere. Origin: a proof and a
 /// request take four round trips.
 const HEAD_START: Duration = Duration::from_millis(400);
-/// Timeout of a check that confirms a failure. Origin: one retransmission, and two round trips.
-const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1300);
 /// The headers of an upgrade to iroh's relay protocol. The key has no function in a check.
 const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
                        Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
@@ -40,12 +38,7 @@ pub(super) async fn check(
 ) -> (PublicKey, HubState) {
     // Later checks need a new proof: it also tells a closed port from a machine that is gone.
     let is_first = hub.state == HubState::Unchecked && hub.proven.is_none();
-    let search = search(&endpoint, &hub, met_at.filter(|_| is_first));
-    let state = match hub.is_confirming() {
-        true => timeout(CONFIRM_TIMEOUT, search).await.unwrap_or(hub.state),
-        false => search.await,
-    };
-    (hub.candidate.id, state)
+    (hub.candidate.id, search(&endpoint, &hub, met_at.filter(|_| is_first)).await)
 }
 
 /// Tries the hub's addresses. An announcement can name any host, so the hub first proves its key there
@@ -57,6 +50,9 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
     let proven = if is_own { endpoint.bound_sockets().first().map(local) } else { hub.proven };
     let is_global = |addr: &SocketAddr| AddressPolicy::is_global(addr.ip());
     let has_preferred = proven.is_some() || hub.candidate.addrs.iter().any(is_global);
+    let is_vouched = |addr: &SocketAddr| {
+        hub.candidate.is_operator && is_global(addr) && hub.candidate.addrs.contains(addr)
+    };
     let attempt = async |addr: SocketAddr, is_proven: bool| {
         if !is_proven {
             let n_behind =
@@ -68,7 +64,7 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
                 let proof = timeout(CHECK_TIMEOUT, responds_at(endpoint, id, addr));
                 match proof.await {
                     Ok(true) => {}
-                    _ if hub.candidate.is_operator && is_global(&addr) && Some(addr) != proven => {
+                    _ if is_vouched(&addr) && Some(addr) != proven => {
                         return request(id, addr).await.ok().map(|()| HubState::Up(addr));
                     }
                     _ => return None,
@@ -85,7 +81,8 @@ async fn search(endpoint: &Endpoint, hub: &Known, met_at: Option<SocketAddr>) ->
             Err(fault) => Some(HubState::Faulty(addr, fault)),
         }
     };
-    let announced = hub.candidate.addrs.iter().filter(|_| !is_own).map(|addr| (*addr, false));
+    let announced =
+        hub.candidate.addrs.iter().chain(&hub.named).filter(|_| !is_own).map(|addr| (*addr, false));
     let all = proven.map(|addr| (addr, true)).into_iter().chain(announced);
     let mut attempts: FuturesUnordered<_> = all.map(|(addr, it)| attempt(addr, it)).collect();
     let mut state = HubState::Unreachable;

@@ -1,0 +1,159 @@
+//! Presents all hubs to iroh as one relay, which never fails.
+//!
+//! ```text
+//!                                      ┌─ uplink ─ TCP ─ hub
+//! iroh ─ loopback ─ proxy ─ routes ────┤
+//!                                      └─ uplink ─ TCP ─ hub
+//! ```
+//!
+//! iroh cannot be given the hubs' own URLs. It never forgets a peer's relay, and one relay that does
+//! not respond blocks the packets for all others (`dead_relay_blocks_the_others` shows this). It also
+//! stays connected to only one relay, and binds each path to a relay's address. Behind the multiplexer,
+//! a connection survives the loss of a hub, and a change of its address.
+//!
+//! iroh reaches the multiplexer as its HTTP proxy. The relay's URL is therefore the same on every
+//! machine, and stays valid if a program passes its endpoint's address to another member.
+
+mod frame;
+mod link;
+mod proxy;
+mod routes;
+#[cfg(test)]
+mod tests;
+mod uplink;
+
+use std::{
+    fmt, io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use id_proto::{
+    hub::Hub,
+    iroh_base::{PublicKey, SecretKey},
+};
+use n0_future::task::AbortOnDropHandle;
+use tokio::{
+    runtime::Handle,
+    sync::{mpsc, watch},
+    time::Instant,
+};
+
+pub(super) use self::proxy::Proxy;
+use self::{frame::Frame, uplink::Uplink};
+pub use self::{
+    link::{Effect, Link},
+    routes::{Packet, Routes},
+};
+use super::{Hubs, Login};
+
+/// The frames that wait for iroh, above which the hubs' connections are not read. Origin: iroh's
+/// queue for one relay.
+const MAX_INCOMING: usize = 64;
+
+/// The multiplexer of one endpoint. Its tasks end when it is dropped and iroh has disconnected.
+pub(super) struct Mux {
+    shared: Arc<Shared>,
+    uplinks: Mutex<Vec<Uplink>>,
+    incoming: tokio::sync::Mutex<mpsc::Receiver<Bytes>>,
+    runtime: Handle,
+    _proxy: AbortOnDropHandle<()>,
+}
+
+/// The state that the uplinks' tasks share with the multiplexer.
+struct Shared {
+    key: SecretKey,
+    hubs: Hubs,
+    epoch: Instant,
+    routes: Mutex<Routes>,
+    incoming: mpsc::Sender<Bytes>,
+    logins_changed: watch::Sender<()>,
+}
+
+impl Mux {
+    /// Starts to serve the endpoint with this `key`. No hub is contacted before [`Self::connect`].
+    pub(super) fn start(proxy: Proxy, key: SecretKey, hubs: Hubs) -> io::Result<Arc<Self>> {
+        let (runtime, proxy) = (Handle::try_current().map_err(io::Error::other)?, proxy.listen()?);
+        let (sender, incoming) = mpsc::channel(MAX_INCOMING);
+        let shared = Shared {
+            key,
+            hubs,
+            epoch: Instant::now(),
+            routes: Mutex::default(),
+            incoming: sender,
+            logins_changed: watch::Sender::default(),
+        };
+        Ok(Arc::new_cyclic(|mux| Self {
+            shared: Arc::new(shared),
+            uplinks: Mutex::default(),
+            incoming: incoming.into(),
+            _proxy: AbortOnDropHandle::new(runtime.spawn(proxy.serve(mux.clone()))),
+            runtime,
+        }))
+    }
+
+    /// Keeps a connection to each of `hubs`, and to no other.
+    pub(super) fn connect(&self, hubs: &[Hub]) {
+        let mut uplinks = lock(&self.uplinks);
+        uplinks.retain(|it| hubs.contains(&it.hub));
+        for hub in hubs {
+            if uplinks.iter().all(|it| it.hub != *hub) {
+                uplinks.push(Uplink::spawn(*hub, self.shared.clone(), &self.runtime));
+            }
+        }
+    }
+
+    /// Dials `hub` now, if its last attempt has failed.
+    pub(super) fn retry(&self, hub: &Hub) {
+        lock(&self.uplinks).iter().filter(|it| it.hub == *hub).for_each(Uplink::retry);
+    }
+
+    /// Returns the hubs that have recently carried packets from `peer`.
+    pub(super) fn carriers(&self, peer: &PublicKey) -> Vec<Hub> {
+        let ids: Vec<_> = lock(&self.shared.routes).heard_at(peer.as_bytes()).collect();
+        lock(&self.uplinks).iter().map(|it| it.hub).filter(|it| ids.contains(&it.id)).collect()
+    }
+
+    pub(super) fn logins(&self) -> Vec<(Hub, Login)> {
+        lock(&self.uplinks).iter().map(|it| (it.hub, it.link().login())).collect()
+    }
+
+    pub(super) fn login_changes(&self) -> watch::Receiver<()> {
+        self.shared.logins_changed.subscribe()
+    }
+
+    /// Passes a frame of iroh's to the hubs, or responds to it. Never waits.
+    fn on_frame(&self, bytes: Bytes) {
+        match Frame::parse(&bytes) {
+            Some(Frame::To { peer, packet }) => {
+                let uplinks = lock(&self.uplinks);
+                let responsive =
+                    uplinks.iter().filter_map(|it| Some((it.hub.id, it.link().rtt()?)));
+                let only =
+                    lock(&self.shared.routes).choose(peer, packet, responsive, self.shared.now());
+                let chosen = uplinks.iter().filter(|it| only.is_none_or(|id| id == it.hub.id));
+                chosen.for_each(|it| it.send(bytes.clone()));
+            }
+            // If the queue is full, iroh is hearing from its relay anyway.
+            Some(Frame::Ping(data)) => _ = self.shared.incoming.try_send(frame::pong(data)),
+            _ => {}
+        }
+    }
+}
+
+impl fmt::Debug for Mux {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Mux").finish_non_exhaustive()
+    }
+}
+
+impl Shared {
+    fn now(&self) -> Duration {
+        self.epoch.elapsed()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,218 @@
+//! The HTTP proxy on loopback, through which iroh reaches the multiplexer.
+//!
+//! Other local users can connect to the port, so it has a random password. A program may give its
+//! endpoint further relays or lookup services, whose `CONNECT` requests are passed on.
+
+use std::{
+    fmt, io,
+    net::Ipv4Addr,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use data_encoding::{BASE64, HEXLOWER};
+use futures::{SinkExt, StreamExt};
+use http::{HeaderValue, header::SEC_WEBSOCKET_PROTOCOL};
+use id_proto::hub::ALL_HUBS_HOST;
+use iroh::{Endpoint, endpoint::Builder};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use tokio_websockets::{Error, Message, ServerBuilder};
+
+use super::{
+    Mux, frame,
+    uplink::{MAX_BATCH, config, limits, next_frame, write_all},
+};
+
+const USER: &str = "id";
+/// Maximum number of connections. Origin: a guess; iroh keeps one, and opens a few for its probes.
+const MAX_CONNECTIONS: usize = 64;
+/// Origin: iroh's requests have under 300 bytes.
+const MAX_REQUEST_LEN: usize = 2048;
+/// Origin: iroh's timeout for a relay connection.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after an error, which usually is a lack of file descriptors. Origin: a guess.
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
+
+/// A proxy that has its port.
+pub(in crate::hubs) struct Proxy<L = std::net::TcpListener> {
+    listener: L,
+    port: u16,
+    password: String,
+}
+
+/// What an authorised request asks for.
+#[derive(Debug, PartialEq, Eq)]
+enum Request<'a> {
+    Relay,
+    /// iroh makes a relay its home only after it has measured the latency.
+    Probe,
+    Tunnel(&'a str),
+}
+
+impl Proxy {
+    pub(in crate::hubs) fn bind() -> io::Result<Self> {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        listener.set_nonblocking(true)?;
+        let (port, password) = (listener.local_addr()?.port(), rand::random::<[u8; 16]>());
+        Ok(Self { listener, port, password: HEXLOWER.encode(&password) })
+    }
+
+    pub(in crate::hubs) fn apply(&self, builder: Builder) -> Builder {
+        let url = format!("http://{USER}:{}@127.0.0.1:{}", self.password, self.port);
+        builder.proxy_url(url.parse().expect("a valid URL"))
+    }
+
+    /// Returns whether the program has given `endpoint` another proxy, or none. iroh reveals that only
+    /// in its debug output.
+    pub(in crate::hubs) fn is_replaced_in(&self, endpoint: &Endpoint) -> bool {
+        let text = format!("{endpoint:?}");
+        text.contains("proxy_url: ") && !text.contains(&format!("port: Some({})", self.port))
+    }
+
+    pub(super) fn listen(self) -> io::Result<Proxy<TcpListener>> {
+        let Self { listener, port, password } = self;
+        Ok(Proxy { listener: TcpListener::from_std(listener)?, port, password })
+    }
+}
+
+impl Proxy<TcpListener> {
+    /// Never returns.
+    pub(super) async fn serve(self, mux: Weak<Mux>) {
+        let credentials = BASE64.encode(format!("{USER}:{}", self.password).as_bytes());
+        let expected = blake3::hash(format!("Basic {credentials}").as_bytes());
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(_) = connections.join_next() => {}
+                accepted = self.listener.accept() => match accepted {
+                    Ok((stream, _)) if connections.len() < MAX_CONNECTIONS => {
+                        connections.spawn(respond(stream, expected, mux.clone()));
+                    }
+                    Ok(_) => {}
+                    Err(_) => sleep(ACCEPT_DELAY).await,
+                },
+            }
+        }
+    }
+}
+
+impl<L> fmt::Debug for Proxy<L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Proxy").field(&self.port).finish()
+    }
+}
+
+async fn respond(
+    mut stream: TcpStream,
+    expected: blake3::Hash,
+    mux: Weak<Mux>,
+) -> Result<(), Error> {
+    const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+    stream.set_nodelay(true)?;
+    let head =
+        timeout(REQUEST_TIMEOUT, read_head(&mut stream)).await.map_err(io::Error::from)??;
+    match parse(str::from_utf8(&head).unwrap_or_default(), expected) {
+        Some(Request::Relay) => {
+            stream.write_all(OK).await?;
+            if let Some(mux) = mux.upgrade() {
+                relay(stream, mux).await?;
+            }
+        }
+        Some(Request::Probe) => stream.write_all(OK).await?,
+        Some(Request::Tunnel(target)) => {
+            let mut other = timeout(REQUEST_TIMEOUT, TcpStream::connect(target))
+                .await
+                .map_err(io::Error::from)??;
+            other.set_nodelay(true)?;
+            stream.write_all(OK).await?;
+            copy_bidirectional(&mut stream, &mut other).await?;
+        }
+        None => stream.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").await?,
+    }
+    Ok(())
+}
+
+async fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut head = Vec::with_capacity(MAX_REQUEST_LEN);
+    while !head.ends_with(b"\r\n\r\n") {
+        let room = MAX_REQUEST_LEN - head.len();
+        if stream.take(room as u64).read_buf(&mut head).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(head)
+}
+
+/// `expected` is the hash of the credentials, which compares in constant time.
+fn parse(head: &str, expected: blake3::Hash) -> Option<Request<'_>> {
+    let mut headers = head.lines().skip(1).filter_map(|line| line.split_once(':'));
+    let (_, credentials) = headers.find(|it| it.0.eq_ignore_ascii_case("proxy-authorization"))?;
+    let mut words = head.split(' ');
+    match (words.next()?, words.next()?) {
+        _ if blake3::hash(credentials.trim().as_bytes()) != expected => None,
+        ("CONNECT", target) if target.strip_suffix(":80") == Some(ALL_HUBS_HOST) => {
+            Some(Request::Relay)
+        }
+        ("CONNECT", target) => Some(Request::Tunnel(target)),
+        ("GET", url) => {
+            let (host, _) = url.strip_prefix("http://")?.split_once('/')?;
+            (host == ALL_HUBS_HOST).then_some(Request::Probe)
+        }
+        _ => None,
+    }
+}
+
+/// Serves iroh as a relay would. The password has replaced the challenge.
+async fn relay(stream: TcpStream, mux: Arc<Mux>) -> Result<(), Error> {
+    let server = ServerBuilder::new().limits(limits()).config(config());
+    let server =
+        server.add_header(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(frame::PROTOCOL))?;
+    let (_, mut socket) = server.accept(stream).await?;
+    socket.send(Message::binary(frame::admitted())).await?;
+    let (mut sink, mut stream) = socket.split();
+    let read = async {
+        while let Some(bytes) = next_frame(&mut stream).await {
+            mux.on_frame(bytes);
+        }
+        Ok(())
+    };
+    let write = async {
+        let (mut incoming, mut batch) = (mux.incoming.lock().await, Vec::new());
+        while incoming.recv_many(&mut batch, MAX_BATCH).await > 0 {
+            write_all(&mut sink, &mut batch).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        result = read => result,
+        result = write => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_request_needs_the_password() {
+        for (line, expected) in [
+            ("CONNECT hubs.invalid:80", Some(Request::Relay)),
+            ("GET http://hubs.invalid/ping", Some(Request::Probe)),
+            ("CONNECT relay.example:443", Some(Request::Tunnel("relay.example:443"))),
+            ("GET http://hubs.invalid.example/ping", None),
+        ] {
+            let [right, wrong, absent] =
+                ["Proxy-Authorization: Basic a", "proxy-authorization: Basic b", "Host: a"]
+                    .map(|header| format!("{line} HTTP/1.1\r\n{header}\r\n\r\n"));
+            let hash = blake3::hash(b"Basic a");
+            assert_eq!(parse(&right, hash), expected);
+            assert_eq!((parse(&wrong, hash), parse(&absent, hash)), (None, None));
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! The task that keeps a connection to one hub, and carries its frames.
+
+use std::{
+    net::{SocketAddr, UdpSocket},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{Sink, SinkExt, Stream, StreamExt};
+use http::header::{AUTHORIZATION, HeaderName, SEC_WEBSOCKET_PROTOCOL};
+use id_proto::{
+    hub::{self, Hub},
+    iroh_base::PublicKey,
+};
+use tokio::{
+    net::TcpStream,
+    runtime::Handle,
+    sync::{Notify, mpsc},
+    task::coop::consume_budget,
+    time::{Instant, timeout_at},
+};
+use tokio_websockets::{ClientBuilder, Config, Error, Limits, Message, WebSocketStream};
+use tracing::debug;
+
+use super::{
+    Effect, Link, Shared,
+    frame::{self, Frame},
+    lock,
+};
+use crate::hubs::Login;
+
+/// The frames that wait for one hub, above which further ones are dropped. Origin: iroh's queue.
+const MAX_QUEUED: usize = 256;
+/// The frames that are written together. Origin: iroh's batch.
+pub(super) const MAX_BATCH: usize = 20;
+
+/// The handle of the task, which ends after it has sent its queue.
+pub(super) struct Uplink {
+    pub(super) hub: Hub,
+    queue: mpsc::Sender<Bytes>,
+    state: Arc<State>,
+}
+
+#[derive(Default)]
+struct State {
+    link: Mutex<Link>,
+    /// Wakes the task if an effect is due earlier than it has planned.
+    hurry: Notify,
+}
+
+struct Task {
+    hub: Hub,
+    state: Arc<State>,
+    shared: Arc<Shared>,
+    /// The time until which the task sleeps.
+    planned: Mutex<Duration>,
+    /// The last ping, and its time. A hub cannot guess it, and so cannot pretend to be nearer.
+    ping: Mutex<Option<([u8; 8], Duration)>>,
+}
+
+/// The reason why a dial or a connection has ended.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("the hub refuses this key")]
+    Refused,
+    #[error("the hub does not respond")]
+    Silent,
+    #[error("the hub has closed the connection, or sent an unexpected frame")]
+    Closed,
+    #[error("the local address is gone")]
+    Moved,
+    #[error(transparent)]
+    Socket(#[from] Error),
+}
+
+impl Uplink {
+    pub(super) fn spawn(hub: Hub, shared: Arc<Shared>, runtime: &Handle) -> Self {
+        let ((queue, frames), state) = (mpsc::channel(MAX_QUEUED), Arc::<State>::default());
+        let (planned, ping) = Default::default();
+        runtime.spawn(Task { hub, state: state.clone(), shared, planned, ping }.run(frames));
+        Self { hub, queue, state }
+    }
+
+    pub(super) fn link(&self) -> MutexGuard<'_, Link> {
+        lock(&self.state.link)
+    }
+
+    /// Queues a frame, or drops it if the hub has failed or is too slow.
+    pub(super) fn send(&self, frame: Bytes) {
+        if matches!(self.link().login(), Login::Pending | Login::Active) {
+            _ = self.queue.try_send(frame);
+        }
+    }
+
+    pub(super) fn retry(&self) {
+        self.link().retry();
+        self.state.hurry.notify_one();
+    }
+}
+
+impl Task {
+    async fn run(self, mut frames: mpsc::Receiver<Bytes>) {
+        loop {
+            tokio::select! {
+                biased;
+                _dial = self.next_effect() => {}
+                () = async { while frames.recv().await.is_some() {} } => return,
+            }
+            let Err(failure) = self.connect(&mut frames).await else { return };
+            debug!(hub = %self.hub.addr, %failure, "no connection to the hub");
+            if frames.is_closed() {
+                return;
+            }
+            let login =
+                if matches!(failure, Failure::Refused) { Login::Refused } else { Login::Failed };
+            self.change(|link, now| link.on_failed(login, now, rand::random()));
+        }
+    }
+
+    /// Logs in, and carries frames until the queue is closed.
+    async fn connect(&self, frames: &mut mpsc::Receiver<Bytes>) -> Result<(), Failure> {
+        let (socket, rtt) = tokio::select! {
+            biased;
+            result = self.log_in() => result?,
+            _close = self.next_effect() => return Err(Failure::Silent),
+        };
+        self.change(|link, now| link.on_opened(rtt, now));
+        let local = socket.get_ref().local_addr().map_err(Error::Io)?;
+        let ((sink, stream), (control, controls)) = (socket.split(), mpsc::channel(2));
+        tokio::select! {
+            // After a pause of this process, frames that have arrived count before the timeouts.
+            biased;
+            result = self.write(sink, frames, controls) => result,
+            failure = self.read(stream, &control) => Err(failure),
+            failure = self.watch(local, &control) => Err(failure),
+        }
+    }
+
+    /// Also returns the duration of TCP's handshake.
+    async fn log_in(&self) -> Result<(WebSocketStream<TcpStream>, Duration), Failure> {
+        let (Hub { id, addr }, key, start) = (self.hub, &self.shared.key, Instant::now());
+        let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
+        let stream = TcpStream::connect(addr).await.map_err(Error::Io)?;
+        let rtt = start.elapsed();
+        stream.set_nodelay(true).map_err(Error::Io)?;
+        // Hubs of 0.1.3 upgrade only at the root. A URL cannot hold the scope of an address.
+        let uri = format!("ws://{}/relay", SocketAddr::new(addr.ip(), addr.port()));
+        let mut request = ClientBuilder::new().uri(&uri).expect("a valid URI");
+        let token = self.shared.hubs.token(&key.public()).unwrap_or_default();
+        for (name, value) in [
+            (SEC_WEBSOCKET_PROTOCOL, frame::PROTOCOL.to_owned()),
+            (AUTHORIZATION, format!("Bearer {token}")),
+            (HeaderName::from_static(hub::BINDING_HEADER), hub::binding(key, &id)),
+        ] {
+            request = request.add_header(name, value.parse().expect("visible ASCII"))?;
+        }
+        let (mut socket, _) = request.limits(limits()).config(config()).connect_on(stream).await?;
+        let challenge = next_frame(&mut socket).await.ok_or(Failure::Closed)?;
+        let Some(Frame::Challenge(challenge)) = Frame::parse(&challenge) else {
+            return Err(Failure::Closed);
+        };
+        socket.send(Message::binary(frame::auth(key, challenge))).await?;
+        match Frame::parse(&next_frame(&mut socket).await.unwrap_or_default()) {
+            Some(Frame::Admitted) => Ok((socket, rtt)),
+            Some(Frame::Refused) => Err(Failure::Refused),
+            _ => Err(Failure::Closed),
+        }
+    }
+
+    async fn write(
+        &self,
+        mut sink: impl Sink<Message, Error = Error> + Unpin,
+        frames: &mut mpsc::Receiver<Bytes>,
+        mut controls: mpsc::Receiver<Bytes>,
+    ) -> Result<(), Failure> {
+        let mut batch = Vec::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(control) = controls.recv() => batch.push(control),
+                n = frames.recv_many(&mut batch, MAX_BATCH) => match n {
+                    0 => return Ok(sink.close().await?),
+                    _ => self.change(Link::on_sent),
+                },
+            }
+            write_all(&mut sink, &mut batch).await?;
+        }
+    }
+
+    async fn read(
+        &self,
+        mut stream: impl Stream<Item = Result<Message, Error>> + Unpin,
+        control: &mpsc::Sender<Bytes>,
+    ) -> Failure {
+        let (routes, hub) = (&self.shared.routes, self.hub.id);
+        while let Some(bytes) = next_frame(&mut stream).await {
+            self.change(Link::on_heard);
+            match Frame::parse(&bytes) {
+                Some(Frame::From { peer, packet }) => {
+                    // An invalid key would make iroh close the connection that all hubs share.
+                    let is_known = lock(routes).on_received(peer, packet, hub, self.shared.now());
+                    if is_known || PublicKey::from_bytes(peer).is_ok() {
+                        _ = self.shared.incoming.send(bytes).await;
+                    }
+                }
+                Some(Frame::Absent { peer }) => lock(routes).on_absent(peer, hub),
+                Some(Frame::Ping(data)) => _ = control.try_send(frame::pong(data)),
+                Some(Frame::Pong(data)) => {
+                    let ping = lock(&self.ping).take_if(|it| it.0 == data);
+                    ping.inspect(|(_, at)| self.change(|link, now| link.on_pong(now - *at)));
+                }
+                _ => {}
+            }
+        }
+        Failure::Closed
+    }
+
+    async fn watch(&self, local: SocketAddr, control: &mpsc::Sender<Bytes>) -> Failure {
+        let is_gone = |mut addr: SocketAddr| {
+            addr.set_port(0);
+            UdpSocket::bind(addr).is_err_and(|it| it.kind() == std::io::ErrorKind::AddrNotAvailable)
+        };
+        loop {
+            match self.next_effect().await {
+                Effect::Ping => {
+                    let data = rand::random();
+                    *lock(&self.ping) = Some((data, self.shared.now()));
+                    _ = control.try_send(frame::ping(data));
+                }
+                Effect::Stalled if is_gone(local) => return Failure::Moved,
+                Effect::Stalled | Effect::Dial => {}
+                Effect::Close => return Failure::Silent,
+            }
+        }
+    }
+
+    async fn next_effect(&self) -> Effect {
+        loop {
+            let due = {
+                let mut link = lock(&self.state.link);
+                if let Some(effect) = link.poll(self.shared.now()) {
+                    return effect;
+                }
+                link.due()
+            };
+            *lock(&self.planned) = due;
+            _ = timeout_at(self.shared.epoch + due, self.state.hurry.notified()).await;
+        }
+    }
+
+    /// Applies an event to the link, and wakes the tasks that it concerns.
+    fn change(&self, event: impl FnOnce(&mut Link, Duration)) {
+        let mut link = lock(&self.state.link);
+        let before = link.login();
+        event(&mut link, self.shared.now());
+        if link.due() < *lock(&self.planned) {
+            self.state.hurry.notify_one();
+        }
+        if link.login() != before {
+            self.shared.logins_changed.send_replace(());
+        }
+    }
+}
+
+pub(super) fn limits() -> Limits {
+    Limits::default().max_payload_len(Some(frame::MAX_LEN))
+}
+
+/// Leaves flushing to [`write_all`].
+pub(super) fn config() -> Config {
+    Config::default().flush_threshold(MAX_BATCH * frame::MAX_LEN)
+}
+
+pub(super) async fn write_all(
+    sink: &mut (impl Sink<Message, Error = Error> + Unpin),
+    batch: &mut Vec<Bytes>,
+) -> Result<(), Error> {
+    for frame in batch.drain(..) {
+        sink.feed(Message::binary(frame)).await?;
+    }
+    sink.flush().await
+}
+
+/// Returns the next binary message, or `None` at any other and at an error. A WebSocket queues a pong
+/// for each ping without a bound, and no hub sends these.
+pub(super) async fn next_frame(
+    stream: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
+) -> Option<Bytes> {
+    consume_budget().await;
+    let message = stream.next().await?.ok().filter(Message::is_binary)?;
+    Some(message.into_payload().into())
+}

@@ -1,0 +1,54 @@
+//! The multiplexer's stand-in for browsers, which cannot listen. iroh gets the hubs' own URLs there.
+
+use std::{io, sync::Arc};
+
+use id_proto::{
+    hub::Hub,
+    iroh_base::{PublicKey, SecretKey},
+};
+use iroh::{Endpoint, endpoint::Builder};
+use tokio::sync::watch;
+
+use super::{Hubs, Login};
+
+#[derive(Debug)]
+pub(super) enum Proxy {}
+
+#[derive(Debug)]
+pub(super) enum Mux {}
+
+impl Proxy {
+    pub(super) fn bind() -> io::Result<Self> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(super) fn apply(&self, _: Builder) -> Builder {
+        match *self {}
+    }
+
+    pub(super) fn is_replaced_in(&self, _: &Endpoint) -> bool {
+        match *self {}
+    }
+}
+
+impl Mux {
+    pub(super) fn start(proxy: Proxy, _: SecretKey, _: Hubs) -> io::Result<Arc<Self>> {
+        match proxy {}
+    }
+
+    pub(super) fn connect(&self, _: &[Hub]) {}
+
+    pub(super) fn retry(&self, _: &Hub) {}
+
+    pub(super) fn carriers(&self, _: &PublicKey) -> Vec<Hub> {
+        match *self {}
+    }
+
+    pub(super) fn logins(&self) -> Vec<(Hub, Login)> {
+        match *self {}
+    }
+
+    pub(super) fn login_changes(&self) -> watch::Receiver<()> {
+        match *self {}
+    }
+}
