@@ -95,6 +95,13 @@ fn measure(
             times("relayed-pairs", "first byte of a new pair, the slowest of six, s", 1)?,
             times("relayed-direct", "two ordinary NATs have a direct path after, s", 3)?,
             times("relayed-hub-lost", "one of two hubs dies: connections work after, s", 3)?,
+            times(
+                "relayed-renumbered",
+                "the only hub's name has a new address: connections work after, s",
+                3,
+            )?,
+            rows_of("relayed-idle")?,
+            rows_of("relayed-idle-patient")?,
             rows_of("relayed-rest")?,
             rows_of("relayed-rest-strict")?,
         ],

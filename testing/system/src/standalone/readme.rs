@@ -42,7 +42,7 @@ pub(super) fn check(project: &Project, dir: &Path) -> Result<()> {
 }
 
 /// Builds the program of id-client's README from its package, with the newest dependencies as
-/// `cargo add` resolves them. It must list a node's peer.
+/// `cargo add` resolves them. It must list a node's peer, and reach a node through a hub.
 pub(super) fn check_client(project: &Project, dir: &Path, packages: &Path) -> Result<()> {
     let readme = fs::read_to_string(packages.join("id-client/README.md"))?;
     let (program, packages) = (dir.join("client"), packages.display());
@@ -64,7 +64,37 @@ pub(super) fn check_client(project: &Project, dir: &Path, packages: &Path) -> Re
     let lists = || Ok(capture(&mut client)?.contains("attic").then_some(()));
     poll(Instant::now() + Duration::from_secs(30), REST, lists)?.context("attic is not listed")?;
     println!("id-client's program lists a peer");
-    swarm.stop()
+    swarm.stop()?;
+    check_hub(project, &dir.join("target/debug/client"))
+}
+
+/// Runs the `client` against a hub in a namespace without UDP, where only the relay can carry it.
+fn check_hub(project: &Project, client: &Path) -> Result<()> {
+    const NO_UDP: &str = "add table inet f; add chain inet f i { type filter hook input priority 0; }; \
+                          add rule inet f i meta l4proto udp drop";
+    let (binaries, scratch) = (project.build_binaries()?, tempfile::tempdir()?);
+    let watchdog = Watchdog::start(scratch.path())?;
+    let (loopback, data_dir) = (Loopback::new(&watchdog)?, scratch.path().join("hub"));
+    let [mut node, mut cli] = [&binaries.node, &binaries.cli].map(|it| loopback.command(it));
+    node.env("ID_DATA_DIR", &data_dir).args([
+        "init",
+        "office",
+        "--name",
+        "cellar",
+        "--bind",
+        "127.0.0.1:4433",
+    ]);
+    let hub = Program::start(&watchdog, &mut node)?;
+    hub.value("ticket")?;
+    cli.env("ID_DATA_DIR", &data_dir);
+    let has_hub = || Ok(data_dir.join("hubs").exists().then_some(()));
+    poll(Instant::now() + Duration::from_secs(30), REST, has_hub)?.context("the hub is not up")?;
+    let ticket = capture(cli.args(["ticket", "--with-secret"]))?;
+    capture(loopback.command(Path::new("nft")).arg(NO_UDP))?;
+    let listed = capture(loopback.command(client).arg(ticket.trim()))?;
+    ensure!(listed.contains("cellar"), "through a hub, the program lists {listed:?}");
+    println!("id-client's program reaches a node through a hub");
+    Ok(())
 }
 
 /// Runs both ends of the `pipe` example in a network namespace, and sends a line each way.

@@ -1,6 +1,7 @@
 //! Members behind NAT reach each other through hubs, with the README's commands.
 
 pub(crate) mod costs;
+pub(crate) mod histories;
 
 use std::{
     io::{Read, Write},
@@ -18,7 +19,10 @@ use super::{
     until, write_recipe,
 };
 use crate::{
-    network::Nat::{self, Strict, Usual},
+    network::{
+        Nat::{self, Strict, Usual},
+        Router, Site,
+    },
     report::Finding,
     world::World,
 };
@@ -94,8 +98,12 @@ fn first_byte(world: &World, from: usize, to: usize) -> Result<Duration> {
 }
 
 /// Returns the time until a new connection works. Attempts overlap, as those of several users would.
+/// One that fails at once is followed by a pause, so that they do not starve the nodes.
 fn reached_after(world: &World, start: Instant, from: usize, to: usize) -> Result<Duration> {
-    let script = format!("printf x | timeout 2 id-cli connect {} echo", name(to));
+    let script = format!(
+        "printf x | timeout 2 id-cli connect {} echo || {{ [ $? = 124 ] || sleep 0.5; false; }}",
+        name(to)
+    );
     until(&format!("host {from} reaches {to}"), || {
         Ok(capture(&mut world.shell(from, &script)).is_ok())
     })?;
@@ -266,6 +274,23 @@ pub(crate) fn outage_with_two_hubs(world: &mut World) -> Result<Finding> {
     Ok(Finding::took(start.elapsed()))
 }
 
+/// The founder's office forwards only UDP, and host 3 is a public hub. A laptop on host 4 needs host 2,
+/// for which the office's hub is the nearer one.
+pub(crate) fn office_hub(world: &mut World) -> Result<Finding> {
+    world.impair(0, DELAY)?;
+    let router = Router::Nat(Nat::Forwarding(4433));
+    world.add_site(Site { router, subnet: "192.168.1".to_owned(), hosts: vec![1, 2] })?;
+    homes(world, &[Strict])?;
+    found(world, &["--advertise", &world.network().outer_addr(1)])?;
+    join(world, 2, &[])?;
+    join(world, 3, &["--serve-relay", "--listen-port", "4433"])?;
+    await_count(world, 2, "hubs_up", 2)?;
+    join(world, 4, &[])?;
+    let start = Instant::now();
+    reached_after(world, start, 4, 2)?;
+    Ok(Finding::took(reached_after(world, start, 2, 4)?))
+}
+
 /// Host 2 has only IPv6, and host 3 only IPv4.
 pub(crate) fn both_ip_versions(world: &mut World) -> Result<Finding> {
     ensure!(crate::network::has_ipv6(), "the kernel has no IPv6");
@@ -381,14 +406,19 @@ pub(crate) fn revoked(world: &mut World) -> Result<Finding> {
     await_up(world, 3, 6)?;
     let _forwarder = forward(world, 3, "9000 raw --on n02")?;
     let (_client, server) = (connect(world, 3, 9000)?, accept(&backend)?);
+    let [ticket, _] = world.expect(3, &["ticket", "--with-secret"], 0)?;
     let (n_clients, start) = (counter(world, 1, "relay_clients")?, Instant::now());
     let mut revoke = world.start_cli(1, &["revoke", "n03"])?;
     expect_reset(&server)?;
     until("the relay drops it", || Ok(counter(world, 1, "relay_clients")? < n_clients))?;
     let took = start.elapsed();
     ensure!(revoke.ended()?.success());
-    await_count(world, 1, "relay_refused", 1)?;
     super::super::roster::await_one_network(world, &[1, 2, 4], &[3])?;
+    // The revoked node has stopped dialling its hubs, but a command can still try the old secret.
+    until("the relay refuses the old secret", || {
+        world.cli(3, &["peers", ticket.trim(), "--timeout", "2"])?;
+        Ok(counter(world, 1, "relay_refused")? > 0)
+    })?;
     ensure!(!echoes(world, 3, 2) && echoes(world, 4, 2));
     world.expect(4, &["ping", "n02"], 0)?;
     Ok(Finding::took(took))

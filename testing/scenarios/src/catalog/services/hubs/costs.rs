@@ -148,3 +148,37 @@ pub(crate) fn rest(world: &mut World, nats: [Nat; 2]) -> Result<Finding> {
     let n_missed = usize::from(rate > 1000) + usize::from(added > 15.0) + n_removed(world)?;
     Ok(Finding::count(n_missed).with_rows([row]))
 }
+
+/// The traffic of an idle member behind strict NAT, among five, and the time until its crash is known.
+pub(crate) fn idle_member(world: &mut World, flags: &[&str]) -> Result<Finding> {
+    /// Origin: the longest interval of a sync.
+    const WINDOW: Duration = Duration::from_secs(300);
+    world.impair(0, DELAY)?;
+    homes(world, &[Strict, Strict, Nat::Usual, Nat::Usual])?;
+    found(world, &[])?;
+    join(world, 2, flags)?;
+    (3..=5).try_for_each(|host| join(world, host, &[]))?;
+    await_agreement(world, &world.running())?;
+    sleep(REST_WINDOW);
+    let before = world.network().bytes_carried(2)?;
+    sleep(WINDOW);
+    let rate = (world.network().bytes_carried(2)? - before) / WINDOW.as_secs();
+    let (n_lost, start) = (n_removed(world)?, Instant::now());
+    world.kill(&[2]);
+    until("all report the crash", || Ok(n_removed(world)? >= n_lost + 4))?;
+    let name = format!(
+        "an idle member behind strict NAT, among five: {}",
+        if flags.is_empty() { "defaults".to_owned() } else { format!("`{}`", flags.join(" ")) }
+    );
+    let figures = format!(
+        "{:.2} kB/s, or {} MB a day; its crash is known after {:.1} s",
+        rate as f64 / 1e3,
+        rate * 86_400 / 1_000_000,
+        start.elapsed().as_secs_f64()
+    );
+    Ok(Finding::count(usize::from(rate > 1200) + n_lost).with_rows([[
+        name,
+        figures,
+        String::new(),
+    ]]))
+}
