@@ -406,7 +406,7 @@ pub(crate) fn revoked(world: &mut World) -> Result<Finding> {
     await_up(world, 3, 6)?;
     let _forwarder = forward(world, 3, "9000 raw --on n02")?;
     let (_client, server) = (connect(world, 3, 9000)?, accept(&backend)?);
-    let [ticket, _] = world.expect(3, &["ticket", "--with-secret"], 0)?;
+    let [ticket, _] = world.expect(2, &["ticket", "--with-secret"], 0)?;
     let (n_clients, start) = (counter(world, 1, "relay_clients")?, Instant::now());
     let mut revoke = world.start_cli(1, &["revoke", "n03"])?;
     expect_reset(&server)?;
