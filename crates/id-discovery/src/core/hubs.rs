@@ -337,6 +337,4 @@ pub(crate) fn listed(
 }
 
 #[cfg(test)]
-mod histories;
-#[cfg(test)]
 mod tests;

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, ops::Range};
 use id_client::hub_internals::{Effect, Link, Packet, Routes};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::*;
+use super::super::*;
 use crate::testing::id;
 
 const STEP: Duration = Duration::from_millis(250);
