@@ -76,7 +76,7 @@ fn check_hub(project: &Project, client: &Path) -> Result<()> {
     let watchdog = Watchdog::start(scratch.path())?;
     let (loopback, data_dir) = (Loopback::new(&watchdog)?, scratch.path().join("hub"));
     let [mut node, mut cli] = [&binaries.node, &binaries.cli].map(|it| loopback.command(it));
-    node.env("ID_DATA_DIR", &data_dir).args([
+    node.env("ID_NODE_DATA_DIR", &data_dir).args([
         "init",
         "office",
         "--name",
@@ -86,7 +86,7 @@ fn check_hub(project: &Project, client: &Path) -> Result<()> {
     ]);
     let hub = Program::start(&watchdog, &mut node)?;
     hub.value("ticket")?;
-    cli.env("ID_DATA_DIR", &data_dir);
+    cli.env("ID_CLI_DATA_DIR", &data_dir);
     let has_hub = || Ok(data_dir.join("hubs").exists().then_some(()));
     poll(Instant::now() + Duration::from_secs(30), REST, has_hub)?.context("the hub is not up")?;
     let ticket = capture(cli.args(["ticket", "--with-secret"]))?;
