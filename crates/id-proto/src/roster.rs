@@ -11,6 +11,6 @@ mod sync;
 pub use self::{
     change::{Admission, RosterChange},
     invitation::RosterInvitation,
-    record::{Record, RecordAction, RecordHash, RosterId, SignedRecord, Voucher},
+    record::{JOIN_ALPN_PREFIX, Record, RecordAction, RecordHash, RosterId, SignedRecord, Voucher},
     sync::{BucketDigests, Digest, Summary, SyncReader, SyncResponse, Unfinished},
 };

@@ -1,13 +1,14 @@
 //! Roster records and their signatures.
 
-use std::{fmt, sync::Arc};
+use std::{cell::Cell, fmt, sync::Arc};
 
-use iroh_base::{PublicKey, SecretKey, Signature};
+use ed25519_dalek::VerifyingKey;
+use iroh_base::{PublicKey, SecretKey};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
 use crate::{
-    announcement::decode_key,
+    announcement::{decode_author, decode_key},
     error::{DecodeError, SignError},
     limits::{MAX_KEPT, MAX_NAME_LEN, MAX_RECORD_LEN, MAX_TOPIC_LEN},
     network::NetworkTag,
@@ -17,6 +18,12 @@ use crate::{
 
 const DOMAIN: &[u8] = b"id-roster-v1:";
 const VOUCHER_DOMAIN: &[u8] = b"id-voucher-v1:";
+
+/// The start of each [`RosterId::join_alpn`].
+pub const JOIN_ALPN_PREFIX: &[u8] = b"id/join/";
+const JOIN_CONTEXT: &str = "id 2027-01-01 join hint";
+/// Origin: too many bytes to guess by handshakes.
+const JOIN_HASH_LEN: usize = 8;
 
 /// The BLAKE3 hash of a signed record.
 pub type RecordHash = [u8; 32];
@@ -28,6 +35,13 @@ pub struct RosterId(pub RecordHash);
 impl RosterId {
     /// The id that a founding record is signed for, since it cannot contain its own hash.
     pub const UNFOUNDED: Self = Self([0; 32]);
+
+    /// Returns the additional ALPN by which a caller tells `sponsor` that it wants to join. Only a
+    /// member or the holder of an invitation can compute it.
+    pub fn join_alpn(&self, sponsor: &PublicKey) -> Vec<u8> {
+        let hash = blake3::derive_key(JOIN_CONTEXT, &[self.0, *sponsor.as_bytes()].concat());
+        [JOIN_ALPN_PREFIX, &hash[..JOIN_HASH_LEN]].concat()
+    }
 }
 
 impl fmt::Display for RosterId {
@@ -134,13 +148,23 @@ impl Voucher {
     }
 
     fn is_valid(&self, roster: RosterId, node: &PublicKey) -> bool {
-        let signature = Signature::from_bytes(&self.signature);
-        self.invitation.verify(&Self::message(roster, node), &signature).is_ok()
+        let (message, signature) = (Self::message(roster, node), (&self.signature).into());
+        decode_invitation(self.invitation.as_bytes())
+            .is_ok_and(|(_, key)| key.verify_strict(&message, &signature).is_ok())
     }
 
     fn message(roster: RosterId, node: &PublicKey) -> Vec<u8> {
         [VOUCHER_DOMAIN, &roster.0, node.as_bytes()].concat()
     }
+}
+
+/// Decompresses an invitation's key. That is half the cost of reading a stored join, and all members
+/// of a reusable invitation name the same key, so the last one is cached.
+fn decode_invitation(bytes: &[u8; 32]) -> Result<(PublicKey, VerifyingKey), DecodeError> {
+    thread_local!(static LAST: Cell<Option<(PublicKey, VerifyingKey)>> = const { Cell::new(None) });
+    let cached = LAST.get().filter(|(key, _)| key.as_bytes() == bytes);
+    LAST.set(cached.or_else(|| decode_author(bytes).ok()));
+    LAST.get().ok_or(DecodeError::OutOfBounds { field: "key" })
 }
 
 #[derive(Serialize, Deserialize)]
@@ -191,7 +215,8 @@ impl Record {
         wire::encode(&RecordBody::V1 { author: *self.author.as_bytes(), time: self.time, action })
     }
 
-    fn decode(body: &[u8]) -> Result<Self, DecodeError> {
+    /// Also returns the author's decompressed key.
+    fn decode(body: &[u8]) -> Result<(Self, VerifyingKey), DecodeError> {
         let RecordBody::V1 { author, time, action } = wire::decode(body, MAX_RECORD_LEN, 1)?;
         let key = |bytes| decode_key(&bytes, "key");
         let owned = |name: Option<&str>| name.map(str::to_owned);
@@ -222,14 +247,16 @@ impl Record {
                 let signature = signature[..].try_into();
                 let signature =
                     signature.map_err(|_| DecodeError::OutOfBounds { field: "voucher" })?;
-                let voucher = Voucher { invitation: key(invitation)?, signature };
+                let voucher = Voucher { invitation: decode_invitation(&invitation)?.0, signature };
                 RecordAction::Join { voucher, name: owned(name) }
             }
         };
-        let record = Self { author: decode_key(&author, "author")?, time, action };
+        let (author, author_key) =
+            decode_author(&author).map_err(|_| DecodeError::OutOfBounds { field: "author" })?;
+        let record = Self { author, time, action };
         match record.invalid_field() {
             Some(field) => Err(DecodeError::OutOfBounds { field }),
-            None => Ok(record),
+            None => Ok((record, author_key)),
         }
     }
 
@@ -294,10 +321,10 @@ impl SignedRecord {
 
     /// Decodes at most [`MAX_RECORD_LEN`] bytes, and checks that they are signed for `roster`.
     pub fn decode(roster: RosterId, bytes: &[u8]) -> Result<Self, DecodeError> {
-        let signed = Self::decode_stored(bytes)?;
+        let (signed, key) = Self::decode_with_key(bytes)?;
         let (signature, body) = bytes.split_first_chunk().expect("the length was checked");
         let message = signed.message(roster, body);
-        let is_valid = signed.author.verify(&message, &Signature::from_bytes(signature)).is_ok()
+        let is_valid = key.verify_strict(&message, &signature.into()).is_ok()
             && match &signed.action {
                 RecordAction::Found { .. } => signed.hash() == roster.0,
                 RecordAction::Join { voucher, .. } => voucher.is_valid(roster, &signed.author),
@@ -309,11 +336,16 @@ impl SignedRecord {
     /// Decodes a record without checking its signatures. Use it only for records that were checked
     /// before they were stored.
     pub fn decode_stored(bytes: &[u8]) -> Result<Self, DecodeError> {
+        Self::decode_with_key(bytes).map(|(record, _)| record)
+    }
+
+    fn decode_with_key(bytes: &[u8]) -> Result<(Self, VerifyingKey), DecodeError> {
         if bytes.len() > MAX_RECORD_LEN {
             return Err(DecodeError::TooLong { len: bytes.len(), max: MAX_RECORD_LEN });
         }
         let too_short = DecodeError::Malformed(postcard::Error::DeserializeUnexpectedEnd);
-        Ok(Self::new(bytes, Record::decode(bytes.get(SIGNATURE_LEN..).ok_or(too_short)?)?))
+        let (record, key) = Record::decode(bytes.get(SIGNATURE_LEN..).ok_or(too_short)?)?;
+        Ok((Self::new(bytes, record), key))
     }
 
     fn new(bytes: &[u8], record: Record) -> Self {
@@ -400,6 +432,23 @@ mod tests {
         assert!(decode(Voucher::sign(&key(9), ROSTER, &key(2).public())).is_ok());
         assert!(decode(Voucher::sign(&key(9), ROSTER, &key(3).public())).is_err());
         assert!(decode(Voucher::sign(&key(9), RosterId([8; 32]), &key(2).public())).is_err());
+    }
+
+    #[test]
+    fn voucher_is_checked_against_its_own_key_after_any_other() {
+        let valid = Voucher::sign(&key(9), ROSTER, &key(2).public());
+        let forged = Voucher { invitation: key(8).public(), ..valid.clone() };
+        let is_valid =
+            |it: &Voucher| SignedRecord::decode(ROSTER, join(it.clone()).bytes()).is_ok();
+        assert_eq!([&valid, &forged, &valid].map(is_valid), [true, false, true]);
+    }
+
+    #[test]
+    fn join_alpn_follows_the_specification() {
+        let sponsor = key(1).public();
+        let input = [&[7; 32][..], sponsor.as_bytes()].concat();
+        let hash = blake3::derive_key("id 2027-01-01 join hint", &input);
+        assert_eq!(ROSTER.join_alpn(&sponsor), [b"id/join/", &hash[..8]].concat());
     }
 
     #[test]
