@@ -17,6 +17,7 @@ use id_testbed::{project::capture, usage::Usage};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::trial::LIMIT;
 use crate::faults::{count::Change, journal::Journal, observer};
 
 /// Only one member in this many is observed, since that costs processor time too.
@@ -129,7 +130,8 @@ impl<'a> Fleet<'a> {
         let file = fs::read(self.scratch.join(format!("n{victim}/node.json")))?;
         let node: Value = serde_json::from_slice(&file)?;
         let id = node["node_id"].as_str().context("node.json has no id")?;
-        capture(&mut self.cli(0, &format!("revoke {id} --yes"))).map(drop)
+        capture(&mut self.cli(0, &format!("revoke {id} --yes --timeout {}", LIMIT.as_secs())))
+            .map(drop)
     }
 
     fn victims(&self, n: usize) -> Vec<usize> {

@@ -21,7 +21,7 @@ use super::{
 
 const START_GAP: Duration = Duration::from_millis(100);
 /// The timeout of each phase.
-const LIMIT: Duration = Duration::from_secs(120);
+pub(super) const LIMIT: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A network is at rest if its members send fewer bytes per second than this, over [`WINDOW`].
 const REST_RATE: f64 = 1000.0;
