@@ -166,10 +166,16 @@ impl Client {
         max_entries: u32,
     ) -> impl Stream<Item = Result<PeerEntry<SignedAnnouncement>, AskError>> + Send + 'static + use<>
     {
+        self.list_peers_of(std::future::ready(Ok(self.over(session))), max_entries)
+    }
+
+    /// Returns a session in this client's network, on the connection of another.
+    #[doc(hidden)]
+    pub fn over(&self, session: &Session) -> Session {
         let mut session = session.clone();
         session.proof = self.network.prove(&self.endpoint.id(), &session.remote_id());
         session.network_tags = self.network.tags().into();
-        self.list_peers_of(std::future::ready(Ok(session)), max_entries)
+        session
     }
 
     fn list_peers_of<F: Future<Output = Result<Session, AskError>> + Send + 'static>(

@@ -38,7 +38,10 @@ use tracing::debug;
 
 pub(crate) use self::lookup::{name_hubs, with_hubs};
 use self::{head_start::HeadStarts, lookup::LookupBuilder, mux::Proxy};
-pub use self::{head_start::connect_direct_first, lookup::Uplinks};
+pub use self::{
+    head_start::{connect_direct_first, subnet, with_head_start},
+    lookup::Uplinks,
+};
 use crate::{AddressPolicy, Client, Depth, Limits, quic::crypto_provider};
 
 /// Timeout for finding the hubs before a crawl. Origin: two requests, each with a retransmission.

@@ -98,7 +98,7 @@ pub mod advanced {
 pub mod hub_internals {
     #[cfg(not(all(target_family = "wasm", target_os = "unknown")))]
     pub use crate::hubs::mux::{Effect, Link, Packet, Routes};
-    pub use crate::hubs::{Login, Uplinks};
+    pub use crate::hubs::{Login, Uplinks, subnet, with_head_start};
 }
 
 /// Compiles the README's example as a doctest.

@@ -4,7 +4,7 @@
 //! travels in the first packet, and the response arrives after one round trip instead of two. 0-RTT
 //! data can be replayed, so only read-only requests are sent this way.
 
-use id_proto::{MembershipProof, RpcRequest, version::META_ALPN};
+use id_proto::{MembershipProof, RpcRequest, roster::RosterId, version::META_ALPN};
 use iroh::{
     EndpointAddr,
     endpoint::{ConnectError, ConnectOptions, Connection, RecvStream, ZeroRttStatus},
@@ -12,7 +12,7 @@ use iroh::{
 
 use super::{
     Client, Session, failure, irpc_connection::IrpcConnection, response::ResponseReader,
-    session::send_over,
+    session::send_over, with_deadline,
 };
 use crate::{error::AskError, misdial};
 
@@ -27,6 +27,23 @@ impl Client {
         let proof = self.network.prove(&self.endpoint.id(), &peer.id);
         let connection = misdial::connect(&self.endpoint, peer, META_ALPN, self.options());
         self.session(connection.await, proof)
+    }
+
+    /// Opens a connection for [`Session::join_roster`]. Fails with [`Busy`](crate::FailKind::Busy) if
+    /// `sponsor` has no time for another join now.
+    #[doc(hidden)]
+    pub async fn connect_to_join(
+        &self,
+        sponsor: EndpointAddr,
+        roster: RosterId,
+    ) -> Result<Session, AskError> {
+        let proof = self.network.prove(&self.endpoint.id(), &sponsor.id);
+        let options = self.options().with_additional_alpns(vec![roster.join_alpn(&sponsor.id)]);
+        let dial = async {
+            let connected = misdial::connect(&self.endpoint, sponsor, META_ALPN, options).await;
+            self.session(Ok(connected.map_err(|error| failure::of_join(&error))?), proof)
+        };
+        with_deadline(self.timeout, dial).await
     }
 
     /// Dials `peer` and sends `request`, which must be read-only.

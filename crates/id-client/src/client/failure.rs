@@ -37,6 +37,18 @@ pub(super) fn of_connect(error: &ConnectError) -> AskError {
     AskError::new(kind, one_line(error))
 }
 
+/// Classifies the failed dial of a sponsor, which refuses the handshake while it is busy.
+pub(super) fn of_join(error: &ConnectError) -> AskError {
+    if let ConnectError::Connecting { source, .. } = error
+        && let ConnectingError::ConnectionError { source, .. } = source
+        && let ConnectionError::ConnectionClosed(close) = source
+        && close.error_code == TransportErrorCode::CONNECTION_REFUSED
+    {
+        return AskError::new(FailKind::Busy, one_line(error));
+    }
+    of_connect(error)
+}
+
 fn start_kind(error: &ConnectWithOptsError) -> FailKind {
     match error {
         ConnectWithOptsError::NoAddress { .. } => FailKind::NoAddress,

@@ -99,20 +99,36 @@ pub async fn connect_direct_first(
     options: ConnectOptions,
 ) -> Result<Connection, ConnectError> {
     let peer = dialable(endpoint, peer);
-    let mut dial = pin!(dial(endpoint, peer.clone(), alpn, options));
+    let dial = pin!(dial(endpoint, peer.clone(), alpn, options));
+    let connection = with_head_start(endpoint, &peer, dial).await?;
+    if let Some(hubs) = Hubs::of(endpoint) {
+        let direct = connection.paths().iter().find_map(|path| socket_of(path.remote_addr()));
+        let list = hubs.list();
+        hubs.lock().head_starts.on_connected(&peer, direct, &list);
+    }
+    Ok(connection)
+}
+
+/// Runs a `dial` of `peer` that has not started, and holds the hubs back if a direct path is likely.
+///
+/// # Errors
+///
+/// Fails if the dial does.
+pub async fn with_head_start<T, E>(
+    endpoint: &Endpoint,
+    peer: &EndpointAddr,
+    mut dial: impl Future<Output = Result<T, E>> + Unpin,
+) -> Result<T, E> {
     let Some(hubs) = Hubs::of(endpoint) else { return dial.await };
     let list = hubs.list();
-    let hold = Hold(hubs.lock().head_starts.hold(&peer, &list));
-    let connection = match timeout(HEAD_START, &mut dial).await {
-        Ok(result) => result.inspect(|_| hold.cancel())?,
+    let hold = Hold(hubs.lock().head_starts.hold(peer, &list));
+    match timeout(HEAD_START, &mut dial).await {
+        Ok(result) => result.inspect(|_| hold.cancel()),
         Err(_) => {
             drop(hold);
-            dial.await?
+            dial.await
         }
-    };
-    let direct = connection.paths().iter().find_map(|path| socket_of(path.remote_addr()));
-    hubs.lock().head_starts.on_connected(&peer, direct, &list);
-    Ok(connection)
+    }
 }
 
 /// Releases the hubs when dropped, since other dials may wait for the same lookup.
@@ -131,7 +147,7 @@ impl Drop for Hold {
 }
 
 /// Returns the first address of the usual LAN around `addr`: a /24, or a /64.
-pub(super) fn subnet(addr: &SocketAddr) -> IpAddr {
+pub fn subnet(addr: &SocketAddr) -> IpAddr {
     match addr.ip().to_canonical() {
         IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() & u32::MAX << 8).into(),
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & u128::MAX << 64).into(),

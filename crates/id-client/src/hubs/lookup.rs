@@ -175,6 +175,8 @@ pub struct Uplinks {
     endpoint: Endpoint,
     locator: Locator,
     changes: Option<watch::Receiver<()>>,
+    /// The relays that iroh was last told of. Each change makes it probe the network again.
+    inserted: Vec<Arc<RelayConfig>>,
 }
 
 impl Uplinks {
@@ -182,11 +184,11 @@ impl Uplinks {
     pub fn of(endpoint: &Endpoint) -> Option<Self> {
         let locator = Locator::of(endpoint)?;
         let changes = locator.mux.as_ref().map(|it| it.login_changes());
-        Some(Self { endpoint: endpoint.clone(), locator, changes })
+        Some(Self { endpoint: endpoint.clone(), locator, changes, inserted: Vec::new() })
     }
 
     /// Connects to the current hubs, and to no others, so that peers can dial the endpoint.
-    pub async fn connect(&self) {
+    pub async fn connect(&mut self) {
         let (configs, before): (_, Vec<RelayUrl>) =
             (self.locator.connect(), self.locator.relays.urls());
         for url in before.iter().filter(|url| configs.iter().all(|it| it.url != **url)) {
@@ -194,9 +196,10 @@ impl Uplinks {
                 self.endpoint.remove_relay(url).await;
             }
         }
-        for config in configs {
-            self.endpoint.insert_relay(config.url.clone(), config).await;
+        for config in configs.iter().filter(|it| !self.inserted.contains(it)) {
+            self.endpoint.insert_relay(config.url.clone(), config.clone()).await;
         }
+        self.inserted = configs;
     }
 
     /// Dials `hub` now, if its last attempt has failed.

@@ -117,7 +117,7 @@ async fn endpoint_has_one_relay_unless_its_proxy_is_replaced() {
 
     let other = format!("http://{addr}").parse().unwrap();
     let endpoint = builder().preset(&hubs(&[hub])).proxy_url(other).bind().await.unwrap();
-    let uplinks = Uplinks::of(&endpoint).unwrap();
+    let mut uplinks = Uplinks::of(&endpoint).unwrap();
     uplinks.connect().await;
     assert_eq!(uplinks.logins(), []);
     assert!(endpoint.remove_relay(&hub.url()).await.is_some());
