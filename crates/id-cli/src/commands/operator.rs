@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::Result;
 use id_client::{
-    AskError, Client, FailKind,
+    AskError, Client, FailKind, Session,
     id_proto::{
         BootstrapList, HostPort, Network, PeerRef, SecretChange, SyncRequest,
         iroh_base::{EndpointAddr, PublicKey, RelayUrl},
@@ -19,6 +19,7 @@ use id_client::{
     },
 };
 use id_node::{data_dir, roster::Roster, settings::running_text};
+use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::members::{Secrets, only};
 use crate::{
@@ -37,6 +38,9 @@ use crate::{
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of requests to the local node.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long each of a command's last steps may exceed its timeout: a poll, the queries of the nodes
+/// without the secret, and that of the standing. Origin: a guess; a few requests between continents.
+const GRACE: Duration = Duration::from_secs(3);
 
 /// The local node, and its roster.
 pub(crate) struct Operator {
@@ -49,6 +53,8 @@ pub(crate) struct Operator {
     roster: Option<Roster>,
     /// How long to wait for the other nodes.
     pub(super) timeout: Duration,
+    /// When the last change was requested. The timeout counts from then.
+    changed_at: Instant,
 }
 
 impl Operator {
@@ -62,8 +68,17 @@ impl Operator {
         let endpoint = ctx.endpoint(Relays::NONE, Some(key.clone())).await?;
         let client = Client::new(endpoint).with_timeout(TIMEOUT);
         let (key, timeout) = (key.public(), args.timeout);
-        let mut operator = Self { client, key, node, local, network, roster: None, timeout };
-        operator.fetch_roster().await?;
+        let mut operator = Self {
+            client,
+            key,
+            node,
+            local,
+            network,
+            roster: None,
+            timeout,
+            changed_at: Instant::now(),
+        };
+        operator.fetch_roster(&operator.session().await?).await?;
         if let Some(percent) = operator.roster.as_ref().and_then(Roster::nearly_full) {
             messages::warning(&format!(
                 "the roster is {percent} % full, and a full one admits no machine"
@@ -109,17 +124,18 @@ impl Operator {
 
     /// Returns the local node's standing as text, if it has lost its membership.
     pub(crate) async fn lost_membership(&self) -> Option<String> {
-        let session = self.patient().connect(self.node.clone()).await.ok()?;
-        node_state::lost_membership(session.status().await.ok()?)
+        let status = async { self.session().await.ok()?.status().await.ok() };
+        // A wait for other nodes may have used up the timeout.
+        let deadline = (self.changed_at + self.timeout).max(Instant::now() + GRACE);
+        node_state::lost_membership(timeout_at(deadline, status).await.ok()??)
     }
 
     /// Fetches the records that the copy of the roster lacks.
-    async fn fetch_roster(&mut self) -> Result<(), CliError> {
+    async fn fetch_roster(&mut self, session: &Session) -> Result<(), CliError> {
         let buckets = self.roster.as_ref().map_or_else(BucketDigests::default, Roster::buckets);
         let (summary, buckets) = (Summary::default(), Some(buckets));
         let request = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets };
-        let session = self.patient().connect(self.node.clone());
-        let mut response = match async { session.await?.sync_roster(request).await }.await {
+        let mut response = match session.sync_roster(request).await {
             Err(error) if error.kind == FailKind::Unsupported => return Ok(()),
             response => response.map_err(|error| self.failed(&error))?,
         };
@@ -130,9 +146,13 @@ impl Operator {
     }
 
     pub(crate) async fn ask(&self) -> Result<Secrets> {
+        let asked = async { self.ask_over(&self.client.connect(self.node.clone()).await?).await };
+        asked.await.map_err(|error| self.failed(&error).into())
+    }
+
+    async fn ask_over(&self, session: &Session) -> Result<Secrets, AskError> {
         let (history, roster) = (self.local.secret_history(), self.roster.clone());
-        let asked = Secrets::ask(&self.client, &self.node, &self.network, &history, roster).await;
-        asked.map_err(|error| self.failed(&error).into())
+        Secrets::ask(&self.client, session, &self.network, &history, roster).await
     }
 
     fn failed(&self, error: &AskError) -> CliError {
@@ -156,9 +176,13 @@ impl Operator {
             .with_network(self.network.clone())
     }
 
+    async fn session(&self) -> Result<Session, CliError> {
+        self.patient().connect(self.node.clone()).await.map_err(|error| self.failed(&error))
+    }
+
     pub(super) async fn change_secrets(&mut self, change: SecretChange) -> Result<(), CliError> {
-        let session = self.patient().connect(self.node.clone());
-        let made = async { session.await?.change_secrets(change).await };
+        self.changed_at = Instant::now();
+        let made = self.session().await?.change_secrets(change);
         let response = made.await.map_err(|error| self.failed(&error))?;
         // The node may soon leave the previous network.
         let network = response.keyring.as_deref().map(Network::of_keyring);
@@ -168,8 +192,12 @@ impl Operator {
 
     /// Changes the roster, and updates the copy.
     pub(crate) async fn change_roster(&mut self, change: &RosterChange) -> Result<(), CliError> {
-        self.authorize(change).await?;
-        self.fetch_roster().await
+        self.changed_at = Instant::now();
+        // A second handshake would have to wait for the work that the change causes.
+        let session = self.session().await?;
+        session.change_roster(change).await.map_err(|error| self.failed(&error))?;
+        let hint = "the change is signed, and spreads by itself: check it with `id-cli members`";
+        self.fetch_roster(&session).await.map_err(|error| error.with_hint(hint))
     }
 
     /// Changes the roster by a single request, and returns the node's unfinished work.
@@ -177,8 +205,7 @@ impl Operator {
         &self,
         change: &RosterChange,
     ) -> Result<BTreeSet<Unfinished>, CliError> {
-        let session = self.patient().connect(self.node.clone());
-        let made = async { session.await?.change_roster(change).await };
+        let made = self.session().await?.change_roster(change);
         Ok(made.await.map_err(|error| self.failed(&error))?.unfinished)
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use futures::{TryStreamExt, future::join_all};
 use id_client::{
-    AskError, Client, FailKind, ToldKeyring,
+    AskError, Client, FailKind, MAX_ENTRIES, Session, ToldKeyring,
     id_proto::{
         Keyring, Network, NetworkTag, PeerState, SecretState, SignedAnnouncement, SignedKeyring,
         SyncRequest,
@@ -62,12 +62,12 @@ impl Secrets {
     /// Queries the local node, as a member of `network`.
     pub(crate) async fn ask(
         client: &Client,
-        node: &EndpointAddr,
+        node: &Session,
         network: &Network,
         history: &SecretHistory,
         roster: Option<Roster>,
     ) -> Result<Self, AskError> {
-        let session = client.clone().with_network(network.clone()).connect(node.clone()).await?;
+        let session = client.clone().with_network(network.clone()).over(node);
         let told = session.keyring(0).await?;
         let summary = Summary::default();
         let notice = SyncRequest { proof: None, more_proofs: Vec::new(), summary, buckets: None };
@@ -98,9 +98,7 @@ impl Secrets {
         // The data directory may still name an older secret, if it is full or has just changed.
         let session = match secrets.networks.iter().any(|(it, _)| it.tag() == network.tag()) {
             true => session,
-            false => {
-                client.clone().with_network(only(secrets.newest())).connect(node.clone()).await?
-            }
+            false => client.clone().with_network(only(secrets.newest())).over(node),
         };
         let is_gone = |state: PeerState| !state.is_present() && state != PeerState::Revoked;
         for peer in session.states().await?.into_iter().filter(|peer| is_gone(peer.state)) {
@@ -109,7 +107,8 @@ impl Secrets {
         for (network, _) in secrets.networks.clone() {
             // Query each network separately: a proof of one secret reveals nothing about the
             // others.
-            let listed = client.clone().with_network(only(&network)).list_peers(node.clone());
+            let listed =
+                client.clone().with_network(only(&network)).list_peers_over(node, MAX_ENTRIES);
             let listed: Vec<_> = listed.map_ok(|entry| entry.announcement).try_collect().await?;
             listed.iter().for_each(|peer| secrets.note(peer, Some(network.tag())));
         }

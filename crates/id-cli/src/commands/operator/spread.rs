@@ -3,17 +3,20 @@
 use std::{collections::BTreeSet, io::stderr, time::Duration};
 
 use anyhow::Result;
-use id_client::id_proto::{PeerState, iroh_base::PublicKey, roster::Unfinished};
+use id_client::{
+    Session,
+    id_proto::{PeerState, iroh_base::PublicKey, roster::Unfinished},
+};
 use id_node::terminal::takes_escapes;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Operator, POLL_INTERVAL, Secrets, only};
+use super::{GRACE, Operator, POLL_INTERVAL, Secrets, only};
 use crate::{exit::Exit, stderr as messages};
 
-/// How long the last poll, and then the queries of the nodes without the secret, may exceed the
-/// timeout. Origin: a guess; a few requests between continents.
-const GRACE: Duration = Duration::from_secs(3);
+/// The time between polls for each node with the secret, in a large network. Origin: verifying their
+/// announcements then takes 3 % of a core.
+const INTERVAL_PER_HOLDER: Duration = Duration::from_millis(5);
 
 const BAR: &str = "{pos} of {len} nodes have the new secret";
 
@@ -58,12 +61,12 @@ impl Operator {
     /// Polls the local node until no live node lacks the secret, or until the timeout. Returns the
     /// last response.
     async fn follow(&self, before: Option<&Secrets>) -> Option<Secrets> {
-        let (deadline, bar) = (Instant::now() + self.timeout, progress_bar());
-        let (mut last, mut lost) = (None, BTreeSet::new());
+        let (deadline, bar) = (self.changed_at + self.timeout, progress_bar());
+        let (mut last, mut lost, mut session) = (None, BTreeSet::new(), None);
         loop {
-            let is_over = Instant::now() >= deadline;
+            let started_at = Instant::now();
             // The change is made, but may keep the node too busy to respond.
-            if let Ok(Ok(secrets)) = timeout_at(deadline + GRACE, self.ask()).await {
+            if let Ok(Some(secrets)) = timeout_at(deadline + GRACE, self.poll(&mut session)).await {
                 let secrets = last.insert(secrets.expecting(before, &lost));
                 let (n, n_lacking) = (secrets.n_holders(), secrets.lacking().len());
                 if n_lacking == 0 {
@@ -72,25 +75,37 @@ impl Operator {
                 bar.set_length((n + n_lacking) as u64);
                 bar.set_position(n as u64);
             }
-            if is_over || Instant::now() >= deadline + GRACE {
+            if started_at >= deadline || Instant::now() >= deadline + GRACE {
                 break;
             }
-            if let Some(before) = before
-                && let Ok(Some(now)) = timeout_at(deadline, self.lost_in(before)).await
+            if let Some((before, session)) = before.zip(session.as_ref())
+                && let Ok(Some(now)) = timeout_at(deadline, self.lost_in(before, session)).await
             {
                 lost = now;
             }
-            sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)).await;
+            let interval = INTERVAL_PER_HOLDER * last.as_ref().map_or(0, Secrets::n_holders) as u32;
+            // A slow node needs its time for the change itself.
+            let interval = interval.max(POLL_INTERVAL).max(started_at.elapsed().min(GRACE));
+            sleep_until(deadline.min(Instant::now() + interval)).await;
         }
         bar.finish_and_clear();
         last
     }
 
+    /// Queries the local node. The connection is kept for the next poll, unless a request fails.
+    async fn poll(&self, kept: &mut Option<Session>) -> Option<Secrets> {
+        let session = match kept.take() {
+            Some(session) => session,
+            None => self.client.connect(self.node.clone()).await.ok()?,
+        };
+        self.ask_over(&session).await.ok().inspect(|_| *kept = Some(session))
+    }
+
     /// Returns the nodes that are lost in the network of the old secret, unless the local node has
     /// left it. Only that network can tell a crashed node from a slow one.
-    async fn lost_in(&self, before: &Secrets) -> Option<BTreeSet<PublicKey>> {
+    async fn lost_in(&self, before: &Secrets, session: &Session) -> Option<BTreeSet<PublicKey>> {
         let client = self.client.clone().with_network(only(before.newest()));
-        let states = client.connect(self.node.clone()).await.ok()?.states().await.ok()?;
+        let states = client.over(session).states().await.ok()?;
         let lost = states.into_iter().filter(|it| it.state == PeerState::Lost);
         Some(lost.map(|it| it.entry.announcement.node_id).collect())
     }
