@@ -21,6 +21,7 @@ pub(crate) mod ban_list;
 pub(crate) mod congestion;
 #[cfg(feature = "test-util")]
 pub(crate) mod fuzz;
+mod handovers;
 pub(crate) mod link;
 mod links;
 pub(crate) mod mesh;

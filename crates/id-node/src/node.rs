@@ -159,6 +159,12 @@ impl Node {
         self.discovery.reader().responder().hubs.report_relay_error(error.to_string());
     }
 
+    /// Records the handshake of the enrolment, which spares a hub another proof of its address.
+    #[cfg(feature = "program")]
+    pub(crate) fn report_sponsor(&self, (id, addr): id_discovery::daemon::enrolment::Sponsor) {
+        self.discovery.reader().responder().routes.reached_at(id, addr);
+    }
+
     async fn start(
         endpoint: Endpoint,
         config: NodeConfig,

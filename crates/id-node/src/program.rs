@@ -4,7 +4,10 @@ use std::{io::Write, panic::resume_unwind, process::ExitCode, sync::Arc, thread,
 
 use anyhow::{Context, Result};
 use futures::future::OptionFuture;
-use id_discovery::daemon::{SecretSettings, enrolment};
+use id_discovery::daemon::{
+    SecretSettings,
+    enrolment::{self, Sponsor},
+};
 use iroh::Endpoint;
 use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
 
@@ -36,6 +39,7 @@ const STACK_SIZE: usize = 8 << 20;
 
 /// Runs the program with the arguments of this process.
 pub fn main() -> ExitCode {
+    cli::heap::share_among_threads();
     #[cfg(windows)]
     if let Some(code) = cli::windows_service::main(|given| with_settings(given, run)) {
         return code;
@@ -75,10 +79,11 @@ fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
         }
     };
     match pending.and_then(|()| plan.perform()).map_err(cli::hints::with_hint) {
-        Ok(peers) if command.starts() => with_settings(&given, |settings| {
+        Ok(contacts) if command.starts() => with_settings(&given, |settings| {
             let mut settings = settings.clone();
-            settings.live.bootstrap.extend(peers);
-            run(&settings).inspect_err(|_| cli::enrolment::report_failure(&given))
+            settings.live.bootstrap.extend(contacts.peers);
+            run_after(&settings, contacts.sponsor)
+                .inspect_err(|_| cli::enrolment::report_failure(&given))
         }),
         outcome => exit_code(log_format, outcome.map(drop)),
     }
@@ -144,34 +149,38 @@ fn show(given: &Given, json: bool) -> ExitCode {
 }
 
 fn run(settings: &Settings) -> Result<()> {
+    run_after(settings, None)
+}
+
+/// Runs the node, which `sponsor` has just admitted.
+fn run_after(settings: &Settings, sponsor: Option<Sponsor>) -> Result<()> {
     let logger = Logger::install(settings.log_format, settings.live.log_level);
-    cli::heap::share_among_threads();
     cli::heap::keep_transfer_buffers();
     logging::set_note_format(settings.log_format);
     settings.data_dir.as_deref().inspect(|dir| cli::owner::adopt(dir));
     // The main thread's stack is too small for all tasks on Windows.
     let thread = thread::Builder::new().stack_size(STACK_SIZE);
     thread::scope(|scope| {
-        let running = thread.spawn_scoped(scope, || run_tasks(settings, &logger));
+        let running = thread.spawn_scoped(scope, || run_tasks(settings, sponsor, &logger));
         running.context("can't start the runtime")?.join().unwrap_or_else(|it| resume_unwind(it))
     })
 }
 
 /// Runs the node on this thread, unless tokio's variable asks for workers. Waking a second thread
 /// costs more than most of a node's tasks.
-fn run_tasks(settings: &Settings, logger: &Logger) -> Result<()> {
+fn run_tasks(settings: &Settings, sponsor: Option<Sponsor>, logger: &Logger) -> Result<()> {
     let mut builder = match std::env::var_os("TOKIO_WORKER_THREADS") {
         Some(_) => tokio::runtime::Builder::new_multi_thread(),
         None => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = builder.enable_all().build().context("can't start the runtime")?;
-    let outcome = runtime.block_on(run_node(settings, logger));
+    let outcome = runtime.block_on(run_node(settings, sponsor, logger));
     // A system DNS lookup cannot be cancelled, and may take 30 s.
     runtime.shutdown_background();
     outcome.map_err(|error| cli::hints::with_origin(error, &settings.layers))
 }
 
-async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
+async fn run_node(settings: &Settings, sponsor: Option<Sponsor>, logger: &Logger) -> Result<()> {
     // Installed first, so that no signal can end the process without a goodbye.
     let signals = Signals::listen()?;
     let data_dir = settings.data_dir.as_deref().map(DataDir::open).transpose()?.map(Arc::new);
@@ -205,7 +214,8 @@ async fn run_node(settings: &Settings, logger: &Logger) -> Result<()> {
     let endpoint = cli::listeners::bind_endpoint(settings, options, hubs).await?;
 
     let stopped =
-        serve(endpoint.clone(), listener, (settings, secrets), logger, data_dir, signals).await;
+        serve(endpoint.clone(), listener, (settings, secrets, sponsor), logger, data_dir, signals)
+            .await;
     // A graceful shutdown has already waited for peers, and a forced one must not wait.
     let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
     if !endpoint.is_closed() {
@@ -226,7 +236,7 @@ enum Stopped {
 async fn serve(
     endpoint: Endpoint,
     listener: Option<TcpListener>,
-    (settings, secrets): (&Settings, SecretSettings),
+    (settings, secrets, sponsor): (&Settings, SecretSettings, Option<Sponsor>),
     logger: &Logger,
     data_dir: Option<Arc<DataDir>>,
     signals: Signals,
@@ -256,6 +266,7 @@ async fn serve(
     let settings = &cli::enrolment::save_at_start(settings)?;
     let (node, services) =
         Node::spawn_with_relay(endpoint, config, announced, secrets, settings.hosts()).await?;
+    sponsor.inspect(|sponsor| node.report_sponsor(*sponsor));
     relay_error.inspect(|error| node.report_relay_error(error));
     let _dns = dns.map(|sockets| services.serve_dns(sockets));
     node.set_failure_timeout(settings.failure_timeout()).await?;

@@ -95,6 +95,8 @@ pub(crate) struct FailureDetector {
     health: LocalHealth,
     links: BTreeMap<PublicKey, Link>,
     polled_at: Duration,
+    /// The length of a stall since the last poll.
+    stalled_for: Duration,
 }
 
 impl FailureDetector {
@@ -123,6 +125,7 @@ impl FailureDetector {
     /// Records that this node has not run for `length`. Responses may be waiting in its buffers,
     /// so pending pings start over.
     pub(crate) fn on_stall(&mut self, length: Duration, now: Duration) {
+        self.stalled_for = length;
         self.health.on_stall(length, self.timeout, now);
         self.links.values_mut().for_each(|link| link.waiting_since = None);
     }
@@ -130,6 +133,8 @@ impl FailureDetector {
     /// Records that a poll comes at `now`, in a network that `is_large` or not.
     pub(crate) fn on_poll(&mut self, is_large: bool, now: Duration) {
         let late = now.saturating_sub(self.polled_at + self.timeout.poll_interval());
+        // The polls of a backlog follow each other closely, although all of them are late.
+        let late = late.max(std::mem::take(&mut self.stalled_for));
         self.health.on_lag(if is_large { late } else { Duration::ZERO }, self.timeout, now);
     }
 

@@ -90,6 +90,8 @@ pub(crate) struct Known {
     is_checking: bool,
     /// `None` while nothing calls for another check.
     due: Option<Duration>,
+    /// Whether the next check is due only because this node had no connection at the last one.
+    is_spare: bool,
     interval: Duration,
     /// The earliest time of the next check.
     free_at: Duration,
@@ -198,6 +200,9 @@ impl HubTable {
             let login = logins.iter().find(|it| Some(it.0) == hub.hub()).map(|it| it.1);
             if std::mem::replace(&mut hub.login, login) != login {
                 has_new |= hub.is_connected();
+                if hub.is_connected() && hub.is_spare {
+                    hub.due = None;
+                }
                 // A connection needs no further check, unless the last one has failed.
                 if !(login == Some(Login::Pending) || hub.is_connected() && !hub.has_failed()) {
                     hub.hurry(now);
@@ -227,6 +232,7 @@ impl HubTable {
             _ => Some(known.interval),
         };
         known.interval = MAX_BACKOFF.min(2 * known.interval);
+        known.is_spare = known.is_up() && known.login.is_none() && known.due.is_none();
         // A change during the check has left its own time.
         let next = known.due.into_iter().chain(wait.map(|wait| now + wait)).min();
         known.due = next.map(|at| at.max(known.free_at));
@@ -259,6 +265,7 @@ impl Known {
             login: None,
             is_checking: false,
             due,
+            is_spare: false,
             interval: MIN_INTERVAL,
             free_at: Duration::ZERO,
             pace: Pace::default(),
@@ -302,6 +309,7 @@ impl Known {
 
     fn hurry(&mut self, now: Duration) {
         let at = self.free_at.max(now + self.pace.offset);
+        self.is_spare = false;
         (self.interval, self.due) = (MIN_INTERVAL, Some(self.due.map_or(at, |due| due.min(at))));
     }
 }
@@ -314,7 +322,8 @@ pub(crate) fn listed(
     policy: &AddressPolicy,
     unix: u64,
 ) -> Vec<Candidate> {
-    let peers = view.visible().filter(|it| it.announcement.tag(hub::TAG).is_some());
+    let peers =
+        view.visible().filter(|it| it.may_be_hub && it.announcement.tag(hub::TAG).is_some());
     let peers = peers.map(|it| (&it.announcement, view.peer(it).state() != PeerState::Here));
     let own = view.own.tag(hub::TAG).map(|_| (&view.own, false));
     let operators = roster.map_or(&[][..], Roster::operators);

@@ -265,6 +265,7 @@ impl Membership {
             self.run_challenges(now);
             self.recall_lost(now);
         }
+        self.announcer.n_expected = self.takeover.as_ref().map_or(0, |it| it.n_peers);
         self.announcer.poll(&self.table, self.audience(), now, &mut self.out);
         let own_seq =
             self.announcer.forwarder().is_none().then_some(self.announcer.last_broadcast().seq);
@@ -330,6 +331,7 @@ impl Membership {
             is_private: self.is_private(),
             is_superseded: self.tenure != Tenure::Wanted,
             lagged_at: self.lagged_at,
+            strained_until: self.syncs.surge.strained_until(),
             suspicions: self.out.suspicions,
             presence: self.presence.snapshot(&self.table, suspects),
             tags: self.tags.snapshot(),

@@ -40,7 +40,7 @@ use crate::core::{
     failure_detector::LinkCounters,
     membership::{DialReason, Effect, Event, Membership, ProbeResult, RemovalReason},
     reconnect::{Candidates, Connectivity},
-    scale::{LARGE, MeshPolicy},
+    scale::MeshPolicy,
 };
 
 /// The size of HyParView's active view. Origin: iroh-gossip's, from the HyParView paper, p. 9.
@@ -92,7 +92,7 @@ impl Core {
     pub(crate) fn new(membership: Membership, seed: u64, now: Duration) -> Self {
         let mut candidates = Candidates::default();
         // The peers that a sponsor has just listed are alive, and each join disturbs the overlay.
-        if membership.is_first_run() && membership.lost().count() > LARGE {
+        if membership.is_sponsored() {
             candidates.join_singly(now);
         }
         let mut core = Self {
@@ -119,6 +119,10 @@ impl Core {
     /// Returns the outer addresses to announce besides the endpoint's own.
     pub(crate) fn observed_addrs(&self) -> BTreeSet<SocketAddr> {
         self.observed.select()
+    }
+
+    pub(crate) fn policy(&self) -> &MeshPolicy {
+        &self.policy
     }
 
     pub(crate) fn view(&mut self) -> View {

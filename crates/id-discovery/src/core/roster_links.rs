@@ -17,7 +17,7 @@ use std::{
 
 use id_proto::{
     iroh_base::PublicKey,
-    roster::{SignedRecord, Summary},
+    roster::{RecordAction, SignedRecord, Summary},
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,23 +34,29 @@ const BATCH_BURST: u32 = 3;
 /// [`MAX_GAPS`] times. Origin: about the batches of the announcements in a surge. Each batch costs
 /// a packet on every link, and its receiver an evaluation of the whole roster.
 const BATCH_GAP: Duration = Duration::from_millis(500);
-const RECORDS_PER_GAP: u32 = 24;
+const RECORDS_PER_GAP: u32 = 12;
 const MAX_GAPS: u32 = 4;
+/// On a node that is short of processor time, the gap and the waits below are multiplied by one for
+/// this many records, and by at most [`MAX_GAPS`]. Origin: 300 members on two cores.
+const RECORDS_PER_SLOWDOWN: u32 = 64;
 /// How long the end with the higher id holds a batch of a large roster back. Both ends usually get a
 /// record at about the same time, and would send it to each other. Origin: a continental round trip.
 const CROSSING_TIME: Duration = Duration::from_millis(100);
+/// How long an operator holds an invitation to a large roster back. A script uses it, or makes the
+/// next, at once. Origin: a joiner tries the operator for this long before it tries another member.
+const INVITATION_TIME: Duration = Duration::from_millis(500);
 
 /// The rate at which a neighbour's updates are verified. Origin: twice the highest rate of batches.
 const VERIFIED: Rate = Rate { burst: 8, gap: Duration::from_millis(250) };
 /// How long a neighbour may wait for its own admission to arrive, before it counts as not being on
-/// the roster. Origin: five hops with the longest gap.
-const ADMISSION_TIME: Duration = Duration::from_secs(10);
+/// the roster. Origin: five hops with the longest gap, and as long a wait for a packet.
+const ADMISSION_TIME: Duration = Duration::from_secs(20);
 /// How long a new neighbour may take to send an update. Origin: a satellite round trip.
 const GREETING_TIME: Duration = Duration::from_secs(1);
 /// The gap between notices of admissions to an earlier release. Origin: each takes two connections.
 const NOTICE_GAP: Duration = Duration::from_secs(2);
-/// The number of gaps between batches for which a neighbour may have more records, before they are
-/// pulled. Origin: a guess; other links usually bring them.
+/// The number of gaps between batches for which a neighbour may have more records while none
+/// arrive, before they are pulled. Origin: a guess; other links usually bring them.
 const LAG_GAPS: u32 = 2;
 /// Any other difference is pulled after this time without a change, or at the latest after
 /// [`MAX_DIFFERENCE`]. Origin: a neighbour that lags has caught up by then.
@@ -89,6 +95,7 @@ pub(crate) struct RosterLinks {
     /// The states before that, the newest first. A neighbour in one of them has nothing new.
     former: VecDeque<Summary>,
     batches: Bucket,
+    is_strained: bool,
     /// When a difference last caused a pull.
     repaired_at: Duration,
 }
@@ -131,6 +138,7 @@ impl Link {
 
     /// Returns the kind and the records of each update that the neighbour is owed.
     fn take_owed(&mut self) -> Vec<(UpdateKind, Vec<Vec<u8>>)> {
+        let is_urgent = self.is_urgent;
         (self.is_urgent, self.send_at) = (false, None);
         let Some(mut kind) = self.owed.take() else { return Vec::new() };
         let records = if self.is_listed { std::mem::take(&mut self.records) } else { Vec::new() };
@@ -140,6 +148,8 @@ impl Link {
         }
         let encode = |part: &[SignedRecord]| part.iter().map(|it| it.bytes().to_vec()).collect();
         let mut parts: Vec<Vec<_>> = records.chunks(MAX_RECORDS).map(encode).collect();
+        // A greeting with records may wait for a packet to share, and this one may signal a revocation.
+        parts.extend((is_urgent && kind == UpdateKind::Greeting).then(Vec::new));
         let last = (kind, parts.pop().unwrap_or_default());
         parts.into_iter().map(|it| (UpdateKind::Complete, it)).chain([last]).collect()
     }
@@ -174,6 +184,14 @@ impl RosterLinks {
         }
     }
 
+    /// Records whether peers join while this node is short of processor time.
+    pub(crate) fn set_strained(&mut self, is_strained: bool) {
+        // At the shorter gap, the debt of the long ones would block many batches.
+        if std::mem::replace(&mut self.is_strained, is_strained) && !is_strained {
+            self.batches = Bucket::default();
+        }
+    }
+
     /// Returns whether `peer` is a neighbour that sends updates.
     pub(crate) fn has_updates_of(&self, peer: &PublicKey) -> bool {
         self.links.get(peer).is_some_and(|it| it.has_updates)
@@ -200,13 +218,14 @@ impl RosterLinks {
         self.former.truncate(MAX_FORMER - 1);
         before.into_iter().for_each(|(summary, _)| self.former.push_front(summary));
         self.changed_at = now;
+        let admission_time = ADMISSION_TIME * self.slowdown();
         for (peer, link) in &mut self.links {
             let is_source = Some(*peer) == source;
             link.greet(now);
             link.difference.take_if(|it| it.summary == own);
             link.is_listed = secrets.is_listed(peer, unix);
             // A newcomer often has its links before its admission has spread.
-            let is_new = link.greeted_at.is_some_and(|at| now < at + ADMISSION_TIME);
+            let is_new = link.greeted_at.is_some_and(|at| now < at + admission_time);
             match &admissions {
                 None => link.owe(UpdateKind::Partial, true),
                 Some(_) if is_source && link.reported == Some(own) => {}
@@ -298,10 +317,18 @@ impl RosterLinks {
         updates.chain(self.links.values().filter_map(|it| self.repair_due(it))).min()
     }
 
+    fn n_own_records(&self) -> u32 {
+        n_records(self.own.as_ref().and_then(|(_, roster)| roster.as_ref()))
+    }
+
+    fn slowdown(&self) -> u32 {
+        let factor = self.n_own_records() / RECORDS_PER_SLOWDOWN;
+        if self.is_strained { factor.clamp(1, MAX_GAPS) } else { 1 }
+    }
+
     fn batch_rate(&self) -> Rate {
-        let n_records = n_records(self.own.as_ref().and_then(|(_, roster)| roster.as_ref()));
-        let gap = BATCH_GAP * (n_records / RECORDS_PER_GAP).clamp(1, MAX_GAPS);
-        Rate { burst: BATCH_BURST, gap }
+        let gap = BATCH_GAP * (self.n_own_records() / RECORDS_PER_GAP).clamp(1, MAX_GAPS);
+        Rate { burst: BATCH_BURST, gap: gap * self.slowdown() }
     }
 
     fn update_due(&self, link: &Link) -> Option<Duration> {
@@ -315,10 +342,11 @@ impl RosterLinks {
         // One pull usually removes the differences to all neighbours.
         let since = difference.since.max(self.repaired_at);
         let quiet_since = difference.updated_at.max(self.changed_at).max(since);
-        Some(match difference.n_records > n_records(roster.as_ref()) {
-            true => since + LAG_GAPS * self.batch_rate().gap,
-            false => (quiet_since + QUIET).min(since + MAX_DIFFERENCE),
-        })
+        let due = match difference.n_records > n_records(roster.as_ref()) {
+            true => since.max(self.changed_at) + LAG_GAPS * self.batch_rate().gap,
+            false => quiet_since + QUIET * self.slowdown(),
+        };
+        Some(due.min(since + MAX_DIFFERENCE * self.slowdown()))
     }
 
     /// Queues a pull if a difference has lasted, and returns the updates to send now.
@@ -345,8 +373,13 @@ impl RosterLinks {
         let is_waiting = |it: &Link| it.owed.is_some() && !it.is_urgent && it.send_at.is_none();
         if self.links.values().any(is_waiting) && self.batches.take(rate, now) {
             for (peer, link) in self.links.iter_mut().filter(|(_, it)| it.owed.is_some()) {
-                let yields = rate.gap > BATCH_GAP && secrets.me() > *peer;
-                link.send_at.get_or_insert(if yields { now + CROSSING_TIME } else { now });
+                let hold = match &link.records[..] {
+                    _ if rate.gap <= BATCH_GAP => Duration::ZERO,
+                    [only] if is_invitation_by(only, secrets.me()) => INVITATION_TIME,
+                    _ if secrets.me() > *peer => CROSSING_TIME,
+                    _ => Duration::ZERO,
+                };
+                link.send_at.get_or_insert(now + hold);
             }
         }
         let mut updates = Vec::new();
@@ -359,6 +392,10 @@ impl RosterLinks {
         }
         updates
     }
+}
+
+fn is_invitation_by(record: &SignedRecord, author: PublicKey) -> bool {
+    record.author == author && matches!(record.action, RecordAction::Invite { .. })
 }
 
 fn n_records(roster: Option<&Roster>) -> u32 {

@@ -4,6 +4,8 @@
 //!   watchers stay open. One announcement per join is then enough.
 //! - Nodes seek fewer neighbours, and sync from a new one only if its digest differs.
 //! - While many nodes join, their announcements travel in batches, and syncs wait for them.
+//! - A node that is short of processor time batches at any rate of joins. Single broadcasts would
+//!   take the time that slower joins have freed.
 //!
 //! A small network does without these delays, and needs all its links to survive faults behind NAT.
 
@@ -24,6 +26,9 @@ const MIN_BATCH_TIME: Duration = Duration::from_millis(400);
 const MAX_BATCH_TIME: Duration = Duration::from_secs(2);
 /// That time grows by its minimum for this many peers. Origin: 150 nodes on two cores.
 const PEERS_PER_BATCH_TIME: u32 = 32;
+/// The number of batch times for which a node stays strained. Origin: the gap between the joins that
+/// an overloaded sponsor admits.
+const STRAINED_BATCHES: u32 = 5;
 /// How long a join may take to get its links, or its announcement to spread. Origin: five short
 /// batches, or the ten round trips between continents of a random walk and a handshake.
 pub(crate) const JOIN_TIME: Duration = Duration::from_secs(2);
@@ -36,6 +41,9 @@ pub(crate) struct MeshPolicy {
     pub(crate) is_in_handover: bool,
     /// How long newcomers' announcements may wait for a packet to share. Zero outside a surge.
     pub(crate) batch_time: Duration,
+    /// Whether peers join while this node is short of processor time, so that other announcements may
+    /// wait too.
+    pub(crate) is_strained: bool,
     /// The neighbours whose links an announcement names. Closing one costs a broadcast.
     pub(crate) pinned: Vec<PublicKey>,
 }
@@ -66,12 +74,17 @@ fn batch_time(n_peers: usize) -> Duration {
 pub(crate) struct Surge {
     arrivals: Bucket,
     until: Duration,
+    strained_until: Duration,
 }
 
 impl Surge {
-    pub(crate) fn on_new_peer(&mut self, n_peers: usize, now: Duration) {
+    pub(crate) fn on_new_peer(&mut self, n_peers: usize, is_busy: bool, now: Duration) {
         let time = batch_time(n_peers);
-        if !self.arrivals.take(Rate { burst: 3, gap: MIN_BATCH_TIME.max(time / 2) }, now) {
+        if is_busy {
+            self.strained_until = now + time * STRAINED_BATCHES;
+        }
+        let rate = Rate { burst: 3, gap: MIN_BATCH_TIME.max(time / 2) };
+        if !self.arrivals.take(rate, now) || now < self.strained_until {
             self.until = self.until.max(now + spread_time(time));
         }
     }
@@ -91,8 +104,13 @@ impl Surge {
         self.until
     }
 
+    /// Returns until when [`MeshPolicy::is_strained`] holds.
+    pub(crate) fn strained_until(&self) -> Duration {
+        self.strained_until
+    }
+
     /// Returns the value of [`MeshPolicy::batch_time`].
     pub(crate) fn batch_time(&self, n_peers: usize, now: Duration) -> Duration {
-        if now < self.until { batch_time(n_peers) } else { Duration::ZERO }
+        if now < self.until.max(self.strained_until) { batch_time(n_peers) } else { Duration::ZERO }
     }
 }

@@ -76,7 +76,7 @@ pub(super) enum LinkEvent {
 pub(super) struct Link {
     queue: Option<mpsc::Sender<Vec<u8>>>,
     streams: mpsc::Sender<Frames>,
-    shared_connection: Arc<SharedConnection>,
+    pub(super) shared_connection: Arc<SharedConnection>,
     n_written: Arc<AtomicU64>,
     /// The address that was last reported to the peer.
     reported: Option<SocketAddr>,

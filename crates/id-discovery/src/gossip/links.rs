@@ -143,6 +143,10 @@ impl Links {
         self.open.get(&number).map(|open| open.peer)
     }
 
+    pub(super) fn connection(&self, number: u64) -> Option<&Arc<SharedConnection>> {
+        self.open.get(&number).map(|open| &open.link.shared_connection)
+    }
+
     fn links_to(&self, peer: &PublicKey) -> impl DoubleEndedIterator<Item = (u64, &Link)> {
         let numbers = self.by_peer.range((*peer, 0)..=(*peer, u64::MAX));
         numbers.filter_map(|(_, number)| Some((*number, &self.open.get(number)?.link)))

@@ -13,6 +13,7 @@ mod neighbours;
 mod redundancy;
 mod refill;
 mod requests;
+mod surge;
 #[cfg(test)]
 mod tests;
 
@@ -60,8 +61,6 @@ const NOTICE_DELAY: Duration = Duration::from_millis(50);
 /// How long after a ban the offender is expected back under another key. Origin: the length of the
 /// first ban.
 const BAN_ALERT: Duration = Duration::from_secs(60);
-/// The first byte of `GossipMessage::Announce`.
-const ANNOUNCE: u8 = 0;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Config {
@@ -99,6 +98,7 @@ pub(crate) enum Input {
     GraftAll,
     Join(Vec<PublicKey>),
     Ping(Vec<PublicKey>),
+    Notify(PublicKey, Notice),
     RequestNeighbour(PublicKey, Priority),
     /// The link to a peer has ended, or couldn't be opened.
     Disconnected(PublicKey),
@@ -152,6 +152,8 @@ pub(crate) struct Mesh {
     grafts: GraftTimeouts,
     are_notices_scheduled: bool,
     alert_until: Duration,
+    /// Until when the announcements of listed peers bypass the batches.
+    urgent_until: Duration,
     epoch: Instant,
     /// The time of the current input, since `epoch`.
     now: Duration,
@@ -185,6 +187,7 @@ impl Mesh {
             grafts: GraftTimeouts::default(),
             are_notices_scheduled: false,
             alert_until: Duration::ZERO,
+            urgent_until: Duration::ZERO,
             epoch,
             now: Duration::ZERO,
             outputs: Vec::new(),
@@ -203,12 +206,12 @@ impl Mesh {
             _ => None,
         };
         match input {
-            Input::Newcomer(peer, frame) if self.policy.is_surging() => self.flood(peer, frame),
+            Input::Frame(peer, frame) => self.on_inbound(peer, frame, false),
+            Input::Newcomer(peer, frame) => self.on_inbound(peer, frame, true),
             Input::Policy(policy) => {
                 self.neighbours.pin(&policy.pinned);
                 self.policy = policy;
             }
-            Input::Frame(peer, frame) | Input::Newcomer(peer, frame) => self.on_frame(peer, frame),
             Input::Broadcast(content) => self.broadcast(content),
             Input::GraftAll => self.graft_all(),
             Input::Join(peers) => self.command(Command::Join(peers)),
@@ -216,6 +219,11 @@ impl Mesh {
                 let peers = peers.into_iter().filter(|peer| self.neighbours.contains(peer));
                 self.outputs.extend(peers.map(|peer| Output::Send(peer, wire::PING.to_vec())));
             }
+            Input::Notify(peer, _) if !self.neighbours.contains(&peer) => {}
+            Input::Notify(peer, notice) if notice.can_wait() => {
+                self.send_batched(peer, notice.to_frame())
+            }
+            Input::Notify(peer, notice) => self.outputs.push(Output::Send(peer, notice.to_frame())),
             Input::RequestNeighbour(peer, _) if self.neighbours.contains(&peer) => {}
             // The state machine only sends requests to peers of its own choice, so this bypasses
             // it. It handles the response as an incoming request.
@@ -263,6 +271,7 @@ impl Mesh {
     }
 
     fn broadcast(&mut self, content: Vec<u8>) {
+        self.note_statement(wire::is_announcement(&content));
         self.start_trial(&content, None);
         self.command(Command::Broadcast(content.into(), Scope::Swarm));
     }
@@ -270,30 +279,6 @@ impl Mesh {
     fn graft_all(&mut self) {
         let all: Vec<_> = self.neighbours.iter().collect();
         all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
-    }
-
-    /// Receives a broadcast, and passes it to all neighbours with their next batches.
-    fn flood(&mut self, peer: PublicKey, frame: InboundFrame) {
-        self.graft_all();
-        self.on_frame(peer, frame);
-        for output in std::mem::take(&mut self.outputs) {
-            match output {
-                Output::Send(peer, frame) => self.send_batched(peer, frame),
-                // A batched broadcast takes longer around a link under trial.
-                Output::Schedule(_, timer @ Timer::TrialEnd) => {
-                    self.outputs.push(Output::Schedule(self.policy.spread_time(), timer))
-                }
-                output => self.outputs.push(output),
-            }
-        }
-    }
-
-    /// Sends a frame that can wait in a surge.
-    fn send_batched(&mut self, peer: PublicKey, frame: Vec<u8>) {
-        match self.policy.is_surging() && self.neighbours.contains(&peer) {
-            true => self.batches.push(peer, frame, self.now),
-            false => self.outputs.push(Output::Send(peer, frame)),
-        }
     }
 
     fn on_frame(&mut self, peer: PublicKey, frame: InboundFrame) {
@@ -493,11 +478,12 @@ impl Mesh {
         notices.into_iter().for_each(|(peer, it)| self.send_batched(peer, it.to_frame()));
     }
 
-    /// Tests the spare links with a new broadcast, if a trial is due. Trials pause after a ban.
+    /// Tests the spare links with a new broadcast, if a trial is due. Trials pause after a ban, and
+    /// in a handover, where they would delay the only announcement of a peer.
     fn start_trial(&mut self, content: &[u8], from: Option<PublicKey>) {
         let is_due = self.redundancy.is_due(self.now) && self.now >= self.alert_until;
-        let is_urgent = self.config.has_statements && content.first() != Some(&ANNOUNCE);
-        if !is_due || is_urgent {
+        let is_urgent = self.config.has_statements && !wire::is_announcement(content);
+        if !is_due || is_urgent || self.policy.is_in_handover {
             return;
         }
         let peers: Vec<_> = self.neighbours.spare().filter(|peer| Some(*peer) != from).collect();

@@ -24,6 +24,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    handovers::Handovers,
     link::{End, FrameReader},
     swarm::TopicCommand,
 };
@@ -65,7 +66,10 @@ pub(crate) enum Incoming {
 
 /// The registry of joined topics. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Topics(Arc<Mutex<BTreeMap<TopicId, Subscriber>>>);
+pub(crate) struct Topics {
+    subscribers: Arc<Mutex<BTreeMap<TopicId, Subscriber>>>,
+    pub(super) handovers: Handovers,
+}
 
 #[derive(Debug)]
 struct Subscriber {
@@ -146,7 +150,7 @@ impl Topics {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicId, Subscriber>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.subscribers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

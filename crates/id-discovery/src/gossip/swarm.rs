@@ -42,7 +42,7 @@ use super::{
     wire::{FrameRules, InboundFrame},
 };
 use crate::{
-    core::{overlay::Priority, scale::MeshPolicy},
+    core::{overlay::Priority, rotation::opens_link, scale::MeshPolicy},
     net::Context,
 };
 
@@ -268,11 +268,7 @@ impl Swarm {
                 self.on_timers();
             }
             TopicCommand::Ping(peers) => self.step(Input::Ping(peers)),
-            TopicCommand::Notify(peer, notice) => {
-                if self.mesh.neighbours().contains(&peer) {
-                    self.send(peer, notice.to_frame());
-                }
-            }
+            TopicCommand::Notify(peer, notice) => self.step(Input::Notify(peer, notice)),
             TopicCommand::Flush(done) | TopicCommand::Leave(done) => drop(done.send(())),
         }
     }
@@ -285,9 +281,22 @@ impl Swarm {
     }
 
     fn request_neighbour(&mut self, peer: PublicKey, priority: Priority) {
+        if let Some(connection) = self.take_over_connection(peer) {
+            self.open(peer, connection);
+        }
         self.requested.insert(peer);
         self.step(Input::RequestNeighbour(peer, priority));
         self.requested.clear();
+    }
+
+    /// Returns the connection on which `peer`, as a neighbour in another network, has proved that it is
+    /// in this one. A second stream on it saves a handshake, and the two links share their pings.
+    fn take_over_connection(&self, peer: PublicKey) -> Option<Arc<SharedConnection>> {
+        let (network, me) = (&self.context.network, self.context.endpoint.id());
+        let is_needed = !self.links.contains(&peer) && !self.pending.contains_key(&peer);
+        let is_proof = |proof: &_| network.is_private() && network.admits(&peer, &me, Some(proof));
+        let offered = self.topics.handovers.take(&peer, is_proof);
+        offered.filter(|_| is_needed && self.admits(&peer))
     }
 
     fn on_addr(&mut self, addr: &EndpointAddr) {
@@ -419,6 +428,11 @@ impl Swarm {
                 };
             }
             InboundFrame::TooLong(content) => return self.on_too_long(peer, content),
+            InboundFrame::Notice(Notice::Entered(proof))
+                if opens_link(&self.context.endpoint.id(), &peer) =>
+            {
+                self.links.connection(link).inspect(|it| self.topics.handovers.offer(it, proof));
+            }
             InboundFrame::Request(_) => self.detect_restart(peer, link),
             _ => {}
         }

@@ -46,7 +46,7 @@ pub(crate) enum InboundFrame {
     /// Any other message for the state machine.
     Message(Box<Message>),
     /// A broadcast, and its claimed author if it looks like a membership statement.
-    Statement { message: Box<Message>, author: Option<[u8; 32]> },
+    Statement { message: Box<Message>, author: Option<[u8; 32]>, is_announcement: bool },
     /// A `ShuffleReply`. A peer also sends one when it refuses a request.
     ShuffleReply(Box<Message>),
     /// A `Join` or a high-priority `Neighbor` request, which HyParView always accepts.
@@ -80,7 +80,11 @@ pub(crate) fn decode(rules: FrameRules, frame: &[u8]) -> Result<(InboundFrame, u
         }
         Wire::Gossip(Broadcast::Gossip { content, .. }) => {
             let author = GossipMessage::claimed_author(content);
-            InboundFrame::Statement { message: read(topic, frame)?, author }
+            InboundFrame::Statement {
+                message: read(topic, frame)?,
+                author,
+                is_announcement: is_announcement(content),
+            }
         }
         Wire::Gossip(_) => match Notice::from_frame(frame) {
             Some(notice) => {
@@ -122,6 +126,11 @@ pub(super) fn write(message: &Message) -> Option<Vec<u8>> {
 /// remembers every sender of a broadcast, and would redial each for every later one.
 pub(crate) fn is_plumtree(frame: &[u8]) -> bool {
     frame.first() == Some(&1)
+}
+
+/// Returns whether a membership statement is a `GossipMessage::Announce`.
+pub(super) fn is_announcement(content: &[u8]) -> bool {
+    content.first() == Some(&0)
 }
 
 /// Liveness ping: an empty `IHave`. The QUIC ACK is the reply.

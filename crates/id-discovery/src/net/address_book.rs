@@ -230,7 +230,8 @@ impl Routes {
     }
 
     /// Records the address at which a handshake with `peer` has succeeded.
-    pub(crate) fn reached_at(&self, peer: PublicKey, addr: SocketAddr) {
+    #[doc(hidden)]
+    pub fn reached_at(&self, peer: PublicKey, addr: SocketAddr) {
         self.answered_from(peer, addr.ip());
         let mut known = self.lock();
         if known.worked.len() >= MAX_DIALLED {

@@ -1,6 +1,6 @@
 //! Paces new joins by the load of this node, so that it finishes the ones that it has started.
 //!
-//! A join begins with a handshake that only reads the node's key, or with a request for admission to
+//! A join begins with a handshake that only reads the node's key, or with one that asks for admission to
 //! the roster. Three more connections and a table follow. If a node accepted more joins than it can
 //! serve, all would time out and retry.
 
@@ -21,13 +21,19 @@ const MAX_BEGINNING: usize = 4;
 const SAMPLE_TIME: Duration = Duration::from_millis(50);
 /// A join keeps its slot for this multiple of the node's lag. Origin: 500 nodes on two cores.
 const LAG_FACTOR: u32 = 40;
+/// The size of a roster at which an admission has the [`weight`] 1, and the greatest weight. Origin:
+/// 100 and 300 members on two cores.
+const UNIT_RECORDS: f64 = 250.0;
+const MAX_WEIGHT: f64 = 3.0;
+/// How long a join waits for a slot. Origin: its first packet is repeated after a second.
+const MAX_WAIT: Duration = Duration::from_millis(500);
 /// The number of samples in the moving average of the lag. Origin: the load of a join lasts for
 /// seconds, and with a shorter memory the node admits the waiting joiners in bursts.
 const N_SAMPLES: u32 = 24;
 /// The lag halves in this time while no join waits. Origin: a guess; the greatest lag is then
 /// forgotten in about a minute.
 const HALF_LIFE: Duration = Duration::from_secs(10);
-/// The longest that a join keeps its slot. Origin: one join a second, however busy the node is.
+/// The longest that a join of weight 1 keeps its slot. Origin: one join a second, however busy the node is.
 const MAX_HOLD: Duration = Duration::from_secs(MAX_BEGINNING as u64);
 /// The greatest lag that one sample counts for. Origin: a guess; a single pause is no overload.
 const MAX_SAMPLE: Duration = Duration::from_millis(250);
@@ -41,8 +47,6 @@ const TIMER_RESOLUTION: Duration = Duration::from_millis(if cfg!(windows) { 16 }
 
 #[derive(Debug)]
 pub(crate) struct Joins {
-    /// How long a join waits for a slot.
-    max_wait: Duration,
     slots: Arc<Semaphore>,
     waiting: Semaphore,
     /// The tasks that hold the slots.
@@ -52,9 +56,8 @@ pub(crate) struct Joins {
 }
 
 impl Joins {
-    pub(crate) fn new(max_wait: Duration) -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            max_wait,
             slots: Arc::new(Semaphore::new(MAX_BEGINNING)),
             waiting: Semaphore::new(MAX_WAITING),
             holds: Mutex::default(),
@@ -79,10 +82,12 @@ impl Joins {
     }
 
     /// Waits for a slot, and returns whether the join may begin. A task of its own
-    /// holds the slot, so the joiner can neither prolong that nor cut it short.
-    pub(crate) async fn admit(self: &Arc<Self>) -> bool {
+    /// holds the slot, so the joiner can neither prolong that nor cut it short. `n_records` is the size
+    /// of the roster, if the join asks for admission to one.
+    pub(crate) async fn admit(self: &Arc<Self>, n_records: Option<usize>) -> bool {
+        let weight = n_records.map_or(1.0, weight);
         let slot = match self.waiting.try_acquire() {
-            Ok(_waiting) => timeout(self.max_wait, self.slots.clone().acquire_owned()).await.ok(),
+            Ok(_waiting) => timeout(MAX_WAIT, self.slots.clone().acquire_owned()).await.ok(),
             Err(_) => None,
         };
         let Some(slot) = slot else { return self.lag() < MIN_LAG };
@@ -92,11 +97,17 @@ impl Joins {
         holds.spawn(async move {
             sleep(SAMPLE_TIME).await;
             let lag = joins.upgrade().map(|it| it.record(due.elapsed())).unwrap_or_default();
-            sleep(MAX_HOLD.min(lag * LAG_FACTOR)).await;
+            sleep(MAX_HOLD.mul_f64(weight.max(1.0)).min(lag.mul_f64(weight) * LAG_FACTOR)).await;
             drop(slot);
         });
         true
     }
+}
+
+/// Returns the factor on the time for which an admission keeps its slot. Each member evaluates the
+/// whole roster for it, so its cost grows with the square of the size.
+fn weight(n_records: usize) -> f64 {
+    (n_records as f64 / UNIT_RECORDS).powi(2).min(MAX_WEIGHT)
 }
 
 #[cfg(test)]
@@ -107,9 +118,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lagging_node_refuses_joins_until_it_has_recovered() {
-        let joins = Joins::new(Duration::from_millis(500));
+        let joins = Joins::new();
         let n_admitted = async |n| {
-            let verdicts = join_all((0..n).map(|_| joins.admit())).await;
+            let verdicts = join_all((0..n).map(|_| joins.admit(None))).await;
             drop(joins.slots.acquire_many(MAX_BEGINNING as u32).await);
             verdicts.into_iter().filter(|it| *it).count()
         };
@@ -127,5 +138,15 @@ mod tests {
         (0..N_SAMPLES).for_each(|_| _ = joins.record(Duration::from_secs(1)));
         tokio::time::advance(Duration::from_secs(90)).await;
         assert_eq!(n_admitted(20).await, 20, "an idle node forgets its lag");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn same_lag_slows_only_a_large_roster() {
+        for (n_records, expected) in [(50, 12), (300, MAX_BEGINNING)] {
+            let joins = Joins::new();
+            (0..4 * N_SAMPLES).for_each(|_| _ = joins.record(Duration::from_millis(50)));
+            let verdicts = join_all((0..12).map(|_| joins.admit(Some(n_records)))).await;
+            assert_eq!(verdicts.into_iter().filter(|it| *it).count(), expected);
+        }
     }
 }

@@ -25,7 +25,7 @@ use tokio::{
 
 use crate::{
     core::{Bucket, Counts, PeerBuckets, Rate, counters::named, reconcile::MAX_QUERIES},
-    net::{Access, joins::Joins, refuse},
+    net::{Access, refuse},
 };
 
 /// The limits that apply to callers.
@@ -68,9 +68,6 @@ impl Default for Limits {
         }
     }
 }
-
-/// How long a request for admission waits for its turn. Origin: half the joiner's timeout.
-const JOIN_WAIT: Duration = Duration::from_secs(5);
 
 /// Most callers whose token buckets are stored. Origin: four times the connections.
 const MAX_BUCKETS: usize = 4096;
@@ -124,8 +121,6 @@ pub(crate) struct Callers {
     handshakes: Handshakes,
     /// The permits of `Tags` requests to wait for sets.
     pub(crate) tag_waits: Arc<Semaphore>,
-    /// The pace of admissions to the roster.
-    pub(crate) joins: Arc<Joins>,
 }
 
 #[derive(Debug)]
@@ -164,8 +159,7 @@ impl Callers {
         };
         let (state, handshakes) = (Arc::new(Mutex::new(state)), Handshakes::default());
         let tag_waits = Arc::new(Semaphore::new(MAX_TAG_WAITS));
-        let (started, joins) = (Instant::now(), Joins::new(JOIN_WAIT));
-        Self { limits, access, busy, started, state, handshakes, tag_waits, joins }
+        Self { limits, access, busy, started: Instant::now(), state, handshakes, tag_waits }
     }
 
     /// Admits a connection, if the limits allow it. All commands of the data directory's owner share

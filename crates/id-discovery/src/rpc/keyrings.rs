@@ -28,10 +28,6 @@ const MAX_PART: usize = MAX_RESPONSE_LEN - 64;
 /// Number of records above which a response counts as a listing. Origin: they fill about a page.
 const MAX_CHEAP_RECORDS: usize = 256;
 
-/// Number of records above which admissions are paced, since each costs every member some work.
-/// Origin: on two cores, 100 members form sooner without a pace, and 300 overload their sponsor.
-const MAX_UNPACED: usize = 128;
-
 type Pages = mpsc::Sender<RpcResponse>;
 
 /// The caller of a request, and the state that serves it.
@@ -108,16 +104,6 @@ impl KeyringCall<'_> {
                 return Err(busy());
             }
             let secrets = self.secrets(|it| it.is_signed_for_roster(&request.record))?;
-            let unix = secrets.clock.now().unix.as_secs();
-            let is_paced = {
-                let secrets = secrets.lock();
-                // Strangers are refused at once, and cannot take the turns of invited nodes.
-                secrets.roster().is_some_and(|it| it.records().len() > MAX_UNPACED)
-                    && secrets.is_invited(&self.caller, &request.record, unix)
-            };
-            if is_paced && !self.callers.joins.admit().await {
-                return Err(RpcResponse::error(ErrorCode::Busy, "busy with other joins"));
-            }
             let change = SecretsChange::Join(self.caller, request.record.into_vec());
             secrets.change(change).await.map_err(refused)?;
             secrets.for_new_member(&self.caller).map_err(refused)

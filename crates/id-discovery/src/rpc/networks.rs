@@ -140,6 +140,16 @@ impl Networks {
         all.iter().find(|it| is_for(&it.lock())).or_else(private).or(all.first()).cloned()
     }
 
+    /// Returns the number of records in the roster that a caller with this ALPN wants to join.
+    pub(crate) fn roster_len(&self, join_alpn: &[u8]) -> Option<usize> {
+        self.0.secrets.read().unwrap_or_else(PoisonError::into_inner).iter().find_map(|it| {
+            let secrets = it.lock();
+            let roster =
+                secrets.roster().filter(|it| it.id().join_alpn(&secrets.me()) == join_alpn);
+            roster.map(|it| it.records().len())
+        })
+    }
+
     fn read(&self) -> RwLockReadGuard<'_, Vec<Arc<Responder>>> {
         self.0.joined.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -4,10 +4,10 @@
 //! [`Router`](iroh::protocol::Router) runs MTU discovery and hole punching on each, which is more
 //! than half of their bytes. This loop defers both until a connection has lasted for a while.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use id_client::limited_transport;
-use id_proto::version::META_ALPN;
+use id_proto::{roster::JOIN_ALPN_PREFIX, version::META_ALPN};
 use iroh::{
     Endpoint,
     endpoint::{Accepting, Connection, Incoming, QuicTransportConfigBuilder, ServerConfig, VarInt},
@@ -28,8 +28,6 @@ use crate::{
 /// Maximum number of connections queued for the application. Origin: a guess; Linux's TCP backlog
 /// is 4096.
 const MAX_WAITING: usize = 1024;
-/// How long a join by address waits for its turn. Origin: its first packet is repeated after a second.
-const JOIN_WAIT: Duration = Duration::from_millis(500);
 
 /// The close reason for connections that overflow the queue.
 const BUSY: &[u8] = b"busy";
@@ -104,7 +102,8 @@ async fn run(
 ) {
     let filter = handlers.incoming_filter();
     let mut connections = JoinSet::new();
-    let joins = Joins::new(JOIN_WAIT);
+    // Any host can read the key, and must not take the turns of invited nodes that way.
+    let (joins, admissions) = (Joins::new(), Joins::new());
     loop {
         let incoming = tokio::select! {
             biased;
@@ -116,22 +115,30 @@ async fn run(
             incoming = endpoint.accept() => incoming,
         };
         let Some(incoming) = incoming else { break };
+        let alpns = offered(&incoming);
+        let offers = |wanted: &[u8]| alpns.iter().any(|it| it == wanted);
         // Joiners knock if the key is slow to come, and must not bypass the pace that way.
-        if incoming.remote_addr_validated() && offers(&incoming, knock::ALPN) {
+        if incoming.remote_addr_validated() && offers(knock::ALPN) {
             connections.spawn(answer_knock(incoming, filter.clone(), joins.clone()));
             continue;
         }
         match filter(&incoming) {
-            IncomingFilterOutcome::Accept if offers(&incoming, KEY_ALPN) => {
-                connections.spawn(begin_join(
-                    incoming,
-                    handlers.clone(),
-                    configs.clone(),
-                    joins.clone(),
-                ));
-            }
             IncomingFilterOutcome::Accept => {
-                connections.spawn(accept(incoming, handlers.clone(), configs.clone()));
+                let hint = alpns.iter().find(|it| it.starts_with(JOIN_ALPN_PREFIX));
+                let pace = match hint.and_then(|it| handlers.networks.roster_len(it)) {
+                    None => offers(KEY_ALPN).then(|| (joins.clone(), None)),
+                    n_records => Some((admissions.clone(), n_records)),
+                };
+                let (handlers, configs) = (handlers.clone(), configs.clone());
+                connections.spawn(async move {
+                    if let Some((joins, n_records)) = pace
+                        && !joins.admit(n_records).await
+                    {
+                        incoming.refuse();
+                        return Ok(());
+                    }
+                    accept(incoming, sole_protocol(alpns), handlers, configs).await
+                });
             }
             IncomingFilterOutcome::Retry => {
                 if let Err(validated) = incoming.retry() {
@@ -156,9 +163,10 @@ fn log_result(ended: Result<Result<(), AcceptError>, tokio::task::JoinError>) {
     }
 }
 
-fn offers(incoming: &Incoming, wanted: &[u8]) -> bool {
+/// Returns the ALPNs in the first packet.
+fn offered(incoming: &Incoming) -> Vec<Vec<u8>> {
     let alpns = incoming.decrypt().and_then(|packet| packet.alpns());
-    alpns.into_iter().flatten().map_while(Result::ok).any(|alpn| *alpn == *wanted)
+    alpns.and_then(|all| all.map(|it| Some(it.ok()?.to_vec())).collect()).unwrap_or_default()
 }
 
 /// Passes a knock to the `filter`, which responds to it, once a join may begin.
@@ -167,32 +175,20 @@ async fn answer_knock(
     filter: IncomingFilter,
     joins: Arc<Joins>,
 ) -> Result<(), AcceptError> {
-    if joins.admit().await {
+    if joins.admit(None).await {
         filter(&incoming);
     }
     incoming.refuse();
     Ok(())
 }
 
-async fn begin_join(
-    incoming: Incoming,
-    handlers: Arc<Handlers>,
-    configs: Configs,
-    joins: Arc<Joins>,
-) -> Result<(), AcceptError> {
-    if !joins.admit().await {
-        incoming.refuse();
-        return Ok(());
-    }
-    accept(incoming, handlers, configs).await
-}
-
 async fn accept(
     incoming: Incoming,
+    protocol: Option<Vec<u8>>,
     handlers: Arc<Handlers>,
     configs: Configs,
 ) -> Result<(), AcceptError> {
-    let mut accepting: Accepting = match (sole_alpn(&incoming).as_deref(), configs.rpc) {
+    let mut accepting: Accepting = match (protocol.as_deref(), configs.rpc) {
         (Some(META_ALPN), Some(config)) => {
             return handlers.answer(incoming.accept_with(config)?).await;
         }
@@ -206,10 +202,10 @@ async fn accept(
 }
 
 /// Returns the protocol that the caller offers, if it offers only one.
-fn sole_alpn(incoming: &Incoming) -> Option<Vec<u8>> {
-    let mut alpns = incoming.decrypt()?.alpns()?;
-    let first = alpns.next()?.ok()?;
-    alpns.all(|other| other.is_ok_and(|other| other == first)).then(|| first.to_vec())
+fn sole_protocol(alpns: Vec<Vec<u8>>) -> Option<Vec<u8>> {
+    let mut protocols = alpns.into_iter().filter(|it| !it.starts_with(JOIN_ALPN_PREFIX));
+    let first = protocols.next()?;
+    protocols.all(|other| other == first).then_some(first)
 }
 
 /// The incoming connections for an application's own protocols, returned by

@@ -29,7 +29,7 @@ pub(crate) use self::sync_pages::SyncPage;
 use crate::{
     core::{
         AccessList, KeyringHint, PeerEvent, Role, View,
-        membership::{self, Entry, Event, News, OwnFacts},
+        membership::{self, DialReason, Entry, Event, News, OwnFacts},
         overlay::{Core, Input, Output, Source},
     },
     gossip::{self, Events, Notice, Topic, TopicCommand},
@@ -158,10 +158,12 @@ impl Actor {
     ) {
         self.perform_all(first.into_iter().map(Output::Effect).collect());
         takes_over.into_iter().for_each(|n_peers| self.step(Input::TakeOver(n_peers)));
-        self.step(Input::Configured(self.configured.clone()));
-        for peer in remembered {
-            self.step(Input::Found { peer, source: Source::Remembered });
-        }
+        let mut found =
+            remembered.into_iter().map(|peer| Input::Found { peer, source: Source::Remembered });
+        // The enrolment has chosen the peer to join through.
+        let chosen = self.members().is_sponsored().then(|| found.next()).flatten();
+        let configured = Input::Configured(self.configured.clone());
+        chosen.into_iter().chain([configured]).chain(found).for_each(|input| self.step(input));
         let goodbye = self.process_inputs(sources).await;
         self.leave().await;
         if let Some(goodbye) = goodbye {
@@ -392,7 +394,8 @@ impl Actor {
                 let time = time.map_or(PROBE_TIMEOUT, |time| time.min(PROBE_TIMEOUT));
                 let addr = self.context.routes.with_last_addr(addr);
                 let client = self.client.clone().with_timeout(time);
-                self.tasks.spawn(probe(client, self.context.clone(), addr));
+                let can_wait = self.members().is_dialled_for(&addr.id, DialReason::Unverified);
+                self.tasks.spawn(probe(client, self.context.clone(), addr, can_wait));
             }
             Effect::SyncFrom(peer) => {
                 let (page_sender, access) = (self.page_sender.clone(), self.context.access.clone());

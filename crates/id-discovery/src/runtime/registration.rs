@@ -220,6 +220,7 @@ impl Drop for EndpointClaim {
 pub(crate) struct Handlers {
     me: PublicKey,
     knocks: Knocks,
+    pub(super) networks: Networks,
     /// The RPC handler, which is also in `all`.
     service: Option<Arc<Monitored<Service>>>,
     all: Vec<(Vec<u8>, Box<dyn DynProtocolHandler>)>,
@@ -241,6 +242,7 @@ impl Handlers {
         let mut handlers = Self {
             me: registration.endpoint.id(),
             knocks: knocks.clone(),
+            networks: networks.clone(),
             service: (role == Role::Member).then(service),
             all: Vec::new(),
         };

@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::daemon::enrolment::{self, Request, Stored, Transition};
-use id_proto::{iroh_base::EndpointAddr, roster::RosterInvitation};
+use id_proto::roster::RosterInvitation;
 
 pub(crate) use self::flags::{report_failure, save_at_start};
 use self::{invitation::Invitation, join::Join};
@@ -100,8 +100,8 @@ impl Plan {
         }
     }
 
-    /// Changes the data directory. Returns peers to join through.
-    pub(crate) fn perform(self) -> Result<Vec<EndpointAddr>> {
+    /// Changes the data directory.
+    pub(crate) fn perform(self) -> Result<join::Contacts> {
         match self {
             Self::SharedSecret => {}
             Self::Init { topic, target } => init(&topic, &target)?,
@@ -114,7 +114,7 @@ impl Plan {
                 service.inspect(|dir| report_unchanged(dir));
             }
         }
-        Ok(Vec::new())
+        Ok(join::Contacts::default())
     }
 }
 

@@ -116,3 +116,13 @@ fn members_of_a_large_network_spare_a_hub_that_fails() {
     };
     assert_eq!([10, 116, 316].map(n_checks), [60, 6, 2]);
 }
+
+#[test]
+fn login_cancels_only_the_periodic_check() {
+    for is_hurried in [false, true] {
+        let mut table = checked(&[(1, true), (2, true)]);
+        is_hurried.then(|| table.hurry(T));
+        table.on_logins(&[(hub(1), Login::Active)], T);
+        assert_eq!(table.start_checks(T + MAX_INTERVAL).len(), 1 + usize::from(is_hurried));
+    }
+}

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use id_proto::{
     MembershipProof, Network, NetworkTag, SecretState, SignedKeyring, SyncRequest,
     iroh_base::PublicKey,
-    roster::{RecordAction, SignedRecord, SyncResponse},
+    roster::{SignedRecord, SyncResponse},
 };
 
 use super::{MAX_MEMBERS, Refusal, Secrets};
 use crate::core::{
     AccessList,
-    roster::{InviteState, ReservedNames, Roster},
+    roster::{ReservedNames, Roster},
 };
 
 /// What a caller may fetch.
@@ -153,15 +153,6 @@ impl Secrets {
 
     pub(crate) fn me(&self) -> PublicKey {
         self.me
-    }
-
-    /// Returns whether a record with valid signatures is the caller's use of an open invitation.
-    pub(crate) fn is_invited(&self, caller: &PublicKey, record: &[u8], now: u64) -> bool {
-        let Ok(record) = SignedRecord::decode_stored(record) else { return false };
-        let RecordAction::Join { voucher, .. } = &record.action else { return false };
-        let invite =
-            self.roster.as_ref().and_then(|it| it.invitations().get(&voucher.invitation()));
-        record.author == *caller && invite.is_some_and(|it| it.state(now) == InviteState::Open)
     }
 
     fn proves(&self, network: &Network, caller: &PublicKey, proofs: &[MembershipProof]) -> bool {

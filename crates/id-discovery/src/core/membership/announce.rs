@@ -62,6 +62,11 @@ pub(super) struct Announcer {
     own: SignedAnnouncement,
     /// The announcement that peers hold. `own` is newer while a change waits for the rate limit.
     last_broadcast: SignedAnnouncement,
+    /// The watchers in `last_broadcast`, which each poll of the links needs.
+    named: Option<Watchers>,
+    /// The peers that a takeover awaits. They count for the interval, or all of them would repeat
+    /// their announcements at that of an empty network.
+    pub(super) n_expected: usize,
     seq: Seq,
     schedule: AnnounceSchedule,
     pub(super) duplicates: Duplicates,
@@ -95,6 +100,8 @@ impl Announcer {
         let own = signer.sign(config.announce_interval, seq.next(now, out), now);
         Self {
             last_broadcast: own.clone(),
+            named: own.watchers(),
+            n_expected: 0,
             own,
             signer,
             min_interval: config.announce_interval,
@@ -114,6 +121,10 @@ impl Announcer {
 
     pub(super) fn last_broadcast(&self) -> &SignedAnnouncement {
         &self.last_broadcast
+    }
+
+    pub(super) fn named(&self) -> Option<Watchers> {
+        self.named
     }
 
     /// Sets the watchers that the next announcement names.
@@ -202,7 +213,7 @@ impl Announcer {
             let was_sent = audience != Audience::Nobody && !self.has_withheld;
             self.schedule.announced(self.interval(table), seed, was_sent, now);
             if !self.has_withheld {
-                self.last_broadcast = self.own.clone();
+                (self.last_broadcast, self.named) = (self.own.clone(), self.own.watchers());
                 out.stats.announced += 1;
                 out.broadcast(GossipMessage::announce(&self.own), is_refutation);
             }
@@ -223,7 +234,7 @@ impl Announcer {
     /// each node receives announcements. Unverified peers count only up to a limit, or thousands of
     /// Sybil identities could silence the network.
     fn interval(&self, table: &Table) -> Duration {
-        let n_peers = table.len().min(table.n_credible()) as u64;
+        let n_peers = table.len().max(self.n_expected).min(table.n_credible()) as u64;
         let growth = n_peers.saturating_sub(GROWS_FROM) / PEERS_PER_HEARTBEAT;
         let heartbeats = (MIN_HEARTBEATS + growth).min(MAX_HEARTBEATS);
         let by_budget = (heartbeats * n_peers).div_ceil(self.max_received_per_sec.get());

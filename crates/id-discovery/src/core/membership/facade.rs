@@ -40,6 +40,11 @@ impl Membership {
         self.healer.missing().map(|(_, lost)| &lost.entry.announcement)
     }
 
+    /// Returns whether the node has yet to join a large network, whose peers it has from its sponsor.
+    pub(crate) fn is_sponsored(&self) -> bool {
+        self.is_first_run() && self.lost().count() > LARGE
+    }
+
     /// Returns the peers to rejoin through: present and former neighbours first, which behind NAT
     /// may be the only ones to accept a dial, then verified ones, then the watchers of most peers.
     pub(crate) fn rejoin_order(&self) -> Vec<&Arc<Entry>> {
@@ -80,7 +85,7 @@ impl Membership {
     }
 
     pub(crate) fn mesh_policy(&self, now: Duration) -> MeshPolicy {
-        let (is_large, named) = (self.is_large(), self.announcer.last_broadcast().watchers());
+        let (is_large, named) = (self.is_large(), self.announcer.named());
         let is_named = |peer: &PublicKey| {
             named.is_some_and(|it| it.contains(peer))
                 || self.entry(peer).is_some_and(|it| it.names(&self.me))
@@ -91,6 +96,7 @@ impl Membership {
             is_large,
             is_in_handover: self.takeover.is_some() || self.is_retiring(),
             batch_time: self.syncs.surge.batch_time(self.table.len(), now),
+            is_strained: now < self.syncs.surge.strained_until(),
             pinned,
         }
     }

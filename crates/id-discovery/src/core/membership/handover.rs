@@ -4,7 +4,7 @@
 //! islands, merge them, and announce themselves several times. Instead:
 //!
 //! - A node links to its neighbours in the old network as they prove the secret. It looks for no
-//!   others, announces itself once, in a surge's batches, and syncs after the surge.
+//!   others, announces itself once, in a surge's batches, and syncs after the surge if peers are missing.
 //! - Until the table is complete, gaps in it cause no challenge and no rebroadcast.
 //! - A node leaves the old network without a broadcast if all have followed. Once a neighbour has
 //!   done so, that network is no longer repaired.
@@ -64,6 +64,8 @@ impl Membership {
     pub(crate) fn take_over(&mut self, n_peers: usize, now: Now) {
         let (started_at, until) = (now.mono, now.mono + PATIENCE);
         self.takeover = Some(Takeover { n_peers, is_restart: false, started_at, until });
+        // All nodes would verify their first peer at the same time.
+        self.verifier.postpone(until, jitter::of_node(&self.me));
     }
 
     /// Begins to take over from a last run with `n_peers`, if that is a large private network.
@@ -181,6 +183,13 @@ impl Membership {
 
     /// Ends the takeover once all peers have arrived, or no more do.
     pub(super) fn review_takeover(&mut self, now: Duration) {
+        let has_all = |it: &Takeover| !it.is_restart && self.table.len() >= it.n_peers;
+        let awaits_table = !self.presence.has_synced() && self.syncs.source().is_none();
+        if awaits_table && !self.is_isolated() && self.takeover.as_ref().is_some_and(has_all) {
+            // The digests will show any difference that remains.
+            self.syncs.cancel();
+            self.out.changed |= self.presence.on_synced(now);
+        }
         let is_calm = self.presence.has_synced() && now >= self.syncs.surge.until();
         let is_over =
             |it: &mut Takeover| now >= it.until || is_calm && self.table.len() >= it.n_peers;

@@ -102,6 +102,12 @@ impl Syncs {
         self.is_wanted = true;
     }
 
+    /// Withdraws the requests for syncs, because gossip has delivered the whole table.
+    pub(super) fn cancel(&mut self) {
+        self.is_wanted = false;
+        self.strangers.clear();
+    }
+
     /// Requests a sync from a peer, once it is a neighbour.
     pub(super) fn want_from(&mut self, stranger: PublicKey, now: Duration) {
         make_room(&mut self.strangers, BATCH, &stranger, |since| *since);

@@ -1,12 +1,12 @@
-//! Handlers for neighbour changes, finished syncs and configuration changes.
+//! Handlers for neighbour changes, new peers, finished syncs and configuration changes.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use id_client::AddressPolicy;
 use id_proto::{Source, iroh_base::PublicKey};
 
 use super::{
-    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd,
+    Effect, Entry, Membership, Now, Removal, RetryPriority, SyncEnd, announce::jitter,
     liveness::challenges::STAGE_STEPS, sync::BATCH,
 };
 use crate::core::{AccessList, roster::ReservedNames, scale::JOIN_TIME};
@@ -69,6 +69,20 @@ impl Membership {
         self.syncs.neighbour_down(peer);
         if !self.configured.contains(peer) {
             self.table.unprotect(peer);
+        }
+    }
+
+    /// Handles a new peer from gossip.
+    pub(super) fn on_new_peer(&mut self, now: Duration) {
+        self.syncs.on_new_peer(now);
+        if self.is_large() {
+            // In a public network, invented peers could keep a node strained.
+            let is_busy = self.is_private() && self.detector.health().is_busy();
+            self.syncs.surge.on_new_peer(self.table.len(), is_busy, now);
+            if is_busy {
+                self.verifier
+                    .postpone(self.syncs.surge.strained_until(), jitter::of_node(&self.me));
+            }
         }
     }
 

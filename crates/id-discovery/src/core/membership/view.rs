@@ -163,6 +163,8 @@ pub(crate) struct Knowledge {
     pub(super) is_superseded: bool,
     /// When the node was last overloaded since then.
     pub(crate) lagged_at: Option<Duration>,
+    /// Until when peers join while this node is short of processor time.
+    pub(crate) strained_until: Duration,
     pub(super) configured: ConfiguredPeers,
     pub(super) budgets: Budgets,
     pub(super) n_introducers: usize,

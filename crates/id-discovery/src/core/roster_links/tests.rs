@@ -124,7 +124,7 @@ fn network_without_a_keyring_has_no_traffic() {
 #[test]
 fn admissions_travel_in_batches_without_a_request() {
     let ((mut operator, mut member), mut n_updates) = (pair(), 0);
-    for n in 0..60 {
+    for n in 0..75 {
         let now = T + Duration::from_millis(100) * u32::from(n);
         if n < 50 {
             operator.admit(110 + n, now);
@@ -135,7 +135,7 @@ fn admissions_travel_in_batches_without_a_request() {
         member.send(&mut operator, now);
     }
     assert_eq!(member.secrets.summary(), operator.secrets.summary());
-    assert!(n_updates <= 14, "{n_updates}");
+    assert!(n_updates <= 12, "{n_updates}");
     assert_eq!([operator.requests(2 * T), member.requests(2 * T)], [[], []]);
 }
 
@@ -286,4 +286,61 @@ fn join_is_saved_at_once_and_its_renewal_later() {
         let due = member.secrets.next_due(Duration::from_secs(UNIX));
         assert_eq!(due, Some(Duration::from_secs(UNIX + delay)));
     }
+}
+
+/// Returns a [`pair`] whose roster has `n` more records.
+fn large_pair(n: u8) -> (Node, Node) {
+    let (mut operator, mut member) = pair();
+    operator.change(RosterChange::Admit((110..110 + n).map(|it| (id(it), None)).collect()), T / 2);
+    member.secrets.merge(operator.secrets.difference(&member.secrets.request(&id(1), true)), UNIX);
+    member.links.on_change(Some(id(1)), &member.secrets, &mut member.queue, (T / 2, UNIX));
+    for now in [T / 2, T / 2 + CROSSING_TIME] {
+        operator.updates(now);
+        member.updates(now);
+    }
+    (operator, member)
+}
+
+#[test]
+fn invitation_shares_a_batch_with_the_next_admission() {
+    let (mut operator, _) = large_pair(50);
+    operator.change(
+        RosterChange::Invite { key: id(51), name: None, valid_secs: 60, lease_secs: None },
+        T,
+    );
+    assert!([T, T + CROSSING_TIME].iter().all(|now| operator.updates(*now).is_empty()));
+    operator.admit(10, T + 2 * CROSSING_TIME);
+    assert_eq!(operator.updates(T + INVITATION_TIME)[&id(2)].records.len(), 2);
+}
+
+#[test]
+fn strained_node_sends_fewer_batches_but_revocations_at_once() {
+    let n_batches = |is_strained| {
+        let (mut operator, _) = large_pair(130);
+        operator.links.set_strained(is_strained);
+        let mut step = |n: u8| {
+            let now = T + Duration::from_secs(n.into());
+            operator.admit(10 + n, now);
+            operator.updates(now).len() + operator.updates(now + CROSSING_TIME).len()
+        };
+        let (n_batches, now) = ((0..22).map(&mut step).sum::<usize>(), T + Duration::from_secs(22));
+        operator.revoke(3, now);
+        assert_eq!(operator.updates(now)[&id(2)].kind, UpdateKind::Partial);
+        n_batches
+    };
+    assert_eq!([false, true].map(n_batches), [13, 8]);
+}
+
+#[test]
+fn difference_is_pulled_late_while_records_keep_arriving() {
+    let (mut operator, mut member) = pair();
+    operator.admit(9, T);
+    operator.updates(T);
+    let mut times = (0..40).map(|n| (n, T + LAG / 10 * 9 * u32::from(n)));
+    let pulled = times.find(|(n, now)| {
+        operator.admit(10 + n, *now);
+        operator.send(&mut member, *now);
+        member.requests(*now) == [SyncKind::Pull]
+    });
+    assert!((MAX_DIFFERENCE..MAX_DIFFERENCE + LAG).contains(&(pulled.unwrap().1 - T)));
 }

@@ -104,8 +104,7 @@ impl Switch {
         let was_ready = self.ready_since.is_some();
         let patience = if is_large { PATIENCE_IF_LARGE } else { LEAVE_AFTER };
         for at in self.take_unwanted(secrets, views, patience, now) {
-            let is_vacated = is_large
-                && views[at].entries.iter().all(|it| has_followed(&it.node_id(), &views[0]));
+            let is_vacated = is_large && behind(&views[at], &views[0]).next().is_none();
             steps.push(SwitchStep::Leave(
                 at,
                 if is_vacated { Tenure::Vacated } else { Tenure::Superseded },
@@ -137,9 +136,8 @@ impl Switch {
         let (mut n_behind, mut n_in_transit) = (0, 0);
         for old in unwanted.iter().map(|at| &views[*at]) {
             // An isolated node would keep its suspects for as long as it stays.
-            let peers = old.entries.iter().map(|it| it.node_id());
-            let peers = peers.filter(|peer| !(old.isolated && old.is_suspected(peer)));
-            n_behind += peers.filter(|peer| !has_followed(peer, new) && is_listed(peer)).count();
+            let peers = behind(old, new).filter(|peer| !(old.isolated && old.is_suspected(peer)));
+            n_behind += peers.filter(is_listed).count();
             let gone = old
                 .gone_unsorted()
                 .filter(|it| it.since.age(now.mono) + self.changed_at <= now.mono);
@@ -184,11 +182,17 @@ pub(crate) fn opens_link(me: &PublicKey, neighbour: &PublicKey) -> bool {
     me < neighbour
 }
 
-/// Returns whether broadcasts in the `new` network reach the peer. It answers dials sooner. A suspect
-/// may have died before it forwarded this node's announcement, which must then be repeated.
-fn has_followed(peer: &PublicKey, new: &View) -> bool {
-    let entry = new.entry(peer).filter(|it| !it.is_held() && !new.is_suspected(peer));
-    entry.is_some_and(|it| it.watchers != Some(Watchers::default()))
+/// Returns the peers of `old` that broadcasts in the `new` network may not reach. They answer dials
+/// sooner. A suspect may have died before it forwarded this node's announcement, which must then be repeated.
+fn behind<'a>(old: &'a View, new: &'a View) -> impl Iterator<Item = PublicKey> + 'a {
+    let mut entries = new.entries.iter().peekable();
+    // This runs for each view, and both tables are sorted.
+    old.entries.iter().map(|it| it.node_id()).filter(move |peer| {
+        while entries.next_if(|it| it.node_id() < *peer).is_some() {}
+        entries.next_if(|it| it.node_id() == *peer).is_none_or(|it| {
+            it.is_held() || new.is_suspected(peer) || it.watchers == Some(Watchers::default())
+        })
+    })
 }
 
 /// Returns the peers of other networks to which that of `view` should link. Its first links may lead

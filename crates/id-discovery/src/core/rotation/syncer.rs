@@ -140,6 +140,7 @@ impl Syncer {
             self.poll_known(n, secrets, view, bootstrap);
         }
         let has_roster = secrets.roster().is_some();
+        self.links.set_strained(now < view.knowledge.strained_until);
         self.links.set_neighbours(&view.neighbours, secrets, &mut self.queue, now);
         if self.queue.take_due_repair(has_roster, now, self.rng.random()) {
             self.unqueued.extend(known(view).choose(&mut self.rng));
@@ -204,8 +205,11 @@ impl Syncer {
             && view.n_absent() == 0
             && view.awaited().next().is_none();
         let may_be_outdated = self.n_polls > 0 && view.isolated;
-        let remembered = self.remembered.iter().filter(|_| !is_newcomer || may_be_outdated);
-        let named = bootstrap.iter().chain(remembered).cloned();
+        let (is_current, has_roster) =
+            (is_newcomer && !may_be_outdated, secrets.roster().is_some());
+        let remembered = self.remembered.iter().filter(|_| !is_current);
+        let named =
+            bootstrap.iter().filter(|_| !(is_current && has_roster)).chain(remembered).cloned();
         let mut peers: Vec<_> = named.chain(known(view)).collect();
         let mut seen = BTreeSet::from([view.own.node_id]);
         peers.retain(|peer| seen.insert(peer.id) && !secrets.is_revoked(&peer.id));
@@ -216,9 +220,8 @@ impl Syncer {
         let has_news = |peer: &EndpointAddr| {
             view.entry(&peer.id).and_then(|it| it.announcement.keyring()) > Some(secrets.version())
         };
-        if view.entries.len() > LARGE {
-            let needs_operators =
-                |peer: &EndpointAddr| is_first(peer) && secrets.roster().is_none();
+        if view.entries.len() > LARGE || has_roster && self.links.has_updates() {
+            let needs_operators = |peer: &EndpointAddr| is_first(peer) && !has_roster;
             peers.retain(|peer| needs_operators(peer) || !is_heard(peer) || has_news(peer));
         }
         peers.sort_by_cached_key(|it| (!is_first(it), is_heard(it), self.rng.random::<u32>()));

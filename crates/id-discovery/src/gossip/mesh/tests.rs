@@ -4,7 +4,10 @@ use id_proto::iroh_base::SecretKey;
 use rand::SeedableRng;
 
 use super::*;
-use crate::gossip::{notice::Degree, wire::FrameRules};
+use crate::{
+    core::roster_links::{RosterUpdate, UpdateKind},
+    gossip::{notice::Degree, wire::FrameRules},
+};
 
 const TOPIC: TopicId = TopicId::from_bytes([7; 32]);
 const BATCH_TIME: Duration = Duration::from_secs(1);
@@ -174,6 +177,7 @@ fn large(n: u8, is_surging: bool, pinned: Vec<PublicKey>) -> Mesh {
     let mut mesh = hub(n);
     let batch_time = if is_surging { BATCH_TIME } else { Duration::ZERO };
     mesh.input(Input::Policy(MeshPolicy {
+        is_strained: false,
         is_large: true,
         is_in_handover: false,
         batch_time,
@@ -227,6 +231,37 @@ fn refutation_is_not_batched() {
     let (outputs, content) =
         (batching().frame(peer(1), &gossip(b"\0alive")), blake3::hash(b"\0alive"));
     assert_eq!(receivers(&outputs, |it| wire::message_id(it) == Some(content.into())).len(), 4);
+}
+
+#[test]
+fn strained_node_batches_announcements_unless_one_may_be_a_refutation() {
+    let mut mesh = large(5, true, Vec::new());
+    mesh.input(Input::Policy(MeshPolicy { is_strained: true, ..mesh.policy.clone() }));
+    let n_sent = |mesh: &mut Mesh, content: &[u8], of: &[u8]| {
+        let outputs = mesh.frame(peer(1), &gossip(content));
+        receivers(&outputs, |it| wire::message_id(it) == Some(blake3::hash(of).into())).len()
+    };
+    assert_eq!(n_sent(&mut mesh, CONTENT, CONTENT), 0);
+    assert_eq!(n_sent(&mut mesh, b"\x02suspect", CONTENT), 4, "it may have overtaken this");
+    assert_eq!(n_sent(&mut mesh, b"\0alive", b"\0alive"), 4);
+    mesh.now += Duration::from_secs(5);
+    assert_eq!(n_sent(&mut mesh, b"\0periodic", b"\0periodic"), 0);
+}
+
+#[test]
+fn admissions_wait_for_a_batch_and_revocations_do_not() {
+    let mut mesh = large(5, true, Vec::new());
+    let mut n_sent = |kind| {
+        let update = RosterUpdate {
+            kind,
+            summary: Default::default(),
+            n_records: 1,
+            records: vec![vec![1]],
+        };
+        let outputs = mesh.input(Input::Notify(peer(1), Notice::Roster(update)));
+        outputs.iter().filter(|it| matches!(it, Output::Send(..))).count()
+    };
+    assert_eq!([UpdateKind::Complete, UpdateKind::Partial].map(&mut n_sent), [0, 2]);
 }
 
 /// Its notices would open a new connection.

@@ -245,3 +245,31 @@ async fn crossed_dial_leaves_no_link_without_a_stream() {
     unused.closed().await;
     futures::join!(here.close(), there.close());
 }
+
+#[tokio::test]
+async fn new_network_takes_over_only_the_connection_that_has_proved_its_secret() {
+    let mut ends = [endpoint().await, endpoint().await];
+    ends.sort_by_key(Endpoint::id);
+    let ([here, there], topics) = (ends, Topics::default());
+    let [mut old, mut other, mut new] = ["old", "other", "new"].map(|secret| {
+        let network = Network::derive("office", secret).unwrap();
+        let rules = FrameRules { topic: network.gossip_topic().into(), max_len: MAX_GOSSIP_LEN };
+        let context = Context { network, ..crate::testing::context(here.clone()) };
+        Swarm::new(context, rules, TopicKind::Membership, topics.clone())
+    });
+    let accepting = async { there.accept().await.unwrap().await.unwrap() };
+    let (connection, accepted) = futures::join!(here.connect(there.addr(), ALPN), accepting);
+    old.0.open(there.id(), SharedConnection::new(connection.unwrap(), topics));
+    let proof = new.0.context.network.prove(&there.id(), &here.id());
+    old.0.on_frame(there.id(), 1, InboundFrame::Notice(Notice::Entered(proof)));
+    for (swarm, n_dials) in [(&mut other.0, 1), (&mut new.0, 0)] {
+        swarm.request_neighbour(there.id(), Priority::High);
+        assert_eq!(swarm.dials.len(), n_dials);
+    }
+    drop(other);
+    old.0.leave(old.1).await;
+    let mut stream = crate::gossip::link::FrameReader::new(accepted.accept_uni().await.unwrap());
+    assert_eq!(stream.next().await.unwrap().unwrap(), new.0.config.topic.as_bytes());
+    assert!(new.0.links.connection(1).unwrap().connection().close_reason().is_none());
+    futures::join!(here.close(), there.close());
+}

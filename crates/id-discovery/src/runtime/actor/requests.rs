@@ -3,10 +3,12 @@
 #[cfg(test)]
 mod tests;
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, pin::pin, time::Duration};
 
 use futures::StreamExt;
-use id_client::{AskError, Client, FailKind, Route, Session, Whoami};
+use id_client::{
+    AskError, Client, FailKind, Route, Session, Whoami, hub_internals::with_head_start,
+};
 use id_proto::{
     UnverifiedAnnouncement,
     iroh_base::{EndpointAddr, PublicKey},
@@ -57,13 +59,22 @@ pub(crate) enum Outcome {
     Reported,
 }
 
-/// Checks that a peer is alive, and fetches its latest announcement.
-pub(super) async fn probe(client: Client, context: Context, addr: EndpointAddr) -> Outcome {
-    let peer = addr.id;
+/// Checks that a peer is alive, and fetches its latest announcement. A probe that `can_wait` tries
+/// the direct path first, which spares the hubs.
+pub(super) async fn probe(
+    client: Client,
+    context: Context,
+    addr: EndpointAddr,
+    can_wait: bool,
+) -> Outcome {
+    let (peer, ping) = (addr.id, pin!(client.ping(addr.clone())));
+    let ping = async {
+        if can_wait { with_head_start(&context.endpoint, &addr, ping).await } else { ping.await }
+    };
     let pong = tokio::select! {
         biased;
         () = context.access.revoked(peer) => Err(FailKind::Lost),
-        pong = client.ping(addr) => pong.map_err(|error| error.kind),
+        pong = ping => pong.map_err(|error| error.kind),
     };
     let route = pong.as_ref().ok().map(|pong| pong.route);
     let from = if route.is_some() { active_addr(&context.endpoint, peer).await } else { None };

@@ -11,8 +11,8 @@ use crate::{
     rpc::operator,
 };
 
-/// Table size below which every change of peers is published at once. Larger tables are published
-/// at most every [`VIEW_GAP`], scaled by [`VIEW_SIZE`].
+/// Table size below which every change of peers is published at once, except in a surge. Otherwise it is
+/// published at most every [`VIEW_GAP`], scaled by [`VIEW_SIZE`].
 const SMALL_TABLE: usize = 1024;
 
 /// Origin: copying 65,536 shared entries takes 2 ms; this makes it at most 2 % of a core.
@@ -31,7 +31,10 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 impl Actor {
     pub(super) fn view_gap(&self) -> Duration {
         let sizes = 1 + self.members().table_size() / VIEW_SIZE;
-        VIEW_GAP * u32::try_from(sizes).unwrap_or(u32::MAX)
+        let (gap, policy) =
+            (VIEW_GAP * u32::try_from(sizes).unwrap_or(u32::MAX), self.core.policy());
+        // Announcements have then waited about this long at each hop.
+        if policy.is_strained { gap.max(policy.batch_time / 2) } else { gap }
     }
 
     pub(super) fn publish_view(&mut self, now: Duration) {
@@ -60,7 +63,11 @@ impl Actor {
 
     pub(super) fn run_due(&mut self) {
         let now = self.context.clock.now().mono;
-        let at_once = self.members().table_size() <= SMALL_TABLE;
+        // Each view costs its readers a pass over the table. Notices depend on its neighbours.
+        let can_wait = self.core.policy().is_surging()
+            && self.members().is_large()
+            && self.members().neighbours().iter().eq(&self.view.borrow().neighbours);
+        let at_once = self.members().table_size() <= SMALL_TABLE && !can_wait;
         let is_due = match self.members().news() {
             _ if self.pending_events.len() >= MAX_PENDING_EVENTS => true,
             News::Nothing => !self.pending_events.is_empty(),

@@ -5,6 +5,7 @@ mod transition;
 
 use std::{
     collections::BTreeSet,
+    net::SocketAddr,
     panic::{RefUnwindSafe, UnwindSafe, resume_unwind},
     path::Path,
     sync::{
@@ -15,7 +16,7 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt};
-use id_client::{AskError, Client, FailKind};
+use id_client::{AskError, Client, FailKind, hub_internals::subnet};
 use id_proto::{
     Network, NetworkError, Seed, SignedAnnouncement, SyncRequest,
     iroh_base::{EndpointAddr, PublicKey},
@@ -24,7 +25,8 @@ use id_proto::{
     },
 };
 use iroh::Endpoint;
-use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
+use rand::seq::IteratorRandom;
+use tokio::task::spawn_blocking;
 use tracing::warn;
 
 pub use self::{
@@ -39,18 +41,17 @@ use crate::{
     core::{
         keyring::{ActiveNetworks, PersistedSecrets, Secrets, SigningKeys},
         roster::{JoinRefusal, Roster, with_id},
+        scale::LARGE,
     },
-    net::Clock,
+    net::{Clock, address_book::socket_of},
     store::data_dir::{DataDir, DataDirError, KeptKeyring},
 };
 
 /// Timeout of each step of a join request. Origin: a few satellite round trips.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of join requests on one connection while the member is busy. Origin: a handshake costs it
-/// about ten requests.
-const MAX_BUSY: usize = 10;
-/// Number of peers that are saved for the first start. Origin: HyParView's passive view.
-const MAX_SAVED: usize = 30;
+/// Number of peers that are saved for the first start. Origin: enough for the node to tell that the
+/// network is large. Each takes two verifications.
+const MAX_SAVED: usize = LARGE + 4;
 
 /// An error founding or joining a roster. The node's network is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -84,11 +85,18 @@ pub enum EnrolError {
     /// No member has accepted the invitation in time.
     #[error("no member accepted the invitation: {0}")]
     Unreachable(String),
+    /// A member has no time for another join now. The search waits for it, so callers never see this.
+    #[doc(hidden)]
+    #[error("busy with other joins")]
+    Busy,
 }
 
 // `NodeError`, which contains this, was released with both traits. The I/O error inside is immutable.
 impl UnwindSafe for EnrolError {}
 impl RefUnwindSafe for EnrolError {}
+
+/// The member that has admitted this node, and the address at which it has proved its key.
+pub type Sponsor = (PublicKey, SocketAddr);
 
 /// The result of redeeming an invitation.
 #[derive(Debug)]
@@ -98,6 +106,13 @@ pub(super) struct Enrolled {
     pub(super) unsaved: Option<Snapshot>,
     pub(super) peers: Vec<SignedAnnouncement>,
     pub(super) hosts: Vec<Seed>,
+    pub(super) sponsor: Option<Sponsor>,
+}
+
+impl Enrolled {
+    fn saved(network: Network, sponsor: Option<Sponsor>) -> Self {
+        Self { network, unsaved: None, peers: Vec::new(), hosts: Vec::new(), sponsor }
+    }
 }
 
 /// Performs the part of a transition that concerns existing files. Returns whether the requested
@@ -191,10 +206,11 @@ pub async fn is_revoked(
             .then_some(is_revoked)
             .ok_or_else(|| EnrolError::Unreachable("not a known member".to_owned()))
     };
-    search.run(endpoint, &Notify::new(), ask).await
+    search.run(endpoint, ask).await
 }
 
-/// Joins the invitation's roster, and saves it and the hosts in `dir`.
+/// Joins the invitation's roster, and saves it and the hosts in `dir`. Returns the sponsor, if the
+/// path to it was direct.
 ///
 /// # Errors
 ///
@@ -205,8 +221,8 @@ pub async fn join(
     invitation: (&RosterInvitation, &[Seed]),
     name: Option<String>,
     search: &Search,
-) -> Result<(), EnrolError> {
-    redeem(endpoint, Some(dir), invitation, name, search).await.map(drop)
+) -> Result<Option<Sponsor>, EnrolError> {
+    Ok(redeem(endpoint, Some(dir), invitation, name, search).await?.sponsor)
 }
 
 /// Joins the invitation's roster, unless `dir` shows that the node is a member already. Returns the
@@ -229,7 +245,7 @@ pub(super) async fn redeem(
         && let Some(network) = dir.network()?
     {
         dir.save_hosts(&[hosts, &dir.load_hosts()].concat())?;
-        return Ok(Enrolled { network, unsaved: None, peers: Vec::new(), hosts: Vec::new() });
+        return Ok(Enrolled::saved(network, None));
     }
     let client = &Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
     let voucher = Voucher::sign(&invitation.key, invitation.roster, &endpoint.id());
@@ -247,10 +263,13 @@ pub(super) async fn redeem(
             .map_err(|_| EnrolError::Name)
     };
     sign()?;
-    let busy = &Notify::new();
     let ask = |member: EndpointAddr| async move {
-        let session = client.connect(member.clone()).await.map_err(failure)?;
-        let mut n_busy = 0;
+        // A stranger on the local network must not be able to prolong the search.
+        let is_named = search.peers.iter().any(|it| it.id == member.id);
+        let session = match client.connect_to_join(member.clone(), invitation.roster).await {
+            Err(error) if error.kind == FailKind::Busy && is_named => return Err(EnrolError::Busy),
+            session => session.map_err(failure)?,
+        };
         let response = loop {
             let has_own_name = !is_name_taken.load(Ordering::Relaxed);
             match session.join_roster(&sign()?).await {
@@ -259,14 +278,6 @@ pub(super) async fn redeem(
                         && error.message.contains(&JoinRefusal::NameTaken.to_string()) =>
                 {
                     is_name_taken.store(true, Ordering::Relaxed);
-                }
-                Err(error) if error.kind == FailKind::Busy && n_busy < MAX_BUSY => {
-                    n_busy += 1;
-                    // A stranger on the local network must not be able to prolong the search.
-                    if search.peers.iter().any(|it| it.id == member.id) {
-                        busy.notify_one();
-                    }
-                    sleep(search::RETRY_DELAY).await;
                 }
                 response => break response,
             }
@@ -277,7 +288,8 @@ pub(super) async fn redeem(
             secrets.ok_or_else(|| EnrolError::Unreachable("invalid roster".to_owned()))?;
         Ok((member, session, secrets))
     };
-    let (sponsor, session, secrets) = search.run(endpoint, busy, ask).await?;
+    let (sponsor, session, secrets) = search.run(endpoint, ask).await?;
+    let met_at = session.paths().iter().find_map(socket_of);
     let state = snapshot(&secrets);
     let network = state.network().clone();
     if let Some((dir, stored)) = stored {
@@ -302,15 +314,31 @@ pub(super) async fn redeem(
         }
     };
     let mut peers: Vec<_> = listed.into_iter().map(|entry| entry.announcement).collect();
-    // The node joins through the first, and the sponsor is known to be within its reach.
-    peers.sort_by_key(|it| it.node_id != sponsor_id);
+    let sponsor = met_at.map(|addr| (sponsor_id, addr));
+    let first = sponsor.and_then(|it| stand_in(&peers, it));
+    // The node joins through these in order, and the sponsor is known to be within its reach.
+    peers.sort_by_key(|it| (Some(it.node_id) != first, it.node_id != sponsor_id));
     let Some(dir) = dir else {
         warn_if_used_up(&secrets, &endpoint.id(), now().as_secs());
-        return Ok(Enrolled { network, unsaved: Some(state), peers, hosts: hosts.to_vec() });
+        return Ok(Enrolled {
+            network,
+            unsaved: Some(state),
+            peers,
+            hosts: hosts.to_vec(),
+            sponsor,
+        });
     };
     let tag = network.tag();
     off_thread(dir, move |dir| Ok(dir.save_peers_of(tag, peers)?)).await?;
-    Ok(Enrolled { network, unsaved: None, peers: Vec::new(), hosts: Vec::new() })
+    Ok(Enrolled::saved(network, sponsor))
+}
+
+/// Returns a random member in the sponsor's subnet, if the network is large. Joining through it spares
+/// the sponsor, which may have many nodes to admit, a gossip link and the transfer of its table.
+fn stand_in(peers: &[SignedAnnouncement], (sponsor, addr): Sponsor) -> Option<PublicKey> {
+    let is_near = |it: &EndpointAddr| it.ip_addrs().any(|it| subnet(it) == subnet(&addr));
+    let others = peers.iter().map(|it| it.endpoint_addr()).filter(|it| it.id != sponsor);
+    others.filter(|it| peers.len() > LARGE && is_near(it)).choose(&mut rand::rng()).map(|it| it.id)
 }
 
 /// Writes to `dir` without blocking the runtime, which may run a program's other tasks.
@@ -395,3 +423,6 @@ fn snapshot(secrets: &Secrets) -> Snapshot {
 fn save(dir: &Arc<DataDir>, state: &Snapshot) -> Result<(), EnrolError> {
     Ok(Storage::new(Some(dir.clone()), None, KeptKeyring::default()).write(state)?)
 }
+
+#[cfg(test)]
+mod tests;

@@ -171,8 +171,8 @@ impl Prepared {
         let claimed = host.map_or_else(claim_host, Ok)?;
         let host = claimed.host.clone();
 
-        let (unsaved, members, mut invited_hosts) =
-            enrolled.map(|it| (it.unsaved, it.peers, it.hosts)).unwrap_or_default();
+        let (unsaved, members, mut invited_hosts, sponsor) =
+            enrolled.map(|it| (it.unsaved, it.peers, it.hosts, it.sponsor)).unwrap_or_default();
         let dir = claim.as_ref().map(|claim| claim.0.clone());
         let hubs =
             host.addresses.hubs.hubs.clone().filter(|_| is_first && settings.network.is_private());
@@ -199,6 +199,7 @@ impl Prepared {
             options,
         )?;
         let (live, context) = (Arc::new(live), first.context.clone());
+        sponsor.inspect(|(id, addr)| context.routes.reached_at(*id, *addr));
 
         let (networks_sender, networks) = watch::channel(vec![Arc::new(first)]);
         let merger = MergerTask::new(host.clock, networks.clone(), events);

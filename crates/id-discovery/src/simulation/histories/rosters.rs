@@ -74,7 +74,8 @@ fn check_costs(n: usize) {
     let operator = &cluster.hosts[OPERATOR];
     let (view, tag) = (operator.view().unwrap(), operator.secrets.wanted().used.tag());
     let n_followed = view.entries.iter().filter(|it| it.announcement.network_tag == tag).count();
-    let late = run(cluster, 20);
+    // This includes the time at which a network without peers would repeat its announcements.
+    let late = run(cluster, 40);
     let revocation = (early.0 + late.0, early.1 + late.1);
     report(&format!(
         "{n} hosts: enrolment {enrolment:.1?}, revocation {revocation:.1?}, {n_followed}"

@@ -157,9 +157,7 @@ impl Node {
         notice: &Notice,
         world: &mut World<'_>,
     ) {
-        if self.inner().topic.neighbours().contains(&peer) {
-            self.send(peer, notice.to_frame(), world);
-        }
+        self.gossip(mesh::Input::Notify(peer, notice.clone()), world);
     }
 
     fn send(&mut self, peer: PublicKey, message: Message, world: &mut World<'_>) {

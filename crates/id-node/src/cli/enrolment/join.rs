@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::{
     EnrolError, Standing, StandingState,
-    daemon::enrolment::{self, Request, Search, Stored, Transition},
+    daemon::enrolment::{self, Request, Search, Sponsor, Stored, Transition},
     id_client::Client,
 };
 use id_proto::{
@@ -26,6 +26,14 @@ use crate::{
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of a check for a revocation that may be skipped. Origin: mDNS takes up to 4 s.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The members that a starting node knows from its enrolment.
+#[derive(Default)]
+pub(crate) struct Contacts {
+    /// The peers to join through.
+    pub(crate) peers: Vec<EndpointAddr>,
+    pub(crate) sponsor: Option<Sponsor>,
+}
 
 /// A validated `join` with an invitation to a roster.
 pub(crate) struct Join {
@@ -94,17 +102,18 @@ impl Join {
         Ok(Some(Self { invitation, hosts, search, target }))
     }
 
-    /// Prepares the data directory. Returns peers to join through.
-    pub(super) fn perform(self) -> Result<Vec<EndpointAddr>> {
+    /// Prepares the data directory.
+    pub(super) fn perform(self) -> Result<Contacts> {
         let layers = self.target.settings.layers.clone();
         self.enrol().map_err(|error| hints::with_origin(error, &layers))
     }
 
-    fn enrol(mut self) -> Result<Vec<EndpointAddr>> {
+    fn enrol(mut self) -> Result<Contacts> {
         let before = Stored::read(&self.target.path)?;
         let mut transition = before.transition(Request::Join(&self.invitation));
         self.search.peers.retain(|peer| Some(peer.id) != before.me);
         let is_running = transition == Transition::Stay && data_dir::is_locked(&self.target.path);
+        let mut sponsor = None;
         if is_running && !self.target.starts {
             self.check_running(&before)?;
         } else {
@@ -122,14 +131,14 @@ impl Join {
                 ));
                 transition = Transition::Enter;
             }
-            self.redeem(&dir)?;
+            sponsor = self.redeem(&dir)?;
             self.target.inherited.take_if(|relay| relay::is_of_hub(relay, &dir.load_peers()));
         }
         if transition == Transition::Stay && !may_have_used(&before, &self.invitation) {
             note("the invitation was not needed, and is not used");
         }
         self.target.finish("joined", &before, &transition)?;
-        Ok(self.search.peers)
+        Ok(Contacts { peers: self.search.peers, sponsor })
     }
 
     /// Asks the members whether the node was revoked. A restart must not depend on them.
@@ -153,16 +162,17 @@ impl Join {
         }
     }
 
-    fn redeem(&self, dir: &Arc<DataDir>) -> Result<()> {
+    fn redeem(&self, dir: &Arc<DataDir>) -> Result<Option<Sponsor>> {
         let name = self.target.settings.live.name.clone();
         with_endpoint(self.endpoint_options(dir)?, async |endpoint| {
             let invitation = (&self.invitation, &self.hosts[..]);
-            enrolment::join(endpoint, dir, invitation, name, &self.search)
+            let sponsor = enrolment::join(endpoint, dir, invitation, name, &self.search)
                 .await
                 .map_err(with_advice)?;
             // The member that was contacted will dial this port first.
             let port = endpoint.bound_sockets().first().map(|addr| addr.port());
-            Ok(port.filter(|_| port != dir.last_port()).map_or(Ok(()), |it| dir.save_port(it))?)
+            port.filter(|_| port != dir.last_port()).map_or(Ok(()), |it| dir.save_port(it))?;
+            Ok(sponsor)
         })?
     }
 
@@ -223,7 +233,8 @@ fn with_advice(error: EnrolError) -> anyhow::Error {
 
 /// Runs `work` on an endpoint whose port is free again afterwards.
 fn with_endpoint<T>(options: EndpointOptions, work: impl AsyncFnOnce(&Endpoint) -> T) -> Result<T> {
-    let runtime = tokio::runtime::Runtime::new().context("can't start the runtime")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("can't start the runtime")?;
     let result = runtime.block_on(Box::pin(async {
         let endpoint = endpoint::bind(options).await.context("can't bind the endpoint")?;
         let value = work(&endpoint).await;

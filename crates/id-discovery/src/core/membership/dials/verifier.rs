@@ -34,6 +34,8 @@ pub(in crate::core::membership) struct Verifier {
     /// The time of the next dial if it is urgent, and if it is not.
     earliest: Duration,
     next: Duration,
+    /// Until when only urgent dials start.
+    held_until: Duration,
     /// Introducers are served round-robin.
     last_introducer: Option<PublicKey>,
     sample: Sample,
@@ -46,7 +48,19 @@ impl Verifier {
         seed: [u8; 32],
         now: Duration,
     ) -> Self {
-        Self { gap, earliest: now, next: now, last_introducer: None, sample: Sample::new(seed) }
+        Self {
+            gap,
+            earliest: now,
+            next: now,
+            held_until: now,
+            last_introducer: None,
+            sample: Sample::new(seed),
+        }
+    }
+
+    /// Starts the dials that are not urgent within one interval after `from`. `jitter` is in 0..1.
+    pub(in crate::core::membership) fn postpone(&mut self, from: Duration, jitter: f64) {
+        self.held_until = from + (self.gap.unwrap_or_default() * IDLE_SLOWDOWN).mul_f64(jitter);
     }
 
     /// Returns the time of the next dial, if verification is enabled and any peer is unverified.
@@ -56,9 +70,9 @@ impl Verifier {
             true => self.earliest,
             // All nodes of a growing network need a sample at the same time.
             false if self.sample.is_incomplete(table.len()) => {
-                self.next.min(self.earliest + gap * (IDLE_SLOWDOWN - 1))
+                self.next.min(self.earliest + gap * (IDLE_SLOWDOWN - 1)).max(self.held_until)
             }
-            false => self.next,
+            false => self.next.max(self.held_until),
         };
         (table.n_unverified() > 0).then_some(due)
     }

@@ -357,7 +357,7 @@ impl Membership {
     /// Chooses the watchers for the next announcement. That is due at once if it connects this node
     /// to a larger component, and soon if a listed watcher is no longer a neighbour.
     fn name_watchers(&mut self, graph: &WatchGraph, now: Now) {
-        let named = self.announcer.last_broadcast().watchers().unwrap_or_default();
+        let named = self.announcer.named().unwrap_or_default();
         let mut heard: Vec<_> = self.neighbours.heard().collect();
         if let Some(forwarder) = self.announcer.forwarder()
             && heard.iter().filter(|it| **it != forwarder && self.table.contains(it)).count() > 1

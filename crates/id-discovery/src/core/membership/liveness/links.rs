@@ -37,7 +37,7 @@ impl Membership {
         self.detector.on_stall(length, now.mono);
         // Nodes that share a processor would stall each other with these announcements. A lagging
         // node relies on digests to reveal its removal.
-        if !self.detector.health().is_lagging() {
+        if !self.detector.health().is_lagging() && now.mono >= self.syncs.surge.strained_until() {
             self.announcer.on_stall(length, now);
         }
         if length >= self.detector.timeout().get() {

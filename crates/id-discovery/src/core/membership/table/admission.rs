@@ -258,10 +258,7 @@ impl Membership {
             }
         }
         if old.is_none() && matches!(via, Provenance::Gossip(_)) {
-            self.syncs.on_new_peer(now.mono);
-            if self.is_large() {
-                self.syncs.surge.on_new_peer(self.table.len(), now.mono);
-            }
+            self.on_new_peer(now.mono);
         }
         self.out.stats.believed += 1;
         self.out.push(Effect::Learned { entry, is_new: old.is_none() });

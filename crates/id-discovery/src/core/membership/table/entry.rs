@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use id_client::FailKind;
-use id_proto::{PeerEntry, SignedAnnouncement, Source, Statement, Watchers, iroh_base::PublicKey};
+use id_proto::{
+    PeerEntry, SignedAnnouncement, Source, Statement, Watchers, hub, iroh_base::PublicKey,
+};
 
 use super::release::Release;
 use crate::core::{
@@ -79,6 +81,8 @@ pub struct Entry {
     pub(in crate::core) watchers: Option<Watchers>,
     /// The author's generation, which each scan needs too.
     pub(in crate::core::membership) release: Release,
+    /// Whether the tag of a hub is announced, or may be in the tag set. Scans for hubs skip the rest.
+    pub(in crate::core) may_be_hub: bool,
     /// Whether the announcement has its tag set.
     pub(crate) tags: TagState,
 }
@@ -95,6 +99,7 @@ impl Entry {
             timeout_millis: announcement.failure_timeout().as_millis() as u32,
             watchers: announcement.watchers(),
             release: Release::of(&announcement),
+            may_be_hub: announcement.tag(hub::TAG).is_some() || announcement.tag_digest().is_some(),
             tags: TagState::of(&announcement),
             announcement,
             source,

@@ -248,6 +248,18 @@ fn node_of_a_large_network_stops_announcing_after_stalls_that_go_on() {
     assert_eq!([50, 0, 0, 0, 0, 50].map(&mut stall), [true, true, false, false, false, true]);
 }
 
+/// Each node's announcement would lengthen the backlog of all others.
+#[test]
+fn backlog_of_polls_counts_as_lag() {
+    let (mut world, _) = network(20);
+    let due = world.node.announcer.next_due();
+    for n_secs in [1, 2, 3].into_iter().chain([10; 40]) {
+        world.node.on_stall(secs(n_secs), world.now);
+        world.node.on_links(&[], world.now);
+    }
+    assert_eq!(world.node.announcer.next_due(), due);
+}
+
 #[test]
 fn more_accusers_shorten_the_suspicion_timeout() {
     for (n, within) in [(3, SOON), (2, SOON * 2), (1, SOON * 2)] {

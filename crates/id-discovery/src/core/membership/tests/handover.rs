@@ -78,8 +78,24 @@ fn takeover_announces_once_and_then_syncs() {
     assert!(announced(&effects).is_empty());
     effects.extend(effects_of(world.run_for(secs(2))));
     assert_eq!((announced(&effects).len(), asked_for_table(&effects).len()), (1, 0));
+    assert_eq!(announced(&effects)[0].interval_secs, 1600, "that of 100 peers, not of none");
     let later = effects_of(world.run_for(secs(5)));
     assert_eq!((announced(&later).len(), asked_for_table(&later).len()), (0, 1));
+}
+
+#[test]
+fn takeover_syncs_only_if_gossip_has_missed_a_peer() {
+    for n_missed in [0, 1] {
+        let mut world = World::new();
+        world.node.take_over(20, world.now);
+        let mut effects = world.handle(Event::NeighbourUp(world.neighbour()));
+        for mut peer in (1..=20 - n_missed).map(Peer::new) {
+            effects.extend(world.hear(&peer.announce(world.now)));
+        }
+        assert_eq!(world.node.has_synced(), n_missed == 0);
+        effects.extend(effects_of(world.run_for(secs(8))));
+        assert_eq!(asked_for_table(&effects).len(), usize::from(n_missed));
+    }
 }
 
 #[test]

@@ -5,25 +5,27 @@ use std::time::Duration;
 use futures::{StreamExt, stream::FuturesUnordered};
 use id_proto::iroh_base::EndpointAddr;
 use iroh::Endpoint;
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep, sleep_until},
-};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::EnrolError;
-use crate::{bootstrap::dns::oneshot::Location, net::HostConfig};
+use crate::{bootstrap::dns::oneshot::Location, core::with_jitter, net::HostConfig};
 
 /// Head start of each source or node before the next. Origin: a handshake between continents.
 const STAGGER: Duration = Duration::from_millis(500);
 /// Number of head starts after which all remaining sources are tried. Origin: an invitation's peers.
 const MAX_STAGGERED: usize = 3;
 /// Delay before a source is tried again. Origin: the rate limit of join requests.
-pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A busy member is tried again after this fraction of the search's age, within the two limits.
+/// Origin: it can refuse a thousand waiting nodes with 3 % of a core, and the last is an eighth late.
+const BUSY_DIVISOR: u32 = 8;
+const MIN_BUSY_DELAY: Duration = Duration::from_millis(250);
+const MAX_BUSY_DELAY: Duration = Duration::from_secs(8);
 /// Delay of the first progress report, and interval of the others. Origin: a guess at a user's patience.
 const FIRST_REPORT: Duration = Duration::from_secs(4);
 const REPORT_INTERVAL: Duration = Duration::from_secs(20);
 /// The multiple of the timeout for which a search waits while a member is busy. Origin: ten minutes by
-/// default, in which a busy member admits at least 600 nodes.
+/// default, in which a busy member admits at least 200 nodes.
 const MAX_TIMEOUTS: u32 = 10;
 
 pub(super) const NO_RESPONSE: &str = "no response";
@@ -68,12 +70,10 @@ impl Source {
 }
 
 impl Search {
-    /// Makes `request` to each node that is found, until one succeeds. A request signals `busy` to
-    /// restart the timeout.
+    /// Makes `request` to each node that is found, until one succeeds.
     pub(super) async fn run<T, F: Future<Output = Result<T, EnrolError>>>(
         &self,
         endpoint: &Endpoint,
-        busy: &Notify,
         request: impl Fn(EndpointAddr) -> F,
     ) -> Result<T, EnrolError> {
         let (sources, request) = (&self.sources(), &request);
@@ -95,11 +95,6 @@ impl Search {
                     Ok(value) => return Ok(value),
                     Err(failure) => (n, failure),
                 },
-                () = busy.notified() => {
-                    let waited = started_at.elapsed().min(self.timeout * (MAX_TIMEOUTS - 1));
-                    (deadline, was_busy) = (started_at + waited + self.timeout, true);
-                    continue;
-                }
                 () = sleep_until(deadline) => break,
                 () = sleep_until(report_at) => {
                     report_at += REPORT_INTERVAL;
@@ -114,6 +109,13 @@ impl Search {
             if n < self.peers.len() && matches!(failure, EnrolError::Refused(_)) {
                 return Err(failure);
             }
+            let mut delay = RETRY_DELAY;
+            if matches!(failure, EnrolError::Busy) {
+                let waited = started_at.elapsed().min(self.timeout * (MAX_TIMEOUTS - 1));
+                (deadline, was_busy) = (started_at + waited + self.timeout, true);
+                let mean = (waited / BUSY_DIVISOR).clamp(MIN_BUSY_DELAY, MAX_BUSY_DELAY);
+                delay = with_jitter(mean, rand::random());
+            }
             failures[n] = Some(failure);
             let named = &failures[..self.peers.len()];
             if named.iter().all(Option::is_some)
@@ -121,7 +123,7 @@ impl Search {
             {
                 return Err(EnrolError::Denied);
             }
-            attempts.push(attempt(n, RETRY_DELAY));
+            attempts.push(attempt(n, delay));
         }
         Err(match failures.iter().any(|it| matches!(it, Some(EnrolError::Clock))) {
             true => EnrolError::Clock,
