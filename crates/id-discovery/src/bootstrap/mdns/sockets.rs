@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::{net::UdpSocket, sync::mpsc};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
@@ -146,7 +146,8 @@ impl<T> MulticastSocket<T> {
             IpAddr::V4(_) => SocketAddr::from((GROUP_V4, PORT)),
             IpAddr::V6(_) => SocketAddrV6::new(GROUP_V6, PORT, 0, self.link.index).into(),
         };
-        if let Err(error) = self.socket.try_send_to(packet, group) {
+        // tokio's `try_send_to` fails on a new socket until the reactor has polled it.
+        if let Err(error) = SockRef::from(&*self.socket).send_to(packet, &group.into()) {
             debug!(interface = self.interface.name, %error, "cannot send an mDNS packet");
         }
     }
