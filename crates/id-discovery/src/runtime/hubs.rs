@@ -56,11 +56,16 @@ pub(super) struct HubTask {
 }
 
 impl HubTask {
-    /// Has the endpoint use the hubs of the last run.
-    pub(super) fn restore(&self) {
+    /// Has the endpoint use the hubs of the last run, or the `sponsor` of a newcomer. A dial that
+    /// begins before any hub is known cannot reach a peer behind NAT.
+    pub(super) fn restore(&self, sponsor: Option<Hub>) {
+        let hubs = self.load().into_iter().chain(self.hubs.list()).chain(sponsor);
+        self.hubs.set(&self.context().network, hubs);
+    }
+
+    fn load(&self) -> Vec<Hub> {
         let network = self.context().network;
-        let saved = self.dir.iter().flat_map(|dir| data_dir::hubs(dir.path(), network.topic()));
-        self.hubs.set(&network, saved.chain(self.hubs.list()));
+        self.dir.iter().flat_map(|dir| data_dir::hubs(dir.path(), network.topic())).collect()
     }
 
     /// Runs until the node stops.
@@ -81,7 +86,7 @@ impl HubTask {
         let Context { endpoint, clock, addresses, routes, .. } = self.context();
         let (mut view, mut own_addrs) = (self.secrets.view.clone(), self.context().own_addrs());
         let Some(mut uplinks) = Uplinks::of(&endpoint) else { return };
-        let (mut table, mut saved) = (HubTable::new(self.hubs.list()), self.hubs.list());
+        let (mut table, mut saved) = (HubTable::new(self.hubs.list()), self.load());
         let mut checks: FuturesUnordered<BoxFuture<'static, _>> = FuturesUnordered::new();
         let (mut in_use, mut scan_at, mut own) = (None, Instant::now(), None);
         let (random, mut named, mut logged) =

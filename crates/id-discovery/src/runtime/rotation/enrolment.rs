@@ -19,6 +19,7 @@ use futures::{StreamExt, TryStreamExt};
 use id_client::{AskError, Client, FailKind, hub_internals::subnet};
 use id_proto::{
     Network, NetworkError, Seed, SignedAnnouncement, SyncRequest,
+    hub::{self, Hub},
     iroh_base::{EndpointAddr, PublicKey},
     roster::{
         RecordAction, RosterChange, RosterInvitation, SignedRecord, Summary, SyncResponse, Voucher,
@@ -107,11 +108,13 @@ pub(super) struct Enrolled {
     pub(super) peers: Vec<SignedAnnouncement>,
     pub(super) hosts: Vec<Seed>,
     pub(super) sponsor: Option<Sponsor>,
+    /// The sponsor, if it is a hub.
+    pub(super) hub: Option<Hub>,
 }
 
 impl Enrolled {
-    fn saved(network: Network, sponsor: Option<Sponsor>) -> Self {
-        Self { network, unsaved: None, peers: Vec::new(), hosts: Vec::new(), sponsor }
+    fn saved(network: Network, sponsor: Option<Sponsor>, hub: Option<Hub>) -> Self {
+        Self { network, unsaved: None, peers: Vec::new(), hosts: Vec::new(), sponsor, hub }
     }
 }
 
@@ -245,7 +248,7 @@ pub(super) async fn redeem(
         && let Some(network) = dir.network()?
     {
         dir.save_hosts(&[hosts, &dir.load_hosts()].concat())?;
-        return Ok(Enrolled::saved(network, None));
+        return Ok(Enrolled::saved(network, None, None));
     }
     let client = &Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
     let voucher = Voucher::sign(&invitation.key, invitation.roster, &endpoint.id());
@@ -315,6 +318,8 @@ pub(super) async fn redeem(
     };
     let mut peers: Vec<_> = listed.into_iter().map(|entry| entry.announcement).collect();
     let sponsor = met_at.map(|addr| (sponsor_id, addr));
+    let is_hub = peers.iter().any(|it| it.node_id == sponsor_id && it.tag(hub::TAG).is_some());
+    let hub = met_at.filter(|_| is_hub).map(|addr| Hub { id: sponsor_id, addr });
     let first = sponsor.and_then(|it| stand_in(&peers, it));
     // The node joins through these in order, and the sponsor is known to be within its reach.
     peers.sort_by_key(|it| (Some(it.node_id) != first, it.node_id != sponsor_id));
@@ -326,11 +331,12 @@ pub(super) async fn redeem(
             peers,
             hosts: hosts.to_vec(),
             sponsor,
+            hub,
         });
     };
     let tag = network.tag();
     off_thread(dir, move |dir| Ok(dir.save_peers_of(tag, peers)?)).await?;
-    Ok(Enrolled::saved(network, sponsor))
+    Ok(Enrolled::saved(network, sponsor, hub))
 }
 
 /// Returns a random member in the sponsor's subnet, if the network is large. Joining through it spares

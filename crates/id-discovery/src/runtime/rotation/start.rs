@@ -171,8 +171,9 @@ impl Prepared {
         let claimed = host.map_or_else(claim_host, Ok)?;
         let host = claimed.host.clone();
 
-        let (unsaved, members, mut invited_hosts, sponsor) =
-            enrolled.map(|it| (it.unsaved, it.peers, it.hosts, it.sponsor)).unwrap_or_default();
+        let (unsaved, members, mut invited_hosts, sponsor, first_hub) = enrolled
+            .map(|it| (it.unsaved, it.peers, it.hosts, it.sponsor, it.hub))
+            .unwrap_or_default();
         let dir = claim.as_ref().map(|claim| claim.0.clone());
         let hubs =
             host.addresses.hubs.hubs.clone().filter(|_| is_first && settings.network.is_private());
@@ -233,7 +234,7 @@ impl Prepared {
                 secrets: handle.clone(),
                 dir: hub_dir,
             };
-            task.restore();
+            task.restore(first_hub);
             host.supervisor.spawn_restarting("hubs", move || task.clone().run())
         });
         let first = context.network.clone();
