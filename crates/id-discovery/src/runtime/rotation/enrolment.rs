@@ -239,15 +239,17 @@ pub(super) async fn redeem(
 ) -> Result<Enrolled, EnrolError> {
     // A program may keep its key outside the directory.
     let stored = dir.map(|dir| Stored::read(dir.path())).transpose()?;
-    let stored = dir.zip(stored.map(|it| it.with_id(endpoint.id())));
+    let stored = dir.zip(stored.map(|it| Arc::new(it.with_id(endpoint.id()))));
     let transition = stored.as_ref().map(|(_, it)| it.transition(Request::Join(invitation)));
     if let (Some((dir, stored)), Some(Transition::Resume(from))) = (&stored, &transition) {
-        resume(dir, stored, from)?;
+        let (stored, from) = (stored.clone(), from.clone());
+        off_thread(dir, move |dir| resume(dir, &stored, &from)).await?;
     }
     if let (Some(dir), Some(Transition::Stay | Transition::Resume(_))) = (dir, &transition)
         && let Some(network) = dir.network()?
     {
-        dir.save_hosts(&[hosts, &dir.load_hosts()].concat())?;
+        let hosts = [hosts, &dir.load_hosts()].concat();
+        off_thread(dir, move |dir| Ok(dir.save_hosts(&hosts)?)).await?;
         return Ok(Enrolled::saved(network, None, None));
     }
     let client = &Client::new(endpoint.clone()).with_timeout(REQUEST_TIMEOUT);
