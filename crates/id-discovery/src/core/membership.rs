@@ -53,7 +53,7 @@ pub use self::{
     view::{Introducer, View, presence::stated},
 };
 pub(crate) use self::{
-    announce::floor_without_record,
+    announce::seq::floor_without_record,
     dials::DialReason,
     event::ProbeResult,
     handover::{LINK_TIME, Tenure},

@@ -33,6 +33,16 @@ const STRAINED_BATCHES: u32 = 5;
 /// batches, or the ten round trips between continents of a random walk and a handshake.
 pub(crate) const JOIN_TIME: Duration = Duration::from_secs(2);
 
+/// A wait for a new secret to spread grows in proportion from this many peers, up to this factor.
+/// Origin: it takes 12 s among 300 nodes on two cores, and members wait 20 s for each other.
+const PEERS_PER_WAIT: f64 = 100.0;
+const MAX_WAITS: f64 = 3.0;
+
+/// Extends a `wait` for a new secret to the time that it may need among `n_peers`.
+pub(crate) fn for_size(wait: Duration, n_peers: usize) -> Duration {
+    wait.mul_f64((n_peers as f64 / PEERS_PER_WAIT).clamp(1.0, MAX_WAITS))
+}
+
 /// What the membership needs from the mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MeshPolicy {
@@ -97,6 +107,11 @@ impl Surge {
     /// Assumes a surge until the announcements of `n_peers` that are made `at` this time have spread.
     pub(crate) fn expect(&mut self, n_peers: usize, at: Duration) {
         self.until = self.until.max(at + spread_time(batch_time(n_peers)));
+    }
+
+    /// Assumes a surge, and a shortage of processor time, `until` this time.
+    pub(crate) fn strain(&mut self, until: Duration) {
+        (self.until, self.strained_until) = (self.until.max(until), self.strained_until.max(until));
     }
 
     /// Returns when the last surge ends, unless more peers join.

@@ -17,7 +17,7 @@ mod surge;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use id_proto::iroh_base::PublicKey;
 use iroh_gossip::{
@@ -150,6 +150,8 @@ pub(crate) struct Mesh {
     policy: MeshPolicy,
     batches: Batches,
     grafts: GraftTimeouts,
+    /// The neighbours that are known to be eager peers. Only an event about a peer can make it lazy.
+    grafted: BTreeSet<PublicKey>,
     are_notices_scheduled: bool,
     alert_until: Duration,
     /// Until when the announcements of listed peers bypass the batches.
@@ -185,6 +187,7 @@ impl Mesh {
             policy: MeshPolicy::default(),
             batches: Batches::default(),
             grafts: GraftTimeouts::default(),
+            grafted: BTreeSet::new(),
             are_notices_scheduled: false,
             alert_until: Duration::ZERO,
             urgent_until: Duration::ZERO,
@@ -274,11 +277,6 @@ impl Mesh {
         self.note_statement(wire::is_announcement(&content));
         self.start_trial(&content, None);
         self.command(Command::Broadcast(content.into(), Scope::Swarm));
-    }
-
-    fn graft_all(&mut self) {
-        let all: Vec<_> = self.neighbours.iter().collect();
-        all.into_iter().for_each(|peer| self.inject(peer, &wire::GRAFT));
     }
 
     fn on_frame(&mut self, peer: PublicKey, frame: InboundFrame) {
@@ -391,6 +389,9 @@ impl Mesh {
             InEvent::RecvMessage(peer, _) | InEvent::PeerDisconnected(peer) => Some(*peer),
             _ => None,
         };
+        if let Some(peer) = &subject {
+            self.grafted.remove(peer);
+        }
         let outs: Vec<_> = self.state.handle(event, self.epoch + self.now, None).collect();
         // The state machine forwards a new broadcast before it reports it.
         if let Some(OutEvent::EmitEvent(_, proto::Event::Received(it))) = outs.last()
@@ -452,6 +453,7 @@ impl Mesh {
 
     fn on_down(&mut self, peer: PublicKey) {
         self.neighbours.remove(&peer);
+        self.grafted.remove(&peer);
         drop(self.batches.take(peer));
         self.outputs.push(Output::Event(Event::NeighborDown(peer)));
         self.refill.restart(self.now);

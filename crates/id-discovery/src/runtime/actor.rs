@@ -427,7 +427,9 @@ impl Actor {
         self.context.evidence.note_listed(&entry.announcement, &self.context.network);
         let addr = self.context.routes.with_last_addr(self.members().dialable(&entry.announcement));
         self.context.address_book.set_listed(entry, self.with_configured(addr));
-        if let Some(version) = entry.announcement.keyring() {
+        // Each hint wakes the task of the secrets, which then reads the whole table.
+        let is_newer = |version: &u64| Some(*version) > self.members().keyring();
+        if let Some(version) = entry.announcement.keyring().filter(is_newer) {
             self.note_keyring(KeyringHint::Has(entry.node_id(), version));
         }
         if is_new {
@@ -440,7 +442,7 @@ impl Actor {
 
     fn note_keyring(&self, note: KeyringHint) {
         let Some(notes) = &self.keyrings else { return };
-        // Every announcement is a hint, and must leave room for those that come only once.
+        // Every announcement can be a hint, and must leave room for those that come only once.
         if !matches!(note, KeyringHint::Has(..)) || notes.capacity() > notes.max_capacity() / 4 * 3
         {
             let _ = notes.try_send(note);

@@ -1,9 +1,10 @@
-//! Signs this node's announcements, suspicions and leave, and assigns their sequence numbers.
+//! Signs this node's announcements, suspicions and leave.
 //!
-//! `schedule` decides when the next announcement is due, and `jitter` keeps nodes out of step.
+//! `schedule` decides when the next announcement is due, `seq` numbers it, and `jitter` keeps nodes out of step.
 
 pub(super) mod jitter;
 pub(super) mod schedule;
+pub(super) mod seq;
 
 use std::{num::NonZeroU64, time::Duration};
 
@@ -14,7 +15,7 @@ use id_proto::{
     limits,
 };
 
-use self::schedule::AnnounceSchedule;
+use self::{schedule::AnnounceSchedule, seq::Seq};
 use super::{
     Effect, Event, Membership, MembershipConfig, Now, Outbox, Table,
     table::duplicate::{Duplicates, Response},
@@ -146,6 +147,11 @@ impl Announcer {
     /// Ends that wait by `at`.
     pub(super) fn stop_waiting(&mut self, at: Duration) {
         self.schedule.resume_by(at);
+    }
+
+    /// Postpones the first broadcast until `at`, whatever else has ended its wait.
+    pub(super) fn await_turn(&mut self, at: Duration) {
+        self.schedule.await_turn(at);
     }
 
     pub(super) fn announce_by(&mut self, at: Duration) {
@@ -392,6 +398,11 @@ impl Membership {
         self.take_effects()
     }
 
+    /// Returns the version of this node's keyring.
+    pub(crate) fn keyring(&self) -> Option<u64> {
+        self.announcer.signer.keyring
+    }
+
     /// Sets the announced keyring version. It is broadcast at once only if `is_news`, because peers
     /// rate-limit each author.
     pub(crate) fn set_keyring(&mut self, version: Option<u64>, is_news: bool, now: Now) {
@@ -460,47 +471,4 @@ impl Signer {
         }
         sign(announcement).expect("name, agent and tags were checked before")
     }
-}
-
-/// How far ahead of the clock sequence numbers are reserved on disk. Origin: one small write a
-/// minute.
-const RESERVE: Duration = Duration::from_secs(60);
-/// Minimum reservation while the last number is ahead of the clock. Origin: a guess; more than a
-/// minute uses, yet small, since each restart within that minute skips this many.
-const SPARE: u64 = 1000;
-
-/// Returns the sequence floor to use if the stored reservation is missing or was restored from a
-/// backup. It is as far ahead of the clock as an earlier reservation can be, so peers accept the
-/// first announcement.
-pub(crate) fn floor_without_record(unix: Duration) -> u64 {
-    millis(unix.saturating_add(RESERVE))
-}
-
-/// A sequence number that keeps increasing across restarts and clock steps.
-#[derive(Debug)]
-pub(super) struct Seq {
-    last: u64,
-    reserved: u64,
-}
-
-impl Seq {
-    /// Continues above `floor`, the highest number that an earlier run may have used.
-    pub(super) fn new(floor: u64) -> Self {
-        Self { last: floor, reserved: floor }
-    }
-
-    /// Returns the next number: Unix milliseconds, or the last number plus one if that is higher.
-    pub(super) fn next(&mut self, now: Now, out: &mut Outbox) -> u64 {
-        self.last = millis(now.unix).max(self.last.saturating_add(1));
-        if self.last > self.reserved {
-            let soon = millis(now.unix.saturating_add(RESERVE));
-            self.reserved = soon.max(self.last.saturating_add(SPARE));
-            out.push(Effect::ReserveSeq(self.reserved));
-        }
-        self.last
-    }
-}
-
-fn millis(unix: Duration) -> u64 {
-    u64::try_from(unix.as_millis()).unwrap_or(u64::MAX)
 }

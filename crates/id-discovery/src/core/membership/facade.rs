@@ -95,7 +95,7 @@ impl Membership {
         MeshPolicy {
             is_large,
             is_in_handover: self.takeover.is_some() || self.is_retiring(),
-            batch_time: self.syncs.surge.batch_time(self.table.len(), now),
+            batch_time: self.syncs.surge.batch_time(self.n_surging(), now),
             is_strained: now < self.syncs.surge.strained_until(),
             pinned,
         }

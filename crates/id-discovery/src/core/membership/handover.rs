@@ -5,6 +5,8 @@
 //!
 //! - A node links to its neighbours in the old network as they prove the secret. It looks for no
 //!   others, announces itself once, in a surge's batches, and syncs after the surge if peers are missing.
+//! - Among hundreds, a node that is short of processor time waits for its turn to announce itself.
+//!   Each announcement that arrives lets another start, so the rate follows what the nodes can handle.
 //! - Until the table is complete, gaps in it cause no challenge and no rebroadcast.
 //! - A node leaves the old network without a broadcast if all have followed. Once a neighbour has
 //!   done so, that network is no longer repaired.
@@ -19,7 +21,7 @@ use std::time::Duration;
 use id_proto::iroh_base::PublicKey;
 
 use super::{Membership, Now, announce::jitter, neighbours::FEW_NEIGHBOURS};
-use crate::core::scale::{JOIN_TIME, LARGE};
+use crate::core::scale::{JOIN_TIME, LARGE, for_size};
 
 /// How long a node waits for a link from its old neighbours before it joins through other peers.
 /// Origin: a guess; a pull, a save and a dial on a busy machine.
@@ -29,8 +31,13 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The delay from the third link to the announcement. A node with fewer may be in an island, and
 /// waits for up to [`JOIN_TIME`]. Origin: a pull and a dial within a continent.
 const ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
-/// Its maximum jitter for each peer. Origin: a guess; 200 announcements a second.
+/// The maximum jitter of that delay, for each peer. Origin: a guess; 200 announcements a second.
 const JITTER_PER_PEER: Duration = Duration::from_millis(5);
+/// With more peers, lagging nodes take turns. Origin: 110 nodes on two cores handle all announcements
+/// at once; of 300, the ones with most links fall 30 s behind.
+const MAX_UNPACED: usize = 128;
+/// The share of all announcements that may then be under way. Origin: 300 nodes on two cores.
+const WINDOW: f64 = 0.1;
 
 /// How often the view of a superseded network reports a lasting overload. Origin: half the shortest
 /// wait for members to follow.
@@ -57,13 +64,37 @@ pub(super) struct Takeover {
     is_restart: bool,
     started_at: Duration,
     pub(super) until: Duration,
+    /// When the first link, or the last new peer, arrived.
+    progressed_at: Duration,
+    /// Whether this node has lagged, and takes turns with the others.
+    is_paced: bool,
+}
+
+impl Takeover {
+    /// Returns from when the node at `rank`, in 0..1, may announce itself if it lists `n_listed` peers.
+    /// The nodes before it may have failed, so the turn also passes on while nothing arrives.
+    fn turn(&self, rank: f64, n_listed: usize) -> Duration {
+        let distance = rank - n_listed as f64 / self.n_peers as f64 - WINDOW;
+        match distance > 0.0 {
+            true => self.progressed_at + LINK_TIME + PATIENCE.mul_f64(distance),
+            false => Duration::ZERO,
+        }
+    }
 }
 
 impl Membership {
     /// Begins to take over from a network of `n_peers`.
     pub(crate) fn take_over(&mut self, n_peers: usize, now: Now) {
-        let (started_at, until) = (now.mono, now.mono + PATIENCE);
-        self.takeover = Some(Takeover { n_peers, is_restart: false, started_at, until });
+        let started_at = now.mono;
+        let until = started_at + PATIENCE.max(for_size(LINK_TIME, n_peers) + JOIN_TIME);
+        self.takeover = Some(Takeover {
+            n_peers,
+            is_restart: false,
+            started_at,
+            until,
+            progressed_at: started_at,
+            is_paced: false,
+        });
         // All nodes would verify their first peer at the same time.
         self.verifier.postpone(until, jitter::of_node(&self.me));
     }
@@ -138,7 +169,9 @@ impl Membership {
         match &self.takeover {
             _ if self.is_passive() => Duration::MAX,
             Some(takeover) if self.is_isolated() && takeover.is_restart => Duration::ZERO,
-            Some(takeover) if self.is_isolated() => takeover.started_at + LINK_TIME,
+            Some(takeover) if self.is_isolated() => {
+                takeover.started_at + for_size(LINK_TIME, takeover.n_peers)
+            }
             Some(takeover) => takeover.until,
             None => Duration::ZERO,
         }
@@ -166,6 +199,7 @@ impl Membership {
         let jitter = (JITTER_PER_PEER * takeover.n_peers as u32).mul_f64(jitter::of_node(&self.me));
         match self.neighbours.n_heard() + 1 {
             1 => {
+                takeover.progressed_at = now;
                 self.announcer.defer_first(now + JOIN_TIME + jitter);
                 self.syncs.surge.expect(takeover.n_peers, now + JOIN_TIME);
             }
@@ -177,12 +211,32 @@ impl Membership {
     /// Records a new peer in the table.
     pub(super) fn on_takeover_progress(&mut self, now: Duration) {
         if let Some(takeover) = self.takeover.as_mut().filter(|it| self.table.len() <= it.n_peers) {
-            takeover.until = now + PATIENCE;
+            (takeover.progressed_at, takeover.until) = (now, now + PATIENCE);
         }
+    }
+
+    /// Returns the number of peers that decides how long batches wait.
+    pub(super) fn n_surging(&self) -> usize {
+        self.takeover.as_ref().filter(|it| it.is_paced).map_or(self.table.len(), |it| it.n_peers)
+    }
+
+    /// Returns this node's turn to announce itself, and keeps the surge open for the turns of others.
+    fn pace_takeover(&mut self) -> Option<Duration> {
+        let takeover = self.takeover.as_mut().filter(|it| !it.is_restart)?;
+        takeover.is_paced |= takeover.n_peers > MAX_UNPACED && self.detector.health().is_lagging();
+        if !takeover.is_paced || self.table.len() >= takeover.n_peers {
+            return None;
+        }
+        takeover.until = takeover.until.max(takeover.progressed_at + LINK_TIME + PATIENCE);
+        self.syncs.surge.strain(takeover.progressed_at + PATIENCE);
+        self.verifier.postpone(takeover.until, jitter::of_node(&self.me));
+        Some(takeover.turn(jitter::of_node(&self.me), self.table.len()))
     }
 
     /// Ends the takeover once all peers have arrived, or no more do.
     pub(super) fn review_takeover(&mut self, now: Duration) {
+        let turn = self.pace_takeover();
+        self.announcer.await_turn(turn.unwrap_or_default());
         let has_all = |it: &Takeover| !it.is_restart && self.table.len() >= it.n_peers;
         let awaits_table = !self.presence.has_synced() && self.syncs.source().is_none();
         if awaits_table && !self.is_isolated() && self.takeover.as_ref().is_some_and(has_all) {

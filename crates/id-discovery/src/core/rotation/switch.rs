@@ -186,10 +186,10 @@ pub(crate) fn opens_link(me: &PublicKey, neighbour: &PublicKey) -> bool {
 /// sooner. A suspect may have died before it forwarded this node's announcement, which must then be repeated.
 fn behind<'a>(old: &'a View, new: &'a View) -> impl Iterator<Item = PublicKey> + 'a {
     let mut entries = new.entries.iter().peekable();
-    // This runs for each view, and both tables are sorted.
+    // This runs for each view, and both tables are sorted. Keys compare in constant time, which is slow.
     old.entries.iter().map(|it| it.node_id()).filter(move |peer| {
         while entries.next_if(|it| it.node_id() < *peer).is_some() {}
-        entries.next_if(|it| it.node_id() == *peer).is_none_or(|it| {
+        entries.next_if(|it| it.node_id().as_bytes() == peer.as_bytes()).is_none_or(|it| {
             it.is_held() || new.is_suspected(peer) || it.watchers == Some(Watchers::default())
         })
     })

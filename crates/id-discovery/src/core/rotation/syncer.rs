@@ -13,7 +13,7 @@ use crate::core::{
     keyring::Secrets,
     keyring_sync::{Company, KeyringSync, MAX_POLLED},
     roster_links::{RosterLinks, RosterUpdate},
-    scale::LARGE,
+    scale::{LARGE, for_size},
     sync_queue::{SyncJob, SyncKind, SyncQueue},
 };
 
@@ -58,7 +58,8 @@ impl Syncer {
         match hint {
             KeyringHint::Has(peer, version) if version > secrets.version() => {
                 let can_wait = view.entries.len() > LARGE && self.links.has_updates();
-                let from = if can_wait { now + NEIGHBOURS_FIRST } else { now };
+                let wait = for_size(NEIGHBOURS_FIRST, view.entries.len());
+                let from = if can_wait { now + wait } else { now };
                 self.schedule.note(peer, version, view.entries.len(), from, self.rng.random());
             }
             KeyringHint::Has(..) | KeyringHint::Entered(..) => {}

@@ -65,11 +65,13 @@ impl Batches {
         now: Duration,
     ) {
         let is_due = |peer: &PublicKey, batch: &Batch| {
+            // Keys compare in constant time, which is slow, and this runs for each frame.
+            let is_peer = |it: &PublicKey| it.as_bytes() == peer.as_bytes();
             // Without any wait, two neighbours would keep responding to each other.
-            let wait = if sender == Some(*peer) { time / 8 } else { time };
+            let wait = if sender.as_ref().is_some_and(is_peer) { time / 8 } else { time };
             now >= batch.since + wait
                 || batch.frames.len() >= MAX_FRAMES
-                || outputs.iter().any(|it| matches!(it, Output::Send(to, _) if to == peer))
+                || outputs.iter().any(|it| matches!(it, Output::Send(to, _) if is_peer(to)))
         };
         let due = self.by_peer.iter().filter(|(peer, batch)| is_due(peer, batch));
         let due: Vec<_> = due.map(|(peer, _)| *peer).collect();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use id_proto::iroh_base::PublicKey;
 
-use super::{InboundFrame, Mesh, Output, Timer};
+use super::{InboundFrame, Mesh, Output, Timer, wire};
 
 /// How long after a suspicion or a recall an announcement may be the response, and must not wait.
 /// Origin: the default failure timeout.
@@ -28,6 +28,15 @@ impl Mesh {
     pub(super) fn note_statement(&mut self, is_announcement: bool) {
         if !is_announcement {
             self.urgent_until = self.now + RESPONSE_TIME;
+        }
+    }
+
+    /// Makes all neighbours eager peers of Plumtree.
+    pub(super) fn graft_all(&mut self) {
+        let others = self.neighbours.iter().filter(|it| !self.grafted.contains(it));
+        for peer in others.collect::<Vec<_>>() {
+            self.inject(peer, &wire::GRAFT);
+            self.grafted.insert(peer);
         }
     }
 

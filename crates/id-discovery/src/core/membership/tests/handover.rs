@@ -1,13 +1,15 @@
 //! Peers that move to the network of a new secret.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use id_proto::Network;
+use id_proto::{Network, iroh_base::SecretKey};
 
-use super::fixture::{Peer, World, announced, asked_for_table, effects_of, millis, secret, secs};
+use super::fixture::{
+    Peer, World, announced, asked_for_table, config, effects_of, facts, millis, secret, secs,
+};
 use crate::core::{
     PeerEvent,
-    membership::{Effect, Event, Tenure},
+    membership::{Effect, Event, Membership, Tenure, announce::jitter},
     rotation::Merger,
 };
 
@@ -96,6 +98,43 @@ fn takeover_syncs_only_if_gossip_has_missed_a_peer() {
         effects.extend(effects_of(world.run_for(secs(8))));
         assert_eq!(asked_for_table(&effects).len(), usize::from(n_missed));
     }
+}
+
+/// Returns a node with a late turn that takes over from `n_peers`, and whose polls came `late`.
+fn taking_over(n_peers: usize, late: Duration) -> World {
+    let is_late = |key: &SecretKey| (0.7..0.75).contains(&jitter::of_node(&key.public()));
+    let key = (2000..).map(secret).find(is_late).unwrap();
+    let mut world = World::new();
+    world.node = Membership::new(key, config(), facts(), 0, world.now).0;
+    world.node.take_over(n_peers, world.now);
+    world.tick();
+    world.handle(Event::NeighbourUp(world.neighbour()));
+    for _ in 0..2 {
+        world.advance(world.node.poll_interval().unwrap() + late);
+        world.node.on_links(&[], world.now);
+    }
+    world
+}
+
+#[test]
+fn only_a_lagging_node_among_hundreds_waits_for_its_turn() {
+    for (n_peers, late, expected) in [(200, 0, 1..10), (120, 400, 1..10), (200, 400, 120..132)] {
+        let mut world = taking_over(n_peers, millis(late));
+        let n_heard = (1..=n_peers as u16).find(|seed| {
+            let mut effects = world.hear(&Peer::new(*seed).announce(world.now));
+            effects.extend(effects_of(world.run_for(millis(300))));
+            assert!(asked_for_table(&effects).is_empty());
+            !announced(&effects).is_empty()
+        });
+        assert!(expected.contains(&n_heard.unwrap()), "{n_peers}, {late}: {n_heard:?}");
+    }
+}
+
+#[test]
+fn turn_comes_although_no_other_node_announces_itself() {
+    let mut world = taking_over(200, millis(400));
+    assert!(announced(&effects_of(world.run_until(secs(10)))).is_empty());
+    assert_eq!(announced(&effects_of(world.run_until(secs(15)))).len(), 1);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::fixture::{World, announced, config, facts, secret, secs};
 use crate::core::membership::{
     Effect, Event, Membership, Now,
-    announce::{Seq, floor_without_record},
+    announce::seq::{Seq, floor_without_record},
 };
 
 fn at(unix_millis: u64) -> Now {

@@ -43,7 +43,7 @@ impl View {
         let is_bare =
             |it: &Entry| it.tags != TagState::Complete && it.announcement.tag_set().is_none();
         entries.sort_by_key(|entry| (entry.node_id(), is_bare(entry), entry.is_held()));
-        entries.dedup_by_key(|entry| entry.node_id());
+        entries.dedup_by_key(|entry| *entry.node_id().as_bytes());
         let neighbours: BTreeSet<_> = all().flat_map(|it| &it.neighbours).copied().collect();
         let presences: Vec<_> = all().map(|it| &it.knowledge.presence).collect();
         let is_suspected = |peer: &PublicKey| {
