@@ -120,9 +120,9 @@ fn listen(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
 /// The reason for which a client is admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Status {
-    /// It is on the roster or in the table.
+    /// The client is on the roster or in the table.
     Member,
-    /// It has proved the secret, as `id-cli` does with a temporary key.
+    /// The client has proved the secret, as `id-cli` does with a temporary key.
     Guest,
 }
 
@@ -134,7 +134,7 @@ struct Admission {
 }
 
 impl Admission {
-    /// Returns a test by the current roster, table and secrets.
+    /// Returns a function that judges a key and its token by the current roster, table and secrets.
     fn current(&self) -> impl Fn(&PublicKey, &str) -> Option<Status> {
         let responder = self.reader.responder();
         let (roster, now) = (responder.roster(), responder.clock.now().unix.as_secs());

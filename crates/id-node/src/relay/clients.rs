@@ -76,19 +76,19 @@ pub(super) struct Credentials {
 /// One connection of a client.
 struct Link {
     token: String,
-    /// Whether the client has meant this hub. Otherwise, another hub may have passed on its login.
+    /// Whether the client has signed this hub's id. If not, another hub may have replayed its login.
     is_bound: bool,
     queue: Mutex<FairQueue<PublicKey, Datagrams>>,
     /// The next ping or pong, which bypasses the queue.
     control: Mutex<Option<RelayToClientMsg>>,
-    /// The receivers that the client has addressed in vain, and has yet to be told of.
+    /// The absent receivers that the client has addressed, until they are reported to it.
     absent: Mutex<VecDeque<PublicKey>>,
     has_output: Notify,
     was_heard: AtomicBool,
     closed: CancellationToken,
 }
 
-/// A place among the clients, which is freed on drop.
+/// A registered client. Dropping it frees its slot.
 pub(super) struct Client {
     clients: Arc<Clients>,
     id: PublicKey,
@@ -230,8 +230,9 @@ impl Client {
             match message {
                 ClientToRelayMsg::Ping(data) => self.link.send(RelayToClientMsg::Pong(data)),
                 ClientToRelayMsg::Datagrams { dst_endpoint_id, datagrams } => {
-                    // Delaying the excess would also delay this client's probes. iroh's codec refuses
-                    // to send an empty frame, and that would end the receiver's connection.
+                    // Frames above the rate are dropped, because a delay would also hold up pings.
+                    // So are empty ones: iroh's codec refuses to send them, which would end the
+                    // receiver's connection.
                     let (len, now) = (datagrams.contents.len(), Instant::now());
                     if len == 0 || !limit.admits(len, now) {
                         self.clients.counts.dropped.fetch_add(1, Relaxed);

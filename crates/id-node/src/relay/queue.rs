@@ -12,8 +12,8 @@ const MAX_AGE: Duration = Duration::from_millis(250);
 const QUANTUM: usize = 16 << 10;
 /// The memory that a frame takes besides its bytes. Origin: its entry and its allocation.
 const OVERHEAD: usize = 128;
-/// The burst that a rate limit admits, as a share of a second and at least. Origin: a round trip, and
-/// two frames of the largest size.
+/// A rate limit admits a burst of one such fraction of a second's bytes, but no less than the
+/// minimum. Origin: a round trip, and two frames of the largest size.
 const BURSTS_PER_SEC: u64 = 10;
 const MIN_BURST: u64 = 128 << 10;
 

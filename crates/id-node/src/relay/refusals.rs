@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// Maximum number of lines in a period. Origin: a guess; a flood adds 15,000 lines a day.
 const MAX_LINES: usize = 10;
 
-/// The reason for which a connection gets no place.
+/// The reason for which a connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("not a member")]

@@ -25,7 +25,7 @@ use super::{
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The least time between checks that callers cause. Origin: the shortest interval.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// The time for which a caller waits for them. Origin: below the time after which it would redial.
+/// How long a caller waits for such a check. Origin: below the time after which it would redial.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The signals between a failing service's check and its callers.

@@ -96,8 +96,8 @@ impl Directory {
         }
     }
 
-    /// Returns the services of live members, and as unreachable those of missing members and of the
-    /// last hosts that have left. Each comes with the state of its host.
+    /// Returns the services of live members, each with the state of its host. The services of missing
+    /// members are included as unreachable, and so is a service whose hosts have all left.
     pub(super) fn instances(&self) -> impl Iterator<Item = (Instance, PeerState)> {
         let offers = |it: &SignedAnnouncement, host: PeerState| {
             let (node, offers) = (it.node_id, Offer::all(&it.tags()).into_iter());

@@ -27,7 +27,7 @@ const MAX_REPORTS: usize = 16;
 /// The holder of a permitted key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Caller {
-    /// It can read the data directory, and so has the rights of the node's user.
+    /// The program can read the data directory, and so has the rights of the node's user.
     Owner,
     /// A `service-user`, which borrows the node's identity and none of its privileges.
     User,

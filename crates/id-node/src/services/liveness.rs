@@ -15,10 +15,10 @@ use tracing::debug;
 
 use super::Shared;
 
-/// The interval at which a connection is looked at. Origin: a guess.
+/// The interval at which a connection is checked for silence. Origin: a guess.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// The time after which it is silent, and the timeout of a dial. Origin: longer than iroh's
-/// keep-alive interval.
+/// The time without a packet after which a connection is silent, and the timeout of a dial. Origin:
+/// longer than iroh's keep-alive interval.
 const SILENCE: Duration = Duration::from_secs(6);
 /// The time that a connection gets to recover once its peer is back. Origin: two keep-alives.
 const GRACE: Duration = Duration::from_secs(11);

@@ -161,7 +161,7 @@ impl Handler {
     }
 
     async fn list(&self, output: &mut Output<'_>) -> Result<()> {
-        // The reason for a failure follows the list.
+        // An incomplete list is still sent, and followed by the reason.
         let _ = self.await_table().await;
         let instances: Vec<_> = self.shared.directory().instances().collect();
         let mut errors = self.shared.registry.borrow().errors();
@@ -198,7 +198,8 @@ impl Handler {
     async fn connect(&self, member: &str, service: &ServiceName) -> Result<Upstream> {
         self.await_table().await?;
         let host = self.shared.directory().member(member)?.clone();
-        // The host knows best, but an earlier release would not say that it has no services.
+        // The host is asked even if its tags lack the service, since they may be outdated. The tags
+        // explain the refusal of an earlier release, which gives no reason.
         let is_offered = Offer::find(service, |key| host.tag(key)).is_some();
         dial::one(&self.shared, host.node_id, service).await.map_err(|refusal| {
             let is_unknown = refusal == Refusal::Unreachable && !is_offered;

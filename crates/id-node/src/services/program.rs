@@ -52,7 +52,7 @@ pub async fn attach(
     };
     let channel = match Channel::take_over(addr, token).await {
         Ok(channel) => channel,
-        // A firewall, or a container that shares only the node's UDP port.
+        // TCP fails behind a firewall, or in a container that shares only the node's UDP port.
         Err(_) => stream.write(&()).await.map(|()| Channel::Quic(stream))?,
     };
     Ok(Stream { channel: Some(channel), first: None })

@@ -51,7 +51,7 @@ struct Service {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Unchanged,
-    /// It differs from the verdict, and the next check decides.
+    /// The result differs from the verdict, and the next check decides.
     Unconfirmed,
     Changed,
 }

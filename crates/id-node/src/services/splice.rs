@@ -68,7 +68,7 @@ impl End {
     /// Waits for data or the end of the input, and returns at most as much as `sink` takes now.
     pub(super) async fn read(&self, sink: Option<&Self>) -> io::Result<Option<Bytes>> {
         loop {
-            // In this order, an idle connection holds neither a buffer nor credit.
+            // Data is awaited first, so that an idle connection holds neither a buffer nor credit.
             dispatch!(self, it => it.readable().await)?;
             let credit = match sink {
                 Some(Self::Framed(sink)) => Some(sink.credit().await),

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The part of each window that needs no budget. The limits on connections bound its sum.
 pub(super) const MIN_WINDOW: usize = INITIAL_CREDIT;
-/// Origin: with a quarter unacknowledged, it still covers QUIC's window of a stream.
+/// The largest window. Origin: with a quarter unacknowledged, it still covers QUIC's window of a stream.
 const MAX_WINDOW: usize = 4 << 20;
 /// The sum of all windows above their minimum. Origin: a guess; 2 Gbit/s over 100 ms.
 const BUDGET: usize = 48 << 20;
@@ -29,8 +29,8 @@ const FREE_DIVISOR: usize = 4;
 /// Streams that have a reader get [`MAX_WINDOW`] while the others hold less than this. Origin: two
 /// such windows cover a connection's send window.
 const FULL_WINDOWS_BELOW: usize = 2 * MAX_WINDOW - MIN_WINDOW * 2;
-/// After that, each gets this much, or this fraction of what the others have left. Origin: the window
-/// stays the same up to 30 paused streams, and is a fifth of that at 48.
+/// Beyond that, such a stream gets this many bytes, but at most this fraction of the budget that the
+/// others leave. Origin: the window stays the same up to 30 paused streams, and is a fifth at 48.
 const PROVEN_SHARE: usize = 1 << 20;
 const PROVEN_DIVISOR: usize = 12;
 /// The part of the budget for streams that may have no reader, and the fraction of its rest that each
@@ -40,9 +40,10 @@ const UNPROVEN_DIVISOR: usize = 16;
 /// Credit is granted whenever this fraction of the window was read. Origin: a guess; more grants
 /// cost more packets.
 const GRANT_DIVISOR: usize = 4;
-/// The window grows by [`GROWTH`] if reading that fraction took fewer round trips than the first, and
-/// falls to its minimum from the second on. Origin: a guess; a grant takes effect after one.
+/// The window grows by [`GROWTH`] if reading that fraction took fewer round trips than this. Origin:
+/// a guess; a grant takes effect after one round trip.
 const GROW_BELOW_RTTS: f32 = 2.0;
+/// The window falls to its minimum if the reading took this many round trips. Origin: a guess.
 const SHRINK_FROM_RTTS: f32 = 8.0;
 /// Origin: a guess; the largest window is reached in four steps.
 const GROWTH: usize = 4;

@@ -60,7 +60,7 @@ mod tests {
 
     #[tokio::test]
     async fn wildcard_responds_from_the_queried_address() {
-        // The second fails on a machine without IPv6.
+        // Binding the second address fails on a machine without IPv6.
         for wildcard in ["0.0.0.0:0", "[::]:0"] {
             let Ok(server) = Socket::bind(wildcard.parse().unwrap()).await else { continue };
             let queried =

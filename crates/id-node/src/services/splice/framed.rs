@@ -43,7 +43,7 @@ struct State {
     is_reset: bool,
     /// The bytes that this side may send.
     credit: usize,
-    /// Whether this side has sent data since the last look.
+    /// Whether this side has sent data since the last check for idleness.
     has_sent: bool,
     /// Whether this side has ended its output.
     is_finished: bool,
@@ -196,7 +196,7 @@ impl Framed {
         Ok(())
     }
 
-    /// Grants the first credit, and returns this side's whenever it is idle. Never completes.
+    /// Grants the first credit, and gives unused credit back while this side is idle. Never completes.
     async fn manage_credit(&self) -> io::Error {
         self.grant(self.update(|it| it.window.open())).await;
         loop {

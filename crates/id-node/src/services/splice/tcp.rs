@@ -32,7 +32,7 @@ impl Tcp {
         let socket = SockRef::from(&stream);
         // The kernel then sends a reset on close, even if this process is killed.
         socket.set_linger(Some(Duration::ZERO))?;
-        // It would otherwise take megabytes for a program that does not read.
+        // The kernel would otherwise buffer megabytes for a program that does not read.
         #[cfg(target_os = "linux")]
         let _ = socket.set_tcp_notsent_lowat(2 * MAX_CHUNK as u32);
         Ok(Self { stream, next_len: MIN_CHUNK.into(), is_reset: false.into() })
@@ -76,7 +76,7 @@ impl Tcp {
     }
 
     pub(super) async fn finish(&self) -> io::Result<()> {
-        // A reset may follow, and after the shutdown this cannot be awaited.
+        // A later reset would discard unsent data, and a flush cannot be awaited after the shutdown.
         #[cfg(target_os = "linux")]
         let _ = self.flush().await;
         SockRef::from(&self.stream).shutdown(Shutdown::Write)
