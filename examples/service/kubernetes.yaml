@@ -28,11 +28,15 @@ spec:
     spec:
       # Lets peers outside the cluster reach the nodes. Remove both lines if there are none.
       hostNetwork: true
+      # Without this, a pod on the host's network would use the machine's name servers.
       dnsPolicy: ClusterFirstWithHostNet
+      # fsGroup makes the invitation readable. On a persistent volume it also changes the mode of
+      # the keys, which the node restores.
       securityContext: { runAsUser: 65532, runAsNonRoot: true, fsGroup: 65532 }
       containers:
         - name: id-node
           image: id-node
+          # In an IPv6 cluster, bind to [::].
           args: [join, --file=/run/secrets/id/invitation, "--bind=0.0.0.0:4433", "--http=0.0.0.0:9479", "--bootstrap-dns=id-node:4433", --no-mdns]
           env:
             - name: ID_NODE_NAME
@@ -45,7 +49,7 @@ spec:
           livenessProbe:
             httpGet: { path: /livez, port: 9479 }
           readinessProbe:
-            # A rollout waits until the new pod has joined.
+            # A rollout waits until the new pod has joined, so a faulty one stops at the first pod.
             httpGet: { path: "/readyz?min_peers=1", port: 9479 }
           volumeMounts:
             - { name: data, mountPath: /var/lib/id-node }

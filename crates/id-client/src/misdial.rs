@@ -4,6 +4,7 @@
 //! each site. iroh sends a handshake to all addresses of a peer and continues with the first response,
 //! so a nearby wrong node fails every dial, and iroh has no way to forget its address. The dial is
 //! therefore repeated with the intended node's id among its ALPNs, which all other nodes ignore.
+//! Naming it in every dial would show it to eavesdroppers, and turn a changed identity into a timeout.
 
 use std::{future::pending, time::Duration};
 

@@ -4,6 +4,9 @@
 //! the direct one, with a keep-alive every 5 s. For the links of a fleet in one subnet, that doubles the
 //! cost of a dial, and all of it passes the hub. So the hubs are held back from a dial into a subnet
 //! where handshakes are direct. If the guess is wrong, QUIC's first retransmission goes through them.
+//!
+//! Only gossip links and verification dial this way. Sessions keep a relayed path, so that they survive
+//! the loss of the direct one.
 
 use std::{
     collections::BTreeMap,

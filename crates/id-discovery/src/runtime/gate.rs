@@ -1,8 +1,9 @@
 //! Admits only members of the network to an application's protocols.
 //!
-//! The application's protocol carries no proof, so the gate judges the caller's id, which TLS has
-//! authenticated. A peer in the table is dialled back for a proof of the secret, unless it has given
-//! one. So is any other caller, because its announcement may be on its way.
+//! The application's protocol carries no proof, so that any iroh protocol can be wrapped, and earlier
+//! releases can call it. The gate judges the caller's id, which TLS has authenticated. A peer in the
+//! table is dialled back for a proof of the secret, unless it has given one. So is any other caller,
+//! because its announcement may be on its way.
 
 use std::{sync::Arc, time::Duration};
 

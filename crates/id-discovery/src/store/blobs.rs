@@ -3,7 +3,8 @@
 //! iroh-blobs stores and transfers the blobs. Names are its tags, so a name protects its blob from
 //! garbage collection. [`name_index`] mirrors the names in memory, because iroh-blobs cannot page
 //! through tags. A single task, the [`writer`], opens the store and applies each change to memory,
-//! then to disk, and then responds. Readers never wait for it.
+//! then to disk, and then responds. Readers never wait for it. iroh-blobs syncs only its database, and
+//! not the files of blobs above 16 KiB.
 //!
 //! The store is created on disk with the first blob, so a node without blobs pays nothing.
 

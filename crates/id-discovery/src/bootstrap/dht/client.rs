@@ -2,6 +2,9 @@
 //!
 //! Every call into the crate is made here, and contained: each panics once the client's thread has
 //! died, and some do on unexpected responses.
+//!
+//! The client keeps running between lookups, although mainline's fixed read timeout wakes its thread
+//! 20 times a second. A restart would cost the traffic of a new routing table.
 
 use std::{
     io,
