@@ -133,6 +133,11 @@ pub(super) fn is_announcement(content: &[u8]) -> bool {
     content.first() == Some(&0)
 }
 
+/// Returns whether a membership statement is a `GossipMessage::Announce` or `Leave`.
+pub(super) fn is_about_author(content: &[u8]) -> bool {
+    matches!(content.first(), Some(0 | 1))
+}
+
 /// Liveness ping: an empty `IHave`. The QUIC ACK is the reply.
 pub(crate) const PING: [u8; 3] = [1, 3, 0];
 

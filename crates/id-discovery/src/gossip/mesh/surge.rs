@@ -11,6 +11,10 @@ use super::{InboundFrame, Mesh, Output, Timer, wire};
 const RESPONSE_TIME: Duration = Duration::from_secs(5);
 
 impl Mesh {
+    pub(crate) fn is_in_handover(&self) -> bool {
+        self.policy.is_in_handover
+    }
+
     /// Handles a frame. `is_newcomer` is whether it is a statement whose author is not listed.
     pub(super) fn on_inbound(&mut self, peer: PublicKey, frame: InboundFrame, is_newcomer: bool) {
         let InboundFrame::Statement { is_announcement, .. } = frame else {

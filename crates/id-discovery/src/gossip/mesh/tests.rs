@@ -77,6 +77,17 @@ fn trial_closes_the_redundant_link_and_keeps_the_bridge() {
 }
 
 #[test]
+fn pruned_neighbour_is_grafted_again() {
+    let mut hub = hub(4);
+    for n in 1..=4 {
+        hub.frame(peer(n), &wire::PRUNE);
+        assert_eq!(receivers(&hub.input(Input::Broadcast(vec![0, n])), is_content).len(), 3);
+        hub.input(Input::GraftAll);
+        assert_eq!(receivers(&hub.input(Input::Broadcast(vec![1, n])), is_content).len(), 4);
+    }
+}
+
+#[test]
 fn suspicions_are_never_withheld() {
     let sent = hub(7).input(Input::Broadcast(b"\x02a suspicion".into()));
     assert_eq!(receivers(&sent, is_content).len(), 7);

@@ -346,17 +346,20 @@ impl Swarm {
     }
 }
 
-// The backlog of an application topic.
+// The backlog of broadcasts that a neighbour may lack.
 
 impl Swarm {
     /// Returns whether missed messages are advertised. The membership topic has anti-entropy
-    /// instead.
+    /// instead, except in a handover. The first announcements outrun the new secret there, and syncs
+    /// would pass them on too slowly, one hop at a time.
     fn has_backlog(&self) -> bool {
-        matches!(self.kind, TopicKind::App(_))
+        matches!(self.kind, TopicKind::App(_)) || self.mesh.is_in_handover()
     }
 
     pub(super) fn on_broadcast(&mut self, content: &[u8]) {
-        if self.has_backlog() {
+        // A suspicion is outdated within seconds, and an isolated node's announcement at its first link.
+        let lasts = wire::is_about_author(content) && !self.mesh.neighbours().is_empty();
+        if self.has_backlog() && (lasts || matches!(self.kind, TopicKind::App(_))) {
             let content = *blake3::hash(content).as_bytes();
             self.backlog.on_broadcast(content, self.started.elapsed());
         }

@@ -124,6 +124,22 @@ async fn failed_dial_clears_queue_and_allows_redial() {
     endpoint.close().await;
 }
 
+#[tokio::test]
+async fn late_neighbour_is_offered_announcements_only_in_a_handover() {
+    let contents: [&[u8]; 3] = [b"\0an announcement", b"\x01a leave", b"\x02a suspicion"];
+    for (is_in_handover, n_offered) in [(false, 0), (true, 2)] {
+        let (mut swarm, endpoint) = swarm().await;
+        swarm.step(Input::Policy(MeshPolicy { is_in_handover, ..MeshPolicy::default() }));
+        swarm.on_command(TopicCommand::Broadcast(b"\0to no neighbour".to_vec()));
+        swarm.receive_from(SecretKey::from_bytes(&[2; 32]).public(), JOIN);
+        contents.iter().for_each(|it| swarm.on_command(TopicCommand::Broadcast(it.to_vec())));
+        swarm.receive(JOIN);
+        let offered = swarm.backlog.next_batches(|_| true).into_iter().flat_map(|it| it.1);
+        assert!(offered.eq(contents[..n_offered].iter().map(|it| *blake3::hash(it).as_bytes())));
+        endpoint.close().await;
+    }
+}
+
 /// A Sybil flood stops at the attacker's neighbours.
 #[tokio::test]
 async fn only_unknown_authors_are_rate_limited() {
