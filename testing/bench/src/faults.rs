@@ -62,7 +62,7 @@ pub(super) struct Faults {
     #[arg(long, value_name = "N", default_value_t = 6)]
     #[arg(value_parser = value_parser!(u8).range(1..=32))]
     at_once: u8,
-    /// Build nothing, and use the id-node in this directory (for relay-8 also id-cli and id-lab)
+    /// Build nothing, and use the id-node and id-cli in this directory (for relay-8 also id-lab)
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
     /// Keep the logs and events of each run in this directory
@@ -123,7 +123,7 @@ impl Faults {
     fn programs(&self, project: &Project, cases: &[Case]) -> Result<PathBuf> {
         let names: &[_] = match cases.contains(&Case::Relay) {
             true => &["id-node", "id-cli", "id-lab"],
-            false => &["id-node"],
+            false => &["id-node", "id-cli"],
         };
         let Some(dir) = &self.programs else {
             let bins = names.iter().flat_map(|name| ["--bin", name]);

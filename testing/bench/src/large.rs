@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use id_harness::{Program, forget_settings, poll};
 use id_testbed::{
@@ -38,7 +38,7 @@ const N_NEWCOMERS: u32 = 1000;
 #[derive(Debug, Clone, Copy)]
 struct Case {
     n_members: u32,
-    load: Option<Load>,
+    load: Load,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -49,9 +49,9 @@ enum Load {
 }
 
 const CASES: [Case; 3] = [
-    Case { n_members: 1000, load: Some(Load::Churn(Duration::from_secs(3600), 1.5)) },
-    Case { n_members: 2000, load: Some(Load::Surge) },
-    Case { n_members: 50_000, load: Some(Load::Churn(Duration::from_secs(86_400), 3.0)) },
+    Case { n_members: 1000, load: Load::Churn(Duration::from_secs(3600), 1.5) },
+    Case { n_members: 2000, load: Load::Surge },
+    Case { n_members: 50_000, load: Load::Churn(Duration::from_secs(86_400), 3.0) },
 ];
 
 #[derive(Debug, Args)]
@@ -83,9 +83,16 @@ impl Large {
 
 /// Returns the published figures of the largest network.
 pub(super) fn rows(setup: &Setup) -> Result<Vec<Row>> {
-    const PUBLISHED: [&str; 6] =
-        ["nine nodes", "traffic at rest", "private", "id-cli", "a join", "processor at rest"];
-    let figures = Run::measure(setup, Case { load: None, ..CASES[2] }, &Mutex::default())?;
+    const PUBLISHED: [&str; 7] = [
+        "nine nodes",
+        "traffic at rest",
+        "private",
+        "id-cli",
+        "a join",
+        "processor at rest",
+        "1000",
+    ];
+    let figures = Run::measure(setup, Case { load: Load::Surge, ..CASES[2] }, &Mutex::default())?;
     let figures = figures.into_iter().filter(|it| PUBLISHED.iter().any(|p| it.0.starts_with(p)));
     Ok(figures.map(|(name, value, _)| [name, runs([value], 2), String::new()]).collect())
 }
@@ -139,9 +146,8 @@ impl<'a> Run<'a> {
         run.reconcile()?;
         let join_kb = run.join(rest)?;
         match case.load {
-            Some(Load::Churn(session, bound)) => run.churn(session, join_kb, bound)?,
-            Some(Load::Surge) => run.surge()?,
-            None => {}
+            Load::Churn(session, bound) => run.churn(session, join_kb, bound)?,
+            Load::Surge => run.surge()?,
         }
         // The crowd would report its lost link as an error.
         drop(run.crowd);
@@ -182,14 +188,19 @@ impl<'a> Run<'a> {
     }
 
     /// Waits until each table has all others.
-    fn await_tables(&mut self) -> Result<()> {
+    fn await_tables(&self) -> Result<()> {
+        self.poll_tables()?.map_or(Ok(()), |sizes| Err(anyhow!(sizes)))
+    }
+
+    /// Waits likewise, and describes the tables if they are still incomplete at the [`LIMIT`].
+    fn poll_tables(&self) -> Result<Option<String>> {
         let n_entries = self.n_members as usize + self.swarm.nodes().len();
         let mut sizes = Vec::new();
         let complete = poll(Instant::now() + LIMIT, POLL_GAP, || {
             sizes = self.setup.metric(&self.swarm, "id_table_peers")?;
             Ok(sizes.iter().all(|size| *size as usize + 1 == n_entries).then_some(()))
         })?;
-        complete.with_context(|| format!("tables of {sizes:?} in a network of {n_entries}"))
+        Ok(complete.is_none().then(|| format!("tables of {sizes:?} in a network of {n_entries}")))
     }
 
     /// Times each way to read a node's table; the median of three counts.
@@ -290,10 +301,10 @@ impl<'a> Run<'a> {
         let started = Instant::now();
         self.crowd.write(&format!("surge {N_NEWCOMERS}"))?;
         self.n_members += N_NEWCOMERS;
-        self.await_tables()?;
+        let incomplete = self.poll_tables()?.inspect(|sizes| eprintln!("{sizes}"));
         self.add(
             &format!("{N_NEWCOMERS} newcomers in 1 s: all known after, s"),
-            secs(started),
+            incomplete.map_or_else(|| secs(started), |_| f64::INFINITY),
             Some(15.0),
         );
         Ok(())

@@ -35,7 +35,7 @@ const RELAY_PORT: u16 = 3340;
 const SERF_RPC_PORT: u16 = 7373;
 /// Timeout for a program's start. Origin: a guess for a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time after which a node's ticket names its relay. Origin: measured, with a margin.
+/// Time after which a node's invitation names its relay. Origin: measured, with a margin.
 const RELAY_CONNECT_TIME: Duration = Duration::from_secs(6);
 
 /// Running members. Dropping the cluster kills them.
@@ -48,7 +48,7 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Builds the network and starts the members, each with the first as its bootstrap peer.
+    /// Builds the network and starts the members, which all join through the first.
     pub(super) fn start(trial: &'a Trial, journal: &Journal) -> Result<Self> {
         let relay = trial.has(Fault::RelayOutage).then_some(RELAY);
         let network = Network::build(&trial.scratch, (0..trial.n_members).chain(relay))?;
@@ -58,56 +58,56 @@ impl<'a> Cluster<'a> {
             cluster.network.drop_packets("meta l4proto udp")?;
             cluster.start_relay()?;
         }
-        let mut bootstrap = None;
         for member in 0..trial.n_members {
             cluster.write_config(member, None)?;
-            let contact = match trial.system {
-                System::Id => cluster.start_id(member, bootstrap.as_deref())?,
-                System::Serf => cluster.start_serf(member, bootstrap.as_deref())?,
-            };
-            bootstrap.get_or_insert(contact);
+            match trial.system {
+                System::Id => cluster.start_id(member)?,
+                System::Serf => cluster.start_serf(member)?,
+            }
         }
         Ok(cluster)
     }
 
-    /// Starts an id-node and returns its ticket.
-    fn start_id(&mut self, member: usize, bootstrap: Option<&str>) -> Result<String> {
+    /// Starts an id-node. The first one founds the network, and writes the invitation of the others.
+    fn start_id(&mut self, member: usize) -> Result<()> {
+        let invitation = self.trial.scratch.join("invitation");
         let has_relay = self.trial.has(Fault::RelayOutage);
         let server = SocketAddr::from((addr(member), HTTP_PORT));
         let data_dir = self.trial.scratch.join(format!("n{member}"));
         let mut command = self.command(member, &self.trial.programs.join("id-node"));
+        match member {
+            0 => command.args(["init", "faults"]),
+            _ => command.args(["join", "--file"]).arg(&invitation),
+        };
         command.arg("--config").arg(self.config(member)).arg("--data-dir").arg(&data_dir);
         command.args(["--name", &format!("n{member}"), "--http", &server.to_string()]);
-        command.args(["--topic", "faults", "--topic-secret", "a secret for this benchmark only"]);
-        command.args(["--no-dht", "--no-mdns", "--bind", "0.0.0.0:4433"]);
+        command.args(["--no-mdns", "--bind", "0.0.0.0:4433"]);
         command.args(["--log-format", "json", "--log-level", "info"]).args(&self.trial.flag);
-        command.args(bootstrap.map(|ticket| format!("--bootstrap={ticket}")));
-        command.arg(match has_relay {
-            true => format!("--relay=http://{}:{RELAY_PORT}", addr(RELAY)),
-            false => "--no-relay".to_owned(),
-        });
-        let [ticket, _] = self.spawn(member, command, ["ticket: ", "http: "], |_| {})?;
+        command.args(has_relay.then(|| format!("--relay=http://{}:{RELAY_PORT}", addr(RELAY))));
+        self.spawn(member, command, "http: ", |_| {})?;
         observer::follow_id(&self.journal, member, server)?;
-        if !has_relay || bootstrap.is_some() {
-            return Ok(ticket);
+        if member > 0 {
+            return Ok(());
         }
-        thread::sleep(RELAY_CONNECT_TIME);
+        if has_relay {
+            thread::sleep(RELAY_CONNECT_TIME);
+        }
         let mut cli = self.command(member, &self.trial.programs.join("id-cli"));
-        Ok(capture(cli.args(["ticket", "--data-dir"]).arg(data_dir))?.trim().to_owned())
+        cli.args(["invite", "--reusable", "--data-dir"]).arg(data_dir);
+        Ok(fs::write(invitation, capture(&mut cli)?)?)
     }
 
-    /// Starts a Serf agent and returns its address.
-    fn start_serf(&mut self, member: usize, bootstrap: Option<&str>) -> Result<String> {
+    fn start_serf(&mut self, member: usize) -> Result<()> {
         let server = SocketAddr::from((addr(member), SERF_RPC_PORT));
         let mut command = self.command(member, "serf".as_ref());
         command.args(["agent", "-config-file"]).arg(self.config(member));
         command.args([format!("-node=n{member}"), format!("-bind={}:7946", addr(member))]);
         command.arg(format!("-rpc-addr={server}")).args(&self.trial.flag);
-        if let Some(bootstrap) = bootstrap {
-            command.args(["-retry-join", bootstrap, "-retry-interval=1s"]);
+        if member > 0 {
+            command.args(["-retry-join", &addr(0).to_string(), "-retry-interval=1s"]);
         }
         let journal = self.journal.clone();
-        self.spawn(member, command, ["agent running"], move |line| {
+        self.spawn(member, command, "agent running", move |line| {
             if let Some((subject, change)) = observer::parse_serf_event(line) {
                 journal.record(member, subject, change);
             }
@@ -115,26 +115,26 @@ impl<'a> Cluster<'a> {
         if self.trial.has(Fault::Tags) {
             observer::poll_serf_tag(&self.journal, member, self.trial.n_members - 1, server)?;
         }
-        Ok(addr(member).to_string())
+        Ok(())
     }
 
     /// Starts the relay and waits until it listens.
     pub(super) fn start_relay(&mut self) -> Result<()> {
         let mut command = self.command(RELAY, &self.trial.programs.join("id-lab"));
         command.args(["relay", "--bind", &format!("{}:{RELAY_PORT}", addr(RELAY))]);
-        self.spawn(RELAY, command, ["ready"], |_| {}).map(drop)
+        self.spawn(RELAY, command, "ready", |_| {})
     }
 
     /// Starts a program and passes each line of its output to `on_line`.
     ///
-    /// Waits until it has printed all `markers`, and returns the text that follows each.
-    fn spawn<const N: usize>(
+    /// Waits until it has printed `marker`.
+    fn spawn(
         &mut self,
         host: usize,
         mut command: Command,
-        markers: [&str; N],
+        marker: &str,
         on_line: impl Fn(&str) + Send + 'static,
-    ) -> Result<[String; N]> {
+    ) -> Result<()> {
         let mut log = File::options().create(true).append(true).open(self.log(host))?;
         let mut process = Process::spawn(command.stdout(Stdio::piped()).stderr(log.try_clone()?))?;
         let stdout = BufReader::new(process.take_stdout().context("stdout is not a pipe")?);
@@ -150,18 +150,12 @@ impl<'a> Cluster<'a> {
             }
             journal.record_gap(host, "the process exited".to_owned());
         });
-        let mut values = [const { None }; N];
-        while values.contains(&None) {
-            let Ok(line) = lines.recv_timeout(START_TIMEOUT) else {
-                bail!("n{host} did not start:\n{}", logs::tail(&self.log(host)));
-            };
-            for (value, marker) in values.iter_mut().zip(markers) {
-                if let Some((_, rest)) = line.split_once(marker) {
-                    *value = Some(rest.to_owned());
-                }
+        while let Ok(line) = lines.recv_timeout(START_TIMEOUT) {
+            if line.contains(marker) {
+                return Ok(());
             }
         }
-        Ok(values.map(Option::unwrap_or_default))
+        bail!("n{host} did not start:\n{}", logs::tail(&self.log(host)))
     }
 
     /// Kills the process on `host`.
