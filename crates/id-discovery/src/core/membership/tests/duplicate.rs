@@ -10,9 +10,7 @@ use id_proto::{
 use super::fixture::{
     UNIX_START, World, announced, config, facts, forge, gossip_message, millis, secret, secs,
 };
-use crate::core::membership::{
-    Effect, Event, Membership, Now, OwnFacts, announce::floor_without_record,
-};
+use crate::core::membership::{Effect, Event, Membership, Now, OwnFacts, floor_without_record};
 
 /// Nodes with the same key, in a network that delivers each one's messages to the other.
 struct Clones {
