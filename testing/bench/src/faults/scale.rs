@@ -101,9 +101,14 @@ impl Case {
         in_sandbox(&env::current_exe()?, &["scale", "--trial"], dir.path(), &trial)
     }
 
-    fn row(self, figure: Figure, ours: &[Outcome], theirs: &[Outcome]) -> Row {
-        let name = format!("{} members: {}", self.n_members(), figure.format().0);
-        [name, cell(figure, ours), cell(figure, theirs)]
+    /// Returns a row for each figure. Only the first names the size.
+    fn rows(self, figures: &[Figure], ours: &[Outcome], theirs: &[Outcome]) -> Vec<Row> {
+        let size = format!("{} members:", self.n_members());
+        let row = |(at, figure): (usize, &Figure)| {
+            let name = format!("{} {}", if at == 0 { &size } else { "…" }, figure.format().0);
+            [name, cell(*figure, ours), cell(*figure, theirs)]
+        };
+        figures.iter().enumerate().map(row).collect()
     }
 
     /// Returns the most that a figure of id may be, given the median of its peer.
@@ -194,7 +199,7 @@ pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
 fn published(case: Case, figures: &[Figure], programs: &Path) -> Result<Vec<Row>> {
     let both = |_| Ok((case.run(Kind::Roster, programs)?, case.run(case.peer(), programs)?));
     let (ours, theirs): (Vec<_>, Vec<_>) = (0..3).map(both).collect::<Result<_>>()?;
-    Ok(figures.iter().map(|it| case.row(*it, &ours, &theirs)).collect())
+    Ok(case.rows(figures, &ours, &theirs))
 }
 
 /// Returns the published costs at rest. The networks start in turn, and rest side by side.
@@ -204,7 +209,7 @@ pub(crate) fn rest_rows(programs: &Path) -> Result<Vec<Row>> {
         Case::Idle.run(*kind, programs)
     })?;
     let figures = [Figure::IdleTraffic, Figure::IdleCpu, Figure::Resident, Figure::Private];
-    Ok(figures.map(|it| Case::Idle.row(it, &runs[..1], &runs[1..])).into())
+    Ok(Case::Idle.rows(&figures, &runs[..1], &runs[1..]))
 }
 
 fn cell(figure: Figure, outcomes: &[Outcome]) -> String {
