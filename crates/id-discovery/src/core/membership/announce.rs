@@ -1,6 +1,7 @@
 //! Signs this node's announcements, suspicions and leave.
 //!
-//! `schedule` decides when the next announcement is due, `seq` numbers it, and `jitter` keeps nodes out of step.
+//! `schedule` decides when the next announcement is due, `seq` numbers it, and `jitter` keeps nodes
+//! out of step.
 
 pub(super) mod jitter;
 pub(super) mod schedule;
