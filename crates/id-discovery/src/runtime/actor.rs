@@ -442,7 +442,7 @@ impl Actor {
 
     fn note_keyring(&self, note: KeyringHint) {
         let Some(notes) = &self.keyrings else { return };
-        // Every announcement can be a hint, and must leave room for those that come only once.
+        // Hints from announcements repeat, and must leave room for the hints that come only once.
         if !matches!(note, KeyringHint::Has(..)) || notes.capacity() > notes.max_capacity() / 4 * 3
         {
             let _ = notes.try_send(note);
