@@ -19,9 +19,12 @@ use super::{
 const DOCUMENT: &str = "docs/benchmarks.md";
 /// The name of the marks around the commit and the machine.
 const SETTING: &str = "setting";
+/// How often a scenario with a single time runs. Origin: the fewest runs that have a median.
+const N_RUNS: usize = 3;
 /// The name and the header of each table.
-const TABLES: [(&str, [&str; 3]); 9] = [
+const TABLES: [(&str, [&str; 3]); 10] = [
     ("forming", ["figure", "id", "Serf"]),
+    ("hundreds", ["figure", "id", "Serf"]),
     ("roster", ["figure", "`init` and `join`", "bare secret"]),
     ("faults", ["figure", "id", "Serf"]),
     ("settings", ["timeout or profile", "a crash is known to all after, s", "false events"]),
@@ -34,7 +37,7 @@ const TABLES: [(&str, [&str; 3]); 9] = [
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Takes two and a half hours, on an otherwise idle machine. Needs the lab, and \
+    after_help = "Takes about three hours, on an otherwise idle machine. Needs the lab, and \
                         serf, consul, nebula, iroh-relay, haproxy and OpenSSH in PATH."
 )]
 pub(super) struct Published {
@@ -74,12 +77,13 @@ fn measure(
     let setup = Setup { binaries, lab, window: Duration::from_secs(300) };
     let scenario = |name| id_scenarios::measure(helpers, tested, name);
     let rows_of = |name| scenario(name).map(|it| it.rows);
-    let times = |name, figure: &str, n_runs| -> Result<Vec<Row>> {
-        let findings = (0..n_runs).map(|_| scenario(name)).collect::<Result<Vec<_>>>()?;
+    let times = |name, figure: &str| -> Result<Vec<Row>> {
+        let findings = (0..N_RUNS).map(|_| scenario(name)).collect::<Result<Vec<_>>>()?;
         Ok(vec![[figure.into(), runs(findings.iter().filter_map(|it| it.value()), 1), "".into()]])
     };
     let parts = match table {
         "forming" => vec![faults::forming_rows(dir)?],
+        "hundreds" => vec![faults::hundreds_rows(dir)?],
         "roster" => vec![faults::roster_rows(dir)?],
         "faults" => vec![faults::fault_rows(dir)?],
         "settings" => vec![faults::setting_rows(dir)?],
@@ -92,16 +96,16 @@ fn measure(
         "services" => vec![rows_of("service-throughput")?, rows_of("service-fleet")?],
         _ => vec![
             rows_of("relayed-throughput")?,
-            times("relayed-pairs", "first byte of a new pair, the slowest of six, s", 1)?,
-            times("relayed-direct", "two ordinary NATs have a direct path after, s", 3)?,
-            times("relayed-hub-lost", "one of two hubs dies: connections work after, s", 3)?,
+            times("relayed-pairs", "first byte of a new pair, the slowest of six, s")?,
+            times("relayed-direct", "two ordinary NATs have a direct path after, s")?,
+            times("relayed-hub-lost", "one of two hubs dies: connections work after, s")?,
             times(
                 "relayed-renumbered",
                 "the only hub's name has a new address: connections work after, s",
-                3,
             )?,
-            rows_of("relayed-idle")?,
-            rows_of("relayed-idle-patient")?,
+            // These two use almost no processor time.
+            nodes::side_by_side(&["relayed-idle", "relayed-idle-patient"], |name| rows_of(*name))?
+                .concat(),
             rows_of("relayed-rest")?,
             rows_of("relayed-rest-strict")?,
         ],

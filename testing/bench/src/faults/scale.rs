@@ -167,30 +167,32 @@ impl Scale {
     }
 }
 
-/// Returns the published figures of networks that form.
+/// Returns the published figures of a network that forms.
 pub(crate) fn forming_rows(programs: &Path) -> Result<Vec<Row>> {
-    use Figure::{
-        Complete, Cpu, Crashes, Crawl, FalseEvents, Revocation, RevocationBytes, RevocationCpu,
-    };
-    let cases: [(Case, &[Figure]); 3] = [
-        (Case::Form100, &[Complete, Cpu, Revocation, RevocationCpu, RevocationBytes]),
-        (Case::Form300, &[Complete, Revocation, Crashes, FalseEvents]),
-        (Case::Form500, &[Complete, Crashes, Crawl, FalseEvents]),
-    ];
-    let rows = cases.into_iter().map(|(case, figures)| published(case, figures, programs));
-    Ok(rows.collect::<Result<Vec<_>>>()?.concat())
+    use Figure::{Complete, Cpu, Revocation, RevocationBytes, RevocationCpu};
+    let figures = [Complete, Cpu, Revocation, RevocationCpu, RevocationBytes];
+    published(Case::Form100, &figures, programs)
+}
+
+/// Returns the published figures of networks that saturate two cores while they form.
+pub(crate) fn hundreds_rows(programs: &Path) -> Result<Vec<Row>> {
+    use Figure::{Complete, Crashes, Crawl, FalseEvents, Revocation};
+    let smaller =
+        published(Case::Form300, &[Complete, Revocation, Crashes, FalseEvents], programs)?;
+    let larger = published(Case::Form500, &[Complete, Crashes, Crawl, FalseEvents], programs)?;
+    Ok([smaller, larger].concat())
 }
 
 /// Returns the published costs of a roster.
 pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
     use Figure::{
         Bytes, Complete, Cpu, FalseEvents, IdleTraffic, Joins, NamedJoins, Private, Restart,
-        RestartEvents, Revocation, RevocationBytes, RevocationCpu,
+        RestartEvents,
     };
     #[rustfmt::skip]
     let figures = [
-        Complete, Cpu, Bytes, IdleTraffic, Private, Joins, NamedJoins,
-        Revocation, RevocationCpu, RevocationBytes, FalseEvents, Restart, RestartEvents,
+        Complete, Cpu, Bytes, IdleTraffic, Private, Joins, NamedJoins, FalseEvents, Restart,
+        RestartEvents,
     ];
     published(Case::Life, &figures, programs)
 }
