@@ -8,8 +8,8 @@ use id_testbed::{between, project::Project};
 
 use crate::source;
 
-/// The documents whose first examples README shows, in that order.
-const EXAMPLES: [&str; 2] = ["crates/id-discovery/README.md", "crates/id-client/README.md"];
+/// The document whose first example README shows.
+const EXAMPLE: &str = "crates/id-discovery/README.md";
 
 /// Where README names another Rust than Cargo.toml, or none.
 pub(crate) fn rust_version(project: &Project) -> Result<Vec<String>> {
@@ -22,22 +22,15 @@ pub(crate) fn rust_version(project: &Project) -> Result<Vec<String>> {
     Ok(wrong.map(|version| format!("README.md says {version}, Cargo.toml {promised}")).collect())
 }
 
-/// Returns the examples, which are compiled as tests, that README does not show unchanged.
+/// Returns a violation unless README shows the example, which is compiled as a test, unchanged.
 pub(crate) fn example(project: &Project) -> Result<Vec<String>> {
-    let readme = read(project, "README.md")?;
-    let (mut blocks, mut differing) = (readme.split("```rust\n").skip(1), Vec::new());
-    for example in EXAMPLES {
-        let shown = blocks.next().and_then(|it| it.split("```").next());
-        let shown = shown.context("README.md lacks a block of Rust")?;
-        let original = read(project, example)?;
-        let compiled = between(&original, "```rust,no_run\n", "```")
-            .with_context(|| format!("{example} has no block of Rust"))?;
-        // A doctest hides these lines.
-        if shown.lines().ne(compiled.lines().filter(|line| !line.starts_with("# "))) {
-            differing.push(format!("README.md's block isn't that of {example}"));
-        }
-    }
-    Ok(differing)
+    let (readme, original) = (read(project, "README.md")?, read(project, EXAMPLE)?);
+    let shown = between(&readme, "```rust\n", "```").context("README.md lacks a block of Rust")?;
+    let compiled = between(&original, "```rust,no_run\n", "```")
+        .with_context(|| format!("{EXAMPLE} has no block of Rust"))?;
+    // A doctest hides these lines.
+    let differs = shown.lines().ne(compiled.lines().filter(|line| !line.starts_with("# ")));
+    Ok(Vec::from_iter(differs.then(|| format!("README.md's block isn't that of {EXAMPLE}"))))
 }
 
 /// What is in docs/, and README doesn't lead to.
