@@ -21,7 +21,8 @@ const TEST_ONLY: &str = "test-util";
 /// `cargo check --package` would recompile much of the dependency tree for each set, because the
 /// features of third-party crates differ. Instead, a generated package depends on one library and
 /// pins third-party crates to the features that they have in the workspace. A missing optional
-/// dependency or `cfg` is found this way; a missing feature of a third-party crate is not.
+/// dependency or `cfg` is found this way; a missing feature of a third-party crate is left to
+/// [`check_alone`].
 pub(crate) fn check_sets(project: &Project) -> Result<()> {
     let dir = project.target_dir().join("features");
     fs::create_dir_all(&dir)?;
@@ -30,14 +31,8 @@ pub(crate) fn check_sets(project: &Project) -> Result<()> {
     let mut tree = project.workspace("tree");
     tree.args(["--depth=1", "--no-dedupe", "--edges=normal", "--prefix=none", "--format={p}|{f}"]);
     let (pins, profiles) = (pins(&capture(&mut tree)?), project.profiles()?);
-    let metadata = capture(&mut project.cargo(["metadata", "--format-version=1", "--no-deps"]))?;
-    let metadata: Value = serde_json::from_str(&metadata)?;
     let mut errors = Vec::new();
-    for package in metadata["packages"].as_array().context("cargo metadata lists no packages")? {
-        // Published crates have no `publish` key.
-        if !package["publish"].is_null() {
-            continue;
-        }
+    for package in published(project)? {
         let name = package["name"].as_str().context("package without a name")?;
         let path = package["manifest_path"].as_str().map(Path::new).and_then(Path::parent);
         let path = path.context("package without a directory")?;
@@ -63,6 +58,24 @@ pub(crate) fn check_sets(project: &Project) -> Result<()> {
     }
     ensure!(errors.is_empty(), "{}", errors.join("\n\n"));
     Ok(())
+}
+
+/// Checks each published crate as `cargo install --path` builds it: without the features that other
+/// members of the workspace enable in its dependencies.
+pub(crate) fn check_alone(project: &Project) -> Result<()> {
+    for package in published(project)? {
+        let name = package["name"].as_str().context("package without a name")?;
+        capture(&mut project.cargo(["check", "--quiet", "--locked", "--package", name]))?;
+    }
+    Ok(())
+}
+
+/// Returns the metadata of the published crates, which have no `publish` key.
+fn published(project: &Project) -> Result<Vec<Value>> {
+    let metadata = capture(&mut project.cargo(["metadata", "--format-version=1", "--no-deps"]))?;
+    let metadata: Value = serde_json::from_str(&metadata)?;
+    let packages = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
+    Ok(packages.iter().filter(|it| it["publish"].is_null()).cloned().collect())
 }
 
 /// Converts the output of `cargo tree` into manifest lines that pin versions and features.

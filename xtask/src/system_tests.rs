@@ -82,6 +82,7 @@ pub(crate) fn all() -> Vec<Trial> {
             id_bench::check_rest(&it.built_binaries()?)
         }),
         test("release::features::sets", features::check_sets),
+        test("release::features::crates", features::check_alone),
         test("release::features::msrv", features::check_minimum_rust),
         test("release::fuzz::all", |it| {
             pass(&mut in_dir(Command::new(it.root.join("testing/fuzz/run")), &it.root))
