@@ -77,7 +77,7 @@ pub(crate) fn look_up(
             Err(usage) => usage,
         };
         let Some(name) = refused_name(&usage) else { return Err(ParseError::Clap(usage)) };
-        let Some(position) = position_of(&words, &name) else {
+        let Some(position) = position_of(&words, &name, matches_of) else {
             return Err(ParseError::Clap(usage));
         };
         // Without a port, a peer's name takes precedence over a host of the same name.
@@ -104,7 +104,7 @@ pub(crate) fn look_up(
     }
     for (word, id) in bare_ids(&matches) {
         // Without a known address, the id alone may suffice.
-        if let Some(position) = position_of(&words, &word)
+        if let Some(position) = position_of(&words, &word, matches_of)
             && let Some(Ok(node)) = find(&id.to_string(), purpose)
         {
             put(&mut words[position], &word, &node);
@@ -140,22 +140,27 @@ fn bare_ids(matches: &ArgMatches) -> Vec<(String, PublicKey)> {
     typed.filter_map(bare_id).collect()
 }
 
-/// Returns the index of the word that is `value` or `--flag=value`. Searches from the end, because
-/// a subcommand may have the same name as a node.
-fn position_of(words: &[OsString], value: &str) -> Option<usize> {
+/// Returns the index of the last NODE argument that is `value` or `--flag=value`.
+fn position_of(
+    words: &[OsString],
+    value: &str,
+    matches_of: &dyn Fn(&[OsString]) -> Result<ArgMatches, clap::Error>,
+) -> Option<usize> {
     let is_it = |word: &OsString| {
         let before = word.to_str().and_then(|word| word.strip_suffix(value));
         before.is_some_and(|before| {
             before.is_empty() || (before.starts_with("--") && before.ends_with('='))
         })
     };
-    // A data directory or topic is often named like its node.
-    let is_other_value = |at: usize| {
-        ["--data-dir", "--topic"]
-            .iter()
-            .any(|flag| words[at - 1] == *flag || words[at] == *format!("{flag}={value}"))
+    // A file, directory or new name can be spelled like the node. clap reports no position, so each
+    // candidate is replaced by an invalid node, to see whether clap rejects it as one.
+    let invalid = format!("not-{value}");
+    let is_node = |at: usize| {
+        let mut words = words.to_vec();
+        put(&mut words[at], value, &invalid);
+        matches_of(&words).is_err_and(|error| refused_name(&error).as_ref() == Some(&invalid))
     };
-    (1..words.len()).rfind(|at| is_it(&words[*at]) && !is_other_value(*at))
+    (1..words.len()).rfind(|at| is_it(&words[*at]) && is_node(*at))
 }
 
 /// Replaces `name` at the end of `word` by `node`.
@@ -278,13 +283,17 @@ mod tests {
 
     const ID: &str = "8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c";
 
+    fn matches_of(words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+        help::matches(cli::command(), words)
+    }
+
     /// Parses a command line as if each name and host in it led to a node.
     fn error_of(words: Vec<OsString>) -> Option<clap::Error> {
         let mut words = leading::move_after_subcommand(&cli::command(), words);
-        let error = help::matches(cli::command(), &words).err().filter(clap::Error::use_stderr)?;
+        let error = matches_of(&words).err().filter(clap::Error::use_stderr)?;
         let name = refused_name(&error).filter(|it| is_name(it) || hosts::seed(it).is_some());
         let Some(name) = name else { return Some(error) };
-        let position = position_of(&words, &name).unwrap();
+        let position = position_of(&words, &name, &matches_of).unwrap();
         put(&mut words[position], &name, ID);
         error_of(words)
     }
@@ -319,13 +328,24 @@ mod tests {
     }
 
     #[test]
-    fn node_may_be_named_like_a_command() {
-        assert_eq!(position_of(&words("id-cli ping ping"), "ping"), Some(2));
-        assert_eq!(position_of(&words("id-cli ping a --data-dir a --topic=a"), "a"), Some(2));
-        let mut line = words("id-cli explain a --at=b");
-        let position = position_of(&line, "b").unwrap();
-        put(&mut line[position], "b", "node");
-        assert_eq!(line[3], "--at=node");
+    fn only_node_arguments_are_resolved() {
+        for line in [
+            "ping NODE",
+            "ping NODE --data-dir WORD --topic=WORD",
+            "peers NODE --expect WORD --resume WORD",
+            "members admit NODE --name WORD",
+            "members admit --name WORD NODE",
+            "get --from NODE WORD",
+            "put WORD --to=NODE WORD",
+        ] {
+            for name in ["attic", "ping", ID] {
+                let typed =
+                    words(&format!("id-cli {line}").replace("NODE", name).replace("WORD", name));
+                let expected = line.split(' ').position(|it| it.ends_with("NODE")).map(|at| at + 1);
+                assert_eq!(position_of(&typed, name, &matches_of), expected, "{line}: {name}");
+            }
+        }
+        assert!(error_of(words("id-cli explain attic --at=attic")).is_none());
     }
 
     #[test]
