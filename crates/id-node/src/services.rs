@@ -55,7 +55,7 @@ use id_proto::{
 use iroh::Endpoint;
 use tokio::{
     sync::{Semaphore, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::warn;
@@ -80,6 +80,10 @@ const RESERVED_FILES: usize = 768;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest time for which the first checks delay the node's start. Origin: a guess.
 const STARTUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a refusal waits for a newcomer's admission. Origin: half the timeout for opening a stream.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a request checks for the end of a join. Origin: a few round trips.
+const JOIN_POLL: Duration = Duration::from_millis(50);
 
 /// The reloadable settings.
 #[derive(Debug, Clone, Default)]
@@ -245,6 +249,19 @@ impl Drop for Services {
 impl Shared {
     fn directory(&self) -> Directory {
         Directory::of(&self.reader.responder())
+    }
+
+    /// Waits until the roster has all `peers`, or for [`ADMISSION_TIMEOUT`]. Admissions spread in
+    /// batches, so a newcomer can be in the table, and call, before the roster vouches for its name.
+    async fn await_admission(&self, peers: &[PublicKey]) {
+        let admitted = async {
+            for peer in peers {
+                while self.directory().is_unlisted(*peer) {
+                    sleep(JOIN_POLL).await;
+                }
+            }
+        };
+        let _ = timeout(ADMISSION_TIMEOUT, admitted).await;
     }
 
     /// Warns once of each entry of an allow list that denotes no machine. Never returns.

@@ -84,7 +84,15 @@ pub(super) async fn any(
     service: &ServiceName,
     hosts: &[Principal],
 ) -> Result<Upstream, Refusal> {
-    let (ids, are_up) = candidates(&shared.directory(), service, hosts)?;
+    let mut found = candidates(&shared.directory(), service, hosts);
+    if !hosts.is_empty() && found.is_err() {
+        let unlisted = shared.directory().unlisted(|host| {
+            Offer::find(service, |key| host.tag(key)).is_some_and(|it| it.health == Health::Up)
+        });
+        shared.await_admission(&unlisted).await;
+        found = candidates(&shared.directory(), service, hosts);
+    }
+    let (ids, are_up) = found?;
     let attempts: Vec<_> = ids.into_iter().map(|host| one(shared, host, service)).collect();
     match timeout(OPEN_TIMEOUT, first_ok(attempts, ATTEMPT_DELAY)).await {
         Ok(Ok(upstream)) => Ok(upstream),

@@ -50,6 +50,17 @@ impl Directory {
         self.view.entry(&id).is_some_and(|it| self.view.peer(it).state() == PeerState::Suspected)
     }
 
+    /// Returns whether the network has a roster, and `id` is not on it.
+    pub(super) fn is_unlisted(&self, id: PublicKey) -> bool {
+        self.roster.as_ref().is_some_and(|it| it.member(&id, self.unix).is_none())
+    }
+
+    /// Returns the unlisted live nodes whose announcement `matches`.
+    pub(super) fn unlisted(&self, matches: impl Fn(&SignedAnnouncement) -> bool) -> Vec<PublicKey> {
+        let ids = self.live().filter(|it| matches(it)).map(|it| it.node_id);
+        ids.filter(|id| self.is_unlisted(*id)).collect()
+    }
+
     pub(super) fn identity(&self, id: PublicKey) -> Identity {
         let Some(roster) = &self.roster else {
             let name = self.get(id).and_then(|it| it.name.clone());

@@ -23,7 +23,8 @@ use tokio::{
 use tracing::info;
 
 use super::{
-    Shared,
+    JOIN_POLL, Shared,
+    access::is_same,
     carrier::Carrier,
     dial::{self, Upstream},
     forward::{self, Caller, Target},
@@ -37,8 +38,6 @@ use crate::StandingState;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of programs that have not sent their request yet. Origin: a guess.
 const MAX_PENDING: usize = 512;
-/// Origin: a join takes a few round trips.
-const JOIN_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct Handler {
@@ -197,6 +196,11 @@ impl Handler {
 
     async fn connect(&self, member: &str, service: &ServiceName) -> Result<Upstream> {
         self.await_table().await?;
+        if matches!(self.shared.directory().member(member), Err(Refusal::UnknownMember)) {
+            let claimants =
+                self.shared.directory().unlisted(|it| is_same(it.name.as_deref(), member));
+            self.shared.await_admission(&claimants).await;
+        }
         let host = self.shared.directory().member(member)?.clone();
         // The host is asked even if its tags lack the service, since they may be outdated. The tags
         // explain the refusal of an earlier release, which gives no reason.

@@ -129,6 +129,11 @@ impl Backend {
         caller: PublicKey,
         service: &ServiceName,
     ) -> Result<(End, Slot), Refusal> {
+        // A caller that may still be refused occupies no slot while it waits.
+        let identity = shared.directory().identity(caller);
+        if shared.registry.borrow().authorise(service, &identity) == Err(Refusal::NotAllowed) {
+            shared.await_admission(&[caller]).await;
+        }
         // Counted first, so that a drain cannot miss a connection that was just admitted.
         let key = (caller, service.clone());
         if !shared.open.send_if_modified(|usage| usage.acquire(&key)) {

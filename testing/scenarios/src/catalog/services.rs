@@ -279,3 +279,26 @@ pub(super) fn revoked(world: &mut World) -> Result<Finding> {
 fn write_recipe(world: &World, name: &str, first: &str) -> Result<()> {
     Ok(fs::write(world.file(name), super::manual::SERVICES.recipe(first)?)?)
 }
+
+/// A newcomer's announcement can overtake its admission. Here the operator admits it by hand.
+pub(super) fn newcomer(world: &mut World) -> Result<Finding> {
+    (1..=2).try_for_each(|host| listen(world, host, 7).map(|it| serve(it, echo)))?;
+    world.start(1, &["init", "office", "--service", "db=7,check=none,allow=n02"])?;
+    let [ticket, _] = world.expect(1, &["ticket", "--with-secret"], 0)?;
+    world.start(2, &["--bootstrap", ticket.trim(), "--service", "web=7,check=none"])?;
+    (1..=2).try_for_each(|host| await_up(world, host, 2))?;
+    let _forwarders = [forward(world, 1, "7000 web --on n02")?, forward(world, 2, "7000 db")?];
+    let open = || anyhow::Ok([connect(world, 1, 7000)?, connect(world, 2, 7000)?]);
+
+    // The announced name alone grants nothing.
+    let refused = open()?;
+    world.expect(1, &["connect", "n02", "web"], 2)?;
+    refused.iter().try_for_each(expect_reset)?;
+
+    let by_name = world.start_shell(1, "echo echoed | id-cli connect n02 web")?;
+    let waiting = open()?;
+    world.expect(1, &["members", "admit", "n02", "--name", "n02"], 0)?;
+    waiting.iter().try_for_each(ping)?;
+    by_name.hear(&["echoed"])?;
+    Ok(Finding::count(0))
+}
