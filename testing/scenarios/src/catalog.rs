@@ -298,6 +298,7 @@ const SINGLE: &[Scenario] = &[
     alone(Release, "service-stalls",           2,  NONE,          &services::faults::stalls,          "1,000 stalled connections: nodes that grow by over 128 MiB; refusals past the limit"),
     s(Release, "service-outage",               3,  within(30),    &services::faults::outage_on_lan,   "connections survive two minutes of outage and pause; a restarted host's are reset"),
     s(Release, "service-outage-hub",           4,  within(30),    &services::hubs::outage,            "the same through a hub"),
+    s(Release, "service-outage-early",         2,  within(30),    &services::faults::early_outage,    "an outage begins right after the first connection: it resumes or is reset, and a new one works"),
     s(Bench,   "service-gigabyte-lan",         2,  OPEN,          &|it| ssh::copy(it, Path::Lan, 1000), "they copy 1 GB on a LAN without internet"),
     s(Bench,   "service-gigabyte-nat",         2,  OPEN,          &|it| ssh::copy(it, Path::Nats, 1000), "the same between two NATs"),
     s(Bench,   "service-gigabyte-relay",       2,  OPEN,          &|it| ssh::copy(it, Path::Relay, 1000), "the same with UDP blocked"),

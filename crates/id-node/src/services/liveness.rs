@@ -1,7 +1,11 @@
-//! Closes a connection whose peer has restarted or moved, long before its idle timeout.
+//! Closes a connection that cannot recover, long before its idle timeout.
 //!
 //! A restarted node does not reset the connections of its predecessor, as a TCP host would. While
 //! such a connection exists, iroh also sends all new dials of that peer along its path.
+//!
+//! A connection can also lose its last validated path, if iroh opens another one during an outage.
+//! noq 1.4 never retransmits what was in flight on the old path (n0-computer/noq#770). After the
+//! outage, keep-alives would pass again, but the streams would hang for good.
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -32,14 +36,14 @@ pub(super) fn watch(shared: &Arc<Shared>, connection: &Connection) {
         tokio::select! {
             _ = handle.closed() => {}
             () = until_orphaned(&node, peer, &handle) => {
-                debug!(%peer, "closing a connection to a peer that has restarted or moved");
+                debug!(%peer, "closing a connection that cannot recover");
                 handle.upgrade().inspect(|it| it.close(1_u32.into(), b"no response"));
             }
         }
     });
 }
 
-/// Waits until the connection stays silent although its peer is back.
+/// Waits until the connection stays silent although its peer is back, or has no path left.
 async fn until_orphaned(shared: &Shared, peer: PublicKey, handle: &WeakConnectionHandle) {
     let n_received = || handle.upgrade().map(|it| it.stats().udp_rx.datagrams);
     let (mut heard_at, mut when_heard) = (Instant::now(), addresses(shared, peer));
@@ -49,6 +53,8 @@ async fn until_orphaned(shared: &Shared, peer: PublicKey, handle: &WeakConnectio
         sleep(INTERVAL).await;
         if n_received() != last {
             (last, heard_at, when_heard) = (n_received(), Instant::now(), announced);
+        } else if heard_at.elapsed() >= GRACE && paths(handle).is_empty() {
+            return;
         } else if heard_at.elapsed() >= SILENCE
             && (has_moved(&when_heard, &addresses(shared, peer), &paths(handle))
                 || responds(shared, peer).await)

@@ -19,6 +19,11 @@ use super::{
 use crate::{report::Finding, world::World};
 
 const OUTAGE: Duration = Duration::from_secs(120);
+/// The age from which a connection between nodes survives an outage. Origin: iroh opens its second
+/// path after 333 ms.
+const ESTABLISHED: Duration = Duration::from_secs(1);
+/// An outage in which all paths time out. Origin: iroh's timeouts of 15 and 30 s.
+const SHORT_OUTAGE: Duration = Duration::from_secs(35);
 /// Drops a host's traffic, also at a site, to which [`World::heal`] would not return it.
 pub(super) const CUT: &str = "nft 'add table inet cut
     add chain inet cut i { type filter hook input priority 0; iifname != lo drop; }
@@ -106,6 +111,28 @@ pub(crate) fn outage_on_lan(world: &mut World) -> Result<Finding> {
     outage(world, 1)
 }
 
+/// Cuts the host off before the connection to it is [`ESTABLISHED`]. A session must not hang.
+pub(crate) fn early_outage(world: &mut World) -> Result<Finding> {
+    serve(listen(world, 2, 7)?, echo);
+    office(world, &["", "service = 'echo=7'"])?;
+    await_up(world, 1, 1)?;
+    let _forwarder = forward(world, 1, "7 echo")?;
+    let mut session = connect(world, 1, 7)?;
+    ping(&session)?;
+    capture(&mut world.shell(2, CUT))?;
+    session.write_all(b"x")?;
+    sleep(SHORT_OUTAGE);
+    capture(&mut world.shell(2, "nft delete table inet cut"))?;
+    let start = Instant::now();
+    let outcome = match session.read_exact(&mut [0]) {
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => "was reset",
+        result => result.map(|()| "resumed").context("the session hangs")?,
+    };
+    await_up(world, 1, 1)?;
+    ping(&connect(world, 1, 7)?).context("a new session")?;
+    Ok(Finding::took(start.elapsed()).noting(format!("the session {outcome}")))
+}
+
 /// Cuts host 2 off while the commands on `caller` are paused, and then restarts it after a crash.
 /// Host 3 has another instance.
 pub(super) fn outage(world: &mut World, caller: usize) -> Result<Finding> {
@@ -116,6 +143,10 @@ pub(super) fn outage(world: &mut World, caller: usize) -> Result<Finding> {
     ];
     let (idle, mut busy) = (connect(world, caller, 70)?, connect(world, caller, 70)?);
     [&idle, &busy].into_iter().try_for_each(ping)?;
+    let dialled = Instant::now();
+    while dialled.elapsed() < ESTABLISHED {
+        ping(&busy)?;
+    }
     programs[2].write("before")?;
     programs[2].hear(&["before"])?;
     programs.iter().try_for_each(|it| it.signal(Signal::SIGSTOP))?;
