@@ -41,8 +41,8 @@ const STACK_SIZE: usize = 8 << 20;
 pub fn main() -> ExitCode {
     cli::heap::share_among_threads();
     #[cfg(windows)]
-    if let Some(code) = cli::windows_service::main(|given| with_settings(given, run)) {
-        return code;
+    if let Some(outcome) = cli::windows_service::main(|given| with_settings(given, run)) {
+        return exit_code(LogFormat::Text, outcome);
     }
     let given = Given::read();
     if let Some(command) = given.enrolment().cloned() {

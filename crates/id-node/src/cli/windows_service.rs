@@ -13,7 +13,6 @@ use std::{env, process::ExitCode};
 use clap::Parser;
 
 use super::Given;
-use crate::config_file::LogFormat;
 
 /// The first argument of these commands.
 const COMMAND: &str = "service";
@@ -37,14 +36,13 @@ enum Service {
 }
 
 /// Runs the command if it is `id-node service`, and returns `None` otherwise.
-pub(crate) fn main(run_node: fn(&Given) -> ExitCode) -> Option<ExitCode> {
+pub(crate) fn main(run_node: fn(&Given) -> ExitCode) -> Option<anyhow::Result<()>> {
     env::args_os().nth(1).filter(|first| first == COMMAND)?;
-    let outcome = match Service::parse_from(env::args_os().skip(1)) {
+    Some(match Service::parse_from(env::args_os().skip(1)) {
         Service::Install => install::install(),
         Service::Uninstall => install::uninstall(),
         Service::Run => run::dispatch(run_node),
-    };
-    Some(crate::exit_code(LogFormat::Text, outcome))
+    })
 }
 
 /// Returns the Win32 error code of a failed call.
