@@ -69,11 +69,16 @@ pub(super) fn check_access(world: &World, at: usize) {
         "seed {seed}: a machine that was never admitted has the secret\n{}",
         describe(world)
     );
+    // An operator that pulls from the stranger receives a secret of the stranger, and ignores it.
     let n_real = stranger
-        .iter()
+        .difference(&world.machines[STRANGER].invented)
         .filter(|it| world.machines[..2].iter().any(|by| by.given.contains(*it)))
         .count();
-    assert!(!world.has_roster || n_real <= 1, "seed {seed}: a stranger was given a keyring");
+    assert!(
+        !world.has_roster || n_real <= 1,
+        "seed {seed}: a stranger was given a keyring\n{}",
+        describe(world)
+    );
 }
 
 /// Ends all faults, and checks the state that the members converge on.

@@ -61,6 +61,8 @@ pub(super) struct Machine {
     known: BTreeSet<usize>,
     /// Every secret that it was ever given.
     pub(super) given: BTreeSet<String>,
+    /// The secrets that its own `secret add` commands have proposed.
+    pub(super) invented: BTreeSet<String>,
 }
 
 pub(super) struct World {
@@ -88,6 +90,7 @@ impl World {
             side: 0,
             known: BTreeSet::new(),
             given: BTreeSet::new(),
+            invented: BTreeSet::new(),
         };
         let machines: Vec<_> = (0..N_MACHINES).map(machine).collect();
         Self {
@@ -186,6 +189,7 @@ impl World {
 
     pub(super) fn change_secrets(&mut self, at: usize, change: SecretChange) -> bool {
         let (fresh, now) = (self.fresh(), self.now);
+        self.machines[at].invented.insert(fresh.clone());
         // The stranger is known only in networks that the operators have left.
         let known: BTreeSet<_> = self.ids[..super::N_FOUNDING].iter().copied().collect();
         self.command(at, |secrets, keys| {
