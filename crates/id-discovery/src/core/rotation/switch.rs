@@ -102,8 +102,7 @@ impl Switch {
             }));
         }
         let was_ready = self.ready_since.is_some();
-        let patience = if is_large { PATIENCE_IF_LARGE } else { LEAVE_AFTER };
-        for at in self.take_unwanted(secrets, views, patience, now) {
+        for at in self.take_unwanted(secrets, views, is_large, now) {
             let is_vacated = is_large && behind(&views[at], &views[0]).next().is_none();
             steps.push(SwitchStep::Leave(
                 at,
@@ -117,12 +116,12 @@ impl Switch {
     }
 
     /// Returns the networks to leave now. They are kept until the network in use has started, and
-    /// while members keep following it, or the node is overloaded, at intervals below `patience`.
+    /// while members keep following it, or the node is overloaded.
     fn take_unwanted(
         &mut self,
         secrets: &Secrets,
         views: &[Arc<View>],
-        patience: Duration,
+        is_large: bool,
         now: Now,
     ) -> Vec<usize> {
         let (wanted, new) = (secrets.wanted(), &views[0]);
@@ -141,9 +140,15 @@ impl Switch {
             let gone = old
                 .gone_unsorted()
                 .filter(|it| it.since.age(now.mono) + self.changed_at <= now.mono);
-            let gone = gone.map(|it| it.entry.node_id());
-            n_in_transit +=
-                gone.filter(|peer| old.is_in_transit(peer, new) && is_listed(peer)).count();
+            let gone = gone.map(|it| (it.entry.node_id(), it.state));
+            for (_, state) in gone.filter(|(it, _)| old.is_in_transit(it, new) && is_listed(it)) {
+                // A large old network is not repaired, so a peer falls out of reach even if it is
+                // dead. That must not count as progress.
+                match is_large && state == PeerState::OutOfReach {
+                    true => n_behind += 1,
+                    false => n_in_transit += 1,
+                }
+            }
         }
         self.note_progress([n_behind, n_behind + n_in_transit], now.mono);
         let is_waiting = n_behind > 0;
@@ -154,6 +159,7 @@ impl Switch {
         let deadline = self.changed_at + if may_wait { CONFINED_FOR } else { LEAVE_AFTER };
         let lagged_at = unwanted.iter().filter_map(|at| views[*at].knowledge.lagged_at).max();
         let lagged_at = lagged_at.map(|at| at.min(self.changed_at + MAX_OVERLOAD));
+        let patience = if is_large { PATIENCE_IF_LARGE } else { LEAVE_AFTER };
         let active_at = self.progressed_at.max(lagged_at);
         let deadline = active_at.map_or(deadline, |at| deadline.max(at + patience));
         let leave_at = self.ready_since.map_or(deadline, |since| deadline.min(since + LINGER));
