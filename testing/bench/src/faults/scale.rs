@@ -101,6 +101,21 @@ impl Case {
         in_sandbox(&env::current_exe()?, &["scale", "--trial"], dir.path(), &trial)
     }
 
+    /// Runs the case with a roster, and with its peer after each of the first `n_of_peer` runs.
+    fn alternate(
+        self,
+        n_runs: u8,
+        n_of_peer: u8,
+        programs: &Path,
+    ) -> Result<(Vec<Outcome>, Vec<Outcome>)> {
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for run in 0..n_runs {
+            ours.push(self.run(Kind::Roster, programs)?);
+            theirs.extend((run < n_of_peer).then(|| self.run(self.peer(), programs)).transpose()?);
+        }
+        Ok((ours, theirs))
+    }
+
     /// Returns a row for each figure. Only the first names the size.
     fn rows(self, figures: &[Figure], ours: &[Outcome], theirs: &[Outcome]) -> Vec<Row> {
         let size = format!("{} members:", self.n_members());
@@ -156,11 +171,8 @@ impl Scale {
             .filter(|it| self.only.is_empty() || self.only.contains(it))
         {
             let has_peer = case.peer() != Kind::Serf || serf.is_some() && !self.no_serf;
-            let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-            for _ in 0..self.runs {
-                ours.push(case.run(Kind::Roster, &programs)?);
-                theirs.extend(has_peer.then(|| case.run(case.peer(), &programs)).transpose()?);
-            }
+            let n_of_peer = if has_peer { self.runs } else { 0 };
+            let (ours, theirs) = case.alternate(self.runs, n_of_peer, &programs)?;
             print(case, &ours, &theirs, &mut report);
         }
         report.finish()
@@ -197,10 +209,11 @@ pub(crate) fn roster_rows(programs: &Path) -> Result<Vec<Row>> {
     published(Case::Life, &figures, programs)
 }
 
-/// Runs a case three times. Runs with a roster alternate with the runs of the case's peer.
+/// Runs a case three times, and returns a row for each figure.
 fn published(case: Case, figures: &[Figure], programs: &Path) -> Result<Vec<Row>> {
-    let both = |_| Ok((case.run(Kind::Roster, programs)?, case.run(case.peer(), programs)?));
-    let (ours, theirs): (Vec<_>, Vec<_>) = (0..3).map(both).collect::<Result<_>>()?;
+    // Serf has never formed these, and each attempt takes five minutes.
+    let n_of_peer = if matches!(case, Case::Form300 | Case::Form500) { 1 } else { 3 };
+    let (ours, theirs) = case.alternate(3, n_of_peer, programs)?;
     Ok(case.rows(figures, &ours, &theirs))
 }
 
