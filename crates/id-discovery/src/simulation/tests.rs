@@ -1,6 +1,10 @@
 //! Tests of whole simulated networks. Long tests use more nodes, seeds or time.
 
-use std::{io::Write, ops::RangeInclusive};
+use std::{
+    collections::BTreeSet,
+    io::Write,
+    ops::{Range, RangeInclusive},
+};
 
 use super::*;
 
@@ -163,15 +167,15 @@ fn mass_crash_is_detected_within_15s_for_60_seeds() {
 
 /// Crashes 10 of 30 nodes. Some of them may have had only each other as neighbours.
 ///
-/// A survivor whose neighbours all crash misses the suspicions. It learns of the crashes from a
-/// neighbour's table, and then needs one more failure timeout.
+/// If the crash splits the survivors' overlay, each part misses the suspicions of the others. It
+/// learns of those crashes from a new neighbour, and then needs a dial of 2 s and another failure
+/// timeout.
 fn crash_a_third(seeds: RangeInclusive<u64>) {
     let mut took = Vec::new();
     for seed in seeds {
         let mut network = converged(seed, 30, Release::Current);
         network.run_for(MINUTE);
-        let is_cut_off = |node: &Node| node.links.open().all(|(peer, _)| peer < 10);
-        let limit = if network.nodes[10..].iter().any(is_cut_off) { secs(20) } else { secs(15) };
+        let limit = if are_linked(&network, 10..30) { secs(15) } else { secs(22) };
         (0..10).for_each(|id| network.kill(id));
         let time = network.time_to_converge(MINUTE).filter(|time| *time <= limit);
         took.push(time.unwrap_or_else(|| panic!("seed {seed} took over {limit:?}")));
@@ -179,6 +183,16 @@ fn crash_a_third(seeds: RangeInclusive<u64>) {
     }
     took.sort();
     report(&format!("10 of 30 nodes crash: {took:?}"));
+}
+
+/// Returns whether the links among these nodes connect all of them.
+fn are_linked(network: &Network, ids: Range<usize>) -> bool {
+    let (mut reached, mut frontier) = (BTreeSet::from([ids.start]), vec![ids.start]);
+    while let Some(id) = frontier.pop() {
+        let peers = network.nodes[id].links.open().map(|(peer, _)| peer);
+        frontier.extend(peers.filter(|peer| ids.contains(peer) && reached.insert(*peer)));
+    }
+    reached.len() == ids.len()
 }
 
 #[test]
