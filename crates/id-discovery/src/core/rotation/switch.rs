@@ -132,7 +132,7 @@ impl Switch {
             return Vec::new();
         }
         let is_listed = |peer: &PublicKey| secrets.is_listed(peer, now.unix.as_secs());
-        let (mut n_behind, mut n_in_transit) = (0, 0);
+        let (mut n_behind, mut n_in_transit, mut n_unreached) = (0, 0, 0);
         for old in unwanted.iter().map(|at| &views[*at]) {
             // An isolated node would keep its suspects for as long as it stays.
             let peers = behind(old, new).filter(|peer| !(old.isolated && old.is_suspected(peer)));
@@ -142,15 +142,13 @@ impl Switch {
                 .filter(|it| it.since.age(now.mono) + self.changed_at <= now.mono);
             let gone = gone.map(|it| (it.entry.node_id(), it.state));
             for (_, state) in gone.filter(|(it, _)| old.is_in_transit(it, new) && is_listed(it)) {
+                n_in_transit += 1;
                 // A large old network is not repaired, so a peer falls out of reach even if it is
                 // dead. That must not count as progress.
-                match is_large && state == PeerState::OutOfReach {
-                    true => n_behind += 1,
-                    false => n_in_transit += 1,
-                }
+                n_unreached += usize::from(is_large && state == PeerState::OutOfReach);
             }
         }
-        self.note_progress([n_behind, n_behind + n_in_transit], now.mono);
+        self.note_progress([n_behind + n_unreached, n_behind + n_in_transit], now.mono);
         let is_waiting = n_behind > 0;
         let is_ready = new.has_joined() && !is_waiting && n_in_transit == 0;
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(now.mono));
