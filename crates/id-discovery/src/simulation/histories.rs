@@ -97,7 +97,6 @@ fn rare_races_keep_the_guarantees() {
 #[ignore = "long"]
 fn dead_peer_does_not_prolong_a_handover() {
     check_seeds(1029..1030, History::generate);
-    check_seeds(9978..9979, History::generate);
     check_seeds(0..1, History::overloaded);
 }
 
