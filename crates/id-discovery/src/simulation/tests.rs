@@ -167,9 +167,9 @@ fn mass_crash_is_detected_within_15s_for_60_seeds() {
 
 /// Crashes 10 of 30 nodes. Some of them may have had only each other as neighbours.
 ///
-/// If the crash splits the survivors' overlay, each part misses the suspicions of the others. It
-/// learns of those crashes from a new neighbour, and then needs a dial of 2 s and another failure
-/// timeout.
+/// If the crash splits the survivors' overlay, each part misses the suspicions of the others.
+/// A survivor learns of the missed crashes from a new neighbour, and then needs a dial of 2 s and
+/// another failure timeout.
 fn crash_a_third(seeds: RangeInclusive<u64>) {
     let mut took = Vec::new();
     for seed in seeds {
