@@ -75,7 +75,10 @@ fn measure(
     let dir = tested.node.parent().context("the programs have no directory")?;
     let (binaries, lab) = (tested.clone(), helpers.node.with_file_name("id-lab"));
     let setup = Setup { binaries, lab, window: Duration::from_secs(300) };
-    let scenario = |name| id_scenarios::measure(helpers, tested, name);
+    // Each result is printed at once, since a later failure discards the whole table.
+    let scenario = |name| {
+        id_scenarios::measure(helpers, tested, name).inspect(|it| eprintln!("{name}: {it:?}"))
+    };
     let rows_of = |name| scenario(name).map(|it| it.rows);
     let times = |name, figure: &str| -> Result<Vec<Row>> {
         let findings = (0..N_RUNS).map(|_| scenario(name)).collect::<Result<Vec<_>>>()?;

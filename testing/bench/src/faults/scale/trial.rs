@@ -35,8 +35,8 @@ const SHORT_REST_TIME: Duration = Duration::from_secs(30);
 /// The time that is counted for each of [`N_JOINS`] single joins. Origin: twice a join's duration.
 const JOIN_GAP: Duration = Duration::from_secs(4);
 const N_JOINS: usize = 5;
-/// How long the costs of a revocation count after the command. Origin: the members have then left
-/// the old network.
+/// How long the costs of a revocation count after the lists are correct. Origin: the members have
+/// then left the old network.
 const AFTERMATH: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
