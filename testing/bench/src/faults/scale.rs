@@ -116,14 +116,15 @@ impl Case {
         Ok((ours, theirs))
     }
 
-    /// Returns a row for each figure. Only the first names the size.
+    /// Returns a row for each figure that any run has reached. Only the first names the size.
     fn rows(self, figures: &[Figure], ours: &[Outcome], theirs: &[Outcome]) -> Vec<Row> {
         let size = format!("{} members:", self.n_members());
         let row = |(at, figure): (usize, &Figure)| {
             let name = format!("{} {}", if at == 0 { &size } else { "…" }, figure.format().0);
             [name, cell(*figure, ours), cell(*figure, theirs)]
         };
-        figures.iter().enumerate().map(row).collect()
+        let is_reached = |it: &&Figure| ours.iter().chain(theirs).any(|run| run.contains_key(it));
+        figures.iter().filter(is_reached).enumerate().map(row).collect()
     }
 
     /// Returns the most that a figure of id may be, given the median of its peer.

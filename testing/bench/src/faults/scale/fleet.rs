@@ -208,7 +208,12 @@ impl<'a> Fleet<'a> {
         }
         let gone = self.journal.events().into_iter().filter(|it| it.change == Change::Gone);
         let early = gone.filter(|it| self.removed_at.get(&it.subject).is_none_or(|at| it.at < *at));
-        Ok(early.count())
+        let early: Vec<_> = early.collect();
+        if self.kind != Kind::Serf && !early.is_empty() {
+            // The times of the revocation and the crashes show in which phase these occurred.
+            eprintln!("false events: {early:.1?}\nreal removals: {:.1?}", self.removed_at);
+        }
+        Ok(early.len())
     }
 
     /// Returns the sum of a cost over the running processes.
