@@ -15,7 +15,7 @@ use id_harness::topology::Topology;
 use id_proto::PeerState;
 
 use self::{
-    checker::{Broken, check},
+    checker::{Broken, check, check_with_bound},
     cluster::Cluster,
     history::{Fault, History, Layout, Rules, Step},
 };
@@ -104,6 +104,20 @@ fn dead_peer_does_not_prolong_a_handover() {
 /// host would accuse its neighbours, which docs/failure-detection.md states as a limit, so it crashes.
 const REVOKED_BRIDGE_SEED: u64 = 437;
 
+/// The history in which paused hosts of a large network miss a crash and two revocations. They
+/// report the crash only after their handover, which docs/failure-detection.md states as a limit.
+/// The sweep omits its revocations, and the next test runs it unchanged.
+const MISSED_CRASH_SEED: u64 = 9978;
+
+#[test]
+#[ignore = "long"]
+fn handover_delays_the_report_of_a_missed_crash() {
+    let history = History::generate(MISSED_CRASH_SEED);
+    let verdict = check(&history).map_err(|(broken, _)| broken);
+    assert_eq!(verdict, Err(Broken::DeadListed), "the sweep no longer needs its exception");
+    assert_eq!(check_with_bound(&history, Duration::from_secs(125)), Ok(()));
+}
+
 #[test]
 #[ignore = "takes hours unless optimised; N is the number of histories, SEED the first seed"]
 fn histories_by_hand() {
@@ -111,6 +125,8 @@ fn histories_by_hand() {
         let mut history = History::generate(seed);
         if seed == REVOKED_BRIDGE_SEED {
             history.steps.insert(0, Step { fault: Fault::Crash, ..history.steps[0].clone() });
+        } else if seed == MISSED_CRASH_SEED {
+            history.steps.retain(|it| it.fault != Fault::Revoke);
         }
         history
     });

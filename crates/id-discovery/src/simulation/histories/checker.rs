@@ -55,10 +55,16 @@ struct Checker<'a> {
     awake_since: Vec<Option<Duration>>,
     /// Since when each host is neither paused nor starved.
     fit_since: Vec<Option<Duration>>,
+    dead_during_faults: Duration,
 }
 
 /// Runs a history, and returns the first broken guarantee.
 pub(super) fn check(history: &History) -> Verdict {
+    check_with_bound(history, DEAD_DURING_FAULTS)
+}
+
+/// Like [`check`], with another bound on how long a dead peer may be listed during other faults.
+pub(super) fn check_with_bound(history: &History, dead_during_faults: Duration) -> Verdict {
     let n = history.layout.len();
     let mut checker = Checker {
         cluster: Cluster::new(history),
@@ -67,6 +73,7 @@ pub(super) fn check(history: &History) -> Verdict {
         died_at: vec![None; n],
         awake_since: vec![None; n],
         fit_since: vec![None; n],
+        dead_during_faults,
     };
     checker.run().map_err(|(broken, what)| (broken, format!("at {:?}, {what}", checker.now())))
 }
@@ -238,7 +245,7 @@ impl Checker<'_> {
             let is_lasting = it.until.is_none_or(|until| until >= died_at + DEAD_FOR);
             it.fault == Fault::Crash && it.at == died_at && is_lasting
         });
-        if self.now() < died_at + if is_calm { DEAD_FOR } else { DEAD_DURING_FAULTS } {
+        if self.now() < died_at + if is_calm { DEAD_FOR } else { self.dead_during_faults } {
             return Ok(());
         }
         (0..self.pairs.len()).try_for_each(|id| {
