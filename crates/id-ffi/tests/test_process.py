@@ -61,6 +61,49 @@ for target in (lambda: list(node.events()), lambda: node.find(role="nobody"), la
 input("started\\n")
 """)
 
+    def test_exit_is_silent_if_a_thread_reads_after_the_leave(self) -> None:
+        readers = {
+            "blocking": """
+node = start(protocols="any")
+
+def read(items):
+    while True:
+        next(items)
+""",
+            "async": """
+node = asyncio.run(start(id_discovery.Discovery, protocols="any"))
+
+async def read_in_loop(items):
+    while True:
+        await anext(items)
+
+def read(items):
+    asyncio.run(read_in_loop(items))
+""",
+        }
+        for api, reader in readers.items():
+            with self.subTest(api):
+                self.assert_says_goodbye(reader + """
+left = threading.Event()
+last_handlers.append(left.set)
+for items in (node.events(), node.accept(), node.join_topic(bytes(32), "role")):
+    thread = threading.Thread(target=lambda items: left.wait() and read(items), args=[items], daemon=True)
+    thread.start()
+    last_handlers.append(thread.join)
+input("started\\n")
+""")
+
+    def test_exit_reports_unrelated_errors_of_threads(self) -> None:
+        code, output = self.script("""
+node = start()
+left = threading.Event()
+thread = threading.Thread(target=lambda: left.wait() and 1 / 0, daemon=True)
+thread.start()
+last_handlers += [left.set, thread.join]
+""").wait()
+        self.assertEqual(code, 0)
+        self.assertIn("ZeroDivisionError", output)
+
     def test_exit_says_goodbye_while_a_loop_reads_events(self) -> None:
         self.assert_says_goodbye("""
 async def read():

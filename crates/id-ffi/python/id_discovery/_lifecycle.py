@@ -65,9 +65,25 @@ def _after_fork() -> None:
 def _exit() -> None:
     """Makes the nodes of this process leave."""
     if _process.pid == os.getpid() and _process.logs is not None:
+        _silence_ended_iterators()
         _calls.set_exiting(True)
         contextvars.Context().run(_calls.block_on, id_ffi.leave_all())
         _process.logs.flush()
+
+
+def _silence_ended_iterators() -> None:
+    """Omits the traceback of a daemon thread whose `next` finds that the leave has ended its iterator.
+
+    A read that was pending at the exit is halted. A later one must finish, because another exit
+    handler may have started it and be waiting for it.
+    """
+    report = threading.excepthook
+
+    def report_unless_ended(uncaught: threading.ExceptHookArgs) -> None:
+        if uncaught.exc_type not in (StopIteration, StopAsyncIteration):
+            report(uncaught)
+
+    threading.excepthook = report_unless_ended
 
 
 def _register_with_multiprocessing() -> None:
