@@ -12,7 +12,8 @@ use id_testbed::project::{Binaries, Project, capture, cargo, pass};
 use super::features;
 
 /// Commits of all releases, newest first. Their fixtures are in `crates/*/tests/released`.
-pub const RELEASES: [&str; 6] = [
+pub const RELEASES: [&str; 7] = [
+    "3004dad3e0b6371d1e5fd9730cfef5f760c38fca",
     "ccebd70404e28d40666e942ac09fc30897edf212",
     "a0b5ffeea107e3e1b838934fb579908e2cc3793b",
     "a39e9ff6c7d479ef4e00b0814bad88fcd858ad37",

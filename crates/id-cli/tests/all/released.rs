@@ -25,7 +25,7 @@ struct Release {
     addr: &'static str,
 }
 
-const RELEASES: [Release; 6] = [
+const RELEASES: [Release; 7] = [
     Release {
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/9d15a8b"),
         cellar: "c3c9e4b07a52c795fe48b432270a49f90b124ffae2de1d33aa0953ae22c66b6a",
@@ -55,6 +55,11 @@ const RELEASES: [Release; 6] = [
         dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/ccebd70"),
         cellar: "135d10812519d44fb26e8c01e54c9cf6e808ad233378d44b5f399dc0627b2160",
         addr: "127.0.0.1:36430",
+    },
+    Release {
+        dir: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/3004dad"),
+        cellar: "ab3df7666dd8e50b3f4b9436ea64f3bce20991b29d3a2abc53ca51c4dd21f4b8",
+        addr: "127.0.0.1:50456",
     },
 ];
 
@@ -169,13 +174,17 @@ fn released_roster_invitation_keeps_roster_and_inviter() {
     assert!(with_hosts.peers[0].id.to_string().starts_with("da383dd53f"));
     let of_hub: RosterInvitation = RELEASES[5].read("roster-invitation").parse().unwrap();
     assert_eq!(of_hub.peers.len(), 3);
+    let newest: RosterInvitation = RELEASES[6].read("roster-invitation").parse().unwrap();
+    assert!(newest.peers[0].id.to_string().starts_with("d5db22e05e"));
 }
 
 #[test]
 fn released_ticket_keeps_its_hub() {
-    let ticket: PeerRef = RELEASES[5].read("hub-ticket").trim().parse().unwrap();
-    let hubs: Vec<_> = ticket.addrs().iter().flat_map(id_proto::hub::Hub::all_in).collect();
-    assert_eq!((hubs[0].id, hubs[0].addr.port()), (ticket.addrs()[0].id, 4433));
+    for release in &RELEASES[5..] {
+        let ticket: PeerRef = release.read("hub-ticket").trim().parse().unwrap();
+        let hubs: Vec<_> = ticket.addrs().iter().flat_map(id_proto::hub::Hub::all_in).collect();
+        assert_eq!((hubs[0].id, hubs[0].addr.port()), (ticket.addrs()[0].id, 4433));
+    }
 }
 
 /// Each line is a command line that the release accepted. `--help` fails after an invalid argument.

@@ -154,7 +154,7 @@ async fn forward_refuses_a_short_id_and_warns_of_an_unknown_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn released_fields_of_services_are_kept() {
+async fn released_fields_of_services_and_members_are_kept() {
     let cellar = Cellar::start().await;
     let mut views = cellar.node.watch();
     tokio::select! {
@@ -165,5 +165,12 @@ async fn released_fields_of_services_are_kept() {
     let now: Value = serde_json::from_str(&cellar.succeeds("services --json").out).unwrap();
     assert_eq!(now["services"][0]["service"], "web");
     assert_eq!(lost(&then, &now, "services.json"), [""; 0]);
+    for (command, then) in [
+        ("services --json", include_str!("../released/3004dad/services.json")),
+        ("members --json", include_str!("../released/3004dad/members.json")),
+    ] {
+        let [then, now] = [then, &cellar.succeeds(command).out].map(|it| it.parse().unwrap());
+        assert_eq!(lost(&then, &now, command), [""; 0]);
+    }
     cellar.node.shutdown().await;
 }

@@ -35,7 +35,7 @@ struct Release {
     peers: &'static [&'static str],
 }
 
-const RELEASES: [Release; 6] = [
+const RELEASES: [Release; 7] = [
     Release {
         dir: "tests/released/9d15a8b",
         network: Network::public,
@@ -60,7 +60,19 @@ const RELEASES: [Release; 6] = [
     A39E9FF,
     A0B5FFE,
     CCEBD70,
+    R3004DAD,
 ];
+
+const R3004DAD: Release = Release {
+    dir: "tests/released/3004dad",
+    network: || Network::derive("office", "flagged").unwrap(),
+    cellar: "d5db22e05e859a4333cb191dfa623f460921793baf902d253630646d492392db",
+    seq: 1798957980842,
+    peers: &[
+        "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c",
+        "f7befaf15717c9d49b07f70048829b378707ae268ac0f9de5eb58e6f71bbc2c9",
+    ],
+};
 
 const CCEBD70: Release = Release {
     dir: "tests/released/ccebd70",
@@ -276,6 +288,16 @@ async fn released_saved_settings_survive_a_run_and_a_repeated_command() {
     for key in ["service", "tag", "deny", "serve-relay"] {
         assert_eq!(after[key]["value"], before[key]["value"], "{key}");
     }
+}
+
+/// The tag `rack` came from a flag that the command now omits, and `zone` from `config set`.
+#[tokio::test]
+async fn released_record_of_flags_applies_to_a_repeated_command() {
+    let home = R3004DAD.data_dir();
+    let init = ["init", "office", "--no-start", "--tag", "role=store"];
+    at(home.path()).args(init).run().await.assert_code(0);
+    let settings = at(home.path()).shown().await["settings"].clone();
+    assert_eq!(settings["tag"]["value"], json!(["role=store", "zone=eu"]));
 }
 
 #[tokio::test]
