@@ -42,8 +42,9 @@ fn hubs(list: &[Hub]) -> Hubs {
     hubs
 }
 
-/// Admits one client, and returns when it has sent a packet for `last`.
-async fn relay(listener: TcpListener, last: PublicKey) {
+/// Admits one client, and returns when it has sent a packet for each dialled peer. The dials run
+/// in tasks of their own, so any of them may be the last.
+async fn relay(listener: TcpListener) {
     let protocol = (http::header::SEC_WEBSOCKET_PROTOCOL, frame::PROTOCOL.parse().unwrap());
     let server = ServerBuilder::new().add_header(protocol.0, protocol.1).unwrap();
     let mut socket = loop {
@@ -55,15 +56,19 @@ async fn relay(listener: TcpListener, last: PublicKey) {
     socket.send(Message::binary(&[0; 17][..])).await.unwrap();
     uplink::next_frame(&mut socket).await.expect("the signature");
     socket.send(Message::binary(frame::admitted())).await.unwrap();
+    let mut awaited: Vec<_> = (1..=N_DIALS).map(id).collect();
     while let Some(bytes) = uplink::next_frame(&mut socket).await {
-        if matches!(Frame::parse(&bytes), Some(Frame::To { peer, .. }) if peer == last.as_bytes()) {
+        if let Some(Frame::To { peer, .. }) = Frame::parse(&bytes) {
+            awaited.retain(|it| peer != it.as_bytes());
+        }
+        if awaited.is_empty() {
             return;
         }
     }
     panic!("the client has left");
 }
 
-/// Dials many peers through `urls` or by lookup, and then the one that [`relay`] waits for.
+/// Dials many peers through `urls` or by lookup.
 async fn dial_all(endpoint: &Endpoint, urls: &[RelayUrl]) {
     let dials = (1..=N_DIALS).map(|seed| {
         let addr =
@@ -73,8 +78,8 @@ async fn dial_all(endpoint: &Endpoint, urls: &[RelayUrl]) {
     futures::future::join_all(dials).await;
 }
 
-/// Returns whether the last dial arrives at a working relay within `time`, beside a dead one.
-async fn last_dial_arrives(uses_mux: bool, time: Duration) -> bool {
+/// Returns whether all dials arrive at a working relay within `time`, beside a dead one.
+async fn all_dials_arrive(uses_mux: bool, time: Duration) -> bool {
     let (listener, (_reserved, dead)) =
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), closed_port());
     let both = [
@@ -87,7 +92,7 @@ async fn last_dial_arrives(uses_mux: bool, time: Duration) -> bool {
     };
     let endpoint = builder.bind().await.unwrap();
     tokio::select! {
-        arrived = timeout(time, relay(listener, id(N_DIALS))) => arrived.is_ok(),
+        arrived = timeout(time, relay(listener)) => arrived.is_ok(),
         () = dial_all(&endpoint, &urls) => false,
     }
 }
@@ -96,12 +101,12 @@ async fn last_dial_arrives(uses_mux: bool, time: Duration) -> bool {
 #[tokio::test]
 async fn dead_relay_blocks_the_others() {
     // QUIC sends each handshake three times within this time.
-    assert!(!last_dial_arrives(false, Duration::from_secs(4)).await);
+    assert!(!all_dials_arrive(false, Duration::from_secs(4)).await);
 }
 
 #[tokio::test]
 async fn dead_hub_blocks_no_other() {
-    assert!(last_dial_arrives(true, PATIENCE).await);
+    assert!(all_dials_arrive(true, PATIENCE).await);
 }
 
 #[tokio::test]
