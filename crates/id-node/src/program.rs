@@ -70,8 +70,9 @@ fn enrol(command: &Enrolment, mut given: Given) -> ExitCode {
     if !matches!(command, Enrolment::Leave(_)) {
         Settings::data_dir_of(&given).inspect(|dir| cli::owner::adopt(dir));
     }
-    let pending = cli::enrolment::mark_pending(command, &given);
-    let plan = match Plan::new(command, &mut given) {
+    let plan = Plan::new(command, &mut given);
+    let pending = cli::enrolment::mark_pending(command, &given, plan.as_ref().err());
+    let plan = match plan {
         Ok(plan) => plan,
         Err(error) => {
             logging::print_error(log_format, &error);

@@ -118,10 +118,22 @@ impl Plan {
     }
 }
 
-/// Records that the data directory is meant for a private network, before anything can fail.
-pub(crate) fn mark_pending(command: &Enrolment, given: &Given) -> Result<()> {
+/// Records that the data directory is meant for a private network, so that a failure does not lead a
+/// new node into the public one. `refusal` is the error of [`Plan::new`].
+///
+/// A refused command does not block a node that has run before, or whose ticket is a public one.
+pub(crate) fn mark_pending(
+    command: &Enrolment,
+    given: &Given,
+    refusal: Option<&anyhow::Error>,
+) -> Result<()> {
     let dir = Settings::data_dir_of(given).filter(|_| !matches!(command, Enrolment::Leave(_)));
-    Ok(dir.map_or(Ok(()), |dir| data_dir::begin_enrolment(&dir))?)
+    let Some(dir) = dir.filter(|dir| !data_dir::is_locked(dir)) else { return Ok(()) };
+    let has_run = data_dir::last_network(&dir).is_ok_and(|it| it.is_some());
+    if refusal.is_some_and(|it| has_run || it.is::<join::PublicTicket>()) {
+        return Ok(());
+    }
+    Ok(data_dir::begin_enrolment(&dir)?)
 }
 
 /// Returns the format of the command's messages.

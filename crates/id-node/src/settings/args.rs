@@ -84,6 +84,9 @@ pub const CLI_COMMANDS: [&str; 19] = [
 /// The options that select the node which `leave` and `config` act on.
 const SELECTORS: [&str; 2] = ["data_dir", "config"];
 
+/// The subcommand that stands for none. [`Command`] is exhaustive and public, so it lacks it.
+const SERVE: &str = "serve";
+
 /// clap's rendering of a switch's optional value, which the help omits.
 const SWITCH_VALUE: &str = "[=<BOOL>]";
 
@@ -156,6 +159,8 @@ impl Args {
             let about = config.get_about().cloned().unwrap_or_default();
             Change::augment_subcommands(config).about(about).long_about(None)
         });
+        let serve = clap::Command::new(SERVE).about("Run the node; the same as no command");
+        let command = command.subcommand(serve.display_order(3));
         let command = command.about(about).long_about(None);
         heed_no_empty_variable(command.mut_args(|arg| with_help_layout(arg).global(true)))
     }

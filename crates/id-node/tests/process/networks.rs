@@ -301,3 +301,24 @@ async fn failed_join_keeps_the_node_out_of_open_networks() {
     assert!(node().start().await.said("network").starts_with("private"));
     assert!(!home.path().join("enrolling").exists());
 }
+
+#[tokio::test]
+async fn refused_enrolment_does_not_block_a_public_node() {
+    let [used, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let running = at(used.path()).start().await;
+    at(used.path()).args(["init", "office"]).run().await.assert_code(1);
+    let ticket = running.said("ticket").to_string();
+    at(new.path())
+        .args(["join", &ticket])
+        .run()
+        .await
+        .assert_code(2)
+        .assert_one_line(&["--bootstrap"]);
+    assert_eq!(
+        at(new.path()).args(["--bootstrap", &ticket]).start().await.said("network"),
+        "public"
+    );
+    running.terminate().await.assert_code(0);
+    at(used.path()).args(["join", "nonsense"]).run().await.assert_code(2);
+    assert_eq!(at(used.path()).arg("serve").start().await.said("network"), "public");
+}

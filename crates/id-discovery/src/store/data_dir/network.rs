@@ -46,8 +46,7 @@ pub fn last_network(data_dir: &Path) -> Result<Option<Invitation>, DataDirError>
     load_network(&data_dir.join(NETWORK))
 }
 
-/// Marks the directory as meant for a private network, unless it has one. Needs no lock, because a
-/// running node is one reason why an enrolment fails.
+/// Marks the directory as meant for a private network, unless it has one. Needs no lock.
 #[doc(hidden)]
 pub fn begin_enrolment(data_dir: &Path) -> Result<(), DataDirError> {
     let last = last_network(data_dir).ok().flatten().and_then(|it| it.network().ok());

@@ -1,6 +1,6 @@
 //! `join`: redeems an invitation, unless the node is a member and was not revoked.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use id_discovery::{
@@ -9,7 +9,8 @@ use id_discovery::{
     id_client::Client,
 };
 use id_proto::{
-    BootstrapList, PeerRef, Seed, Ticket, iroh_base::EndpointAddr, roster::RosterInvitation,
+    BootstrapList, Network, PeerRef, Seed, Ticket, iroh_base::EndpointAddr,
+    roster::RosterInvitation,
 };
 use iroh::Endpoint;
 use tokio::time::timeout;
@@ -26,6 +27,16 @@ use crate::{
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of a check for a revocation that may be skipped. Origin: mDNS takes up to 4 s.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The error for a ticket of the public network in place of an invitation.
+#[derive(Debug)]
+pub(super) struct PublicTicket;
+
+impl fmt::Display for PublicTicket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("that is not an invitation, and the public network needs none: run `id-node --bootstrap TICKET`")
+    }
+}
 
 /// The members that a starting node knows from its enrolment.
 #[derive(Default)]
@@ -69,7 +80,13 @@ impl Join {
                      run `id-node join --file FILE`"
                 )
             }
-            (_, Ok(_)) => bail!("that is not an invitation: make one with `id-cli invite`"),
+            (_, Ok(PeerRef::Ticket(ticket))) if ticket.network_tag == Network::public().tag() => {
+                bail!(PublicTicket)
+            }
+            (_, Ok(_)) => bail!(
+                "that is not an invitation: make one with `id-cli invite`. A network that `id-node init` did \
+                 not create is entered with its --topic, its secret if it has one, and --bootstrap TICKET"
+            ),
             (Err(error), Err(_)) => return Err(error.into()),
         };
         // The file `hosts` keeps them, which cannot be written beside a running node.
@@ -224,7 +241,8 @@ fn with_advice(error: EnrolError) -> anyhow::Error {
         EnrolError::Unreachable(_) => anyhow!(
             "{error}. Check that a member runs and that its UDP port is open in the firewall, or give its \
              address with --bootstrap HOST:PORT. If all members are behind NAT, forward a port to one, or \
-             run `id-node config set relay=default` on each, restart them, and invite again"
+             run `id-node config set relay=default` on each, restart them, and make a new \
+             invitation with `id-cli invite --name NAME --replace`"
         ),
         EnrolError::DataDir(error) => error.into(),
         error => error.into(),
