@@ -10,6 +10,7 @@ pub(crate) mod hints;
 pub(crate) mod listeners;
 pub(crate) mod logging;
 pub(crate) mod owner;
+pub(crate) mod peer_log;
 mod probe;
 pub(crate) mod reload;
 pub(crate) mod runtime_files;

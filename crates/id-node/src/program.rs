@@ -348,6 +348,7 @@ async fn serve_until_stopped(
     tokio::select! {
         _ = node.failed() => {}
         () = follow_networks => {}
+        () = cli::peer_log::run(&node), if node.network().is_private() => {}
         () = services.follow_tags(async |tags| node.set_tags(tags).await) => {}
         Some(()) = update_files => {}
         () = handle_signals(&mut signals, reloader) => {}

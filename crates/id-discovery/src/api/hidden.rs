@@ -22,6 +22,7 @@ pub mod daemon {
         bootstrap::dns::oneshot::{check_names, resolve_seed},
         core::{
             membership::stated,
+            rate_limit::{Bucket, Rate},
             roster::{
                 Former, Invite, InviteState, Member, Removal, Roster, RosterRefusal, name_key,
             },

@@ -6,17 +6,17 @@ use id_proto::iroh_base::PublicKey;
 
 /// The parameters of a token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Rate {
+pub struct Rate {
     /// The capacity, in tokens.
-    pub(crate) burst: u32,
+    pub burst: u32,
     /// The time to refill one token.
-    pub(crate) gap: Duration,
+    pub gap: Duration,
 }
 
 /// The state of a token bucket, stored as the time at which it will be full (GCRA). That time is
 /// never more than one burst ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Bucket {
+pub struct Bucket {
     /// In nanoseconds, which take half the space of a `Duration`. Each table entry has a bucket.
     full_at: u64,
 }
@@ -33,7 +33,7 @@ impl Bucket {
     }
 
     /// Takes a token and returns whether one was available.
-    pub(crate) fn take(&mut self, rate: Rate, now: Duration) -> bool {
+    pub fn take(&mut self, rate: Rate, now: Duration) -> bool {
         let has_one = self.has(rate, now);
         if has_one {
             self.set_full_at(self.full_at().max(now) + rate.gap);

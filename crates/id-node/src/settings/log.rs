@@ -41,10 +41,10 @@ impl fmt::Display for LogFormat {
 /// The log level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// Problems that need an operator's attention.
+    /// Problems that need an operator's attention, and joins and departures in a private network.
     #[default]
     Warn,
-    /// Also membership changes.
+    /// Also all other changes of membership.
     Info,
     /// Also the reasons for them.
     Debug,
