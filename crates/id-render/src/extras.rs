@@ -39,6 +39,8 @@ pub struct Extras {
     pub(crate) n_selected: Option<usize>,
     /// The addresses that replace [`Peer::shown_address`], by node id.
     pub(crate) ips: BTreeMap<String, IpAddr>,
+    /// The private addresses that several peers announce.
+    pub(crate) shared_ips: BTreeSet<IpAddr>,
     /// The addresses that lead to the peers themselves, by node id.
     pub(crate) direct_ips: BTreeMap<String, IpAddr>,
 }

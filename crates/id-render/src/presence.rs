@@ -8,7 +8,7 @@ use std::{
 };
 
 use id_client::{
-    AddressPolicy,
+    AddressPolicy, PathKind,
     id_proto::{PeerState, iroh_base::PublicKey},
 };
 
@@ -72,6 +72,8 @@ impl Extras {
         {
             *counts.entry(addr).or_default() += 1;
         }
+        let shared = counts.iter().filter(|(ip, n)| **n > 1 && !AddressPolicy::is_global(**ip));
+        self.shared_ips = shared.map(|(ip, _)| *ip).collect();
         let seeds = document.peers.iter().filter(|peer| peer.depth == Some(0));
         let own = seeds.flat_map(|peer| peer.addrs.iter().flatten()).filter_map(ip);
         let subnets: HashSet<_> = own.map(subnet).collect();
@@ -105,7 +107,17 @@ impl Extras {
         peer.verified && state.and_then(PeerState::from_name).is_some_and(PeerState::is_present)
     }
 
-    /// Returns the IP address that tables and JSON show for a peer.
+    /// Returns the address that tables show for a peer. A private one that others announce too says
+    /// nothing about a relayed peer, which is at another site.
+    pub fn address_of(&self, peer: &Peer) -> Option<String> {
+        let is_relayed = peer.path == Some(PathKind::Relay.as_str());
+        match self.ip_of(peer) {
+            Some(ip) if is_relayed && self.shared_ips.contains(&ip) => Some("by relay".to_owned()),
+            ip => ip.map(|ip| ip.to_string()).or_else(|| peer.shown_address()),
+        }
+    }
+
+    /// Returns the IP address that JSON has for a peer.
     pub fn ip_of(&self, peer: &Peer) -> Option<IpAddr> {
         self.ips.get(&peer.node_id).copied().or_else(|| peer.shown_address()?.parse().ok())
     }

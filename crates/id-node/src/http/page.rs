@@ -19,6 +19,7 @@ mod services;
 #[cfg(test)]
 mod tests;
 
+use id_proto::DEFAULT_TOPIC;
 use id_render::{Document, Extras, sanitize};
 use maud::{DOCTYPE, Markup, html};
 
@@ -131,12 +132,13 @@ fn part(cx: &Context<'_>) -> Markup {
 
 fn peers(cx: &Context<'_>) -> Markup {
     let found = Matches::of(cx);
+    let columns = rows::Columns::of(cx);
     let poll_secs = if cx.document.peers.len() > LARGE { 2 } else { 1 };
     html! {
         // Every request from this section includes the current text of the search box.
         section #peers tabindex="-1" aria-labelledby="heading" hx-get=(found.query.part_url()) hx-include="#q"
             hx-trigger=(format_args!("every {poll_secs}s, refresh")) hx-target="this" hx-swap="outerHTML" hx-sync="this:drop"
-            data-url=(found.query.url()) data-version=(cx.version) {
+            data-url=(found.query.url()) data-version=(cx.version) data-columns=(columns.names()) {
             (Trouble::of(cx).render(cx))
             (summary(cx, &found))
             p.when {
@@ -147,9 +149,9 @@ fn peers(cx: &Context<'_>) -> Markup {
                 (View::Services, _) => (cx.services.render(&cx.query.search)),
                 (View::Members, Some(members)) => (members.render(cx)),
                 _ => {
-                    @if found.is_gone_first { (rows::gone(cx, &found)) }
-                    (rows::present(cx, &found))
-                    @if !found.is_gone_first { (rows::gone(cx, &found)) }
+                    @if found.is_gone_first { (rows::gone(cx, &found, columns)) }
+                    (rows::present(cx, &found, columns))
+                    @if !found.is_gone_first { (rows::gone(cx, &found, columns)) }
                     (hint(cx, &found))
                     (rows::pages(&found))
                 }
@@ -163,15 +165,23 @@ fn peers(cx: &Context<'_>) -> Markup {
 
 /// Renders a hint if there are no peers to show.
 fn hint(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
-    let search = &found.query.search;
+    let (search, network) = (&found.query.search, &cx.document.header.network);
     let unfiltered = Query { search: Default::default(), ..found.query.clone() };
     html! {
         @if search.is_on() && found.n_found() == 0 {
             p.hint { "No peers match “" bdi { (search.as_str()) } "”. " a href=(unfiltered.url()) { "Show all" } }
         } @else if !search.is_on() && cx.document.peers.len() <= 1 && found.n_gone() == 0 {
             p.hint {
-                "No other peers yet. " code { @if cx.members.is_some() { "id-cli invite" } @else { "id-cli ticket" } }
-                " prints a ticket for another machine to join with; "
+                "No other peers yet. "
+                @if cx.members.is_some() {
+                    code { "id-cli invite" } " prints an invitation for " code { "id-node join" }
+                } @else if network.private {
+                    code { "id-cli ticket --with-secret" } " prints a ticket for " code { "id-node --bootstrap TICKET" }
+                } @else {
+                    code { "id-cli ticket" } " prints a ticket for " code { "id-node --bootstrap TICKET" }
+                    @if network.topic != DEFAULT_TOPIC { " with the same " code { "--topic" } }
+                }
+                " on another machine; "
                 code { "id-cli doctor" } " diagnoses connection problems."
             }
         }

@@ -18,6 +18,7 @@ pub(super) struct Machine<'a> {
     pub(super) seen: String,
     pub(super) is_hub: bool,
     pub(super) services: Vec<Offer>,
+    pub(super) blob_count: Option<u64>,
     pub(super) version: Option<Cow<'a, str>>,
     /// All tags, for the search.
     pub(super) tags: Option<String>,
@@ -45,7 +46,7 @@ impl<'a> Machine<'a> {
         Self {
             node_id: &peer.node_id,
             name: name(peer.name.as_deref()),
-            address: address(peer, extras),
+            address: extras.address_of(peer),
             status: peer.presence(extras),
             kind: if peer.is_up(extras) { Kind::Up } else { Kind::NotReached },
             seen: peer.seen(extras),
@@ -54,6 +55,7 @@ impl<'a> Machine<'a> {
             version: peer.shown_version().map(sanitize::text),
             tags: extras.tags_text(peer).as_deref().map(sanitized),
             tags_summary: extras.tags_summary(peer).as_deref().map(sanitized),
+            blob_count: peer.blob_count,
             addrs: peer.addrs.as_deref().unwrap_or_default(),
         }
     }
@@ -75,6 +77,7 @@ impl<'a> Machine<'a> {
             version: peer.shown_version().map(sanitize::text),
             tags: peer.tags_text().as_deref().map(sanitized),
             tags_summary: peer.tags_summary().as_deref().map(sanitized),
+            blob_count: None,
             addrs: &peer.addrs,
         }
     }
@@ -95,10 +98,6 @@ impl Kind {
             Self::Left => "left",
         }
     }
-}
-
-pub(super) fn address(peer: &Peer, extras: &Extras) -> Option<String> {
-    extras.ip_of(peer).map(|ip| ip.to_string()).or_else(|| peer.shown_address())
 }
 
 /// Returns the sanitized name, or `None` if it is blank.

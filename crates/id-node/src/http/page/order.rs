@@ -5,7 +5,7 @@ use std::{cmp::Ordering, fmt, net::IpAddr, str::FromStr};
 use id_proto::services::Health;
 use id_render::{Extras, Peer};
 
-use super::machine::{self, name};
+use super::machine::name;
 
 /// Width to which numbers in names are padded for comparison. Origin: a date has 8 digits, a Unix
 /// time 10.
@@ -59,18 +59,13 @@ impl Column {
         Self::Seen,
         Self::Services,
         Self::Tags,
+        Self::Blobs,
         Self::Version,
         Self::Node,
-        Self::Blobs,
         Self::Path,
         Self::Rtt,
         Self::From,
     ];
-
-    /// Returns whether the table has this column. Bookmarks may still sort by the others.
-    pub(super) fn is_shown(&self) -> bool {
-        !matches!(self, Self::Blobs | Self::Path | Self::Rtt | Self::From)
-    }
 
     /// Returns the stable lower-case name.
     pub(super) fn as_str(self) -> &'static str {
@@ -93,7 +88,7 @@ impl Column {
     fn key(self, peer: &Peer, extras: &Extras) -> Option<Key> {
         match self {
             Self::Name => name(peer.name.as_deref()).map(|name| natural(&name)),
-            Self::Address => machine::address(peer, extras).map(address),
+            Self::Address => extras.address_of(peer).map(address),
             // Peers that are up sort first.
             Self::Status if peer.is_up(extras) => Some(Key::Text(String::new())),
             Self::Status => Some(Key::Text(peer.presence(extras).into_owned())),

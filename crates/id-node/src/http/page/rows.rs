@@ -1,6 +1,6 @@
 //! The tables of live and gone peers, and the parts that all tables share.
 
-use id_render::text::short_id;
+use id_render::text::{number, short_id};
 use maud::{Markup, html};
 
 use super::{
@@ -17,6 +17,44 @@ use super::{
 const GROUP: usize = 100;
 
 pub(super) const UNKNOWN: &str = "-";
+
+/// The optional columns that have a value for some machine. A search does not change them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Columns {
+    services: bool,
+    tags: bool,
+    blobs: bool,
+}
+
+impl Columns {
+    pub(super) fn of(Context { document, extras, .. }: &Context<'_>) -> Self {
+        let (peers, gone) =
+            (|| document.peers.iter(), || extras.absence.iter().flat_map(|it| &it.gone));
+        Self {
+            services: peers().any(|it| !extras.services_of(it).is_empty())
+                || gone().any(|it| !it.services().is_empty()),
+            tags: peers().any(|it| extras.tags_summary(it).is_some())
+                || gone().any(|it| it.tags_summary().is_some()),
+            blobs: peers().any(|it| it.blob_count > Some(0)),
+        }
+    }
+
+    /// Returns the columns of the tables. Bookmarks may still sort by the others.
+    fn shown(self) -> impl Iterator<Item = Column> {
+        Column::ALL.into_iter().filter(move |column| match column {
+            Column::Services => self.services,
+            Column::Tags => self.tags,
+            Column::Blobs => self.blobs,
+            Column::Path | Column::Rtt | Column::From => false,
+            _ => true,
+        })
+    }
+
+    /// Returns the names of the columns, for the style sheet.
+    pub(super) fn names(self) -> String {
+        self.shown().map(Column::as_str).collect::<Vec<_>>().join(" ")
+    }
+}
 
 /// Renders a table. It has explicit roles, because some browsers drop the implicit ones when CSS
 /// sets `display`.
@@ -41,14 +79,13 @@ pub(super) fn headings(names: &[&str]) -> Markup {
 }
 
 /// Renders the table of live peers, unless none matches.
-pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
+pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Markup {
     let rows = found.present().iter().map(|peer| {
         let machine = Machine::present(peer, cx.extras);
         let is_duplicate = found.names.get(machine.name.as_deref()) > 1;
-        row(&machine, peer.node_id == cx.own, is_duplicate.then_some("duplicate"))
+        row(&machine, columns, peer.node_id == cx.own, is_duplicate.then_some("duplicate"))
     });
-    let shown = Column::ALL.into_iter().filter(Column::is_shown);
-    let headings = html! { @for column in shown { (heading(&found.query, column)) } };
+    let headings = html! { @for column in columns.shown() { (heading(&found.query, column)) } };
     html! {
         @if found.n_present() > 0 {
             (table("present", "Peers that this node knows, itself included", &headings, rows))
@@ -57,16 +94,19 @@ pub(super) fn present(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
 }
 
 /// Renders the table of gone peers, unless none matches.
-pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>) -> Markup {
+pub(super) fn gone(cx: &Context<'_>, found: &Matches<'_>, columns: Columns) -> Markup {
     let rows = found.gone().iter().map(|peer| {
         let machine = Machine::gone(peer, cx.extras);
         let is_reused = found.names.get(machine.name.as_deref()) > 0;
-        row(&machine, false, is_reused.then_some("name reused"))
+        row(&machine, columns, false, is_reused.then_some("name reused"))
     });
-    let names = ["gone", "address", "status", "seen", "services", "tags", "version", "node"];
+    let headings = html! {
+        (headings(&["gone"]))
+        @for name in columns.shown().skip(1).map(Column::as_str) { th.(name) scope="col" role="columnheader" { (name) } }
+    };
     html! {
         @if found.n_gone() > 0 {
-            (table("gone", "Peers that are gone", &headings(&names), rows))
+            (table("gone", "Peers that are gone", &headings, rows))
             @if found.has_more_gone() { (more_gone(found)) }
         }
     }
@@ -123,7 +163,7 @@ fn heading(query: &Query, column: Column) -> Markup {
 }
 
 /// Renders a machine. `warning` follows an ambiguous name.
-fn row(machine: &Machine<'_>, is_own: bool, warning: Option<&str>) -> Markup {
+fn row(machine: &Machine<'_>, columns: Columns, is_own: bool, warning: Option<&str>) -> Markup {
     // The machine's page has the commit.
     let release = machine.version.as_deref().and_then(|it| it.split('+').next());
     html! {
@@ -137,13 +177,18 @@ fn row(machine: &Machine<'_>, is_own: bool, warning: Option<&str>) -> Markup {
             td role="cell" { (machine.address.as_deref().unwrap_or(UNKNOWN)) }
             td.status.(machine.kind.as_str()) role="cell" { (machine.status) }
             td role="cell" { (machine.seen) }
-            td.marks role="cell" {
-                @for offer in &machine.services { (mark(offer.health, &html! { (offer.name) })) " " }
+            @if columns.services {
+                td.marks role="cell" {
+                    @for offer in &machine.services { (mark(offer.health, &html! { (offer.name) })) " " }
+                }
             }
-            td.tags role="cell" {
-                @for tag in machine.tags_summary.iter().flat_map(|it| it.split_inclusive(',')) { bdi { (tag) } }
+            @if columns.tags {
+                td.tags role="cell" {
+                    @for tag in machine.tags_summary.iter().flat_map(|it| it.split_inclusive(',')) { bdi { (tag) } }
+                }
             }
-            td role="cell" { bdi { (release.unwrap_or(UNKNOWN)) } }
+            @if columns.blobs { td.blobs role="cell" { (number(machine.blob_count)) } }
+            td.version role="cell" { bdi { (release.unwrap_or(UNKNOWN)) } }
             (id_cell(machine.node_id))
         }
     }
