@@ -1,25 +1,46 @@
 //! Tab-separated values: `<node_id>\t<name>\t<blob_count>\t<last_seen>`, one line per peer, without
 //! a header.
 //!
-//! `last_seen` is the timestamp of the peer's newest announcement, by its own clock.
+//! `last_seen` is the time of the peer's last sign of life, which for a live peer is that of the
+//! document. If no node has reported on the peer, it is the timestamp of its newest announcement.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    time::UNIX_EPOCH,
+};
 
 use crate::{
-    model::{Document, Peer},
+    Extras,
+    model::{Document, Peer, Status},
     text,
 };
 
 /// Writes `document` as TSV.
 pub fn render(document: &Document, out: &mut impl Write) -> io::Result<()> {
-    document.peers.iter().try_for_each(|peer| line(peer, out))
+    render_with(document, &Extras::default(), out)
 }
 
-fn line(peer: &Peer, out: &mut impl Write) -> io::Result<()> {
-    let name = text::string(peer.name.as_deref());
-    let blob_count = text::number(peer.blob_count);
-    let last_seen = text::moment(peer.timestamp_secs);
-    writeln!(out, "{}\t{name}\t{blob_count}\t{last_seen}", peer.node_id)
+/// Writes `document` as TSV, with the peers' states in `extras`.
+pub fn render_with(document: &Document, extras: &Extras, out: &mut impl Write) -> io::Result<()> {
+    let now = humantime::parse_rfc3339(&document.header.generated_at).ok();
+    let now = now.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+    document.peers.iter().try_for_each(|peer| {
+        let name = text::string(peer.name.as_deref());
+        let blob_count = text::number(peer.blob_count);
+        let seen = now.zip(silent_secs(peer, extras));
+        let seen = seen.map(|(now, secs)| now.as_secs().saturating_sub(secs as u64));
+        let last_seen = text::moment(seen.or(peer.timestamp_secs));
+        writeln!(out, "{}\t{name}\t{blob_count}\t{last_seen}", peer.node_id)
+    })
+}
+
+/// Returns the time since the peer's last sign of life, if it is known.
+fn silent_secs(peer: &Peer, extras: &Extras) -> Option<f64> {
+    // A response without a dial comes from the journal of an earlier crawl.
+    if peer.status == Status::Answered && !peer.dialled.is_empty() {
+        return Some(0.0);
+    }
+    extras.absence.as_ref()?.seen_secs(&peer.node_id).or(peer.is_up(extras).then_some(0.0))
 }
 
 #[cfg(test)]
@@ -32,13 +53,28 @@ mod tests {
         snapbox::assert_data_eq!(
             shown,
             snapbox::str![[r#"
-8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394	birch	14	2025-11-20T10:00:00Z
-8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c	ash	7	2025-11-20T10:00:00Z
+8139770ea87d175f56a35466c34c7ecccb8d8a91b4ee37a25df60f5b8fc9b394	birch	14	2025-11-20T10:00:04Z
+8a88e3dd7409f195fd52db2d3cba5d72ca6709bf1d94121bf3748801b40f6f5c	ash	7	2025-11-20T10:00:04Z
 ca93ac1705187071d67b83c7ff0efe8108e8ec4530575d7726879333dbdabe7c	-	-	-
 ed4928c628d1c2c6eae90338905995612959273a5c63f93636c14614ac8737d1	-	21	2025-11-20T10:00:00Z
 
 "#]]
         );
+    }
+
+    #[test]
+    fn live_peer_was_seen_at_the_time_of_the_document() {
+        let (mut document, mut extras) = (samples::complete(), crate::Extras::default());
+        document.header.generated_at = "2025-11-20T10:30:00Z".to_owned();
+        document.peers.iter_mut().for_each(|it| it.status = crate::Status::NotAsked);
+        let count = |extras: &_, time| {
+            let mut out = Vec::new();
+            tsv::render_with(&document, extras, &mut out).unwrap();
+            String::from_utf8(out).unwrap().matches(time).count()
+        };
+        assert_eq!(count(&extras, "T10:00:00Z"), document.peers.len());
+        extras.absence = Some(crate::Absence::default());
+        assert_eq!(count(&extras, "T10:30:00Z"), document.peers.len());
     }
 
     #[test]

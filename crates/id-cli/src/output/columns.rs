@@ -38,7 +38,7 @@ impl Grid {
     /// row omits those that are empty.
     pub(crate) fn text(&self, max_width: Option<usize>) -> String {
         let (max_width, mut text) = (max_width.unwrap_or(usize::MAX), String::new());
-        let bands = self.bands(max_width);
+        let bands = self.bands(max_width, GAP);
         let lines: Vec<Vec<_>> =
             bands.iter().map(|it| self.aligned(it.0.clone()).lines().collect()).collect();
         for (at, row) in self.rows.iter().enumerate() {
@@ -55,8 +55,21 @@ impl Grid {
         text
     }
 
-    /// Divides the columns into lines, each with the position of its last column.
-    fn bands(&self, max_width: usize) -> Vec<(Range<usize>, usize)> {
+    /// Renders the table as several of at most `max_width`, which all start with the first column.
+    pub(crate) fn stacked(&self, max_width: usize) -> String {
+        let part = |(band, _): (Range<usize>, usize)| {
+            let columns: Vec<_> = [0].into_iter().chain(band.filter(|at| *at > 0)).collect();
+            let cells = |row: &Vec<String>| columns.iter().map(|at| row[*at].clone()).collect();
+            let numbers = (0..columns.len()).filter(|at| self.numbers.contains(&columns[*at]));
+            Self { rows: self.rows.iter().map(cells).collect(), numbers: numbers.collect() }
+        };
+        let parts = self.bands(max_width, self.widths()[0] + GAP).into_iter().map(part);
+        parts.map(|it| it.text(Some(max_width))).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Divides the columns into lines, each with the position of its last column. All but the first
+    /// line start at `indent`.
+    fn bands(&self, max_width: usize, indent: usize) -> Vec<(Range<usize>, usize)> {
         /// The least room in which the last column wraps in place. Origin: a tag, or two words.
         const MIN_ROOM: usize = 12;
         let (widths, mut bands, mut start) = (self.widths(), vec![(0..0, 0)], 0);
@@ -71,7 +84,7 @@ impl Grid {
                 false => *width,
             };
             if at > 0 && start + needed > max_width {
-                start = GAP;
+                start = indent;
                 bands.push((at..at, start));
             }
             let (columns, last_start) = bands.last_mut().expect("there is a first band");
@@ -125,6 +138,17 @@ mod tests {
         let mut words: Vec<_> = text.split([' ', ',', '\n']).filter(|it| !it.is_empty()).collect();
         words.sort_unstable();
         words
+    }
+
+    #[test]
+    fn stacked_tables_repeat_the_first_column() {
+        let row = ["attic", "192.168.1.21", "direct"].map(str::to_owned).to_vec();
+        let grid = Grid::new(&["NAME", "ADDRESS", "PATH"], [row]);
+        assert_eq!(
+            grid.stacked(20),
+            "NAME   ADDRESS\nattic  192.168.1.21\n\nNAME   PATH\nattic  direct\n"
+        );
+        assert_eq!(grid.stacked(80), grid.text(None));
     }
 
     proptest! {

@@ -158,7 +158,7 @@ fn render(
 ) -> io::Result<()> {
     match format {
         Format::Table => table::render(document, extras, layout, out),
-        Format::Tsv => tsv::render(document, out),
+        Format::Tsv => tsv::render_with(document, extras, out),
         Format::Json => json::render_with(document, extras, out),
         Format::Jsonl => jsonl::render_with(document, extras, out),
         Format::Dot => dot::render_with(document, extras, out),

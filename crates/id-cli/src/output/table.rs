@@ -58,7 +58,11 @@ pub(crate) fn render(
         columns.retain(|it| it.title != "VERSION");
         table = grid(&peers, &gone, columns);
     }
-    out.write_all(table.text(max_width).as_bytes())
+    let text = match (detail, max_width) {
+        (Detail::All, Some(max_width)) => table.stacked(max_width),
+        _ => table.text(max_width),
+    };
+    out.write_all(text.as_bytes())
 }
 
 fn grid(peers: &[Peer], gone: &[&GonePeer], mut columns: Vec<Column<'_>>) -> Grid {
@@ -74,12 +78,6 @@ fn grid(peers: &[Peer], gone: &[&GonePeer], mut columns: Vec<Column<'_>>) -> Gri
     let mut grid = Grid::new(&header, peers.chain(gone));
     grid.numbers = (0..columns.len()).filter(|at| columns[*at].is_number).collect();
     grid
-}
-
-fn address(peer: &Peer, extras: &Extras) -> String {
-    extras
-        .ip_of(peer)
-        .map_or_else(|| text::string(peer.shown_address().as_deref()), |ip| ip.to_string())
 }
 
 fn column<'a>(
@@ -103,7 +101,11 @@ fn columns(extras: &Extras, detail: Detail, shows_commits: bool) -> Vec<Column<'
         columns.push(column("NODE", move |it| short(&it.node_id), move |it| short(&it.node_id)));
     }
     columns.extend([
-        column("ADDRESS", |it| address(it, extras), move |it| cell(it.shown_address())),
+        column(
+            "ADDRESS",
+            move |it| cell(extras.address_of(it)),
+            move |it| cell(it.shown_address()),
+        ),
         column("STATUS", |it| it.presence(extras).into_owned(), GonePeer::presence),
         column("SEEN", |it| it.seen(extras), |it| it.seen(extras)),
         column(
@@ -312,7 +314,7 @@ cellar�     fd1724385a  192.0.2.9  lost             1h00m  0.1.0    -         
         let mut extras = Extras::default();
         extras.choose_ips(&document, &Default::default());
         for (peer, plain) in document.peers.iter().zip(&samples::partial().peers) {
-            assert_eq!(address(peer, &extras), address(plain, &Extras::default()));
+            assert_eq!(extras.address_of(peer), Extras::default().address_of(plain));
         }
     }
 
