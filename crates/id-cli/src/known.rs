@@ -1,11 +1,14 @@
 //! An index of node names and ids, from the last `peers` of a session or from the local node.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
 
 use id_client::{
     AddressPolicy,
     id_proto::{
-        Network, NetworkTag, PeerRef, SignedAnnouncement, Ticket,
+        Network, NetworkTag, PeerRef, Seed, SignedAnnouncement, Ticket,
         iroh_base::{EndpointAddr, PublicKey, TransportAddr},
         limits::MAX_ADDRS,
     },
@@ -40,6 +43,9 @@ pub(crate) struct Known {
 pub(crate) enum Purpose {
     /// It sends a request, so a live node is meant.
     Query,
+    /// Like `Query`, for a diagnosis. An announced address may then name the node, although any peer
+    /// can announce it.
+    Diagnose,
     /// It forgets the node, so a gone one is meant.
     Forget,
     /// It changes the node's rights, so a guess is not acceptable.
@@ -60,6 +66,8 @@ struct Node {
     name: Option<String>,
     /// The addresses that may be dialled.
     addr: EndpointAddr,
+    /// The addresses that this machine's node may show for it.
+    sockets: Vec<SocketAddr>,
     network_tag: NetworkTag,
     presence: Presence,
 }
@@ -73,8 +81,13 @@ impl Known {
             found.peers.iter().filter_map(seed_addr).fold(policy, |it, seed| it.open(&seed));
         let nodes = found.peers.iter().take(MAX_KNOWN).filter_map(|peer| {
             let addr = addr(peer, &policy)?;
-            let node =
-                Node { name: peer.name.clone(), addr, network_tag, presence: Presence::Live };
+            let node = Node {
+                name: peer.name.clone(),
+                addr,
+                sockets: Vec::new(),
+                network_tag,
+                presence: Presence::Live,
+            };
             Some((peer.node_id.clone(), node))
         });
         self.nodes = nodes.collect();
@@ -109,9 +122,10 @@ impl Known {
             {
                 addr.addrs.extend(relay.clone());
             }
+            let sockets = peer.endpoint_addr().ip_addrs().copied().collect();
             (
                 peer.node_id.to_string(),
-                Node { name: peer.name.clone(), addr, network_tag, presence },
+                Node { name: peer.name.clone(), addr, sockets, network_tag, presence },
             )
         });
         Self { nodes: nodes.collect() }
@@ -120,7 +134,10 @@ impl Known {
     /// Adds the addresses at which the local node has reached its peers.
     pub(crate) fn add_paths(&mut self, paths: &BTreeMap<PublicKey, SocketAddr>) {
         for (id, path) in paths {
-            let Some(Node { addr, .. }) = self.nodes.get_mut(&id.to_string()) else { continue };
+            let Some(Node { addr, sockets, .. }) = self.nodes.get_mut(&id.to_string()) else {
+                continue;
+            };
+            sockets.push(*path);
             // A ticket holds no more. Relays sort first.
             if addr.addrs.len() >= MAX_ADDRS && addr.ip_addrs().all(|it| it != path) {
                 addr.addrs.pop_last();
@@ -145,7 +162,13 @@ impl Known {
         for (id, name, presence) in members.chain(former).chain(unnamed) {
             let (addr, network_tag) = (EndpointAddr::new(*id), network.tag());
             let node = self.nodes.entry(id.to_string());
-            let node = node.or_insert(Node { name: None, addr, network_tag, presence });
+            let node = node.or_insert(Node {
+                name: None,
+                addr,
+                sockets: Vec::new(),
+                network_tag,
+                presence,
+            });
             node.name = name.or(node.name.take());
             if presence == Presence::Former {
                 node.presence = presence;
@@ -160,17 +183,36 @@ impl Known {
         let all: Vec<_> = self.nodes.iter().filter(is_it).collect();
         let rank = |node: &Node| match (purpose, node.presence) {
             (_, Presence::Former) => 2,
-            (Purpose::Query, Presence::Gone) | (Purpose::Forget, Presence::Live) => 1,
+            (Purpose::Query | Purpose::Diagnose, Presence::Gone)
+            | (Purpose::Forget, Presence::Live) => 1,
             _ => 0,
         };
         let best = all.iter().map(|(_, node)| rank(node)).min()?;
         let (found, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| rank(it.1) == best);
         let [(_, node)] = found[..] else { return Some(Err(ambiguous(called, &found))) };
         let earlier = others.iter().find(|(_, it)| it.presence == Presence::Gone);
-        if let Some((id, _)) = earlier.filter(|_| purpose == Purpose::Query) {
+        if let Some((id, _)) =
+            earlier.filter(|_| matches!(purpose, Purpose::Query | Purpose::Diagnose))
+        {
             stderr::warning(&namesake(called, id));
         }
         Some(Ok(node.to_argument()))
+    }
+
+    /// Returns the live node at `ip`, which tables show without its port. Returns `None` if the
+    /// default port is the right one, or the only guess.
+    pub(crate) fn find_at(&self, ip: IpAddr) -> Option<Result<String, CliError>> {
+        let live = || self.nodes.iter().filter(|(_, node)| node.presence == Presence::Live);
+        let default = SocketAddr::new(ip, Seed::DEFAULT_PORT);
+        if ip.is_loopback() || live().any(|(_, node)| node.sockets.contains(&default)) {
+            return None;
+        }
+        let found = live().filter(|(_, node)| node.sockets.iter().any(|it| it.ip() == ip));
+        match &found.collect::<Vec<_>>()[..] {
+            [] => None,
+            [(_, node)] => Some(Ok(node.to_argument())),
+            several => Some(Err(ambiguous(&ip.to_string(), several))),
+        }
     }
 
     /// Replaces each `@` reference among `words` by its node.

@@ -3,6 +3,7 @@
 
 use std::{
     ffi::OsString,
+    future::ready,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -11,9 +12,9 @@ use clap::{
     ArgMatches, FromArgMatches,
     error::{ContextKind, ContextValue},
 };
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use id_client::{
-    Client,
+    Client, FailKind,
     id_proto::{
         Network, PeerRef, PeerState, SignedAnnouncement,
         iroh_base::{EndpointAddr, PublicKey},
@@ -29,7 +30,7 @@ use crate::{
     cli::{self, Cli, NetworkArgs, help, leading},
     clock::unix_now,
     exit::CliError,
-    known::{Known, Purpose, is_called},
+    known::{Known, MARK, Purpose, is_called},
     local_node::LocalNode,
     settings::{hosts, variable},
     usage::{ParseError, names_a_node},
@@ -80,6 +81,13 @@ pub(crate) fn look_up(
         let Some(position) = position_of(&words, &name, matches_of) else {
             return Err(ParseError::Clap(usage));
         };
+        // The REPL's way to write a node.
+        if let Some(plain) =
+            name.strip_prefix(MARK).filter(|it| !it.is_empty() && !it.starts_with('-'))
+        {
+            put(&mut words[position], &name, plain);
+            continue;
+        }
         // Without a port, a peer's name takes precedence over a host of the same name.
         let seed = hosts::seed(&name);
         let has_port = seed.as_ref().is_some_and(|seed| seed.host.port().is_some());
@@ -119,6 +127,7 @@ fn purpose(words: &[OsString]) -> Purpose {
     let root = cli::command();
     let command = words.iter().find(|word| root.find_subcommand(word).is_some());
     match command.and_then(|word| word.to_str()) {
+        Some("ping" | "status" | "explain" | "doctor") => Purpose::Diagnose,
         Some("forget") => Purpose::Forget,
         Some("secret" | "revoke" | "members" | "operators") => Purpose::Authorize,
         _ => Purpose::Query,
@@ -201,7 +210,9 @@ impl LocalKnown {
                 "`id-cli peers` lists the known names; or give a node id, id@ip:port or a ticket",
             )
         };
-        let found = self.known.as_ref()?.find(name, purpose);
+        let known = self.known.as_ref()?;
+        let at_ip = || known.find_at(name.parse().ok().filter(|_| purpose == Purpose::Diagnose)?);
+        let found = at_ip().or_else(|| known.find(name, purpose));
         if found.is_none() && purpose == Purpose::Authorize && self.is_invited(name) {
             let error = CliError::usage(format!("`{name}` is invited, but has not joined yet"));
             let hint = format!("withdraw its invitation with `id-cli revoke --invitation {name}`");
@@ -242,7 +253,9 @@ fn ask(data_dir: Option<&Path>) -> Result<Known, CliError> {
         let client =
             Client::new(endpoint.clone()).with_network(network.clone()).with_timeout(TIMEOUT);
         let entries = client.list_peers(node.clone()).map_ok(|entry| entry.announcement);
+        // A table that is still filling resolves the names that it has.
         let entries = entries
+            .take_while(|it| ready(!matches!(it, Err(it) if it.kind == FailKind::Busy)))
             .try_collect::<Vec<_>>()
             .await
             .map_err(|error| CliError::no_source(error.message));

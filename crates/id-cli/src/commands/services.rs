@@ -219,7 +219,10 @@ impl Call {
                 (Exit::Usage, "`id-cli services` lists them")
             }
             Refusal::AmbiguousMember | Refusal::NoRoster => (Exit::Usage, "use a node id"),
-            Refusal::Failing => (Exit::Unmet, "`id-cli services` on its machine shows why"),
+            Refusal::Failing => (
+                Exit::Unmet,
+                "on its machine, start the program behind the service, or correct the service's port or check",
+            ),
             Refusal::Draining => (Exit::Unmet, "`id-cli drain --undo` on its machine ends that"),
             Refusal::Unreachable => (
                 Exit::NoSource,
