@@ -272,6 +272,7 @@ async fn serve(
     let _dns = dns.map(|sockets| services.serve_dns(sockets));
     node.set_failure_timeout(settings.failure_timeout()).await?;
     cli::warnings::warn_if_weak(node.network());
+    cli::warnings::warn_if_lan_only(settings);
     cli::warnings::warn_of_ignored_name(settings, &node);
     node.set_relays(settings.relay.urls()).await;
     node.remember_gone(settings.layers.remember_gone()).await;

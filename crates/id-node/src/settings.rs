@@ -14,6 +14,7 @@ pub(crate) mod file;
 mod given;
 mod items;
 mod kinds;
+mod lan_only;
 mod layer;
 mod layers;
 pub mod live;
@@ -42,6 +43,7 @@ pub use self::{
     args::CLI_COMMANDS,
     change::{Change, Changed},
     enrolment::{Enrolment, Join, Start},
+    lan_only::LanOnly,
     saved::Saved,
 };
 pub use self::{

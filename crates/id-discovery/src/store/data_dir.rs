@@ -72,7 +72,7 @@ pub use self::location::{as_created, default_data_dir};
 #[doc(hidden)]
 pub use self::network::{begin_enrolment, pending_enrolment};
 use self::peer_cache::PeerCache;
-pub use self::roster::roster;
+pub use self::roster::{has_roster, roster};
 #[cfg(feature = "daemon")]
 pub use self::runtime_file::{RuntimeFile, RuntimeFileError};
 #[cfg(feature = "daemon")]

@@ -3,7 +3,7 @@
 use id_proto::{DEFAULT_TOPIC, Invitation, Network, Tags};
 use tracing::warn;
 
-use crate::settings::{Settings, named_like_settings};
+use crate::settings::{LanOnly, Settings, named_like_settings};
 
 /// Describes the network for the `network:` startup line, which scripts parse.
 pub(crate) fn describe_network(network: &Network) -> &'static str {
@@ -33,6 +33,13 @@ pub(crate) fn warn_if_weak(network: &Network) {
             "the secret is weak: any ticket or mDNS packet lets an attacker guess it offline; \
              replace it with `id-cli secret add`"
         );
+    }
+}
+
+/// Warns if the node can find peers only on its local network.
+pub(crate) fn warn_if_lan_only(settings: &Settings) {
+    if let Some(limit) = LanOnly::of(&settings.in_force(), &settings.network) {
+        warn!(event = "lan_only", "{limit}");
     }
 }
 

@@ -80,6 +80,13 @@ impl Given {
         }
     }
 
+    /// Adds the flag `--internet`, which [`Options`] lacks, if `is_given`.
+    #[doc(hidden)]
+    pub fn with_internet(mut self, is_given: bool) -> Self {
+        self.flags.internet = is_given.then_some(true);
+        self
+    }
+
     /// Parses flags and variables as separate layers.
     pub(super) fn of(line: impl IntoIterator<Item = OsString>) -> Self {
         let matches = |command: clap::Command, line| {

@@ -192,7 +192,9 @@ impl Settings {
         layers.relay_rate(&network)?;
         layers.failure_timeout()?;
         let data_dir = layers.data_dir()?;
-        let dht = dht(options.no_dht, options.dht_bootstrap.as_deref(), &network)?;
+        // A private network contacts no third party by default.
+        let uses_third_parties = !network.is_private() || layers.merged.internet();
+        let dht = dht(options.no_dht, options.dht_bootstrap.as_deref(), uses_third_parties)?;
         ensure!(
             dht.is_some() || layers.dht_server().is_none(),
             "--dht-server requires a DHT: set --dht-bootstrap, or --no-dht=false for the public one"
@@ -204,7 +206,7 @@ impl Settings {
             dht,
             mdns: mdns(options.no_mdns, options.bind),
             bootstrap_dns: bootstrap_dns(options.bootstrap_dns.as_deref())?,
-            relay: relay(options.relay.clone(), options.no_relay, &network)?,
+            relay: relay(options.relay.clone(), options.no_relay, uses_third_parties)?,
             bind: options.bind,
             announce_addrs: layers.merged.announce_addrs(),
             announce_interval: announce_interval(layers.merged.announce_interval())?,
@@ -416,14 +418,13 @@ fn http_host(list: Option<&str>) -> Result<HostNames> {
 fn dht(
     no_dht: Option<bool>,
     bootstrap: Option<&str>,
-    network: &Network,
+    uses_third_parties: bool,
 ) -> Result<Option<DhtBootstrap>> {
     Ok(match (no_dht, bootstrap) {
         (Some(true), Some(_)) => bail!("--no-dht cannot be used with --dht-bootstrap"),
         (_, Some(list)) => Some(DhtBootstrap::Private(host_ports(list)?)),
         (Some(true), None) => None,
-        // A private network contacts no third party by default.
-        (None, None) if network.is_private() || cfg!(not(feature = "dht")) => None,
+        (None, None) if !uses_third_parties || cfg!(not(feature = "dht")) => None,
         _ => Some(DhtBootstrap::Public),
     })
 }
@@ -454,14 +455,13 @@ fn bootstrap_dns(list: Option<&str>) -> Result<Vec<String>> {
     Ok(names.unwrap_or_default())
 }
 
-fn relay(relay: Option<Relay>, no_relay: Option<bool>, network: &Network) -> Result<Relay> {
+fn relay(relay: Option<Relay>, no_relay: Option<bool>, uses_third_parties: bool) -> Result<Relay> {
     let no_relay = no_relay.unwrap_or(false);
     Ok(match relay {
         Some(Relay::Disabled) => Relay::Disabled,
         Some(_) if no_relay => bail!("--relay cannot be used with --no-relay"),
         Some(relay) => relay,
-        // A private network contacts no third party by default.
-        None if no_relay || network.is_private() => Relay::Disabled,
+        None if no_relay || !uses_third_parties => Relay::Disabled,
         None => Relay::Default,
     })
 }

@@ -213,11 +213,15 @@ table! {
     /// Uses TXT, else SRV, else A and AAAA records; with a port, A and AAAA only.
     "bootstrap-dns" => bootstrap_dns: List, value("NAME[:PORT],…"), under(DISCOVERY);
 
+    /// Meet peers across the internet, by the mainline DHT and n0's relays
+    /// A private network otherwise contacts no third party. Its DHT records are encrypted, and only members can find them.
+    "internet" => internet: Switch = false, under(DISCOVERY);
+
     /// Don't take part in gossip
     "no-gossip" => no_gossip: Switch, under(DISCOVERY);
 
     /// Don't find peers through the mainline DHT
-    /// [default: false on the public network; true on a private one without --dht-bootstrap]
+    /// [default: false on the public network; true on a private one without --internet or --dht-bootstrap]
     "no-dht" => no_dht: Switch, under(DISCOVERY), common();
 
     /// Use a private DHT with these bootstrap nodes instead of the public one
@@ -241,7 +245,7 @@ table! {
 
     /// Relay servers: disabled, default, or up to 4 URLs
     /// `disabled` contacts no third party; `default` uses n0's relays and lookup services.
-    /// [default: default on the public network; on a private one, only its hubs]
+    /// [default: default; on a private network without --internet, only its hubs]
     "relay" => relay: Parsed<Relay>,
         value("MODE|URL,…"), under(CONNECTIONS), common(), disabled_by("no-relay");
 

@@ -41,6 +41,12 @@ pub fn roster(data_dir: &Path, now: u64) -> Option<Roster> {
     read(&data_dir.join(ROSTER), now).ok()?
 }
 
+/// Returns whether `data_dir` has a roster, without reading it.
+#[doc(hidden)]
+pub fn has_roster(data_dir: &Path) -> bool {
+    data_dir.join(ROSTER).exists()
+}
+
 fn read(path: &Path, now: u64) -> io::Result<Option<Roster>> {
     let invalid = || io::Error::new(io::ErrorKind::InvalidData, "invalid checksum or content");
     read_bounded(path, MAX_LEN)?.map(|bytes| decode(&bytes, now).ok_or_else(invalid)).transpose()
