@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, Args};
+use clap::{Arg, Args, builder::BoolishValueParser};
 use id_client::id_proto::PeerRef;
 use id_node::settings::Options;
 
@@ -22,7 +22,7 @@ The last line names the most likely cause. Exit codes: 0 no fault, 3 fault, 2 in
 
 /// The settings that affect a diagnosis, and the command's own arguments. The other settings are
 /// accepted too, so that a node's command line can be pasted.
-const LISTED: [&str; 17] = [
+const LISTED: [&str; 18] = [
     "nodes",
     "json",
     "config",
@@ -32,6 +32,7 @@ const LISTED: [&str; 17] = [
     "bootstrap",
     "bootstrap_dns",
     "no_gossip",
+    "internet",
     "no_dht",
     "dht_bootstrap",
     "no_mdns",
@@ -61,6 +62,10 @@ pub(crate) struct DoctorArgs {
     /// Read the node's settings from this TOML file
     #[arg(long, value_name = "FILE", env = "ID_NODE_CONFIG")]
     pub(crate) config: Option<PathBuf>,
+
+    /// Diagnose a node that runs with --internet
+    #[arg(long, env = "ID_NODE_INTERNET", value_parser = BoolishValueParser::new())]
+    pub(crate) internet: bool,
 
     #[command(flatten, next_help_heading = "Node settings")]
     pub(crate) node: Options,

@@ -76,7 +76,8 @@ struct AsNode {
 
 pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     let named = args.nodes.iter().flat_map(PeerRef::addrs).cloned().collect();
-    let given = Given::of_options(args.config.clone(), options(&args)?);
+    let given =
+        Given::of_options(args.config.clone(), options(&args)?).with_internet(args.internet);
     let (mut settings, is_enrolled) = resolve(&given)?;
     // The node's token goes to the node's relays only.
     let has_same_relays =
@@ -120,7 +121,7 @@ fn resolve(given: &Given) -> Result<(Settings, bool), CliError> {
 
 fn has_settings(args: &DoctorArgs) -> bool {
     let is_given = |(key, value): (&String, &Value)| key != "data-dir" && !value.is_null();
-    args.config.is_some() || args.node.values().iter().any(is_given)
+    args.internet || args.config.is_some() || args.node.values().iter().any(is_given)
 }
 
 /// Returns the given settings, else those of the running or crashed node.
@@ -233,6 +234,7 @@ impl DoctorRun {
             n_other_private: it.n_other_private,
             has_public: it.has_public,
         });
+        let (listed, lost) = listed.unwrap_or_default();
         Facts {
             config: local::config(&self.settings, is_trial),
             data_dir: local::data_dir(&self.settings),
@@ -246,7 +248,8 @@ impl DoctorRun {
             dht,
             mdns,
             peers,
-            listed: listed.unwrap_or_default(),
+            listed,
+            lost,
             silent_seeds,
             heard,
         }

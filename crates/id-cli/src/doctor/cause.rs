@@ -38,7 +38,19 @@ pub(super) fn sentence(findings: &[Finding], facts: &Facts) -> String {
         return format!("Most likely the cause is {}: {}.", fault.step.as_str(), fault.seen);
     }
     let (n_peers, config) = (facts.n_peers(), &facts.config);
-    let but = first(findings, Verdict::Warning)
+    // A dead hub or a lost member matters more than a standing's advice.
+    let outage =
+        facts.dead_hubs().map(|_| Step::Relay).or(facts.lost_members().map(|_| Step::Peers));
+    let outage =
+        findings.iter().find(|it| Some(it.step) == outage && it.verdict == Verdict::Warning);
+    if let Some(advice) = facts.reach_advice().filter(|_| n_peers == 0) {
+        return format!(
+            "No fault was found, and no peer in network {} (topic `{}`). If other nodes run with the same topic and secret: {advice}.",
+            config.tag, config.topic
+        );
+    }
+    let but = outage
+        .or_else(|| first(findings, Verdict::Warning))
         .filter(|warning| n_peers > 0 || warning.step != Step::Gossip)
         .map(|warning| match (warning.step, &warning.advice) {
             (Step::Standing, Some(advice)) => format!("; but {advice}"),

@@ -11,8 +11,9 @@ use id_client::{
     id_proto::iroh_base::{EndpointAddr, PublicKey},
 };
 use id_node::{
-    Standing, StandingState,
+    HUB_ADVICE_CHANNEL, HUBS_CHANNEL, Standing, StandingState,
     checkup::{DhtCheck, MdnsCheck},
+    settings::LanOnly,
 };
 
 /// The results of all probes.
@@ -40,6 +41,8 @@ pub(crate) struct Facts {
     pub(crate) silent_seeds: Vec<String>,
     /// The running node and its live peers.
     pub(crate) listed: Vec<Listed>,
+    /// The names of the running node's lost peers.
+    pub(crate) lost: Vec<String>,
     /// The gossip listener's result, if no node runs.
     pub(crate) heard: Option<TopicPeers>,
 }
@@ -69,6 +72,8 @@ pub(crate) struct Config {
     pub(crate) is_local: bool,
     /// The third parties that this configuration contacts.
     pub(crate) third_parties: Vec<String>,
+    /// Set if the node can find peers only on its local network.
+    pub(crate) lan_only: Option<LanOnly>,
 }
 
 /// The data directory.
@@ -307,6 +312,28 @@ impl Facts {
             (_, Some(heard)) => heard.n_peers as u64,
             _ => 0,
         }
+    }
+
+    /// Returns how to find peers beyond the local network, if that may be why some are missing.
+    pub(super) fn reach_advice(&self) -> Option<String> {
+        let is_listed = |id: &PublicKey| self.listed.iter().any(|it| it.addr.id == *id);
+        let limit = self.config.lan_only.as_ref()?;
+        limit.applies(self.n_peers() > 0, is_listed).then(|| limit.to_string())
+    }
+
+    /// Names the lost members of a private network. Strangers come and go in a public one.
+    pub(super) fn lost_members(&self) -> Option<String> {
+        let verb = if self.lost.len() == 1 { "is" } else { "are" };
+        (self.config.is_private && !self.lost.is_empty())
+            .then(|| format!("{} {verb} lost", super::first_few(&self.lost)))
+    }
+
+    /// Describes the hubs, if the network has some and none relays for the node.
+    pub(super) fn dead_hubs(&self) -> Option<&String> {
+        let channels = &self.own_status()?.channels;
+        channels
+            .get(HUBS_CHANNEL)
+            .filter(|it| *it != "none" && channels.contains_key(HUB_ADVICE_CHANNEL))
     }
 
     pub(super) fn standing(&self) -> Option<StandingState> {

@@ -22,6 +22,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             "run a second hub and add it to --bootstrap, or give all nodes a --relay",
         );
     }
+    let advice = facts.reach_advice().unwrap_or_else(|| ADVICE.to_owned());
     match (&facts.own, facts.heard) {
         (Own::Answers(own), _) if facts.standing() == Some(id_node::StandingState::Isolated) => {
             Finding::fault(
@@ -31,7 +32,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             )
         }
         (Own::Answers(own), _) if own.neighbours.is_empty() => {
-            Finding::warning(STEP, format!("the node has no neighbour ({})", channels(own)), ADVICE)
+            Finding::warning(STEP, format!("the node has no neighbour ({})", channels(own)), advice)
         }
         (Own::Answers(own), _) if n_unheard(own) > 0 => Finding::warning(
             STEP,
@@ -52,7 +53,7 @@ pub(super) fn judge(facts: &Facts) -> Finding {
             ),
         ),
         (_, Some(TopicPeers { n_neighbours: 0, .. })) => {
-            Finding::warning(STEP, "no neighbour was found in the network", ADVICE)
+            Finding::warning(STEP, "no neighbour was found in the network", advice)
         }
         (_, Some(heard)) => Finding::ok(
             STEP,

@@ -71,6 +71,16 @@ fn counted(n: impl std::fmt::Display, noun: &str) -> String {
     format!("{n} {noun}{ending}")
 }
 
+/// Lists the first few names, and counts the others.
+fn first_few(names: &[String]) -> String {
+    /// Origin: one terminal line.
+    const MAX_NAMED: usize = 3;
+    match names.split_at(names.len().min(MAX_NAMED)) {
+        (first, []) => first.join(", "),
+        (first, more) => format!("{} and {} more", first.join(", "), more.len()),
+    }
+}
+
 fn judge(step: Step, facts: &Facts) -> Finding {
     match step {
         Step::Secret | Step::Membership | Step::Access | Step::Gossip

@@ -9,6 +9,18 @@ use super::{
 const STEP: Step = Step::Peers;
 
 pub(super) fn judge(facts: &Facts) -> Finding {
+    let mut finding = judge_dials(facts);
+    if let Some(lost) = facts.lost_members() {
+        const ADVICE: &str = "check that its machine and its node run, or remove it from the lists with `id-cli forget NAME`";
+        match finding.verdict {
+            Verdict::Ok | Verdict::Skipped => finding = Finding::warning(STEP, lost, ADVICE),
+            Verdict::Warning | Verdict::Fault => finding.seen += &format!("; {lost}"),
+        }
+    }
+    finding
+}
+
+fn judge_dials(facts: &Facts) -> Finding {
     let named = judge_named(facts);
     match (named.verdict, reachability::judge(facts)) {
         (_, None) => named,
@@ -48,7 +60,7 @@ fn judge_named(facts: &Facts) -> Finding {
                 counted(n_configured, "named peer"),
                 listed(&silent, seeds)
             ),
-            "check that they run, that id and address are right, and that no firewall drops UDP",
+            facts.reach_advice().as_deref().unwrap_or("check that they run, that id and address are right, and that no firewall drops UDP"),
         ),
         (n_configured, n_silent) => Finding::warning(
             STEP,

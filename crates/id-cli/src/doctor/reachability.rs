@@ -8,10 +8,11 @@ use id_node::{HUB_ADVICE_CHANNEL, HUBS_CHANNEL};
 use super::{
     Finding, Step,
     facts::{Dial, Facts, Listed},
+    first_few,
 };
 
-/// The most peers that are named for one reason.
-const MAX_NAMED: usize = 3;
+/// The most addresses that are shown for one peer.
+const MAX_ADDRS: usize = 3;
 
 /// Why a dial fails, the most specific reason first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,13 +39,20 @@ pub(super) fn judge(facts: &Facts) -> Option<Finding> {
     let first = *failed.keys().next()?;
     let n_failed: usize = failed.values().map(Vec::len).sum();
     let n_dialled = facts.listed.iter().filter(|peer| peer.dial != Dial::Skipped).count();
+    let hub = facts.own_status().and_then(|it| hub_advice(&it.channels));
+    // A member behind NAT is not at fault for needing a hub.
+    if let Some((hubs, advice)) = facts.dead_hubs().zip(hub.as_ref()) {
+        let seen = format!(
+            "no hub works ({hubs}), so {n_failed} of {n_dialled} listed peers can't be dialled anew"
+        );
+        return Some(Finding::fault(Step::Peers, seen, advice));
+    }
     let reasons =
         failed.iter().map(|(reason, peers)| format!("{}: {}", named(peers), reason.text()));
     let reasons = reasons.collect::<Vec<_>>().join("; ");
     let seen = format!("{n_failed} of {n_dialled} listed peers can't be dialled. {reasons}");
     let mut advice: Vec<_> = failed.keys().map(|reason| reason.advice()).collect();
     advice.dedup();
-    let hub = facts.own_status().and_then(|it| hub_advice(&it.channels));
     let advice = match &hub {
         Some(hub) => format!("{hub}. Otherwise, {}", advice.join("; ")),
         None => advice.join("; "),
@@ -118,12 +126,8 @@ fn is_shared(addr: &SocketAddr, facts: &Facts) -> bool {
 fn named(peers: &[&Listed]) -> String {
     let one = |peer: &&Listed| {
         let name = peer.name.clone().unwrap_or_else(|| peer.addr.id.fmt_short().to_string());
-        let addrs: Vec<_> = peer.addr.ip_addrs().take(MAX_NAMED).map(ToString::to_string).collect();
+        let addrs: Vec<_> = peer.addr.ip_addrs().take(MAX_ADDRS).map(ToString::to_string).collect();
         if addrs.is_empty() { name } else { format!("{name} ({})", addrs.join(", ")) }
     };
-    let names = peers.iter().take(MAX_NAMED).map(one).collect::<Vec<_>>().join(", ");
-    match peers.len().saturating_sub(MAX_NAMED) {
-        0 => names,
-        more => format!("{names} and {more} more"),
-    }
+    first_few(&peers.iter().map(one).collect::<Vec<_>>())
 }

@@ -82,6 +82,7 @@ fn well() -> Facts {
             gossip: true,
             expects_node: false,
             is_local: false,
+            lan_only: None,
             third_parties: Vec::new(),
         },
         data_dir: DataDir::Usable(PathBuf::from("/data")),
@@ -96,6 +97,7 @@ fn well() -> Facts {
         mdns: Some(local_network(Some(Ipv4Addr::new(10, 0, 0, 1).into()))),
         peers: vec![peer(2), peer(3)],
         listed: Vec::new(),
+        lost: Vec::new(),
         silent_seeds: Vec::new(),
         heard: None,
     }

@@ -19,9 +19,12 @@ use crate::{
 /// The most peers that are dialled. Origin: the concurrency of a crawl, so one round suffices.
 const MAX_DIALLED: usize = 64;
 
-/// Returns the node and its live peers.
-pub(super) async fn dial(run: &DoctorRun, node: EndpointAddr) -> Option<Vec<Listed>> {
-    let before = live(run, &node).await?;
+/// Returns the node and its live peers, and the names of its lost ones.
+pub(super) async fn dial(
+    run: &DoctorRun,
+    node: EndpointAddr,
+) -> Option<(Vec<Listed>, Vec<String>)> {
+    let (before, _) = live(run, &node).await?;
     // A separate endpoint: the other one also knows the addresses of `--bootstrap` and mDNS.
     let bind = run.settings.bind.map(|addr| (addr.ip(), 0).into());
     // A hub with an allow list admits only the key in the data directory.
@@ -42,12 +45,13 @@ pub(super) async fn dial(run: &DoctorRun, node: EndpointAddr) -> Option<Vec<List
     let dials = join_all(dials).await;
     let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
     // A peer that had crashed is suspected by now, and left out.
-    let listed = live(run, &node).await?.into_iter().map(|peer| Listed {
+    let (listed, lost) = live(run, &node).await?;
+    let listed = listed.into_iter().map(|peer| Listed {
         name: peer.name.clone(),
         addr: peer.endpoint_addr(),
         dial: dials.iter().find(|(id, _)| *id == peer.node_id).map_or(Dial::Skipped, |it| it.1),
     });
-    Some(listed.collect())
+    Some((listed.collect(), lost))
 }
 
 async fn outcome(client: &Client, policy: &AddressPolicy, announced: EndpointAddr) -> Dial {
@@ -63,13 +67,22 @@ async fn outcome(client: &Client, policy: &AddressPolicy, announced: EndpointAdd
     }
 }
 
-async fn live(run: &DoctorRun, node: &EndpointAddr) -> Option<Vec<SignedAnnouncement>> {
+/// Returns the node's live peers, and the names of its lost ones.
+async fn live(
+    run: &DoctorRun,
+    node: &EndpointAddr,
+) -> Option<(Vec<SignedAnnouncement>, Vec<String>)> {
     let session = run.client.connect(node.clone()).await.ok()?;
     let absent = session.states().await.ok()?;
+    let lost =
+        absent.iter().filter(|it| it.state == PeerState::Lost).map(|it| &it.entry.announcement);
+    let lost = lost.map(|it| it.name.clone().unwrap_or_else(|| it.node_id.fmt_short().to_string()));
+    let mut lost: Vec<_> = lost.collect();
+    lost.sort();
     let absent = absent.iter().filter(|peer| peer.state != PeerState::Here);
     let absent: BTreeSet<_> = absent.map(|peer| peer.entry.announcement.node_id).collect();
     let listed = run.client.list_peers(node.clone()).map_ok(|entry| entry.announcement);
     let mut listed: Vec<_> = listed.try_collect().await.ok()?;
     listed.retain(|peer| !absent.contains(&peer.node_id));
-    Some(listed)
+    Some((listed, lost))
 }

@@ -36,6 +36,7 @@ pub(super) fn config(settings: &Settings, is_trial: bool) -> Config {
             && settings.data_dir.as_deref().is_some_and(id_node::data_dir::is_used),
         is_local: settings.bind.is_some_and(|addr| addr.ip().is_loopback()),
         third_parties: third_parties(settings),
+        lan_only: id_node::settings::LanOnly::of(&settings.in_force(), network),
     }
 }
 
